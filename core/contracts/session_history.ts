@@ -55,7 +55,7 @@ export interface UndoReport {
   readonly restoredTimers: number;
   /** How many of those timers were overdue. They run at once. */
   readonly overdueTimers: number;
-  /** The number of sessions that may lack timers, because release 6 has not recorded them. */
+  /** The number of sessions that may lack timers, because their deletions have not recorded them. */
   readonly unknownTimers: number;
   /** True if the operation is so old that some of its changes may have expired. Those stay. */
   readonly mayBeIncomplete: boolean;
@@ -124,7 +124,7 @@ export interface FollowContext {
    * and the handler gets its current state again later, until it succeeds. `onListed` may name any
    * key that it cannot remove.
    * @param cause the error or text that operators see.
-   * @throws `too_large` beyond 100 keys of a shard; `not_finalized` during an upgrade from release 6.
+   * @throws `too_large` beyond 100 keys of a shard.
    */
   setAside(key: string, cause: unknown): void;
   /**

@@ -259,7 +259,7 @@ export interface SessionEntry<State> {
   readonly state: State;
   /** The size of its encoded state. */
   readonly bytes: number;
-  /** Its last change. Undefined if that was before the upgrade from release 3 was finalized. */
+  /** Its last change. Undefined if that was stored at cluster format 3, which had no such time. */
   readonly changedAt: Date | undefined;
   /** The number of its timers. */
   readonly timers: number;
@@ -417,7 +417,7 @@ export interface Sessions {
    * Changes the number of a type's shards, or its partitioning. Its calls wait while it is copied.
    * After an error, the old shards serve again.
    * @throws `conflict` during a backup or a restore, or for a history; `too_large` without room;
-   * `cancelled`; `not_finalized`; `permission_denied` unless this is a full node.
+   * `cancelled`; `permission_denied` unless this is a full node.
    */
   reshard?(type: string, options: ReshardOptions): Promise<ReshardReport>;
 }

@@ -296,7 +296,7 @@ export interface RunClient<D extends WorkflowDefinition = WorkflowDefinition> {
   ): Promise<WorkflowResult<D>>;
   /**
    * Like `start` followed by `result`, but a short run takes only one round trip.
-   * @throws as those two; `not_finalized`.
+   * @throws as those two.
    */
   execute(
     input: WorkflowInput<D>,

@@ -43,7 +43,7 @@ export interface Change {
   readonly rows: readonly Row[];
   /** The result of the call that made the change, if it may be retried. */
   readonly receipt?: Receipt | undefined;
-  /** The results of later calls that share the entry. Release 3 cannot read them. */
+  /** The results of later calls that share the entry. */
   readonly moreReceipts?: readonly Receipt[] | undefined;
 }
 

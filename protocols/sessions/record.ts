@@ -40,7 +40,7 @@ export interface SessionRecord {
   readonly timers: readonly StoredTimer[];
   /** The position of the events. Undefined until the first one is published. */
   readonly events: EventRange | undefined;
-  /** The wall-clock time of the last change, if it is recorded. Release 3 cannot read it. */
+  /** The wall-clock time of the last change, if it is recorded. */
   readonly changedAt?: number | undefined;
 }
 
@@ -50,7 +50,7 @@ export type EventRange = readonly [
   dropped: number,
   last: number,
   bytes: number,
-  /** The last restored event, and how far the restore has moved it. Release 4 drops this. */
+  /** The last restored event, and how far the restore has moved it. */
   restored?: readonly [last: number, shift: number],
 ];
 
@@ -124,7 +124,7 @@ export function lastChangeOf(value: Uint8Array | undefined): number {
   return value?.[0] === positionMarker ? readInteger(value, 1, positionBytes) : 0;
 }
 
-/** Returns a copy of a record with the position of its last change. Release 5 cannot read it. */
+/** Returns a copy of a record with the position of its last change. */
 export function withLastChange(
   value: Uint8Array,
   position: number,

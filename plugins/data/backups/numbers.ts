@@ -8,9 +8,8 @@
 import { encode } from "@mycnet/protocols/codec";
 import { restoreFloor } from "@mycnet/protocols/coordination";
 import { removedMemoriesKey } from "../../../core/mod.ts";
-import { floorRecord, raiseFormat } from "../../shared/backup/records.ts";
+import { floorRecord } from "../../shared/backup/records.ts";
 import { backupLock } from "../shards/requests/requests.ts";
-import { decodeFormat, formatRecord } from "../../shared/node/cluster_format.ts";
 import { isOwnBackup } from "./own_backups.ts";
 import type { RestorePlan } from "./restore_plan.ts";
 import type { Run } from "./run.ts";
@@ -28,14 +27,6 @@ const notRaised = "Lock and leadership epochs, the revisions of stores, and the 
 export async function raiseNumbers(run: Run, plan: RestorePlan): Promise<string[]> {
   const { engine, host, signal } = run;
   if (await isOwnBackup(run, plan.summary)) return [];
-  const { entries: [format] } = await engine.read(formatRecord.table, { signal });
-  if (decodeFormat(format?.value) < raiseFormat) {
-    return [
-      `${notRaised}, nor could event numbers on hosts of release 4, because the upgrade is not ` +
-      "finalized. If that was another cluster, run `mycnet upgrade finalize` and restore again, " +
-      "or reset the numbers that other systems have kept.",
-    ];
-  }
   if (engine.raiseRevision === undefined) {
     return [`${notRaised}, because the plugin "${engine.id}" does not implement raiseRevision.`];
   }

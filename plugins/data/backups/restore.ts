@@ -15,7 +15,7 @@ import { cronPaused } from "../../shared/coordination/cron_records.ts";
 import { Checklist } from "./checklist.ts";
 import { raiseNumbers } from "./numbers.ts";
 import { Precautions, separatedTypes } from "./partial_restore.ts";
-import { checkFormat, checkRestore, hasData } from "./restore_checks.ts";
+import { checkRestore, hasData } from "./restore_checks.ts";
 import { checkSelection, planRestore } from "./restore_plan.ts";
 import { checkNotInterrupted, isHalfLoaded } from "./restore_progress.ts";
 import { Restore, type RestoreParts } from "./restore_run.ts";
@@ -42,7 +42,6 @@ export async function restoreBackup(
   );
   const checklist = new Checklist(dryRun, run.signal);
   checklist.pass("the file", "it is whole");
-  await checkFormat(run, checklist);
   const scope = await findScope(run, plan, options);
   await checkRestore(run, checklist, plan, scope, options);
   const precautions = new Precautions(run, plan, scope, await separatedTypes(run, plan, scope));

@@ -5,7 +5,6 @@ import {
   MycnetError,
   type RestoreOptions,
 } from "../../../core/mod.ts";
-import { decodeFormat, formatRecord, notFinalized } from "../../shared/node/cluster_format.ts";
 import { internalTypes, rowsAreLinked } from "../../shared/shards/internal_types.ts";
 import type { Checklist } from "./checklist.ts";
 import { checkLatentRoom, latentKeys } from "./latent.ts";
@@ -17,21 +16,9 @@ import { lostShards, type Target } from "./restore_targets.ts";
 import type { Run } from "./run.ts";
 import { hasRecords } from "./tables.ts";
 
-/** The first format in which shards can be closed. */
-const restoreFormat = 4;
 const concurrentShards = 32;
 
-/** Checks that the cluster can restore at all. */
-export function checkFormat(run: Run, checks: Checklist): Promise<void> {
-  return checks.run("the cluster's format", async () => {
-    const { entries: [entry] } = await run.engine.read(formatRecord.table);
-    const format = decodeFormat(entry?.value);
-    if (format < restoreFormat) throw notFinalized(restoreFormat, "A restore");
-    return `${format}`;
-  });
-}
-
-/** Runs all other checks. */
+/** Runs all checks of a restore. */
 export async function checkRestore(
   run: Run,
   checks: Checklist,
@@ -55,8 +42,7 @@ export async function checkRestore(
   if (scope.resumes === undefined) {
     await checks.run("the present data", () => checkPresentData(run, scope, options));
   }
-  const { entries: [format] } = await run.engine.read(formatRecord.table, { signal: run.signal });
-  await checkDisks(checks, plan, scope.targets, decodeFormat(format?.value));
+  await checkDisks(checks, plan, scope.targets);
   if (!scope.isWhole) return;
   // Only Raft has a history, and a quota.
   if ((await run.engine.status()).history !== undefined) {

@@ -16,7 +16,7 @@ import type {
 import type { FileBlock } from "../../shared/backup/file.ts";
 import type { Period, RestoreComparison } from "../shared/partial_restores.ts";
 import { summarize } from "../../shared/backup/summary.ts";
-import { plainRowBytes, treeRowBytes } from "./row_size.ts";
+import { treeRowBytes } from "./row_size.ts";
 
 /** The most bytes of one session's idempotency results that go back with it. */
 const maxResultBytes = 1024 * 1024;
@@ -25,7 +25,6 @@ const maxResultBytes = 1024 * 1024;
 export interface TypeContents {
   /** The bytes of its keys and values, and the space that they take in each layout on disk. */
   bytes: number;
-  plainBytes: number;
   treeBytes: number;
   sessions: number;
   /** The highest one of its sessions. */
@@ -149,7 +148,6 @@ class FileContents {
     const { types, key: onlyKey } = this.#options;
     if (types?.includes(type) === false) return;
     const own = this.contents.getOrInsert(type, {
-      plainBytes: 0,
       treeBytes: 0,
       sessions: 0,
       bytes: 0,
@@ -179,7 +177,6 @@ class FileContents {
 
 function addRow(contents: TypeContents, key: string, valueBytes: number): void {
   contents.bytes += key.length + valueBytes;
-  contents.plainBytes += plainRowBytes(key.length, valueBytes);
   contents.treeBytes += treeRowBytes(key.length, valueBytes);
 }
 

@@ -20,7 +20,7 @@ export interface RestoreProgress {
    * complete, and some shards may have answered calls already.
    */
   readonly phase: "closing" | "loading" | "opening";
-  /** The primary-tier tables that it replaces. Release 4 records none of the following fields. */
+  /** The primary-tier tables that it replaces. An older record has none of the following fields. */
   readonly tables?: readonly string[] | undefined;
   readonly isPaused?: boolean | undefined;
   /** The types whose undelivered messages it leaves as they are. */

@@ -2,7 +2,6 @@
 import { coordinationLimits, entrySize } from "@mycnet/protocols/coordination";
 import type { TableEntry } from "../../../core/mod.ts";
 import { megabytes } from "../../shared/storage/disk_reserve.ts";
-import { treesFormat } from "../../shared/storage/formats.ts";
 import type { Checklist } from "./checklist.ts";
 import type { RestorePlan } from "./restore_plan.ts";
 import { countOpenShards, lostShards, type Target } from "./restore_targets.ts";
@@ -18,7 +17,6 @@ export async function checkDisks(
   checks: Checklist,
   plan: RestorePlan,
   targets: readonly Target[],
-  format: number,
 ): Promise<void> {
   const hosts = targets.flatMap((target) => target.hosts.map((host) => ({ target, ...host })));
   for (const [node, own] of Map.groupBy(hosts, (it) => it.node)) {
@@ -28,7 +26,7 @@ export async function checkDisks(
       checks.unknown(subject, own[0].problem ?? "it has no folder, or lacks --allow-sys=statfs");
       continue;
     }
-    const loads = own.map(({ target }) => loadOf(plan, target, node, format));
+    const loads = own.map(({ target }) => loadOf(plan, target, node));
     const passingBytes = loads.reduce((sum, it) => sum + it.passingBytes, 0);
     // The load may pass through the reserve, but its rows must not stay there.
     const marginBytes = Math.max(passingBytes, reserveBytes);
@@ -76,15 +74,13 @@ function loadOf(
   plan: RestorePlan,
   target: Target,
   node: string,
-  format: number,
 ): { target: Target; diskBytes: number; passingBytes: number } {
   const { shards } = target.status;
   const own = shards.filter((it) => it.copies.some((copy) => copy.node === node));
   const contents = plan.contents.get(target.shards.type);
-  const allBytes = format >= treesFormat ? contents?.treeBytes : contents?.plainBytes;
   const indexes = Math.max(0, ...target.hosts.map((it) => it.facts?.indexes?.length ?? 0));
   const indexBytes = indexes * (contents?.sessions ?? 0) * treeRowBytes(indexKeyBytes, 0);
-  const diskBytes = ((allBytes ?? 0) + indexBytes) * own.length / shards.length;
+  const diskBytes = ((contents?.treeBytes ?? 0) + indexBytes) * own.length / shards.length;
   return { target, diskBytes, passingBytes: Math.min(2 * diskBytes, transientBytes) };
 }
 

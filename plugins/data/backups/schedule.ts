@@ -43,7 +43,7 @@ interface Status {
   readonly omittedTypes?: readonly string[];
   /** Why the latest backup failed, if it did. */
   readonly error?: string;
-  /** How many backups in a row have failed. Release 4 stores only `error`. */
+  /** How many backups in a row have failed. An older record has only `error`. */
   readonly failures?: number;
   /** When the latest backup started, unless it has succeeded. A crash leaves it in place. */
   readonly startedAt?: number;

@@ -11,7 +11,6 @@ import {
 } from "../../../core/mod.ts";
 import { suspects } from "../../shared/calls/suspects.ts";
 import { auditLogs } from "../../shared/node/audit.ts";
-import { upgrade } from "../../shared/node/cluster_format.ts";
 import { memoryShortages } from "../../shared/node/memory_shortage.ts";
 import { shards } from "../shards/contract.ts";
 
@@ -23,7 +22,6 @@ export const needs = {
   suspects,
   shards: live(shards),
   engines: live(coordination),
-  upgrades: live(upgrade),
   tracers: live(tracer),
   audits: live(auditLogs),
   shortages: live(memoryShortages),

@@ -11,7 +11,6 @@ import {
   queues,
   reloadGuards,
 } from "../../../core/mod.ts";
-import { upgrade } from "../../shared/node/cluster_format.ts";
 import { deferOnClient } from "../../shared/node/deferred_part.ts";
 import { lazyModule } from "../../shared/node/lazy_module.ts";
 import { runningWork } from "../../shared/shards/running_work.ts";
@@ -67,7 +66,7 @@ const plugin: Plugin<Queues> = definePlugin({
       handOver: ({ operation, workMs }) => operation === "leave" ? undefined : drain(workMs),
     });
     contribute(runningWork, () => connection.isAdding);
-    contribute(reloadGuards, { uses: [shards, upgrade] });
+    contribute(reloadGuards, { uses: [shards] });
     return {
       queue(definition) {
         if (!clients.has(definition)) checkQueue("queue", definition);

@@ -10,7 +10,6 @@ import {
 } from "../../../core/mod.ts";
 import type { Block } from "../../shared/backup/blocks.ts";
 import { backupFileOf, blockReader } from "../../shared/backup/source.ts";
-import { currentRelease } from "../../shared/node/release.ts";
 import { type AnyHandlers, SessionType } from "./handlers/session_type.ts";
 import { RepeatedValues } from "./indexes/repeated_values.ts";
 import { stateIndexing } from "./indexes/state_indexing.ts";
@@ -84,7 +83,7 @@ function typesOf(host: Host, code: readonly SessionCode[]): SessionType[] {
   if (!Array.isArray(code) || code.length === 0 || !code.every(isPair)) {
     throw invalidOption("checkSessions", "the code must be a list of [definition, handlers] pairs");
   }
-  const dependencies = { host, format: () => currentRelease, indexing: stateIndexing };
+  const dependencies = { host, indexing: stateIndexing };
   return code.map(([definition, handlers]: SessionCode, at) => {
     if (code.findIndex(([it]) => it.name === definition.name) < at) {
       throw invalidOption("checkSessions", `"${definition.name}" is listed twice`);

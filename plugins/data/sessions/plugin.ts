@@ -39,7 +39,7 @@ const plugin: Plugin<Sessions> = definePlugin({
     );
     const admission = new QueryAdmission(host);
     const indexes = new IndexClient({ host, log, open, admission, signal });
-    const bulk: BulkDependencies = { host, log, open, filterOf: declaredFilter };
+    const bulk: BulkDependencies = { host, open, filterOf: declaredFilter };
     return {
       host(definition, handlers, options) {
         if (server.current === undefined) {

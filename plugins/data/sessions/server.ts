@@ -64,7 +64,7 @@ export function startServer(scope: SessionsScope, hosting: ShardHost): SessionSe
   contribute(adminRoutes, dataRoutes(open, () => host.id()));
   contribute(adminRoutes, indexRoutes({ host, log, open }));
   contribute(adminRoutes, migrationRoutes(host, log, open));
-  contribute(adminRoutes, sessionBulkRoutes({ host, log, open }, findFilter));
+  contribute(adminRoutes, sessionBulkRoutes({ host, open }, findFilter));
   contribute(adminRoutes, reshardRoutes(resharding));
   contribute(reloadGuards, {
     holds: () => hosting.types.some(isOwn) ? "hosted sessions" : undefined,
@@ -83,10 +83,8 @@ export function startServer(scope: SessionsScope, hosting: ShardHost): SessionSe
       if (!isSessionType(definition)) {
         throw new MycnetError("invalid_argument", "host: expected a definition from defineSession");
       }
-      const format = hosting.formatOf(definition.name);
       const dependencies = {
         host,
-        format,
         receivers,
         indexing: stateIndexing,
         standardHandlers: tableHandlers,

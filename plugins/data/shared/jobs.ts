@@ -21,7 +21,6 @@ import {
   type TransactionContext,
   validateStrictly,
 } from "../../../core/mod.ts";
-import type { RequiredFormat } from "../../shared/node/cluster_format.ts";
 import { queuesTypeName } from "../../shared/shards/internal_types.ts";
 import {
   type BatchNumber,
@@ -31,10 +30,6 @@ import {
 } from "../shards/outbox/receiver.ts";
 import type { Watch } from "./watched_jobs.ts";
 
-/** The first format that has queues. */
-export const queuesFormat = 4;
-/** The first format whose hosts all replace jobs, delete them and change them in bulk. */
-export const jobChangesFormat = 5;
 /** The number of completed and of cancelled jobs that a queue keeps by default. */
 export const usualKeepCount = 10_000;
 /** From the highest to the lowest. */
@@ -56,7 +51,7 @@ export interface QueueSettings extends Limits {
   readonly keepCount: number;
   readonly keepMs: number;
   readonly maxWaiting: number;
-  /** Release 4 sends and stores none. */
+  /** Older stored settings have none. */
   readonly keepFailed?: Retention | undefined;
 }
 
@@ -81,9 +76,9 @@ export interface NewJob {
   readonly input: Uint8Array;
   /** A `traceparent`. */
   readonly trace?: string | undefined;
-  /** The gateway's request that has added it. Release 4 ignores it. */
+  /** The gateway's request that has added it. */
   readonly requestId?: string | undefined;
-  /** Digests of the gateway client that has chosen its id, and of that call. Release 5 ignores it. */
+  /** Digests of the gateway client that has chosen its id, and of that call. */
   readonly origin?: { readonly client: string; readonly call?: string | undefined } | undefined;
   readonly replace?: true | undefined;
   readonly watch?: Watch | undefined;
@@ -209,13 +204,6 @@ export function newJob(
   if (delay === undefined) return job;
   if (delay instanceof Date) return { ...job, dueAt: +delay };
   return { ...job, delayMs: typeof delay === "number" ? delay : parseDuration(delay) };
-}
-
-/** Returns the format that jobs need, and the feature that needs it. */
-export function formatOfJobs(jobs: readonly NewJob[]): RequiredFormat {
-  return jobs.some((it) => it.replace)
-    ? { format: jobChangesFormat, feature: "Replacing a job" }
-    : { format: queuesFormat, feature: "A queue" };
 }
 
 /** Encodes a job's input, result or progress. @throws `too_large`. */

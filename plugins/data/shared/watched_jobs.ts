@@ -7,9 +7,6 @@
  */
 import { type JobOptions, type QueueDefinition, type Slot, slot } from "../../../core/mod.ts";
 
-/** The first format that has watched jobs. */
-export const watchedJobsFormat = 5;
-
 /** One shard of a type. Only a node that may serve the type gets its outcomes. */
 export interface OutcomeOwner {
   readonly type: string;

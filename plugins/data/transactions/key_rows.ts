@@ -17,13 +17,10 @@ import {
 } from "../../../core/mod.ts";
 import { keysEnabled as marker } from "../../shared/shards/internal_types.ts";
 import { keyTypeName } from "../../shared/shards/internal_types.ts";
-import type { Upgrade } from "../../shared/node/cluster_format.ts";
 
 /** The maximum size of an encoded result, in bytes. */
 export const maxResultBytes: number = 256 * 1024;
 
-/** The first release whose full nodes host the type. */
-const firstRelease = 4;
 const retries = { initial: 500, cap: 10_000, least: 0.5 };
 
 /** The row that a committed transaction stores under its key. */
@@ -75,10 +72,9 @@ export function hostKeys(sessions: Sessions): AsyncDisposable {
   });
 }
 
-/** Has the full nodes host the rows. @throws `not_finalized`; the coordination engine's errors. */
-export async function enableKeys(engine: Coordination, upgrade: () => Upgrade): Promise<void> {
+/** Has the full nodes host the rows. @throws the coordination engine's errors. */
+export async function enableKeys(engine: Coordination): Promise<void> {
   if ((await engine.read(marker.table)).entries.length > 0) return;
-  await upgrade().require(firstRelease, "a transaction's idempotencyKey");
   await engine.commit({ then: [{ ...marker, value: new Uint8Array() }] });
 }
 

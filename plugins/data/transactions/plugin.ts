@@ -31,7 +31,6 @@ import {
   transactions,
 } from "../../../core/mod.ts";
 import { missingPlugin } from "../../shared/node/missing_plugin.ts";
-import { upgrade } from "../../shared/node/cluster_format.ts";
 import { outboxReceivers } from "../shards/outbox/receiver.ts";
 import type { CommitSetup } from "./commit.ts";
 import { Coordinator } from "./coordinator.ts";
@@ -52,7 +51,6 @@ const plugin: Plugin<Transactions> = definePlugin({
     sessions: live(sessionBranches),
     hosts: live(sessions),
     receivers: live(outboxReceivers),
-    upgrades: live(upgrade),
   },
   config: emptyConfig,
   setup({ host, needs, signal, own, contribute }): Transactions {
@@ -92,7 +90,7 @@ const plugin: Plugin<Transactions> = definePlugin({
               "a transaction's idempotencyKey needs the sessions plugin",
             );
           }
-          await enableKeys(engine(), () => first(needs.upgrades, "mycnet.upgrade"));
+          await enableKeys(engine());
         },
       }),
     );
@@ -107,7 +105,7 @@ const plugin: Plugin<Transactions> = definePlugin({
       },
     };
     contribute(adminRoutes, transactionRoutes(provided));
-    contribute(reloadGuards, { uses: [coordination, sessions, outboxReceivers, upgrade] });
+    contribute(reloadGuards, { uses: [coordination, sessions, outboxReceivers] });
     contribute(healthSources, () => healthOf(recovery));
     contribute(metricsSources, {
       category: "failover",

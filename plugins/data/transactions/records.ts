@@ -172,7 +172,7 @@ export class TransactionRecords {
 
 function writeOf(key: string, record: TransactionRecord | undefined): TableWrite {
   if (record === undefined) return { table, key, value: undefined };
-  // Workers of release 3 recover the other transactions, also after the upgrade is finalized.
+  // Only a record whose outcome a shard decides needs more than version 1.
   const version = hasDecider(record.xid) ? formatVersions["transaction record"] : 1;
   return { table, key, value: encode(defined({ version, ...record })) };
 }

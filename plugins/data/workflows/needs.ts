@@ -6,7 +6,6 @@ import {
   maybe,
   peers,
   policy,
-  queues,
   replicationLog,
   type Scope,
   services,
@@ -16,7 +15,6 @@ import {
 } from "../../../core/mod.ts";
 import { suspects } from "../../shared/calls/suspects.ts";
 import { auditLogs } from "../../shared/node/audit.ts";
-import { upgrade } from "../../shared/node/cluster_format.ts";
 import { shards } from "../shards/contract.ts";
 import { watchedJobs } from "../shared/watched_jobs.ts";
 
@@ -29,9 +27,7 @@ export const needs = {
   shards: maybe(shards),
   settings: maybe(settings),
   transactions: live(transactions),
-  queues: live(queues),
   watchedJobs: live(watchedJobs),
-  upgrades: live(upgrade),
   logs: live(replicationLog),
   engines: live(coordination),
   tracers: live(tracer),

@@ -13,7 +13,6 @@ import {
   workflows,
 } from "../../../core/mod.ts";
 import { Tracing } from "../../shared/calls/tracing.ts";
-import { upgrade } from "../../shared/node/cluster_format.ts";
 import { deferOnClient } from "../../shared/node/deferred_part.ts";
 import { lazyModule } from "../../shared/node/lazy_module.ts";
 import { outboxReceivers } from "../shards/outbox/receiver.ts";
@@ -43,7 +42,7 @@ const plugin: Plugin<Workflows> = definePlugin({
       serverModule,
       (it) => it.startServer(scope, connection, tracing),
     );
-    contribute(reloadGuards, { uses: [transactions, queues, upgrade] });
+    contribute(reloadGuards, { uses: [transactions, queues] });
     return {
       host(definition, body, options = {}) {
         validateStrictly("node.host", options, {

@@ -40,7 +40,6 @@ export function startServer(
     tracing,
     log: new RateLimitedLogger(host),
     transactions: needs.transactions,
-    queues: needs.queues,
     watchedJobs: needs.watchedJobs,
     suspects: needs.suspects,
     runCacheBytes: () => runCacheBytes(hosting.shardCount, needs.settings?.memoryLimitBytes),
@@ -52,7 +51,7 @@ export function startServer(
   };
   const hosting = new WorkflowHost({ ...needs, parts, held: own(new HeldCalls(host)) });
   contribute(holders, {
-    holdings: (absence) => absence === "short" ? hosting.pending() : [],
+    holdings: () => [],
     handOver: ({ operation, workMs }) => operation === "leave" ? undefined : hosting.drain(workMs),
   });
   contribute(runningWork, () => hosting.hasRunningSteps);

@@ -34,13 +34,13 @@ export interface HeaderBlock {
   readonly takenAt: number;
   /** The durable session types in the file, also those without a session. */
   readonly types: readonly string[];
-  /** Those of the types that hold jobs or runs. Release 6 adds it. */
+  /** Those of the types that hold jobs or runs. Older files lack it. */
   readonly engines?: readonly string[];
-  /** The types that no node hosted, and that the file lacks. Release 6 adds it. */
+  /** The types that no node hosted, and that the file lacks. Older files lack it. */
   readonly omittedTypes?: readonly string[];
-  /** The stores without a key that the node had opened. Release 4 neither writes nor reads it. */
+  /** The stores without a key that the node had opened. Older files lack it. */
   readonly emptyStores?: readonly (readonly [tier: RecordsBlock["tier"], table: string])[];
-  /** See `undonePeriods` in partial_restores.ts. Release 4 neither writes nor reads it. */
+  /** See `undonePeriods` in partial_restores.ts. Older files lack it. */
   readonly undonePeriods?: readonly (readonly [from: number, to: number])[];
 }
 

@@ -22,7 +22,7 @@ export const keysEnabled = { table: "mycnet.transactions.keys", key: "enabled" }
 
 /** The session type whose shards hold all job queues. */
 export const queuesTypeName = "mycnet.queues";
-/** The type that a stored destination of the outbox means if it names none, as in format 4. */
+/** The type that a stored destination of the outbox means if it names none. */
 export const unnamedDestinationType: string = queuesTypeName;
 /** Has the full nodes host the queues. */
 export const queuesEnabled = { table: "mycnet.queues", key: "enabled" } as const;

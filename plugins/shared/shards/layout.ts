@@ -51,7 +51,7 @@ export interface LayoutRoutes extends LogRoutes, Layouts {
 export interface LayoutChanges {
   /** Reads the layouts, including every change that has been answered. */
   read(log: string): Promise<Layouts>;
-  /** Has the hosts create the shards of a plan. @throws `conflict`, `not_finalized`. */
+  /** Has the hosts create the shards of a plan. @throws `conflict`. */
   propose(log: string, plan: Omit<ReshardPlan, "generation">): Promise<ReshardPlan>;
   /** Ends a plan, unless it has ended. Returns true if its generation is the log's layout. */
   settle(log: string, generation: number, outcome: "switch" | "cancel"): Promise<boolean>;

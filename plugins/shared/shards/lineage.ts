@@ -1,8 +1,7 @@
 /**
  * Tells a shard's first history from those that follow an accepted loss.
  *
- * The lineage itself says so, because every release passes it on unchanged. Release 4 would drop a
- * new field from the shard's record.
+ * The lineage itself says so, so the shard's record needs no field for it.
  */
 import { hash } from "node:crypto";
 

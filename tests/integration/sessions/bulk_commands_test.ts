@@ -3,9 +3,7 @@ import assert from "node:assert/strict";
 import { Buffer } from "node:buffer";
 import { join } from "node:path";
 import { z } from "zod";
-import { coordination } from "../../../core/contracts/coordination.ts";
 import { createNode, defineSession } from "../../../mod.ts";
-import { encodeFormat, formatRecord } from "../../../plugins/shared/node/cluster_format.ts";
 import { TestCluster } from "../../harness/cluster.ts";
 import { clusterTest } from "../../harness/leaks.ts";
 import { startMycnet } from "../../harness/processes.ts";
@@ -92,23 +90,4 @@ clusterTest("an export imports into another type, and bad lines are named", asyn
     await sessions(0, "delete-many", "ticket", "--prefix", "a/", "--erase-history", "--yes"),
     /2 deleted/,
   );
-});
-
-clusterTest("only an export imports while release 6 may host the type", async () => {
-  await using cluster = await TestCluster.create([{ id: "a", type: "sclerotia" }]);
-  await cluster.declare("a", [], { plugins: { admin: { bindAddress: "127.0.0.1:0" } } });
-  const config = cluster.configPath("a");
-  await using node = await createNode({ config, log() {} });
-  await node.get(coordination).commit({ then: [{ ...formatRecord, value: encodeFormat(6) }] });
-  await node.host(ticket, { create: () => ({ rank: 0 }), remind() {} }).whenReady();
-  const importText = async (text) => {
-    const file = join(cluster.folder, "tickets.json");
-    await Deno.writeTextFile(file, text);
-    await using command = startMycnet(["sessions", "import", "ticket", file, "--config", config]);
-    await command.ended();
-    return [...command.stdout, ...command.stderr].join("\n");
-  };
-  const line = JSON.stringify({ key: "a", state: { rank: 1 } });
-  assert.match(await importText(`[${line}]`), /not an export.*upgrade finalize/);
-  assert.match(await importText(line), /1 imported/);
 });

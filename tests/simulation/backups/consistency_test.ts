@@ -1,11 +1,10 @@
 // A backup is one point in time, whatever happens while it is taken.
 import assert from "node:assert/strict";
 import { z } from "zod";
-import { backups, coordination } from "../../../plugin.ts";
+import { backups } from "../../../plugin.ts";
 import { Term } from "../../../plugins/data/replication_log/shard/term.ts";
 import { CutRows } from "../../../plugins/data/shards/store/cuts/cut_rows.ts";
 import { ShardParticipant } from "../../../plugins/data/shards/transactions/shard_participant.ts";
-import { formatRecord } from "../../../plugins/shared/node/cluster_format.ts";
 import { simulate, type Simulation } from "../../../simulation.ts";
 import { scenario } from "../harness.ts";
 import { assertHeals } from "../liveness.ts";
@@ -148,17 +147,4 @@ scenario("the saved rows are deleted when the backup's node has crashed", once, 
   await sim.run(40_000);
   assert.equal(await bytes(), before);
   await bank.backUp();
-});
-
-scenario("before finalizing, a backup works unless a shard moves", once, async (sim) => {
-  const bank = await Bank.start(sim, "abc");
-  await bank.node.get(coordination).commit({ then: [formatRecord] }).then(() => sim.run(2000));
-  await bank.fill(accounts, 100);
-  const file = await bank.backUp();
-  await checkConsistent(file);
-  await assert.rejects(bank.restore(file, { overwrite: true }), { code: "not_finalized" });
-  const parts = bank.node.get(backups).take();
-  await parts.next();
-  for (const host of bank.hosts.slice(1)) await host.stop().then(() => host.start());
-  await assert.rejects(Array.fromAsync(parts), /moved during the backup/);
 });

@@ -2,9 +2,8 @@
 import assert from "node:assert/strict";
 import { z } from "zod";
 import { defineQueue, defineWorkflow } from "../../../mod.ts";
-import { coordination, replicationLog } from "../../../plugin.ts";
+import { replicationLog } from "../../../plugin.ts";
 import { subscribeInput } from "../../../plugins/communication/gateways/http/sessions.ts";
-import { encodeFormat, formatRecord } from "../../../plugins/shared/node/cluster_format.ts";
 import type { Simulation } from "../../../simulation.ts";
 import { scenario } from "../harness.ts";
 import { Bank, once } from "./fixture.ts";
@@ -182,17 +181,6 @@ scenario("a restore names the locks that keep their epoch", once, async (sim) =>
   const { warnings } = await bank.restore(file);
   assert.match(warnings.join(), /locks keep an epoch.*: "ledger"\./);
   assert.ok(lock.held);
-});
-
-scenario("before finalizing, a restore raises no revision and says so", once, async (sim) => {
-  const { file } = await lostCluster(sim);
-  const bank = await Bank.start(sim, "b");
-  const engine = bank.node.get(coordination);
-  await engine.commit({ then: [{ ...formatRecord, value: encodeFormat(4) }] });
-  const { warnings } = await bank.restore(file);
-  assert.match(warnings.join(), /could not be raised.*upgrade finalize/);
-  await assert.rejects(engine.raiseRevision(2 ** 40), { code: "not_finalized" });
-  assert.ok((await engine.read("any")).revision < 1000);
 });
 
 scenario("a later region has a higher epoch, and an earlier one is named", once, async (sim) => {

@@ -1,11 +1,9 @@
 // What a job and a run add to the log, and that no earlier release meets a bundle.
 import assert from "node:assert/strict";
 import { decodeChange } from "@mycnet/protocols/sessions";
-import { coordination } from "../../../core/contracts/coordination.ts";
 import { backups } from "../../../plugin.ts";
 import { ChangeBatch } from "../../../plugins/data/shards/store/replication/change_batch.ts";
 import { readBlocks } from "../../../plugins/shared/backup/file.ts";
-import { encodeFormat, formatRecord } from "../../../plugins/shared/node/cluster_format.ts";
 import { many } from "../queues/fixture.ts";
 import { flow, queueOf, test, workflowOf } from "../workflows/fixture.ts";
 
@@ -94,15 +92,6 @@ test("each step of a long run takes one entry with about one row", async (it) =>
   using counter = new EntryCounter();
   await (await it.run.start(200)).result();
   counter.assertAtMost(200, { rows: 1.2, keys: 0.15, bytes: 330, entries: 1.05 });
-});
-
-test("no row is a bundle until the upgrade is finalized", async (it) => {
-  await it.node.get(coordination).commit({ then: [{ ...formatRecord, value: encodeFormat(4) }] });
-  await it.restart();
-  using counter = new EntryCounter();
-  await runJobs(it);
-  await runWorkflows(it);
-  assert.deepEqual(counter.keys.filter((key) => key.includes("*")), []);
 });
 
 test("a backup has single rows, with which jobs and runs go on", async (it) => {

@@ -93,7 +93,6 @@ export default definePlugin({
     own(needs.shards.hostEngine(type, { start: startEngine }));
     contribute(outboxReceivers, {
       type: type.name,
-      requires: () => ({ format: 5, feature: "A sorted set" }),
       newLimit,
       merge: (batches: Batch[]) => ({ gains: batches.flatMap((it) => it.gains) }),
       deliver: ({ key }, batch: Batch, signal) => client.ask(key, "add", batch, { signal }),

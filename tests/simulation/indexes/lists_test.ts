@@ -1,13 +1,7 @@
 // Queries with several values, offsets, totals and chosen fields, compared with a plain array.
 import assert from "node:assert/strict";
 import { z } from "zod";
-import { coordination } from "../../../core/contracts/coordination.ts";
 import { anyOf } from "../../../mod.ts";
-import {
-  encodeFormat,
-  formatRecord,
-  upgrade,
-} from "../../../plugins/shared/node/cluster_format.ts";
 import { Random } from "../../../simulator/random.ts";
 import { scenario } from "../harness.ts";
 import { byEmail, byOwner, item, Items, keyOf, keysOf, once, patient } from "./fixture.ts";
@@ -173,28 +167,8 @@ scenario("chosen fields have their defaults, and those of a migration", once, as
   assert.deepEqual(await chosen(items.definition, ["renamed"]), { renamed: 7 });
 });
 
-scenario("what release 6 would misread waits until the upgrade is finalized", once, async (sim) => {
+scenario("a value that is too long for an index finds nothing", once, async (sim) => {
   const items = await Items.start(sim, "a", item({ byOwner }));
-  await items.node.get(coordination).commit({
-    then: [{ ...formatRecord, value: encodeFormat(6) }],
-  });
-  await items.deploy(items.definition);
   await items.fill(2, (rank) => ({ owner: "ada", rank }));
-  const one = items.index("byOwner", { owner: "ada" });
-  const where = { owner: anyOf(["ada", "eve"]) };
-  const several = items.index("byOwner", where);
-  const gated = [
-    () => one.page({ offset: 1 }),
-    () => one.page({ count: true }),
-    () => several.page(),
-    () => several.count(),
-    () => several.watch().next(),
-    () => items.node.sessions(items.definition).deleteMany({ index: "byOwner", where }),
-  ];
-  for (const query of gated) await assert.rejects(query(), { code: "not_finalized" });
-  assert.equal((await Array.fromAsync(one.list({ fields: ["rank"] }))).length, 2);
   assert.equal(await items.index("byOwner", { owner: "x".repeat(2000) }).count(), 0);
-  await items.node.get(upgrade).finalize();
-  await sim.run(1000);
-  assert.equal((await several.page({ offset: 1, count: true })).total, 2);
 });

@@ -1,11 +1,9 @@
 // Queries by equality and range: what they find, in which order, and what they refuse.
 import assert from "node:assert/strict";
-import { coordination } from "../../../core/contracts/coordination.ts";
 import { indexLimits } from "../../../core/contracts/session_indexes.ts";
 import { ShardParticipant } from "../../../plugins/data/shards/transactions/shard_participant.ts";
-import { formatRecord, upgrade } from "../../../plugins/shared/node/cluster_format.ts";
 import { scenario } from "../harness.ts";
-import { byEmail, byOwner, byTag, item, Items, keyOf, keysOf, once, patient } from "./fixture.ts";
+import { byEmail, byOwner, byTag, item, Items, keyOf, keysOf, once } from "./fixture.ts";
 
 scenario(
   "a query pages through a range in both orders, from memory and from disk",
@@ -193,22 +191,6 @@ scenario(
     await assert.rejects(query.watch().next(), { code: "permission_denied" });
   },
 );
-
-scenario("indexes wait until an upgrade is finalized", once, async (sim) => {
-  const items = await Items.start(sim, "abc", item());
-  await items.node.get(coordination).commit({ then: [formatRecord] });
-  await items.deploy(item({ byOwner, byEmail }));
-  await items.set("k", { owner: "ada", rank: 1 });
-  await assert.rejects(items.set("k", { email: "a" }), {
-    code: "not_finalized",
-    message: /byEmail/,
-  });
-  await assert.rejects(items.keys("byOwner", { owner: "ada" }), { code: "not_finalized" });
-  await items.node.get(upgrade).finalize();
-  await sim.run(1000);
-  await items.session("k").set({ email: "a" }, patient);
-  assert.deepEqual(await items.keys("byOwner", { owner: "ada" }), ["k"]);
-});
 
 scenario("an index of a memory-only type starts again with its shards", once, async (sim) => {
   const items = await Items.start(

@@ -1,13 +1,7 @@
 // Each version of the code gets its own answers from an index, and a deploy stores no state.
 import assert from "node:assert/strict";
 import { z } from "zod";
-import { coordination } from "../../../core/contracts/coordination.ts";
 import { defineService } from "../../../mod.ts";
-import {
-  encodeFormat,
-  formatRecord,
-  upgrade,
-} from "../../../plugins/shared/node/cluster_format.ts";
 import { scenario } from "../harness.ts";
 import { assertHeals } from "../liveness.ts";
 import { byEmail, byOwner, item, Items, keyOf, keysOf, once, patient } from "./fixture.ts";
@@ -168,29 +162,6 @@ scenario(
       }
       assert.deepEqual([await items.check("byOwner"), await items.check("byEmail")], [[], []]);
     }
-  },
-);
-
-scenario(
-  "until the upgrade is finalized, a deploy warns and stores its states",
-  once,
-  async (sim) => {
-    const items = await Items.start(sim, "a", item());
-    await items.node.get(coordination).commit({
-      then: [{ ...formatRecord, value: encodeFormat(5) }],
-    });
-    await items.deploy(older);
-    await items.fill(24, (at) => ({ owner: "Ada", rank: at, email: `E${at}` }));
-    items.migrate = lowered;
-    await items.deploy(newer);
-    assert.match(JSON.stringify(sim.logs), /Until the upgrade is finalized/);
-    items.migrate = () => assert.fail("all states are stored");
-    assert.deepEqual(await items.keys("byOwner", { owner: "ada" }), keysOf(24));
-    await items.node.get(upgrade).finalize();
-    await sim.run(1000);
-    assert.deepEqual(await items.keys("byOwner", { owner: "ada" }), keysOf(24));
-    await assert.rejects(items.set("new", { email: "e3" }), { code: "unique_violation" });
-    assert.equal(items.reasons, "");
   },
 );
 

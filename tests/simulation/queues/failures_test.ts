@@ -1,11 +1,6 @@
 // Queues when workers and hosts fail, restart and are restored.
 import assert from "node:assert/strict";
-import { backups, coordination } from "../../../plugin.ts";
-import {
-  encodeFormat,
-  formatRecord,
-  upgrade,
-} from "../../../plugins/shared/node/cluster_format.ts";
+import { backups } from "../../../plugin.ts";
 import { scenario } from "../harness.ts";
 import { Cluster, hostOrders, once, order, queueOf, sleep } from "./fixture.ts";
 
@@ -150,54 +145,10 @@ scenario("held requests do not delay the stop of the last host", once, async (si
   assert.ok(sim.now - sinceMs < 3000, `${sim.now - sinceMs} ms`);
 });
 
-scenario(
-  "no job is stored until the upgrade is finalized, which needs no restart",
-  once,
-  async (sim) => {
-    const cluster = await Cluster.start(sim, "a", (node) => hostOrders(node, jobs));
-    const { node } = cluster;
-    await node.get(coordination).commit({ then: [formatRecord] }).then(() => sim.run(2000));
-    const adds = [
-      () => node.queue(jobs).add(1),
-      () => node.transaction((tx) => tx.queue(jobs).add(2)),
-      () => node.session(order, "ada").place({ input: 3 }),
-    ];
-    const ran = [];
-    node.work(jobs, (it) => ran.push(it));
-    for (const add of adds) await assert.rejects(add(), { code: "not_finalized" });
-    await sim.until(() => /the worker of "jobs" .*upgrade finalize/.test(cluster.reasons));
-    await node.get(upgrade).finalize().then(() => sim.run(2000));
-    for (const add of adds) await add();
-    await sim.run(5000);
-    assert.deepEqual(ran.sort(), [1, 2, 3]);
-    assert.doesNotMatch(cluster.reasons, /jobs/);
-  },
-);
-
-scenario("jobs are replaced and deleted only once release 5 is finalized", once, async (sim) => {
-  const { node } = await Cluster.start(sim, "a", (node) => hostOrders(node, jobs));
-  await node.get(coordination).commit({ then: [{ ...formatRecord, value: encodeFormat(4) }] });
-  await sim.run(2000);
-  const queue = node.queue(jobs);
-  const options = { id: "x", replace: true };
-  const changes = [
-    () => queue.add(1, options),
-    () => node.transaction((tx) => tx.queue(jobs).add(2, options)),
-    () => node.session(order, "ada").place({ input: 3, ...options }),
-    () => queue.delete("x"),
-    () => queue.retryMany({ state: "failed" }),
-    () => queue.destroy(),
-  ];
-  for (const change of changes) await assert.rejects(change(), { code: "not_finalized" });
-  const adds = await Promise.allSettled([queue.add(1, options), queue.add(0)]);
-  assert.deepEqual(adds.map((it) => it.status), ["rejected", "fulfilled"]);
-  await node.get(upgrade).finalize().then(() => sim.run(2000));
-  for (const change of changes) await change();
-});
-
 scenario("errors name the operation and the queue", once, async (sim) => {
   const cluster = await Cluster.start(sim, "a");
   const { value: node } = await cluster.add("w");
+  const { value: newcomer } = await cluster.add("x");
   const small = queueOf({ maxWaiting: 1 });
   const queue = node.queue(small);
   await queue.add(1);
@@ -211,7 +162,7 @@ scenario("errors name the operation and the queue", once, async (sim) => {
   });
   sim.crash("a");
   await assert.rejects(queue.resume(), { message: /^resume\(\) of the queue "jobs"/ });
-  await assert.rejects(queue.retryMany({ state: "failed" }), {
+  await assert.rejects(newcomer.queue(small).retryMany({ state: "failed" }), {
     message: /^retryMany\(\) of the queue "jobs" timed out/,
   });
 });

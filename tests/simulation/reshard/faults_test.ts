@@ -6,7 +6,7 @@ import { replicationLog, shardsTable } from "../../../core/contracts/replication
 import { sessions } from "../../../core/contracts/sessions.ts";
 import { databases } from "../../../core/contracts/store.ts";
 import { transactions } from "../../../core/contracts/transactions.ts";
-import { encodeFormat, formatRecord } from "../../../plugins/shared/node/cluster_format.ts";
+import { formatRecord } from "../../../plugins/shared/node/cluster_format.ts";
 import { ShardParticipant } from "../../../plugins/data/shards/transactions/shard_participant.ts";
 import { scenario } from "../harness.ts";
 import { assertHeals } from "../liveness.ts";
@@ -127,9 +127,6 @@ scenario("what cannot be resharded is refused before anything closes", once, asy
     paused: true,
   });
   await assert.rejects(reshard("account", { shards: 4 }), { remedy: /--unpause/ });
-  await node.get(coordination).commit({ then: [{ ...formatRecord, value: encodeFormat(6) }] });
-  await sim.run(1000);
-  await assert.rejects(reshard("account", { shards: 4 }), { code: "not_finalized" });
   assert.equal((await node.get(replicationLog).status())[0].generation, undefined);
 });
 

@@ -8,7 +8,6 @@ import { databases, store } from "../../../core/contracts/store.ts";
 import { defineSession, type Node } from "../../../mod.ts";
 import { backups } from "../../../plugin.ts";
 import { dropRoutes } from "../../../plugins/data/shards/admin/drop.ts";
-import { formatRecord } from "../../../plugins/shared/node/cluster_format.ts";
 import { type SimNode, simulatedNode, type Simulation } from "../../../simulation.ts";
 import { scenario } from "../harness.ts";
 import { assertHeals } from "../liveness.ts";
@@ -114,8 +113,6 @@ scenario("a refused drop deletes nothing", once, async (sim) => {
     code: "not_found",
     message: /"Cart"/,
   });
-  await world.operator.get(coordination).commit({ then: [formatRecord] });
-  await assert.rejects(world.drop(), { code: "not_finalized" });
   await sim.run(30_000);
   world.host("x", 4);
   await world.add(1, 102);

@@ -1,14 +1,7 @@
 // A consumer makes progress through rate limits, refused keys and late writers.
 import assert from "node:assert/strict";
 import { backups } from "../../../core/contracts/backups.ts";
-import { coordination } from "../../../core/contracts/coordination.ts";
-import {
-  encodeFormat,
-  formatRecord,
-  upgrade,
-} from "../../../plugins/shared/node/cluster_format.ts";
 import { MycnetError } from "../../../mod.ts";
-import { simulatedNode } from "../../../simulation.ts";
 import { shards as shardRuntime } from "../../../plugins/data/shards/contract.ts";
 import { scenario } from "../harness.ts";
 import { once } from "./fixture.ts";
@@ -186,27 +179,6 @@ scenario("a paused restore pauses consumers", once, async (sim) => {
   await node.get(backups).unpause();
   await sim.run(20_000);
   assert.deepEqual(copy.values, { k: 1 });
-});
-
-scenario("no key is set aside until the upgrade is finalized", once, async (sim) => {
-  const { value: node } = await sim.node("a", simulatedNode({ plugins: { raft: true } }));
-  await node.get(coordination).commit({ then: [{ ...formatRecord, value: encodeFormat(6) }] });
-  await hosting(single)(node).whenReady();
-  await importNumbers(node, 4);
-  const keys = new Set();
-  node.follow(note, "copy", (changes, { setAside }) => {
-    for (const { key } of changes) {
-      if (key === "k2") setAside(key, "refused");
-      else keys.add(key);
-    }
-  });
-  await sim.run(20_000);
-  assert.deepEqual([...keys], ["k0", "k1"]);
-  assert.match(await healthOf(node), /fails/);
-  await node.get(upgrade).finalize();
-  await sim.run(20_000);
-  assert.deepEqual([...keys], ["k0", "k1", "k3"]);
-  assert.match(await healthOf(node), /1 key is set aside/);
 });
 
 async function shardsOf(node) {

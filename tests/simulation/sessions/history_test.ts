@@ -1,14 +1,7 @@
 // The history of a type, undo, and the change feed.
 import assert from "node:assert/strict";
 import { backups } from "../../../core/contracts/backups.ts";
-import { coordination } from "../../../core/contracts/coordination.ts";
-import {
-  encodeFormat,
-  formatRecord,
-  upgrade,
-} from "../../../plugins/shared/node/cluster_format.ts";
 import { shards as shardRuntime } from "../../../plugins/data/shards/contract.ts";
-import { simulatedNode } from "../../../simulation.ts";
 import { scenario } from "../harness.ts";
 import { once, patient } from "./fixture.ts";
 import { ProgramCluster } from "./program.ts";
@@ -204,22 +197,6 @@ scenario("older states pass migrate in the history, the feed and an undo", once,
   await sim.run(2000);
   assert.deepEqual(await trailOf(node, "k", newer), ["call >100", "call 100>200", "undo 200>100"]);
   assert.deepEqual(copy.seen, ["k=100", "k=200", "k=100"]);
-});
-
-scenario("a history begins when the upgrade is finalized", once, async (sim) => {
-  const { value: node } = await sim.node("a", simulatedNode({ plugins: { raft: true } }));
-  await node.get(coordination).commit({ then: [{ ...formatRecord, value: encodeFormat(5) }] });
-  await hosting(note)(node).whenReady();
-  await node.session(note, "k").set(1);
-  await assert.rejects(entriesOf(node, "k"), { code: "not_finalized" });
-  assert.match(await healthOf(node), /the history of/);
-  new Copy().follow(node);
-  await sim.run(40_000);
-  await node.get(upgrade).finalize();
-  await sim.run(1000);
-  assert.doesNotMatch(await healthOf(node), /consumer/);
-  await node.session(note, "k").set(2);
-  assert.deepEqual(await trailOf(node, "k"), ["call 1>2"]);
 });
 
 scenario("changes expire after a clock that was a year ahead is corrected", once, async (sim) => {

@@ -1,10 +1,8 @@
 // Large sessions, of which only the changed bytes are replicated.
 import assert from "node:assert/strict";
-import { coordination } from "../../../core/contracts/coordination.ts";
 import { defineSession } from "../../../mod.ts";
 import { hasDifferences } from "../../../plugins/data/shards/store/replication/differences.ts";
 import { ShardCopy } from "../../../plugins/data/shards/store/copy/shard_copy.ts";
-import { formatRecord, upgrade } from "../../../plugins/shared/node/cluster_format.ts";
 import type { Simulation } from "../../../simulation.ts";
 import { scenario } from "../harness.ts";
 import { assertHeals } from "../liveness.ts";
@@ -26,19 +24,6 @@ function watchBackups(see: (entry: Uint8Array) => unknown): Disposable {
   return { [Symbol.dispose]: () => void (ShardCopy.prototype.defer = defer) };
 }
 
-scenario("large states are replicated whole until the upgrade is finalized", once, async (sim) => {
-  const world = await start(sim);
-  const { value: node } = world.hosts[0];
-  await node.get(coordination).commit({ then: [formatRecord] });
-  await sim.run(2000);
-  const kibs: number[] = [];
-  using _watch = watchBackups((entry) => kibs.push(entry.length >> 10));
-  await world.session("k").push(1).then(() => sim.run(2000));
-  await node.get(upgrade).finalize().then(() => sim.run(2000));
-  await world.session("k").push(2).then(() => sim.run(2000));
-  assert.deepEqual(kibs, [97, 97, 0, 0]);
-});
-
 for (const durability of ["disk", "memory"]) {
   scenario(`a ${durability} copy that lacks a difference's base is rebuilt`, once, async (sim) => {
     const world = await start(sim, durability);
@@ -57,19 +42,16 @@ for (const durability of ["disk", "memory"]) {
   });
 }
 
-for (const [format, entries] of [["finalized", 1], ["unfinalized", 8]]) {
-  scenario(`eight calls of one turn make ${entries} entries when ${format}`, once, async (sim) => {
-    const world = await start(sim);
-    const owner = world.ownerOf("k");
-    if (entries > 1) await owner.value.get(coordination).commit({ then: [formatRecord] });
-    await world.session("k").push(0).then(() => sim.run(2000));
-    let applied = 0;
-    using _watch = watchBackups(() => applied++);
-    const items = [1, 2, 3, 4, 5, 6, 7, 8];
-    await Promise.all(items.map((it) => world.session("k", owner).push(it)));
-    await sim.run(2000);
-    assert.equal(applied, 2 * entries);
-    owner.crash();
-    assert.deepEqual(await world.session("k").read(undefined, patient), [0, ...items]);
-  });
-}
+scenario("eight calls of one turn make one entry", once, async (sim) => {
+  const world = await start(sim);
+  const owner = world.ownerOf("k");
+  await world.session("k").push(0).then(() => sim.run(2000));
+  let applied = 0;
+  using _watch = watchBackups(() => applied++);
+  const items = [1, 2, 3, 4, 5, 6, 7, 8];
+  await Promise.all(items.map((it) => world.session("k", owner).push(it)));
+  await sim.run(2000);
+  assert.equal(applied, 2);
+  owner.crash();
+  assert.deepEqual(await world.session("k").read(undefined, patient), [0, ...items]);
+});

@@ -2,16 +2,10 @@
 import assert from "node:assert/strict";
 import { z } from "zod";
 import { backups } from "../../../core/contracts/backups.ts";
-import { coordination } from "../../../core/contracts/coordination.ts";
 import { replicationLog } from "../../../core/contracts/replication_log.ts";
 import { services } from "../../../core/contracts/services.ts";
-import {
-  encodeFormat,
-  formatRecord,
-  upgrade,
-} from "../../../plugins/shared/node/cluster_format.ts";
+import { upgrade } from "../../../plugins/shared/node/cluster_format.ts";
 import { defineSession } from "../../../mod.ts";
-import { simulatedNode } from "../../../simulation.ts";
 import {
   hostTickets,
   messagesDuring,
@@ -150,16 +144,6 @@ scenario("a type is partitioned by a restore, and not by a deploy", once, async 
   await node.session(ticket, "acme/4").open(9);
   await node.get(backups).restore(() => second, { overwrite: true });
   assert.equal(await query.count(), 3);
-});
-
-scenario("a partitioned type waits for the upgrade to be finalized", once, async (sim) => {
-  const { value: node } = await sim.node("a", simulatedNode({ plugins: { raft: true } }));
-  await node.get(coordination).commit({ then: [{ ...formatRecord, value: encodeFormat(5) }] });
-  const hosted = hostTickets(node, ticket);
-  await assert.rejects(hosted.whenReady({ timeout: "3s" }), /mycnet upgrade finalize/);
-  await assert.rejects(node.session(ticket, "a/1").open(1), /mycnet upgrade finalize/);
-  await node.get(upgrade).finalize();
-  await hosted.whenReady();
 });
 
 for (const partitioned of [true, false]) {

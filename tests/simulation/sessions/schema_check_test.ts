@@ -78,7 +78,7 @@ scenario("a restart, a return and an upgrade read no state", once, async (sim) =
   await items.deploy(counted());
   assert.deepEqual([reads, items.reasons], [1, ""]);
 
-  // Release 5 has recorded no schema.
+  // An older cluster has no record of its schemas.
   const then = [{ table: shardsTable, key: "item/schemas" }];
   const compared = [{ ...formatRecord, revision: 0 }];
   await items.node.get(coordination).commit({ if: compared, then, else: then });

@@ -1,11 +1,9 @@
 /** Transactions with an idempotency key. */
 import assert from "node:assert/strict";
 import { z } from "zod";
-import { coordination } from "../../../core/contracts/coordination.ts";
 import { replicationLog } from "../../../core/contracts/replication_log.ts";
 import { transactions } from "../../../core/contracts/transactions.ts";
 import { defineSession, type Node, type TransactionOptions } from "../../../mod.ts";
-import { formatRecord, upgrade } from "../../../plugins/shared/node/cluster_format.ts";
 import { type SimNode, simulate, simulatedNode, type Simulation } from "../../../simulation.ts";
 import { scenario } from "../harness.ts";
 import { assertHeals } from "../liveness.ts";
@@ -278,15 +276,4 @@ scenario("a body that fails because a repeat took its key gets that result", onc
   repeated.resolve();
   const [result] = await Promise.all([first, sim.run(2000).then(() => sim.heal())]);
   assert.equal(result, "order");
-});
-
-scenario("keys are off until an upgrade is finalized", once, async (sim) => {
-  const { value: node } = await sim.node("a", simulatedNode({ plugins: { raft: true } }));
-  const run = () => node.transaction(() => "done", { idempotencyKey: "k" });
-  await node.get(coordination).commit({ then: [formatRecord] });
-  await assert.rejects(run(), { code: "not_finalized", message: /idempotencyKey/ });
-  await sim.run(5000);
-  assert.deepEqual(await node.get(replicationLog).status(), []);
-  await node.get(upgrade).finalize();
-  assert.equal(await run(), "done");
 });

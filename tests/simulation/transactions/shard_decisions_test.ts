@@ -5,7 +5,6 @@ import { peers } from "../../../core/contracts/peers.ts";
 import { replicationLog } from "../../../core/contracts/replication_log.ts";
 import { transactions } from "../../../core/contracts/transactions.ts";
 import type { Node } from "../../../mod.ts";
-import { formatRecord } from "../../../plugins/shared/node/cluster_format.ts";
 import { type SimNode, simulatedNode, type Simulation } from "../../../simulation.ts";
 import { scenario } from "../harness.ts";
 import {
@@ -89,15 +88,6 @@ scenario("transactions go on without a Raft quorum", once, async (sim) => {
   for (const voter of voters) voter.crash();
   await sim.run(20_000);
   assert.deepEqual([await run(), await run()], [[-2, 2], [-3, 3]]);
-});
-
-scenario("Raft decides until the upgrade is finalized", once, async (sim) => {
-  const { nodes: [w, a], keys } = await start(sim);
-  await a.value.get(coordination).commit({ then: [formatRecord] });
-  await sim.run(1000);
-  const verbs = recordVerbs(w);
-  await transfer(w, keys);
-  assert.deepEqual(verbs, ["prepare", "prepare", "commit", "commit"]);
 });
 
 scenario("a decision whose answer is lost takes effect once", once, async (sim) => {

@@ -2,8 +2,6 @@
 import { shardOfKey } from "@mycnet/protocols/replication";
 import assert from "node:assert/strict";
 import { z } from "zod";
-import { coordination } from "../../../plugin.ts";
-import { encodeFormat, formatRecord } from "../../../plugins/shared/node/cluster_format.ts";
 import { scenario } from "../harness.ts";
 import { flow as poisoned, World } from "../poison/world.ts";
 import { Cluster, flow, once, sleep, test, workflowOf } from "./fixture.ts";
@@ -116,16 +114,6 @@ test("retrying a backlog of slow runs does not hold up a new run", async (it) =>
   const quick = await it.node.workflow(flow, ids[0]).start("quick");
   assert.equal(await quick.result({ timeout: "1s" }), "done");
   assert.equal(await retried, ids.length - 1);
-});
-
-test("deleting and changes in bulk wait for the upgrade to be finalized", async (it) => {
-  await it.node.get(coordination).commit({ then: [{ ...formatRecord, value: encodeFormat(4) }] });
-  await it.sim.run(2000);
-  await (await it.start(() => 1)).result();
-  const runs = it.node.workflows(flow);
-  await assert.rejects(it.run.delete(), { code: "not_finalized" });
-  await assert.rejects(runs.deleteMany({ state: "completed" }), { code: "not_finalized" });
-  assert.equal((await Array.fromAsync(runs.list("completed"))).length, 1);
 });
 
 scenario("retryMany goes on through a failover", { ...once, seeds: 3 }, async (sim) => {

@@ -1,13 +1,8 @@
 // Runs that wait for jobs.
 import assert from "node:assert/strict";
 import { z } from "zod";
-import { backups, coordination } from "../../../plugin.ts";
+import { backups } from "../../../plugin.ts";
 import { queuesType } from "../../../plugins/data/queues/requests/wire.ts";
-import {
-  encodeFormat,
-  formatRecord,
-  upgrade,
-} from "../../../plugins/shared/node/cluster_format.ts";
 import { shardOfKey } from "@mycnet/protocols/replication";
 import { requests } from "../../../plugins/data/queues/host/requests.ts";
 import { defaultShards } from "../../../plugins/data/workflows/state/shard_keys.ts";
@@ -118,20 +113,6 @@ for (const action of ["delete", "destroy"]) {
     await assert.rejects(run.result({ timeout: "2s" }), /was cancelled/);
   });
 }
-
-test("a job from before the upgrade is finalized reports afterwards", async (it) => {
-  const format = (number) => ({ ...formatRecord, value: encodeFormat(number) });
-  await it.node.get(coordination).commit({ then: [format(4)] });
-  await it.sim.run(2000);
-  await it.start(oneJob);
-  await it.sim.run(2000);
-  assert.equal((await it.run.get()).state, "running");
-  await it.node.get(upgrade).finalize();
-  await it.restart();
-  await it.until("waiting");
-  it.node.work(jobs, (input) => input + 1);
-  assert.equal(await it.run.result(), 2);
-});
 
 test("a forced cancellation does not wait for room", async (it) => {
   const { node } = it;

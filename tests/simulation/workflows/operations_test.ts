@@ -1,10 +1,9 @@
-// Workflows with backups, upgrades and access control.
+// Workflows with backups and access control.
 import assert from "node:assert/strict";
-import { backups, coordination } from "../../../plugin.ts";
-import { formatRecord, upgrade } from "../../../plugins/shared/node/cluster_format.ts";
+import { backups } from "../../../plugin.ts";
 import { scenario } from "../harness.ts";
 import { assertHeals } from "../liveness.ts";
-import { Cluster, flow, once, queueOf, test, workflowOf } from "./fixture.ts";
+import { Cluster, flow, once, workflowOf } from "./fixture.ts";
 import { Shop } from "./shop.ts";
 
 const child = workflowOf({}, "child");
@@ -53,18 +52,6 @@ for (const paused of [false, true]) {
     await assertHeals(sim, hosts);
   });
 }
-
-test("a job waits until the upgrade is finalized", async (it) => {
-  const jobs = queueOf();
-  await it.node.get(coordination).commit({ then: [formatRecord] }).then(() => it.sim.run(2000));
-  const run = await it.start(
-    (_, run) => run.job("j", jobs, 7),
-    (node) => node.work(jobs, (it) => it),
-  );
-  await it.sim.until(() => /waits for "jobs".*finaliz/.test(it.cluster.reasons));
-  await it.node.get(upgrade).finalize();
-  assert.equal(await run.result({ timeout: "1m" }), 7);
-});
 
 scenario("a client uses runs, but only a host repairs them", once, async (sim) => {
   const policy = {

@@ -1,13 +1,11 @@
 // Workflows that choose their number of shards, beside nodes and backups that have another.
 import assert from "node:assert/strict";
 import { z } from "zod";
-import { coordination } from "../../../core/contracts/coordination.ts";
 import { replicationLog } from "../../../core/contracts/replication_log.ts";
 import { sessions } from "../../../core/contracts/sessions.ts";
 import { defineSession } from "../../../mod.ts";
 import { backups } from "../../../plugin.ts";
 import { workflowType } from "../../../plugins/data/workflows/requests/wire.ts";
-import { encodeFormat, formatRecord } from "../../../plugins/shared/node/cluster_format.ts";
 import { EngineClient } from "../../../plugins/data/shards/requests/engine_client.ts";
 import { scenario } from "../harness.ts";
 import { Cluster, flow, once, queueOf, test, workflowOf } from "./fixture.ts";
@@ -132,45 +130,6 @@ for (const [stored, defined] of [[12, 20], [20, 12], [4, 20]]) {
     assert.equal((await it.node.workflows(flow).status()).counts.waiting, ids.length);
   });
 }
-
-test("other shards than the default wait for the upgrade to be finalized", async (it) => {
-  const setFormat = async (format: number) => {
-    const write = { ...formatRecord, value: encodeFormat(format) };
-    await it.node.get(coordination).commit({ then: [write] });
-    await it.sim.run(3000);
-  };
-  await setFormat(4);
-  await it.node.host(workflowOf({ shards: 2 }, "given-up"), waitForGo)[Symbol.asyncDispose]();
-  const serving = it.node.host(workflowOf({ shards: 2 }), () => "done");
-  await it.sim.run(3000);
-  assert.match(it.cluster.reasons, /"flow" is not hosted: .*shards.*mycnet upgrade finalize/);
-  assert.match(it.cluster.reasons, /until then, leave this change out of the deploy/);
-  assert.equal(it.node.health().reports["mycnet.workflows"].blocksDeploy, true);
-  assert.equal(it.node.health().waitingFor, undefined);
-  assert.equal(await storedShards(it.node), undefined);
-  await setFormat(5);
-  await serving.whenReady();
-  assert.equal(await (await it.run.start(null)).result(), "done");
-  assert.doesNotMatch(it.cluster.reasons, /not hosted/);
-  assert.equal(await storedShards(it.node, "given-up"), undefined);
-});
-
-test("a worker is catching up while it waits for the cluster's format", async (it) => {
-  const host = (node) => node.host(workflowOf({ shards: 5 }), waitForGo);
-  host(it.node);
-  const worker = (await it.cluster.add("worker", host)).value;
-  assert.equal(worker.health().waitingFor, 'to host "flow"');
-  await it.sim.run(15_000);
-  assert.equal(worker.health().waitingFor, undefined);
-});
-
-test("a worker that stores no shards has nothing to catch up with", async (it) => {
-  const plugins = { "replication-log": { persistent: false } };
-  const cluster = Object.assign(new Cluster(it.sim, "a", plugins), { hosts: it.cluster.hosts });
-  it.sim.crash("a");
-  const worker = await cluster.add("w", (node) => node.host(workflowOf({ shards: 5 }), waitForGo));
-  assert.equal(worker.value.health().waitingFor, undefined);
-});
 
 scenario("a host with fewer shards never looks fit for a rollout", once, async (sim) => {
   let shards = 20;

@@ -1,12 +1,6 @@
 // One wait for several signals, replies, and signals that start their run.
 import assert from "node:assert/strict";
 import { z } from "zod";
-import { coordination } from "../../../plugin.ts";
-import {
-  encodeFormat,
-  formatRecord,
-  upgrade,
-} from "../../../plugins/shared/node/cluster_format.ts";
 import { logged } from "../queues/fixture.ts";
 import { flow, sleep, test, workflowOf } from "./fixture.ts";
 
@@ -136,25 +130,6 @@ test("signals start their run once, and a refused one starts nothing", async (it
   await run.signal("go", null, { start: { input: "third" } });
   assert.deepEqual(await run.result(), ["first", 3]);
   await assert.rejects(run.signal("go", null, { start: { input: 4 } }), { code: "conflict" });
-});
-
-test("what release 4 would misread waits for the upgrade to be finalized", async (it) => {
-  const { node, sim } = it;
-  await node.get(coordination).commit({ then: [{ ...formatRecord, value: encodeFormat(4) }] });
-  await sim.run(2000);
-  const run = await it.start(counter);
-  assert.match((await it.until("blocked")).reason, /run.receive needs .* finalize/);
-  const requests = [
-    () => run.request("count", 1),
-    () => run.signal("count", 1, { start: { input: null } }),
-    () => run.getStatus(),
-    () => run.subscribe().next(),
-    () => node.transaction((tx) => tx.workflow(flow, "t").start(null)),
-  ];
-  for (const request of requests) await assert.rejects(request(), { code: "not_finalized" });
-  await node.get(upgrade).finalize();
-  await it.until("waiting");
-  assert.equal(await run.request("count", 1), 1);
 });
 
 Deno.test("a reply needs a signal of its name", () => {

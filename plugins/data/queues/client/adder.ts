@@ -5,7 +5,7 @@
  */
 import { type AddedJob, CallError, type Deadline, onAbort, textOf } from "../../../../core/mod.ts";
 import { ChurnSet } from "../../../shared/collections/churn_set.ts";
-import { BatchSize, formatOfJobs, type NewJob, type QueueSettings } from "../../shared/jobs.ts";
+import { BatchSize, type NewJob, type QueueSettings } from "../../shared/jobs.ts";
 import { RecentDurations } from "../../../shared/calls/recent_durations.ts";
 import type { Connection } from "../requests/connection.ts";
 import { queueFull } from "../requests/wire.ts";
@@ -22,8 +22,6 @@ class Add {
   readonly answer: PromiseWithResolvers<AddedJob[]> = Promise.withResolvers();
   readonly jobs: readonly NewJob[];
   readonly bytes: number;
-  /** See `RequiredFormat`. */
-  readonly format: number;
   readonly sinceMs: number;
   readonly untilMs: number;
   readonly deadline: Deadline;
@@ -37,7 +35,6 @@ class Add {
   ) {
     this.jobs = jobs;
     this.bytes = bytes;
-    this.format = formatOfJobs(jobs).format;
     this.sinceMs = sinceMs;
     this.untilMs = sinceMs + timeoutMs;
     this.deadline = deadline;
@@ -130,9 +127,7 @@ export class Adder {
         this.#giveUp(add, () => this.#overloaded());
         continue;
       }
-      // A cluster that refuses one kind of add must not fail the others with it.
-      const isSameKind = add.format === (batch[0] ?? add).format;
-      if (!isSameKind || !size.tryAdd(add.jobs)) break;
+      if (!size.tryAdd(add.jobs)) break;
       this.#stopWaiting(add);
       batch.push(add);
     }

@@ -1,6 +1,6 @@
 /** Takes the jobs that sessions' handlers and transactions add. */
 import { queuesTypeName } from "../../../shared/shards/internal_types.ts";
-import { BatchSize, formatOfJobs, type JobReceiver, newJob } from "../../shared/jobs.ts";
+import { BatchSize, type JobReceiver, newJob } from "../../shared/jobs.ts";
 import type { Connection } from "../requests/connection.ts";
 import { queuesType } from "../requests/wire.ts";
 import { currentRequestId } from "../../../../core/mod.ts";
@@ -9,7 +9,6 @@ import { currentRequestId } from "../../../../core/mod.ts";
 export function jobReceiver(connection: Connection): JobReceiver {
   return {
     type: queuesTypeName,
-    requires: ({ jobs }) => formatOfJobs(jobs),
     newLimit() {
       const size = new BatchSize();
       return { tryAdd: ({ jobs }) => size.tryAdd(jobs), add: ({ jobs }) => size.add(jobs) };
@@ -24,7 +23,7 @@ export function jobReceiver(connection: Connection): JobReceiver {
       return job.id === undefined ? { ...job, randomId: connection.host.id() } : job;
     },
     async stage(queue, batch, tx) {
-      await connection.format.require(formatOfJobs(batch.jobs));
+      await connection.enable();
       return await tx.session(queuesType(), `${queue}/staged/${tx.id}`).stage(batch);
     },
   };

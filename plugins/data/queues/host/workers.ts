@@ -121,7 +121,7 @@ export class Workers {
       cancelled,
       jobs: [],
       bytes: 0,
-      nextSuspect: request.suspects?.expected,
+      nextSuspect: request.suspects.expected,
     };
     worker.poll = { ...poll, ...Promise.withResolvers() };
     worker.poll.promise.catch(() => {}); // If this step fails, the caller gets that error instead.
@@ -185,11 +185,11 @@ export class Workers {
       if (poll === undefined) continue;
       const { waits, holding, concurrency, reader, suspects } = poll.request;
       const isBusy = queue.running.byWorker.has(id) || holding.length > 0;
-      const ms = isBusy || suspects?.offered ? heartbeatMs : longPollMs;
-      poll.nextSuspect = suspects === undefined || isPaused
+      const ms = isBusy || suspects.offered ? heartbeatMs : longPollMs;
+      poll.nextSuspect = isPaused
         ? undefined
         : nextSuspects.getOrInsertComputed(reader, () => nextSuspect(queue, reader, time));
-      const hasNews = poll.jobs.length > 0 || poll.nextSuspect !== suspects?.expected;
+      const hasNews = poll.jobs.length > 0 || poll.nextSuspect !== suspects.expected;
       if (hasNews || !waits) this.#answerPoll(worker);
       else poll.held ??= this.#held.hold(poll.context, ms, () => this.#answerPoll(worker));
       if (concurrency === 0 && !isBusy && !waits) this.#workers.delete(id);
@@ -342,8 +342,8 @@ function addAssignment(poll: Poll, job: Job, input: Uint8Array): void {
 /** Stores what decides whether the loss of a worker is blamed on its jobs. */
 function noteAttempts(queue: Queue, own: ReadonlyMap<string, Job>, request: SyncRequest): void {
   const isDraining = request.concurrency === 0 || undefined;
-  if (!request.suspects?.held && !isDraining) return;
-  const waiting = new Set(request.suspects?.waiting);
+  if (!request.suspects.held && !isDraining) return;
+  const waiting = new Set(request.suspects.waiting);
   for (const [token, job] of own) {
     const attempt = job.attempt!;
     const isWaiting = waiting.has(token) || undefined;

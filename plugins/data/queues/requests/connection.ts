@@ -18,23 +18,19 @@ import {
   withoutCallContext,
 } from "../../../../core/mod.ts";
 import { formatTraceparent, Tracing } from "../../../shared/calls/tracing.ts";
-import type { RequiredFormat, Upgrade } from "../../../shared/node/cluster_format.ts";
 import { missingPlugin } from "../../../shared/node/missing_plugin.ts";
 import { queuesEnabled } from "../../../shared/shards/internal_types.ts";
 import type { Shards } from "../../shards/contract.ts";
-import { EngineClient, KnownFormat, requestMs } from "../../shards/requests/engine_client.ts";
+import { EngineClient, requestMs } from "../../shards/requests/engine_client.ts";
 import type { RequestAnswer, RequestInput } from "../../shards/requests/type_shards.ts";
-import { formatOfJobs, jobChangesFormat, queuesFormat } from "../../shared/jobs.ts";
 import { labelRequest, queuesType, type Requests } from "./wire.ts";
 
-const anyQueue: RequiredFormat = { format: queuesFormat, feature: "A queue" };
 const enableRetries = { initial: 50, cap: 1000, least: 0.5 };
 
 /** The plugins that requests go through. A reload may replace them while jobs run. */
 export interface Providers {
   readonly shards: LiveList<Shards>;
   readonly engines: LiveList<Coordination>;
-  readonly upgrades: LiveList<Upgrade>;
 }
 
 /** This node's access to all queues. */
@@ -44,12 +40,13 @@ export class Connection implements Disposable {
   readonly signal: AbortSignal;
   readonly tracing: Tracing = new Tracing();
   readonly deadlines: Deadlines;
-  /** It has no format until the full nodes are known to host the queues. */
-  readonly format: KnownFormat = new KnownFormat((required) => this.#enable(required));
   readonly #providers: Providers;
   /** The work that a drain waits for. */
   readonly #unfinished = new Set<Promise<void>>();
   #isDraining = false;
+  /** True once the full nodes are known to host the queues. */
+  #isEnabled = false;
+  #enabling: Promise<void> | undefined;
   #engineClient: EngineClient<Requests> | undefined;
 
   constructor(host: Host, providers: Providers, signal: AbortSignal) {
@@ -72,18 +69,17 @@ export class Connection implements Disposable {
     input: RequestInput<Requests[K]>,
     options: SessionCallOptions = {},
   ): Promise<RequestAnswer<Requests[K]>> {
-    const required = requiredFormat(request, input);
-    if (!this.format.has(required)) {
-      options = await this.#enableInTime(required, labelRequest(queue, request, input), options);
+    if (!this.#isEnabled) {
+      options = await this.#enableInTime(labelRequest(queue, request, input), options);
     }
     return await withoutCallContext(() => this.#client.ask(queue, request, input, options));
   }
 
   /** Returns all queues, without starting their shards if there are none. */
   async queues(options: SessionCallOptions): Promise<QueueStatus[]> {
-    if (!this.format.has(anyQueue)) {
+    if (!this.#isEnabled) {
       if (!await this.#hasMarker()) return [];
-      await orAborted(this.format.require(anyQueue), options.signal ?? this.signal);
+      this.#isEnabled = true;
     }
     const all = await withoutCallContext(() => this.#client.askAll("queues", null, options));
     return all.flat().sort((a, b) => a.name < b.name ? -1 : 1);
@@ -114,23 +110,23 @@ export class Connection implements Disposable {
     this.deadlines[Symbol.dispose]();
   }
 
-  /** Has the full nodes host the queues. @throws `not_finalized`; the coordination engine's errors. */
-  async #enable({ format, feature }: RequiredFormat): Promise<void> {
-    const hasMarker = await this.#hasMarker();
-    if (!hasMarker || format > queuesFormat) {
-      await this.#first(this.#providers.upgrades, "mycnet.upgrade").require(format, feature);
-    }
-    if (!hasMarker) {
-      await this.#engine.commit({ then: [{ ...queuesEnabled, value: new Uint8Array() }] });
-    }
+  /** Has the full nodes host the queues. @throws the coordination engine's errors. */
+  async enable(): Promise<void> {
+    if (this.#isEnabled) return;
+    this.#enabling ??= withoutCallContext(() => this.#storeMarker())
+      .finally(() => this.#enabling = undefined);
+    await this.#enabling;
   }
 
-  /** Tries `#enable` until a request's timeout. Returns its options with the time that is left. */
-  async #enableInTime(
-    required: RequiredFormat,
-    label: string,
-    options: SessionCallOptions,
-  ): Promise<SessionCallOptions> {
+  async #storeMarker(): Promise<void> {
+    if (!await this.#hasMarker()) {
+      await this.#engine.commit({ then: [{ ...queuesEnabled, value: new Uint8Array() }] });
+    }
+    this.#isEnabled = true;
+  }
+
+  /** Tries `enable` until a request's timeout. Returns its options with the time that is left. */
+  async #enableInTime(label: string, options: SessionCallOptions): Promise<SessionCallOptions> {
     const { host } = this;
     const timeoutMs = parseDuration(options.timeout ?? requestMs);
     const untilMs = host.now() + timeoutMs;
@@ -140,7 +136,7 @@ export class Connection implements Disposable {
     let problem = "the coordination store does not answer";
     for (let failures = 0; !signal.aborted; failures++) {
       try {
-        await orAborted(this.format.require(required), signal);
+        await orAborted(this.enable(), signal);
         return { ...options, timeout: Math.max(1, Math.ceil(untilMs - host.now())) };
       } catch (error) {
         if (signal.aborted) break;
@@ -182,22 +178,6 @@ export class Connection implements Disposable {
       name,
       `queues need the ${name} plugin, or one in its place`,
     );
-  }
-}
-
-function requiredFormat(request: keyof Requests, input: unknown): RequiredFormat {
-  switch (request) {
-    case "add":
-      return formatOfJobs((input as RequestInput<Requests["add"]>).groups.flat());
-    case "submit":
-      return { format: jobChangesFormat, feature: "Adding a job at the admin endpoint" };
-    case "bulk":
-      return { format: jobChangesFormat, feature: "Changing jobs in bulk" };
-    case "delete":
-    case "destroy":
-      return { format: jobChangesFormat, feature: "Deleting jobs" };
-    default:
-      return anyQueue;
   }
 }
 

@@ -91,8 +91,7 @@ export interface SyncRequest {
   readonly overdue?: readonly (readonly [token: string, id: string])[] | undefined;
   /** True if the host should hold the request until it has news. */
   readonly waits: boolean;
-  /** Absent from a worker of release 4, which gets one suspect at a time. */
-  readonly suspects?: SuspectReport | undefined;
+  readonly suspects: SuspectReport;
 }
 
 /** An attempt that a worker is to run. */
@@ -327,8 +326,7 @@ function syncSchema(settings: z.ZodType): z.ZodType {
     progress: z.array(z.tuple([token, bytes(queueLimits.progressBytes)])),
     overdue: z.array(z.tuple([token, z.string().max(queueLimits.nameBytes)])).optional(),
     waits: z.boolean(),
-    suspects: z.object({ held: count, offered: isolation, expected: isolation, waiting })
-      .optional(),
+    suspects: z.object({ held: count, offered: isolation, expected: isolation, waiting }),
   });
 }
 

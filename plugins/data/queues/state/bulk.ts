@@ -54,13 +54,13 @@ export interface Cursor {
   readonly bound: number;
 }
 
-/** Reads a cursor. One without a bound starts a walk, or is from release 4. */
+/** Reads a cursor. One without a bound starts a walk. */
 export function parseCursor(text: string, { meta }: Queue): Cursor {
   const [, after = text, bound = meta.sequence] = /^(.*)~(\d+)$/s.exec(text) ?? [];
   return { after, bound: Number(bound) };
 }
 
-/** Reverses {@linkcode parseCursor}. For release 4, the result sorts just after `after`. */
+/** Reverses {@linkcode parseCursor}. */
 export function formatCursor({ after, bound }: Cursor): string {
   return `${after}~${bound}`;
 }

@@ -56,7 +56,7 @@ export interface Attempt {
   readonly worker: WorkerRef;
   /** The number of the request whose answer has the job. */
   readonly request: number;
-  /** The job's position and time in the index that it came from. Release 4 stores neither. */
+  /** The job's position and time in the index that it came from. Older rows have neither. */
   turn?: number | undefined;
   since?: number | undefined;
   /** The `EngineShard.history` in which it started. */

@@ -9,7 +9,7 @@ const refusedDelayMs = 10_000;
 
 /** An attempt that has ended without a result. */
 export interface Failure extends Omit<FailureRecord, "node" | "at"> {
-  /** Set if the handler has asked for a later run. Release 4 takes that as a plain failure. */
+  /** Set if the handler has asked for a later run. */
   readonly later?: RetryLater | undefined;
 }
 

@@ -98,7 +98,7 @@ export class Queue {
   /** True if a job has failed because it kills its worker. */
   isSetAside(id: string): boolean {
     if (!this.meta.setAside?.includes(id)) return false;
-    // A primary of release 4 does not keep the list.
+    // The list in an older row may be out of date.
     const job = this.jobs.get(id);
     return job !== undefined && stateOf(job) === "failed" && isSuspect(job);
   }

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import fc from "fast-check";
 import type { JobState } from "../../../../core/contracts/queues.ts";
-import { BundledRows, bundlesFormat } from "../../shards/engines/bundles.ts";
+import { BundledRows } from "../../shards/engines/bundles.ts";
 import { FakeShardRows } from "../../shards/engines/fakes.ts";
 import { type NewJob, priorities, type QueueSettings, settingsOf } from "../../shared/jobs.ts";
 import { Table } from "../../shards/engines/table.ts";
@@ -45,7 +45,6 @@ class Comparison {
   readonly #ids = new Set<string>();
   #queue: Queue;
   #tokens = 0;
-  #format = bundlesFormat - 1;
 
   constructor(settings: QueueSettings) {
     this.#settings = settings;
@@ -65,6 +64,7 @@ class Comparison {
     const token = this.#tokens++;
     const worker = { id: `worker ${token % 2}`, node: "n", generation: 1, silenceMs: 1000 };
     const job = startJob(this.#queue, { token: `${token}`, worker, request: 1 }, {
+      suspects: { held: 0 },
       reader: "v1",
       version: 1,
     }, this.model.time);
@@ -101,10 +101,6 @@ class Comparison {
     this.#queue.flush();
   }
 
-  finalize(): void {
-    this.#format = bundlesFormat;
-  }
-
   reopen(): void {
     this.flush();
     this.#queue = this.#open();
@@ -126,7 +122,7 @@ class Comparison {
   }
 
   #open(): Queue {
-    const rows = new BundledRows(this.rows, queueBundling, () => this.#format);
+    const rows = new BundledRows(this.rows, queueBundling);
     return new Queue(new Table(rows, "mail", [jobLayout]), this.#settings);
   }
 }
@@ -150,7 +146,6 @@ const anyOperations = fc.array(
     operation(3, "advance", fc.constantFrom(0, 999, 1000, 3000, 5000)),
     operation(2, "flush"),
     operation(1, "reopen"),
-    operation(2, "finalize"),
   ),
   { maxLength: 80, size: "max" },
 );

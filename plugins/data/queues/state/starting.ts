@@ -2,7 +2,7 @@
 import { type Isolation, isolationOf } from "../../../shared/calls/suspects.ts";
 import { priorities } from "../../shared/jobs.ts";
 import { refuseJob } from "./ending.ts";
-import { type Attempt, isSuspect, type Job, type Jobs, positionOf } from "./jobs.ts";
+import { type Attempt, type Job, type Jobs, positionOf } from "./jobs.ts";
 import { isSuspectIndex, readyIndexes } from "./keys.ts";
 import { newerVersionReason } from "./outcome.ts";
 import type { Queue } from "./queue.ts";
@@ -25,7 +25,7 @@ export interface Taker {
   /** See `SyncRequest.reader`. */
   readonly reader: string;
   readonly version: number;
-  readonly suspects?: SuspectReport | undefined;
+  readonly suspects: SuspectReport;
 }
 
 /**
@@ -40,7 +40,7 @@ export function startJob(
   time: number,
 ): Job | "skipped" | undefined {
   const { jobs, meta } = queue;
-  const { reader, version, suspects } = taker;
+  const { reader, version } = taker;
   if (!mayStart(queue, time)) return undefined;
   const index = indexForWorker(queue, attempt.worker.id, taker);
   if (index === undefined) return undefined;
@@ -59,7 +59,7 @@ export function startJob(
     return "skipped";
   }
   meta.window = afterStart(meta.window, meta.settings, time);
-  attempt.isolation = suspects && isolationOfJob(queue, job);
+  attempt.isolation = isolationOfJob(queue, job);
   attempt.history = queue.history;
   job.attempts++;
   job.progress = undefined;
@@ -89,8 +89,7 @@ function indexForWorker(
   { reader, suspects }: Taker,
 ): string | undefined {
   // A worker must first hear of a suspect, or other jobs would always take its turn.
-  const isUninformed = suspects !== undefined && suspects.expected === undefined;
-  if (isUninformed) {
+  if (suspects.expected === undefined) {
     const index = firstIndex(queue.jobs, reader, () => true);
     return index === undefined || isSuspectIndex(index) ? undefined : index;
   }
@@ -100,17 +99,12 @@ function indexForWorker(
 }
 
 /** True if a worker may start the first suspect of an index. */
-function hasSlot(
-  queue: Queue,
-  worker: string,
-  report: SuspectReport | undefined,
-  index: string,
-): boolean {
-  if (report !== undefined && report.offered === undefined) return false;
+function hasSlot(queue: Queue, worker: string, report: SuspectReport, index: string): boolean {
+  if (report.offered === undefined) return false;
   const running = [...queue.running.byWorker.get(worker)?.values() ?? []]
-    .filter((it) => report === undefined ? isSuspect(it) : it.attempt!.isolation);
-  if (running.length > (report?.held ?? 0)) return false;
-  return report?.offered !== "limited" ||
+    .filter((it) => it.attempt!.isolation);
+  if (running.length > report.held) return false;
+  return report.offered !== "limited" ||
     isolationOfJob(queue, queue.jobs.first(index)!) === "limited";
 }
 

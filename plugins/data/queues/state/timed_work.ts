@@ -48,7 +48,7 @@ export function deleteOldestJob(
 function retentionOf(settings: QueueSettings, state: FinishedState): Retention {
   const { keepCount: count, keepMs: ms, keepFailed } = settings;
   if (state !== "failed") return { count, ms };
-  // The settings of release 4 do not say whether the count is only the default.
+  // Older stored settings do not say whether the count is only the default.
   return keepFailed ?? { count: count === usualKeepCount ? undefined : count, ms };
 }
 

@@ -5,7 +5,6 @@ import {
   MycnetError,
   option,
   parseDuration,
-  type ReplicationLog,
   type SessionBulk,
   type SessionBulkOptions,
   type SessionBulkReport,
@@ -15,7 +14,6 @@ import {
   validateStrictly,
 } from "../../../../core/mod.ts";
 import { keyPart } from "../requests/collection.ts";
-import { finalizedOpener } from "../requests/finalized.ts";
 import { entryOf } from "../requests/listing.ts";
 import { inVersion } from "../requests/state_conversion.ts";
 import type { SessionShards } from "../requests/states.ts";
@@ -50,14 +48,12 @@ const selectionRules = { prefix: keyPart, index: option.string, where: option.ob
 /** The dependencies of bulk operations. */
 export interface BulkDependencies {
   readonly host: Host;
-  readonly log: ReplicationLog;
   readonly open: OpenShards<BulkShards>;
   /** Returns the filter for conditions on a declared index. @throws `invalid_argument`. */
   readonly filterOf?: (
     definition: SessionDefinition,
     index: string,
     conditions: object,
-    dryRun: boolean | undefined,
   ) => IndexFilter;
 }
 
@@ -76,7 +72,7 @@ export function bulkOf(dependencies: BulkDependencies, definition: SessionDefini
       if (typeof update !== "function") {
         throw invalidOption("updateMany", "the second argument must be a function");
       }
-      const selection = selectionOf(dependencies, "updateMany", definition, given, options);
+      const selection = selectionOf(dependencies, "updateMany", definition, given);
       const plan: BulkChange["plan"] = (key, state) => planUpdate(definition, update, key, state);
       return runOperation(
         dependencies,
@@ -88,7 +84,7 @@ export function bulkOf(dependencies: BulkDependencies, definition: SessionDefini
     },
     deleteMany(given, options = {}) {
       validateStrictly("deleteMany", options, { ...rules, eraseHistory: option.boolean });
-      const selection = selectionOf(dependencies, "deleteMany", definition, given, options);
+      const selection = selectionOf(dependencies, "deleteMany", definition, given);
       return runOperation(dependencies, definition, "delete", options, async (run) => {
         const pages = pagesToDelete(run, selection, options.eraseHistory ?? false);
         for await (const { sessions } of pages) {
@@ -118,7 +114,6 @@ function selectionOf(
   method: string,
   definition: SessionDefinition,
   given: SessionSelection,
-  { dryRun }: SessionBulkOptions,
 ): Selection {
   validateStrictly<{ prefix?: unknown; index?: unknown; where?: unknown }>(
     method,
@@ -135,7 +130,7 @@ function selectionOf(
     if (unset !== undefined) {
       throw invalidOption(method, `the condition "${unset[0]}" has an undefined value`);
     }
-    return { prefix: prefix ?? "", index: filterOf(definition, index, where ?? {}, dryRun) };
+    return { prefix: prefix ?? "", index: filterOf(definition, index, where ?? {}) };
   }
   if (prefix !== undefined && where === undefined) return { prefix };
   throw invalidOption(
@@ -145,7 +140,7 @@ function selectionOf(
 }
 
 async function runOperation(
-  { host, log, open }: BulkDependencies,
+  { host, open }: BulkDependencies,
   definition: SessionDefinition,
   name: BulkOperation["name"],
   options: SessionBulkOptions & Pick<BulkOperation, "eraseHistory">,
@@ -153,10 +148,7 @@ async function runOperation(
 ): Promise<SessionBulkReport> {
   const { signal, dryRun = false, eraseHistory, onProgress } = options;
   const timeoutMs = parseDuration(options.timeout ?? defaultTimeoutMs);
-  const shards = await finalizedOpener("a bulk change", log, open)(definition.name, {
-    signal,
-    timeoutMs,
-  });
+  const shards = await open(definition.name, { signal, timeoutMs });
   const id = host.id();
   const tally = new BulkTally();
   const unknownFields = name === "import" ? "report" : undefined;

@@ -35,7 +35,7 @@ export interface BulkOperation {
   readonly name: "update" | "delete" | "import";
   readonly dryRun: boolean;
   readonly eraseHistory?: boolean | undefined;
-  /** Since release 7. What to do about fields that the schema does not know. Default: keep them. */
+  /** What to do about fields that the schema does not know. Default: keep them. */
   readonly unknownFields?: "report" | "refuse" | undefined;
 }
 
@@ -83,9 +83,9 @@ export class BulkTally {
 
 /** The requests, by name. */
 export interface BulkRequests {
-  /** Changes sessions without a handler. Release 6 adds it. */
+  /** Changes sessions without a handler. */
   writeSessions(input: WriteBatch): WriteResult[];
-  /** Returns what `describeState` does, as JSON. Release 7 adds it. */
+  /** Returns what `describeState` does, as JSON. */
   stateSchema(input: null): { stateVersion: number; schema: string };
 }
 

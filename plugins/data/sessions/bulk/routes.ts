@@ -9,8 +9,6 @@ import {
 import { decodeState } from "../../../shared/encoding/stored_state.ts";
 import { readChecked } from "../../../shared/http/body.ts";
 import { type AdminRouteInput, typedGroup, typedRoute } from "../../../shared/http/router.ts";
-import { notFinalized } from "../../../shared/node/cluster_format.ts";
-import { finalizedOpener } from "../requests/finalized.ts";
 import type { SessionShards } from "../requests/states.ts";
 import { concurrentShards } from "../../shards/requests/client.ts";
 import type { ListedSession } from "../../shards/requests/requests.ts";
@@ -36,8 +34,6 @@ const exportLines = 8192;
 const exportBytes = 4 * 1024 * 1024;
 /** Fits the largest state with every character escaped. */
 const maxImportBytes = 32 * 1024 * 1024;
-/** The format from which all hosts describe their schema, and can refuse unknown fields. */
-const strictImportFormat = 7;
 
 const flag = () => z.stringbool().default(false);
 const operation = () => ({
@@ -79,30 +75,21 @@ export type FindFilter = (
 ) => Promise<IndexFilter>;
 
 /** Returns the routes. */
-export function sessionBulkRoutes({ host, log, open }: BulkDependencies, findFilter?: FindFilter) {
+export function sessionBulkRoutes({ host, open }: BulkDependencies, findFilter?: FindFilter) {
   const path = "/api/v1/sessions";
-  const openFinalized = finalizedOpener("a bulk change", log, open);
-  const shardsFor = (
-    { params, visitor, request: { signal } }: AdminRouteInput,
-    opener = openFinalized,
-  ) => opener(params.type, { signal, by: visitor.name, timeoutMs: shardMs });
-  const strictShardsFor = async (input: AdminRouteInput) => {
-    const shards = await shardsFor(input);
-    const { format = strictImportFormat } = log.routes(shards.type);
-    if (format >= strictImportFormat) return shards;
-    throw notFinalized(strictImportFormat, "importing a file that is not an export");
-  };
+  const shardsFor = ({ params, visitor, request: { signal } }: AdminRouteInput) =>
+    open(params.type, { signal, by: visitor.name, timeoutMs: shardMs });
   return typedGroup(path, [
     typedRoute("GET", `${path}/:type/export`, {
       summary: "Returns the next sessions with their timers, in the form that an import takes.",
       scope: "operate",
       query: exportQuery,
-      handler: async (input) => exportSome(await shardsFor(input, open), input.query),
+      handler: async (input) => exportSome(await shardsFor(input), input.query),
     }),
     typedRoute("GET", `${path}/:type/state-schema`, {
       summary: "Returns the schema of a type's state, by which an import reads cells.",
       scope: "operate",
-      handler: async (input) => oldestSchema(await strictShardsFor(input)),
+      handler: async (input) => oldestSchema(await shardsFor(input)),
     }),
     typedRoute("POST", `${path}/:type/import`, {
       summary: "Creates a session for each line of JSON, and returns the outcome of each.",
@@ -113,7 +100,7 @@ export function sessionBulkRoutes({ host, log, open }: BulkDependencies, findFil
         const { id, dryRun, overwrite, unknownFields } = input.query;
         const { lines } = await readChecked(input.request, importBody);
         const writer = new BulkWriter(
-          unknownFields === "refuse" ? await strictShardsFor(input) : await shardsFor(input),
+          await shardsFor(input),
           { id, name: "import", dryRun, unknownFields },
           host.id(),
           shardMs,

@@ -37,7 +37,7 @@ import type { Term } from "../../shards/term/term.ts";
 import type { Staging } from "../../shards/transactions/staging.ts";
 import { type Admission, admitAll } from "./admission.ts";
 import { GrowthCredit } from "./growth_credit.ts";
-import { decodeOutcome, encodeError, encodeResult, outcomesFormat } from "./stored_outcomes.ts";
+import { decodeOutcome, encodeError, encodeResult } from "./stored_outcomes.ts";
 
 /** How long an idempotency key is remembered, in ms. */
 export const idempotencyMs: number = 10 * 60_000;
@@ -323,7 +323,7 @@ export class Calls {
     if (record !== undefined && record.state.length >= largeStateBytes) this.#saveForBackup(key);
     const effects = new Effects(record?.timers ?? []);
     const invocation = { key, method, input, call: context, record, effects };
-    const keepsOutcome = context.sessionCall.isPipelined && this.#type.format() >= outcomesFormat;
+    const keepsOutcome = context.sessionCall.isPipelined;
     let outcome: Eventual<Outcome>;
     try {
       outcome = this.run(invocation, context);

@@ -14,9 +14,6 @@ import {
   partsOf,
 } from "../../../../core/mod.ts";
 
-/** The cluster's format from which receipts may hold errors. */
-export const outcomesFormat = 4;
-
 const errorMarker = 0xc1;
 /** A larger outcome costs more to replicate than the next call's wait. */
 const maxOutcomeBytes = 1024;

@@ -27,7 +27,6 @@ import {
   validateOptions,
   type WorkflowDefinition,
 } from "../../../../core/mod.ts";
-import { notFinalized } from "../../../shared/node/cluster_format.ts";
 import { SentMessages } from "../../shards/outbox/outbox_rows.ts";
 import {
   openOutbox,
@@ -38,7 +37,7 @@ import {
 import { checkLimit } from "../../shards/rows/limits.ts";
 import { addJobInHandler } from "../../shared/jobs.ts";
 import { runInHandler, type RunSender } from "../../shared/run_messages.ts";
-import { scheduleOf, timerPolicyFormat, timerRules } from "./timer_rules.ts";
+import { scheduleOf, timerRules } from "./timer_rules.ts";
 
 /** A handler's changes besides those to the state. */
 export class Effects {
@@ -66,8 +65,6 @@ export interface DraftOwner {
   readonly definition: SessionDefinition;
   readonly host: Pick<Host, "wallTime" | "log">;
   readonly receivers: Iterable<OutboxReceiver>;
-  /** Returns the cluster's format. */
-  format(): number;
 }
 
 /** The call and the session that a draft is for. */
@@ -183,7 +180,6 @@ export class Draft
       throw new TypeError(`setTimer: ${this.service} has no method "${method}"`);
     }
     const { due, policy } = scheduleOf(timer, this.#owner.host.wallTime());
-    if (policy) this.#checkFormat(timerPolicyFormat, "A timer with every or attempts");
     const bytes = encode(input, "input");
     checkLimit("the timer", name.length + bytes.length, sessionLimits.timerBytes, "bytes");
     const others = effects.timers.filter((it) => it[0] !== name);
@@ -217,8 +213,6 @@ export class Draft
       send: (destination, message) => {
         const effects = this.#open(operation);
         const receiver = receiverOf(receivers, destination);
-        const { format, feature } = receiver.requires(message);
-        this.#checkFormat(format, feature);
         effects.sent ??= new SentMessages();
         effects.sent.add(receiver, destination, message);
       },
@@ -229,12 +223,6 @@ export class Draft
     const effects = this.#open("delete");
     effects.deleted = true;
     if (options?.eraseHistory) effects.erasesHistory = true;
-  }
-
-  #checkFormat(format: number, feature: string): void {
-    if (this.#owner.format() >= format) return;
-    const { code, message } = notFinalized(format, feature);
-    throw new CallError(code, message);
   }
 
   #open(what: string): Effects {

@@ -37,7 +37,6 @@ import {
   strippedFields,
   withStoredFields,
 } from "../../../shared/encoding/unknown_fields.ts";
-import { baseFormat } from "../../../shared/node/cluster_format.ts";
 import type {
   ConvertedState,
   ConvertInput,
@@ -116,8 +115,6 @@ export type StandardHandler = (type: SessionType, input: unknown, draft: Draft) 
 /** What a session type needs of the node. */
 export interface TypeDependencies {
   readonly host: Host;
-  /** Returns the cluster's format. */
-  readonly format: () => number;
   readonly receivers?: Iterable<OutboxReceiver>;
   readonly indexing?: StateIndexing;
   /** The handlers of the methods that every table has. */
@@ -156,8 +153,6 @@ export class SessionType implements ShardType {
   readonly definition: SessionDefinition;
   readonly host: Host;
   readonly methods: ReadonlyMap<string, SessionMethod>;
-  /** Returns the cluster's format. */
-  readonly format: () => number;
   readonly receivers: Iterable<OutboxReceiver>;
   readonly indexing: StateIndexing | undefined;
   /** Tells hosts apart whose `migrate` has another source text. */
@@ -170,13 +165,12 @@ export class SessionType implements ShardType {
   constructor(
     definition: SessionDefinition,
     handlers: AnyHandlers,
-    { host, format, receivers = [], indexing, standardHandlers }: TypeDependencies,
+    { host, receivers = [], indexing, standardHandlers }: TypeDependencies,
   ) {
     const { stateVersion = 1, expireAfter } = definition.session;
     this.name = definition.name;
     this.definition = definition;
     this.host = host;
-    this.format = format;
     this.receivers = receivers;
     this.#handlers = handlers;
     this.#version = stateVersion;
@@ -278,8 +272,7 @@ export class SessionType implements ShardType {
     else {
       const { timers } = effects;
       const stateVersion = this.#version;
-      const changedAt = this.format() > baseFormat ? time : 0;
-      rows.push(this.write(key, { stateVersion, state, usedAt, timers, events, changedAt }));
+      rows.push(this.write(key, { stateVersion, state, usedAt, timers, events, changedAt: time }));
     }
     return rows;
   }

@@ -10,8 +10,6 @@ import {
 import { isCulprit, lossLimits } from "../../../shared/calls/suspects.ts";
 import { lossesOf } from "../../shards/rows/stored_timers.ts";
 
-/** The format that stores a timer's policy. Release 3 would ignore it. */
-export const timerPolicyFormat = 4;
 /** The delays before a failed timer runs again. */
 export const timerBackoff = { initial: 1000, cap: 5 * 60_000, least: 0.5 } as const;
 /** A session with a parked timer comes due this often, so that every primary learns of it, in ms. */

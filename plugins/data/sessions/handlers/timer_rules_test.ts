@@ -8,7 +8,7 @@ import { afterFailure } from "./timer_rules.ts";
 Deno.test("a misspelled option of a timer is refused", () => {
   const methods = { tick: { input: z.void(), output: z.void() } };
   const definition = defineSession("clock", { version: 1, state: z.int(), methods });
-  const owner = { definition, host: fakeHost(), format: () => Infinity };
+  const owner = { definition, host: fakeHost() };
   const draft = new Draft(owner, { method: "tick" }, { key: "k", effects: new Effects([]) });
   assert.throws(() => draft.setTimer("t", { method: "tick", after: 1, evry: 1 }), /mean "every"/);
 });

@@ -13,7 +13,6 @@ import {
   validateStrictly,
 } from "../../../../core/mod.ts";
 import { runUndo } from "../../../shared/views/undo_views.ts";
-import { finalizedOpener } from "../requests/finalized.ts";
 import { defaultTimeoutMs } from "../../shards/requests/client.ts";
 import type { OpenShards } from "../../shards/requests/type_shards.ts";
 import { historyEntryOf } from "./entries.ts";
@@ -31,9 +30,8 @@ const revertRules = { ...queryRules, before: option.boolean };
 /** Starts the client. */
 export function startHistoryClient(
   scope: HistoryScope,
-  openAny: OpenShards<HistoryShards>,
+  open: OpenShards<HistoryShards>,
 ): Required<Pick<Sessions, "historyOf" | "follow">> {
-  const open = finalizedOpener("the history", scope.needs.log, openAny);
   const follower = new Follower(scope, open);
   return {
     historyOf: (definition) => Promise.resolve(historyOf(scope.host, open, definition)),

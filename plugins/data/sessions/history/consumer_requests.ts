@@ -1,7 +1,5 @@
-/** What the primary of a shard does about single keys of a consumer. Release 7 adds it. */
+/** What the primary of a shard does about single keys of a consumer. */
 
-/** The format from which keys are set aside. Release 6 would forget them. */
-export const setAsideFormat = 7;
 /** The most keys that a consumer sets aside in one shard. */
 export const maxSetAside = 100;
 /** The most characters that are stored of a reason. */

@@ -1,11 +1,7 @@
 /** The admin routes for the keys that a consumer sets aside. */
 import { z } from "zod";
-import type { ReplicationLog } from "../../../../core/mod.ts";
 import { type AdminRouteInput, typedGroup, typedRoute } from "../../../shared/http/router.ts";
-import { notFinalized } from "../../../shared/node/cluster_format.ts";
-import { finalizedOpener } from "../requests/finalized.ts";
 import type { OpenShards } from "../../shards/requests/type_shards.ts";
-import { setAsideFormat } from "./consumer_requests.ts";
 import { shardOfValidKey } from "./operations.ts";
 import type { HistoryShards } from "./requests.ts";
 
@@ -16,15 +12,10 @@ const consumerQuery = z.lazy(() => z.strictObject({ name: z.string() }));
 const keyQuery = z.lazy(() => z.strictObject({ name: z.string(), key: z.string() }));
 
 /** Returns the routes that list such keys, and add one. */
-export function consumerRoutes(log: ReplicationLog, openAny: OpenShards<HistoryShards>) {
+export function consumerRoutes(open: OpenShards<HistoryShards>) {
   const path = "/api/v1/sessions";
-  const open = finalizedOpener("the history", log, openAny);
-  const shardsFor = async ({ params: { type }, visitor, request: { signal } }: AdminRouteInput) => {
-    const shards = await open(type, { signal, by: visitor.name, timeoutMs: shardMs });
-    const { format = setAsideFormat } = log.routes(type);
-    if (format < setAsideFormat) throw notFinalized(setAsideFormat, "setting a key aside");
-    return shards;
-  };
+  const shardsFor = ({ params, visitor, request: { signal } }: AdminRouteInput) =>
+    open(params.type, { signal, by: visitor.name, timeoutMs: shardMs });
   return typedGroup(path, [
     typedRoute("GET", `${path}/:type/consumer/set-aside`, {
       summary: "Lists the keys that a consumer has set aside, with the reasons.",

@@ -42,7 +42,7 @@ export function startHistory(
   const hosted = new Set<TypeHistory>();
   const histories = (): TypeHistory[] => [...hosted];
   const diskUse = own(new HistoryDiskUse({ host, stores, disk, histories }));
-  contribute(adminRoutes, consumerRoutes(log, open));
+  contribute(adminRoutes, consumerRoutes(open));
   contribute(adminRoutes, historyRoutes(host, log, open));
   contribute(metricFamilies, lagMetric(histories));
   contribute(applicationSources, historySource(log, open));

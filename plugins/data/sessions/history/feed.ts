@@ -51,8 +51,6 @@ export interface FeedDependencies {
   readonly signal: AbortSignal;
   readonly isFromStart: boolean;
   readonly clusterId: FollowContext["clusterId"];
-  /** Returns the cluster's format. */
-  format(): number;
   /** Aborts the signal, and has a new listing start. */
   restart(): void;
   /** Aborts the signal, and lets the next candidate run the consumer. */
@@ -226,7 +224,7 @@ export class Feed {
     for (const [key, cause] of refusals) {
       const shard = this.shards[this.#dependencies.shards.shardOf(key)];
       // An operator may have taken the last place meanwhile.
-      shard.setAside.checkRoom([key], this.#dependencies.format(), cause);
+      shard.setAside.checkRoom([key], cause);
       this.#setAside(shard, key, cause);
       shard.mustStore = true;
     }
@@ -306,7 +304,7 @@ export class Feed {
     batch: readonly FeedItem[] | undefined,
     refusals: Map<string, unknown>,
   ): FollowContext {
-    const { claim: { epoch }, claims: { listing }, shards, format } = this.#dependencies;
+    const { claim: { epoch }, claims: { listing }, shards } = this.#dependencies;
     const { signal, isFromStart, restart, clusterId } = this.#dependencies;
     const handled: FollowContext["handled"] = () => ({
       counts: this.shards.map((it) => it.handled),
@@ -324,7 +322,7 @@ export class Feed {
       const shard = shards.shardOf(key);
       const keys = [...new Set(refusals.keys()).add(key)];
       const ofShard = keys.filter((it) => shards.shardOf(it) === shard);
-      this.shards[shard].setAside.checkRoom(ofShard, format(), cause);
+      this.shards[shard].setAside.checkRoom(ofShard, cause);
       refusals.set(key, cause);
     };
     return { listing, isFromStart, epoch, signal, restart, clusterId, handled, setAside };

@@ -3,7 +3,6 @@ import {
   abortSafely,
   anySignal,
   backOff,
-  codeOf,
   type Consumer,
   errorFields,
   type HealthReport,
@@ -18,7 +17,6 @@ import {
 } from "../../../../core/mod.ts";
 import { joinProblems } from "../../../shared/node/join_problems.ts";
 import { layoutId, layoutsOf } from "../../../shared/shards/layout.ts";
-import { untilFinalized } from "../requests/finalized.ts";
 import type { OpenShards } from "../../shards/requests/type_shards.ts";
 import { claimShards, type ShardClaims } from "./claims.ts";
 import { clusterInstanceId } from "./cluster_instance.ts";
@@ -105,10 +103,6 @@ export class Follower {
           this.#noteFailure(running, { error });
         }
         if (attempts >= maxRetries && isFaultOfNode(error)) running.resign();
-        if (attempts >= quietAttempts && codeOf(error) === "not_finalized") {
-          await untilFinalized(needs.log.routes(definition.name), signal);
-          attempts = 0;
-        }
       }
       await backOff(host, retries, attempts, signal);
     }
@@ -151,7 +145,6 @@ export class Follower {
       isFromStart,
       onFailure,
       restart,
-      format: () => needs.log.routes(type).format ?? Infinity,
       clusterId: () => this.#readClusterId(signal),
       onSetAside: (key, cause) => this.#noteSetAside(running, key, cause),
     });

@@ -37,8 +37,7 @@ export async function undoSome(
   const untilMs = host.now() + stepMs;
   while (shard < shards.all.length && host.now() < untilMs) {
     const page = await shards.ask(shard, "undo", { ...request, id, after });
-    // Release 6 restores no timers, and does not say which of its sessions had been deleted.
-    counts = addUndoCounts(counts, { ...page, unknownTimers: page.unknownTimers ?? page.undone });
+    counts = addUndoCounts(counts, page);
     after = page.next ?? 0;
     if (page.next === undefined) shard++;
   }

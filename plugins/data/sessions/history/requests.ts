@@ -8,11 +8,6 @@ import type { SessionShards, VersionedState } from "../requests/states.ts";
 import type { HostAsker, ShardAsker } from "../../shards/requests/type_shards.ts";
 import type { ConsumerRequests, CurrentSession, SetAsideKey } from "./consumer_requests.ts";
 
-/** The cluster's format from which shards keep histories. */
-export const historyFormat = 6;
-/** The format from which a deletion records the timers of its session. */
-export const deletedTimersFormat = 7;
-
 /** A change as it is stored. */
 export type HistoryRow = readonly [position: number, value: Uint8Array];
 
@@ -26,7 +21,7 @@ export interface RecordedChange {
   readonly after: VersionedState | undefined;
   /** True if it has erased the earlier changes of its key. */
   readonly erases: boolean;
-  /** The timers that a deletion has removed. Undefined for other changes, and before format 7. */
+  /** The timers that a deletion has removed. Undefined for other changes, and in older rows. */
   readonly timers?: readonly StoredTimer[] | undefined;
 }
 
@@ -92,7 +87,7 @@ export interface FeedPage {
 export interface HistoryStatus {
   /** 0 if no history is kept. */
   readonly retentionMs: number;
-  /** The estimated size of one copy of the changes. Release 6 reports none. */
+  /** The estimated size of one copy of the changes. */
   readonly bytes?: number | undefined;
   readonly consumers: readonly ConsumerStatus[];
 }
@@ -120,10 +115,9 @@ export interface HistoryRequests extends ConsumerRequests, ErasureRequests {
   undo(
     input: { id: string; target: string; after: number; dryRun: boolean },
   ): UndoCounts & { next?: number | undefined };
-  /** Release 6 gives no result. */
   revert(
     input: { id: string; key: string; position: number; before: boolean },
-  ): Pick<UndoReport, "unknownTimers"> | undefined;
+  ): Pick<UndoReport, "unknownTimers">;
 
   /** Takes a consumer over. With `listing`, it starts from the beginning. */
   claimConsumer(input: ConsumerClaim & { listing?: string | undefined }): ConsumerProgress | null;
@@ -138,7 +132,7 @@ export interface HistoryRequests extends ConsumerRequests, ErasureRequests {
 
 /** The requests that go to a host. */
 export interface HistoryHostRequests {
-  /** Deletes the file that holds room for shortening a history. Release 7 adds it. */
+  /** Deletes the file that holds room for shortening a history. */
   releaseBallast(input: null): void;
 }
 

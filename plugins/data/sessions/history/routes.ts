@@ -9,7 +9,6 @@ import {
 } from "../../../../core/mod.ts";
 import { storedJson } from "../../../shared/backup/json.ts";
 import { type AdminRouteInput, typedGroup, typedRoute } from "../../../shared/http/router.ts";
-import { finalizedOpener } from "../requests/finalized.ts";
 import { runningSchemas } from "../schema/host_schemas.ts";
 import type { OpenShards } from "../../shards/requests/type_shards.ts";
 import { shardOfValidKey, undoSome } from "./operations.ts";
@@ -50,9 +49,8 @@ const trimQuery = z.lazy(() =>
 const consumerQuery = z.lazy(() => z.strictObject({ name: z.string() }));
 
 /** Returns the routes that show, undo and drop the history of a type. */
-export function historyRoutes(host: Host, log: ReplicationLog, openAny: OpenShards<HistoryShards>) {
+export function historyRoutes(host: Host, log: ReplicationLog, open: OpenShards<HistoryShards>) {
   const path = "/api/v1/sessions";
-  const open = finalizedOpener("the history", log, openAny);
   const shardsFor = ({ params, visitor, request: { signal } }: AdminRouteInput) =>
     open(params.type, { signal, by: visitor.name, timeoutMs: shardMs });
   return typedGroup(path, [
@@ -78,7 +76,7 @@ export function historyRoutes(host: Host, log: ReplicationLog, openAny: OpenShar
         const request = { ...input.query, id: host.id(), before: input.query.before === "true" };
         const shards = await shardsFor(input);
         const result = await shards.ask(shardOfValidKey(shards, request.key), "revert", request);
-        return { id: request.id, unknownTimers: result?.unknownTimers };
+        return { id: request.id, unknownTimers: result.unknownTimers };
       },
     }),
     typedRoute("POST", `${path}/:type/undo`, {

@@ -1,12 +1,6 @@
 /** The keys of one shard that a running consumer has set aside, and when each is tried again. */
 import { backoffMs, type Host, MycnetError, textOf } from "../../../../core/mod.ts";
-import { notFinalized } from "../../../shared/node/cluster_format.ts";
-import {
-  maxReasonLength,
-  maxSetAside,
-  setAsideFormat,
-  type SetAsideKey,
-} from "./consumer_requests.ts";
+import { maxReasonLength, maxSetAside, type SetAsideKey } from "./consumer_requests.ts";
 
 const retries = { initial: 2000, cap: 5 * 60_000, least: 0.5 };
 
@@ -66,12 +60,9 @@ export class SetAsideKeys {
 
   /**
    * Checks that some keys can be added.
-   * @throws `not_finalized`; `too_large`. Both quote `cause`.
+   * @throws `too_large`, which quotes `cause`.
    */
-  checkRoom(keys: readonly string[], format: number, cause: unknown): void {
-    if (format < setAsideFormat) {
-      throw notFinalized(setAsideFormat, `${reasonOf(cause)}; setting a key aside`);
-    }
+  checkRoom(keys: readonly string[], cause: unknown): void {
     if (this.size + keys.filter((it) => !this.has(it)).length <= maxSetAside) return;
     const message = `${reasonOf(cause)}; its shard has ${maxSetAside} keys set aside already`;
     throw new MycnetError("too_large", message, {

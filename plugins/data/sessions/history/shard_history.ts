@@ -24,7 +24,7 @@ import { entryBytesOf, type PendingChange } from "../../shards/store/mod.ts";
 import { readStep } from "../../shards/term/scan.ts";
 import type { Term } from "../../shards/term/term.ts";
 import type { Cause } from "../../shards/term/term_part.ts";
-import { deletedTimersFormat, historyFormat, type HistoryRow } from "./requests.ts";
+import type { HistoryRow } from "./requests.ts";
 import {
   changeRow,
   changeRows,
@@ -203,7 +203,7 @@ export class ShardHistory {
   }
 
   #startIfDeclared(): void {
-    if (this.isKept || this.type.format() < historyFormat) return;
+    if (this.isKept) return;
     this.keep(declaredRetentionMs(this.type));
   }
 
@@ -249,8 +249,7 @@ export class ShardHistory {
     const position = Math.max(this.#appended + 1, Math.floor(time) * positionsPerMs);
     this.#appended = position;
     this.#addRecord(rows, row, key, position);
-    const recordsTimers = after === undefined && this.type.format() >= deletedTimersFormat;
-    const timers = recordsTimers ? before && removedTimers(before, cause, time) : undefined;
+    const timers = after === undefined ? before && removedTimers(before, cause, time) : undefined;
     rows.push(writeChange({ position, time, key, cause, before, after, erases, timers }, previous));
     if (erases) rows.push(writeErasure(key, position));
   }

@@ -1,12 +1,11 @@
 /** Answers the requests about a history on a shard's primary. */
 import { recordRow } from "@mycnet/protocols/sessions";
 import { z } from "zod";
-import { MycnetError } from "../../../../core/mod.ts";
 import { untilCurrent } from "../../shards/primary/primary.ts";
 import type { RequestAnswer, RequestInput } from "../../shards/requests/type_shards.ts";
 import { changesOf } from "./chains.ts";
 import type { HistoryHandlers, HistoryPrimary } from "./history_primary.ts";
-import { historyFormat, type HistoryRequests, type HistoryRow } from "./requests.ts";
+import type { HistoryRequests, HistoryRow } from "./requests.ts";
 import {
   changeRows,
   changeRowsUpTo,
@@ -60,10 +59,7 @@ export const historyWrites: HistoryHandlers<
   ...shardUndo,
   ...shardSetAside,
 
-  keepHistory({ type, term, history }, { retentionMs }) {
-    if (type.format() < historyFormat) {
-      throw new MycnetError("unavailable", "that node has not learned the cluster's format yet");
-    }
+  keepHistory({ term, history }, { retentionMs }) {
     history.keep(z.number().positive().parse(retentionMs));
     return term.answer(undefined);
   },

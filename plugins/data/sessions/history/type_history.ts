@@ -5,7 +5,6 @@ import {
   type MetricFamily,
   withoutCallContext,
 } from "../../../../core/mod.ts";
-import { notFinalized } from "../../../shared/node/cluster_format.ts";
 import { joinProblems } from "../../../shared/node/join_problems.ts";
 import type { ConsumerStatus } from "../../../shared/views/application_status.ts";
 import type { SessionType } from "../handlers/session_type.ts";
@@ -15,7 +14,7 @@ import type { HostFacts } from "../../shards/requests/requests.ts";
 import type { OpenShards } from "../../shards/requests/type_shards.ts";
 import type { ShardCopy } from "../../shards/store/mod.ts";
 import type { HistoryPrimary } from "./history_primary.ts";
-import { historyFormat, type HistoryShards } from "./requests.ts";
+import type { HistoryShards } from "./requests.ts";
 import { changeRows } from "./rows.ts";
 import { ShardConsumers } from "./shard_consumers.ts";
 import { declaredRetentionMs, ShardHistory } from "./shard_history.ts";
@@ -65,12 +64,9 @@ export class TypeHistory implements HostedFeature<HistoryPrimary> {
     return this.#estimate.bytes;
   }
 
-  /** Says that the history waits for an upgrade, or that a consumer is far behind. */
+  /** Says that a consumer is far behind. */
   get warning(): string | undefined {
     const { name } = this.type;
-    if (this.#isWaiting && this.#context.primaries().length > 0) {
-      return notFinalized(historyFormat, `the history of "${name}"`).message;
-    }
     const late = this.consumers.filter((it) => it.lagMs > maxLagMs || it.state === "outdated");
     return late.length === 0 ? undefined : joinProblems(late.map((it) => delayOf(name, it)));
   }
@@ -91,9 +87,9 @@ export class TypeHistory implements HostedFeature<HistoryPrimary> {
     return { ...primary, history, consumers };
   }
 
-  /** Tells all shards of the declared retention, once the cluster's format allows. */
+  /** Tells all shards of the declared retention, as soon as the type has some. */
   review(): void {
-    if (!this.#isWaiting || this.type.format() < historyFormat) return;
+    if (!this.#isWaiting || !this.#context.isPlaced()) return;
     this.#isWaiting = false;
     void withoutCallContext(() => this.#announce());
   }

@@ -10,7 +10,6 @@ import {
   textOf,
 } from "../../../../core/mod.ts";
 import { decodeState } from "../../../shared/encoding/stored_state.ts";
-import { notFinalized } from "../../../shared/node/cluster_format.ts";
 import type { Admission, StateChange } from "../calls/admission.ts";
 import { levelOf } from "./catalog.ts";
 import { entriesOf, isExclusive, noEntries, type Places } from "./entries.ts";
@@ -19,7 +18,7 @@ import { declaredEqual, needsProjection, projectionAt } from "./projections.ts";
 import type { Projector } from "./projector.ts";
 import type { Claimant, OpenHosts } from "./requests.ts";
 import type { ShardIndexes, StoredState } from "./shard_indexes.ts";
-import { indexesFormat, type IndexSpec, labelOf, levelIn, specsOf } from "./spec.ts";
+import { type IndexSpec, labelOf, levelIn, specsOf } from "./spec.ts";
 import { type Attempt, strongest, type UniqueTerms, type WantedTerm } from "./unique_terms.ts";
 
 const retries = { initial: 4, cap: 250, least: 0.5 };
@@ -48,7 +47,7 @@ export class IndexAdmission implements Admission {
     return this.#declared.length > 0 || this.#indexes.catalog.active.length > 0;
   }
 
-  /** @throws `too_large`, `invalid_argument`, `unique_violation`, `unavailable`, `not_finalized`. */
+  /** @throws `too_large`, `invalid_argument`, `unique_violation`, `unavailable`. */
   admit(change: StateChange): Promise<Disposable> | undefined {
     const { catalog } = this.#indexes;
     if (this.#declared.some((it) => catalog.find(it.signature) === undefined)) {
@@ -61,23 +60,20 @@ export class IndexAdmission implements Admission {
   /** Adds the declared indexes. If one cannot be added yet, it refuses only the values for that. */
   #install({ before, after }: StateChange): void {
     const indexes = this.#indexes;
-    const { type, term, catalog } = indexes;
-    let refusal: MycnetError | undefined;
-    if (type.format() >= indexesFormat) {
-      if (!indexes.isWritable) throw term.notOwner(true);
-      try {
-        return indexes.install();
-      } catch (error) {
-        if (codeOf(error) !== "too_large") throw error;
-        refusal = error as MycnetError;
-      }
+    const { term, catalog } = indexes;
+    if (!indexes.isWritable) throw term.notOwner(true);
+    let refusal: MycnetError;
+    try {
+      return indexes.install();
+    } catch (error) {
+      if (codeOf(error) !== "too_large") throw error;
+      refusal = error as MycnetError;
     }
     for (const spec of this.#declared.filter((it) => catalog.find(it.signature) === undefined)) {
       const entries = (it: StoredState | undefined) =>
         it === undefined ? noEntries : entriesOf(spec, decodeState(it.state), it.stateVersion);
       if (gainedTerm(entries(before), entries(after)) === undefined) continue;
-      const { code, message, remedy } = refusal ??
-        notFinalized(indexesFormat, labelOf(type.name, spec));
+      const { code, message, remedy } = refusal;
       throw term.refuse(new CallError(code, message, { remedy }));
     }
   }
@@ -194,7 +190,7 @@ export class IndexAdmission implements Admission {
   #awaitsProjection(spec: IndexSpec): boolean {
     const index = this.#indexes.catalog.find(spec.signature)!;
     const level = levelIn(this.#indexes.type.definition, spec);
-    if (index.projections === undefined || !needsProjection(level)) return false;
+    if (!needsProjection(level)) return false;
     const equal = declaredEqual(index, level);
     if (equal === "stored") return false;
     const rounds = [equal?.confirmedRound, projectionAt(index, level)?.confirmedRound];

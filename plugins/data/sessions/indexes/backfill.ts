@@ -4,6 +4,7 @@ import { deletionOf, type LiveRow, recordRows } from "../../shards/rows/row_orde
 import { readStep, type StepLimits, takeStep } from "../../shards/term/scan.ts";
 import { levelOf, type ShardIndex } from "./catalog.ts";
 import { isExclusive } from "./entries.ts";
+import { legacyMarks } from "./legacy.ts";
 import {
   indexRows,
   projectionMarks,
@@ -65,10 +66,10 @@ export function deleteSomeGarbage(
   }
 }
 
-/** Deletes some marks of format 5, or of a former projection. Returns false if there are none. */
+/** Deletes some marks that no projection needs. Returns false if there are none. */
 export function deleteSomeMarks({ term }: ShardIndexes, index: ShardIndex): boolean {
-  for (const kind of ["outdated", "lacksDefault"] as const) {
-    if (term.deleteSome(rowsOfKind(index, kind))) return true;
+  for (const marks of legacyMarks(index.id)) {
+    if (term.deleteSome(marks)) return true;
   }
   for (const kind of ["changed", "failed"] as const) {
     const [start, end] = rowsOfKind(index, kind);
@@ -76,7 +77,7 @@ export function deleteSomeMarks({ term }: ShardIndexes, index: ShardIndex): bool
     while (mark !== undefined) {
       const id = projectionOfMark(mark.key);
       const marks = projectionMarks(index, kind, id);
-      if (!index.projections!.some((it) => it.id === id)) return term.deleteSome(marks);
+      if (!index.projections.some((it) => it.id === id)) return term.deleteSome(marks);
       [mark] = term.copy.scan([marks[1], end], 1);
     }
   }

@@ -10,7 +10,6 @@ import { readStep } from "../../shards/term/scan.ts";
 import { backfillSome, deleteSomeGarbage, deleteSomeMarks, stepLimits } from "./backfill.ts";
 import type { ShardIndex } from "./catalog.ts";
 import { claimFound, updateClaims } from "./claim_updates.ts";
-import { Migrator } from "./migrator.ts";
 import { type Projection, projectionAt } from "./projections.ts";
 import { Projector, type ProjectorDependencies } from "./projector.ts";
 import type { IndexHosts } from "./requests.ts";
@@ -34,7 +33,6 @@ export interface BuilderDependencies extends ProjectorDependencies {
 
 /** The background work of one term. */
 export class Builder {
-  readonly migrator: Migrator;
   readonly projector: Projector;
   /** What keeps an index from being correct or complete, as of the last pass. */
   problem: string | undefined;
@@ -51,7 +49,6 @@ export class Builder {
   constructor(dependencies: BuilderDependencies) {
     this.#dependencies = dependencies;
     this.#indexes = dependencies.indexes;
-    this.migrator = new Migrator(dependencies.indexes, dependencies.steps);
     this.projector = new Projector(dependencies);
     this.#task = new BackgroundTask(this.#indexes.type.host, this.#indexes.term, () => this.#run());
   }
@@ -92,9 +89,7 @@ export class Builder {
     const indexes = this.#indexes;
     while (await this.#backfillSome(signature));
     const index = indexes.current(signature);
-    if (index === undefined) return;
-    if (index.projections === undefined) await this.#migrate(index);
-    else if (index.filled !== undefined) await this.#project(index);
+    if (index?.filled !== undefined) await this.#project(index);
   }
 
   async #project(before: ShardIndex): Promise<void> {
@@ -105,30 +100,11 @@ export class Builder {
     if (!unique || index?.round === undefined) return;
     const endsRound = index.position === undefined && index.round !== index.claimedRound;
     await this.#updateClaims(index, endsRound && { claimedRound: index.round });
-    for (const projection of index.projections!.filter((it) => it.phase === "filled")) {
-      const isSame = indexes.current(signature)?.projections?.includes(projection);
+    for (const projection of index.projections.filter((it) => it.phase === "filled")) {
+      const isSame = indexes.current(signature)?.projections.includes(projection);
       if (isSame) indexes.catalog.updateProjection(index, projection.id, { phase: "claimed" });
       else this.wake();
     }
-  }
-
-  /** At format 5, stores the marked sessions migrated, as the hosts of release 5 expect. */
-  async #migrate(index: ShardIndex): Promise<void> {
-    const indexes = this.#indexes;
-    const { isUnfinished, isGivenUp, retryInMs } = await this.migrator.run(index);
-    this.wake(isUnfinished ? busyMs : retryInMs);
-    if (!index.spec.unique || index.round === undefined) return;
-    // A migration may give a session any term, so none is handed out before it has ended.
-    const isDue = index.position === undefined && index.round !== index.claimedRound;
-    const isLeft = isDue && !this.migrator.canMigrate(index) &&
-      indexes.firstMarks(index).outdated !== undefined;
-    const isMoving = isLeft && indexes.term.primary.requestNewerHost?.() === true;
-    if (isMoving) this.wake(retryMs);
-    const endsRound = isDue && !isUnfinished && !isGivenUp && !isMoving;
-    await this.#updateClaims(
-      index,
-      endsRound && { claimedRound: index.round, awaitsMigration: isLeft },
-    );
   }
 
   /** Takes one step of a backfill. Returns false if none is due. */
@@ -188,18 +164,12 @@ export class Builder {
     if (index === undefined) return [];
     const label = labelOf(type.name, index.spec);
     const remedy = remedyFor(type.name);
-    const { problem } = this.#indexes.firstMarks(index);
+    const problem = this.#indexes.firstProblem(index);
     if (problem !== undefined) {
       return [`${label} cannot hold a session: ${decode(problem.value!)}; ${remedy}`];
     }
-    if (index.projections !== undefined) {
-      const own = projectionAt(index, levelIn(type.definition, index.spec));
-      return own === undefined ? [] : this.#faultsOf(index, own);
-    }
-    if (this.migrator.failuresOf(index).length > 0) {
-      return [`${label} waits for a session that cannot be migrated; ${remedy}`];
-    }
-    return [];
+    const own = projectionAt(index, levelIn(type.definition, index.spec));
+    return own === undefined ? [] : this.#faultsOf(index, own);
   }
 
   #faultsOf(index: ShardIndex, projection: Projection): string[] {
@@ -222,10 +192,10 @@ export class Builder {
     const label = labelOf(type.name, index.spec);
     const remedy = remedyFor(type.name);
     const own = projectionAt(index, levelIn(type.definition, index.spec));
-    const newer = index.projections?.filter((it) =>
+    const newer = index.projections.filter((it) =>
       it !== own && it.stateVersion >= type.stateVersion
     );
-    const faults = newer?.flatMap((it) => this.#faultsOf(index, it)) ?? [];
+    const faults = newer.flatMap((it) => this.#faultsOf(index, it));
     if (faults.length > 0) return faults;
     const newest = this.#indexes.newestVersion(index);
     if (newest > type.stateVersion) {
@@ -238,10 +208,11 @@ export class Builder {
 
   async #sweep(): Promise<void> {
     const indexes = this.#indexes;
-    const ids = indexes.catalog.active.map((it) =>
-      `${it.id} ${it.projections?.map(({ id }) => id)}`
-    ).join();
+    const ids = indexes.catalog.active.map((it) => `${it.id} ${it.projections.map(({ id }) => id)}`)
+      .join();
     if (ids === this.#sweptIds || !indexes.catalog.exists) return;
+    // The next primary would need the marks to convert the index again.
+    if (indexes.catalog.hasUnsavedConversion) return;
     // Pending rows of an index that has just been given up are garbage too.
     await indexes.term.pause();
     for (let after: string | undefined = indexRows[0]; after !== undefined;) {

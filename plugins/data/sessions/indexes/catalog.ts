@@ -12,6 +12,7 @@ import { checkFormat, formatVersions } from "../../../shared/storage/formats.ts"
 import type { SessionType } from "../handlers/session_type.ts";
 import { recordRows } from "../../shards/rows/row_order.ts";
 import type { Term } from "../../shards/term/term.ts";
+import { convertLegacyIndex, type LegacyIndex } from "./legacy.ts";
 import {
   fromStoredProjection,
   isSameLevel,
@@ -20,11 +21,10 @@ import {
   newProjection,
   type Projection,
   projectionAt,
-  projectionsFormat,
   type StoredProjection,
   toStoredProjection,
 } from "./projections.ts";
-import { catalogRow, idLength, rowsOfKind, type RowSpace, writeOf } from "./rows.ts";
+import { catalogRow, idLength, type RowSpace, writeOf } from "./rows.ts";
 import { covers, type IndexSpec, labelOf, levelIn, mergeSpecs, type StateLevel } from "./spec.ts";
 
 /** Leaves room for a second definition of each index during a deploy. */
@@ -33,24 +33,20 @@ const maxIndexes = 2 * indexLimits.indexes;
 /** One shard's part of an index. */
 export interface ShardIndex extends RowSpace {
   readonly spec: IndexSpec;
+  readonly projections: readonly Projection[];
   /** The record after which the backfill continues. Undefined once it has ended. */
   readonly position: string | undefined;
   /** The number of sessions that the backfill has read. */
   readonly sessionsRead: number;
-  /**
-   * Set once a backfill has ended, so that every session has its entries. At format 5, all sessions
-   * that are not up to date for this level are marked.
-   */
+  /** Set once a backfill has ended, so that every session has its entries. */
   readonly filled: StateLevel | undefined;
   /** True once a drop has begun. The index is then neither maintained nor enforced. */
   readonly isDropping: boolean;
   /** For a unique index: the latest round of claims that it has started, and that it has finished. */
   readonly round: string | undefined;
   readonly claimedRound: string | undefined;
-  /** Format 5: rises when a migration may change unique terms, which then needs a new round. */
+  /** Part of the names of its rounds. It is 0 unless the index was converted (legacy.ts). */
   readonly migrations: number;
-  /** Format 5: true if it has finished its round without a host that could migrate its sessions. */
-  readonly awaitsMigration: boolean;
   /** True once all shards have stored their claims of the terms that hash to this one. */
   readonly hasAllClaims: boolean;
   /** The `lossesOf` all shards when that round ended. A later loss may bring back released terms. */
@@ -66,17 +62,17 @@ export interface ShardIndex extends RowSpace {
 /** What resharding keeps of an index. */
 export type InheritedIndex = Pick<ShardIndex, "spec" | "convertedAt">;
 
-/** The catalog, with its projections in the form for memory or for its row. */
-interface CatalogOf<Form> {
+/** The catalog, with its indexes in the form for memory or for its row. */
+interface CatalogOf<Index> {
   readonly version: number;
   /** The history that its entries belong to. Undefined if it is void. */
   readonly lineage: number | undefined;
-  readonly indexes: readonly IndexOf<Form>[];
+  readonly indexes: readonly Index[];
 }
 
-type IndexOf<Form> = Omit<ShardIndex, "projections"> & {
-  readonly projections?: readonly Form[] | undefined;
-};
+interface StoredIndex extends Omit<ShardIndex, "projections"> {
+  readonly projections: readonly StoredProjection[];
+}
 
 /** The catalog of one term. Writes throw as `Term.append`, and change nothing then. */
 export class Catalog {
@@ -85,7 +81,8 @@ export class Catalog {
   readonly #type: SessionType;
   readonly #term: Term;
   readonly #secret: () => string;
-  #stored: CatalogOf<Projection> | undefined;
+  #stored: CatalogOf<ShardIndex> | undefined;
+  #hasUnsavedConversion = false;
 
   /** @param secret returns the secret for a new index. */
   constructor(type: SessionType, term: Term, secret: () => string) {
@@ -94,9 +91,15 @@ export class Catalog {
     this.#secret = secret;
     const value = term.read(catalogRow);
     if (value === undefined) return;
-    const stored = decode(value) as CatalogOf<StoredProjection>;
+    const stored = decode(value) as CatalogOf<StoredIndex | LegacyIndex>;
     checkFormat("session indexes", `shard ${term.primary.shard}`, stored.version);
-    this.#adopt(mapProjections(stored, fromStoredProjection));
+    this.#hasUnsavedConversion = stored.indexes.some((it) => it.projections === undefined);
+    this.#adopt({ ...stored, indexes: stored.indexes.map((it) => fromStoredIndex(term, it)) });
+  }
+
+  /** True while the row still has an index in its legacy form. `install` replaces that. */
+  get hasUnsavedConversion(): boolean {
+    return this.#hasUnsavedConversion;
   }
 
   /** True if the shard has ever had an index. */
@@ -124,7 +127,7 @@ export class Catalog {
    */
   install(specs: readonly IndexSpec[]): void {
     const indexes = this.all.map((it) =>
-      this.isVoid && !it.isDropping ? this.#create(it.spec, it.convertedAt) : this.#upgraded(it)
+      this.isVoid && !it.isDropping ? this.#create(it.spec, it.convertedAt) : it
     );
     let refused: IndexSpec | undefined;
     for (const spec of specs) {
@@ -133,7 +136,9 @@ export class Catalog {
       else if (indexes.length < maxIndexes) indexes.push(this.#create(spec));
       else refused = spec;
     }
-    if (this.isVoid || indexes.some((it, at) => it !== this.all[at])) {
+    if (
+      this.isVoid || this.#hasUnsavedConversion || indexes.some((it, at) => it !== this.all[at])
+    ) {
       this.#store(indexes, this.#lineage);
     }
     if (refused !== undefined) throw tooManyIndexes(this.#type.name, refused);
@@ -148,7 +153,7 @@ export class Catalog {
   /** Changes a projection, if it still exists. */
   updateProjection({ id }: ShardIndex, projection: number, change: Partial<Projection>): void {
     const index = this.active.find((it) => it.id === id);
-    if (index?.projections === undefined) return;
+    if (index === undefined) return;
     const projections = index.projections.map((it) =>
       it.id === projection ? { ...it, ...change } : it
     );
@@ -169,7 +174,7 @@ export class Catalog {
 
   /** Adds a level's projection, if it needs one. At the limit, the oldest of other code goes. */
   project(index: ShardIndex, level: StateLevel): void {
-    if (index.projections === undefined || !needsProjection(level)) return;
+    if (!needsProjection(level)) return;
     if (projectionAt(index, level) !== undefined || !covers(index.spec, level)) return;
     const own = levelIn(this.#type.definition, index.spec);
     const isFull = index.projections.length >= maxProjections;
@@ -210,24 +215,6 @@ export class Catalog {
     return this.#term.primary.lineage ?? 0;
   }
 
-  /** An earlier primary may have learned of the format before this node. */
-  get #hasProjections(): boolean {
-    return this.#type.format() >= projectionsFormat || (this.#stored?.version ?? 1) > 1;
-  }
-
-  /** Takes an index from format 5 to projections. One whose migration had ended keeps answering. */
-  #upgraded(index: ShardIndex): ShardIndex {
-    if (index.projections !== undefined || !this.#hasProjections) return index;
-    const { spec, filled, round, hasAllClaims } = index;
-    const isMigrated = filled !== undefined && covers(filled, spec) &&
-      this.#term.isEmpty(rowsOfKind(index, "outdated")) &&
-      this.#term.isEmpty(rowsOfKind(index, "lacksDefault"));
-    const confirmedRound = isMigrated && hasAllClaims ? round : undefined;
-    const first = { ...newProjection(1, spec, isMigrated), confirmedRound };
-    const projections = needsProjection(spec) ? [first] : [];
-    return { ...index, projections, lastProjection: 1, awaitsMigration: false };
-  }
-
   #create(spec: IndexSpec, convertedAt?: readonly number[]): ShardIndex {
     const isEmpty = this.#term.isEmpty(recordRows);
     // Code that queries partitions keeps its answers when the type stops being partitioned.
@@ -246,19 +233,16 @@ export class Catalog {
       round: undefined,
       claimedRound: undefined,
       migrations: 0,
-      awaitsMigration: false,
       hasAllClaims: false,
-      ...this.#hasProjections && { projections: [], convertedAt },
+      projections: [],
+      convertedAt,
     };
   }
 
   #updated(index: ShardIndex, given: IndexSpec): ShardIndex {
     if (index.isDropping) return this.#create(given);
     const spec = mergeSpecs(index.spec, given);
-    if (spec === index.spec) return index;
-    if (index.projections !== undefined || covers(index.spec, spec)) return { ...index, spec };
-    const migration = spec.stateVersion > index.spec.stateVersion && beforeMigration(index);
-    return { ...index, spec, position: recordRows[0], sessionsRead: 0, ...migration };
+    return spec === index.spec ? index : { ...index, spec };
   }
 
   #store(
@@ -266,14 +250,14 @@ export class Catalog {
     lineage: number | undefined,
     rows: readonly Row[] = [],
   ): void {
-    const version = this.#hasProjections ? formatVersions["session indexes"] : 1;
-    const stored = { version, lineage, indexes };
-    const value = encode(mapProjections(stored, toStoredProjection));
+    const stored = { version: formatVersions["session indexes"], lineage, indexes };
+    const value = encode({ ...stored, indexes: indexes.map(toStoredIndex) });
     this.#term.write([...rows, writeOf(catalogRow, value)]);
+    this.#hasUnsavedConversion = false;
     this.#adopt(stored);
   }
 
-  #adopt(stored: CatalogOf<Projection>): void {
+  #adopt(stored: CatalogOf<ShardIndex>): void {
     this.#stored = stored;
     this.active = this.isVoid ? [] : stored.indexes.filter((it) => !it.isDropping);
   }
@@ -291,19 +275,13 @@ export function levelOf({ stateVersion, defaulted, unchangedSince }: StateLevel)
   return { stateVersion, defaulted, unchangedSince };
 }
 
-/** Returns the change after which no unique term is handed out until all sessions are migrated. */
-export function beforeMigration({ migrations }: ShardIndex): Partial<ShardIndex> {
-  return { migrations: migrations + 1, awaitsMigration: false, hasAllClaims: false };
+function toStoredIndex(index: ShardIndex): StoredIndex {
+  return { ...index, projections: index.projections.map(toStoredProjection) };
 }
 
-function mapProjections<From, To>(
-  catalog: CatalogOf<From>,
-  convert: (it: From) => To,
-): CatalogOf<To> {
-  const indexes = catalog.indexes.map((it) =>
-    it.projections ? { ...it, projections: it.projections.map(convert) } : it as IndexOf<never>
-  );
-  return { ...catalog, indexes };
+function fromStoredIndex(term: Term, stored: StoredIndex | LegacyIndex): ShardIndex {
+  if (stored.projections === undefined) return convertLegacyIndex(term, stored);
+  return { ...stored, projections: stored.projections.map(fromStoredProjection) };
 }
 
 function tooManyIndexes(type: string, spec: IndexSpec): MycnetError {

@@ -35,8 +35,7 @@ export function claimsCover(own: ShardIndexes, index: ShardIndex, level: StateLe
   const known = own.catalog.active.map(knownVersion);
   const newest = Math.max(own.type.stateVersion, own.newestVersion(index), ...known);
   if (newest > level.stateVersion || !isSameLevel(level, index.spec)) return false;
-  return !needsProjection(level) ||
-    (index.projections !== undefined && declaredEqual(index, level) === "stored");
+  return !needsProjection(level) || declaredEqual(index, level) === "stored";
 }
 
 /** Appends the claims or releases of some terms. Returns the earlier claimants of each. */

@@ -56,7 +56,7 @@ export function entriesFor(type: string, spec: IndexSpec, conditions: object): E
   const bounds = orderBy === undefined ? undefined : given.get(orderBy);
   const range = bounds === undefined ? allPositions : rangeOf(`${label}: "${orderBy}"`, bounds);
   const terms = combinations(label, choices);
-  // Hosts of release 6 can answer for an over-long value too.
+  // An over-long value has no term, so its query asks for one that no session has.
   const isSingle = terms.length === 1 || !on.some((it) => isAnyOf(given.get(it)));
   const wanted = isSingle ? { term: terms[0] ?? absentTerm } : { term: absentTerm, terms };
   return { signature, name, ...wanted, range, stateVersion, defaulted, unchangedSince };
@@ -64,7 +64,7 @@ export function entriesFor(type: string, spec: IndexSpec, conditions: object): E
 
 /**
  * Like {@linkcode entriesFor}, for a program. A table also refuses a value of the wrong kind. Other
- * session types find nothing for it, on which programs of release 6 may rely.
+ * session types find nothing for it, on which existing programs may rely.
  */
 export function declaredEntries(
   definition: SessionDefinition,

@@ -97,13 +97,13 @@ export class ConversionStep {
     const conversion = { projection: id, terms, order };
     const before = { stored, conversions: this.#indexes.conversionsOf(index, key, stored) };
     const { stateVersion } = this.#projection;
-    const previous = index.projections!.findLast((it) => it.stateVersion < stateVersion);
+    const previous = index.projections.findLast((it) => it.stateVersion < stateVersion);
     const known = placesIn(before, previous?.id);
     this.convertsValues ||= stored.stateVersion < stateVersion && known.terms.length > 0 &&
       !haveSamePlaces(known, conversion);
     if (haveSamePlaces(placesIn(before, id), conversion)) return undefined;
     const conversions = before.conversions.filter(({ projection }) =>
-      projection !== id && index.projections!.some((it) => it.id === projection)
+      projection !== id && index.projections.some((it) => it.id === projection)
     );
     if (!haveSamePlaces(stored, conversion)) conversions.push(conversion);
     return this.#indexes.changeOfConversions(index, key, before, conversions);

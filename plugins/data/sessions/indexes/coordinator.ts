@@ -4,8 +4,7 @@
  *
  * The claims in one shard are complete when all shards have stored theirs since that shard's part of
  * the index was created. A _round_ is therefore named after the index's ids on all shards: if a
- * shard starts again after a loss, the name changes and all shards claim their terms again. So it
- * does before a migration.
+ * shard starts again after a loss, the name changes and all shards claim their terms again.
  */
 import { hash } from "node:crypto";
 import { lossesOf } from "../../../shared/shards/lineage.ts";
@@ -69,9 +68,8 @@ export async function coordinate(
 
 /** Tells the shards of newer code that does not declare the index, and so may claim no terms. */
 async function spreadVersion(hosts: IndexHosts, parts: readonly ShardIndexStatus[]): Promise<void> {
-  const able = parts.filter((it) => it.newestVersion !== undefined);
-  const stateVersion = Math.max(...able.map((it) => it.newestVersion!));
-  const late = able.filter((it) => knownVersion(it) < stateVersion).map((it) => it.shard);
+  const stateVersion = Math.max(...parts.map((it) => it.newestVersion));
+  const late = parts.filter((it) => knownVersion(it) < stateVersion).map((it) => it.shard);
   const input = { signature: parts[0].spec.signature, stateVersion };
   if (late.length > 0) await hosts.askHosts(late, "noteVersion", () => input);
 }

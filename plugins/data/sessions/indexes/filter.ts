@@ -17,10 +17,9 @@ export function declaredFilter(
   definition: SessionDefinition,
   index: string,
   conditions: object,
-  dryRun: boolean | undefined,
 ): IndexFilter {
   const spec = declaredSpec(definition, index);
-  return filterOf(spec, { ...declaredEntries(definition, spec, conditions), dryRun });
+  return filterOf(spec, declaredEntries(definition, spec, conditions));
 }
 
 /** Returns the filter for some entries. */

@@ -26,7 +26,7 @@ import { Semaphore } from "../../../shared/collections/semaphore.ts";
 import { layoutId, layoutsOf } from "../../../shared/shards/layout.ts";
 import { inVersion } from "../requests/state_conversion.ts";
 import type { ListedSession } from "../../shards/requests/requests.ts";
-import { digestOf, fillPage, type MergedPage, mergePages, requireQueryFormat } from "./pages.ts";
+import { digestOf, fillPage, type MergedPage, mergePages } from "./pages.ts";
 import {
   type IndexHosts,
   type OpenHosts,
@@ -241,7 +241,6 @@ export class LiveQueries {
 
   async #read(query: LiveQuery): Promise<void> {
     const hosts = await this.#dependencies.open({ signal: query.ended.signal, isOnce: true });
-    if (query.input.terms !== undefined) await requireQueryFormat(hosts, "anyOf");
     query.ended.signal.throwIfAborted();
     this.#placement ??= this.#followPlacement(hosts);
     const { id, version, input: { partition } } = query;
@@ -404,7 +403,7 @@ export class LiveQueries {
 
 function addWatch(feed: Feed, id: number, read: number): WatchInput {
   feed.queries.add(id);
-  return { feed: feed.id, id, read, canResume: true };
+  return { feed: feed.id, id, read };
 }
 
 function resumedWatch(

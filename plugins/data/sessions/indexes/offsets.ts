@@ -16,7 +16,6 @@ import {
   mergePages,
   mergeRuns,
   queryPage,
-  requireQueryFormat,
   type Run,
   totalOf,
 } from "./pages.ts";
@@ -40,7 +39,6 @@ export async function queryPageAt(
   offset: number,
 ): Promise<MergedPage> {
   if (input.terms?.length === 0) return await queryPage(hosts, input, false);
-  await requireQueryFormat(hosts, "offset");
   return await new OffsetQuery(hosts, input, offset).read();
 }
 

@@ -1,7 +1,7 @@
 /** Chooses between reading a page in one round, and fetching its states in a later one. */
 import { LruCache } from "../../../shared/collections/lru_cache.ts";
 import { queryPageAt } from "./offsets.ts";
-import { likelyShare, type MergedPage, queryFormat, queryPage } from "./pages.ts";
+import { likelyShare, type MergedPage, queryPage } from "./pages.ts";
 import type { IndexHosts, PageInput } from "./requests.ts";
 
 /** Another round costs about as much as sending this many bytes of states that no page shows. */
@@ -31,8 +31,7 @@ export class PageReader {
 
 /** In one round, each host sends more than its part of the page. */
 function wastesMuch(hosts: IndexHosts, limit: number, stateBytes: number): boolean {
-  const hasSecondRound = (hosts.routes.format ?? 0) >= queryFormat;
-  if (!hasSecondRound || stateBytes * limit * hosts.count < roundBytes) return false;
+  if (stateBytes * limit * hosts.count < roundBytes) return false;
   let sent = 0;
   for (const own of Map.groupBy(hosts.all, (it) => hosts.ownerOf(it)).values()) {
     sent += likelyShare(limit, own.length / hosts.count);

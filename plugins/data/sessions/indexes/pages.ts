@@ -3,7 +3,6 @@ import { createHash } from "node:crypto";
 import { mebibyte, MycnetError } from "../../../../core/mod.ts";
 import type { ListedSession } from "../../shards/requests/requests.ts";
 import type { HostAnswer } from "../../shards/requests/type_shards.ts";
-import { requireFormat } from "../requests/finalized.ts";
 import { sortable } from "../../shards/rows/row_order.ts";
 import { restOfRange } from "./conditions.ts";
 import { isExclusive } from "./entries.ts";
@@ -19,8 +18,6 @@ import {
 
 /** The most that the states of a live query's page may take, in MiB. */
 const maxLiveMiB = 32;
-/** The format that several values, offsets and totals need. */
-export const queryFormat = 7;
 
 /** The first sessions of all shards. */
 export interface MergedPage {
@@ -31,15 +28,9 @@ export interface MergedPage {
   readonly total?: number | undefined;
 }
 
-/** @throws `not_finalized` while a host of release 6 could get a request that it would misread. */
-export function requireQueryFormat(hosts: IndexHosts, option: string): Promise<void> {
-  return requireFormat(hosts, queryFormat, `${option} in a query`);
-}
-
 /** Counts the sessions of a query. */
 export async function queryCount(hosts: IndexHosts, input: EntriesInput): Promise<number> {
   if (input.terms?.length === 0) return 0;
-  if (input.terms !== undefined) await requireQueryFormat(hosts, "anyOf");
   const answers = await hosts.askHosts(hosts.shardsOf(input.partition), "count", () => input);
   return answers.reduce((sum, it) => sum + it.result, 0);
 }
@@ -59,8 +50,6 @@ export async function queryPage(
   const { signature, term, partition, stateVersion, defaulted, unchangedSince } = input;
   const { terms, counted } = input;
   if (terms?.length === 0) return { sessions: [], next: undefined, total: counted && 0 };
-  if (terms !== undefined) await requireQueryFormat(hosts, "anyOf");
-  if (counted !== undefined) await requireQueryFormat(hosts, "count: true");
   const isLookUp = isUnique && terms === undefined && counted === undefined;
   if (!isLookUp || !isExclusive(term) || partition !== undefined) {
     return await readShards(hosts, hosts.shardsOf(partition), input);

@@ -9,8 +9,6 @@ import { recordRows } from "../../shards/rows/row_order.ts";
 import type { Entries } from "./entries.ts";
 import { covers, type StateLevel } from "./spec.ts";
 
-/** The cluster's format from which indexes have projections. Release 5 stores migrated states. */
-export const projectionsFormat = 6;
 /** The most projections of one index. */
 export const maxProjections = 4;
 
@@ -63,7 +61,7 @@ export interface StoredProjection extends Omit<Projection, "pass" | "phase"> {
 
 /** The part of a shard's index that these functions read. */
 interface Projected {
-  readonly projections?: readonly Projection[] | undefined;
+  readonly projections: readonly Projection[];
 }
 
 /** False for code that sees every state as it is stored. */
@@ -129,18 +127,18 @@ export function afterStart(
 
 /** Returns the projection of a level, whether it is filled or not. */
 export function projectionAt(index: Projected, level: StateLevel): Projection | undefined {
-  return index.projections?.find((it) => isSameLevel(it, level));
+  return index.projections.find((it) => isSameLevel(it, level));
 }
 
 /** Returns the projection of the newest code. */
-export function newestProjection({ projections = [] }: Projected): Projection | undefined {
+export function newestProjection({ projections }: Projected): Projection | undefined {
   return projections.findLast((it) => projections.every((other) => covers(it, other))) ??
     projections.at(-1);
 }
 
 /** Returns the entries that answer a level's queries, or undefined while they have to wait. */
 export function answering(index: Projected, level: StateLevel): Projection | "stored" | undefined {
-  if (index.projections === undefined || !needsProjection(level)) return "stored";
+  if (!needsProjection(level)) return "stored";
   const own = projectionAt(index, level);
   return own === undefined || own.phase === "filling" ? declaredEqual(index, level) : own;
 }
@@ -154,7 +152,7 @@ export function declaredEqual(
   if (unchangedSince === undefined) return undefined;
   if (projectionAt(index, level)?.counterexample !== undefined) return undefined;
   if (!needsProjection({ ...level, stateVersion: unchangedSince })) return "stored";
-  return index.projections?.findLast((it) =>
+  return index.projections.findLast((it) =>
     it.phase !== "filling" && it.stateVersion >= unchangedSince && it.stateVersion < stateVersion &&
     isSameLevel({ ...it, stateVersion }, level)
   );

@@ -91,7 +91,7 @@ export class Projector {
   /** Does some of the work on an index. Returns the delay until more is due, in ms. */
   async run(index: ShardIndex): Promise<number> {
     let delayMs = Infinity;
-    for (const projection of index.projections ?? []) {
+    for (const projection of index.projections) {
       const target = { index, projection };
       try {
         delayMs = Math.min(delayMs, await this.#advance(target));
@@ -302,7 +302,7 @@ export class Projector {
     this.#progress.delete(nameOf(known));
     const target = this.#current(known);
     if (target === undefined) return;
-    const projections = target.index.projections!.filter((it) => it !== target.projection);
+    const projections = target.index.projections.filter((it) => it !== target.projection);
     this.#indexes.catalog.update(target.index, { projections });
   }
 
@@ -310,7 +310,7 @@ export class Projector {
   #current(known: Target): Target | undefined {
     const index = this.#indexes.current(known.index.spec.signature);
     if (index?.id !== known.index.id) return undefined;
-    const projection = index.projections?.find((it) => it.id === known.projection.id);
+    const projection = index.projections.find((it) => it.id === known.projection.id);
     return projection && { index, projection };
   }
 

@@ -25,13 +25,11 @@ export interface EntriesInput extends StateLevel {
   /** Names the index in errors. */
   readonly name: string;
   readonly term: string;
-  /** Since format 7. Replaces `term`. A session that has several of them is found once. */
+  /** Replaces `term`. A session that has several of them is found once. */
   readonly terms?: readonly string[] | undefined;
   readonly range: PositionRange;
   /** Set if only the sessions of one partition are wanted. */
   readonly partition?: string | undefined;
-  /** Since release 7. True if no shard may move to newer code for this query. */
-  readonly dryRun?: boolean | undefined;
 }
 
 /** The epoch of each shard's primary that has confirmed an earlier round of the same query. */
@@ -41,9 +39,9 @@ export type Confirmed = readonly (readonly [shard: number, epoch: number])[];
 export interface ScanInput extends EntriesInput {
   readonly isBackward: boolean;
   readonly limit: number;
-  /** Since format 7. Asks for the `total` of this range too. */
+  /** Asks for the `total` of this range too. */
   readonly counted?: PositionRange | undefined;
-  /** Since release 7. These primaries need not confirm again that they are current. */
+  /** These primaries need not confirm again that they are current. */
   readonly confirmed?: Confirmed | undefined;
 }
 
@@ -91,7 +89,7 @@ export interface FetchInput extends PageInput {
 
 /** A request for a page. */
 export interface PageInput extends ScanInput {
-  /** Since release 7. The host may leave out the other fields of the states. */
+  /** The host may leave out the other fields of the states. */
   readonly fields?: readonly string[] | undefined;
   /** True if the caller asks again when it finds nothing, so that the answer may lack sessions. */
   readonly isProbe?: boolean;
@@ -105,8 +103,6 @@ export interface WatchInput {
   readonly id: number;
   /** Rises with each of its reads. */
   readonly read: number;
-  /** A host of release 6 sends {@linkcode Notices} only if this is set. */
-  readonly canResume?: true;
 }
 
 /** The most watches of one `resume` request. */
@@ -182,9 +178,10 @@ export type Holding = "free" | "busy" | "taken";
 /** One shard's part of an index, without its secret. */
 export interface ShardIndexStatus extends Omit<ShardIndex, "secret" | "position" | "projections"> {
   readonly shard: number;
-  /** Since release 6: its history, and the highest state version of its sessions and its host. */
-  readonly lineage?: number | undefined;
-  readonly newestVersion?: number;
+  /** The shard's history. */
+  readonly lineage: number | undefined;
+  /** The highest state version of its sessions and its host. */
+  readonly newestVersion: number;
   /** True if the shard's host declares it. */
   readonly isDeclared: boolean;
   /** Why it does not answer queries yet. */
@@ -210,14 +207,13 @@ export interface CheckStep {
 export interface IndexReads {
   page(input: PageInput): HostPage;
   count(input: EntriesInput): number;
-  /** Since format 7, like the next two. */
   samples(input: SamplesInput): HostSamples;
   positions(input: PositionsInput): HostPositions;
   /** Returns null if one of the entries is gone. */
   fetchEntries(input: FetchInput): HostPage | null;
   /** Names no shard. Returns the ids of the watches to read again, or null for an unknown feed. */
   changes(input: ChangesInput): number[] | Notices | null;
-  /** Since release 6. Registers watches of one feed, and returns the ids of those to read again. */
+  /** Registers watches of one feed, and returns the ids of those to read again. */
   resume(input: { watches: readonly ResumedWatch[] }): { instance: string; changed: number[] };
   /**
    * Returns the shards that may have each unique term, or null if that is not known yet.
@@ -245,7 +241,7 @@ export interface IndexWrites {
   startRound(input: { signature: string; ids: readonly string[] }): void;
   /** Tells the shards that all have finished that round. */
   endRound(input: { signature: string; ids: readonly string[]; losses?: string }): void;
-  /** Since release 6. See `Catalog.noteVersion`. */
+  /** See `Catalog.noteVersion`. */
   noteVersion(input: { signature: string; stateVersion: number }): void;
   /** Returns the shards that had claimed each term before. */
   claim(input: ClaimInput): number[][];

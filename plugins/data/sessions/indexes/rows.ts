@@ -9,8 +9,6 @@
  * | `x<id>m <key>`             | the session's entries in the projections where they differ     |
  * | `x<id>n<projection> <key>` | the session has changed, and has to be converted again         |
  * | `x<id>b<projection> <key>` | the session cannot be converted, and why                       |
- * | `x<id>o<version> <key>`    | format 5: the session has an older state                       |
- * | `x<id>f <key>`             | format 5: the session lacks the default of an indexed field    |
  * | `x<id>p <key>`             | the session cannot be indexed, and why                         |
  * | `x<id>c<hash>`             | the shards that have claimed a unique term                     |
  * | `x<id>t<hash>`             | this shard's claim of a unique term has to be updated          |
@@ -29,17 +27,15 @@ import { partitionOf } from "../../../shared/shards/placement.ts";
 import { groupedRowsMark, groupLength, type RowRange } from "../../shards/rows/row_order.ts";
 import { allPositions, decodeText, encodeText, type PositionRange } from "./encoding.ts";
 import type { Entries, Places } from "./entries.ts";
-import type { Projection } from "./projections.ts";
 
 export const catalogRow: string = groupedRowsMark;
 export const idLength = 6;
 /** The rows of all indexes. */
 export const indexRows: RowRange = [catalogRow, `${catalogRow}~`];
 
+/** The letters `o` and `f` are taken too: see legacy.ts. */
 const kinds = {
   entry: "e",
-  outdated: "o",
-  lacksDefault: "f",
   conversions: "m",
   changed: "n",
   failed: "b",
@@ -52,13 +48,9 @@ const kinds = {
 const headLength = catalogRow.length + idLength + 1;
 /** 96 bits. With them, the entries of one term are one group of rows. */
 const hashLength = groupLength - headLength;
-const versionDigits = `${Number.MAX_SAFE_INTEGER}`.length;
-const noRows: readonly Row[] = [];
 /** The value of a row that only has to exist. */
 export const present: Uint8Array = Uint8Array.of(1);
 
-/** The kinds of row that are about one session. */
-export type SessionMark = "outdated" | "lacksDefault" | "problem";
 /** The kinds of row that are about one session in one projection. */
 export type ProjectionMark = "changed" | "failed";
 /** The kinds of row that are about one term. */
@@ -69,8 +61,6 @@ export interface RowSpace {
   readonly id: string;
   readonly secret: string;
   readonly isPartitioned?: boolean | undefined;
-  /** Undefined at format 5, where sessions are marked in order to be stored migrated. */
-  readonly projections?: readonly Projection[] | undefined;
 }
 
 /** A query needs a hash for many shards that share their secret, and a claim for several rows. */
@@ -106,20 +96,9 @@ export function affectsReadiness(row: string): boolean {
   return row.startsWith(catalogRow) && !isOfTerm;
 }
 
-/** Returns the key of a mark of a session. Those of the oldest states come first. */
-export function markRow(
-  { id }: RowSpace,
-  kind: SessionMark,
-  key: string,
-  stateVersion: number,
-): string {
-  const version = kind === "outdated" ? `${stateVersion}`.padStart(versionDigits, "0") : "";
-  return `${catalogRow}${id}${kinds[kind]}${version} ${encodeText(key)}`;
-}
-
-/** Returns the state version in the row of an `outdated` mark. */
-export function versionOfMark(row: string): number {
-  return Number(row.slice(headLength, headLength + versionDigits));
+/** Returns the key of the mark that says why a session cannot be indexed. */
+function problemRow({ id }: RowSpace, key: string): string {
+  return `${catalogRow}${id}${kinds.problem} ${encodeText(key)}`;
 }
 
 /** Returns the key of the row with an index's highest state version. */
@@ -159,11 +138,13 @@ export function projectionOfMark(row: string): number {
 
 /** Returns all rows of one kind. */
 export function rowsOfKind({ id }: RowSpace, kind: keyof typeof kinds): RowRange {
-  const letter = kinds[kind];
-  return [
-    catalogRow + id + letter,
-    catalogRow + id + String.fromCharCode(letter.charCodeAt(0) + 1),
-  ];
+  return rowsOfLetter(id, kinds[kind]);
+}
+
+/** Returns the rows of an index whose kind has a letter. */
+export function rowsOfLetter(id: string, letter: string): RowRange {
+  const head = catalogRow + id;
+  return [head + letter, head + String.fromCharCode(letter.charCodeAt(0) + 1)];
 }
 
 /** Returns all rows of the index that a row belongs to, with its id. */
@@ -231,7 +212,7 @@ export function addEntryWrites(
   }
 }
 
-/** Adds the writes that replace a session's marks to `rows`. */
+/** Adds the write that stores or deletes the mark of a session's problem to `rows`. */
 export function addMarkWrites(
   space: RowSpace,
   key: string,
@@ -239,29 +220,11 @@ export function addMarkWrites(
   after: Entries,
   rows: Row[],
 ): void {
-  // It may have had a problem while its version was the newest.
-  if (before.isOutdated && before.terms.length === 0) {
-    rows.push(writeOf(markRow(space, "problem", key, 0), undefined));
-  }
-  const oldMarks = marksOf(space, key, before);
-  const newMarks = marksOf(space, key, after);
-  for (const { key } of oldMarks) {
-    if (!newMarks.some((it) => it.key === key)) rows.push(writeOf(key, undefined));
-  }
-  rows.push(...newMarks);
-}
-
-/** Returns the rows that say why a session's entries are not what they should be. */
-function marksOf(space: RowSpace, key: string, entries: Entries): readonly Row[] {
-  const { isOutdated, lacksDefault, problem, stateVersion } = entries;
-  const mark = (
-    kind: SessionMark,
-    value: Uint8Array,
-  ) => [writeOf(markRow(space, kind, key, stateVersion), value)];
-  const isEager = space.projections === undefined;
-  if (isOutdated) return isEager ? mark("outdated", present) : noRows;
-  if (problem !== undefined) return mark("problem", encode(problem.message));
-  return lacksDefault && isEager ? mark("lacksDefault", present) : noRows;
+  // An outdated session may have had a problem while its version was the newest.
+  const mayBeMarked = before.isOutdated ? before.terms.length === 0 : before.problem !== undefined;
+  const problem = after.isOutdated ? undefined : after.problem;
+  if (problem !== undefined) rows.push(writeOf(problemRow(space, key), encode(problem.message)));
+  else if (mayBeMarked) rows.push(writeOf(problemRow(space, key), undefined));
 }
 
 /** Returns the write that stores or deletes a row. */

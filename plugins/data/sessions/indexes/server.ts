@@ -1,7 +1,6 @@
 /** Answers the requests about indexes, on the host that leads their shards. */
 import { z } from "zod";
 import { indexLimits, MycnetError, parseCompiled } from "../../../../core/mod.ts";
-import { notFinalized } from "../../../shared/node/cluster_format.ts";
 import type { Eventual } from "../handlers/session_type.ts";
 import type { HostTarget, ShardHandlers } from "../../shards/primary/feature.ts";
 import { checkServing } from "../../shards/primary/primary.ts";
@@ -11,7 +10,7 @@ import { changeClaims, claimantsOf, claimsCover } from "./claims.ts";
 import { partId, roundOf } from "./coordinator.ts";
 import { maxFields } from "./fields.ts";
 import type { IndexedPrimary } from "./primary_indexes.ts";
-import { afterStart, projectionAt, projectionsFormat } from "./projections.ts";
+import { afterStart, projectionAt } from "./projections.ts";
 import {
   type Holding,
   type IndexReads,
@@ -27,7 +26,7 @@ import { checkSome } from "./shard_check.ts";
 import { countEntries, fetchEntries, readPage, readPositions, readSamples } from "./shard_pages.ts";
 import { indexFor, indexOn } from "./shard_queries.ts";
 import { statusOf } from "./shard_status.ts";
-import { indexesFormat, labelOf } from "./spec.ts";
+import { labelOf } from "./spec.ts";
 import type { TypeIndexes } from "./type_indexes.ts";
 
 /** How long a check waits for other shards, in ms. */
@@ -140,7 +139,6 @@ export const indexWrites: Handlers<IndexWrites> = {
   announce: ({ primaries }, { specs, code }, { from }) =>
     change(primaries, (primary) => {
       const { own } = primary.indexes;
-      if (own.type.format() < projectionsFormat) throw notFinalized(projectionsFormat, "An index");
       own.install(specs);
       for (const spec of specs) {
         own.catalog.project(indexOn(primary, spec.signature), spec);
@@ -195,10 +193,7 @@ export const indexWrites: Handlers<IndexWrites> = {
   claim: ({ primaries }, input) =>
     forEachShard(primaries, input.terms, async (primary, terms) => {
       const index = indexOn(primary, input.signature);
-      const isMigrated = index.projections !== undefined ||
-        index.spec.stateVersion >= input.stateVersion;
-      const isComplete = index.hasAllClaims && isMigrated;
-      if (input.needsAll && !isComplete) {
+      if (input.needsAll && !index.hasAllClaims) {
         throw new MycnetError(
           "unavailable",
           `${labelOf(primary.type.name, index.spec)} is being built`,
@@ -253,7 +248,7 @@ async function change(
 ): Promise<void> {
   for (const primary of primaries) {
     checkServing(primary);
-    if (!primary.indexes.own.isWritable) throw notFinalized(indexesFormat, "An index");
+    if (!primary.indexes.own.isWritable) throw primary.term.notOwner(true);
     if (primary.indexes.own.catalog.isVoid) primary.indexes.own.install();
     step(primary);
     primary.indexes.builder.wake();

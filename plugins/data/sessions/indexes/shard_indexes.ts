@@ -16,18 +16,10 @@ import { decodeState } from "../../../shared/encoding/stored_state.ts";
 import type { LiveRow, RowRange } from "../../shards/rows/row_order.ts";
 import { scanInSteps, type StepLimits } from "../../shards/term/scan.ts";
 import type { SessionType } from "../handlers/session_type.ts";
-import { fillDefaults } from "../state/state_defaults.ts";
 import type { PendingChange } from "../../shards/store/mod.ts";
 import type { Term } from "../../shards/term/term.ts";
-import { beforeMigration, Catalog, type ShardIndex } from "./catalog.ts";
-import {
-  type Entries,
-  entriesOf,
-  haveSamePlaces,
-  isExclusive,
-  noEntries,
-  type Places,
-} from "./entries.ts";
+import { Catalog, type ShardIndex } from "./catalog.ts";
+import { type Entries, entriesOf, isExclusive, noEntries, type Places } from "./entries.ts";
 import {
   type Conversion,
   placesIn,
@@ -51,7 +43,7 @@ import {
   versionRow,
   writeOf,
 } from "./rows.ts";
-import { hasDefaultsOf, indexesFormat, type IndexSpec, levelIn, specsOf } from "./spec.ts";
+import { type IndexSpec, levelIn, specsOf } from "./spec.ts";
 import type { ChangedEntry, Watchers } from "./watchers.ts";
 
 /** How long marks and claims wait, to be worked on in batches, in ms. Only marks delay queries. */
@@ -93,8 +85,8 @@ export class ShardIndexes {
   readonly #hooks: MaintenanceHooks;
   /** A change is derived for its checks and again for its rows, so the last two states are kept. */
   #recent: readonly Derived[] = [];
-  /** The ids of the indexes that are known to have no marked session. */
-  readonly #unmarked = new Set<string>();
+  /** The ids of the indexes that are known to hold every session. */
+  readonly #faultless = new Set<string>();
   /** The projections that are known to have no changed session. */
   readonly #settled = new WeakSet<Projection>();
   #stamp = 0;
@@ -110,9 +102,8 @@ export class ShardIndexes {
 
   /** True if indexes may be added and built. */
   get isWritable(): boolean {
-    const { term, type } = this;
-    return term.isOpen && !term.needsRepair && term.restore.phase === "open" &&
-      type.format() >= indexesFormat;
+    const { term } = this;
+    return term.isOpen && !term.needsRepair && term.restore.phase === "open";
   }
 
   /** Returns an index as it is now, unless the work on it has to stop. */
@@ -137,8 +128,6 @@ export class ShardIndexes {
     try {
       this.catalog.install([...specsOf(this.type.definition), ...others]);
       for (const index of this.catalog.active) {
-        const canMigrate = this.type.stateVersion >= index.spec.stateVersion;
-        if (index.awaitsMigration && canMigrate) this.catalog.update(index, beforeMigration(index));
         this.catalog.project(index, levelIn(this.type.definition, index.spec));
       }
     } finally {
@@ -162,7 +151,7 @@ export class ShardIndexes {
     );
     if (known !== undefined) return known.entries;
     const decoded = decodeOrNothing(state);
-    const entries = indexes.map((it) => this.#entriesOf(it, decoded, stored));
+    const entries = indexes.map((it) => entriesOf(it.spec, decoded, stateVersion));
     this.#recent = [{ indexes, state, stateVersion, entries }, ...this.#recent.slice(0, 1)];
     return entries;
   }
@@ -171,7 +160,7 @@ export class ShardIndexes {
   entriesOfRow(index: ShardIndex, value: Uint8Array | undefined): Entries {
     if (value === undefined) return noEntries;
     const record = viewRecord(value);
-    return this.#entriesOf(index, decodeOrNothing(record.state), record);
+    return entriesOf(index.spec, decodeOrNothing(record.state), record.stateVersion);
   }
 
   /** Returns the highest state version that a session has had since an index was created. */
@@ -199,8 +188,7 @@ export class ShardIndexes {
 
   /** Returns a session's conversions. @param stored the entries of its stored state. */
   conversionsOf(index: ShardIndex, key: string, stored: Entries): readonly Conversion[] {
-    const mayHaveSome = index.projections !== undefined && isBehind(stored);
-    return mayHaveSome ? readConversions(this.term, index, key) : noConversions;
+    return isBehind(stored) ? readConversions(this.term, index, key) : noConversions;
   }
 
   /** Returns where this host's code sees a session. */
@@ -266,7 +254,7 @@ export class ShardIndexes {
     const firstRow = rows.length;
     addMarkWrites(index, key, before, after, rows);
     if (rows.length > firstRow) {
-      this.#unmarked.delete(index.id);
+      this.#faultless.delete(index.id);
       this.#hooks.hasWork(markMs);
     }
     if (after.stateVersion > 1) this.#raiseVersion(index, after.stateVersion, rows);
@@ -280,7 +268,7 @@ export class ShardIndexes {
     after: Entries,
     rows: Row[],
   ): void {
-    for (const projection of index.projections ?? []) {
+    for (const projection of index.projections) {
       const changed = projectionMark(index, "changed", projection.id, key);
       const failed = projectionMark(index, "failed", projection.id, key);
       if (needsConversion(projection, after)) {
@@ -341,31 +329,12 @@ export class ShardIndexes {
     }
   }
 
-  /** Returns the first row of each kind of mark that an index has, committed or not. */
-  firstMarks(index: ShardIndex): Partial<Record<"outdated" | "lacksDefault" | "problem", Row>> {
-    if (this.#unmarked.has(index.id)) return {};
-    const [outdated] = this.term.scan(rowsOfKind(index, "outdated"), 1);
-    const [lacksDefault] = this.term.scan(rowsOfKind(index, "lacksDefault"), 1);
+  /** Returns the mark of the first session that an index cannot hold, committed or not. */
+  firstProblem(index: ShardIndex): Row | undefined {
+    if (this.#faultless.has(index.id)) return undefined;
     const [problem] = this.term.scan(rowsOfKind(index, "problem"), 1);
-    if ((outdated ?? lacksDefault ?? problem) === undefined) this.#unmarked.add(index.id);
-    return { outdated, lacksDefault, problem };
-  }
-
-  /** A spec only says where defaults may be. The code that has them can tell for sure. */
-  #entriesOf(
-    { spec, projections }: ShardIndex,
-    decoded: unknown,
-    { state, stateVersion }: StoredState,
-  ): Entries {
-    const { definition } = this.type;
-    const entries = entriesOf(spec, decoded, stateVersion);
-    // With projections, all hosts must agree on which sessions may have conversions.
-    if (projections !== undefined) return entries;
-    if (!entries.lacksDefault || !hasDefaultsOf(definition, spec)) return entries;
-    const filled = decodeOrNothing(state);
-    fillDefaults(definition.session.state, filled);
-    const isSame = haveSamePlaces(entries, entriesOf(spec, filled, stateVersion));
-    return isSame ? { ...entries, lacksDefault: false } : entries;
+    if (problem === undefined) this.#faultless.add(index.id);
+    return problem;
   }
 
   readonly #addIndexRows = (change: PendingChange): PendingChange => {
@@ -424,7 +393,7 @@ export class ShardIndexes {
     }
     // They stay until the session is converted again, so that no query misses it meanwhile.
     const kept = conversions.filter(({ projection }) =>
-      index.projections!.some((it) => it.id === projection && needsConversion(it, after))
+      index.projections.some((it) => it.id === projection && needsConversion(it, after))
     );
     const old = { stored: before, conversions };
     this.#replace(index, key, old, { stored: after, conversions: kept }, rows);

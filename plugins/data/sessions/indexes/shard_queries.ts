@@ -1,7 +1,6 @@
 /** Opens a query on the shards that this host leads, and waits until their entries are current. */
 import { sessionOfRow } from "@mycnet/protocols/sessions";
 import { MycnetError, raceTimeout } from "../../../../core/mod.ts";
-import { notFinalized } from "../../../shared/node/cluster_format.ts";
 import { needsNewerCode } from "../requests/state_conversion.ts";
 import { checkReadable } from "../../shards/primary/primary.ts";
 import type { ShardIndex } from "./catalog.ts";
@@ -10,7 +9,7 @@ import { answering, maxProjections, needsConversion, type Projection } from "./p
 import { obstacleTo } from "./readiness.ts";
 import { type EntriesInput, type PageInput, termsOf } from "./requests.ts";
 import { affectsReadiness, termRow, termWithin } from "./rows.ts";
-import { asStored, indexesFormat, labelOf, levelIn, type StateLevel } from "./spec.ts";
+import { asStored, labelOf, levelIn, type StateLevel } from "./spec.ts";
 
 /** How long one request waits for a prepared transaction, in ms. Its sender asks again. */
 const outcomesMs = 5000;
@@ -24,14 +23,13 @@ export interface Part {
   readonly within: Projection | "stored";
 }
 
-/** Returns a shard's part of an index that is maintained. @throws `unavailable`, `not_finalized`. */
+/** Returns a shard's part of an index that is maintained. @throws `unavailable`. */
 export function indexOn(primary: IndexedPrimary, signature: string): ShardIndex {
   const { type, term, indexes } = primary;
   checkReadable(primary);
   const index = indexes.own.catalog.find(signature);
   if (index !== undefined) return index;
   const label = labelOf(type.name, { name: JSON.parse(signature)[0] });
-  if (type.format() < indexesFormat) throw notFinalized(indexesFormat, label);
   throw new MycnetError("unavailable", `shard ${term.primary.shard} does not have ${label}`, {
     remedy: "Host the type with a definition that declares the same index.",
   });
@@ -45,7 +43,7 @@ export function indexFor(
 ): ShardIndex {
   const { own, builder } = primary.indexes;
   const index = indexOn(primary, signature);
-  if (!own.isWritable || (index.projections?.length ?? Infinity) >= maxProjections) return index;
+  if (!own.isWritable || index.projections.length >= maxProjections) return index;
   own.catalog.project(index, level);
   const current = own.catalog.find(signature)!;
   if (current !== index) builder.wake();
@@ -57,7 +55,7 @@ export function partOf(
   primary: IndexedPrimary,
   input: EntriesInput & Pick<PageInput, "isProbe">,
 ): Part {
-  const { type, term } = primary;
+  const { type } = primary;
   const index = indexFor(primary, input.signature, input);
   if (input.partition !== undefined && !index.isPartitioned) {
     throw lacksPartitions(type.name, index);
@@ -72,11 +70,10 @@ export function partOf(
     const level = isOperator ? levelIn(type.definition, index.spec) : input;
     return { primary, index, groups, within: answering(index, level) ?? "stored" };
   }
-  const { code = "unavailable", reason, remedy, needsNewerHost, needsNewerCaller } = obstacle;
+  const { code = "unavailable", reason, remedy, needsNewerCaller } = obstacle;
   if (needsNewerCaller) {
     throw needsNewerCode(`${labelOf(type.name, index.spec)} ${reason}`, remedy!);
   }
-  if (needsNewerHost && !input.dryRun) term.primary.requestNewerHost?.();
   throw new MycnetError(code, `${labelOf(type.name, index.spec)} ${reason}`, {
     remedy: remedy ?? `\`mycnet sessions indexes ${type.name}\` shows the progress.`,
   });
@@ -158,7 +155,7 @@ function untilDecided(
 export function checkUnchanged({ primary, index, within }: Part): void {
   const { id, projections } = indexOn(primary, index.spec.signature);
   const isKept = within === "stored" ||
-    projections!.some((it) => it.id === within.id && it.phase !== "filling");
+    projections.some((it) => it.id === within.id && it.phase !== "filling");
   if (id === index.id && isKept) return;
   throw new MycnetError("unavailable", "the index is being built again");
 }

@@ -41,9 +41,9 @@ function problemsOf(
 ): ShardIndexStatus["problems"] {
   const unindexable = term.scan(rowsOfKind(index, "problem"), maxReported).take(maxReported)
     .map((it) => ({ key: sessionIn(it.key), reason: decode(it.value) as string }));
-  const { migrator, projector } = indexes.builder;
-  const failures = index.projections?.flatMap((it) => projector.failuresOf(index, it, maxReported));
-  const unmigrated = (failures ?? migrator.failuresOf(index)).slice(0, maxReported)
+  const { projector } = indexes.builder;
+  const failures = index.projections.flatMap((it) => projector.failuresOf(index, it, maxReported));
+  const unmigrated = failures.slice(0, maxReported)
     .map(({ key, reason }) => ({ key, reason: `it cannot be migrated: ${reason}` }));
   return [...unindexable, ...unmigrated];
 }

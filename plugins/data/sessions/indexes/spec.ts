@@ -2,9 +2,6 @@
 import { followPath, type IndexDefinition, type SessionDefinition } from "../../../../core/mod.ts";
 import { fillDefaults } from "../state/state_defaults.ts";
 
-/** The cluster's format from which every host maintains indexes. */
-export const indexesFormat = 5;
-
 /** What the shards record of an index. */
 export interface IndexSpec {
   /** Identifies the index. A definition with other fields is another index, whatever its name. */
@@ -89,11 +86,6 @@ export function mergeSpecs(spec: IndexSpec, other: IndexSpec): IndexSpec {
 /** Names an index in messages. */
 export function labelOf(type: string, { name }: Pick<IndexSpec, "name">): string {
   return `the index "${name}" of "${type}"`;
-}
-
-/** True if a definition has the code that fills in the defaults which an index expects. */
-export function hasDefaultsOf(definition: SessionDefinition, spec: IndexSpec): boolean {
-  return specsOf(definition).some((it) => it.signature === spec.signature && covers(it, spec));
 }
 
 /** The level of a caller that sees states as they are stored, such as an operator. */

@@ -7,9 +7,9 @@ import type { HostedFeature, TypeContext } from "../../shards/primary/feature.ts
 import type { HostFacts } from "../../shards/requests/requests.ts";
 import { coordinate } from "./coordinator.ts";
 import { type IndexDependencies, type IndexedPrimary, PrimaryIndexes } from "./primary_indexes.ts";
-import { needsProjection, projectionsFormat } from "./projections.ts";
+import { needsProjection } from "./projections.ts";
 import type { IndexHosts, OpenHosts } from "./requests.ts";
-import { indexesFormat, type IndexSpec, plaintextProblem, specsOf } from "./spec.ts";
+import { type IndexSpec, plaintextProblem, specsOf } from "./spec.ts";
 import { Watchers } from "./watchers.ts";
 
 const retries = { initial: 10, cap: 1000, least: 0.5 };
@@ -26,13 +26,12 @@ export class TypeIndexes implements IndexDependencies, HostedFeature<IndexedPrim
   readonly declared: readonly IndexSpec[];
   readonly isEncrypted: boolean;
   readonly type: SessionType;
-  readonly #primaries: () => IndexedPrimary[];
+  readonly #isPlaced: () => boolean;
   readonly #stopped = new AbortController();
   #secret: string | undefined;
   #isRunning = false;
   #isDue = false;
-  /** The format for which the work has started. */
-  #format = 0;
+  #hasStarted = false;
   #isAnnounced = false;
 
   constructor(type: SessionType, context: TypeContext<IndexedPrimary>, open: OpenHosts) {
@@ -40,7 +39,7 @@ export class TypeIndexes implements IndexDependencies, HostedFeature<IndexedPrim
     this.type = type;
     this.open = open;
     this.isEncrypted = context.isEncrypted;
-    this.#primaries = context.primaries;
+    this.#isPlaced = context.isPlaced;
     this.declared = specsOf(type.definition);
     this.watchers = new Watchers(type.host);
   }
@@ -59,20 +58,11 @@ export class TypeIndexes implements IndexDependencies, HostedFeature<IndexedPrim
     return { ...primary, indexes: primary.term.add(new PrimaryIndexes(primary, this)) };
   }
 
-  /** Spreads the declared indexes, once the cluster's format allows. */
+  /** Spreads the declared indexes, as soon as the type has shards. */
   review(): void {
-    const format = this.type.format();
-    if (format <= this.#format || format < indexesFormat) return;
-    this.#format = format;
-    if (format < projectionsFormat && this.declared.some((it) => it.stateVersion > 1)) {
-      this.type.host.log.warn(
-        "Until the upgrade is finalized, raising the stateVersion of a type with an index stores " +
-          "all its sessions migrated, which a rollback cannot undo.",
-        { type: this.type.name, remedy: "Run `mycnet upgrade finalize` first." },
-      );
-    }
+    if (this.#hasStarted || !this.#isPlaced()) return;
+    this.#hasStarted = true;
     if (this.declared.length > 0) this.coordinate();
-    for (const { indexes } of this.#primaries()) indexes.resume();
   }
 
   coordinate(): void {
@@ -88,7 +78,7 @@ export class TypeIndexes implements IndexDependencies, HostedFeature<IndexedPrim
   /** Tells the shards once that this host can convert states for its indexes. */
   async #announce(hosts: IndexHosts): Promise<void> {
     const specs = this.declared.filter(needsProjection);
-    if (this.#isAnnounced || specs.length === 0 || this.#format < projectionsFormat) return;
+    if (this.#isAnnounced || specs.length === 0) return;
     await hosts.askHosts(hosts.all, "announce", () => ({ specs, code: this.type.migrateHash }));
     this.#isAnnounced = true;
   }

@@ -227,7 +227,7 @@ function projectionsFor(
   { isPassive, level = asStored }: Claimant,
 ): (Projection | "stored")[] {
   if (isPassive) return [newestProjection(index) ?? "stored"];
-  const newer = index.projections?.filter((it) => covers(it, level)) ?? [];
+  const newer = index.projections.filter((it) => covers(it, level));
   return [answering(index, level) ?? "stored", ...newer];
 }
 

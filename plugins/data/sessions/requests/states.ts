@@ -24,7 +24,7 @@ export interface ConvertInput {
     | undefined;
   /** Set if only a host with this `SessionType.migrateHash` will do. */
   readonly code?: string | undefined;
-  /** Since release 7. True for the states of a dry run, which are checked like those of a write. */
+  /** True for the states of a dry run, which are checked like those of a write. */
   readonly isSupplied?: boolean | undefined;
   readonly states: readonly KeyedState[];
 }

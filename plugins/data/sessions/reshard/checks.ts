@@ -6,9 +6,8 @@ import {
   type ReshardReport,
   type SessionLayout,
 } from "../../../../core/mod.ts";
-import { notFinalized } from "../../../shared/node/cluster_format.ts";
 import { internalTypes } from "../../../shared/shards/internal_types.ts";
-import { describeLayout, type LayoutRoutes, reshardFormat } from "../../../shared/shards/layout.ts";
+import { describeLayout, type LayoutRoutes } from "../../../shared/shards/layout.ts";
 import { megabytes } from "../../../shared/storage/disk_reserve.ts";
 import { totalOf } from "../requests/listing.ts";
 import type { ReshardShards } from "./requests.ts";
@@ -40,9 +39,6 @@ export async function checkReshard(
   const report = { from, to, sessions, bytes, copiedSessions: 0 };
   if (describeLayout(from) === describeLayout(to)) {
     return { ...report, phase: "unchanged", estimatedPauseMs: 0 };
-  }
-  if ((routes.format ?? 0) < reshardFormat) {
-    throw notFinalized(reshardFormat, `resharding "${shards.type}"`);
   }
   const facts = await shards.askAll("checkReshardable", null);
   checkHistory(shards.type, facts, options);

@@ -115,7 +115,7 @@ export class DeployCheck implements Disposable {
     const own = schemaOf(this.#type);
     const { schemas } = await this.#retry(() => readHistory(this.#engine, name, signal));
     if (schemas.some((it) => isSameSchema(it, own))) return;
-    // The first schema of a version is trusted, also that of a program from release 5.
+    // The first schema of a version is trusted, also if its states are older than the record.
     const isChanged = schemas.some((it) => it.stateVersion === own.stateVersion);
     while (isChanged && !await this.#checkAllStates()) {
       if (!await this.#untilLast()) return;

@@ -6,8 +6,8 @@ import type { TypeShards } from "../../shards/requests/type_shards.ts";
 import { fingerprintOf } from "./fingerprint.ts";
 import type { SchemaId } from "./history.ts";
 
-/** A running host. One of release 5 reports no digest. */
-export interface HostSchema extends Partial<HostFacts> {
+/** A running host. */
+export interface HostSchema extends HostFacts {
   readonly node: string;
 }
 

@@ -4,7 +4,7 @@ import type { ShardAsker, TypeShards } from "../../shards/requests/type_shards.t
 
 /** The requests, by name. */
 export interface MigrationRequests {
-  /** Stores the next sessions in this schema, which the primary must have. Release 6 adds it. */
+  /** Stores the next sessions in this schema, which the primary must have. */
   migrate(
     input: { schema: { stateVersion: number; digest: string }; after: string; dryRun: boolean },
   ): MigrationCounts & { next?: string | undefined };

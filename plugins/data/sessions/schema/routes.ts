@@ -50,7 +50,7 @@ export function migrationRoutes(
       async handler({ params, query, visitor, request: { signal } }): Promise<MigrationStep> {
         const shards = await open(params.type, { signal, by: visitor.name, timeoutMs: shardMs });
         const hosts = await runningSchemas(log, shards);
-        await checkHasStates(shards, hosts);
+        checkHasStates(shards, hosts);
         const schema = commonSchema(shards.type, hosts);
         const from = query.after
           ? parseCursor(query.after, shards)
@@ -98,9 +98,8 @@ function parseCursor(text: string, shards: TypeShards): Cursor {
 }
 
 /** @throws `invalid_argument` for the type of an engine, whose hosts report no schema. */
-async function checkHasStates(shards: TypeShards, hosts: readonly HostSchema[]): Promise<void> {
+function checkHasStates(shards: TypeShards, hosts: readonly HostSchema[]): void {
   if (hosts.every((it) => it.digest !== undefined)) return;
-  if (!await shards.ask(0, "hasEngine", null)) return;
   throw new MycnetError("invalid_argument", `"${shards.type}" has no states to migrate`, {
     remedy: "Name a type from defineSession.",
   });
@@ -113,10 +112,11 @@ function commonSchema(type: string, hosts: readonly HostSchema[]): SchemaId {
     new MycnetError("conflict", `"${type}" cannot be migrated during a deploy: ${reason}`, {
       remedy: "Deploy the same code on all its hosts first.",
     });
-  const schemas = hosts.map(({ node, stateVersion, digest }) => {
-    if (stateVersion !== undefined && digest !== undefined) return { node, stateVersion, digest };
-    throw refusal(`"${node}" runs an older release of mycnet`);
-  });
+  const schemas = hosts.map(({ node, stateVersion, digest }) => ({
+    node,
+    stateVersion,
+    digest: digest!,
+  }));
   const [{ node, ...newest }] = schemas.sort((a, b) => b.stateVersion - a.stateVersion);
   const other = schemas.findLast((it) => !isSameSchema(it, newest));
   if (other === undefined) return newest;

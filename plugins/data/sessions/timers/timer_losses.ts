@@ -94,7 +94,7 @@ export class TimerLosses {
     locks.release(key);
   }
 
-  /** Stops a timer that keeps killing its host. It is never due, so that release 4 leaves it too. */
+  /** Stops a timer that keeps killing its host. It is never due again. */
   park(key: string, timer: StoredTimer): void {
     const { host, name: type } = this.#type;
     const { count } = lossesOf(timer)!;

@@ -15,9 +15,6 @@ import { copyOf } from "../../../../core/mod.ts";
 import { LruCache } from "../../../shared/collections/lru_cache.ts";
 import type { Bundling, CallResult, RowWrite, ShardRows } from "./engine.ts";
 
-/** The first format that has bundles. */
-export const bundlesFormat = 5;
-
 /** The limits of bundles, in bytes. */
 export const bundleLimits = {
   /** A larger row is on its own, since each change of a neighbour would copy it. */
@@ -110,16 +107,13 @@ export class BundledRows implements ShardRows {
   readonly #bundling: Bundling;
   /** Sticky, so that `test` tells the length of a stem, and no match has to be allocated. */
   readonly #stem: RegExp;
-  readonly #format: () => number;
   /** By stem. Writes change them in place. */
   #cache = new LruCache<Bundle>(cachedBundles);
 
-  /** @param format returns the cluster's format. Bundles are read whatever it is. */
-  constructor(stored: ShardRows, bundling: Bundling, format: () => number) {
+  constructor(stored: ShardRows, bundling: Bundling) {
     this.#stored = stored;
     this.#bundling = bundling;
     this.#stem = new RegExp(bundling.stem, `${bundling.stem.flags}y`);
-    this.#format = format;
   }
 
   get(key: string): Uint8Array | undefined {
@@ -196,13 +190,12 @@ export class BundledRows implements ShardRows {
 
   /** Applies writes to their bundle, and adds the writes of the stored rows to `rows`. */
   #change(stem: string, bundle: Bundle, writes: readonly RowWrite[], rows: RowWrite[]): void {
-    const takesNew = this.#format() >= bundlesFormat;
     let hasChanged = false;
     for (const write of writes) {
       const [key, value, , isNew] = write;
       const name = key.slice(stem.length);
       const wasMember = bundle.get(name) !== undefined;
-      const mayBeMember = wasMember || (isNew === true && takesNew);
+      const mayBeMember = wasMember || isNew === true;
       const isMember = mayBeMember && value !== undefined && bundle.trySet(name, value);
       if (wasMember && !isMember) bundle.take(name);
       const needsOwnRow = value === undefined ? !wasMember : !isMember;

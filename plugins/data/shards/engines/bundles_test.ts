@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import fc from "fast-check";
-import { BundledRows, bundleLimits, bundlesFormat, unbundle } from "./bundles.ts";
+import { BundledRows, bundleLimits, unbundle } from "./bundles.ts";
 import type { RowWrite } from "./engine.ts";
 import { FakeShardRows } from "./fakes.ts";
 
@@ -34,7 +34,7 @@ class WatchedRows extends FakeShardRows {
   }
 }
 
-Deno.test("bundled rows read like single ones, whatever their sizes and the format", () => {
+Deno.test("bundled rows read like single ones, whatever their sizes", () => {
   const change = fc.record({
     number: fc.nat(40),
     length: fc.constantFrom(0, 1, 1, 500, 500, 600),
@@ -43,18 +43,15 @@ Deno.test("bundled rows read like single ones, whatever their sizes and the form
   });
   const step = fc.record({
     changes: fc.uniqueArray(change, { selector: (it) => it.number, size: "medium" }),
-    format: fc.constantFrom(bundlesFormat - 1, bundlesFormat, bundlesFormat),
     event: fc.constantFrom("none", "none", "restart", "refusal"),
     after: fc.nat(40),
   });
   fc.assert(fc.property(fc.array(step), (steps) => {
     const model = new FakeShardRows();
     const stored = new WatchedRows();
-    let format = bundlesFormat;
-    let rows = new BundledRows(stored, bundling, () => format);
+    let rows = new BundledRows(stored, bundling);
     for (const [round, step] of steps.entries()) {
-      format = step.format;
-      if (step.event === "restart") rows = new BundledRows(stored, bundling, () => format);
+      if (step.event === "restart") rows = new BundledRows(stored, bundling);
       const writes = step.changes.map(({ number, length, isDeletion, saysNew }): RowWrite => {
         const key = keyOf(number);
         const isNew = saysNew && model.get(key) === undefined;
@@ -74,19 +71,15 @@ Deno.test("bundled rows read like single ones, whatever their sizes and the form
   }));
 });
 
-Deno.test("new neighbours share a row, but only from their format on", () => {
-  const keysAt = (format: number) => {
-    const stored = new FakeShardRows();
-    new BundledRows(stored, bundling, () => format).write([created(1), created(2)]);
-    return stored.keys;
-  };
-  assert.deepEqual(keysAt(bundlesFormat), ["index/000*"]);
-  assert.deepEqual(keysAt(bundlesFormat - 1), ["index/0001", "index/0002"]);
+Deno.test("new neighbours share a row", () => {
+  const stored = new FakeShardRows();
+  new BundledRows(stored, bundling).write([created(1), created(2)]);
+  assert.deepEqual(stored.keys, ["index/000*"]);
 });
 
 Deno.test("a row that is too large, or finds its bundle full, is on its own", () => {
   const stored = new FakeShardRows();
-  const rows = new BundledRows(stored, bundling, () => bundlesFormat);
+  const rows = new BundledRows(stored, bundling);
   rows.write([created(10, bundleLimits.memberBytes + 1)]);
   rows.write(Array.from({ length: 8 }, (_, at) => created(at, bundleLimits.memberBytes)));
   assert.deepEqual(stored.keys, ["index/000*", "index/0006", "index/0007", "index/0010"]);
@@ -94,21 +87,21 @@ Deno.test("a row that is too large, or finds its bundle full, is on its own", ()
 });
 
 Deno.test("a bundle cannot be read as a row", () => {
-  const rows = new BundledRows(new FakeShardRows(), bundling, () => bundlesFormat);
+  const rows = new BundledRows(new FakeShardRows(), bundling);
   rows.write([created(1)]);
   assert.equal(rows.get("index/000*"), undefined);
 });
 
 Deno.test("a bundle that starts with its first key is never read", () => {
   const stored = new WatchedRows();
-  const rows = new BundledRows(stored, { ...bundling, first: /0$/ }, () => bundlesFormat);
+  const rows = new BundledRows(stored, { ...bundling, first: /0$/ });
   for (let at = 0; at < 30; at++) rows.write([created(at)]);
   assert.equal(stored.reads, 0);
 });
 
 Deno.test("a write to very many bundles stays small, and takes effect whole or not at all", () => {
   const stored = new WatchedRows();
-  const rows = new BundledRows(stored, bundling, () => bundlesFormat);
+  const rows = new BundledRows(stored, bundling);
   for (let at = 0; at < 5000; at++) rows.write([created(at, 300)]);
   const deletions = Array.from({ length: 500 }, (_, at): RowWrite => [keyOf(10 * at), undefined]);
   const count = () => [...rows.scan("index/", "index/", 1)].length;

@@ -84,8 +84,6 @@ export interface EngineShard extends ShardRows {
   readonly isPaused: boolean;
   /** Changes with each restore and each accepted loss. */
   readonly history: string;
-  /** The cluster's format. It may rise while the engine runs. */
-  format(): number;
   /** False if the shard is new, or its previous primary has handed it over. */
   readonly mayFollowCrash: boolean;
   /**

@@ -52,7 +52,7 @@ const retention = { count: 1000, bytes: sessionLimits.retainedEventBytes };
 
 /** Returns the code of a type that an engine serves. */
 export function engineCode(
-  base: Pick<ShardType, "definition" | "host" | "format">,
+  base: Pick<ShardType, "definition" | "host">,
   engine: EngineDefinition,
   queries: QueryScheduler,
 ): TypeCode {
@@ -231,7 +231,7 @@ export class EngineRunner implements CallRunner, TermPart {
     const { bundling } = this.#definition;
     const work = { readOnly: false, isSynchronous: false, recentMs: 0 };
     const stored = this.#storedRows(signal);
-    const rows = bundling ? new BundledRows(stored, bundling, type.format) : stored;
+    const rows = bundling ? new BundledRows(stored, bundling) : stored;
     return {
       signal,
       committed: () => term.answer(null),
@@ -244,7 +244,6 @@ export class EngineRunner implements CallRunner, TermPart {
       mayFollowCrash: term.mayFollowCrash,
       isPaused: term.restore.isPaused,
       history: `${term.primary.lineage}/${term.restore.run}`,
-      format: type.format,
       endSubscriptions: (key) => this.#subscriptions.end(key),
       settled: () => raceTimeout<unknown>(type.host, outcomesMs, this.#outcomes.all(), () => {}),
       load: async <T>(

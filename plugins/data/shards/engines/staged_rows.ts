@@ -3,7 +3,6 @@ import { sameBytes } from "@mycnet/protocols/bytes";
 import { decode, encode } from "@mycnet/protocols/codec";
 import { decodeRecord, recordRow } from "@mycnet/protocols/sessions";
 import { type SessionCallContext, sessionLimits } from "../../../../core/mod.ts";
-import { baseFormat } from "../../../shared/node/cluster_format.ts";
 import { checkLimit } from "../rows/limits.ts";
 import type { ShardType } from "../term/shard_type.ts";
 import type { Staging } from "../transactions/staging.ts";
@@ -25,7 +24,7 @@ export async function stageRow(
   staging.checkLive();
   const state = encode(context.state, "state");
   checkLimit("the session's state", state.length, sessionLimits.stateBytes, "bytes");
-  const changedAt = type.format() > baseFormat ? type.host.wallTime() : 0;
+  const changedAt = type.host.wallTime();
   const changed = {
     stateVersion: 1,
     state,

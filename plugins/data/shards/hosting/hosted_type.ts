@@ -147,6 +147,7 @@ export class HostedType implements StoredType, AsyncDisposable {
     const hosted = feature.host({
       type: this.type,
       isEncrypted: !this.isInMemory && databases.sealer !== undefined,
+      isPlaced: () => this.#routes.shards !== undefined,
       copies: () => this.#generations.all.map((it) => it.copy),
       primaries: () => this.#primaries.map((it) => it.featureParts.get(feature)),
     });

@@ -8,7 +8,6 @@ import {
   type SessionDefinition,
   withoutCallContext,
 } from "../../../../core/mod.ts";
-import { baseFormat } from "../../../shared/node/cluster_format.ts";
 import { joinProblems } from "../../../shared/node/join_problems.ts";
 import { parseGenerationName } from "../../../shared/shards/log_generation.ts";
 import type { EngineDefinition } from "../engines/engine.ts";
@@ -52,7 +51,7 @@ export class ShardHost implements AsyncDisposable {
   constructor(node: ShardHostDependencies) {
     this.#node = node;
     this.#settlesAtMs = node.host.now() + settleMs;
-    this.store = new ShardDatabases({ ...node, format: () => this.#format });
+    this.store = new ShardDatabases({ ...node, format: () => Infinity });
     const server = { ...node, hosting: this };
     this.answer = (from, body, signal) => answer(server, from, body, signal);
   }
@@ -65,11 +64,6 @@ export class ShardHost implements AsyncDisposable {
   /** True if a type that the program does not host now is retired, rather than about to return. */
   get isSettled(): boolean {
     return !this.#closed && this.#node.isReady() && this.#node.host.now() >= this.#settlesAtMs;
-  }
-
-  /** Returns the function that gives the cluster's format, as the shards of a type know it. */
-  formatOf(type: string): () => number {
-    return () => this.#node.log.routes(type).format ?? Infinity;
   }
 
   /** Hosts a type, with the features that are registered now. @throws as `Sessions.host`. */
@@ -98,8 +92,7 @@ export class ShardHost implements AsyncDisposable {
     options: HostSessionOptions | undefined,
   ): Hosting {
     const { host, queries } = this.#node;
-    const format = this.formatOf(definition.name);
-    return this.host(engineCode({ definition, host, format }, engine, queries), options);
+    return this.host(engineCode({ definition, host }, engine, queries), options);
   }
 
   /** Stops some types at the same time, or all. */
@@ -149,11 +142,5 @@ export class ShardHost implements AsyncDisposable {
     await using store = this.store;
     store.stopShrinking();
     await this.stop();
-  }
-
-  /** The cluster's format, as far as the hosted types know it. */
-  get #format(): number {
-    const [first] = this.#hosted.keys();
-    return first?.type.format() ?? baseFormat;
   }
 }

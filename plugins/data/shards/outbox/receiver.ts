@@ -5,7 +5,6 @@
  * each destination in order, in numbered batches, until the receiver has them.
  */
 import { type Slot, slot } from "../../../../core/mod.ts";
-import type { RequiredFormat } from "../../../shared/node/cluster_format.ts";
 import { missingPlugin } from "../../../shared/node/missing_plugin.ts";
 import { internalTypes, unnamedDestinationType } from "../../../shared/shards/internal_types.ts";
 
@@ -31,8 +30,6 @@ export interface OutboxReceiver<Message extends object = object> {
   readonly type: string;
   /** For the plugin of many types: true if a destination is one of theirs. */
   accepts?(destination: Destination): boolean;
-  /** Returns the cluster's format from which every host can deliver a message. */
-  requires(message: Message): RequiredFormat;
   /** A handler's messages to this type must fit one limit, and so does each batch. */
   newLimit(): BatchLimit<Message>;
   /** Combines messages, oldest first, into one that has the same effect. */
@@ -51,7 +48,7 @@ export const outboxReceivers: Slot<OutboxReceiver> = slot("mycnet.outbox_receive
 /** The outbox as a running handler sees it. */
 export interface OutboxWriter {
   readonly receivers: Iterable<OutboxReceiver>;
-  /** Stores a message if the handler commits. @throws `too_large`, `plugin_missing`, `not_finalized`. */
+  /** Stores a message if the handler commits. @throws `too_large`, `plugin_missing`. */
   send(destination: Destination, message: object): void;
 }
 

@@ -58,6 +58,8 @@ export interface TypeContext<Part> {
   readonly type: ShardType;
   /** True if its rows are on a disk that has a state key. */
   readonly isEncrypted: boolean;
+  /** True once this node knows the type's shards. */
+  isPlaced(): boolean;
   /** Returns this node's copies, of primaries and backups. */
   copies(): ShardCopy[];
   /** Returns what `lead` has returned, for each shard of which this node is the primary. */
@@ -71,7 +73,7 @@ export interface HostedFeature<Part> extends Partial<Disposable> {
    * write hooks and parts to `primary.term`, and returns what the handlers of its requests get.
    */
   lead(primary: Primary): Part;
-  /** Called once the type is hosted, and whenever its placement or the cluster's format changes. */
+  /** Called once the type is hosted, and whenever its placement changes. */
   review?(): void;
   /** What it adds to the answer to `inspect`. */
   readonly facts?: Partial<HostFacts>;

@@ -1,12 +1,10 @@
 /** Sends requests to the engines of one type. */
-import {
-  type SessionCallOptions,
-  type SessionEvent,
-  type Sessions,
-  type SubscribeInput,
-  withoutCallContext,
+import type {
+  SessionCallOptions,
+  SessionEvent,
+  Sessions,
+  SubscribeInput,
 } from "../../../../core/mod.ts";
-import type { RequiredFormat } from "../../../shared/node/cluster_format.ts";
 import { keyInShard, type PlacedType } from "../../../shared/shards/placement.ts";
 import type { RequestAnswer, RequestInput } from "./type_shards.ts";
 
@@ -79,37 +77,4 @@ export class EngineClient<Requests> {
 
 function keyOfEachShard(count: number): string[] {
   return Array.from({ length: count }, (_, shard) => keyInShard("@shard", shard, count));
-}
-
-/** Remembers the cluster's format, which never falls. The clients of one plugin's types share it. */
-export class KnownFormat {
-  readonly #check: (required: RequiredFormat) => Promise<void> | undefined;
-  /** The checks in flight, by feature, because their errors name it. */
-  readonly #checks = new Map<string, Promise<void>>();
-  #format = 0;
-
-  /** @param check rejects unless the cluster has a format, as `Upgrade.require` does. */
-  constructor(check: (required: RequiredFormat) => Promise<void> | undefined) {
-    this.#check = check;
-  }
-
-  /** True if `require` has nothing to check. */
-  has({ format }: RequiredFormat): boolean {
-    return this.#format >= format;
-  }
-
-  /** @throws `not_finalized`; the coordination engine's errors. */
-  async require(required: RequiredFormat): Promise<void> {
-    if (this.has(required)) return;
-    const key = `${required.format} ${required.feature}`;
-    await this.#checks.getOrInsertComputed(
-      key,
-      () => this.#learn(required).finally(() => this.#checks.delete(key)),
-    );
-  }
-
-  async #learn(required: RequiredFormat): Promise<void> {
-    await withoutCallContext(() => this.#check(required));
-    this.#format = Math.max(this.#format, required.format);
-  }
 }

@@ -61,18 +61,18 @@ export interface Page {
 export interface HostFacts {
   /** The highest `stateVersion` that it can read. */
   readonly stateVersion: number;
-  /** Identifies its state schema. Release 6 adds it. */
+  /** Identifies its state schema. The type of an engine has none. */
   readonly digest?: string;
   /** True if it has found a stored state that does not match that schema. */
   readonly hasMismatch?: boolean;
   /** The free space of its disk in bytes, if that is known. */
   readonly freeBytes: number | undefined;
-  /** The part of that which data must not grow into. Release 5 has none. */
+  /** The part of that which data must not grow into. */
   readonly reserveBytes?: number | undefined;
   /** The number of shards that it leads and that no restore has closed. */
   readonly openShards: number;
-  /** The layout in its definition. Release 7 adds it. */
-  readonly definedLayout?: SessionLayout;
+  /** The layout in its definition. */
+  readonly definedLayout: SessionLayout;
   readonly declaresHistory?: boolean;
   /** The signatures of the indexes that it declares. */
   readonly indexes?: readonly string[];
@@ -111,9 +111,9 @@ export interface RecordReads {
 export interface BackupRequests {
   /** Starts a cut, and holds back all later changes. Returns the ids of its transactions. */
   hold(input: Cut & { holdMs: number }): { prepared: string[]; decided: string[]; epoch?: number };
-  /** Like `hold`, but writes nothing, and also returns its term. Release 5 adds it. */
+  /** Like `hold`, but writes nothing, and also returns its term. */
   holdInMemory(input: Cut & { holdMs: number }): ReturnType<this["hold"]>;
-  /** True if the shard can commit a change within a few seconds. Release 5 adds it. */
+  /** True if the shard can commit a change within a few seconds. */
   takesWrites(input: null): boolean;
   /** Ends the hold. It fails unless the hold was unbroken and the cut is committed. */
   release(input: Cut): void;

@@ -17,7 +17,7 @@ export function keyOrder(key: string): string {
 
 /**
  * The value of an idempotency key's row. A repeat matches either fingerprint. That of the parsed
- * input changes with the schema, but is the only one that release 3 reads and writes.
+ * input changes with the schema, but is the only one that older rows have.
  */
 export type KeyedResult = [
   fingerprint: Uint8Array,

@@ -7,7 +7,7 @@ export interface Losses {
   readonly state: "running" | "waiting" | "parked";
 }
 
-/** Returns a timer's losses. Release 4 copies them to the timer's next run, where they do not hold. */
+/** Returns a timer's losses. An older row may have those of an earlier run, which do not hold. */
 export function lossesOf([, due, , , , , , losses]: StoredTimer): Losses | undefined {
   return losses?.[1] === due ? { count: losses[0], state: losses[2] } : undefined;
 }

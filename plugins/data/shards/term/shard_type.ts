@@ -9,8 +9,6 @@ export interface ShardType {
   readonly host: Host;
   /** True if its records are the rows of an engine, which depend on each other. */
   readonly hasEngine: boolean;
-  /** Returns the cluster's format. */
-  readonly format: () => number;
   /** Returns the write that stores a record, with the time at which it is due. */
   write(key: string, record: SessionRecord, allocate?: (bytes: number) => Uint8Array): Row;
 }

@@ -5,7 +5,6 @@
 import { ChurnMap } from "@mycnet/protocols/churn-map";
 import {
   type Change,
-  encodeChange,
   type Receipt,
   receiptLimits,
   recordRow,
@@ -30,9 +29,7 @@ import type { ShardLayout } from "../../../shared/shards/layout.ts";
 import { followsLoss } from "../../../shared/shards/lineage.ts";
 import { deletionOf, type LiveRow, overlay, type RowRange, sortedKeys } from "../rows/row_order.ts";
 import {
-  bulkFormat,
   ChangeBatch,
-  differencesFormat,
   encodeBulk,
   encodeReceipts,
   encodeWithDifferences,
@@ -89,7 +86,6 @@ export class Term implements PrimaryTerm {
   readonly #parts: TermPart[] = [];
   /** Those that follow commits, apart because each change calls them. */
   readonly #followers: TermPart[] = [];
-  readonly #format: () => number;
   readonly #changes = new ChurnMap<number, readonly PendingChange[]>();
   readonly #rows = new ChurnMap<string, Row>();
   /** The uncommitted results, by call number. */
@@ -107,7 +103,6 @@ export class Term implements PrimaryTerm {
     this.layout = layout;
     this.#type = type.name;
     this.#host = type.host;
-    this.#format = type.format;
     this.primary = primary;
     this.copy = copy;
     this.deadlines = deadlines;
@@ -259,13 +254,12 @@ export class Term implements PrimaryTerm {
     const { receipt } = change;
     const bytes = sizeOf(change);
     this.#checkRoom(change, bytes);
-    const isWhole = this.#format() < differencesFormat;
     const { primary } = this;
-    if (!isWhole && this.#toLog(() => primary.reserve?.(entryBytesOf(change), this.#takeBatch))) {
+    if (this.#toLog(() => primary.reserve?.(entryBytesOf(change), this.#takeBatch))) {
       this.#batch ??= new ChangeBatch();
       this.#batch.add(change, this.read);
     } else {
-      const entry = isWhole ? encodeChange(change) : encodeWithDifferences(change, this.read);
+      const entry = encodeWithDifferences(change, this.read);
       this.#changes.set(this.#toLog(() => primary.append(copyOf(entry))), [change]);
     }
     for (const row of change.rows) this.#rows.set(row.key, row);
@@ -278,8 +272,7 @@ export class Term implements PrimaryTerm {
 
   /** Like `append`, for rows of a restore. `read` may see them only once they are committed. */
   load(rows: readonly Row[], time: number): void {
-    const isBulk = this.#format() >= bulkFormat && this.hooks.saveForCut === undefined;
-    if (!isBulk) return this.append({ time, rows });
+    if (this.hooks.saveForCut !== undefined) return this.append({ time, rows });
     this.#checkRoom({ time, rows }, 0);
     this.#toLog(() => this.primary.append(encodeBulk(rows)));
   }

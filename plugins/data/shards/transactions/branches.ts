@@ -37,7 +37,6 @@ import {
   checkDurable,
   type Control,
   controlMethod,
-  decisionsFormat,
   formatHeader,
   isAborted,
   isBranchLost,
@@ -131,7 +130,7 @@ async function callBranch(
   const name = participantName(definition.name, shard);
   let branch = branches.get(name);
   if (branch === undefined) {
-    const term = (routes.format ?? 0) >= decisionsFormat ? routes.term?.(shard) : undefined;
+    const term = routes.term?.(shard);
     branch = new ShardBranch(context, call, ambient, term && termId(term));
     branches.set(name, branch);
     context.enlist(name, branch);
@@ -228,7 +227,7 @@ class ShardBranch implements RemoteBranch, DecidingBranch {
   #succeeded = 0;
   #term: string | undefined;
 
-  /** @param term the shard's term as this node knows it, or undefined in an older format. */
+  /** @param term the shard's term as this node knows it, if it does. */
   constructor(
     context: RemoteBranchContext,
     first: BodyCall,

@@ -19,8 +19,6 @@ import {
 
 export { controlMethod };
 
-/** The cluster's format from which shards hold decisions, and headers name a term. */
-export const decisionsFormat = 4;
 /** The maximum number of transactions in one shard, including the decisions that it holds. */
 export const maxBranches = 4096;
 

@@ -62,7 +62,7 @@ export class Receipts {
   /** Returns true only if the transaction of a receipt is known to have committed. */
   async hasCommitted(xid: string, receipt: string | undefined): Promise<boolean> {
     if (receipt === undefined || (await this.server()).id === "") return false;
-    // Receipts from release 3 name no timeline.
+    // Older receipts name no timeline.
     const anyTimeline = receiptIn(xid) === undefined;
     return await this.#status(receipt, anyTimeline, this.#pool) === "committed";
   }

@@ -8,12 +8,7 @@ import {
 } from "../../../../core/mod.ts";
 import type { BulkCounts } from "../../../shared/http/bulk_routes.ts";
 import { checkBulkOptions, eachPage } from "../../../shared/shards/paging.ts";
-import {
-  type BulkAction,
-  bulkFormat,
-  type BulkRequest,
-  bulkStates,
-} from "../requests/bulk_wire.ts";
+import { type BulkAction, type BulkRequest, bulkStates } from "../requests/bulk_wire.ts";
 import type { Connection } from "../requests/connection.ts";
 import { wholeShardKeyOf } from "../state/shard_keys.ts";
 
@@ -52,7 +47,6 @@ export async function changeNextRuns(
   request: Omit<BulkRequest, "bound">,
   options: SessionCallOptions,
 ): Promise<BulkCounts> {
-  await connection.format.require({ format: bulkFormat, feature: "Changing runs in bulk" });
   const shards = await connection.shardsOf(name, options);
   const cursors = request.after === ""
     ? (await connection.bounds(name, options)).map((bound, shard) => ({ shard, bound, after: "" }))

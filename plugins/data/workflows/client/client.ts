@@ -18,13 +18,12 @@ import {
   type WorkflowDefinition,
 } from "../../../../core/mod.ts";
 import { awaitOtherWork } from "../../../shared/calls/suspects.ts";
-import type { RequiredFormat } from "../../../shared/node/cluster_format.ts";
 import { eachPage } from "../../../shared/shards/paging.ts";
 import { requestMs } from "../../shards/requests/engine_client.ts";
-import { bulkFormat, isInProgress } from "../requests/bulk_wire.ts";
+import { isInProgress } from "../requests/bulk_wire.ts";
 import type { Connection } from "../requests/connection.ts";
 import { infoOf, summaryOf } from "../requests/views.ts";
-import { interactionsFormat, type Requests, type SignalRequest } from "../requests/wire.ts";
+import type { Requests, SignalRequest } from "../requests/wire.ts";
 import { isFinished, runLabel, runStates, type StepRecord, type Target } from "../state/records.ts";
 import { restoredError, startRule } from "../state/values.ts";
 import { changeRuns } from "./bulk.ts";
@@ -39,10 +38,6 @@ const waitRules = { timeout: option.duration, signal: option.signal };
 const signalRules = { idempotencyKey: option.string, start: startRule };
 const requestRules = { ...signalRules, timeout: option.duration, signal: option.signal };
 const subscribeRules = { after: integerIn(0, Number.MAX_SAFE_INTEGER), signal: option.signal };
-
-function needs(feature: string): RequiredFormat {
-  return { format: interactionsFormat, feature };
-}
 
 /** Returns the client of one run. */
 export function runClient(
@@ -93,12 +88,10 @@ export function runClient(
       return await awaitOtherWork(sendRequest(connection, run, { name, value, start }, options));
     },
     async getStatus() {
-      await connection.format.require(needs("The status of a run"));
       return (await connection.ask(run, "getStatus", null)).status;
     },
     async *subscribe(options = {}) {
       validateStrictly("subscribe", options, subscribeRules);
-      await connection.format.require(needs("Following a run"));
       const { after = 0, signal } = options;
       const events = connection.clientOf(run.name).subscribe(run.id, after, signal);
       yield* events as ReturnType<RunClient["subscribe"]>;
@@ -111,7 +104,6 @@ export function runClient(
     retry: () => connection.ask(run, "retry", null),
     skip: () => connection.ask(run, "skip", null),
     async delete() {
-      await connection.format.require({ format: bulkFormat, feature: "Deleting a run" });
       return await connection.ask(run, "delete", null);
     },
   });
@@ -154,7 +146,6 @@ async function signalOrStart(
   request: SignalRequest,
   options: SessionCallOptions,
 ): Promise<{ ticket: string }> {
-  await connection.format.require(needs("A signal that starts its run"));
   return await connection.ask(run, "signalOrStart", request, options);
 }
 
@@ -167,7 +158,6 @@ async function sendRequest(
 ): Promise<unknown> {
   const untilMs = connection.host.now() + parseDuration(timeout);
   const options = { idempotencyKey, timeout, signal };
-  await connection.format.require(needs("A signal with a reply"));
   const { ticket } = start === undefined
     ? await connection.ask(run, "request", { name, value }, options)
     : await signalOrStart(connection, run, { name, value, start, wantsReply: true }, options);
@@ -220,7 +210,6 @@ async function startAndWait(
   const { signal } = options;
   const timeoutMs = timeoutMsOf(options);
   const sinceMs = connection.host.now();
-  await connection.format.require(needs("Starting a run with `execute`"));
   const leftMs = (): number => Math.max(1, timeoutMs - (connection.host.now() - sinceMs));
   // The run's id makes a repeat harmless, so the host need not compare idempotency keys.
   const answer = await outlastMove(

@@ -22,7 +22,7 @@ import {
 import type { Connection } from "../requests/connection.ts";
 import { defaultShards, stagedKeyOf, wholeShardKeyOf } from "../state/shard_keys.ts";
 import { checkRunId, encodeParsed, encodeValue, signalSchema, startRule } from "../state/values.ts";
-import { batchLimits, interactionsFormat } from "../requests/wire.ts";
+import { batchLimits } from "../requests/wire.ts";
 
 /** Starts the key of a destination, which is one lane of a workflow. */
 const keyPrefix = "@runs";
@@ -34,14 +34,9 @@ const lanes = defaultShards;
 
 /** Returns the receiver of all workflows. */
 export function runReceiver(connection: Connection, tracing: Tracing): RunReceiver {
-  const required = {
-    format: interactionsFormat,
-    feature: "Starting or signalling a run with a commit",
-  };
   return {
     type: runReceiverName,
     accepts: ({ key }) => key.startsWith(keyPrefix),
-    requires: () => required,
     newLimit: newBatchLimit,
     merge: (batches) => ({ messages: batches.flatMap((it) => it.messages) }),
     deliver: (destination, batch, signal) => deliver(connection, destination, batch, signal),
@@ -60,7 +55,6 @@ export function runReceiver(connection: Connection, tracing: Tracing): RunReceiv
       };
     },
     async stage({ type }, message, tx) {
-      await connection.format.require(required);
       const shards = await connection.shardsOf(type);
       const staged = stagedKeyOf(shardOfKey(message.id, shards), shards, tx.id);
       await tx.session(connection.clientOf(type).type, staged).stage(message);

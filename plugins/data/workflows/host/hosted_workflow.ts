@@ -20,6 +20,7 @@ import {
   type ShardEngine,
   type StagedContext,
 } from "../../shards/engines/engine.ts";
+import type { Hosting } from "../../shards/hosting/shard_host.ts";
 import type { RunMessage } from "../../shared/run_messages.ts";
 import { codeVersionOf } from "../client/newer_host.ts";
 import { requireShards, sumCounts } from "../requests/connection.ts";
@@ -27,16 +28,9 @@ import type { NodeParts, Version, WorkflowContext } from "../run/task.ts";
 import { answerCommit } from "../run/transaction.ts";
 import { runBundling } from "../state/layouts.ts";
 import { isFinished } from "../state/records.ts";
-import {
-  checkWholeShardKey,
-  chosenShards,
-  defaultShards,
-  rowGroupOf,
-  shardsOf,
-} from "../state/shard_keys.ts";
+import { checkWholeShardKey, rowGroupOf, shardsOf } from "../state/shard_keys.ts";
 import { authorizeRuns, type AuthorizingVersion } from "./authorization.ts";
 import type { Call } from "./call.ts";
-import { DeferredHosting, type Hosting } from "./deferred_hosting.ts";
 import { Deliveries, type StageContext } from "./deliveries.ts";
 import { gatewayMethods } from "./gateway_methods.ts";
 import { repairRuns } from "./repair.ts";
@@ -91,9 +85,7 @@ export class HostedWorkflow implements WorkflowContext {
     this.parts = parts;
     this.#allow = JSON.stringify(allow);
     this.#authorizes = authorize !== undefined;
-    this.hosted = this.shardCount === defaultShards
-      ? this.#host(allow)
-      : new DeferredHosting(parts.connection, chosenShards, () => this.#host(allow));
+    this.hosted = this.#host(allow);
     if (this.#authorizes) parts.host.emit(authorizeRegistered, this.name);
   }
 
@@ -164,8 +156,7 @@ export class HostedWorkflow implements WorkflowContext {
 
   /** Why some runs cannot go on, if any cannot. */
   get problem(): string | undefined {
-    const { name, hosted } = this;
-    if (hosted.refusal !== undefined) return `"${name}" is not hosted: ${hosted.refusal}`;
+    const { name } = this;
     const refusal = this.#shards.values().map((it) => it.store.refusal).find(Boolean);
     if (refusal) return `the workflow "${name}" cannot store changes: ${textOf(refusal)}`;
     const missing = Object.keys(this.sum("versions")).find((it) => !this.versions.has(+it));

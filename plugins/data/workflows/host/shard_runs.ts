@@ -12,7 +12,6 @@ import type { Isolation, SuspectSlot } from "../../../shared/calls/suspects.ts";
 import { finishedStates, isFinished, type RunRecord, type StepRecord } from "../state/records.ts";
 import { ActiveRun, maxSleepMs, type RunHost } from "../run/active_run.ts";
 import type { Version, WorkflowContext } from "../run/task.ts";
-import { interactionsFormat } from "../requests/wire.ts";
 import { JobOutcomes } from "./job_outcomes.ts";
 import { RunChanges } from "../run/run_changes.ts";
 import { RunStore } from "../state/store.ts";
@@ -53,8 +52,6 @@ export class ShardRuns implements RunHost {
   #isPrefetching = false;
   /** The number of blocked runs that have not been tried with the current code. */
   #untried = 0;
-  /** The format with which the blocked runs were last tried. */
-  #format: number;
 
   constructor(workflow: WorkflowContext, shard: EngineShard) {
     this.workflow = workflow;
@@ -62,7 +59,6 @@ export class ShardRuns implements RunHost {
     this.store = new RunStore(workflow.parts.host, shard, workflow.shardCount);
     this.#takeover = new Takeover(shard, this.store);
     this.jobs = new JobOutcomes(this);
-    this.#format = shard.format();
     this.#timer = new LazyTimer(workflow.parts.host, () => this.#prefetchAndTick());
     shard.signal.addEventListener("abort", () => {
       this.#timer[Symbol.dispose]();
@@ -185,7 +181,6 @@ export class ShardRuns implements RunHost {
       if (!this.#hasRecovered) this.#recover();
       this.#tickAt(
         Math.min(
-          this.#awaitFormat(),
           this.#wakeDue(),
           this.#expire(),
           this.#expireReplies(),
@@ -244,15 +239,6 @@ export class ShardRuns implements RunHost {
     const key = store.eventsKey(id);
     if (!hasEvents && (status ?? events) === undefined) return shard.endSubscriptions(key);
     store.committed().then(() => shard.endSubscriptions(key), () => {});
-  }
-
-  /** Tries the blocked runs again once the upgrade is finalized. */
-  #awaitFormat(): number {
-    const format = this.shard.format();
-    if (format !== this.#format) this.codeChanged();
-    this.#format = format;
-    const mayWait = format < interactionsFormat && this.store.meta.counts.blocked > 0;
-    return mayWait ? this.store.time + retryMs : Infinity;
   }
 
   #expireReplies(): number {

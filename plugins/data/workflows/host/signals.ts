@@ -6,15 +6,9 @@ import {
   type WorkflowDefinition,
   workflowLimits,
 } from "../../../../core/mod.ts";
-import { notFinalized } from "../../../shared/node/cluster_format.ts";
 import { hasEnded, type RunRecord } from "../state/records.ts";
 import { encodeParsed, hashOf, replySchema, signalSchema } from "../state/values.ts";
-import {
-  interactionsFormat,
-  longPollMs,
-  type ReplyAnswer,
-  type SignalRequest,
-} from "../requests/wire.ts";
+import { longPollMs, type ReplyAnswer, type SignalRequest } from "../requests/wire.ts";
 import { claimsDigest, differentClaims } from "../../../shared/calls/gateway_client.ts";
 import { type Call, definitionWith, existing, labelOf, type RunRef } from "./call.ts";
 import { newRun, startRun } from "./starts.ts";
@@ -32,13 +26,9 @@ export function sendSignal<T>(
   request: SignalRequest,
   answer: (ticket: string) => T,
 ): T {
-  const { runs, runs: { store, shard }, context, id } = call;
+  const { runs, runs: { store }, context, id } = call;
   const { name, value, start, wantsReply } = request;
   const { idempotencyKey, client, sequence } = context.sessionCall;
-  if (wantsReply && shard.format() < interactionsFormat) {
-    const { code, message } = notFinalized(interactionsFormat, "A signal with a reply");
-    throw new CallError(code, message);
-  }
   const isNew = start !== undefined && runs.find(id) === undefined;
   const run = isNew
     ? newRun(call, start, { requestId: requestIdOf(call.context) })
@@ -81,8 +71,8 @@ export function encodeSignal(
 }
 
 /**
- * Adds a key, and drops the oldest. Claims are entries of the form `<key>:<claims>`. They come before
- * all keys, because release 5 counts them as keys and keeps only the last entries.
+ * Adds a key, and drops the oldest. Claims are entries of the form `<key>:<claims>`, which are stored
+ * before all keys.
  */
 export function withKey(
   entries: readonly string[],

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { withKey } from "./signals.ts";
 
-Deno.test("release 5, which keeps the last 256 entries, loses no signal's key to the claims", () => {
+Deno.test("a run keeps the keys of its last 256 signals, after their claims", () => {
   const keys = Array.from({ length: 300 }, (_, at) => `key-${at}`);
   const entries = keys.reduce((all: string[], key) => withKey(all, key, "claims"), []);
   const kept = keys.slice(-256);

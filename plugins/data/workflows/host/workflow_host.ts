@@ -1,7 +1,6 @@
 /** All workflows that a node hosts. */
 import {
   type HealthReport,
-  type Holding,
   type HostWorkflowOptions,
   type MetricFamily,
   raceTimeout,
@@ -81,16 +80,7 @@ export class WorkflowHost {
       .finally(() => this.#isFinishing = false);
   }
 
-  /** The workflows that are not hosted yet. Once one is, its log reports instead. */
-  pending(): Holding[] {
-    if (!this.#dependencies.parts.connection.storesShards) return [];
-    return [...this.#workflows.values()].filter((it) => it.hosted.isPending)
-      .map(({ name }) => ({ name: `the workflow "${name}"`, waitingFor: `to host "${name}"` }));
-  }
-
   health(): HealthReport {
-    const refused = this.#workflows.values().find((it) => it.hosted.refusal !== undefined);
-    if (refused) return { status: "degraded", reason: refused.problem!, blocksDeploy: true };
     const reason = this.#workflows.values().map((it) => it.problem).find(Boolean);
     return reason === undefined ? { status: "healthy" } : { status: "degraded", reason };
   }

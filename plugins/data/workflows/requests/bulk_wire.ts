@@ -3,9 +3,6 @@ import { z } from "zod";
 import type { RunState } from "../../../../core/mod.ts";
 import { finishedStates, runStates } from "../state/records.ts";
 
-/** The first format whose hosts all delete runs, and change them in bulk. */
-export const bulkFormat = 5;
-
 export type BulkAction = "count" | "retry" | "cancel" | "delete";
 
 /** The states to which each action applies. */

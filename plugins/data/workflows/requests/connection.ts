@@ -7,11 +7,10 @@ import {
   type SessionCallOptions,
   type WorkflowStatus,
 } from "../../../../core/mod.ts";
-import type { Upgrade } from "../../../shared/node/cluster_format.ts";
 import { missingPlugin } from "../../../shared/node/missing_plugin.ts";
 import type { Shards } from "../../shards/contract.ts";
 import { ownQuery, QueryAdmission } from "../../shards/queries/query_admission.ts";
-import { EngineClient, KnownFormat, requestMs } from "../../shards/requests/engine_client.ts";
+import { EngineClient, requestMs } from "../../shards/requests/engine_client.ts";
 import type { RequestAnswer, RequestInput } from "../../shards/requests/type_shards.ts";
 import { defaultShards, wholeShardKeyOf } from "../state/shard_keys.ts";
 import { numberAt } from "./bulk_wire.ts";
@@ -35,7 +34,6 @@ export function sumCounts<K extends string>(all: readonly Record<K, number>[]): 
 /** The plugins that requests go through. */
 export interface Providers {
   readonly shards: Shards | undefined;
-  readonly upgrades: Iterable<Upgrade>;
   readonly logs: Iterable<ReplicationLog>;
 }
 
@@ -44,26 +42,15 @@ export class Connection {
   readonly host: Host;
   /** Aborts when the plugin stops. */
   readonly signal: AbortSignal;
-  readonly format: KnownFormat;
   readonly #providers: Providers;
   readonly #admission: QueryAdmission;
   readonly #clients = new Map<string, EngineClient<Requests>>();
 
   constructor(host: Host, providers: Providers, signal: AbortSignal) {
-    this.format = new KnownFormat(({ format, feature }) => {
-      const [upgrade] = providers.upgrades;
-      return upgrade?.require(format, feature);
-    });
     this.host = host;
     this.#admission = new QueryAdmission(host);
     this.signal = signal;
     this.#providers = providers;
-  }
-
-  /** False if this node keeps no copies of the workflows that it hosts. */
-  get storesShards(): boolean {
-    const [log] = this.#providers.logs;
-    return log?.isPersistent !== false;
   }
 
   clientOf(workflow: string): EngineClient<Requests> {
@@ -104,7 +91,7 @@ export class Connection {
   /** Returns the last number that each shard has given to a run or an index entry. */
   async bounds(name: string, options?: SessionCallOptions): Promise<number[]> {
     const all = await this.#askAll(name, "status", null, options);
-    return all.map((it) => it.bound ?? Number.MAX_SAFE_INTEGER);
+    return all.map((it) => it.bound);
   }
 
   /**

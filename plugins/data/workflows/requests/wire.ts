@@ -23,8 +23,6 @@ import { defaultShards } from "../state/shard_keys.ts";
 
 /** The longest time for which a host holds a request for a result, in ms. */
 export const longPollMs = 20_000;
-/** The first format that has statuses, events, replies, and messages from commits. */
-export const interactionsFormat = 5;
 /** The most starts and signals of one commit or delivery, and their size. */
 export const batchLimits = { messages: 500, bytes: 512 * 1024 } as const;
 
@@ -94,8 +92,8 @@ export interface Requests {
   childEnded(request: { parent: Parent; outcome: Outcome }): null;
   /** These three are about the key's whole shard. A run comes with its position in the listing. */
   list(request: { state: RunState; after: string; limit: number }): [string, RunHeader][];
-  /** Release 4 sends no `bound`. See `BulkRequest`. */
-  status(request: null): Omit<WorkflowStatus, "name"> & { bound?: number };
+  /** For `bound`, see `BulkRequest`. */
+  status(request: null): Omit<WorkflowStatus, "name"> & { bound: number };
   bulk(request: BulkRequest): BulkPage;
 }
 

@@ -29,7 +29,7 @@ import {
 import { cancelledError, isAborted } from "./cancellation.ts";
 import { endOfJob } from "./jobs.ts";
 import { OutcomeOrder } from "./outcome_order.ts";
-import { missingFormat, publish } from "./publishing.ts";
+import { publish } from "./publishing.ts";
 import type { RunChanges } from "./run_changes.ts";
 import { hashOf, restoredError, storedError } from "../state/values.ts";
 import { runApi } from "./api.ts";
@@ -214,7 +214,7 @@ export class ActiveRun implements TaskOwner {
   /** Decides what follows once the body has got all outcomes. Returns false if nothing does. */
   #plan(replay: Replay): Promise<void> | boolean {
     const { record } = this;
-    const reason = unsafeChange(replay, record, this.steps) ?? missingFormat(this, replay);
+    const reason = unsafeChange(replay, record, this.steps);
     if (reason !== undefined) return this.#rest("blocked", { reason });
     const trial = this.#renames!.review();
     if (trial !== undefined) return trial;

@@ -1,7 +1,6 @@
 /** Steps that are jobs: the requests to their queues, and the outcomes that those report. */
 import { decode, encode } from "@mycnet/protocols/codec";
 import {
-  codeOf,
   hasTrait,
   inputError,
   MycnetError,
@@ -9,11 +8,10 @@ import {
   type QueueDefinition,
   type SchemaResult,
   textOf,
-  withoutCallContext,
 } from "../../../../core/mod.ts";
 import { missingPlugin } from "../../../shared/node/missing_plugin.ts";
 import { tryDecode } from "../../../shared/encoding/decoding.ts";
-import { type JobOutcome, type WatchedJobs, watchedJobsFormat } from "../../shared/watched_jobs.ts";
+import type { JobOutcome, WatchedJobs } from "../../shared/watched_jobs.ts";
 import type { StepRecord } from "../state/records.ts";
 import { restoredError, storedError } from "../state/values.ts";
 import { completion } from "./running_attempt.ts";
@@ -43,14 +41,9 @@ export function parseJobTag(bytes: Uint8Array): JobTag | undefined {
 }
 
 /** Adds a job, has it report its outcome, or stops it. */
-export async function askQueue(
-  owner: TaskOwner,
-  task: Task,
-  signal: AbortSignal,
-): Promise<AttemptEnd | undefined> {
+export async function askQueue(owner: TaskOwner, task: Task): Promise<undefined> {
   const { record, shard, workflow, jobs } = owner;
   const { spec: { input, options: { key, priority } = {} }, step } = task;
-  if (shard.format() < watchedJobsFormat) return await askEarlierQueue(owner, task, signal);
   const { name, id } = step.target!;
   const epoch = jobs.epochOf(name);
   const feed = jobs.feedOf(name);
@@ -125,49 +118,4 @@ export function endOfJob(task: Task): AttemptEnd | Promise<AttemptEnd> {
 function queueOf({ spec: { target }, step }: Task): QueueDefinition {
   const { name } = step.target!;
   return (name === target!.name ? target : { ...target, name }) as QueueDefinition;
-}
-
-/** Adds a job, or waits for it in memory, while the queue's primary may be of release 4. */
-async function askEarlierQueue(
-  owner: TaskOwner,
-  task: Task,
-  signal: AbortSignal,
-): Promise<AttemptEnd | undefined> {
-  const { spec: { input, options: { key, priority } = {} }, step } = task;
-  const [queues] = owner.workflow.parts.queues;
-  if (!queues) throw missingPlugin("mycnet.queues", "the mycnet.queues plugin is not running");
-  const { id } = step.target!;
-  const queue = queues.queue(queueOf(task));
-  if (step.sent === undefined) {
-    // The call that has woken the run may be of another request than the one that started it.
-    const { duplicate } = await withoutCallContext(() =>
-      queue.add(decode(input!), { id, key, priority })
-    );
-    if (duplicate && step.retries) await queue.retry(id).catch(unlessNotFound);
-    step.sent = "start";
-    return undefined;
-  }
-  try {
-    // A job that has started is waited for, so that it can be undone.
-    if (isCancelled(owner.record, task) && step.sent !== "cancel") {
-      await queue.cancel(id, { unlessStarted: true });
-      step.sent = "cancel";
-      return undefined;
-    }
-    return completion(task, await queue.result(id, { signal }));
-  } catch (error) {
-    const code = codeOf(error);
-    if (code === "not_found" || code === "invalid_argument") return { kind: "unrecorded", error };
-    if (code !== "job_failed" && code !== "cancelled") throw error;
-    const job = await queue.get(id);
-    const kinds = job?.failures.map((it) => it.kind) ?? [];
-    const isCertain = job?.attempts === 0 ||
-      (job?.state === "failed" &&
-        (kinds.at(-1) === "fatal" || kinds.every((it) => it === "failed" || it === "fatal")));
-    return { kind: isCertain ? "fatal" : "unrecorded", error };
-  }
-}
-
-function unlessNotFound(error: unknown): void {
-  if (codeOf(error) !== "not_found") throw error;
 }

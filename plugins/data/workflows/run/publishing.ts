@@ -2,22 +2,11 @@
 import { Buffer } from "node:buffer";
 import { decode, encode } from "@mycnet/protocols/codec";
 import { CallError, type WorkflowDefinition } from "../../../../core/mod.ts";
-import { notFinalized } from "../../../shared/node/cluster_format.ts";
 import { isRollingBack } from "../state/records.ts";
 import type { Effects } from "./effects.ts";
 import { encodePublished } from "../state/values.ts";
-import { interactionsFormat } from "../requests/wire.ts";
 import type { Replay } from "./replay.ts";
 import type { Task, TaskOwner } from "./task.ts";
-
-/** Says why a run must wait for the upgrade to be finalized, if it must. */
-export function missingFormat({ shard }: TaskOwner, replay: Replay): string | undefined {
-  if (shard.format() >= interactionsFormat) return undefined;
-  const { status, events } = replay.version.definition.workflow;
-  if (replay.effects.hasReceived) return notFinalized(interactionsFormat, "run.receive").message;
-  if (status === undefined && events === undefined) return undefined;
-  return notFinalized(interactionsFormat, "A workflow with a status or events").message;
-}
 
 /** Stores the effects of a body's latest turns. */
 export function publish(owner: TaskOwner, replay: Replay): void {

@@ -6,7 +6,6 @@ import type {
   JobOptions,
   LogTarget,
   QueueDefinition,
-  Queues,
   RateLimitedLogger,
   StepOptions,
   Transactions,
@@ -90,7 +89,6 @@ export interface NodeParts {
   readonly tracing: Tracing;
   readonly log: RateLimitedLogger;
   readonly transactions: Iterable<Transactions>;
-  readonly queues: Iterable<Queues>;
   readonly watchedJobs: Iterable<WatchedJobs>;
   readonly suspects: Suspects;
   /** Starts the attempts. One commit may release thousands of them. */

@@ -128,7 +128,7 @@ export interface RunRecord {
   readonly startedBy?: string | undefined;
   /** A `traceparent`. */
   readonly trace?: string | undefined;
-  /** The gateway's request that has started it, or its parent. Release 4 ignores it. */
+  /** The gateway's request that has started it, or its parent. */
   readonly requestId?: string | undefined;
   parent?: Parent | undefined;
   state: RunState;

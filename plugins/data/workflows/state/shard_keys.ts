@@ -6,13 +6,10 @@
  * from the first. Callers use the log's number, whatever their definition says.
  */
 import { CallError, type WorkflowDefinition } from "../../../../core/mod.ts";
-import type { RequiredFormat } from "../../../shared/node/cluster_format.ts";
 import { keyInShard } from "../../../shared/shards/placement.ts";
 
-/** The number of shards by default, and the only one that release 4 knows. */
+/** The number of shards by default. */
 export const defaultShards = 12;
-/** What any other number needs. */
-export const chosenShards: RequiredFormat = { format: 5, feature: "A workflow's `shards`" };
 
 /** Returns the number of shards with which a definition is hosted. */
 export function shardsOf({ workflow }: WorkflowDefinition): number {

@@ -87,7 +87,7 @@ export interface WatchedQueue {
 
 /** Returns the row `meta` of a shard without runs. */
 export function newMeta(shard: number, shards: number): Meta {
-  // Release 4 reads only version 1, and would look for the runs in other shards.
+  // Version 1 implies the default number of shards.
   const layout = shards === defaultShards
     ? { format: 1 }
     : { format: formatVersions["workflow runs"], shards };

@@ -38,7 +38,7 @@ export async function attempt(
 
 /** Marks an error as an outage, unless a row may have caused it. */
 export function withBlame(error: unknown): unknown {
-  const couldNotSetAside = codeOf(error) === "too_large" || codeOf(error) === "not_finalized";
+  const couldNotSetAside = codeOf(error) === "too_large";
   const { severity, code } = Object(error);
   // A trigger may raise any code.
   const isOfStatement = severity !== undefined && !outageCodes.test(String(code));

@@ -43,7 +43,7 @@ export interface MirrorTarget {
 /** What the table holds. */
 interface Progress {
   readonly type: string;
-  /** Release 6 stores none. The first cluster that writes such a table owns it. */
+  /** An older table has none. The first cluster that writes it then owns it. */
   readonly cluster?: string;
   readonly epoch: number;
   readonly listing: string;

@@ -9,7 +9,6 @@ import { decode, encode } from "@mycnet/protocols/codec";
 import type { Row } from "@mycnet/protocols/sessions";
 import { type Host, MycnetError, withoutCallContext } from "../../../../../core/mod.ts";
 import type { Cut } from "./cut.ts";
-import { baseFormat } from "../../../../shared/node/cluster_format.ts";
 import { type LiveRow, overlay, type RowRange } from "../../rows/row_order.ts";
 import type { MemoryCut } from "./memory_cut.ts";
 import type { PrimaryTerm } from "./primary_term.ts";
@@ -26,8 +25,6 @@ const filterBytes = 16 * 1024;
 
 interface Marker extends Cut {
   readonly lineage: number | undefined;
-  /** The only term in which the cut is valid, while a primary of release 3 could follow. */
-  readonly epoch: number | undefined;
   /** True while the saved rows are being deleted. */
   readonly hasEnded?: true;
 }
@@ -36,8 +33,6 @@ interface Marker extends Cut {
 export interface ShardType {
   readonly name: string;
   readonly host: Host;
-  /** Returns the cluster's format. */
-  readonly format: () => number;
 }
 
 /** The cut of one shard, if it has one. */
@@ -76,24 +71,19 @@ export class CutRows {
     if (last && !last.hasEnded && (last.run - run || last.attempt - attempt) >= 0) {
       throw new MycnetError("unavailable", "a later backup has started");
     }
-    const { lineage, epoch } = this.#term.primary;
-    const isFinalized = this.#type.format() > baseFormat;
-    this.#store({ run, attempt, lineage, epoch: isFinalized ? undefined : epoch });
+    const { lineage } = this.#term.primary;
+    this.#store({ run, attempt, lineage });
     this.#filter = new Uint8Array(filterBytes);
   }
 
   /** @throws `conflict` unless this cut can be read. */
   check(cut: Cut): void {
-    const { lineage, epoch, shard } = this.#term.primary;
+    const { lineage, shard } = this.#term.primary;
     const marker = this.#markerOf(cut);
-    const isIntact = marker !== undefined && marker.lineage === lineage;
-    if (isIntact && (marker.epoch ?? epoch) === epoch) return;
-    const why = isIntact
-      ? "moved during the backup, which a backup survives only once the upgrade is finalized"
-      : "no longer has the backup's point in time";
-    throw new MycnetError("conflict", `shard ${shard} of "${this.#type.name}" ${why}`, {
-      remedy: "Take the backup again.",
-    });
+    if (marker !== undefined && marker.lineage === lineage) return;
+    const message =
+      `shard ${shard} of "${this.#type.name}" no longer has the backup's point in time`;
+    throw new MycnetError("conflict", message, { remedy: "Take the backup again." });
   }
 
   /** Ends a cut, and deletes its saved rows in the background. */

@@ -1,15 +1,12 @@
 /**
  * The log entries that load a shard. The byte 3 is followed by rows in the form of an SSTable's
- * block, which each copy stores without decoding them. From format 7, the byte 4 is followed by a
- * chunk of saved call results.
+ * block, which each copy stores without decoding them. The byte 4 is followed by a chunk of saved
+ * call results.
  */
 import { joinBytes } from "@mycnet/protocols/bytes";
 import type { Row } from "@mycnet/protocols/sessions";
 import { inKeyOrder, sortable } from "../../rows/row_order.ts";
 import { encodeRows } from "../lsm/block.ts";
-
-/** The cluster's format from which there may be such entries. */
-export const bulkFormat = 5;
 
 const entryVersion = 3;
 const receiptsVersion = 4;

@@ -17,9 +17,6 @@ import {
 } from "@mycnet/protocols/sessions";
 import { joinParts, type Part, partsOf } from "../../rows/value_parts.ts";
 
-/** The cluster's format from which entries may hold differences and several results. */
-export const differencesFormat = 4;
-
 const entryVersion = 2;
 const prefix = "d";
 /** Smaller rows are sent whole, which saves each backup the read of the base. */
