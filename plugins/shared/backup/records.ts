@@ -7,8 +7,6 @@ export const backupsTable = "mycnet.backups";
 export const storesClosed = { table: backupsTable, key: "stores-closed" } as const;
 /** Holds the number above which the last restore from another cluster has raised all epochs. */
 export const floorRecord = { table: backupsTable, key: "floor" } as const;
-/** The first format in which a restore raises them. */
-export const raiseFormat = 5;
 
 /** Returns the number in {@linkcode floorRecord}, or 0 if there is none. */
 export function decodeFloor(value: Uint8Array | undefined): number {

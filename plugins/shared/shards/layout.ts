@@ -11,9 +11,6 @@ import {
   type ShardState,
 } from "../../../core/mod.ts";
 
-/** The cluster's format from which a log may be resharded. */
-export const reshardFormat = 7;
-
 /** The shards of a definition that names no number. */
 export const defaultShards = 32;
 

@@ -48,9 +48,6 @@ export function keyInShard(prefix: string, shard: number, shardCount: number): s
   }
 }
 
-/** The cluster's format from which a log may be partitioned. */
-export const partitionsFormat = 6;
-
 /** Returns the shard of a key, in a log with so many shards. */
 export function shardIn(key: string, shardCount: number, isPartitioned: boolean): number {
   return shardOfKey(isPartitioned ? groupOf(key) : key, shardCount);
