@@ -25,9 +25,10 @@ import {
   textOf,
   type Timer,
 } from "../../../../core/mod.ts";
-import { checkFormat } from "../../../shared/storage/formats.ts";
+import { checkFormat, formatVersions } from "../../../shared/storage/formats.ts";
 import { remedyFor } from "../../../shared/storage/sqlite_errors.ts";
 import { type CommitCallback, GroupCommit } from "../../../shared/storage/group_commit.ts";
+import { migrateTables } from "./legacy/migrations.ts";
 import { WriteAllowance } from "../../../shared/storage/disk_reserve.ts";
 import { fileName, type OutboxConfig } from "./config.ts";
 import {
@@ -503,62 +504,38 @@ const maxIdleLanes = 20_000;
 /** The maximum number of rows in `inbox`. The least recently active lane is removed first. */
 const maxInbox = 100_000;
 
-/** The schema migrations, one per version. */
-const versions = [
-  `
+/** The tables have the same text as migrated ones. */
+const schema = `
   CREATE TABLE meta (key TEXT PRIMARY KEY, value ANY) STRICT, WITHOUT ROWID;
+  INSERT INTO meta VALUES ('floor', 1);
   CREATE TABLE outgoing (
     node TEXT, lane INTEGER, next INTEGER NOT NULL, PRIMARY KEY (node, lane)
   ) STRICT, WITHOUT ROWID;
   CREATE TABLE outbox (
     node TEXT, lane INTEGER, sequence INTEGER, type INTEGER NOT NULL, route TEXT, metadata BLOB,
-    body BLOB NOT NULL, PRIMARY KEY (node, lane, sequence)
+    body BLOB NOT NULL, at INTEGER NOT NULL DEFAULT 0, ttl INTEGER, affinity TEXT, fencing INTEGER,
+    epoch BLOB NOT NULL DEFAULT x'', seal BLOB, PRIMARY KEY (node, lane, sequence)
   ) STRICT;
   CREATE TABLE inbox (
     node TEXT, lane INTEGER, epoch BLOB NOT NULL, next INTEGER NOT NULL, at INTEGER NOT NULL,
-    PRIMARY KEY (node, lane)
+    failures INTEGER NOT NULL DEFAULT 0, PRIMARY KEY (node, lane)
   ) STRICT, WITHOUT ROWID;
-`,
-  `
-  ALTER TABLE outbox ADD COLUMN at INTEGER NOT NULL DEFAULT 0;
-  ALTER TABLE outbox ADD COLUMN ttl INTEGER;
-  ALTER TABLE inbox ADD COLUMN failures INTEGER NOT NULL DEFAULT 0;
   CREATE TABLE dead (
     id INTEGER PRIMARY KEY AUTOINCREMENT, node TEXT NOT NULL, incoming INTEGER NOT NULL,
     lane INTEGER NOT NULL, type INTEGER NOT NULL, route TEXT, metadata BLOB, body BLOB NOT NULL,
     sender TEXT, reason TEXT NOT NULL, error TEXT NOT NULL, attempts INTEGER NOT NULL,
-    at INTEGER NOT NULL
-  ) STRICT;
-`,
-  `
-  ALTER TABLE outbox ADD COLUMN affinity TEXT;
-  ALTER TABLE outbox ADD COLUMN fencing INTEGER;
-  ALTER TABLE dead ADD COLUMN affinity TEXT;
-  ALTER TABLE dead ADD COLUMN fencing INTEGER;
-`,
-  `
-  ALTER TABLE outbox ADD COLUMN epoch BLOB NOT NULL DEFAULT x'';
-  UPDATE outbox SET epoch = (SELECT value FROM meta WHERE key = 'epoch');
-  DELETE FROM meta WHERE key = 'epoch';
-`,
-  `
-  ALTER TABLE outbox ADD COLUMN seal BLOB;
-  ALTER TABLE dead ADD COLUMN seal BLOB;
-`,
-];
+    at INTEGER NOT NULL , affinity TEXT, fencing INTEGER, seal BLOB) STRICT;
+`;
 
 /** Creates or migrates the tables in one transaction. @throws `format_too_new`. */
 function prepareTables({ database, path }: OpenedDatabase, host: Host): void {
   const version = Number(database.prepare("PRAGMA user_version").get()!.user_version);
   checkFormat(fileName, path, version);
-  if (version < versions.length) {
-    database.exec(`BEGIN IMMEDIATE; ${versions.slice(version).join("")}`);
-    if (version === 0) {
-      database.exec("INSERT INTO meta VALUES ('floor', 1)");
-    }
-    // Rows from a schema without timestamps start to age now.
-    database.prepare("UPDATE outbox SET at = ? WHERE at = 0").run(Math.floor(host.wallTime()));
-    database.exec(`PRAGMA user_version = ${versions.length}; COMMIT`);
+  if (version < formatVersions[fileName]) {
+    database.exec("BEGIN IMMEDIATE");
+    if (version === 0) database.exec(schema);
+    else migrateTables(database, version, host.wallTime());
+    database.exec(`PRAGMA user_version = ${formatVersions[fileName]}; COMMIT`);
   }
   trim(database);
 }
