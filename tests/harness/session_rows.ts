@@ -27,7 +27,7 @@ export function sessionsIn(database: DatabaseSync, sealer?: Sealer) {
   return openOnDisk({ open: () => opened, sealer } as never);
 }
 
-/** Returns the rows of all shards, in either layout. */
+/** Returns the rows of all shards. */
 export async function storedRows(database: DatabaseSync) {
   const found = [];
   for (const rows of StoredRows.allOf(sessionsIn(database))) {
@@ -59,13 +59,6 @@ export function rotRows(
   isChosen: (row: RowName) => boolean = () => true,
   part: "value" | "key" = "value",
 ): void {
-  const rot = database.prepare(
-    "UPDATE rows SET value = x'00' WHERE type = ? AND shard = ? AND key = ?",
-  );
-  for (const it of select<RowName>(database, "SELECT type, shard, key FROM rows")) {
-    if (isChosen(it)) rot.run(it.type, it.shard, it.key);
-  }
-  if (database.prepare("PRAGMA user_version").get()!.user_version === 1) return;
   const blocks = select<Block>(database, "SELECT * FROM blocks WHERE type IS NOT NULL");
   for (const { id, type, shard, data } of blocks) {
     const cursor = RowCursor.over(data);

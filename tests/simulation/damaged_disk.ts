@@ -93,9 +93,14 @@ export class DamagedDisk {
     }
   }
 
+  /** The session database. */
+  get sessions(): DatabaseSync {
+    return this.#databases!.get("sessions.db")!;
+  }
+
   /** Damages rows of the session database, by default all. */
   rot(isChosen?: (row: RowName) => boolean): void {
-    rotRows(this.#databases!.get("sessions.db")!, isChosen);
+    rotRows(this.sessions, isChosen);
   }
 
   /** Replaces a file, or removes it. */

@@ -1,16 +1,17 @@
-// A node without all permissions shrinks the sessions.db of release 3, which can still use it.
+// A node without all permissions converts and shrinks the sessions.db of release 3.
 import assert from "node:assert/strict";
 import { readdirSync } from "node:fs";
 import { join } from "node:path";
 import { DatabaseSync } from "node:sqlite";
 import { tempFolder } from "../harness/processes.ts";
+import { previousRelease } from "./releases.ts";
 import { Runtime } from "./runtimes.ts";
 import { optionsFor, unpackFixture, variantsOf } from "./state_fixtures.ts";
 
 for (const variant of variantsOf(3)) {
-  Deno.test(`the ${variant} sessions of release 3 survive shrinking and a rollback`, async () => {
+  Deno.test(`the ${variant} sessions of release 3 survive shrinking, for release ${previousRelease} too`, async () => {
     await using folder = await tempFolder();
-    await using previous = await Runtime.of(3);
+    await using previous = await Runtime.of(previousRelease);
     await unpackFixture(3, variant, folder.path, "sessions");
     const files = readdirSync(folder.path, { recursive: true });
     const path = join(folder.path, files.find((it) => it.endsWith("sessions.db")));

@@ -46,9 +46,6 @@ export const formatVersions = {
   "workflow runs": 2,
 } as const;
 
-/** The cluster's format from which `sessions.db` has version 2, with its rows in LSM trees. */
-export const treesFormat = 5;
-
 /** The name of a stored format. */
 export type Format = keyof typeof formatVersions;
 

@@ -1,20 +1,15 @@
 // The stored rows of sessions: their conversion, slow reads, and new copies of large shards.
 import assert from "node:assert/strict";
 import { z } from "zod";
-import { coordination } from "../../../core/contracts/coordination.ts";
 import { replicationLog } from "../../../core/contracts/replication_log.ts";
 import { databases } from "../../../core/contracts/store.ts";
 import { forEachConcurrently } from "../../../core/kit/concurrency.ts";
 import { defineSession } from "../../../mod.ts";
 import { ShardDatabase } from "../../../plugins/data/shards/store/database/database.ts";
-import {
-  encodeFormat,
-  formatRecord,
-  upgrade,
-} from "../../../plugins/shared/node/cluster_format.ts";
 import { simulatedNode, type Simulation } from "../../../simulation.ts";
 import { scenario } from "../harness.ts";
 import { assertHeals } from "../liveness.ts";
+import { flattenTrees } from "../shards/old_layouts.ts";
 import { once, patient } from "./fixture.ts";
 
 const page = defineSession("page", {
@@ -32,7 +27,7 @@ const handlers = {
 };
 
 /** Three voters, of which those in `hosting` host pages whenever they start. */
-async function start(sim: Simulation, names: string, format?: number) {
+async function start(sim: Simulation, names: string) {
   const hosting = new Set<string>();
   const plugins = { static: { seeds: ["a:7000"] }, raft: true };
   const nodes = [];
@@ -47,10 +42,6 @@ async function start(sim: Simulation, names: string, format?: number) {
   }
   const user = await sim.node("user", simulatedNode({ node: { type: "rhizomorph" }, plugins }));
   await sim.run(15_000);
-  if (format !== undefined) {
-    const record = { ...formatRecord, value: encodeFormat(format) };
-    await nodes[0].value.get(coordination).commit({ then: [record] });
-  }
   const host = (name: string) => {
     hosting.add(name);
     nodes.find((it) => it.name === name).value.host(page, handlers);
@@ -68,77 +59,76 @@ async function start(sim: Simulation, names: string, format?: number) {
   return { nodes, user, host, write, writeAll };
 }
 
-const fileOf = (node) => node.value.get(databases).files.get("sessions.db");
-const versionOf = (node) => fileOf(node).prepare("PRAGMA user_version").get().user_version;
-const countOf = (node, table) => fileOf(node).prepare(`SELECT count(*) n FROM ${table}`).get().n;
-const isConverted = (node) => versionOf(node) === 2 && countOf(node, "rows") === 0;
+const countOf = (file, table) => file.prepare(`SELECT count(*) n FROM ${table}`).get().n;
 
-async function beforeFinalize(sim: Simulation) {
-  const world = await start(sim, "abc", 4);
+/** The only host is down, and has its rows in the plain table. So any loss shows. */
+async function withPlainTable(sim: Simulation) {
+  const world = await start(sim, "a");
+  const [host] = world.nodes;
+  const { files } = host.value.get(databases);
+  const file = () => files.get("sessions.db");
+  const reserveBytes = host.value.get(databases).reserveBytes();
   await world.writeAll(200, 10_000);
-  // A graceful stop stores a checkpoint.
-  for (const node of world.nodes) {
-    await node.stop();
-    await node.start();
-    await assertHeals(sim, world.nodes);
-  }
-  assert.deepEqual(world.nodes.map(versionOf), [1, 1, 1]);
-  assert.ok(world.nodes.every((it) => countOf(it, "rows") > 150));
-  return world;
+  await host.stop(); // It stores a checkpoint.
+  flattenTrees(file());
+  file().exec("VACUUM");
+  assert.equal(countOf(file(), "rows"), 200);
+  const reports = (pattern: RegExp) =>
+    sim.until(() => pattern.test(host.value.health().reasons.join()), 30_000);
+  const assertConverted = async () => {
+    await world.writeAll(200, 1);
+    assert.equal(countOf(file(), "rows"), 0);
+    assert.doesNotMatch(host.value.health().reasons.join(), /convert|damaged/);
+  };
+  return { ...world, host, file, reserveBytes, reports, assertConverted };
 }
 
-scenario("a conversion survives crashes while it serves", { ...once, seeds: 3 }, async (sim) => {
-  const { nodes, write, writeAll } = await beforeFinalize(sim);
-  let isOver = false;
-  const load = (async () => {
-    while (!isOver) await write(sim.random.below(200), 10_000);
-  })();
-  await nodes[0].value.get(upgrade).finalize();
-  const victim = sim.random.pick(nodes);
-  while (versionOf(victim) === 1) await sim.run(5);
-  for (let crashes = 0; crashes < 3; crashes++) {
-    await sim.run(sim.random.float() * 60);
-    victim.crash();
-    await victim.start();
+scenario("a host converts its rows before it serves, through crashes", once, async (sim) => {
+  const { host, file, assertConverted } = await withPlainTable(sim);
+  let crashes = 0;
+  for (; countOf(file(), "rows") > 0; crashes++) {
+    await host.start();
+    await sim.run(crashes);
+    host.crash();
   }
-  await sim.until(() => nodes.every(isConverted), 60_000);
-  isOver = true;
-  await load;
-  for (const node of nodes) node.crash();
-  for (const node of nodes) await node.start();
-  await assertHeals(sim, nodes);
-  await writeAll(200, 1);
+  assert.ok(crashes > 3, `${crashes} crashes`);
+  await host.start();
+  await assertConverted();
   assert.ok(!sim.logs.some((it) => /damaged/.test(it.message)));
 });
 
-scenario("an idle host converts, and waits while its disk is full", once, async (sim) => {
-  const { nodes, writeAll } = await beforeFinalize(sim);
-  const [full] = nodes;
-  const { page_count: pages } = fileOf(full).prepare("PRAGMA page_count").get();
-  fileOf(full).exec(`PRAGMA max_page_count = ${pages + 200}`);
-  await full.value.get(upgrade).finalize();
-  await sim.run(30_000);
-  assert.deepEqual(nodes.map(isConverted), [false, true, true]);
-  assert.match(full.value.health().reasons.join(), /is not converted yet: .*disk is full/);
-  assert.equal(countOf(full, "blocks"), 0);
-  fileOf(full).exec("PRAGMA max_page_count = 1000000");
-  await assertHeals(sim, nodes);
-  await sim.until(() => isConverted(full), 60_000);
-  await writeAll(200, 1);
+scenario("a damaged table is salvaged, and the journal restores its shard", once, async (sim) => {
+  const { host, file, assertConverted } = await withPlainTable(sim);
+  file().exec(`UPDATE rows SET value = x'00' WHERE key = '"77"'`);
+  await host.start();
+  await assertConverted();
+  const repairs = sim.logs.filter((it) => /Replaced the damaged/.test(it.message));
+  assert.deepEqual(repairs.map((it) => it.fields.shards), [["page/0"]]);
+});
+
+scenario("a conversion waits while the disk is full, and the host can stop", once, async (sim) => {
+  const { host, file, reports, assertConverted } = await withPlainTable(sim);
+  const { page_count: pages } = file().prepare("PRAGMA page_count").get();
+  file().exec(`PRAGMA max_page_count = ${pages + 200}`);
+  await host.start();
+  await reports(/is not converted yet: .*disk is full/);
+  assert.equal(countOf(file(), "blocks"), 0);
+  await host.stop();
+  await host.start();
+  await reports(/is not converted yet/);
+  file().exec("PRAGMA max_page_count = 1000000");
+  await assertConverted();
 });
 
 scenario("a conversion waits until its shard fits beside the reserve", once, async (sim) => {
-  const { nodes, writeAll } = await beforeFinalize(sim);
-  const [tight] = nodes;
-  tight.disk.freeBytes = tight.value.get(databases).reserveBytes() + 1e6;
-  await tight.value.get(upgrade).finalize();
-  await sim.run(15_000);
-  assert.deepEqual(nodes.map(isConverted), [false, true, true]);
-  assert.match(tight.value.health().reasons.join(), /waits for 2 MB more free disk space/);
-  assert.equal(countOf(tight, "blocks"), 0);
-  tight.disk.freeBytes += 2e6;
-  await sim.until(() => isConverted(tight), 60_000);
-  await writeAll(200, 1);
+  const { host, user, file, reserveBytes, reports, assertConverted } = await withPlainTable(sim);
+  host.disk.freeBytes = reserveBytes + 1e6;
+  await host.start();
+  await reports(/waits for 2 MB more free disk space/);
+  assert.equal(countOf(file(), "blocks"), 0);
+  await assert.rejects(user.value.session(page, "0").write(1, { timeout: 2000 }));
+  host.disk.freeBytes += 2e6;
+  await assertConverted();
 });
 
 scenario("a slow read holds up only its key, whose calls keep their order", once, async (sim) => {

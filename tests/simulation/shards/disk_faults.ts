@@ -1,11 +1,11 @@
 // A random run in which one disk at a time is damaged, while some or all hosts restart.
 import assert from "node:assert/strict";
 import type { Node } from "../../../mod.ts";
-import { currentRelease } from "../../../plugins/shared/node/release.ts";
 import { type SimNode, type Simulation } from "../../../simulation.ts";
 import { damages, type FileKind, fileKinds, journalsOf } from "../damaged_disk.ts";
 import { DiskWorld, type DiskWorldOptions, keys } from "./disk_fixture.ts";
 import { watchHealth } from "../liveness.ts";
+import { flattenTrees, splitJournal } from "./old_layouts.ts";
 
 export const options = {
   runs: 1,
@@ -70,13 +70,14 @@ async function damageRound(world: DiskWorld, kinds: readonly FileKind[]): Promis
   await restarts;
 }
 
-/** Finalizes the upgrade, and interrupts the hosts' move to the new formats. */
-async function finalizeRound(world: DiskWorld, kinds: readonly FileKind[]): Promise<void> {
+/** Starts all hosts on the files of release 4, and interrupts their conversion. */
+async function conversionRound(world: DiskWorld, kinds: readonly FileKind[]): Promise<void> {
   const { sim, hosts, sim: { random } } = world;
   const interrupt = async (host: SimNode<Node>, isDamaged: boolean) => {
+    await host.start();
     await sim.run(random.float() * random.pick([30, 150]));
     const fault = isDamaged ? "crash" : random.pick(["none", "crash", "full", "full and crash"]);
-    sim.note(`fault: ${fault} ${host.name} during the move`);
+    sim.note(`fault: ${fault} ${host.name} during the conversion`);
     host.disk.full = fault.includes("full");
     if (host.disk.full) await sim.run(random.float() * 2000);
     if (fault.includes("crash")) host.crash({ loseUnsynced: random.chance(0.8) });
@@ -87,20 +88,25 @@ async function finalizeRound(world: DiskWorld, kinds: readonly FileKind[]): Prom
   const victim = random.chance(0.5) ? random.pick(hosts) : undefined;
   await world.underLoad(async () => {
     await sim.run(random.float() * 1000);
+    // A graceful stop stores a checkpoint, so that sessions.db has rows.
+    await Promise.all(hosts.map((it) => random.chance(0.7) ? it.stop() : it.crash()));
+    for (const host of hosts) {
+      await splitJournal(host);
+      flattenTrees(world.disks.get(host)!.sessions);
+    }
     if (victim !== undefined) await world.disks.get(victim)!.backUp();
-    await world.setFormat(currentRelease);
     await Promise.all(hosts.map((it) => interrupt(it, it === victim)));
     await sim.run(2000);
   });
 }
 
-/** Like `diskFaults` with several types, in a cluster whose upgrade is finalized between the rounds. */
+/** Like `diskFaults`, with a conversion of all files as its first round. */
 export async function upgradeFaults(sim: Simulation): Promise<void> {
-  using world = await startWorld(sim, { hasSeveralTypes: true, format: 4 });
+  using world = await startWorld(sim, { hasSeveralTypes: true });
   using _watch = watchHealth(sim, world.nodes, world.copies);
-  for (const round of [damageRound, finalizeRound, damageRound]) {
+  for (const round of [conversionRound, damageRound]) {
     // Raft cannot tell an old file from a current one while a voter is absent.
-    await round(world, round === finalizeRound ? ["shard journal", "sessions.db"] : allKinds);
+    await round(world, round === conversionRound ? ["shard journal", "sessions.db"] : allKinds);
     await world.heal();
     await world.assertIntact();
   }

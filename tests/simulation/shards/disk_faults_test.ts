@@ -6,7 +6,7 @@ import { diskFaults, options, upgradeFaults } from "./disk_faults.ts";
 import { scenario } from "../harness.ts";
 
 scenario("one damaged disk loses nothing, and all heals", { ...options, seeds: 10 }, diskFaults);
-scenario("faults around finalization lose nothing", { ...options, seeds: 10 }, upgradeFaults);
+scenario("faults around a conversion lose nothing", { ...options, seeds: 10 }, upgradeFaults);
 
 /** A seed that shows the planted fault. After a change to the runtime, a later one may be needed. */
 const firstSeed = 114;

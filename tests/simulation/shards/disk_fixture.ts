@@ -5,7 +5,6 @@ import { z } from "zod";
 import { replicationLog } from "../../../core/contracts/replication_log.ts";
 import { coordination } from "../../../core/contracts/coordination.ts";
 import { codeOf, defineSession, type Node } from "../../../mod.ts";
-import { encodeFormat, formatRecord } from "../../../plugins/shared/node/cluster_format.ts";
 import { type SimNode, simulatedNode, type Simulation } from "../../../simulation.ts";
 import { DamagedDisk } from "../damaged_disk.ts";
 import { assertHeals } from "../liveness.ts";
@@ -27,8 +26,6 @@ const severalTypes = [account, defineSession("savings", parts), defineSession("l
 export interface DiskWorldOptions {
   /** Spreads the keys over three session types. */
   readonly hasSeveralTypes?: boolean;
-  /** The format with which the cluster starts. Default: that of this release. */
-  readonly format?: number;
 }
 
 export const keys = Array.from({ length: 8 }, (_, at) => `k${at}`);
@@ -49,7 +46,6 @@ export class DiskWorld implements Disposable {
   caller!: SimNode<Node>;
   readonly #folder = makeTempDirSync({ prefix: "mycnet-disks-" });
   readonly #changes: Change[] = [];
-  #isHosting = true;
 
   constructor(readonly sim: Simulation, readonly copies: number, readonly types = [account]) {}
 
@@ -57,11 +53,10 @@ export class DiskWorld implements Disposable {
     sim: Simulation,
     names: string,
     copies = 3,
-    { hasSeveralTypes, format }: DiskWorldOptions = {},
+    { hasSeveralTypes }: DiskWorldOptions = {},
   ): Promise<DiskWorld> {
     const types = hasSeveralTypes ? severalTypes : [account];
     const world = new DiskWorld(sim, Math.min(copies, names.length), types);
-    world.#isHosting = format === undefined;
     const seeds = [...names.slice(0, 3)].map((it) => `${it}:7000`);
     const plugins = {
       "static": { seeds },
@@ -70,11 +65,6 @@ export class DiskWorld implements Disposable {
     };
     for (const name of names) await world.#addHost(name, simulatedNode({ plugins }));
     world.caller = await sim.node("u", simulatedNode({ node: { type: "rhizomorph" }, plugins }));
-    if (format !== undefined) {
-      await world.setFormat(format);
-      world.#isHosting = true;
-      for (const { value } of world.hosts) for (const type of types) hostType(value, type);
-    }
     for (const key of keys.slice(0, types.length)) {
       await world.session(key).entries(undefined, { timeout: "60s" });
     }
@@ -96,11 +86,6 @@ export class DiskWorld implements Disposable {
 
   session(key: string) {
     return this.caller.value.session(this.typeOf(key), key);
-  }
-
-  setFormat(format: number): Promise<unknown> {
-    const then = [{ ...formatRecord, value: encodeFormat(format) }];
-    return this.hosts[0].value.get(coordination).commit({ then }, { timeout: "60s" });
   }
 
   ownerOf(key: string): SimNode<Node> {
@@ -214,7 +199,7 @@ export class DiskWorld implements Disposable {
     disk.node = await this.sim.node(name, async (host, context) => {
       const node = await start(host, context);
       disk.mount(node);
-      for (const type of this.#isHosting ? this.types : []) {
+      for (const type of this.types) {
         if (type !== severalTypes.at(-1)) hostType(node, type);
         else host.after(1 + this.sim.random.float() * 1000, () => this.#hostLate(node, type, disk));
       }

@@ -1,7 +1,7 @@
 // What further logs cost a host: writes, messages, transactions and idle work.
 import assert from "node:assert/strict";
 import { messageTypes } from "@mycnet/protocols/frame";
-import { rankHosts, ShardCopy } from "@mycnet/protocols/replication";
+import { ShardCopy } from "@mycnet/protocols/replication";
 import { coordination } from "../../../core/contracts/coordination.ts";
 import { policy } from "../../../core/contracts/identity.ts";
 import { replicationLog, shardsTable } from "../../../core/contracts/replication_log.ts";
@@ -43,12 +43,8 @@ async function costOfAppends(world: ManyLogs) {
   return { records: appends.calls.length, routes };
 }
 
-scenario("logs share writes and messages once the upgrade is finalized", once, async (sim) => {
-  const world = await ManyLogs.start(sim, { hosts: "xyz", logs, shards: 3, format: 4 });
-  const before = await costOfAppends(world);
-  assert.ok(before.records > 9, `${before.records} records`);
-  await world.setFormat(5);
-  await world.heal();
+scenario("logs share writes and messages", once, async (sim) => {
+  const world = await ManyLogs.start(sim, { hosts: "xyz", logs, shards: 3 });
   const { records, routes } = await costOfAppends(world);
   assert.ok(records <= 9 && routes.length <= 18, `${records} records, ${routes.length} batches`);
   await world.assertIntact();
@@ -191,27 +187,13 @@ scenario(
   },
 );
 
-scenario(
-  "hosts place shards as release 4 does until finalization, then evenly",
-  once,
-  async (sim) => {
-    const hosts = [..."pqrstu"].map((node) => ({ node }));
-    const world = await ManyLogs.start(sim, {
-      hosts: "pqrstu",
-      logs: ["log"],
-      shards: 6,
-      format: 4,
-    });
-    const routes = world.nodes.v.value.get(replicationLog).routes("log");
-    const owners = () => hosts.map((_, shard) => routes.owner(shard));
-    await sim.run(5000);
-    assert.deepEqual(owners(), hosts.map((_, shard) => rankHosts(hosts, "log", shard)[0].node));
-    assert.ok(new Set(owners()).size < 6);
-    await world.setFormat(5);
-    await world.heal();
-    assert.equal(new Set(owners()).size, 6);
-  },
-);
+scenario("hosts share the primaries of a log evenly", once, async (sim) => {
+  const world = await ManyLogs.start(sim, { hosts: "pqrstu", logs: ["log"], shards: 6 });
+  const routes = world.nodes.v.value.get(replicationLog).routes("log");
+  await sim.run(5000);
+  const owners = Array.from({ length: 6 }, (_, shard) => routes.owner(shard));
+  assert.equal(new Set(owners).size, 6);
+});
 
 scenario("idle logs sleep, and wake for a failure or a new setting", once, async (sim) => {
   assert.ok(isBackground(messageTypes["shards.status"], {}));

@@ -1,4 +1,4 @@
-// The journal that the logs of a host share, and their move to it.
+// The journal that the logs of a host share, and the conversion of their older journals.
 import assert from "node:assert/strict";
 import { replicationLog } from "../../../core/contracts/replication_log.ts";
 import { decodeGroup } from "../../../plugins/shared/journal/group.ts";
@@ -8,9 +8,12 @@ import { damageJournal, journalsOf } from "../damaged_disk.ts";
 import { scenario } from "../harness.ts";
 import { options } from "./disk_faults.ts";
 import { ManyLogs } from "./many_logs.ts";
+import { splitJournal } from "./old_layouts.ts";
 
 const once = { ...options, seeds: 1 };
 const logs = ["busy", "quiet"];
+/** About the time of one operation on a simulated disk. */
+const stepMs = 3;
 const isShared = (file: string) => /^shards-\d+\.journal$/.test(file);
 
 async function assertShort(world: ManyLogs): Promise<void> {
@@ -101,8 +104,8 @@ scenario("the only copy does not answer from a damaged parked file", once, async
   await world.append("busy");
 });
 
-scenario("at format 5, every file has the version that release 5 reads", once, async (sim) => {
-  const world = await ManyLogs.start(sim, { hosts: "x", logs, format: 5 });
+scenario("at format 7, every file has a version that release 7 reads", once, async (sim) => {
+  const world = await ManyLogs.start(sim, { hosts: "x", logs, format: 7 });
   await world.append("quiet");
   await world.unhost("quiet");
   await world.fill("busy", 10);
@@ -113,7 +116,7 @@ scenario("at format 5, every file has the version that release 5 reads", once, a
     const group = decodeGroup(bytes, new DataView(bytes.buffer, bytes.byteOffset), 0);
     return group?.records[0][0] ?? [];
   });
-  assert.deepEqual(new Set(versions), new Set([3]));
+  assert.deepEqual(new Set(versions), new Set([3, 5]));
 });
 
 scenario("a drop removes a log's entries from the disk, and no others", once, async (sim) => {
@@ -150,31 +153,18 @@ Deno.test("a state key encrypts the shared journal and parked logs", async () =>
   });
 });
 
-/** Appends to all logs without a pause, until disposed. Appends may fail. */
-function keepAppending(world: ManyLogs): Disposable {
-  let isOver = false;
-  void (async () => {
-    for (let at = 0; !isOver; await world.sim.run(1)) {
-      world.append(logs[at++ % 2], world.sim.random.below(2)).catch(() => {});
-    }
-  })();
-  return { [Symbol.dispose]: () => void (isOver = true) };
+/** Appends values that only the journal has, and leaves the host down with a journal for each log. */
+async function crashWithOwnJournals(world: ManyLogs): Promise<void> {
+  for (let at = 0; at < 10; at++) await world.append(logs[at % 2], at % 4 >> 1);
+  world.nodes.x.crash();
+  await splitJournal(world.nodes.x);
 }
 
-scenario("logs move to the shared journal at finalization, while they serve", once, async (sim) => {
-  const world = await ManyLogs.start(sim, { hosts: "x", logs, format: 4 });
-  assert.deepEqual((await world.files("x")).filter((it) => !/busy|quiet/.test(it)), []);
-  const finalizing = world.setFormat(5);
-  for (let at = 0; at < 100; at++) {
-    const sinceMs = sim.now;
-    await world.append(logs[at % 2]);
-    assert.ok(sim.now - sinceMs < 50, `an append took ${sim.now - sinceMs} ms`);
-  }
-  await finalizing;
-  assert.deepEqual(await journalsOf(world.nodes.x), ["shards-00000001.journal"]);
-  await powerCycle(world);
+async function assertConverted(world: ManyLogs): Promise<void> {
   await world.assertIntact();
-});
+  assert.ok((await journalsOf(world.nodes.x)).every(isShared));
+  assert.deepEqual((await world.files("x")).filter((it) => /-.*(parked|lock)$/.test(it)), []);
+}
 
 /** Each leaves the node running on a working disk. */
 const faults: Record<string, (world: ManyLogs) => Promise<void>> = {
@@ -202,22 +192,61 @@ const faults: Record<string, (world: ManyLogs) => Promise<void>> = {
 
 for (const [name, inject] of Object.entries(faults)) {
   // The only copy has no other to repair it, so any loss shows.
-  scenario(
-    `${name} at any point of the move loses nothing`,
-    { ...options, seeds: 30 },
-    async (sim) => {
-      const world = await ManyLogs.start(sim, { hosts: "x", logs, format: 4 });
-      {
-        using _load = keepAppending(world);
-        await sim.run(20);
-        await world.setFormat(5);
-        await sim.run(sim.random.float() * 70);
-        await inject(world);
-      }
-      await world.assertIntact();
-      assert.ok((await journalsOf(world.nodes.x)).every(isShared));
-      await powerCycle(world);
-      await world.assertIntact();
-    },
-  );
+  scenario(`${name} at any point of a conversion loses nothing`, once, async (sim) => {
+    const world = await ManyLogs.start(sim, { hosts: "x", logs });
+    const isUnfinished = async () =>
+      (await world.files("x")).some((it) => /-.*(00000001\.journal|\.parked)$/.test(it.slice(7)));
+    let rounds = 0;
+    for (let isOver = false; !isOver; rounds++) {
+      await crashWithOwnJournals(world);
+      await world.nodes.x.start();
+      await sim.run(rounds * stepMs);
+      isOver = !await isUnfinished();
+      await inject(world);
+      await assertConverted(world);
+    }
+    assert.ok(rounds > 8, `${rounds} rounds`);
+    await powerCycle(world);
+    await world.assertIntact();
+  });
 }
+
+scenario("a conversion on a full disk says how much room it needs", once, async (sim) => {
+  const world = await ManyLogs.start(sim, { hosts: "x", logs });
+  const { x } = world.nodes;
+  await world.append("busy", 0, 1_000_000);
+  await crashWithOwnJournals(world);
+  await x.start();
+  x.disk.full = true;
+  await sim.until(() => /conversion of its journal needs 2 MB/.test(`${x.value.health().reasons}`));
+  x.disk.full = false;
+  await assertConverted(world);
+});
+
+scenario("a log's own journal overrides what an unfinished move has left", once, async (sim) => {
+  const world = await ManyLogs.start(sim, { hosts: "x", logs });
+  const { x } = world.nodes;
+  await world.append("busy");
+  const [segment] = await journalsOf(x);
+  const outdated = x.disk.peek(segment)!;
+  await crashWithOwnJournals(world);
+  await storeOf(x).write(segment, outdated);
+  world.wanted.delete("quiet");
+  await x.start();
+  await world.assertIntact();
+  await world.fill("busy", 2);
+  assert.ok((await world.files("x")).some((it) => /quiet.*\.parked$/.test(it)));
+  world.host("quiet");
+  await assertConverted(world);
+});
+
+scenario("a damaged journal of one log is kept, and its copies are rebuilt", once, async (sim) => {
+  const world = await ManyLogs.start(sim, { hosts: "xyz", logs });
+  await crashWithOwnJournals(world);
+  const damaged = await damageJournal(world.nodes.x);
+  await world.nodes.x.start();
+  await assertConverted(world);
+  assert.ok((await world.files("x")).includes(`damaged-${damaged}`));
+  const repaired = sim.logs.filter((it) => /journal of a .* is damaged/.test(it.message));
+  assert.deepEqual(repaired.map((it) => it.fields.log), ["busy"]);
+});

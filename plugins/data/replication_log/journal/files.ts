@@ -1,14 +1,9 @@
 /**
- * The files that belong to one generation of a log. They also tell where its writes are:
+ * The files that belong to one generation of a log. Its writes are in `<name>.parked` if that exists,
+ * and otherwise in the shared journal.
  *
- * | files                                   | the writes are in                       |
- * | --------------------------------------- | --------------------------------------- |
- * | `<name>-00000001.journal`, no marker    | these segments, as in release 4         |
- * | otherwise `<name>.parked`               | that file                               |
- * | otherwise                               | the shared journal                      |
- *
- * The marker is `<name>-00000000.journal`. Release 4 takes it for a first segment, and refuses its
- * version. It also shows that this node has a copy, without the shared journal being read.
+ * The marker, `<name>-00000000.journal`, shows that this node has a copy, without the shared journal
+ * being read.
  */
 import { hashText } from "@mycnet/protocols/balancing";
 import type { Store } from "../../../../core/mod.ts";
@@ -19,10 +14,10 @@ import { damagedPrefix, keepDamaged } from "../../../shared/storage/damaged_file
 export const sharedName = "shards";
 
 /**
- * The shared journal's version in release 5, which introduced it. Markers and parked files keep it,
- * so that they never prevent a rollback: the journal itself shuts a release out.
+ * The version of markers and parked files. It is never raised, so that they never prevent a rollback:
+ * the journal itself shuts a release out.
  */
-export const firstSharedVersion = 3;
+export const logFileVersion = 3;
 
 /** File names have no capitals, so the hash keeps "Cart" and "cart" apart. */
 export function journalName(log: string, generation: number, isResharded = false): string {
@@ -30,7 +25,7 @@ export function journalName(log: string, generation: number, isResharded = false
   return `shards-${log.toLowerCase()}-${hashText(log).toString(16)}${suffix}`;
 }
 
-/** Returns the file that says that a log has moved to the shared journal. */
+/** Returns the file that says that this node has a copy of a log. */
 export function markerFile(name: string): string {
   return `${name}-00000000.journal`;
 }
@@ -42,20 +37,13 @@ export function parkedFile(name: string): string {
 
 /** Durably creates a log's marker. After a failure it may exist. */
 export function writeMarker(store: Store, name: string): Promise<void> {
-  const group = new GroupWriter().add(Uint8Array.of(firstSharedVersion));
+  const group = new GroupWriter().add(Uint8Array.of(logFileVersion));
   return store.write(markerFile(name), group.finish(0n, 0));
 }
 
 /** Matches the segments of a journal, but not a marker. */
 export function segmentPattern(name: string): RegExp {
   return new RegExp(`^${name.replaceAll(".", "\\.")}-(?!0{8})\\d{8}\\.journal$`);
-}
-
-/** Picks the files of a log's own journal. */
-export function ownJournalFiles(files: readonly string[], name: string): string[] {
-  const pattern = segmentPattern(name);
-  const others = [`${name}.last`, `${name}.lock`];
-  return files.filter((it) => pattern.test(it) || others.includes(it));
 }
 
 /**

@@ -8,7 +8,7 @@ import { decodeGroup, GroupWriter } from "../../../shared/journal/group.ts";
 import { recordLabel } from "../../../shared/journal/reencode.ts";
 import { checkFormat } from "../../../shared/storage/formats.ts";
 import { RecordCipher } from "../../../shared/storage/record_cipher.ts";
-import { firstSharedVersion, parkedFile } from "./files.ts";
+import { logFileVersion, parkedFile } from "./files.ts";
 import { decodeSections, encodeSections } from "./sections.ts";
 
 /** What a node has stored of a log. */
@@ -33,12 +33,21 @@ export async function park(
   const file = parkedFile(name);
   // An attempt that failed may have left the file, but not durably.
   if (await isParked(store, name)) return await store.sync(file);
-  const log = await read();
+  await writeParked(host, store, name, await read());
+}
+
+/** Durably creates or replaces a log's parked file. */
+export async function writeParked(
+  host: Host,
+  store: Store,
+  name: string,
+  log: StoredLog,
+): Promise<void> {
   const kind = log.damage === undefined ? "start" : "salvage";
   const sections = [{ kind, name, writes: log.writes } as const];
-  const record = encodeSections(firstSharedVersion, sections);
+  const record = encodeSections(logFileVersion, sections);
   const group = new GroupWriter().add(RecordCipher.of(host).encode(recordLabel, record));
-  await store.write(file, group.finish(0n, 0));
+  await store.write(parkedFile(name), group.finish(0n, 0));
 }
 
 /** Reads a log, if it is parked. @throws `state_key_missing`, `format_too_new`. */

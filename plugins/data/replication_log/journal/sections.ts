@@ -2,7 +2,7 @@
  * The records of the shared journal. Each has a section for some of the host's logs.
  *
  * A record is the version byte, the length of its index (4 bytes), the index, and the writes of all
- * sections as in a log's own journal. The index has a kind byte, the number of writes (4), the length of
+ * sections (`encodeCopyWrites`). The index has a kind byte, the number of writes (4), the length of
  * the log's name (1) and that name for each section. A record of only the version byte is empty.
  */
 import { type CopyWrite, decodeCopyWrites, encodeCopyWrites } from "@mycnet/protocols/replication";

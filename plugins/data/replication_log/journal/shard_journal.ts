@@ -1,14 +1,16 @@
-/** A journal of shards' writes, of one log or of all: its version, its backlog and its disk's speed. */
+/** The journal of the shards' writes: its version, its backlog and its disk's speed. */
 import type { Host, Store } from "../../../../core/mod.ts";
 import { Journal, type JournalOptions, maxWaitingBytes } from "../../../shared/journal/journal.ts";
+import { currentRelease } from "../../../shared/node/release.ts";
 import { checkFormat, formatVersions } from "../../../shared/storage/formats.ts";
 import { RecordCipher } from "../../../shared/storage/record_cipher.ts";
 
 /**
- * The journal's version for each earlier cluster format. All versions have one layout. A higher one
- * keeps out an older release, which would replay the journal before it learns the cluster's format.
+ * The version of the previous release, which is written until the upgrade is finalized. All versions
+ * have one layout. A higher one keeps out an older release, which would replay the journal before it
+ * learns the cluster's format.
  */
-const earlierVersions: Readonly<Record<number, number>> = { 3: 1, 4: 2, 5: 3, 6: 4, 7: 5 };
+const previousVersion = 5;
 /** A checkpoint is due once this many segments are full. */
 export const checkpointSegments = 4;
 /** A write that takes longer counts as a stalled disk, in ms. */
@@ -21,8 +23,6 @@ const maxTickGapMs = 600;
 /** Options of {@linkcode ShardJournal.open}. */
 export interface ShardJournalOptions
   extends Pick<JournalOptions, "name" | "replay" | "nextSegmentBytes"> {
-  /** The lowest version of its records. */
-  readonly version: number;
   summary(version: number): Uint8Array;
   /** Called whenever an append has ended. */
   written(): void;
@@ -63,7 +63,7 @@ export class ShardJournal implements AsyncDisposable {
   /** Opens a journal and replays it. @throws as {@linkcode Journal.open}; `format_too_new`. */
   static async open(host: Host, store: Store, options: ShardJournalOptions): Promise<ShardJournal> {
     const place = store.locate(`${options.name}-*.journal`);
-    const written = { version: options.version };
+    const written = { version: previousVersion };
     const segments = await Journal.open(store, host, {
       ...options,
       cipher: RecordCipher.of(host),
@@ -124,7 +124,7 @@ export class ShardJournal implements AsyncDisposable {
 
   /** Raises the journal's version if the cluster's format calls for it. */
   async useFormat(format: number): Promise<void> {
-    const version = earlierVersions[format] ?? formatVersions["shard journal"];
+    const version = format < currentRelease ? previousVersion : formatVersions["shard journal"];
     if (version <= this.#written.version) return;
     this.#written.version = version;
     await this.append(Uint8Array.of(version));

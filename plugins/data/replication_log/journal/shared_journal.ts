@@ -21,14 +21,13 @@ import {
   type Store,
 } from "../../../../core/mod.ts";
 import {
-  firstSharedVersion,
   keepDamagedJournal,
   parkedFile,
   removeDamagedJournal,
   segmentPattern,
   sharedName,
 } from "./files.ts";
-import { isParked, park, readParked, type StoredLog } from "./parked.ts";
+import { isParked, park, readParked, type StoredLog, writeParked } from "./parked.ts";
 import { decodeSections, encodeSections, type Section } from "./sections.ts";
 import { checkpointSegments, ShardJournal } from "./shard_journal.ts";
 
@@ -153,6 +152,14 @@ export class SharedJournal implements AsyncDisposable {
         : undefined;
       if (parked !== undefined) this.#closed.delete(name);
       return parked ?? (this.#closed.has(name) ? await this.#readClosed(name) : undefined);
+    });
+  }
+
+  /** Durably replaces all writes of a log that is not a member. */
+  replace(name: string, log: StoredLog): Promise<void> {
+    return this.#turns.take(() => {
+      this.#knownFiles?.add(parkedFile(name));
+      return writeParked(this.#host, this.#store, name, log);
     });
   }
 
@@ -383,7 +390,6 @@ export class SharedJournal implements AsyncDisposable {
   #openFiles(logs: Map<string, ReadLog>): Promise<ShardJournal> {
     return ShardJournal.open(this.#host, this.#store, {
       name: sharedName,
-      version: firstSharedVersion,
       replay: (record, segment) => collect(logs, decodeSections(record), segment),
       summary: (version) => this.#summarize(version),
       nextSegmentBytes: () => {

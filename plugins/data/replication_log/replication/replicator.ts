@@ -24,6 +24,8 @@ import { generationName } from "../../../shared/shards/log_generation.ts";
 import type { EntryBudgets } from "../flow_control/entry_budget.ts";
 import type { CopyWindows } from "../flow_control/window.ts";
 import type { Channel } from "../hosts/channel.ts";
+import { journalName } from "../journal/files.ts";
+import { convertOwnJournal } from "../journal/legacy/own_journal.ts";
 import { type DiskContents, LogDisk } from "../journal/log_disk.ts";
 import type { SharedJournal } from "../journal/shared_journal.ts";
 import { Shard, type ShardOwner } from "../shard/shard.ts";
@@ -173,7 +175,7 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
       if (shard.isDelayed) await this.applyDelayed(shard);
       if (this.#disk?.damage !== undefined) shard.disown();
     }
-    await this.#disk?.start();
+    this.#disk?.start();
     this.#isAttaching = false;
     for (const shard of this.shards) this.flushLater(shard);
   }
@@ -365,6 +367,7 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
       checkpoint: () => checkpointAll(host, this.shards, this.#stopped.signal),
       written: () => flusher.handleWritten(),
     };
+    await convertOwnJournal({ ...storage, host }, journalName(name, generation, isResharded));
     this.#disk = await LogDisk.open({
       ...storage,
       host,

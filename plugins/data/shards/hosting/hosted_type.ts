@@ -9,6 +9,7 @@ import {
   type HostedLog,
   type HostSessionOptions,
   type LogRoutes,
+  MycnetError,
   notOwner,
   outOfTurn,
   type ReadinessProbe,
@@ -84,7 +85,8 @@ export class HostedType implements StoredType, AsyncDisposable {
   readonly #owned = new AsyncDisposableStack();
   readonly #routesWatch: Disposable;
   #hosted: HostedLog;
-  #isStopping = false;
+  readonly #stopping = new AbortController();
+  readonly stopping: AbortSignal = this.#stopping.signal;
 
   /** @throws as `Services.serve`, `ReplicationLog.host` and `ShardFeature.host`. */
   constructor(code: TypeCode, node: HostedTypeDependencies, options: HostSessionOptions) {
@@ -237,7 +239,7 @@ export class HostedType implements StoredType, AsyncDisposable {
   /** As {@linkcode ShardCopy.flushDeletions}, for one shard at a time. */
   async flushDeletions(): Promise<void> {
     for (const shard of this.#generations.all) {
-      const isOpen = !this.#isStopping && this.#generations.all.includes(shard);
+      const isOpen = !this.stopping.aborted && this.#generations.all.includes(shard);
       if (isOpen) await shard.copy.flushDeletions();
     }
   }
@@ -245,12 +247,12 @@ export class HostedType implements StoredType, AsyncDisposable {
   /** Closes all shards, and opens them again as after a restart. */
   async reopen(): Promise<void> {
     await this.#close();
-    if (!this.#isStopping) this.#hosted = this.#hostLog();
+    if (!this.stopping.aborted) this.#hosted = this.#hostLog();
   }
 
   /** Hands the shards over first, so that callers are redirected rather than refused. */
   async [Symbol.asyncDispose](): Promise<void> {
-    this.#isStopping = true;
+    this.#stopping.abort(new MycnetError("closed", "this node stopped hosting the type"));
     this.#routesWatch[Symbol.dispose]();
     await using _owned = this.#owned;
     await this.#close();

@@ -51,7 +51,7 @@ export class ShardHost implements AsyncDisposable {
   constructor(node: ShardHostDependencies) {
     this.#node = node;
     this.#settlesAtMs = node.host.now() + settleMs;
-    this.store = new ShardDatabases({ ...node, format: () => Infinity });
+    this.store = new ShardDatabases(node);
     const server = { ...node, hosting: this };
     this.answer = (from, body, signal) => answer(server, from, body, signal);
   }

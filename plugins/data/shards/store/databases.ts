@@ -18,8 +18,6 @@ export interface DatabaseDependencies {
   readonly databases: Databases;
   /** See `Settings.memoryLimitBytes`. */
   readonly memoryLimitBytes?: number | undefined;
-  /** Returns the cluster's format. */
-  readonly format: () => number;
 }
 
 /** A type whose shards are in a database. */
@@ -27,6 +25,8 @@ export interface StoredType {
   readonly isInMemory: boolean;
   /** True if its rows are mostly read by their keys, and not scanned. */
   readonly isReadByKey: boolean;
+  /** Aborts when it begins to stop, after which its copies wait for no conversion. */
+  readonly stopping: AbortSignal;
   /** As `ShardCopy.flushDeletions`, for each of its copies. */
   flushDeletions(): Promise<void>;
   /** Closes its copies, and opens them again as after a restart. */
@@ -35,7 +35,7 @@ export interface StoredType {
 
 /** Opens the copies of one type. Dispose of it once they are closed. */
 export interface CopySource extends AsyncDisposable {
-  /** @throws `unavailable` while there is no database. */
+  /** Waits until the file is converted. @throws `unavailable` while there is no database. */
   open(name: string, shard: number): Promise<ShardCopy>;
   /** Deletes the closed copies of a name, if they are in memory. The log's sweeper erases others. */
   release(name: string): Promise<void>;
@@ -95,12 +95,13 @@ export class ShardDatabases implements AsyncDisposable {
       ? new MemoryFile(this.#budget.bytes, () => type.reopen())
       : undefined;
     const current = own ? () => own.current() : this.#openDurable();
-    const changed = own || this.#standIn ? this.#memoryShrinker.changed : this.#changed;
+    const changed = own || this.#standIn ? this.#memoryShrinker.changed : this.#shrinker.changed;
     if (own === undefined) this.#durable.add(type);
     else this.#memoryFiles.set(type, own);
     return {
       open: async (name, shard) => {
-        const database = current();
+        const file = own === undefined ? this.#file : undefined;
+        const database = await file?.whenConverted(type.stopping) ?? current();
         await encryptAll(database, host.log);
         const stored = new DecryptedRows(database, name, shard);
         if (type.isReadByKey) stored.expectReadsByKey();
@@ -122,7 +123,11 @@ export class ShardDatabases implements AsyncDisposable {
   async erase(isErased: (name: string) => boolean): Promise<void> {
     const { host, databases } = this.#node;
     if (!(this.#file ?? this.#standIn) && !databases.exists(fileName)) return;
-    const database = this.#openDurable()();
+    const current = this.#openDurable();
+    const conversion = this.#file?.problem === undefined ? this.#file?.conversion : undefined;
+    await conversion?.attempted;
+    if (conversion?.isDone === false) return await conversion.erase(isErased);
+    const database = current();
     await encryptAll(database, host.log); // It would write rows back.
     await eraseIn(database, isErased, this.#shrinker.changed);
   }
@@ -150,7 +155,6 @@ export class ShardDatabases implements AsyncDisposable {
       host,
       databases,
       cacheBytes: this.#budget.bytes,
-      format: this.#node.format,
       converted: this.#shrinker.changed,
       release: () => Promise.allSettled([...this.#durable].map((it) => it.reopen())),
     });
@@ -158,14 +162,9 @@ export class ShardDatabases implements AsyncDisposable {
     return () => file.current();
   }
 
-  readonly #changed = (): void => {
-    this.#shrinker.changed();
-    this.#file?.conversion?.startIfDue();
-  };
-
   async #shrink(isIdle: boolean): Promise<void> {
     // A repair writes a compact file anyway.
-    if (this.#file === undefined || this.#file.problem !== undefined) return;
+    if (this.#file?.problem !== undefined || !this.#file?.conversion?.isDone) return;
     const database = this.#file.current();
     await encryptAll(database, this.#node.host.log); // It needs the file to itself.
     for (const type of this.#durable) await type.flushDeletions();
@@ -174,7 +173,7 @@ export class ShardDatabases implements AsyncDisposable {
       const hasMore = await compact(database, this.#node.host, isThorough);
       if (hasMore && isIdle) this.#shrinker.changed();
     } finally {
-      await database.shrink(isIdle); // On a full disk, this may make room for the merges.
+      await database.file.shrink?.(isIdle); // On a full disk, this may make room for the merges.
     }
   }
 

@@ -29,7 +29,6 @@ class World implements Disposable {
     await this.copy?.flushed;
     if (this.database) await StoredRows.of(this.database, "t", 0).merge();
     this.database = sessionsIn(this.file);
-    this.database.addTreesNow();
     const stored = new DecryptedRows(this.database, "t", 0);
     this.copy = new ShardCopy(stored, await stored.open(), host, new RowBudget(1e6, 1e6));
     for (const change of this.#log.slice(this.copy.applied)) {

@@ -75,7 +75,7 @@ export class ShardCopy implements Disposable {
   readonly #cached: CachingReader;
   readonly #deleted = new DeletedRanges();
   readonly #counted = new CountedRanges({
-    scan: (range) => this.scanKeys(range, false, 256),
+    scan: (range) => this.scanKeys(range, false),
     has: (key) => this.peek(key) !== undefined,
   });
   /** True if a call has asked for a row since the last flush, which then keeps its rows cached. */
@@ -213,17 +213,16 @@ export class ShardCopy implements Disposable {
   /**
    * Reads a range in order, without caching it. Take the rows before the next change is applied,
    * and those of a group before the next `await`.
-   * @param expected how many rows the caller is likely to take.
    */
-  scan(range: RowRange, expected = 16): Generator<LiveRow> {
-    if (groupOfRange(range)) return this.#decoded(this.#scanGroup(range, false, expected));
-    const stored = this.#storedIsStale ? [] : this.#stored.scan(range, expected);
+  scan(range: RowRange, _expected?: number): Generator<LiveRow> {
+    if (groupOfRange(range)) return this.#decoded(this.#scanGroup(range, false));
+    const stored = this.#storedIsStale ? [] : this.#stored.scan(range);
     return this.#withUnwritten(stored, range, false);
   }
 
   /** Like `scan`, from the end of the range. */
   scanBackward(range: RowRange): Generator<LiveRow> {
-    if (groupOfRange(range)) return this.#decoded(this.#scanGroup(range, true, 16));
+    if (groupOfRange(range)) return this.#decoded(this.#scanGroup(range, true));
     const stored = this.#storedIsStale ? [] : this.#stored.scanBackward(range);
     return this.#withUnwritten(stored, range, true);
   }
@@ -232,9 +231,9 @@ export class ShardCopy implements Disposable {
   scanKeys(
     range: RowRange,
     isBackward: boolean,
-    expected = 1024,
+    _expected?: number,
   ): Generator<{ readonly key: string }> {
-    return this.#scanGroup(range, isBackward, expected);
+    return this.#scanGroup(range, isBackward);
   }
 
   /** Counts the first rows of a range within one group. */
@@ -290,7 +289,7 @@ export class ShardCopy implements Disposable {
 
   #applyBlock(block: Uint8Array, sequence: number): void {
     // Rows take several times the memory of their block, which the budget must see in time.
-    if (this.#snapshots.size > 0 || !this.#stored.takesBlocks(this.#storedIsStale)) {
+    if (this.#snapshots.size > 0 || !this.#stored.takesBlocks) {
       return this.apply({ time: 0, rows: [...rowsOf(block)] }, sequence);
     }
     this.#dirty.addBlock(block);
@@ -472,11 +471,11 @@ export class ShardCopy implements Disposable {
     return this.#dirty.overlay(older, range, isBackward);
   }
 
-  #scanGroup(range: RowRange, isBackward: boolean, expected: number): Generator<ScannedRow> {
+  #scanGroup(range: RowRange, isBackward: boolean): Generator<ScannedRow> {
     return this.#deleted.scan(groupOfRange(range)!, range, isBackward, (part) => {
       let rows: Iterable<ScannedRow> = this.#storedIsStale
         ? []
-        : this.#stored.cursors(part, isBackward, expected);
+        : this.#stored.cursors(part, isBackward);
       for (const memtable of [this.#flushing, this.#dirty]) {
         const writes = memtable?.writesIn(part, isBackward);
         if (writes !== undefined) rows = newestRows(rows, writes, isBackward);
@@ -521,7 +520,7 @@ export class ShardCopy implements Disposable {
     const expandedBytes = this.#budget.expanded.bytesOf(this);
     try {
       const checkpoint = { sequence, receipts: this.receipts.save() };
-      if (!this.#stored.takesBlocks(this.#storedIsStale)) memtable.decodeBlocks();
+      if (!this.#stored.takesBlocks) memtable.decodeBlocks();
       const blocks = memtable.blocks();
       await this.#stored.write(memtable.rows(), checkpoint, this.#storedIsStale, blocks);
       if (blocks.length > 0) this.#cached.clear();

@@ -103,7 +103,7 @@ Deno.test("a copy matches its log through flushes, disk failures, restarts and s
   }
 });
 
-for (const layout of ["table", "tree", "encrypted tree"]) {
+for (const layout of ["tree", "encrypted tree"]) {
   Deno.test(`bulk entries in a ${layout} act like the same rows in other entries`, async () => {
     const flip = (_what, bytes) => bytes.map((it) => ~it);
     const sealer = layout === "encrypted tree" ? { keyId: "1", seal: flip, open: flip } : undefined;
@@ -111,7 +111,6 @@ for (const layout of ["table", "tree", "encrypted tree"]) {
       const random = new Random(seed);
       using file = new DatabaseSync(":memory:");
       const database = new ShardDatabase(sessionsIn(file).file, sealer);
-      if (layout !== "table") database.addTreesNow();
       let copy = await open(database, 0, 4000);
       const model = new Map();
       const newRow = () => {
@@ -160,7 +159,6 @@ Deno.test("a restore that must be encrypted is flushed once its rows fill the bu
   const sealer = { keyId: "1", seal: (_what, it) => (sealed++, it), open: (_what, it) => it };
   using file = new DatabaseSync(":memory:");
   const database = new ShardDatabase(sessionsIn(file).file, sealer);
-  database.addTreesNow();
   const copy = await open(database, 0, 1_000_000);
   while (sealed === 0) {
     restoreInto(copy, 1);
@@ -173,7 +171,6 @@ for (const event of ["a failed flush", "a count of its sessions"]) {
   Deno.test(`a restore within the budget goes on after ${event}`, async () => {
     using file = new DatabaseSync(":memory:");
     const database = new ShardDatabase(sessionsIn(file).file, undefined);
-    database.addTreesNow();
     const copy = await open(database, 0, defaultBudgetBytes);
     restoreInto(copy, 0.6 * defaultBudgetBytes);
     if (event === "a failed flush") {
@@ -402,40 +399,36 @@ Deno.test("values are encrypted, and encrypted again when the state key changes"
   await assert.rejects(open(new ShardDatabase(plain.file)), { code: "state_key_missing" });
 });
 
-for (const layout of ["table", "tree"]) {
-  Deno.test(`a state key leaves no plaintext in a ${layout} or in free pages`, async () => {
-    await using folder = await tempFolder();
-    const path = join(folder.path, "sessions.db");
-    const openWith = (sealer?: Sealer) => {
-      const database = new DatabaseSync(path);
-      database.exec("PRAGMA journal_mode=WAL; PRAGMA secure_delete=OFF");
-      const opened = { database, path, [Symbol.dispose]: () => database.close() };
-      return openOnDisk({ open: () => opened, sealer } as never);
-    };
-    {
-      await using database = openWith();
-      if (layout === "tree") await database.addTrees();
-      const copy = await open(database, 0, Infinity);
-      for (const deletes of [false, true]) {
-        for (let key = deletes ? 1 : 0; key < (deletes ? 50 : 500); key++) {
-          put(copy, `${key}`, deletes ? undefined : encode("secret".repeat(50)));
-        }
-        await copy.checkpoint(0);
+Deno.test("a state key leaves no plaintext in a tree or in free pages", async () => {
+  await using folder = await tempFolder();
+  const path = join(folder.path, "sessions.db");
+  const openWith = (sealer?: Sealer) => {
+    const database = new DatabaseSync(path);
+    database.exec("PRAGMA journal_mode=WAL; PRAGMA secure_delete=OFF");
+    const opened = { database, path, [Symbol.dispose]: () => database.close() };
+    return openOnDisk({ open: () => opened, sealer } as never);
+  };
+  {
+    await using database = openWith();
+    const copy = await open(database, 0, Infinity);
+    for (const deletes of [false, true]) {
+      for (let key = deletes ? 1 : 0; key < (deletes ? 50 : 500); key++) {
+        put(copy, `${key}`, deletes ? undefined : encode("secret".repeat(50)));
       }
+      await copy.checkpoint(0);
     }
-    const flip = (_what: string, bytes: Uint8Array) => bytes.map((it) => ~it);
-    await using database = openWith({ keyId: "1", seal: flip, open: flip } as never);
-    await encryptAll(database, { warn: assert.fail } as never);
-    for (const file of [path, `${path}-wal`]) {
-      assert.ok(!new TextDecoder().decode(await Deno.readFile(file)).includes("secret"), file);
-    }
-    assert.deepEqual((await open(database)).get("0"), encode("secret".repeat(50)));
-  });
-}
+  }
+  const flip = (_what: string, bytes: Uint8Array) => bytes.map((it) => ~it);
+  await using database = openWith({ keyId: "1", seal: flip, open: flip } as never);
+  await encryptAll(database, { warn: assert.fail } as never);
+  for (const file of [path, `${path}-wal`]) {
+    assert.ok(!new TextDecoder().decode(await Deno.readFile(file)).includes("secret"), file);
+  }
+  assert.deepEqual((await open(database)).get("0"), encode("secret".repeat(50)));
+});
 
 Deno.test("a row that is in use stays in memory through a flush and a full cache", async () => {
   await using database = openInMemory();
-  await database.addTrees();
   const copy = await open(database, 0, 64_000);
   const keys = Array.from({ length: 400 }, (_, at) => `${at}`);
   for (const key of keys) {

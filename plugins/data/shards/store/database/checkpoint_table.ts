@@ -1,4 +1,4 @@
-/** A shard's checkpoint. It is a row of the table `shards`, whatever the layout of the other rows. */
+/** A shard's checkpoint. It is a row of the table `shards`. */
 import type { SqlBatch } from "../../../../../core/mod.ts";
 import type { StoredRow } from "./checksums.ts";
 import { type CheckedRow, joinChecksum, type ShardSql } from "./shard_sql.ts";

@@ -1,33 +1,12 @@
 /**
- * The checksums of checkpoints, and of the rows in the plain table. SQLite has none of its own.
+ * The checksums of checkpoints. SQLite has none of its own.
  *
- * They are a second table with the same keys, so a row that has vanished is noticed too. Triggers
- * clear the checksum of whatever is written, so a release that knows no checksums can use the file and
- * leaves no wrong ones behind. A shard's checkpoint has its checksum under the empty key.
+ * They are in a second table, under the empty key, so a checkpoint that has vanished is noticed too.
+ * A trigger clears the checksum of whatever is written.
  */
 import { crc32 } from "node:zlib";
 import { hashText } from "@mycnet/protocols/balancing";
 import type { SqlRow, SqlValue } from "../../../../../core/mod.ts";
-
-/** Adds the table to a database without it. The existing rows get their checksums later. */
-export const checksumSchema = `
-  BEGIN;
-  CREATE TABLE checksums (
-    type TEXT, shard INTEGER, key TEXT, sum INTEGER, PRIMARY KEY (type, shard, key)
-  ) WITHOUT ROWID;
-  INSERT INTO checksums SELECT type, shard, key, NULL FROM rows;
-  INSERT INTO checksums SELECT type, shard, '', NULL FROM shards;
-  CREATE TRIGGER row_written AFTER INSERT ON rows BEGIN
-    INSERT OR REPLACE INTO checksums VALUES (new.type, new.shard, new.key, NULL);
-  END;
-  CREATE TRIGGER row_deleted AFTER DELETE ON rows BEGIN
-    DELETE FROM checksums WHERE type = old.type AND shard = old.shard AND key = old.key;
-  END;
-  CREATE TRIGGER checkpoint_written AFTER INSERT ON shards BEGIN
-    INSERT OR REPLACE INTO checksums VALUES (new.type, new.shard, '', NULL);
-  END;
-  COMMIT;
-`;
 
 /** A row or checkpoint as it is stored. A checkpoint has the key "", and its sequence as `due`. */
 export interface StoredRow {

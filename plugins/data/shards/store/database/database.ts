@@ -8,7 +8,6 @@ import {
   notOwner,
   type OpenedDatabase,
   type Sealer,
-  SerialQueue,
   type SqlBatch,
   type SqlDatabase,
   type SqlRow,
@@ -16,46 +15,16 @@ import {
   type SqlValue,
   textOf,
 } from "../../../../../core/mod.ts";
-import { checkFormat, formatVersions } from "../../../../shared/storage/formats.ts";
+import { checkFormat } from "../../../../shared/storage/formats.ts";
 import type { Shrinkable } from "../../../../shared/storage/shrinkable.ts";
 import { remedyFor, showsDamage } from "../../../../shared/storage/sqlite_errors.ts";
-import { checksumSchema } from "./checksums.ts";
+import { isSchemaIntact, schema, versionOf } from "./schema.ts";
 
 /** The name of the database on disk. */
 export const fileName = "sessions.db";
 
 /** The memory budget of a host without a memory limit, in bytes. */
 export const defaultBudgetBytes: number = 24 * 1024 * 1024;
-
-/** Version 1. A shard's `key_id` names the state key of all its rows, or is empty. */
-const schema = `
-  BEGIN;
-  CREATE TABLE shards (
-    type TEXT, shard INTEGER, sequence INTEGER, key_id TEXT, receipts BLOB, sealed INTEGER,
-    PRIMARY KEY (type, shard)
-  );
-  CREATE TABLE rows (
-    type TEXT, shard INTEGER, key TEXT, due REAL, sealed INTEGER, value BLOB,
-    PRIMARY KEY (type, shard, key)
-  ) WITHOUT ROWID;
-  CREATE INDEX due_rows ON rows (type, shard, due) WHERE due > 0;
-  PRAGMA user_version = 1;
-  COMMIT;
-`;
-
-/** What version 2 adds: the LSM trees of `lsm/`, which take the place of `rows`. */
-const treeSchema = `
-  BEGIN IMMEDIATE;
-  CREATE TABLE trees (
-    type TEXT, shard INTEGER, digest INTEGER, PRIMARY KEY (type, shard)
-  ) WITHOUT ROWID;
-  CREATE TABLE sstables (
-    type TEXT, shard INTEGER, id INTEGER, summary BLOB, sum INTEGER, PRIMARY KEY (type, shard, id)
-  ) WITHOUT ROWID;
-  CREATE TABLE blocks (id INTEGER PRIMARY KEY, type TEXT, shard INTEGER, data BLOB);
-  PRAGMA user_version = ${formatVersions[fileName]};
-  COMMIT;
-`;
 
 /** The pages that one step of `releasePages` frees, which blocks the event loop. */
 const releasedPages = 1024;
@@ -93,29 +62,14 @@ export class ShardDatabase implements AsyncDisposable {
   /** Aborts with the first damage that is found. */
   readonly damage: AbortSignal = this.#damage.signal;
 
-  /** Shrinking may rebuild the file, which would undo a change of the schema made meanwhile. */
-  readonly #wholeFile = new SerialQueue(8, "operations are waiting for the session database");
-  #hasTrees: boolean;
-  #lastWrite: Promise<unknown> = Promise.resolve();
-  /** Set while writes wait for a change of the schema. */
-  #schemaChange: Promise<void> | undefined;
-
-  /** Creates the tables of version 1 if needed. @throws `format_too_new`. */
+  /** Creates the tables of a new file. @throws `format_too_new`. */
   constructor(file: BackgroundDatabase, sealer?: Sealer, cacheBytes: number = defaultBudgetBytes) {
     this.file = file;
     this.cacheBytes = cacheBytes;
     this.sealer = sealer;
-    const version = file.database.prepare("PRAGMA user_version").get()!.user_version;
+    const version = versionOf(file.database);
     checkFormat(fileName, file.path, version);
-    this.#hasTrees = version === formatVersions[fileName];
-    if (version === 0) file.database.exec(schema);
-    const hasChecksums = definitionsOf(file.database).some((it) => it.includes("checksums"));
-    if (!hasChecksums) file.database.exec(checksumSchema);
-  }
-
-  /** True if the file has version 2, which release 4 refuses. */
-  get hasTrees(): boolean {
-    return this.#hasTrees;
+    if (version === 0) this.changeSchema(schema.base + schema.checksums + schema.trees);
   }
 
   /** The size of the pages that hold data, in bytes. */
@@ -138,32 +92,15 @@ export class ShardDatabase implements AsyncDisposable {
     return this.all("PRAGMA freelist_count")[0].freelist_count !== 0;
   }
 
-  /** Raises the file to version 2, between two writes. */
-  async addTrees(): Promise<void> {
-    if (this.#hasTrees) return;
-    await this.#wholeFile.take(async () => {
-      this.#schemaChange = this.#lastWrite.then(() => this.addTreesNow())
-        .finally(() => this.#schemaChange = undefined);
-      await this.#schemaChange;
-    });
-  }
-
-  /** As `Shrinkable.shrink`. */
-  shrink(isIdle: boolean): Promise<void> {
-    return this.#wholeFile.take(async () => await this.file.shrink?.(isIdle));
-  }
-
-  /** Like `addTrees`, for a database that nothing writes yet. */
-  addTreesNow(): void {
-    if (this.#hasTrees) return;
+  /** Runs statements in one transaction on the event loop, while nothing else writes. */
+  changeSchema(statements: string): void {
     const { database } = this.file;
     try {
-      database.exec(treeSchema);
+      database.exec(`BEGIN IMMEDIATE; ${statements} COMMIT`);
     } catch (error) {
       rollBack(database);
       throw this.#noted(error);
     }
-    this.#hasTrees = true;
   }
 
   /** Notes damage, and returns an error that has a caller retry on another host. */
@@ -176,13 +113,7 @@ export class ShardDatabase implements AsyncDisposable {
 
   /** As `BackgroundDatabase.write`. */
   write(batches: readonly SqlBatch[]): Promise<void> {
-    const again = () => this.write(batches);
-    if (this.#schemaChange !== undefined) {
-      return this.#schemaChange.then(again, again);
-    }
-    const written = this.file.write(batches).catch((error) => Promise.reject(this.#noted(error)));
-    this.#lastWrite = written.catch(() => {});
-    return written;
+    return this.file.write(batches).catch((error) => Promise.reject(this.#noted(error)));
   }
 
   /** Returns the result of a query, which runs on the event loop. */
@@ -235,12 +166,6 @@ function rollBack(database: SqlDatabase): void {
   }
 }
 
-/** Returns the SQL that defines a database's tables, indexes and triggers. */
-function definitionsOf(database: SqlDatabase): string[] {
-  return database.prepare("SELECT sql FROM sqlite_master WHERE sql IS NOT NULL").all()
-    .map((it) => `${it.sql}`);
-}
-
 /** Opens a database on disk. @throws `unavailable`, `format_too_new`. */
 export function openOnDisk(
   databases: Databases,
@@ -250,11 +175,7 @@ export function openOnDisk(
   const file = databases.openInBackground?.(name) ?? writtenInline(databases.open(name));
   try {
     const database = new ShardDatabase(file, databases.sealer, cacheBytes);
-    // SQLite keeps the definitions as text, and accepts many damaged ones.
-    const stored = definitionsOf(file.database).map((it) => `${it};`);
-    const all = schema + checksumSchema + (database.hasTrees ? treeSchema : "");
-    const expected = all.match(/CREATE (TRIGGER.*?END|.*?);/gs)!;
-    if (expected.every((it) => stored.includes(it))) return database;
+    if (isSchemaIntact(file.database)) return database;
     throw database.damaged("its tables are not those of sessions");
   } catch (error) {
     void file[Symbol.asyncDispose]();
@@ -268,9 +189,7 @@ export function openInMemory(cacheBytes?: number): ShardDatabase {
   database.exec("PRAGMA temp_store=MEMORY; PRAGMA auto_vacuum=INCREMENTAL");
   const close = (): void => database.close();
   const file = writtenInline({ database, path: ":memory:", [Symbol.dispose]: close });
-  const opened = new ShardDatabase(file, undefined, cacheBytes);
-  opened.addTreesNow();
-  return opened;
+  return new ShardDatabase(file, undefined, cacheBytes);
 }
 
 /** Adapts a database that has no worker thread. Its writes block the event loop. */

@@ -43,9 +43,9 @@ export class ShardSql implements ShardName {
     return { sql: setChecksum, width: 4, values };
   }
 
-  /** Returns the statements that delete the checkpoint, and any rows in the plain table. */
+  /** Returns the statements that delete the checkpoint. */
   erase(): SqlBatch[] {
-    return ["rows", "shards", "checksums"].map((name) => ({
+    return ["shards", "checksums"].map((name) => ({
       sql: `DELETE FROM ${name} WHERE type = ? AND shard = ?`,
       width: 2,
       values: [this.type, this.shard],
@@ -76,10 +76,12 @@ export class ShardSql implements ShardName {
 }
 
 /** Returns the shards that any table knows. A table that cannot be read is reported as damage. */
-export function storedShardsOf(database: ShardDatabase): ShardSql[] {
+export function storedShardsOf(
+  database: ShardDatabase,
+  tables: readonly string[] = ["shards", "checksums", "trees", "sstables"],
+): ShardSql[] {
   const shards = new Map<string, ShardSql>();
-  const names = ["shards", "checksums", ...database.hasTrees ? ["trees", "sstables"] : []];
-  for (const name of names) {
+  for (const name of tables) {
     const next = `SELECT type, shard FROM ${name} WHERE (type, shard) > (?, ?)
       ORDER BY type, shard LIMIT 1`;
     const after = (type: SqlValue, shard: SqlValue): SqlRow | undefined =>

@@ -42,7 +42,7 @@ export async function compact(
 }
 
 function candidatesOf(rows: StoredRows): Candidate[] {
-  const partitions = rows.tree?.version.partitions ?? [];
+  const { partitions } = rows.tree.version;
   return partitions.filter((it) => it.mayBeSparse).map(({ low, sstables }) => ({
     rows,
     low,

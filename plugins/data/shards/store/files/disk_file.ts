@@ -4,11 +4,13 @@ import {
   type Databases,
   errorFields,
   MycnetError,
+  orAborted,
   textOf,
   withoutCallContext,
 } from "../../../../../core/mod.ts";
 import { damagedPrefix } from "../../../../shared/storage/damaged_files.ts";
-import { Conversion, type ConversionDependencies } from "./conversion.ts";
+import { Conversion, type ConversionDependencies } from "../legacy/conversion.ts";
+import { salvageUnconverted } from "../legacy/salvage.ts";
 import { salvage } from "../repair/salvage.ts";
 import { scrub } from "../repair/scrub.ts";
 import { fileName, isDamage, openOnDisk, type ShardDatabase } from "../database/database.ts";
@@ -50,11 +52,21 @@ export class DiskFile implements AsyncDisposable {
     return this.#database?.file.bytes ?? 0;
   }
 
-  /** Returns the database. @throws `unavailable` while it is being repaired. */
+  /** Returns the database. @throws `unavailable` while it is being converted or repaired. */
   current(): ShardDatabase {
-    const problem = this.problem ?? this.#database!.damage.reason?.message;
-    if (problem === undefined) return this.#database!;
-    throw new MycnetError("unavailable", problem, { remedy: "The node repairs it by itself." });
+    const damage = this.problem ?? this.#database!.damage.reason?.message;
+    if (damage !== undefined) {
+      throw new MycnetError("unavailable", damage, { remedy: "The node repairs it by itself." });
+    }
+    if (this.conversion!.isDone) return this.#database!;
+    const message = this.conversion!.problem ?? `${fileName} is not converted yet`;
+    throw new MycnetError("unavailable", message, { remedy: "The node tries again by itself." });
+  }
+
+  /** Like `current`, but waits for a conversion that makes progress, until the signal aborts. */
+  async whenConverted(signal: AbortSignal): Promise<ShardDatabase> {
+    if (this.conversion?.isDone === false) await orAborted(this.conversion.attempted, signal);
+    return this.current();
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
@@ -71,6 +83,7 @@ export class DiskFile implements AsyncDisposable {
     }
     try {
       this.#database = openOnDisk(databases, fileName, cacheBytes);
+      this.conversion = new Conversion(this.#database, this.#dependencies, this.#stopped.signal);
       this.problem = undefined;
     } catch (error) {
       if (!isDamage(error)) throw error;
@@ -106,8 +119,7 @@ export class DiskFile implements AsyncDisposable {
   async #scrubUntilDamaged(database: ShardDatabase): Promise<void> {
     const { host } = this.#dependencies;
     const signal = AbortSignal.any([this.#stopped.signal, database.damage]);
-    this.conversion = new Conversion(database, this.#dependencies);
-    await using _conversion = this.conversion;
+    await this.conversion!.ended;
     while (!signal.aborted) {
       await scrub(database, host, signal).catch((error) => {
         if (!signal.aborted) host.log.warn("Could not check the sessions.", errorFields(error));
@@ -133,7 +145,8 @@ export class DiskFile implements AsyncDisposable {
       for (const name of [rebuiltName, damagedName]) databases.remove(name);
       try {
         await using rebuilt = openOnDisk(databases, rebuiltName, cacheBytes);
-        shards = await salvage(this.#database, rebuilt, this.#stopped.signal);
+        const salvageInto = this.conversion!.isDone ? salvage : salvageUnconverted;
+        shards = await salvageInto(this.#database, rebuilt, this.#stopped.signal);
       } catch (error) {
         databases.remove(rebuiltName); // The disk may be full.
         throw error;

@@ -6,6 +6,7 @@ import { scenario } from "../../../../../tests/simulation/harness.ts";
 import { WorkerDatabase } from "../../../../cluster/storage/worker_database.ts";
 import { openOnDisk } from "../database/database.ts";
 import { DecryptedRows } from "../stored/decrypted_rows.ts";
+import { StoredRows } from "../stored/stored_rows.ts";
 import { Shrinker } from "./shrinker.ts";
 
 const checkpoint = { sequence: 1, receipts: [] };
@@ -38,10 +39,11 @@ for (const autoVacuum of ["INCREMENTAL", "NONE"]) {
         const full = file.bytes;
         const deleted = rows.filter((it) => !kept.includes(it));
         await shard.write(deleted.map(({ key }) => ({ key, due: 0 })), checkpoint, false);
+        await StoredRows.of(database, "type", 0).purge();
         const shrinking = file.shrink(false);
         for (const row of kept.slice(0, 5)) {
           await shard.write([row], checkpoint, false);
-          assert.deepEqual([...shard.scan(["", "~"], 10)], kept);
+          assert.deepEqual([...shard.scan(["", "~"])], kept);
         }
         await shrinking;
         assert(file.bytes < full / 10, `${file.bytes} of ${full} bytes`);
@@ -49,12 +51,12 @@ for (const autoVacuum of ["INCREMENTAL", "NONE"]) {
     }
     assert.deepEqual([...Deno.readDirSync(folder.path)].map((it) => it.name), ["sessions.db"]);
     await using database = open(path, autoVacuum);
-    assert.deepEqual([...new DecryptedRows(database, "type", 0).scan(["", "~"], 10)], kept);
+    assert.deepEqual([...new DecryptedRows(database, "type", 0).scan(["", "~"])], kept);
     const pragmas = ["integrity_check", "auto_vacuum", "user_version", "application_id"];
     assert.deepEqual(pragmas.map((it) => database.statement(`PRAGMA ${it}`).get()[it]), [
       "ok",
       2,
-      1,
+      2,
       -7,
     ]);
   });

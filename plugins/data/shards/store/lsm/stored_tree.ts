@@ -37,7 +37,7 @@ export interface TreeWrite {
 /** The latest version of a tree, and the transactions that change it. */
 export class StoredTree {
   version: LsmTree = new LsmTree();
-  /** False if the shard's rows are in the table of release 4. */
+  /** False until the shard's first write, and while a conversion fills the tree. */
   isComplete = false;
   readonly #store: BlockStore;
   readonly #name: ShardName;

@@ -7,16 +7,25 @@
  * are none, the keys of its unreadable rows are stored for the repair after an accepted loss.
  */
 import { encode } from "@mycnet/protocols/codec";
+import type { CheckpointTable } from "../database/checkpoint_table.ts";
 import type { StoredRow } from "../database/checksums.ts";
 import { isDamage, type ShardDatabase, unlessDamaged } from "../database/database.ts";
+import type { ShardName } from "../database/shard_sql.ts";
+import type { RowPage } from "../lsm/stored_tree.ts";
 import { blockStoreOf, StoredRows } from "../stored/stored_rows.ts";
-import type { PlainTable } from "../stored/plain_table.ts";
-import { groupRows } from "../../rows/row_order.ts";
-import { unnamedRows, unreadableNote } from "./loss_rows.ts";
 import { salvageTree } from "./salvaged_tree.ts";
 
-const writeBytes = 1024 * 1024;
 const firstEntry: StoredRow = { key: "", due: 1, sealed: 0, value: encode([]) };
+
+/** A shard of the damaged database. */
+export interface ShardSource {
+  readonly name: ShardName;
+  readonly checkpoint: CheckpointTable;
+  /** Returns the next rows after a key, or undefined at the end. @throws if they are damaged. */
+  page(after: string): Promise<RowPage | undefined> | RowPage | undefined;
+  /** Adds the readable rows to `target`, with a note of each unreadable one. */
+  copyReadable(target: StoredRows, signal: AbortSignal): Promise<void>;
+}
 
 /** Returns the damaged shards, as `type/shard`. @throws if `to` cannot be written. */
 export async function salvage(
@@ -24,20 +33,41 @@ export async function salvage(
   to: ShardDatabase,
   signal: AbortSignal,
 ): Promise<string[]> {
-  const damaged: string[] = [];
-  if (from.hasTrees) await to.addTrees();
   await Promise.all(StoredRows.openedOf(from).map((it) => it.idle));
-  for (const source of StoredRows.allOf(from)) {
+  return await salvageShards(StoredRows.allOf(from).map((it) => treeSource(from, it)), to, signal);
+}
+
+/** Reads a shard from its tree. */
+export function treeSource(from: ShardDatabase, rows: StoredRows): ShardSource {
+  const { name, checkpoint } = rows;
+  const id = `${name.type}/${name.shard}`;
+  return {
+    name,
+    checkpoint,
+    page(after) {
+      if (from.diverged.has(id)) throw from.damaged(`${id} has diverged`);
+      return rows.page(after);
+    },
+    copyReadable: (target, signal) => salvageTree(blockStoreOf(from), name, target, signal),
+  };
+}
+
+/** Like {@linkcode salvage}, for these shards. */
+export async function salvageShards(
+  sources: readonly ShardSource[],
+  to: ShardDatabase,
+  signal: AbortSignal,
+): Promise<string[]> {
+  const damaged: string[] = [];
+  for (const source of sources) {
     const { type, shard } = source.name;
-    const name = `${type}/${shard}`;
     const target = StoredRows.of(to, type, shard);
     try {
-      if (from.diverged.has(name)) throw from.damaged(`${name} has diverged`);
       await copyIntact(source, target, signal);
     } catch (error) {
       if (!isDamage(error)) throw error;
-      await copyReadable(from, source, target, signal);
-      damaged.push(name);
+      await copyReadable(source, target, signal);
+      damaged.push(`${type}/${shard}`);
     }
     await target.merge();
   }
@@ -46,7 +76,7 @@ export async function salvage(
 
 /** @throws if the shard has any damage. */
 async function copyIntact(
-  source: StoredRows,
+  source: ShardSource,
   target: StoredRows,
   signal: AbortSignal,
 ): Promise<void> {
@@ -63,45 +93,13 @@ async function copyIntact(
 }
 
 async function copyReadable(
-  from: ShardDatabase,
-  source: StoredRows,
+  source: ShardSource,
   target: StoredRows,
   signal: AbortSignal,
 ): Promise<void> {
-  const { table } = source;
   await target.write([], [], true);
-  // Undefined if the damage hides which of the two has the rows.
-  const isTree = unlessDamaged(() => source.tree !== undefined);
-  if (isTree !== true) {
-    for (const group of groupRows(readableRows(table), writeBytes)) {
-      signal.throwIfAborted();
-      await target.write([...new Map(group.map((it) => [it.key, it])).values()]);
-    }
-  }
-  if (isTree !== false) {
-    await salvageTree(blockStoreOf(from), source.name, target, signal);
-  }
+  await source.copyReadable(target, signal);
   // Rows without a sequence number are the remains of a snapshot, and must stay so.
   const due = unlessDamaged(() => source.checkpoint.read())?.due === 0 ? 0 : firstEntry.due;
   await target.write([], target.checkpoint.put({ ...firstEntry, due }, ""));
-}
-
-/** Reads the rows one by one, and replaces each damaged one by a note of its key. */
-function* readableRows(table: PlainTable): Generator<StoredRow> {
-  const starts = new Set<string>();
-  // Damaged keys can lead in a circle.
-  for (let after: string | undefined = ""; after !== undefined && !starts.has(after);) {
-    const start: string = after;
-    starts.add(start);
-    const keys = unlessDamaged(() => table.keysAfter(start));
-    if (keys === undefined) yield unreadableNote(unnamedRows);
-    for (const key of keys ?? []) {
-      yield unlessDamaged(() => table.row(key)) ?? unreadableNote(key);
-    }
-    after = keys?.at(-1);
-  }
-  // A row whose checksum has vanished is in none of those pages.
-  if (unlessDamaged(() => table.hasUnlistedRows()) !== false) {
-    yield unreadableNote(unnamedRows);
-  }
 }

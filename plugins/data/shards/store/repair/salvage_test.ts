@@ -27,18 +27,17 @@ function open(path: string): ShardDatabase {
   return openOnDisk({ open: opener } as never);
 }
 
-async function fill(database: ShardDatabase, layout = "table"): Promise<void> {
-  if (layout === "tree") await database.addTrees();
+async function fill(database: ShardDatabase): Promise<void> {
   for (const shard of shards) {
     await new DecryptedRows(database, "t", shard).write(rows, { sequence: 9, receipts: [] }, true);
   }
 }
 
 /** Each read is right, or reports damage. Returns the number of right ones. */
-function readAll(stored: DecryptedRows, expected = rows): number {
+function readAll(stored: DecryptedRows): number {
   const reads = [
-    ...expected.map((it) => () => assert.deepEqual(stored.get(it.key), it.value)),
-    () => assert.deepEqual([...stored.scan(["", "~"], 10)], expected),
+    ...rows.map((it) => () => assert.deepEqual(stored.get(it.key), it.value)),
+    () => assert.deepEqual([...stored.scan(["", "~"])], rows),
   ];
   return reads.filter((read) => {
     try {
@@ -50,95 +49,72 @@ function readAll(stored: DecryptedRows, expected = rows): number {
   }).length;
 }
 
-for (const layout of ["table", "tree"]) {
-  Deno.test(`no flipped bit changes what is read of a ${layout}, and intact shards are salvaged`, async () => {
-    await using folder = await tempFolder();
-    const path = join(folder.path, "sessions.db");
-    {
-      await using database = open(path);
-      await fill(database, layout);
-    }
-    const intact = Deno.readFileSync(path);
-    const random = new Random(1);
-    let found = 0;
-    let saved = 0;
-    for (let round = 0; round < 60; round++) {
-      const bytes = intact.slice();
-      // The headers of pages hold the structure, and are a small part of the file.
-      const page = 4096 * (1 + random.below(bytes.length / 4096 - 1));
-      const at = round % 2 ? page + random.below(24) : 100 + random.below(bytes.length - 100);
-      bytes[at] ^= 1 << random.below(8);
-      Deno.writeFileSync(path, bytes);
-      let database: ShardDatabase;
-      try {
-        database = open(path);
-      } catch (error) {
-        assert.ok(isDamage(error), `byte ${at}: ${error}`);
-        continue;
-      }
-      await using _database = database;
-      await scrub(database, host, signal).catch((error) => assert.ok(isDamage(error), `${error}`));
-      const wasFound = database.damage.aborted;
-      for (const shard of shards) {
-        readAll(new DecryptedRows(database, "t", shard));
-      }
-      assert.equal(
-        database.damage.aborted,
-        wasFound,
-        `the scrub missed byte ${at}: ${database.damage.reason}`,
-      );
-      if (!wasFound) continue;
-      found++;
-      await using rebuilt = openInMemory();
-      await salvage(database, rebuilt, signal);
-      for (const shard of shards) {
-        const stored = new DecryptedRows(rebuilt, "t", shard);
-        if ((await stored.open())?.sequence !== 9) continue;
-        assert.equal(readAll(stored), rows.length + 1);
-        assert.equal(stored.earliest(100).length, 50);
-        saved++;
-      }
-    }
-    assert.ok(found > 10 && saved > found, `${found} found, ${saved} shards saved`);
-  });
-
-  Deno.test(`a truncated ${layout} that has a write-ahead log is salvaged`, async () => {
-    await using folder = await tempFolder();
-    const path = join(folder.path, "sessions.db");
-    const copy = join(folder.path, "copy.db");
+Deno.test("no flipped bit changes what is read, and intact shards are salvaged", async () => {
+  await using folder = await tempFolder();
+  const path = join(folder.path, "sessions.db");
+  {
     await using database = open(path);
-    await fill(database, layout);
-    database.file.database.exec("PRAGMA journal_mode=WAL");
-    await new DecryptedRows(database, "t", 3).write(rows, { sequence: 9, receipts: [] }, true);
-    const bytes = Deno.readFileSync(path);
-    Deno.writeFileSync(copy, bytes.subarray(0, bytes.length - 5 * 4096));
-    Deno.copyFileSync(`${path}-wal`, `${copy}-wal`);
-
-    await using truncated = open(copy);
-    await assert.rejects(scrub(truncated, host, signal), isDamage);
-    await using rebuilt = openInMemory();
-    assert.ok((await salvage(truncated, rebuilt, signal)).length > 0);
-    assert.equal(readAll(new DecryptedRows(rebuilt, "t", 0)), rows.length + 1);
-  });
-}
-
-Deno.test("checksums survive the writes of a release that knows none", async () => {
-  await using database = open(":memory:");
-  await fill(database);
-  const sql = database.file.database;
-  const changed = { ...rows[3], value: encode("changed") };
-  sql.prepare("INSERT OR REPLACE INTO rows VALUES ('t', 0, ?, ?, 0, ?)")
-    .run(changed.key, changed.due, changed.value);
-  sql.prepare("DELETE FROM rows WHERE type = 't' AND shard = 0 AND key = ?").run(rows[0].key);
-  sql.prepare("INSERT OR REPLACE INTO shards VALUES ('t', 0, 10, '', ?, 0)").run(encode([]));
-  const stored = new DecryptedRows(database, "t", 0);
-  assert.equal((await stored.open())!.sequence, 10);
-  assert.equal(readAll(stored, rows.with(3, changed).slice(1)), rows.length);
-
-  const corrupt = sql.prepare("UPDATE rows SET value = x'00' WHERE shard = 0 AND key = ?");
-  await scrub(database, host, signal);
-  for (const { key } of [rows[6], changed]) {
-    corrupt.run(key);
-    assert.throws(() => stored.get(key), /is damaged: a checksum is wrong/);
+    await fill(database);
   }
+  const intact = Deno.readFileSync(path);
+  const random = new Random(1);
+  let found = 0;
+  let saved = 0;
+  for (let round = 0; round < 60; round++) {
+    const bytes = intact.slice();
+    // The headers of pages hold the structure, and are a small part of the file.
+    const page = 4096 * (1 + random.below(bytes.length / 4096 - 1));
+    const at = round % 2 ? page + random.below(24) : 100 + random.below(bytes.length - 100);
+    bytes[at] ^= 1 << random.below(8);
+    Deno.writeFileSync(path, bytes);
+    let database: ShardDatabase;
+    try {
+      database = open(path);
+    } catch (error) {
+      assert.ok(isDamage(error), `byte ${at}: ${error}`);
+      continue;
+    }
+    await using _database = database;
+    await scrub(database, host, signal).catch((error) => assert.ok(isDamage(error), `${error}`));
+    const wasFound = database.damage.aborted;
+    for (const shard of shards) {
+      readAll(new DecryptedRows(database, "t", shard));
+    }
+    assert.equal(
+      database.damage.aborted,
+      wasFound,
+      `the scrub missed byte ${at}: ${database.damage.reason}`,
+    );
+    if (!wasFound) continue;
+    found++;
+    await using rebuilt = openInMemory();
+    await salvage(database, rebuilt, signal);
+    for (const shard of shards) {
+      const stored = new DecryptedRows(rebuilt, "t", shard);
+      if ((await stored.open())?.sequence !== 9) continue;
+      assert.equal(readAll(stored), rows.length + 1);
+      assert.equal(stored.earliest(100).length, 50);
+      saved++;
+    }
+  }
+  assert.ok(found > 10 && saved > found, `${found} found, ${saved} shards saved`);
+});
+
+Deno.test("a truncated file that has a write-ahead log is salvaged", async () => {
+  await using folder = await tempFolder();
+  const path = join(folder.path, "sessions.db");
+  const copy = join(folder.path, "copy.db");
+  await using database = open(path);
+  await fill(database);
+  database.file.database.exec("PRAGMA journal_mode=WAL");
+  await new DecryptedRows(database, "t", 3).write(rows, { sequence: 9, receipts: [] }, true);
+  const bytes = Deno.readFileSync(path);
+  Deno.writeFileSync(copy, bytes.subarray(0, bytes.length - 5 * 4096));
+  Deno.copyFileSync(`${path}-wal`, `${copy}-wal`);
+
+  await using truncated = open(copy);
+  await assert.rejects(scrub(truncated, host, signal), isDamage);
+  await using rebuilt = openInMemory();
+  assert.ok((await salvage(truncated, rebuilt, signal)).length > 0);
+  assert.equal(readAll(new DecryptedRows(rebuilt, "t", 0)), rows.length + 1);
 });

@@ -137,10 +137,10 @@ function replacedKeys(
   const index = unlessDamaged(() => sstable.index());
   // Giving up all keys in between would lose megabytes of intact rows for a few outdated ones.
   if (index === undefined) {
-    if (target.scan([first, last], 1).some(() => true)) outdated.push([first, last]);
+    if (target.scan([first, last]).some(() => true)) outdated.push([first, last]);
     return [first, last];
   }
-  const between = target.scan([first, last], Infinity).map((it) => it.key).filter((it) =>
+  const between = target.scan([first, last]).map((it) => it.key).filter((it) =>
     mayContain(index, filterStartOf(index), hashText(it))
   );
   return [first, ...between, last];

@@ -7,7 +7,7 @@ import { StoredRows } from "../stored/stored_rows.ts";
 const bytesPerMs = 12 * 1024;
 const minPauseMs = 10;
 
-/** Checks every row once, and adds the missing checksums. @throws as a read or a write. */
+/** Checks every row once. @throws as a read or a write. */
 export async function scrub(
   database: ShardDatabase,
   host: Host,

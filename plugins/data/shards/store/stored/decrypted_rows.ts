@@ -59,12 +59,12 @@ export class DecryptedRows {
   }
 
   /**
-   * Reads a row in the background. Returns no promise if `get` needs no read, or if it is the only
-   * way. Otherwise `take` later gets a short-lived view of the row, or undefined if only `get` can
+   * Reads a row in the background. Returns no promise if `get` needs no read.
+   * Otherwise `take` later gets a short-lived view of the row, or undefined if only `get` can
    * tell.
    */
   fetch(key: string, take: (row: Row | undefined) => void): Promise<void> | undefined {
-    return this.#rows.tree?.version.fetch(key, (found) => {
+    return this.#rows.tree.version.fetch(key, (found) => {
       if (found === undefined) take({ key, value: undefined, due: 0 });
       else take(found === "unknown" ? undefined : this.#tryUnseal(found));
     });
@@ -72,12 +72,12 @@ export class DecryptedRows {
 
   /** As `LsmTree.prefetch`. */
   async prefetch(after: string, rows: number): Promise<void> {
-    await this.#rows.tree?.version.prefetch(after, rows);
+    await this.#rows.tree.version.prefetch(after, rows);
   }
 
   /** As `LsmTree.prefetchGroup`. */
   prefetchGroup(range: RowRange, isBackward: boolean): Promise<unknown> | undefined {
-    return this.#rows.tree?.version.prefetchGroup(range, isBackward);
+    return this.#rows.tree.version.prefetchGroup(range, isBackward);
   }
 
   /** Has the shard rebuilt as a damaged one, and returns the error to throw. */
@@ -94,8 +94,8 @@ export class DecryptedRows {
   }
 
   /** As {@linkcode StoredRows.scan}. */
-  scan(range: RowRange, expected: number): Iterable<LiveRow> {
-    return this.#rows.scan(range, expected).map(this.#liveRowOf);
+  scan(range: RowRange): Iterable<LiveRow> {
+    return this.#rows.scan(range).map(this.#liveRowOf);
   }
 
   /** As {@linkcode StoredRows.scanBackward}. */
@@ -103,11 +103,9 @@ export class DecryptedRows {
     return this.#rows.scanBackward(range).map(this.#liveRowOf);
   }
 
-  /** As `StoredTree.cursors`. A plain table has no tombstones, and yields whole rows. */
-  cursors(range: RowRange, isBackward: boolean, expected: number): Iterable<RowCursor | LiveRow> {
-    const { tree } = this.#rows;
-    if (tree !== undefined) return tree.cursors(range, isBackward);
-    return isBackward ? this.scanBackward(range) : this.scan(range, expected);
+  /** As `StoredTree.cursors`. */
+  cursors(range: RowRange, isBackward: boolean): Iterable<RowCursor> {
+    return this.#rows.tree.cursors(range, isBackward);
   }
 
   /** Returns the row of a cursor that is not at a tombstone. */
@@ -120,9 +118,9 @@ export class DecryptedRows {
     return this.#rows.totals(of, range);
   }
 
-  /** As `LsmTree.estimateBytes`. It is 0 until the shard is converted to a tree. */
+  /** As `LsmTree.estimateBytes`. */
   estimateBytes(range: RowRange): number {
-    return this.#rows.tree?.version.estimateBytes(range) ?? 0;
+    return this.#rows.tree.version.estimateBytes(range);
   }
 
   /** As {@linkcode StoredRows.earliest}. */
@@ -131,8 +129,8 @@ export class DecryptedRows {
   }
 
   /** True if `write` can store blocks as they are. */
-  takesBlocks(replace: boolean): boolean {
-    return this.#database.sealer === undefined && this.#rows.takesBlocks(replace);
+  get takesBlocks(): boolean {
+    return this.#database.sealer === undefined;
   }
 
   /**

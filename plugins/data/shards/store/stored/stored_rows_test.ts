@@ -24,9 +24,8 @@ class World implements Disposable {
   database;
   rows: StoredRows;
 
-  constructor(hasTrees = true) {
+  constructor() {
     this.restart();
-    if (hasTrees) this.database.addTreesNow();
   }
 
   restart(): void {
@@ -64,26 +63,24 @@ class World implements Disposable {
     for (let probe = 0; probe < 10; probe++) {
       const key = randomKey(random);
       assert.deepEqual(plain(rows.row(key)), model.get(key));
-      if (rows.tree) {
-        const { version } = rows.tree;
-        const found = await fetched(version, key);
-        // A merge may have deleted the blocks meanwhile.
-        if (found === "unknown") {
-          assert.notEqual(await rows.idle.then(() => rows.tree.version), version);
-        } else assert.deepEqual(found, model.get(key));
-      }
+      const { version } = rows.tree;
+      const found = await fetched(version, key);
+      // A merge may have deleted the blocks meanwhile.
+      if (found === "unknown") {
+        assert.notEqual(await rows.idle.then(() => rows.tree.version), version);
+      } else assert.deepEqual(found, model.get(key));
     }
     const range = [randomKey(random), randomKey(random)].sort();
     const [after, before] = range.map(sortable);
     const between = expected.filter(({ key }) => sortable(key) > after && sortable(key) < before);
-    assert.deepEqual([...rows.scan(range, 8).take(20).map(plain)], between.slice(0, 20));
+    assert.deepEqual([...rows.scan(range).take(20).map(plain)], between.slice(0, 20));
     assert.deepEqual(
       [...rows.scanBackward(range).take(40).map(plain)],
       between.toReversed().slice(0, 40),
     );
     const group = random.pick(groups);
     const inGroup = expected.filter((it) => it.key.startsWith(group));
-    assert.deepEqual([...rows.scan([group, `${group}~`], 8).map(plain)], inGroup);
+    assert.deepEqual([...rows.scan([group, `${group}~`]).map(plain)], inGroup);
     const parts = await Array.fromAsync(rows.totals("count", range));
     assert.equal(parts.reduce((a, b) => a + b, 0), between.length);
     const dues = expected.filter((it) => it.due > 0).sort((a, b) => a.due - b.due).slice(0, 10);
@@ -128,49 +125,42 @@ const row = (key, bytes = 200) => ({ key, due: 0, sealed: 0, value: new Uint8Arr
 const deletion = (key) => ({ key, due: 0, sealed: 0, value: undefined });
 const numbered = (count) => Array.from({ length: count }, (_, at) => `"${100_000 + at}"`);
 
-Deno.test("rows match a map through merges, a conversion, full disks and restarts", async () => {
+Deno.test("rows match a map through merges, full disks and restarts", async () => {
   let mostPartitions = 0;
   for (let seed = 1; seed <= 4; seed++) {
     const random = new Random(seed);
-    using world = new World(false);
+    using world = new World();
     const unlessFull = (error) => assert.match(error.message, /disk is full/);
     for (let step = 0; step < 120; step++) {
       world.isFull = () => random.chance(0.05);
-      if (step === 15) await world.database.addTrees();
       await world.write(randomWrites(random), step === 100).catch(unlessFull);
-      for (let left = step < 15 ? 0 : random.below(4); left > 0; left--) {
-        await world.rows.convertSome().catch(unlessFull);
-      }
       if (random.chance(0.05)) {
         await world.rows.merge().catch(unlessFull);
         world.restart();
       }
       await world.assertMatches(random);
-      mostPartitions = Math.max(mostPartitions, world.rows.tree?.version.partitions.length ?? 0);
+      mostPartitions = Math.max(mostPartitions, world.rows.tree.version.partitions.length);
     }
     world.isFull = () => false;
-    while (await world.rows.convertSome());
     await world.rows.merge();
     world.restart();
-    assert.deepEqual([...world.rows.scan(all, 8)], inKeyOrder([...world.model.values()]));
+    assert.deepEqual([...world.rows.scan(all)], inKeyOrder([...world.model.values()]));
     await scrub(world.database, host, signal);
     await world.rows.erase();
-    for (const table of ["rows", "checksums", "shards", "trees", "sstables", "blocks"]) {
+    for (const table of ["checksums", "shards", "trees", "sstables", "blocks"]) {
       assert.deepEqual(world.file.prepare(`SELECT 1 FROM ${table}`).all(), [], table);
     }
   }
   assert.ok(mostPartitions > 3);
 });
 
-Deno.test("a scan goes on through a conversion and through merges", async () => {
-  using world = new World(false);
+Deno.test("a scan goes on through merges", async () => {
+  using world = new World();
   const keys = numbered(3000);
   await world.write(keys.map((it) => row(it)));
-  await world.database.addTrees();
   const seen = [];
-  for (const { key } of world.rows.scan(all, 8)) {
+  for (const { key } of world.rows.scan(all)) {
     if (seen.push(key) % 200 !== 0) continue;
-    if (await world.rows.convertSome()) continue;
     await world.write(keys.map((it) => row(it)));
     await world.rows.merge();
   }
@@ -284,7 +274,7 @@ Deno.test("cold rows are read in the background, and absent ones not at all", as
   const reads = numbered(1000).flatMap((it) => tree.fetch(`${it}x`, () => {}) ?? []);
   assert.ok((await Promise.all(reads)).length < 20);
   await tree.prefetch('"100300"', 200);
-  assert.equal([...world.rows.scan(['"100300"', "~"], 200).take(200)].length, 200);
+  assert.equal([...world.rows.scan(['"100300"', "~"]).take(200)].length, 200);
   assert.equal(world.counts.blockingReads, 0);
 });
 
@@ -340,16 +330,6 @@ Deno.test("many counts do not make a flush fail", async () => {
   assert.ok(world.rows.row('"b"'));
 });
 
-Deno.test("a conversion ends although a copied row has vanished from the table", async () => {
-  using world = new World(false);
-  await world.write(numbered(10).map((it) => row(it)));
-  await world.database.addTrees();
-  while (world.rows.tree === undefined) await world.rows.convertSome();
-  world.file.exec("INSERT INTO checksums VALUES ('t', 0, 'vanished', 1)");
-  await world.rows.convertSome();
-  assert.equal(await world.rows.convertSome(), false);
-});
-
 const newest = "(SELECT max(id) FROM blocks WHERE type = 't')";
 /** Each damage, and whether it loses the two newest writes. */
 const damages = {
@@ -374,8 +354,8 @@ for (const [name, [damage, isLoss]] of Object.entries(damages)) {
     assert.deepEqual(await salvage(world.database, rebuilt, signal), ["t/0"]);
     const salvaged = StoredRows.of(rebuilt, "t", 0);
     if (isLoss) world.model.delete('"100001"');
-    assert.deepEqual([...salvaged.scan(["", "l"], 8)], [...world.model.values()]);
-    const notes = [...salvaged.scan(["l", "m"], 8)].map((it) => it.key);
+    assert.deepEqual([...salvaged.scan(["", "l"])], [...world.model.values()]);
+    const notes = [...salvaged.scan(["l", "m"])].map((it) => it.key);
     if (isLoss) assert.ok(notes.includes('loss:"100001"'), `${notes}`);
   });
 }

@@ -1,0 +1,78 @@
+/** Salvages a database whose conversion has found damage, so that some shards are in the plain table. */
+import type { StoredRow } from "../database/checksums.ts";
+import { type ShardDatabase, unlessDamaged } from "../database/database.ts";
+import { schemaPartsOf } from "../database/schema.ts";
+import { type ShardSql, storedShardsOf } from "../database/shard_sql.ts";
+import { groupRows } from "../../rows/row_order.ts";
+import { unnamedRows, unreadableNote } from "../repair/loss_rows.ts";
+import { salvageShards, type ShardSource, treeSource } from "../repair/salvage.ts";
+import { StoredRows } from "../stored/stored_rows.ts";
+import { PlainTable } from "./plain_table.ts";
+
+const writeBytes = 1024 * 1024;
+
+/** Like `salvage`. The rows of `to` are all in trees. */
+export async function salvageUnconverted(
+  from: ShardDatabase,
+  to: ShardDatabase,
+  signal: AbortSignal,
+): Promise<string[] | "all"> {
+  const parts = schemaPartsOf(from.file.database);
+  // The damage has kept the rows from being listed, so nothing tells which are missing.
+  if (!parts.includes("checksums")) return "all";
+  const sources = parts.includes("trees")
+    ? storedShardsOf(from).map(sourceOf)
+    : storedShardsOf(from, ["shards", "checksums"]).map(tableSource);
+  return await salvageShards(sources, to, signal);
+}
+
+function sourceOf(shard: ShardSql): ShardSource {
+  const rows = StoredRows.of(shard.database, shard.type, shard.shard);
+  const tree = treeSource(shard.database, rows);
+  const table = tableSource(shard);
+  const isConverted = unlessDamaged(() => rows.tree.isComplete);
+  if (isConverted !== undefined) return isConverted ? tree : table;
+  // The damage hides which of the two has the rows.
+  return {
+    ...tree,
+    async copyReadable(target, signal) {
+      await table.copyReadable(target, signal);
+      await tree.copyReadable(target, signal);
+    },
+  };
+}
+
+function tableSource(shard: ShardSql): ShardSource {
+  const table = new PlainTable(shard);
+  return {
+    name: shard,
+    checkpoint: StoredRows.of(shard.database, shard.type, shard.shard).checkpoint,
+    page: (after) => table.page(after),
+    async copyReadable(target, signal) {
+      for (const group of groupRows(readableRows(table), writeBytes)) {
+        signal.throwIfAborted();
+        await target.write([...new Map(group.map((it) => [it.key, it])).values()]);
+      }
+    },
+  };
+}
+
+/** Reads the rows one by one, and replaces each damaged one by a note of its key. */
+function* readableRows(table: PlainTable): Generator<StoredRow> {
+  const starts = new Set<string>();
+  // Damaged keys can lead in a circle.
+  for (let after: string | undefined = ""; after !== undefined && !starts.has(after);) {
+    const start: string = after;
+    starts.add(start);
+    const keys = unlessDamaged(() => table.keysAfter(start));
+    if (keys === undefined) yield unreadableNote(unnamedRows);
+    for (const key of keys ?? []) {
+      yield unlessDamaged(() => table.row(key)) ?? unreadableNote(key);
+    }
+    after = keys?.at(-1);
+  }
+  // A row whose checksum has vanished is in none of those pages.
+  if (unlessDamaged(() => table.hasUnlistedRows()) !== false) {
+    yield unreadableNote(unnamedRows);
+  }
+}
