@@ -3,17 +3,24 @@
  * room, and tells what memory that has cost. For floods_test.ts.
  */
 import { createNode } from "../../../mod.ts";
+import { patienceMs } from "../../harness/wait.ts";
 
 const bodyBytes = 64 * 1024;
 const attempts = 40_000;
 /** The flood goes on until the friend has had this many answers, or `maxFloodMs` has passed. */
 const minAnswers = 11;
-const maxFloodMs = 30_000;
+const maxFloodMs = patienceMs;
 
 const node = await createNode({
   config: false,
   log: () => {},
-  node: { id: "node", cluster: "guarded", type: "sclerotia", bindAddress: "127.0.0.1:0" },
+  node: {
+    id: "node",
+    cluster: "guarded",
+    type: "sclerotia",
+    bindAddress: "127.0.0.1:0",
+    connectionTimeout: patienceMs,
+  },
   plugins: {
     tls: false,
     tcp: { insecure: true },
@@ -21,6 +28,7 @@ const node = await createNode({
     admin: false,
     "http-gateway": false,
     peers: {
+      healthCheck: { timeout: patienceMs },
       link: {
         maxFrameBytes: 1024 * 1024,
         highWaterBytes: 1024 * 1024,

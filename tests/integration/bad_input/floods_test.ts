@@ -11,22 +11,19 @@ import { protocolVersion } from "@mycnet/protocols/negotiation";
 import { clusterTest } from "../../harness/leaks.ts";
 import { rootPath, startDeno, taskPermissions } from "../../harness/processes.ts";
 import { control, joined, message, Rude } from "./misbehaving_peer.ts";
-import { Guarded, Impostor, Stranger, tcpNode } from "./raw_client.ts";
+import { Guarded, Impostor, patientChecks, Stranger, tcpNode } from "./raw_client.ts";
 
 const { custom } = messageTypes;
 
 const link = { maxExchanges: 4096, maxStreams: 100 };
 
-/**
- * Closes a link that makes no progress for 600 ms. Use it only in a test that waits for that,
- * because a stall of this process can also close the friend's link.
- */
-const impatient = {
-  peers: { link, healthCheck: { interval: "50ms", activeInterval: "50ms", timeout: "20ms" } },
-};
+/** Closes a link that makes no progress for 2 s. */
+const healthCheck = { interval: "50ms", activeInterval: "50ms", timeout: 200, failureThreshold: 1 };
+const shortChecks = { plugins: { peers: { link, healthCheck } } };
 
 async function guarded(plugins: Record<string, unknown> = {}): Promise<Guarded> {
-  const node = await tcpNode("node", { plugins: { peers: { link }, ...plugins } });
+  const peers = { link, healthCheck: patientChecks };
+  const node = await tcpNode("node", { plugins: { peers, ...plugins } });
   return await Guarded.start(node, await tcpNode("friend"));
 }
 
@@ -50,7 +47,8 @@ function grown(since: number): number {
 clusterTest(
   "who asks without end and never reads costs bounded memory, then loses the link",
   async () => {
-    await using target = await guarded(impatient);
+    await using target = await guarded();
+    await target.limitNewLinks(shortChecks);
     await using _big = target.node.handle("custom.big", () => new Uint8Array(32 * 1024));
     using rude = await Rude.admitted(target.address);
     const before = Deno.memoryUsage().rss;
@@ -100,7 +98,8 @@ clusterTest(
 );
 
 clusterTest("a byte now and then of a frame that never ends loses the link", async () => {
-  await using target = await guarded(impatient);
+  await using target = await guarded();
+  await target.limitNewLinks(shortChecks);
   using rude = await Rude.admitted(target.address);
   await rude.write(
     message("message", 0, custom, { route: "x" }, new Uint8Array(50_000)).subarray(0, 20),

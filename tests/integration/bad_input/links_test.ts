@@ -5,16 +5,17 @@ import assert from "node:assert/strict";
 import { headerBytes, messageTypes, writeHeader } from "@mycnet/protocols/frame";
 import { clusterTest } from "../../harness/leaks.ts";
 import { patienceMs } from "../../harness/wait.ts";
-import { Guarded, Impostor, Stranger, tcpNode } from "./raw_client.ts";
+import { Guarded, Impostor, patientChecks, Stranger, tcpNode } from "./raw_client.ts";
 
-/** A guarded node with times that suit a test. */
+const peers = { maxHandshakes: 8, healthCheck: patientChecks };
+const shortHandshakes = { node: { connectionTimeout: "300ms" } };
+/** Closes a link that makes no progress for 6 s. */
+const shortChecks = {
+  plugins: { peers: { ...peers, healthCheck: { interval: "100ms", timeout: "200ms" } } },
+};
+
 async function guarded(): Promise<Guarded> {
-  const node = await tcpNode("node", {
-    node: { connectionTimeout: "300ms" },
-    plugins: {
-      peers: { maxHandshakes: 8, healthCheck: { interval: "100ms", timeout: "200ms" } },
-    },
-  });
+  const node = await tcpNode("node", { plugins: { peers } });
   return await Guarded.start(node, await tcpNode("friend"));
 }
 
@@ -75,6 +76,7 @@ for (const [name, { bytes, says }] of Object.entries(firstWords)) {
 
 clusterTest("who connects and stays silent is hung up on in time", async () => {
   await using target = await guarded();
+  await target.limitNewLinks(shortHandshakes);
   using stranger = await Stranger.connect(target.address);
   const ended = stranger.ended();
   const refused = await target.event("link_refused");
@@ -85,6 +87,7 @@ clusterTest("who connects and stays silent is hung up on in time", async () => {
 
 clusterTest("a hello that never ends is hung up on in time, however it trickles", async () => {
   await using target = await guarded();
+  await target.limitNewLinks(shortHandshakes);
   using stranger = await Stranger.connect(target.address);
   await stranger.send(header(hello, 60_000));
   let over = false;
@@ -112,6 +115,7 @@ clusterTest("a hello that is cut off costs nothing", async () => {
 
 clusterTest("a flood of connections is turned away unheard, and room comes back", async () => {
   await using target = await guarded();
+  await target.limitNewLinks(shortHandshakes);
   const flood = await Promise.all(
     Array.from({ length: 100 }, () => Stranger.connect(target.address)),
   );
@@ -121,6 +125,7 @@ clusterTest("a flood of connections is turned away unheard, and room comes back"
   for (const it of flood) it[Symbol.dispose]();
   const { connection_errors } = target.node.metrics().communication;
   assert.ok(connection_errors >= 100, `${connection_errors} connection errors`);
+  await target.limitNewLinks({ node: { connectionTimeout: patienceMs } });
   using next = await Impostor.connect(target.address);
   assert.equal(await next.shake(), undefined);
   await target.assertUnharmed();
@@ -200,6 +205,7 @@ clusterTest("a linked peer that breaks the rules loses its link, and is told why
 
 clusterTest("a frame that never ends is not waited for: its link fails its checks", async () => {
   await using target = await guarded();
+  await target.limitNewLinks(shortChecks);
   using impostor = await Impostor.connect(target.address, { id: "slow" });
   assert.equal(await impostor.shake(), undefined);
   // Room for the whole of it is not taken on its word.
@@ -213,6 +219,7 @@ clusterTest("a frame that never ends is not waited for: its link fails its check
 
 clusterTest("a peer that does not read makes senders wait, and costs bounded memory", async () => {
   await using target = await guarded();
+  await target.limitNewLinks(shortChecks);
   using impostor = await Impostor.connect(target.address, { id: "deaf" });
   assert.equal(await impostor.shake(), undefined);
   assert.equal((await target.event("link_up")).node, "deaf");
@@ -247,6 +254,7 @@ clusterTest(
   "what a peer that does not read should acknowledge is bounded, and ends as undelivered",
   async () => {
     await using target = await guarded();
+    await target.limitNewLinks(shortChecks);
     using impostor = await Impostor.connect(target.address, { id: "deaf" });
     assert.equal(await impostor.shake(), undefined);
     assert.equal((await target.event("link_up")).node, "deaf");

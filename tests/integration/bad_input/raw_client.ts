@@ -17,7 +17,7 @@ import {
 import { type LinkCloseReason, LinkMachine, type LinkOptions } from "@mycnet/protocols/link";
 import type { NodeDescription } from "@mycnet/protocols/identity";
 import { defaultCapabilities } from "@mycnet/protocols/negotiation";
-import { waitFor } from "../../harness/wait.ts";
+import { patienceMs, waitFor } from "../../harness/wait.ts";
 
 /** Something to call over a link that must not suffer. */
 export const echo = defineService("echo", {
@@ -25,7 +25,10 @@ export const echo = defineService("echo", {
   methods: { say: { input: z.string(), output: z.string(), idempotent: true } },
 });
 
-/** A node that speaks plain TCP on loopback, at a port of its own. */
+/** Health checks that no stall of the machine fails. */
+export const patientChecks = { timeout: patienceMs };
+
+/** A node that speaks plain TCP on loopback. By default, a stall ends none of its links. */
 export function tcpNode(
   id: string,
   options: Pick<NodeOptions, "node" | "plugins" | "log"> = {},
@@ -38,6 +41,7 @@ export function tcpNode(
       cluster: "guarded",
       type: "sclerotia",
       bindAddress: "127.0.0.1:0",
+      connectionTimeout: patienceMs,
       ...options.node,
     },
     plugins: {
@@ -46,6 +50,7 @@ export function tcpNode(
       identity: { insecure: true },
       admin: false,
       "http-gateway": false,
+      peers: { healthCheck: patientChecks },
       ...options.plugins,
     },
   });
@@ -70,13 +75,22 @@ export class Guarded implements AsyncDisposable {
     friend.serve(echo, { say: (text) => text });
     await friend.cluster.join(node.addresses);
     // Known to serve, and linked both ways.
-    assert.equal(await node.client(echo).say("hello"), "hello");
+    assert.equal(await node.client(echo).say("hello", { timeout: patienceMs }), "hello");
     return new Guarded(node, friend);
   }
 
   /** `host:port` of the node. */
   get address(): string {
     return this.node.addresses[0].replace(/^\w+:\/\//, "");
+  }
+
+  /**
+   * Sets short timeouts for a test that waits for one. A link keeps the timeouts that it began
+   * with, so the friend's link stays patient.
+   */
+  async limitNewLinks(config: Parameters<Node["reconfigure"]>[0]): Promise<void> {
+    const { started } = await this.node.reconfigure(config);
+    assert.deepEqual(started, [], "the change restarted plugins");
   }
 
   /** Waits for an event of that type; others are passed over. */
@@ -90,7 +104,8 @@ export class Guarded implements AsyncDisposable {
 
   /** The node goes on, and the link to the friend is the one of the beginning. */
   async assertUnharmed(): Promise<void> {
-    assert.equal(await this.node.client(echo).say("still there"), "still there");
+    const answer = await this.node.client(echo).say("still there", { timeout: patienceMs });
+    assert.equal(answer, "still there");
     assert.equal(linkTo(this.node, this.friend.id), this.#link);
     // On a busy machine, a pause of this process degrades the node for a moment.
     await waitFor(

@@ -6,7 +6,7 @@ import { connect } from "node:net";
 import { networkOf } from "../../../core/kit/address.ts";
 import plugin from "../../../plugins/communication/gateways/public.ts";
 import { tempFolder } from "../../harness/processes.ts";
-import { waitFor } from "../../harness/wait.ts";
+import { patienceMs, waitFor } from "../../harness/wait.ts";
 import { openShop, type shop, token } from "./shop.ts";
 
 const as = (url: string, options: ClientOptions = { token }) =>
@@ -239,8 +239,11 @@ Deno.test("a slow body loses its place, and a large one is refused", async () =>
   ) {
     assert.match(await raw(it.url, ...head, length, "", "1"), /504/, length);
   }
+  // The same gateway goes on, so a place that was not given back would refuse these calls.
+  const { started } = await it.change({ maxTimeout: patienceMs });
+  assert.deepEqual(started, []);
   await assert.rejects(as(it.url).echo("x".repeat(50_000)), { code: "too_large" });
-  assert.equal(await as(it.url).echo(1), 1);
+  assert.equal(await as(it.url).echo(1, { timeout: patienceMs }), 1);
 });
 
 Deno.test("of ten thousand streams of one client its share is opened, and others still call", async () => {
