@@ -15,8 +15,19 @@ export interface Batch {
   readonly seconds: number;
 }
 
-/** Longer batches save more, but leave cores idle at the end of a run. */
-const maxSeconds = { unit: 25, integration: 60, simulation: 90 };
+/**
+ * The bounds of a batch's limit, in seconds. Longer batches save more, but leave cores idle at the
+ * end of a run. So the limit shrinks with the work that is left, as in guided self-scheduling.
+ */
+const limits = {
+  unit: { least: 25, most: 60 },
+  integration: { least: 60, most: 150 },
+  simulation: { least: 45, most: 300 },
+};
+/** The share of the remaining work of its kind that a batch may take. */
+const maxShare = 1 / 3;
+
+type Kind = keyof typeof limits;
 
 /** Marks a file that no other real-time test may run beside, such as one with a fixed port. */
 const runsAlone = /^\/\/ Runs alone: /m;
@@ -47,33 +58,38 @@ function singleBatch(file: SourceFile, timings: Timings): Batch {
 }
 
 /** The kind of files with which a file can share a process, if any. */
-function kindOf(file: SourceFile): keyof typeof maxSeconds | undefined {
+function kindOf(file: SourceFile): Kind | undefined {
   if (needsOwnProcess.test(file.text)) return undefined;
   if (isSimulation(file.path)) return "simulation";
   if (isUnitTest(file)) return "unit";
   return file.path.startsWith("tests/integration/") ? "integration" : undefined;
 }
 
+/** Joins neighbours of one kind and weight. */
+function join(singles: readonly Batch[], kind: Kind): Batch[] {
+  const { least, most } = limits[kind];
+  const batches: Batch[] = [];
+  let remainingSeconds = singles.reduce((sum, it) => sum + it.seconds, 0);
+  let limitSeconds = 0;
+  for (const single of singles) {
+    const last = batches.at(-1);
+    if (last !== undefined && last.seconds + single.seconds <= limitSeconds) {
+      const files = [...last.files, ...single.files];
+      batches[batches.length - 1] = { ...last, files, seconds: last.seconds + single.seconds };
+    } else {
+      batches.push(single);
+      limitSeconds = Math.min(most, Math.max(least, remainingSeconds * maxShare));
+    }
+    remainingSeconds -= single.seconds;
+  }
+  return batches;
+}
+
 /** Puts each file into one batch, after its neighbours. */
 export function batchesOf(files: readonly SourceFile[], timings: Timings): Batch[] {
-  const closed: Batch[] = [];
-  const open = new Map<string, Batch>();
-  for (const file of files) {
-    const single = singleBatch(file, timings);
-    const kind = kindOf(file);
-    if (kind === undefined) {
-      closed.push(single);
-      continue;
-    }
-    const group = `${kind} ${single.weight}`;
-    const batch = open.get(group);
-    const seconds = (batch?.seconds ?? 0) + single.seconds;
-    if (batch !== undefined && seconds <= maxSeconds[kind]) {
-      open.set(group, { ...batch, files: [...batch.files, file], seconds });
-      continue;
-    }
-    if (batch !== undefined) closed.push(batch);
-    open.set(group, single);
-  }
-  return [...closed, ...open.values()];
+  return [...Map.groupBy(files, kindOf)].flatMap(([kind, ofKind]) => {
+    const singles = ofKind.map((it) => singleBatch(it, timings));
+    if (kind === undefined) return singles;
+    return [...Map.groupBy(singles, (it) => it.weight).values()].flatMap((it) => join(it, kind));
+  });
 }

@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { readTree } from "../lint/tree.ts";
 import { batchesOf } from "./batches.ts";
 import { isTestFile } from "./suites.ts";
-import { readTimings, timingsIn } from "./timings.ts";
+import { expectedTiming, readTimings, timingsIn } from "./timings.ts";
 
 /** Batches files that are given as `[path, cpu, wall, text]`. */
 function batch(...rows) {
@@ -31,6 +31,22 @@ Deno.test("files of one kind and weight share a process, up to a duration", () =
   );
   const names = batches.map(({ files }) => files.map(({ path }) => path.at(-1)).join(""));
   assert.deepEqual(names.sort(), ["af", "b", "c", "d", "e", "g"]);
+});
+
+Deno.test("batches get shorter towards the end of the work", () => {
+  const rows = Array.from({ length: 100 }, (_, at) => [`tests/simulation/${at}`, 10, 10]);
+  const seconds = batch(...rows).map((it) => it.seconds);
+  assert.deepEqual(seconds, [300, 230, 150, 100, 70, 50, 40, 40, 20]);
+});
+
+Deno.test("a file without a record is expected to be like its neighbours", () => {
+  const cpuSeconds = { "core/a/x": 1, "core/a/y": 2, "core/a/z": 90, "tests/b/x": 40 };
+  const timings = new Map(
+    Object.entries(cpuSeconds).map(([path, cpu]) => [path, { cpu, wall: 99 }]),
+  );
+  assert.deepEqual(expectedTiming(timings, "core/a/new"), { cpu: 2, wall: 2 });
+  assert.deepEqual(expectedTiming(timings, "tests/new/x"), { cpu: 40, wall: 40 });
+  assert.deepEqual(expectedTiming(timings, "new/x"), { cpu: 5, wall: 5 });
 });
 
 Deno.test("every test file of the repository is in exactly one batch", () => {

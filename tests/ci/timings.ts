@@ -1,4 +1,5 @@
 /** The recorded time of each test file, by which the runner batches and schedules. */
+import { dirname } from "node:path/posix";
 
 /** What a file or a process took, in seconds. */
 export interface Timing {
@@ -10,8 +11,8 @@ export interface Timing {
 /** Timings by the path of the test file. */
 export type Timings = ReadonlyMap<string, Timing>;
 
-/** A file without a record is assumed to keep one core busy. */
-const unknown: Timing = { cpu: 5, wall: 5 };
+/** The estimate for a file if nothing near it has a record, in seconds. */
+const defaultSeconds = 5;
 const recordUrl = new URL("./timings.txt", import.meta.url);
 const header = "# CPU seconds, wall seconds, file. `deno task test:all --record` writes this.";
 
@@ -33,9 +34,25 @@ export function recordTimings(measured: Timings, existing: readonly string[]): v
   Deno.writeTextFileSync(recordUrl, [header, ...lines, ""].join("\n"));
 }
 
-/** Returns the time that a file is expected to take. */
+/** Returns the median CPU time of the records in the nearest folder that has any. */
+function typicalSecondsNear(timings: Timings, path: string): number {
+  for (let folder = dirname(path); folder !== "."; folder = dirname(folder)) {
+    const near = [...timings].filter(([other]) => other.startsWith(`${folder}/`));
+    const seconds = near.map(([, { cpu }]) => cpu).sort((a, b) => a - b);
+    if (seconds.length > 0) return seconds[Math.floor(seconds.length / 2)];
+  }
+  return defaultSeconds;
+}
+
+/**
+ * Returns the time that a file is expected to take. A file without a record is assumed to be like
+ * its neighbours, and to keep one core busy.
+ */
 export function expectedTiming(timings: Timings, path: string): Timing {
-  return timings.get(path) ?? unknown;
+  const recorded = timings.get(path);
+  if (recorded !== undefined) return recorded;
+  const seconds = typicalSecondsNear(timings, path);
+  return { cpu: seconds, wall: seconds };
 }
 
 /** What a test process has printed through cpu_time.ts. */

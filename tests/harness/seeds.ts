@@ -19,8 +19,19 @@ export function seedsFor(declared: number): number[] {
   return Array.from({ length }, (_, at) => Number(given.from ?? 1) + at);
 }
 
+/** Whether this is CI, which runs a sample of the cases of slow simulations. */
+export function isSample(): boolean {
+  return Deno.env.get("MYCNET_TEST_SAMPLE") === "1";
+}
+
 /** Returns the cases of a slow simulation: in CI the second, the fourth and so on, otherwise all. */
 export function sampled<T>(cases: readonly T[]): readonly T[] {
-  const isSample = Deno.env.get("MYCNET_TEST_SAMPLE") === "1";
-  return isSample ? cases.filter((_, at) => at % 2 === 1) : cases;
+  return isSample() ? cases.filter((_, at) => at % 2 === 1) : cases;
+}
+
+/** Returns every pair of two lists. In CI it returns the fewest pairs that have every value. */
+export function sampledPairs<A, B>(first: readonly A[], second: readonly B[]): [A, B][] {
+  if (!isSample()) return first.flatMap((a) => second.map((b): [A, B] => [a, b]));
+  const length = Math.max(first.length, second.length);
+  return Array.from({ length }, (_, at) => [first[at % first.length], second[at % second.length]]);
 }
