@@ -7,6 +7,7 @@ import { type SimNode, simulatedNode, type Simulation } from "../../../simulatio
 import { coordination } from "../../../core/contracts/coordination.ts";
 import { checkLinearizability, History, type SequentialModel } from "../../../testing.ts";
 import { coordinationService } from "../../../plugins/cluster/coordination/raft/service.ts";
+import { sampled } from "../../harness/seeds.ts";
 import { scenario } from "../harness.ts";
 
 /** Full nodes `a`, `b` ..., of which the first founds the group; resolves when all that should vote do. */
@@ -439,7 +440,8 @@ for (const size of [3, 4, 5]) {
       const nodes = await group(sim, size);
       const store = ({ value }: SimNode<Node>) => value.store("cuts", z.int());
       // The last node is always on the second side, so that no partition comes twice.
-      for (let cut = 1; cut < 1 << (size - 1); cut++) {
+      const cuts = Array.from({ length: (1 << (size - 1)) - 1 }, (_, at) => at + 1);
+      for (const cut of size === 3 ? cuts : sampled(cuts)) {
         const { voters } = await nodes[0]!.value.get(coordination).status();
         const side = (bit: number) =>
           nodes.filter((_, i) => (cut >> i & 1) === bit).map((it) => it.name);

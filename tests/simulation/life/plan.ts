@@ -1,7 +1,7 @@
 /** Decides what happens in each life, from its seed and the test's arguments. */
 import { parseArgs } from "node:util";
 import { Random } from "../../../simulation.ts";
-import { areSeedsGiven, seedsFor } from "../../harness/seeds.ts";
+import { areSeedsGiven, sampled, seedsFor } from "../../harness/seeds.ts";
 import * as events from "./events/mod.ts";
 import * as moments from "./moments.ts";
 import { allWorkloads, type EventName, eventsOf, type WorkloadName } from "./names.ts";
@@ -97,12 +97,12 @@ function withArguments(plan: Plan, chosen: Arguments): Plan {
   };
 }
 
-/** Without arguments: the standard lives, and three seeds. */
+/** Without arguments: the standard lives, and three seeds, of which CI runs one. */
 export function plansToRun(): Plan[] {
   const drawn = seedsFor(10).map((seed) => withArguments(drawPlan(seed), given as Arguments));
   if (areSeedsGiven || given.workloads || given.events) return drawn;
   const base = { ...drawn[0], workloads: allWorkloads, traits: [], copySeconds: 0 };
-  return [...standardLives().map((it) => withArguments(base, it)), ...drawn];
+  return [...standardLives().map((it) => withArguments(base, it)), ...sampled(drawn)];
 }
 
 function stepsOf(plan: Plan): string {

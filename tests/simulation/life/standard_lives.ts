@@ -1,4 +1,5 @@
 /** The lives that run without arguments, and so in CI. A new event or workload joins by itself. */
+import { isSample } from "../../harness/seeds.ts";
 import { allWorkloads, eventsOf } from "./names.ts";
 
 /** A life as on the command line. By default it has all workloads, no traits and fast copies. */
@@ -21,16 +22,25 @@ function repeated(event: string, traits = "none"): Arguments {
   return { events: Array(4).fill(event).join(), workloads: "register", traits };
 }
 
+/** Each fault strikes after a commit, and during an operation. CI runs one of the two. */
+function faultLives(): Arguments[] {
+  return eventsOf("fault").flatMap((fault, turn) => {
+    const afterCommit = { events: `${fault}@commit`, workloads: fewerWorkloads[fault] };
+    const duringOperation = {
+      events: `deadHost+${operations[turn % operations.length]}+${fault}`,
+      workloads: someWorkloads(turn),
+    };
+    if (!isSample()) return [afterCommit, duringOperation];
+    return turn % 3 === 2 ? afterCommit : duringOperation;
+  });
+}
+
 export function standardLives(): Arguments[] {
   return [
     repeated("crash@commit"),
     repeated("powerCut@answer"),
     repeated("firewall@commit", "readLeases"),
-    ...eventsOf("fault").map((it) => ({ events: `${it}@commit`, workloads: fewerWorkloads[it] })),
-    ...eventsOf("fault").map((it, turn) => ({
-      events: `deadHost+${operations[turn % operations.length]}+${it}`,
-      workloads: someWorkloads(turn),
-    })),
+    ...faultLives(),
     { events: "deadHost+deploy", workloads: "register,primaryStore,regions" },
     { events: "deploy,leave+crash", traits: "workerHosts" },
     {

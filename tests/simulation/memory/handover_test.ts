@@ -3,22 +3,23 @@ import assert from "node:assert/strict";
 import { z } from "zod";
 import { holders } from "../../../core/contracts/holders.ts";
 import { capability, definePlugin } from "../../../plugin.ts";
+import { sampledPairs } from "../../harness/seeds.ts";
 import { scenario } from "../harness.ts";
 import { bytes, Site } from "./site.ts";
 
 const once = { seeds: 1, runs: 1, transport: { authentication: "fiat" } } as const;
 
-for (const operation of ["stop", "drain", "leave"] as const) {
-  for (const [who, names] of [["primary", "x"], ["backup", "y"], ["two holders", "xy"]]) {
-    scenario(`a ${operation} of a region's ${who} fails no call`, once, async (sim) => {
-      const site = await Site.start(sim, "xyzw");
-      await using _load = await site.sellTickets();
-      const since = sim.now;
-      await Promise.all([...names].map(site[operation]));
-      assert.ok(sim.now - since < 4000, `it took ${sim.now - since} ms`);
-      assert.match(await site.holders(), new RegExp(`^[^${names}]{2}$`));
-    });
-  }
+const operations = ["stop", "drain", "leave"] as const;
+const holders = [["primary", "x"], ["backup", "y"], ["two holders", "xy"]];
+for (const [operation, [who, names]] of sampledPairs(operations, holders)) {
+  scenario(`a ${operation} of a region's ${who} fails no call`, once, async (sim) => {
+    const site = await Site.start(sim, "xyzw");
+    await using _load = await site.sellTickets();
+    const since = sim.now;
+    await Promise.all([...names].map(site[operation]));
+    assert.ok(sim.now - since < 4000, `it took ${sim.now - since} ms`);
+    assert.match(await site.holders(), new RegExp(`^[^${names}]{2}$`));
+  });
 }
 
 for (const operation of ["stop", "leave"] as const) {

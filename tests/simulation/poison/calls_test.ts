@@ -10,6 +10,7 @@ import {
   type Node,
 } from "../../../mod.ts";
 import type { Simulation } from "../../../simulation.ts";
+import { sampled, sampledPairs } from "../../harness/seeds.ts";
 import { scenario } from "../harness.ts";
 import { type Program, Supervised } from "./supervised.ts";
 
@@ -71,20 +72,19 @@ function assertGivenUp(error: CallError, cluster: Supervised, name: RegExp): voi
   assert.match(cluster.logged(/Gave up a session call/).join(), name);
 }
 
-for (const connections of ["reset", "clean", "silent"] as const) {
-  for (const hosts of [["a"], three]) {
-    const sentence = `a session call is given up at its fourth crash (${connections}, ${hosts})`;
-    scenario(sentence, once, async (sim) => {
-      const cluster = await new Supervised(sim, { hosts, raft: true, connections })
-        .start(hostReports);
-      const huge = (await cluster.caller("x")).session(report, "huge");
-      const failure = failureOf(huge.explode(0, patient));
-      const later = huge.build(10, patient);
-      assertGivenUp(await failure, cluster, /explode.*huge/);
-      await later;
-      assert.equal(await huge.count(), 1);
-    });
-  }
+const connectionEnds = ["reset", "clean", "silent"] as const;
+for (const [connections, hosts] of sampledPairs(connectionEnds, [["a"], three])) {
+  const sentence = `a session call is given up at its fourth crash (${connections}, ${hosts})`;
+  scenario(sentence, once, async (sim) => {
+    const cluster = await new Supervised(sim, { hosts, raft: true, connections })
+      .start(hostReports);
+    const huge = (await cluster.caller("x")).session(report, "huge");
+    const failure = failureOf(huge.explode(0, patient));
+    const later = huge.build(10, patient);
+    assertGivenUp(await failure, cluster, /explode.*huge/);
+    await later;
+    assert.equal(await huge.count(), 1);
+  });
 }
 
 scenario("session calls of any node finish beside one that kills", once, async (sim) => {
@@ -202,7 +202,7 @@ const serviceCalls: Record<string, [most: number, call: (node: Node) => Promise<
   "a nested call": [4, (node) => node.client(images).nested(undefined, persistent)],
 };
 for (const [name, [most, call]] of Object.entries(serviceCalls)) {
-  for (const servers of [1, 8]) {
+  for (const servers of sampled([1, 8])) {
     scenario(`${name} kills at most ${most} of ${servers} servers`, once, async (sim) => {
       const hosts = Array.from({ length: servers }, (_, at) => `s${at}`);
       const cluster = await new Supervised(sim, { hosts }).start(serveImages);

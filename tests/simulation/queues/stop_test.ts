@@ -4,7 +4,7 @@ import { z } from "zod";
 import { defineSession, defineWorkflow, type Node } from "../../../mod.ts";
 import { replicationLog } from "../../../plugin.ts";
 import type { Simulation } from "../../../simulation.ts";
-import { sampled } from "../../harness/seeds.ts";
+import { sampled, sampledPairs } from "../../harness/seeds.ts";
 import { scenario } from "../harness.ts";
 import { Cluster, many, once, queueOf, sleep } from "./fixture.ts";
 
@@ -61,53 +61,53 @@ const layouts = [
   { hosts: "abc", workers: "vw", drainMs: 20_000 },
 ];
 
-for (const { hosts, workers, drainMs = 5000 } of sampled(layouts)) {
-  for (const gapMs of [0, 200]) {
-    const title = `hosts ${hosts} and workers ${workers} stop up to ${gapMs} ms apart`;
-    scenario(`${title}, and no job within ${drainMs} ms repeats`, seeded, async (sim) => {
-      const starts: number[] = [];
-      const signalled = new Map<string, PromiseWithResolvers<void>>();
-      let isRestarted = false;
-      // Each job ends this long after its first call. The last one does not end in time.
-      const durations = [0, 700, 2000, drainMs - 1000, drainMs - 500, 600_000];
-      const program = (node: Node) => {
-        if (hosts.includes(node.id)) hostCounters(node);
-        if (!workers.includes(node.id)) return;
-        signalled.set(node.id, Promise.withResolvers());
-        node.work(jobs, async (input, { signal }) => {
-          starts.push(input);
-          if (isRestarted) return;
-          await signalled.get(node.id)!.promise;
-          await sleep(250);
-          await node.session(counter, `${input}`).add();
-          await sleep(durations[input], signal);
-          await node.session(counter, `${input}`).add();
-          await node.queue(followUps).add(input);
-        }, { concurrency: 6 });
-      };
-      const plugins = { services: { drainTimeout: drainMs } };
-      const cluster = await Cluster.start(sim, hosts, program, plugins);
-      for (const name of workers) if (!hosts.includes(name)) await cluster.add(name, program);
-      await sim.run(5000);
-      const added = await cluster.node.queue(jobs).addMany(many(durations.length));
-      await sim.until(() => starts.length === durations.length);
+for (
+  const [{ hosts, workers, drainMs = 5000 }, gapMs] of sampledPairs(sampled(layouts), [0, 200])
+) {
+  const title = `hosts ${hosts} and workers ${workers} stop up to ${gapMs} ms apart`;
+  scenario(`${title}, and no job within ${drainMs} ms repeats`, seeded, async (sim) => {
+    const starts: number[] = [];
+    const signalled = new Map<string, PromiseWithResolvers<void>>();
+    let isRestarted = false;
+    // Each job ends this long after its first call. The last one does not end in time.
+    const durations = [0, 700, 2000, drainMs - 1000, drainMs - 500, 600_000];
+    const program = (node: Node) => {
+      if (hosts.includes(node.id)) hostCounters(node);
+      if (!workers.includes(node.id)) return;
+      signalled.set(node.id, Promise.withResolvers());
+      node.work(jobs, async (input, { signal }) => {
+        starts.push(input);
+        if (isRestarted) return;
+        await signalled.get(node.id)!.promise;
+        await sleep(250);
+        await node.session(counter, `${input}`).add();
+        await sleep(durations[input], signal);
+        await node.session(counter, `${input}`).add();
+        await node.queue(followUps).add(input);
+      }, { concurrency: 6 });
+    };
+    const plugins = { services: { drainTimeout: drainMs } };
+    const cluster = await Cluster.start(sim, hosts, program, plugins);
+    for (const name of workers) if (!hosts.includes(name)) await cluster.add(name, program);
+    await sim.run(5000);
+    const added = await cluster.node.queue(jobs).addMany(many(durations.length));
+    await sim.until(() => starts.length === durations.length);
 
-      const names = [...new Set(hosts + workers)].join("");
-      await stopAll(sim, names, gapMs, (name) => signalled.get(name)?.resolve());
-      isRestarted = true;
-      await restartAll(sim, names);
+    const names = [...new Set(hosts + workers)].join("");
+    await stopAll(sim, names, gapMs, (name) => signalled.get(name)?.resolve());
+    isRestarted = true;
+    await restartAll(sim, names);
 
-      assert.deepEqual(starts.toSorted(), [0, 1, 2, 3, 4, 5, 5]);
-      for (const { id } of added) {
-        const job = await cluster.node.queue(jobs).get(id);
-        assert.equal(`${job?.state} ${job?.attempts}`, "completed 1");
-      }
-      assert.equal((await cluster.node.queue(followUps).status()).totals.added, 5);
-    });
-  }
+    assert.deepEqual(starts.toSorted(), [0, 1, 2, 3, 4, 5, 5]);
+    for (const { id } of added) {
+      const job = await cluster.node.queue(jobs).get(id);
+      assert.equal(`${job?.state} ${job?.attempts}`, "completed 1");
+    }
+    assert.equal((await cluster.node.queue(followUps).status()).totals.added, 5);
+  });
 }
 
-for (const hosts of ["a", "abc", "abcde"]) {
+for (const hosts of sampled(["a", "abc", "abcde"])) {
   scenario(`hosts ${hosts} stop under a backlog, and no job repeats`, seeded, async (sim) => {
     const starts: number[] = [];
     const work = (node: Node) =>

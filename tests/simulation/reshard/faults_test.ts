@@ -8,6 +8,7 @@ import { databases } from "../../../core/contracts/store.ts";
 import { transactions } from "../../../core/contracts/transactions.ts";
 import { formatRecord } from "../../../plugins/shared/node/cluster_format.ts";
 import { ShardParticipant } from "../../../plugins/data/shards/transactions/shard_participant.ts";
+import { sampledPairs } from "../../harness/seeds.ts";
 import { scenario } from "../harness.ts";
 import { assertHeals } from "../liveness.ts";
 import { once, patient } from "../sessions/fixture.ts";
@@ -38,25 +39,24 @@ async function assertIntact(world: World, shards: number[]): Promise<void> {
   assert.equal(await world.node.sessions(account).index("byKind", { kind: "plain" }).count(), 30);
 }
 
-for (const phase of phases) {
-  for (const [victim, names] of [["its node", "a"], ["another host", "b"], ["all", "abc"]]) {
-    scenario(`the type recovers from a crash of ${victim} while ${phase}`, once, async (sim) => {
-      const world = await World.start(sim, "abc");
-      await world.addToEach(keys, 1);
-      const victims = [...names].map((it) => world.cluster.nodes.get(it));
-      const reached = Promise.withResolvers();
-      const onProgress = atPhase(phase, reached.resolve);
-      const outcome = world.reshard({ shards: 5, onProgress }).catch((error) => error);
-      await reached.promise;
-      await sim.run(sim.random.pick([0, 1, 3]));
-      for (const it of victims) it.crash();
-      // The others go on without the node.
-      if (names.length === 1) await world.assertBalances(keys, 1);
-      if (names === "b") assert.equal((await outcome).phase, "done");
-      await Promise.all(victims.map((it) => it.start()));
-      await assertIntact(world, phase === "indexing" || names === "b" ? [5] : [2, 5]);
-    });
-  }
+const crashes = [["its node", "a"], ["another host", "b"], ["all", "abc"]];
+for (const [phase, [victim, names]] of sampledPairs(phases, crashes)) {
+  scenario(`the type recovers from a crash of ${victim} while ${phase}`, once, async (sim) => {
+    const world = await World.start(sim, "abc");
+    await world.addToEach(keys, 1);
+    const victims = [...names].map((it) => world.cluster.nodes.get(it));
+    const reached = Promise.withResolvers();
+    const onProgress = atPhase(phase, reached.resolve);
+    const outcome = world.reshard({ shards: 5, onProgress }).catch((error) => error);
+    await reached.promise;
+    await sim.run(sim.random.pick([0, 1, 3]));
+    for (const it of victims) it.crash();
+    // The others go on without the node.
+    if (names.length === 1) await world.assertBalances(keys, 1);
+    if (names === "b") assert.equal((await outcome).phase, "done");
+    await Promise.all(victims.map((it) => it.start()));
+    await assertIntact(world, phase === "indexing" || names === "b" ? [5] : [2, 5]);
+  });
 }
 
 scenario("it can be cancelled until the switch, and run again", once, async (sim) => {

@@ -5,6 +5,7 @@ import { createNodeWith } from "../../../core/node/create_node.ts";
 import { catalog } from "../../../plugins/catalog/mod.ts";
 import { defineSession, type Node } from "../../../mod.ts";
 import { type SimNode, simulatedNode, type Simulation } from "../../../simulation.ts";
+import { sampled } from "../../harness/seeds.ts";
 import { scenario, work } from "../harness.ts";
 
 const once = { seeds: 1, runs: 1 };
@@ -166,7 +167,7 @@ scenario(
   },
 );
 
-for (const mistaken of ["abc", "acb", "bac", "bca", "cab", "cba", "bc", "cb"]) {
+for (const mistaken of sampled(["abc", "acb", "bac", "bca", "cab", "cba", "bc", "cb"])) {
   scenario(`it repairs other shards that were deployed to ${mistaken}`, once, async (sim) => {
     const { nodes, write } = await startWithMistake(sim, mistaken);
     assert.deepEqual(await deploy(sim, nodes), []);

@@ -4,6 +4,7 @@ import { coordination } from "../../../core/contracts/coordination.ts";
 import type { Node } from "../../../mod.ts";
 import { PreparedStore } from "../../../plugins/data/shards/transactions/prepared_store.ts";
 import { type SimNode, simulate, type Simulation } from "../../../simulation.ts";
+import { sampledPairs } from "../../harness/seeds.ts";
 import { scenario } from "../harness.ts";
 import { balances, once, start, transfer, transferByRaft, untilPlaced } from "./accounts.ts";
 import { untilFinished, untilWhole } from "./ledger.ts";
@@ -63,13 +64,12 @@ async function crashAtEveryStep(
   return outcomes;
 }
 
-for (const [decider, run] of [["a shard", transfer], ["Raft", transferByRaft]] as const) {
-  for (const victim of victims) {
-    scenario(`a transfer that ${decider} decides survives ${victim}`, once, async (sim) => {
-      const outcomes = await crashAtEveryStep(sim, run, victim);
-      assert.equal(outcomes.size, victim === "the coordinator" ? 2 : 1);
-    });
-  }
+const deciders = [["a shard", transfer], ["Raft", transferByRaft]] as const;
+for (const [[decider, run], victim] of sampledPairs(deciders, victims)) {
+  scenario(`a transfer that ${decider} decides survives ${victim}`, once, async (sim) => {
+    const outcomes = await crashAtEveryStep(sim, run, victim);
+    assert.equal(outcomes.size, victim === "the coordinator" ? 2 : 1);
+  });
 }
 
 Deno.test("the crash test catches a store that forgets a decision", async () => {

@@ -1,6 +1,7 @@
 // Each change that the guide calls safe, deployed host by host while runs start and are in long steps.
 import assert from "node:assert/strict";
 import { z } from "zod";
+import { sampled } from "../../harness/seeds.ts";
 import { scenario } from "../harness.ts";
 import { Cluster, flow, logged, once, sleep, workflowOf } from "./fixture.ts";
 
@@ -62,15 +63,16 @@ const changes = {
     await run.signal("coupon", { timeout: "5s" });
     await step("count", run.random("share") + run.now("start") % 2);
   }),
+  "a new version": startingWith(({ step }) => step("charge", longMs)),
   "a declared rename": startingWith(async ({ step }) => {
     await step("count");
     await Promise.all([step("reserve"), step("query", longMs, { renamedFrom: "ask" })]);
     await step("charge", 0, { renamedFrom: "pay" });
   }),
-  "a new version": startingWith(({ step }) => step("charge", longMs)),
 };
 
-for (const [name, after] of Object.entries(changes)) {
+// deploys_test.ts replays the changes of a body one by one, also those that CI leaves out here.
+for (const [name, after] of sampled(Object.entries(changes))) {
   scenario(
     `${name} blocks no run in a rolling deploy`,
     { ...once, stopNodes: false },

@@ -3,12 +3,14 @@
 // promised arrives over the next wire, and nothing is left behind.
 // By default a sample of the offsets is tried. `MYCNET_EVERY_BYTE=1` tries seven times as many.
 import assert from "node:assert/strict";
+import { isSample } from "../../../harness/seeds.ts";
 import type { Cut, Direction } from "./faulty_network.ts";
 import { Conversation } from "./workload.ts";
 import { Lives } from "./test_node.ts";
 
 /** Multiplies each stride. A prime, so that the offsets do not line up with frame sizes. */
-const thinning = Deno.env.get("MYCNET_EVERY_BYTE") === "1" ? 1 : 7;
+const usualThinning = isSample() ? 17 : 7;
+const thinning = Deno.env.get("MYCNET_EVERY_BYTE") === "1" ? 1 : usualThinning;
 
 /** Bytes beyond the end: what was said may vary a little in length from one run to the next. */
 const beyond = 40;
