@@ -20,6 +20,7 @@ const maxValues = 100;
  *
  * @example
  * ```ts
+ * import { textOf } from "@mycnet/protocols/text";
  * import assert from "node:assert/strict";
  * assert.equal(textOf(new Error("no such order")), "no such order");
  * assert.equal(textOf({ status: 400 }), '{"status":400}');

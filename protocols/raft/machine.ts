@@ -68,6 +68,7 @@ const maxDoublings = 5;
  *
  * @example A single-member group whose writes complete immediately
  * ```ts
+ * import { RaftMachine } from "@mycnet/protocols/raft";
  * import assert from "node:assert/strict";
  *
  * const members = [{ id: 1, node: "a", votes: true }]; // Use random ids in production.

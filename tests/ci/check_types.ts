@@ -1,9 +1,10 @@
 /**
- * Type-checks source, examples, type tests and the code blocks of the guides. `deno check` has no
- * option to leave files out.
+ * Type-checks source, examples, type tests and the code blocks of the documentation. `deno check`
+ * has no option to leave files out.
  *
  * The dashboard is checked separately, so that the browser's globals are visible only to it.
  */
+import { writeDocExamples } from "../docs/doc_examples.ts";
 import { writeGuideBlocks } from "../docs/guide_blocks.ts";
 import { readTree, root } from "../lint/tree.ts";
 import { typeCheckedFiles } from "./suites.ts";
@@ -27,7 +28,11 @@ for (const { path } of unchecked) {
 }
 const paths = typeCheckedFiles(files);
 const folder = Deno.makeTempDirSync({ prefix: "mycnet-guides-" });
-const blocks = writeGuideBlocks(files, folder);
+const outsideGuides = files.filter(({ path }) => !path.startsWith("docs/guides/"));
+const blocks = [
+  ...writeGuideBlocks(files, folder),
+  ...writeDocExamples(outsideGuides, folder).map(({ path }) => path),
+];
 const codes = [
   await check([
     ...paths.filter((it) => it.startsWith(dashboard)),

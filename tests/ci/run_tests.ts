@@ -5,10 +5,10 @@
  * environment variables, file locks and signal handlers. The recorded times of the files decide
  * how many run at once. Simulations fill the idle time at low priority.
  *
- * - `--all` adds the slow set and the examples in the documentation.
+ * - `--all` adds the slow set.
  * - `--install` first installs the programs that those need. See install.sh.
  * - `--record` updates timings.txt for the files that pass.
- * - `--skip-extended` leaves out the tests that CI does not run, and half of the `sampled` cases.
+ * - `--skip-extended` leaves out the tests that CI does not run, and samples slow simulations.
  * - `--skip-quick` leaves out the quick set.
  * - `--skip=<path>` leaves out the test files whose path starts so.
  * - Other arguments select test files by the start of their path.
@@ -150,15 +150,6 @@ function jobOf({ files, weight, seconds }: Batch): Job {
 }
 
 const jobs = batchesOf(tree.filter(({ path }) => files.includes(path)), readTimings()).map(jobOf);
-if (options.all && prefixes.length === 0) {
-  const ignored = ["dist", "client/dist", ...quick, ...slow].join(",");
-  jobs.push({
-    name: "documentation examples",
-    args: ["--doc", `--ignore=${ignored}`],
-    weight: 1,
-    seconds: Number.MAX_SAFE_INTEGER, // It has no record, and is among the longest.
-  });
-}
 
 const start = performance.now();
 const total = { passed: 0, failed: 0, ignored: 0 };

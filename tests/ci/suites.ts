@@ -77,7 +77,7 @@ export const extendedTests: readonly string[] = [
   "tests/interop/serf_survival_test.ts",
   // tests/simulation/poison/, and the kill tests of queues and sessions
   "tests/integration/poison/out_of_memory_test.ts",
-  // the documentation examples
+  // doc_examples_test.ts
   "tests/docs/contributing_test.ts",
   // demo_test.ts
   "tests/integration/cli/demo_drills_test.ts",

@@ -1,5 +1,5 @@
 // The API reference: the examples that it must have, and the pages of `deno task docs`.
-// The runner's "documentation examples" type-checks and runs those examples.
+// `deno task check` checks the types of those examples, and doc_examples_test.ts runs them.
 import assert from "node:assert/strict";
 import { existsSync } from "node:fs";
 import { type DocComment, publicModules } from "../../packaging/public_api.ts";

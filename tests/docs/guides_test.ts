@@ -1,4 +1,4 @@
-// What `deno test --doc` cannot see of the guides: their commands, and what is generated.
+// What doc_examples_test.ts cannot see of the guides: their commands, and what is generated.
 import assert from "node:assert/strict";
 import { parse as parseJsonc } from "jsonc-parser";
 import { catalog } from "../../plugins/catalog/mod.ts";

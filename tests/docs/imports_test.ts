@@ -1,4 +1,4 @@
-// `deno test --doc` checks code blocks only. This also checks the exports that sentences name,
+// `deno task check` covers code blocks only. This also checks the exports that sentences name,
 // and the imports of blocks that are marked `ignore`.
 import assert from "node:assert/strict";
 import { rootPath, startDeno } from "../harness/processes.ts";
