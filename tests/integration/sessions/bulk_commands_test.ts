@@ -5,8 +5,8 @@ import { join } from "node:path";
 import { z } from "zod";
 import { createNode, defineSession } from "../../../mod.ts";
 import { TestCluster } from "../../harness/cluster.ts";
+import { runMycnet } from "../../harness/cluster_cli.ts";
 import { clusterTest } from "../../harness/leaks.ts";
-import { startMycnet } from "../../harness/processes.ts";
 
 const define = (name) =>
   defineSession(name, {
@@ -24,8 +24,8 @@ clusterTest("an export imports into another type, and bad lines are named", asyn
   await cluster.declare("a", [], { plugins: { admin: { bindAddress: "127.0.0.1:0" } } });
   const config = cluster.configPath("a");
   const sessions = async (code, ...words) => {
-    await using command = startMycnet(["sessions", ...words, "--config", config]);
-    assert.equal((await command.ended()).code, code, command.stderr.join("\n"));
+    const command = await runMycnet(["sessions", ...words, "--config", config]);
+    assert.equal(command.code, code, command.stderr.join("\n"));
     return command.stdout.join("\r\n");
   };
   await using node = await createNode({ config, log() {} });

@@ -4,6 +4,7 @@ import { z } from "zod";
 import { createNode, defineSession } from "../../../mod.ts";
 import { browserTest } from "../../harness/chromium.ts";
 import { TestCluster } from "../../harness/cluster.ts";
+import { runMycnet } from "../../harness/cluster_cli.ts";
 import { clusterTest } from "../../harness/leaks.ts";
 import { startMycnet } from "../../harness/processes.ts";
 import { waitFor } from "../../harness/wait.ts";
@@ -54,9 +55,8 @@ async function start(indexes) {
 
 /** Runs `mycnet sessions`, and returns all that it prints, with its exit code. */
 async function sessions(...words: string[]): Promise<string> {
-  await using command = startMycnet(["sessions", ...words]);
-  const { code } = await command.ended();
-  return [...command.stdout, ...command.stderr, `exit ${code}`].join("\n");
+  const { code, stdout, stderr } = await runMycnet(["sessions", ...words]);
+  return [...stdout, ...stderr, `exit ${code}`].join("\n");
 }
 
 const keysIn = (text: string) =>
@@ -134,15 +134,17 @@ clusterTest("the commands show, check, rebuild and drop indexes", async () => {
   assert.match(await it.sessions("check-index", "item", "byTag"), /is blocked.*exit 1/s);
   await it.set(hostile, { email: "other", tags: [] });
   assert.match(await it.sessions("rebuild-index", "item", "byEmail"), /Started.*exit 0/s);
-  assert.match(
-    await it.sessions("check-index", "item", "byEmail", "--json"),
-    /"sessions":2,"entries":2,"faultCount":0.*exit 0/s,
-  );
+  const faultless = /"sessions":2,"entries":2,"faultCount":0.*exit 0/s;
+  await overview(faultless, "check-index", "item", "byEmail", "--json");
 
   assert.match(await it.sessions("drop-index", "item", "byOwner"), /confirmation required/);
   assert.match(await it.sessions("drop-index", "item", "byTag", "--yes"), /still declares/);
   assert.match(await it.sessions("drop-index", "item", "byOwner", "--yes"), /Dropped.*exit 0/s);
-  assert.doesNotMatch(await it.sessions("indexes", "item", "--json"), /byOwner/);
+  await waitFor(
+    "the drop",
+    () => it.sessions("indexes", "item", "--json"),
+    (text) => /byEmail/.test(text) && !/byOwner/.test(text),
+  );
 });
 
 /** An admin endpoint with one session type, whose routes of indexes are answered by `answer`. */

@@ -5,8 +5,8 @@ import { z } from "zod";
 import { createNode, defineSession } from "../../../mod.ts";
 import { checkSessions } from "../../../testing.ts";
 import { TestCluster } from "../../harness/cluster.ts";
+import { runMycnet } from "../../harness/cluster_cli.ts";
 import { clusterTest } from "../../harness/leaks.ts";
-import { startMycnet } from "../../harness/processes.ts";
 import { waitFor } from "../../harness/wait.ts";
 
 const methods = { set: { input: z.int(), output: z.void(), timeout: "60s" } };
@@ -36,9 +36,8 @@ clusterTest(
     await cluster.declare("a", [], { plugins });
     const config = cluster.configPath("a");
     const mycnet = async (...words: string[]) => {
-      await using command = startMycnet([...words, "--config", config]);
-      const { code } = await command.ended();
-      return [...command.stdout, ...command.stderr, `exit ${code}`].join("\n");
+      const { code, stdout, stderr } = await runMycnet([...words, "--config", config]);
+      return [...stdout, ...stderr, `exit ${code}`].join("\n");
     };
     await using node = await createNode({ config, log() {} });
     for (const type of [define("cart", 1), define("user", 1)]) {
@@ -78,8 +77,13 @@ clusterTest(
     const trail = (key) => Array.fromAsync(node.sessions(user).history(key), (it) => it.after);
     assert.deepEqual(await trail("k1"), [7, 100, 7, 100, 100]);
     assert.deepEqual(await trail("k13"), [undefined]);
-    assert.match(await sessions("consumers"), /search +a +listing .*at the key "k\d+": no index/);
-    assert.match(await mycnet("status"), /search of user is failing/);
+    const failure = /search +a +listing .*at the key "k\d+": no index/;
+    await waitFor("the failure", () => sessions("consumers"), (it) => failure.test(it));
+    await waitFor(
+      "bad health",
+      () => mycnet("status"),
+      (it) => /search of user is failing/.test(it),
+    );
     assert.match(await sessions("set-aside", "serch"), /has no consumer "serch"/);
     assert.match(await sessions("set-aside", "search", "--add", "k2"), /exit 0/);
     await waitFor("the key", async () => /k2 +\w/.test(await sessions("set-aside", "search")));

@@ -7,6 +7,7 @@ import { contextOf } from "../../../plugins/shared/calls/tracing_fakes.ts";
 import { createTestCluster } from "../../../testing.ts";
 import { browserTest } from "../../harness/chromium.ts";
 import { TestCluster } from "../../harness/cluster.ts";
+import { runMycnet } from "../../harness/cluster_cli.ts";
 import { clusterTest } from "../../harness/leaks.ts";
 import { startMycnet } from "../../harness/processes.ts";
 import { waitFor } from "../../harness/wait.ts";
@@ -58,9 +59,8 @@ async function start() {
       return await (await fetch(url, { method: body ? "POST" : "GET", body, headers })).text();
     },
     async command(...args: string[]) {
-      await using command = startMycnet(["workflows", ...args, ...config]);
-      await command.ended();
-      const text = [...command.stdout, ...command.stderr].join("\n");
+      const { stdout, stderr } = await runMycnet(["workflows", ...args, ...config]);
+      const text = [...stdout, ...stderr].join("\n");
       assert.doesNotMatch(text.replaceAll("\n", ""), /\p{Cc}/u);
       return text;
     },
