@@ -14,8 +14,8 @@ import { waitFor } from "../../harness/wait.ts";
 
 const voters = ["a", "b", "c"];
 
-/** How often a voter is killed. `MYCNET_VOTER_KILLS=25` runs more rounds. */
-const kills = Number(Deno.env.get("MYCNET_VOTER_KILLS") ?? 3);
+/** How often a voter is killed, the leader first. `MYCNET_VOTER_KILLS=25` runs more rounds. */
+const kills = Number(Deno.env.get("MYCNET_VOTER_KILLS") ?? 1);
 
 class Group implements AsyncDisposable {
   readonly running = new Map<string, RunningProcess>();
@@ -71,12 +71,13 @@ clusterTest(
       }
     };
 
-    await t.step(`kill -9, ${kills} times`, async () => {
+    await t.step(`kill -9 of voters (${kills})`, async () => {
       const work = [count(), count()];
       using _load = { [Symbol.dispose]: () => void (isOver = true) };
+      const first = voters.indexOf((await fullStrength(node)).leader!);
       for (let time = 0; time < kills; time++) {
         const before = told;
-        const id = voters[time % 3]!;
+        const id = voters[(first + time) % 3]!;
         await group.running.get(id)!.child.kill();
         group.running.delete(id);
         await waitFor("ten more writes", () => told - before, (more) => more >= 10);

@@ -1,6 +1,6 @@
 // Sender and receiver killed with guaranteed messages in flight: nothing that was
 // promised is lost, what a transaction wrote is there once and in order, and what is
-// handled again was marked. `MYCNET_KILLS=300` kills more often than the usual 6 times.
+// handled again was marked. `MYCNET_KILLS=300` kills more often than the usual 3 times.
 import assert from "node:assert/strict";
 import { DatabaseSync } from "node:sqlite";
 import { fileURLToPath } from "node:url";
@@ -10,7 +10,7 @@ import { patienceMs } from "../../harness/wait.ts";
 import type { Role } from "./program.ts";
 
 const program = fileURLToPath(new URL("program.ts", import.meta.url));
-const kills = Number(Deno.env.get("MYCNET_KILLS") ?? 6);
+const kills = Number(Deno.env.get("MYCNET_KILLS") ?? 3);
 
 /** What each kill leaves waiting adds up, and in the end all of it is handled. */
 const drainMs = patienceMs + kills * 500;

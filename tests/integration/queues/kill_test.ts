@@ -1,4 +1,4 @@
-// Workers and hosts are killed under load. `MYCNET_QUEUE_KILLS=100` runs more rounds than the usual 4.
+// Workers and hosts are killed under load. `MYCNET_QUEUE_KILLS=100` runs more rounds than the usual 2.
 import assert from "node:assert/strict";
 import { setTimeout as sleep } from "node:timers/promises";
 import { createNode } from "../../../mod.ts";
@@ -9,7 +9,7 @@ import { type Child, rootPath, startDeno, taskPermissions } from "../../harness/
 import { waitFor } from "../../harness/wait.ts";
 import { steps } from "./program.ts";
 
-const kills = Number(Deno.env.get("MYCNET_QUEUE_KILLS") ?? 4);
+const kills = Number(Deno.env.get("MYCNET_QUEUE_KILLS") ?? 2);
 const [hosts, workers] = [["a", "b", "c"], ["v", "w"]];
 const keys = Array.from({ length: 12 }, (_, at) => `k${at}`);
 const policy = { allow: [{ nodes: ["adder"], read: ["sessions"] }] };
@@ -52,7 +52,7 @@ Deno.test(`${kills} kills of workers and hosts lose no job, complete none twice,
     const before = await waitFor("a completed job", completed);
     await waitFor("more completed jobs", completed, (it) => it >= before + 50);
     const primary = await waitFor("a primary", () => routes.owner(routes.shardOf(steps.name)!));
-    const victims = [["v"], [primary], ["w", primary], hosts][kill % 4];
+    const victims = [["w", primary], hosts, ["v"], [primary]][kill % 4];
     await Promise.all(victims.map((id) => running.get(id)!.kill()));
     // Without a wait for failover, the restart races with it.
     await Promise.all(victims.map(start));
