@@ -24,12 +24,23 @@ export const quickSample: readonly string[] = [
   "tests/integration/services/failure_test.ts",
   "tests/ci/suites_test.ts",
   "tests/docs/links_test.ts",
-  "tests/simulation/coordination/hostile_test.ts",
   "tests/simulation/queues/jobs_test.ts",
   "tests/simulation/spores/spores_test.ts",
   "tests/simulation/workflows/steps_test.ts",
   "tests/lint/repository_rules_test.ts",
-  "tests/upgrade/surface_test.ts",
+];
+
+/** Unit tests that compute for seconds. They are in the slow set, so CI runs them all the same. */
+export const slowUnitTests: readonly string[] = [
+  "plugins/cluster/membership/swim_test.ts",
+  "plugins/data/shards/store/copy/group_scans_test.ts",
+  "plugins/data/shards/store/copy/shard_copy_test.ts",
+  "plugins/data/shards/store/stored/stored_rows_test.ts",
+  "plugins/memory/exchange_test.ts",
+  "plugins/memory/replication_test.ts",
+  "protocols/link/fuzz_test.ts",
+  "protocols/raft/partitions_test.ts",
+  "protocols/replication/replication_test.ts",
 ];
 
 /** The slowest tests, which CI leaves out. Each comment names what CI runs of that component. */
@@ -106,7 +117,8 @@ export function testSets(files: readonly SourceFile[]): TestSets {
   const quick: string[] = [];
   const slow: string[] = [];
   for (const file of files.filter((it) => isTestFile(it.path))) {
-    const isQuick = quickSample.includes(file.path) || isUnitTest(file);
+    const isQuickUnitTest = isUnitTest(file) && !slowUnitTests.includes(file.path);
+    const isQuick = isQuickUnitTest || quickSample.includes(file.path);
     (isQuick ? quick : slow).push(file.path);
   }
   return { quick, slow };

@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { globSync } from "node:fs";
 import { fileURLToPath } from "node:url";
 import { readTree, root } from "../lint/tree.ts";
-import { extendedTests, quickSample, testSets, typeCheckedFiles } from "./suites.ts";
+import { extendedTests, quickSample, slowUnitTests, testSets, typeCheckedFiles } from "./suites.ts";
 
 const { quick, slow } = testSets(readTree());
 
@@ -16,7 +16,7 @@ Deno.test("every test file in the repository is in exactly one set", () => {
 
 Deno.test("the files that the sets list by name exist", () => {
   for (const path of quickSample) assert.ok(quick.includes(path), path);
-  for (const path of extendedTests) assert.ok(slow.includes(path), path);
+  for (const path of [...extendedTests, ...slowUnitTests]) assert.ok(slow.includes(path), path);
 });
 
 Deno.test("a new test is quick only if it is a unit test that needs no server", () => {
