@@ -1,4 +1,4 @@
-// What a job and a run add to the log, and that no earlier release meets a bundle.
+// What a job and a run add to the log.
 import assert from "node:assert/strict";
 import { decodeChange } from "@mycnet/protocols/sessions";
 import { backups } from "../../../plugin.ts";

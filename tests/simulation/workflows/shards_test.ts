@@ -154,7 +154,7 @@ scenario("a host with fewer shards never looks fit for a rollout", once, async (
   assert.match(`${worker.value.health().reasons}`, /with 12 shards .* was created with 20/);
 });
 
-test("a caller of release 4 gets an error instead of wrong counts", async (it) => {
+test("a caller that expects other shards gets an error instead of wrong counts", async (it) => {
   await it.node.host(workflowOf({ shards: 5 }), waitForGo).whenReady();
   const { session } = it.node.get(sessions);
   const assumingTwelve = new EngineClient(workflowType("flow"), session);

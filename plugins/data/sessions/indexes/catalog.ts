@@ -70,9 +70,10 @@ interface CatalogOf<Index> {
   readonly indexes: readonly Index[];
 }
 
-interface StoredIndex extends Omit<ShardIndex, "projections"> {
-  readonly projections: readonly StoredProjection[];
-}
+/** An index as the catalog's row has it. */
+type StoredIndex =
+  & Omit<ShardIndex, "projections">
+  & ({ readonly projections: readonly StoredProjection[] } | LegacyIndex);
 
 /** The catalog of one term. Writes throw as `Term.append`, and change nothing then. */
 export class Catalog {
@@ -91,7 +92,7 @@ export class Catalog {
     this.#secret = secret;
     const value = term.read(catalogRow);
     if (value === undefined) return;
-    const stored = decode(value) as CatalogOf<StoredIndex | LegacyIndex>;
+    const stored = decode(value) as CatalogOf<StoredIndex>;
     checkFormat("session indexes", `shard ${term.primary.shard}`, stored.version);
     this.#hasUnsavedConversion = stored.indexes.some((it) => it.projections === undefined);
     this.#adopt({ ...stored, indexes: stored.indexes.map((it) => fromStoredIndex(term, it)) });
@@ -279,8 +280,8 @@ function toStoredIndex(index: ShardIndex): StoredIndex {
   return { ...index, projections: index.projections.map(toStoredProjection) };
 }
 
-function fromStoredIndex(term: Term, stored: StoredIndex | LegacyIndex): ShardIndex {
-  if (stored.projections === undefined) return convertLegacyIndex(term, stored);
+function fromStoredIndex(term: Term, stored: StoredIndex): ShardIndex {
+  if (stored.projections === undefined) return { ...stored, ...convertLegacyIndex(term, stored) };
   return { ...stored, projections: stored.projections.map(fromStoredProjection) };
 }
 

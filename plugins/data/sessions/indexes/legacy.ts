@@ -13,27 +13,38 @@
  */
 import type { RowRange } from "../../shards/rows/row_order.ts";
 import type { Term } from "../../shards/term/term.ts";
-import type { ShardIndex } from "./catalog.ts";
-import { needsProjection, newProjection } from "./projections.ts";
+import { needsProjection, newProjection, type Projection } from "./projections.ts";
 import { rowsOfLetter } from "./rows.ts";
-import { covers } from "./spec.ts";
+import { covers, type IndexSpec, type StateLevel } from "./spec.ts";
 
-/** An index of format 5. Its `filled` is the level up to which all sessions were marked. */
-export interface LegacyIndex extends Omit<ShardIndex, "projections"> {
+/** The fields of such an index that its conversion depends on. */
+export interface LegacyIndex {
+  readonly id: string;
+  readonly spec: IndexSpec;
   readonly projections?: undefined;
-  /** True if it had finished its round without a host that could migrate its sessions. */
-  readonly awaitsMigration?: boolean;
+  /** The level for which a backfill has marked all sessions. */
+  readonly filled: StateLevel | undefined;
+  readonly round: string | undefined;
+  readonly hasAllClaims: boolean;
+}
+
+/** The fields that a conversion replaces. */
+export interface LegacyConversion {
+  readonly projections: readonly Projection[];
+  readonly lastProjection: number;
+  /** Release 7 would start another round of claims if this stayed set. */
+  readonly awaitsMigration: false;
 }
 
 /** Gives an index its first projection. One whose migration had ended keeps answering. */
-export function convertLegacyIndex(term: Pick<Term, "isEmpty">, legacy: LegacyIndex): ShardIndex {
-  const { awaitsMigration: _awaitsMigration, ...index } = legacy;
+export function convertLegacyIndex(term: Term, index: LegacyIndex): LegacyConversion {
   const { spec, filled, round, hasAllClaims } = index;
   const isMigrated = filled !== undefined && covers(filled, spec) &&
     legacyMarks(index.id).every((it) => term.isEmpty(it));
   const confirmedRound = isMigrated && hasAllClaims ? round : undefined;
   const first = { ...newProjection(1, spec, isMigrated), confirmedRound };
-  return { ...index, projections: needsProjection(spec) ? [first] : [], lastProjection: 1 };
+  const projections = needsProjection(spec) ? [first] : [];
+  return { projections, lastProjection: 1, awaitsMigration: false };
 }
 
 /** Returns the marks of an index. They must stay until its conversion is stored. */

@@ -177,7 +177,6 @@ class BodyCalls {
   receive(names: readonly string[], options: Options): Promise<unknown> {
     return this.guard("receive", () => {
       check("receive", undefined, "the first argument", names, signalNames);
-      this.#replay.effects.hasReceived = true;
       const { task, received } = this.#awaitSignal("receive", [...names], options);
       return received.then((signal) => signal && this.#received(task, signal as StoredSignal));
     });

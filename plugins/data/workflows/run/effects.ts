@@ -30,8 +30,6 @@ export class Effects {
   readonly turns: TurnEvents[] = [];
   readonly replies: ReplyEffect[] = [];
   readonly cancelled: Task[] = [];
-  /** True once the body has used `run.receive`. */
-  hasReceived = false;
   /** True once it has had two `run.signal` open for different names. */
   hasRacedSignals = false;
   /** The signal of the latest wait that a newer one has replaced. */
