@@ -97,6 +97,26 @@ scenario("a host converts its rows before it serves, through crashes", once, asy
   assert.ok(!sim.logs.some((it) => /damaged/.test(it.message)));
 });
 
+scenario("a host that stops does not wait for its conversion", once, async (sim) => {
+  const { host, file, assertConverted } = await withPlainTable(sim);
+  const { write } = ShardDatabase.prototype;
+  ShardDatabase.prototype.write = async function (batches) {
+    await sim.run(10_000);
+    return await write.call(this, batches);
+  };
+  try {
+    await host.start();
+    await sim.run(5000);
+    assert.doesNotMatch(host.value.health().reasons.join(), /cannot be opened|not converted/);
+    await host.stop();
+  } finally {
+    ShardDatabase.prototype.write = write;
+  }
+  assert.equal(countOf(file(), "rows"), 200);
+  await host.start();
+  await assertConverted();
+});
+
 scenario("a damaged table is salvaged, and the journal restores its shard", once, async (sim) => {
   const { host, file, assertConverted } = await withPlainTable(sim);
   file().exec(`UPDATE rows SET value = x'00' WHERE key = '"77"'`);
