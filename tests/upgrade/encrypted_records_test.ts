@@ -33,7 +33,7 @@ Deno.test("with a key, no stored value is readable in the state folder, seed fil
   ]);
 });
 
-Deno.test("a folder of release 2 is encrypted, gets a new key, and is rolled back", async () => {
+Deno.test("a folder of release 2 is encrypted, gets a new key, and is decrypted again", async () => {
   await using folder = await tempFolder();
   const { path } = folder;
   await unpackFixture(2, "encrypted", path);
@@ -41,16 +41,15 @@ Deno.test("a folder of release 2 is encrypted, gets a new key, and is rolled bac
   for (const kind of [".journal", ".snapshot", "/spores", "seed.json", ".1", ".at-a"]) {
     assert(plain.some((it) => it.endsWith(kind)), `${kind} in ${plain}`);
   }
-  const open = async (runtime: Runtime, options: { env: Record<string, string> }) => {
-    const child = await runtime.run("open_records.ts", [path], options);
+  const open = async (options: { env: Record<string, string> }) => {
+    const child = await Runtime.current.run("open_records.ts", [path], options);
     const { values } = await child.event<{ values: unknown }>("values");
     assert.deepEqual(values, ["one", "two", "green"]);
   };
   for (const keys of [[fixtureKey], [newKey, fixtureKey], [newKey]]) {
-    await open(Runtime.current, withKeys(...keys));
+    await open(withKeys(...keys));
     assert.deepEqual(await readableFiles(path), ["coordination.backup"]);
   }
-  await open(Runtime.current, secretsOnly);
-  await using release = await Runtime.of(2);
-  await open(release, { env: { MYCNET_STATE_KEY: newKey } });
+  await open(secretsOnly);
+  assert((await readableFiles(path)).some((it) => it.endsWith("/spores")));
 });

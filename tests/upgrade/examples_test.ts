@@ -59,8 +59,7 @@ async function unpackProject(release: Release): Promise<TempFolder> {
   await unpackInto(folder.path, release, "examples", "deno.json");
   const read = (path: string) => JSON.parse(Deno.readTextFileSync(`${path}deno.json`));
   const { permissions, unstable } = read(`${folder.path}/`);
-  const { zod, hono, jose } = read(rootPath).imports;
-  const imports: Record<string, string> = { zod, hono, jose };
+  const imports: Record<string, string> = read(rootPath).imports;
   for (const member of [rootPath, `${rootPath}client/`, `${rootPath}protocols/`]) {
     const { name, exports } = read(member);
     for (const [entry, file] of Object.entries<string>(exports)) {
@@ -201,6 +200,30 @@ const sixthRelease: Record<string, Scenario> = {
   "presence.ts": prints("ada joins, reading", "ada is typing", "ada has left"),
 };
 
+/** Asserts the last line that an example prints. */
+function endsWith(line: RegExp): Scenario {
+  return async (project, path) => {
+    assert.match((await project.run(project.commands(path)[0])).at(-1)!, line);
+  };
+}
+
+const allOrdersStored = endsWith(/^([1-9]\d+) orders placed, \1 stored$/);
+
+const seventhRelease: Record<string, Scenario> = {
+  ...sixthRelease,
+  "change_feed.ts": endsWith(/cake at 450, tea at 320$/),
+  "conduit/app_test.ts": passes,
+  "memory_region.ts": endsWith(/^seat 5 from ash$/),
+  "minimal_node/main.ts": endsWith(/Add "mycnet.locks": {} to mycnet.plugins/),
+  "nat_relay.ts": endsWith(/^office reads 21 from sensor, via hub$/),
+  "profiles.ts": endsWith(/encryption minimal, compression high, delivery best-effort$/),
+  "resharding.ts": allOrdersStored,
+  "rolling_restart.ts": allOrdersStored,
+  "spore_tiers.ts": endsWith(/oak has received the banner "closed" by gossip$/),
+  "table_queries.ts": endsWith(/^4 of 4: Moss, by Ada$/),
+  "two_networks.ts": endsWith(/^2 orders placed, 2 handled$/),
+};
+
 /** A scenario for every example that documents a command. */
 const scenarios: Record<Release, Record<string, Scenario>> = {
   1: firstRelease,
@@ -209,6 +232,7 @@ const scenarios: Record<Release, Record<string, Scenario>> = {
   4: thirdRelease,
   5: fifthRelease,
   6: sixthRelease,
+  7: seventhRelease,
 };
 
 /** The TypeScript files below a folder, relative to it. */

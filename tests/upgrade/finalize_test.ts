@@ -2,9 +2,10 @@
 import assert from "node:assert/strict";
 import { currentRelease } from "../../plugins/shared/node/release.ts";
 import { TestCluster } from "../harness/cluster.ts";
+import { mycnetAt } from "../harness/cluster_cli.ts";
 import { EtcdServer, etcdTest } from "../harness/etcd.ts";
 import { freePort } from "../harness/ports.ts";
-import { Child, rootPath, startMycnet } from "../harness/processes.ts";
+import { Child, rootPath } from "../harness/processes.ts";
 import { waitFor } from "../harness/wait.ts";
 import { previousRelease, type Release } from "./releases.ts";
 import { Runtime } from "./runtimes.ts";
@@ -50,12 +51,9 @@ class Nodes implements AsyncDisposable {
 
   /** Runs the current command line against a node, and returns all that it printed. */
   async mycnet(id: string, line: string, code = 0): Promise<string> {
-    const where = ["--state-dir", this.#cluster.stateDir, "--node", id];
-    await using child = startMycnet([...line.split(" "), ...where]);
-    const status = await child.ended();
-    const text = [...child.stdout, ...child.stderr].join("\n");
-    assert.equal(status.code, code, text);
-    return text;
+    const printed = await mycnetAt(this.#cluster, id, ...line.split(" "));
+    assert(printed.startsWith(`${code} `), printed);
+    return printed.slice(2);
   }
 
   async get(id: string, path: string): Promise<string> {
@@ -64,6 +62,10 @@ class Nodes implements AsyncDisposable {
     const headers = { authorization: `Bearer ${read("admin.token")}` };
     const { address } = JSON.parse(read("admin.json"));
     return await (await fetch(`${address}${path}`, { headers })).text();
+  }
+
+  async format(id: string): Promise<number> {
+    return JSON.parse(await this.get(id, "/api/v1/upgrade")).format;
   }
 
   async awaitLog(id: string, pattern: RegExp): Promise<void> {
@@ -188,7 +190,7 @@ Deno.test("an upgrade shows each node's release, and finalizing shuts older host
   await nodes.call("c");
 });
 
-Deno.test("a stopped cluster of release 3 is upgraded, and finalizes once", async () => {
+Deno.test("a stopped cluster of release 3 that has lost a host opens, and finalizes once", async () => {
   await using third = await Runtime.of(3);
   await using cluster = await fullNodes([..."abc"], () => ({}));
   await using nodes = new Nodes(cluster);
@@ -196,13 +198,59 @@ Deno.test("a stopped cluster of release 3 is upgraded, and finalizes once", asyn
   await nodes.awaitMembers("a", "abc");
   await nodes.awaitCopies("a", "abc");
   await nodes.call("a");
-  await Promise.all([..."abc"].map((id) => nodes.stop(id)));
-  await Promise.all([..."abc"].map((id) => nodes.start(id, Runtime.current)));
-  await nodes.call("c");
-  await nodes.awaitCopies("a", "abc");
-  assert.match(await nodes.mycnet("a", "upgrade"), /still has the formats of release 3/);
-  assert.match(await nodes.mycnet("a", "upgrade finalize"), finalized);
+  await nodes.stop("c");
+  await nodes.call("a"); // So that every shard has left it behind.
+  await Promise.all([..."ab"].map((id) => nodes.stop(id)));
+  await Promise.all([..."ab"].map((id) => nodes.start(id, Runtime.current)));
   await nodes.call("b");
+  assert.equal(await nodes.format("a"), previousRelease);
+
+  await nodes.start("c", Runtime.current);
+  await nodes.awaitCopies("a", "abc");
+  assert.match(await nodes.mycnet("a", "upgrade finalize"), finalized);
+  await nodes.call("c");
+});
+
+Deno.test("a rolling restart upgrades a worker that hosts shards at format 3", async () => {
+  await using old = await Runtime.of(previousRelease);
+  await using cluster = await TestCluster.create([
+    { id: "a", type: "sclerotia" },
+    { id: "w", type: "rhizomorph" },
+  ]);
+  for (const id of "aw") {
+    await cluster.declare(id, ["a"], {
+      node: { supervised: true },
+      plugins: { greeter: undefined },
+    });
+  }
+  await old.run("forget_format.ts", [cluster.configPath("a")]);
+  await using nodes = new Nodes(cluster);
+  await Promise.all([..."aw"].map((id) => nodes.start(id, old)));
+  await nodes.awaitCopies("a", "aw");
+  await nodes.call("w");
+  assert.equal(await nodes.format("a"), 3);
+
+  await Promise.all([
+    nodes.mycnet("a", "rolling-restart --only w --delay 0s"),
+    nodes.supervise("w", Runtime.current),
+  ]);
+  assert.equal(await nodes.format("a"), previousRelease);
+  await nodes.call("w");
+});
+
+etcdTest("on etcd, a worker raises the format without a full node", async (version) => {
+  await using old = await Runtime.of(previousRelease);
+  await using etcd = await EtcdServer.start({ version });
+  await using cluster = await TestCluster.create([{ id: "w", type: "rhizomorph" }]);
+  const engine = { "raft": false, "etcd-coordination": { endpoints: [etcd.endpoint] } };
+  await cluster.declare("w", [], { plugins: { greeter: undefined, ...engine } });
+  await old.run("forget_format.ts", [cluster.configPath("w")]);
+  await using nodes = new Nodes(cluster);
+  await nodes.start("w", old);
+  await nodes.call("w");
+  await nodes.start("w", Runtime.current);
+  await nodes.call("w");
+  assert.equal(await nodes.format("w"), previousRelease);
 });
 
 etcdTest(

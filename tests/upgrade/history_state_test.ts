@@ -12,12 +12,12 @@ const expected = {
   ends: [1, 2],
 };
 
-async function assertOpens(runtime: Runtime, variant: Variant, folder: string): Promise<void> {
+/** Returns the number of undone deletions whose timers were not recorded. */
+async function assertOpens(runtime: Runtime, variant: Variant, folder: string): Promise<unknown> {
   const child = await runtime.run("read_history.ts", [folder], optionsFor(variant));
   const { contents, unknownTimers } = await child.event("contents");
   assert.deepEqual(contents, expected);
-  // Each of these deletions was made at format 6.
-  if (runtime === Runtime.current) assert.equal(unknownTimers, 1);
+  return unknownTimers ?? 0;
 }
 
 for (const release of releases.filter(hasHistory)) {
@@ -25,7 +25,8 @@ for (const release of releases.filter(hasHistory)) {
     Deno.test(`the ${variant} history and saved region of release ${release} open`, async () => {
       await using folder = await tempFolder();
       await unpackFixture(release, variant, folder.path, "history");
-      await assertOpens(Runtime.current, variant, folder.path);
+      const unknownTimers = await assertOpens(Runtime.current, variant, folder.path);
+      assert.equal(unknownTimers, release === 6 ? 1 : 0);
     });
   }
 }

@@ -25,7 +25,6 @@ for (const release of releases.filter(hasIndexes)) {
       await assertOpens(Runtime.current, variant, folder.path);
 
       await using target = await tempFolder();
-      await Runtime.current.run("bootstrap.ts", [target.path], optionsFor(variant));
       await assertOpens(Runtime.current, variant, target.path, `${folder.path}/indexes.backup`);
     });
   }
@@ -39,15 +38,19 @@ Deno.test("new indexes answer after a rollback", async () => {
   await assertOpens(previous, "plain", folder.path);
 });
 
-Deno.test("an index that release 5 left half migrated answers once finalized", async () => {
+Deno.test("an index that release 5 left half migrated answers", async () => {
   await using folder = await tempFolder();
   await using fifth = await Runtime.of(5);
   await unpackFixture(5, "plain", folder.path, "indexes");
-  const run = async (runtime: Runtime, step: string) => {
-    const child = await runtime.run("migrate_indexes.ts", [folder.path, step], optionsFor("plain"));
+  const run = async (runtime: Runtime, timeout: string) => {
+    const child = await runtime.run(
+      "migrate_indexes.ts",
+      [folder.path, timeout],
+      optionsFor("plain"),
+    );
     return await child.event<{ team: unknown; email: unknown }>("answers");
   };
-  assert.equal((await run(fifth, "stay")).team, "unavailable");
-  const { team, email } = await run(Runtime.current, "finalize");
+  assert.equal((await run(fifth, "1s")).team, "unavailable");
+  const { team, email } = await run(Runtime.current, "60s");
   assert.deepEqual([team, email], [["cleo", "ada"], "unique_violation"]);
 });

@@ -3,7 +3,6 @@ import { Buffer } from "node:buffer";
 import { basename, join } from "node:path";
 import { DatabaseSync } from "node:sqlite";
 import { decode } from "@mycnet/protocols/codec";
-import { joinedMark } from "../../plugins/cluster/coordination/raft/repair.ts";
 import { decodeGroup } from "../../plugins/shared/journal/group.ts";
 import { stateFiles } from "./state_fixtures.ts";
 
@@ -69,8 +68,7 @@ function fileLayout(path: string): unknown {
 export async function folderLayout(folder: string): Promise<Record<string, unknown>> {
   const layouts: Record<string, unknown> = {};
   for (const name of await stateFiles(folder)) {
-    // Earlier releases ignore these.
-    if (basename(name) === joinedMark || /\.(last|times)$/.test(name)) continue;
+    if (/\.(last|times)$/.test(name)) continue; // Whether these exist depends on timing.
     layouts[name.replace(/\d{8}/, "N")] ??= fileLayout(join(folder, name));
   }
   return layouts;

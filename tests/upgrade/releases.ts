@@ -34,6 +34,11 @@ export function hasHistory(release: Release): boolean {
   return release >= 6;
 }
 
+/** Whether a release has tables, resharding, and regions and guests that outlive a stop. */
+export function hasTables(release: Release): boolean {
+  return release >= 7;
+}
+
 /** Looks up a release's commit in the table of docs/operations/upgrading.md. */
 function commitOf(release: Release): string {
   const page = Deno.readTextFileSync(`${rootPath}docs/operations/upgrading.md`);

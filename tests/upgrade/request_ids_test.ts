@@ -1,4 +1,4 @@
-// Request ids with a node of the previous release, which neither logs nor stores them.
+// Request ids with a node of the previous release.
 import assert from "node:assert/strict";
 import { TestCluster } from "../harness/cluster.ts";
 import { mycnetAt } from "../harness/cluster_cli.ts";

@@ -1,8 +1,10 @@
 // Three processes of the previous release are upgraded one by one under load, and then rolled back.
 import assert from "node:assert/strict";
+import { baseFormat } from "../../plugins/shared/node/cluster_format.ts";
 import { TestCluster } from "../harness/cluster.ts";
+import { mycnetAt } from "../harness/cluster_cli.ts";
 import { freePort } from "../harness/ports.ts";
-import { type Child, startMycnet } from "../harness/processes.ts";
+import type { Child } from "../harness/processes.ts";
 import type { Check, LoadEvent, NodeRole } from "./programs/loaded_node.ts";
 import { previousRelease } from "./releases.ts";
 import { Runtime } from "./runtimes.ts";
@@ -12,13 +14,15 @@ const ids = ["a", "b", "c"] as const;
 /** The running processes of a cluster, and the logs of all that ever ran. */
 class LoadedCluster implements AsyncDisposable {
   readonly #cluster: TestCluster;
+  readonly #hasWork: boolean;
   readonly #stack = new AsyncDisposableStack();
   readonly #running = new Map<string, { readonly label: string; readonly child: Child }>();
   readonly #labels: string[] = [];
   #step = 0;
   #manualRuns = 0;
 
-  constructor(cluster: TestCluster) {
+  constructor(cluster: TestCluster, hasWork: boolean) {
+    this.#hasWork = hasWork;
     this.#cluster = cluster;
   }
 
@@ -28,7 +32,8 @@ class LoadedCluster implements AsyncDisposable {
     if (old !== undefined) assert((await old.stop()).success, old.stderr.join("\n"));
     const label = `${id}.${this.#labels.length}`;
     const { folder } = this.#cluster;
-    const role: NodeRole = { config: this.#cluster.configPath(id), folder, label };
+    const config = this.#cluster.configPath(id);
+    const role: NodeRole = { config, folder, label, hasWork: this.#hasWork };
     const child = this.#stack.use(runtime.start("loaded_node.ts", [JSON.stringify(role)]));
     this.#labels.push(label);
     this.#running.set(id, { label, child });
@@ -44,12 +49,15 @@ class LoadedCluster implements AsyncDisposable {
 
   /** Uses the commands that write to the cluster. The next check reads their results on every node. */
   async useCommands(id: string): Promise<void> {
-    const where = ["--state-dir", this.#cluster.stateDir, "--node", id];
     const count = `${++this.#manualRuns}`;
     for (const args of [["cron", "run", "manual"], ["store", "set", "counters", "manual", count]]) {
-      await using command = startMycnet([...args, ...where]);
-      assert((await command.ended()).success, command.stderr.join("\n"));
+      assert.match(await mycnetAt(this.#cluster, id, ...args), /^0 /);
     }
+  }
+
+  /** Returns the cluster's format. */
+  async format(): Promise<number> {
+    return JSON.parse((await mycnetAt(this.#cluster, "a", "upgrade", "--json")).slice(2)).format;
   }
 
   /** Ends the load, and waits until all messages have been acknowledged. */
@@ -79,7 +87,8 @@ class LoadedCluster implements AsyncDisposable {
   }
 }
 
-Deno.test("a rolling upgrade and a rollback under load fail no call and lose no write", async () => {
+async function upgradeAndRollBack(format: number): Promise<void> {
+  const hasWork = format > baseFormat;
   await using previous = await Runtime.of(previousRelease);
   await using folder = await TestCluster.create(ids.map((id) => ({ id, type: "sclerotia" })));
   const join = ids.map(() => `127.0.0.1:${freePort()}`);
@@ -87,9 +96,11 @@ Deno.test("a rolling upgrade and a rollback under load fail no call and lose no 
     const swim = { bindAddress: join[at], join };
     await folder.declare(id, ids, { plugins: { swim, replication: {}, greeter: undefined } });
   }
-  await using cluster = new LoadedCluster(folder);
+  if (format === baseFormat) await previous.run("forget_format.ts", [folder.configPath("a")]);
+  await using cluster = new LoadedCluster(folder, hasWork);
   for (const id of ids) await cluster.start(id, previous);
   await cluster.check();
+  assert.equal(await cluster.format(), format);
 
   await cluster.start("a", Runtime.current);
   await cluster.check();
@@ -102,6 +113,7 @@ Deno.test("a rolling upgrade and a rollback under load fail no call and lose no 
     await cluster.start(id, previous);
     await cluster.check();
   }
+  assert.equal(await cluster.format(), previousRelease);
   await cluster.finish();
 
   assert.deepEqual(cluster.values("failed"), []);
@@ -111,8 +123,14 @@ Deno.test("a rolling upgrade and a rollback under load fail no call and lose no 
     const values = cluster.values(kind).map(Number).sort((a, b) => a - b);
     assert.deepEqual(values, values.map((_, at) => at + 1), kind);
   }
-  assert(cluster.values("run").length > 0);
+  assert.equal(cluster.values("run").length > 0, hasWork);
   const runs = cluster.values("cron");
   assert(runs.length > 0);
   assert.equal(new Set(runs).size, runs.length, "a scheduled time ran twice");
-});
+}
+
+for (const format of [baseFormat, previousRelease]) {
+  const name =
+    `a rolling upgrade from format ${format} and a rollback fail no call and lose no write`;
+  Deno.test(name, () => upgradeAndRollBack(format));
+}

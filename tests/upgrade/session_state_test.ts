@@ -25,17 +25,26 @@ for (const release of releases.filter(hasSessions)) {
       await unpackFixture(release, variant, folder.path, "sessions");
       assert.deepEqual(await contentsOf(Runtime.current, folder.path, variant), expected);
     });
-
-    Deno.test(`new ${variant} sessions survive a rollback to release ${release} and a second upgrade`, async () => {
-      await using folder = await tempFolder();
-      await using previous = await Runtime.of(release);
-      await previous.run("bootstrap.ts", [folder.path], optionsFor(variant)); // So it is not finalized.
-      await Runtime.current.run("write_sessions.ts", [folder.path], optionsFor(variant));
-      assert.deepEqual(await contentsOf(previous, folder.path, variant), expected);
-      assert.deepEqual(await contentsOf(Runtime.current, folder.path, variant), recovered);
-    });
   }
 }
+
+Deno.test("new sessions survive a rollback and a second upgrade", async () => {
+  await using folder = await tempFolder();
+  await using previous = await Runtime.of(previousRelease);
+  const variant = "encrypted";
+  await previous.run("bootstrap.ts", [folder.path], optionsFor(variant)); // So it is not finalized.
+  await Runtime.current.run("write_sessions.ts", [folder.path], optionsFor(variant));
+  assert.deepEqual(await contentsOf(previous, folder.path, variant), expected);
+  assert.deepEqual(await contentsOf(Runtime.current, folder.path, variant), recovered);
+});
+
+Deno.test("the previous release opens sessions that the current code has converted", async () => {
+  await using folder = await tempFolder();
+  await using previous = await Runtime.of(previousRelease);
+  await unpackFixture(3, "plain", folder.path, "sessions");
+  assert.deepEqual(await contentsOf(Runtime.current, folder.path, "plain"), expected);
+  assert.deepEqual(await contentsOf(previous, folder.path, "plain"), recovered);
+});
 
 // A node replays its journals before it learns the cluster's format.
 Deno.test("the previous release refuses the shard journals of a finalized cluster", async () => {

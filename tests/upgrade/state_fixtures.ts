@@ -14,6 +14,7 @@ import {
   hasHistory,
   hasIndexes,
   hasSessions,
+  hasTables,
   hasWork,
   type Release,
   releases,
@@ -24,7 +25,7 @@ import { Runtime } from "./runtimes.ts";
 export type Variant = "plain" | "encrypted";
 
 /** What a fixture holds. The program `write_<contents>.ts` writes it. */
-type Contents = "state" | "sessions" | "work" | "indexes" | "history";
+type Contents = "state" | "sessions" | "work" | "indexes" | "history" | "tables";
 
 /** The files of a fixture by their relative paths: an octal mode, and gzip in base64. */
 type Archive = Record<string, { readonly mode: string; readonly gzip: string }>;
@@ -105,4 +106,5 @@ if (import.meta.main) {
   if (hasWork(release)) await record(release, "work");
   if (hasIndexes(release)) await record(release, "indexes");
   if (hasHistory(release)) await record(release, "history");
+  if (hasTables(release)) await record(release, "tables");
 }

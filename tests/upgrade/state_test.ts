@@ -4,7 +4,7 @@ import { cp } from "node:fs/promises";
 import { formatVersions } from "../../plugins/shared/storage/formats.ts";
 import { rootPath, tempFolder } from "../harness/processes.ts";
 import { databaseLayout, folderLayout } from "./layout.ts";
-import { releases } from "./releases.ts";
+import { previousRelease, releases } from "./releases.ts";
 import { Runtime } from "./runtimes.ts";
 import { optionsFor, unpackFixture, type Variant, variantsOf } from "./state_fixtures.ts";
 
@@ -43,22 +43,16 @@ for (const release of releases) {
   }
 }
 
-const rollbacks = releases.slice(1)
-  .flatMap((release) => variantsOf(release).map((variant) => ({ release, variant })));
-
-for (const { release, variant } of rollbacks) {
-  Deno.test(`a new ${variant} state folder has the formats of release ${release}, which opens it`, async () => {
+for (const variant of variantsOf(previousRelease)) {
+  Deno.test(`a new ${variant} state folder has the formats of the previous release, which opens it`, async () => {
     await using folder = await tempFolder();
     const [before, now] = [`${folder.path}/before`, `${folder.path}/now`];
-    await unpackFixture(release, variant, before);
+    await unpackFixture(previousRelease, variant, before);
     await Deno.mkdir(now);
-    // Release 2 cannot read encrypted Raft files and spores.
-    const secretsOnly = release === 2 && { MYCNET_STATE_SECRETS_ONLY: "1" };
-    const env = { ...optionsFor(variant).env, ...secretsOnly };
-    await Runtime.current.run("write_state.ts", [now, `${release}`], { env });
+    await Runtime.current.run("write_state.ts", [now, `${previousRelease}`], optionsFor(variant));
     // If this fails, a format has changed: see "Changing a format" in CONTRIBUTING.md.
     assert.deepEqual(await folderLayout(now), await folderLayout(before));
-    await using previous = await Runtime.of(release);
+    await using previous = await Runtime.of(previousRelease);
     assert.deepEqual(await contentsOf(previous, now, variant), allContents);
   });
 }

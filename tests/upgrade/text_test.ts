@@ -1,11 +1,11 @@
-// Release 4 changes some strings. What it stored stays reachable, and it reads what is stored now.
+// Release 4 changes some strings. What it stored stays reachable.
 import assert from "node:assert/strict";
 import { tempFolder } from "../harness/processes.ts";
 import { Runtime } from "./runtimes.ts";
 
 const long = "x".repeat(210);
 
-Deno.test("keys that release 4 changed reach its data, also after a rollback", async () => {
+Deno.test("keys that release 4 changed reach its data", async () => {
   await using folder = await tempFolder();
   await using old = await Runtime.of(4);
   const run = async (runtime: Runtime, writer: string) => {
@@ -18,8 +18,4 @@ Deno.test("keys that release 4 changed reach its data, also after a rollback", a
   const upgraded = await run(Runtime.current, "current");
   assert.deepEqual(upgraded.writers, ["old"]);
   assert.deepEqual(upgraded.values, [`\ufeff${long}`, `${long}\ufffd`, "\ufffd"]);
-
-  const rolledBack = await run(old, "rolled back");
-  assert.deepEqual(rolledBack.writers, ["old"]);
-  assert.deepEqual(rolledBack.values, [long, `${long}\ufffd`, "\ud83d"]);
 });

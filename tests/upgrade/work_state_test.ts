@@ -50,7 +50,6 @@ async function assertOpens(runtime: Runtime, variant: Variant, ...args: string[]
 /** Restores a folder's backup into a new cluster. */
 async function assertRestores(runtime: Runtime, variant: Variant, folder: string): Promise<void> {
   await using target = await tempFolder();
-  await runtime.run("bootstrap.ts", [target.path], optionsFor(variant));
   await assertOpens(runtime, variant, target.path, `${folder}/work.backup`);
 }
 

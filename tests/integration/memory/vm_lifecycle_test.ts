@@ -3,38 +3,14 @@ import assert from "node:assert/strict";
 import { ask } from "../../harness/cluster.ts";
 import { tempFolder } from "../../harness/processes.ts";
 import { waitFor } from "../../harness/wait.ts";
+import { boots, writeImage } from "./one_sector_guest.ts";
 import { guestTest, guestWait, Lab, step } from "./vm_fixture.ts";
 
 const ids = ["a", "b", "c"];
 const diskBytes = 512 * 2 ** 20;
-/** Counts its boots on its disk, prints that digit, and then a dot for each timer tick. */
-const guestCode = [
-  "31c0 8ec0 8ed8", // Address memory from zero.
-  "fe06007d", // Increment byte 256 of this sector.
-  "b80103 bb007c b90100 ba8000 cd13", // Write the sector.
-  "a0007d 0430 baf803 ee", // Print the count.
-  "b02e fb f4 ee ebfc", // Sleep, print a dot, and repeat.
-];
 const usualQemu = 'exec qemu-system-x86_64 "$@"';
 const otherBuild = `${usualQemu} -global virtio-net-pci.vectors=8`;
 const newerQemu = `[ "$1" = -version ] && exec echo 99.1.0; ${usualQemu}`;
-
-async function writeImage(path: string): Promise<void> {
-  const sector = new Uint8Array(512);
-  sector.set(Uint8Array.fromHex(guestCode.join("").replaceAll(" ", "")));
-  sector.set([0x55, 0xaa], 510);
-  await Deno.writeFile(path, sector);
-  await Deno.truncate(path, diskBytes);
-}
-
-/** Waits for new output, and returns the guest's count of its boots. */
-async function boots(lab: Lab): Promise<number> {
-  await lab.status("the guest", (it) => it.guest!.state === "running");
-  const before = await lab.does("console", "web");
-  return parseInt(
-    await waitFor("output", () => lab.does("console", "web"), (it) => it !== before, guestWait),
-  );
-}
 
 async function macAddress(lab: Lab): Promise<string> {
   const { guest } = await lab.status("the guest", Boolean);
@@ -55,7 +31,7 @@ guestTest("a guest outlives changes of its hosts", async (t) => {
     id,
   ) => [id, { vm: { accelerator: "tcg", qemu: `${folder.path}/${id}` } }]);
   await using lab = await Lab.start({ plugins: Object.fromEntries(plugins) });
-  await writeImage(`${folder.path}/guest.raw`);
+  await writeImage(`${folder.path}/guest.raw`, diskBytes);
   await lab.does("run", "web", `--image=${folder.path}/guest.raw`, "--memory=16M", "--backup=b");
   const mac = await macAddress(lab);
 

@@ -1,15 +1,14 @@
 /**
  * Runs state version 2 of the users that write_indexes.ts stored. Its `migrate` fails for one of
- * them. It prints what the indexes answer, after finalizing the upgrade if the second argument says so.
+ * them. It prints what the indexes answer within the time that the second argument names.
  */
 import { z } from "zod";
 import { codeOf, defineSession } from "../../../mod.ts";
-import { upgrade } from "../../../plugins/shared/node/cluster_format.ts";
 import { waitFor } from "../../harness/wait.ts";
 import { setClock, startNode, writtenAt } from "./fixture_node.ts";
 import { user as before } from "./indexes.ts";
 
-const [folder, step] = Deno.args;
+const [folder, timeout] = Deno.args;
 setClock(writtenAt + 3_600_000);
 const profile = z.object({ email: z.string(), team: z.string(), rank: z.int() });
 const user = defineSession("user", {
@@ -31,9 +30,8 @@ await node.host(user, {
   save: (input, { state }) => void Object.assign(state, input),
 }).whenReady();
 await waitFor("the failure", () => node.health().reasons.join(), (it) => /be migrated/.test(it));
-if (step === "finalize") await node.get(upgrade).finalize();
 
-const wait = { timeout: step === "finalize" ? "60s" : "1s" };
+const wait = { timeout };
 const team = await node.sessions(user).index("byTeam", { team: "BLUE" }).page(wait)
   .then(({ items }) => items.map((it) => it.key), codeOf);
 const taken = { email: "ADA@EXAMPLE.COM", team: "RED", rank: 0 };

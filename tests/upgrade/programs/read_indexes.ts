@@ -1,6 +1,7 @@
 /**
  * Opens the folder that write_indexes.ts filled, and prints what it holds as one line of JSON. With
- * a backup as the second argument, it restores that first.
+ * a backup as the second argument, it creates a cluster in
+ * the folder instead, and restores that.
  */
 import { backups } from "../../../core/contracts/backups.ts";
 import { codeOf } from "../../../mod.ts";
@@ -9,6 +10,7 @@ import { setClock, startNode, writtenAt } from "./fixture_node.ts";
 import { hostUsers, signup, user } from "./indexes.ts";
 
 const [folder, backup] = Deno.args;
+if (backup !== undefined) await import("./bootstrap.ts");
 setClock(writtenAt + 3_600_000);
 await using node = await startNode(folder, "a");
 await hostUsers(node, "reader");

@@ -1,6 +1,7 @@
 /**
  * Opens the folder that write_work.ts filled, finishes all its jobs and runs, and prints what it
- * found as one line of JSON. With a backup as the second argument, it restores that first.
+ * found as one line of JSON. With a backup as the second argument, it creates a cluster in
+ * the folder instead, and restores that.
  */
 import { backups } from "../../../core/contracts/backups.ts";
 import { account } from "./accounts.ts";
@@ -8,6 +9,7 @@ import { setClock, startNode, writtenAt } from "./fixture_node.ts";
 import { held, hostOrders, jobStates, order, runStates, tasks, workOnJobs } from "./work.ts";
 
 const [folder, backup] = Deno.args;
+if (backup !== undefined) await import("./bootstrap.ts");
 setClock(writtenAt + 3_600_000);
 await using node = await startNode(folder, "a");
 await hostOrders(node, "reader");

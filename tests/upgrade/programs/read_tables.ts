@@ -1,0 +1,50 @@
+/**
+ * Opens the folder that write_tables.ts filled, and prints what it holds as one line of JSON. With a
+ * second argument, it creates a cluster in the folder instead, and restores that backup.
+ */
+import { backups } from "../../../core/contracts/backups.ts";
+import { delivery } from "../../../core/contracts/messenger.ts";
+import { replicationLog } from "../../../core/contracts/replication_log.ts";
+import { codeOf, type Node } from "../../../mod.ts";
+import { waitFor } from "../../harness/wait.ts";
+import { setClock, startNode, writtenAt } from "./fixture_node.ts";
+import { articles, hostTables, hostTally, note, orders } from "./tables.ts";
+
+async function readTables(node: Node): Promise<object> {
+  const table = node.table(articles);
+  const { items } = await table.index("byAuthor", { author: "ada" }).page();
+  const duplicate = { slug: "moss", author: "eve", at: new Date(0) };
+  return {
+    articles: await table.getMany(["1", "2"]),
+    byAuthor: items.map((it) => it.key),
+    duplicate: await table.insert("4", duplicate).catch(codeOf),
+    orders: await node.table(orders).getMany(["acme/1", "acme/2", "acme/3", "globex/4"]),
+    indexedOrders: await node.table(orders).index("byTotal", { total: 3 }).count(),
+  };
+}
+
+/** Reads what a backup does not hold. */
+async function readRest(node: Node): Promise<object> {
+  const received: string[] = [];
+  const { letters } = node.get(delivery).deadLetters(10);
+  node.handle(note, (text) => void received.push(text));
+  await waitFor("the pending messages", () => received.length === 2);
+  await node.get(delivery).retryDead();
+  const tally = await hostTally(node);
+  return {
+    shards: node.get(replicationLog).routes("order").shards,
+    likes: await Array.fromAsync(node.table(articles).history("1"), (it) => it.after?.likes),
+    region: [...tally.bytes.subarray(-3)],
+    deadLetters: letters.map((it) => it.reason),
+    received,
+  };
+}
+
+const [folder, backup] = Deno.args;
+if (backup !== undefined) await import("./bootstrap.ts");
+setClock(writtenAt + 3_600_000);
+await using node = await startNode(folder, "a", { replication: {} });
+await hostTables(node);
+if (backup !== undefined) await node.get(backups).restore(() => [Deno.readFileSync(backup)]);
+const contents = { ...await readTables(node), ...backup === undefined && await readRest(node) };
+console.log(JSON.stringify({ event: "contents", contents }));
