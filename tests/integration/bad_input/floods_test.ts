@@ -1,6 +1,7 @@
 // Peers that were let in and then want too much: of reading, of patience, of streams, of memory.
 // Each loses its stream or its link with a reason, or is merely not heeded; the calls of a friend
 // on the same node are answered all the while.
+// Own process: it measures the memory of the process.
 import assert from "node:assert/strict";
 import { constants, zstdCompressSync } from "node:zlib";
 import { fragmentFlag, writeFragment } from "../../../protocols/frame/fragment.ts";

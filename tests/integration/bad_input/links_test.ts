@@ -1,7 +1,9 @@
 // What a node bears at its port: garbage, lies, silence, floods, and peers that
 // do not read. Each is told why where it can be told, the node goes on, and the
 // link to its friend does not notice.
+// Own process: it measures the memory of the process.
 import assert from "node:assert/strict";
+import { queryObjects } from "node:v8";
 import { headerBytes, messageTypes, writeHeader } from "@mycnet/protocols/frame";
 import { clusterTest } from "../../harness/leaks.ts";
 import { patienceMs } from "../../harness/wait.ts";
@@ -33,6 +35,13 @@ function garbage(length: number, seed: number): Uint8Array<ArrayBuffer> {
     state = Math.imul(state, 1664525) + 1013904223 | 0;
     return state >>> 24;
   });
+}
+
+/** The bytes that are left after a collection. Resident memory would depend on when one happens. */
+function heldBytes(): number {
+  queryObjects(Stranger, { format: "count" }); // It collects first, and needs no flag.
+  const { heapUsed, external } = Deno.memoryUsage();
+  return heapUsed + external;
 }
 
 const hello = messageTypes["link.hello"];
@@ -291,12 +300,12 @@ clusterTest("thousands of strangers with nonsense leave nothing behind", async (
     await stranger.ended();
   };
   await attack(1);
-  const before = Deno.memoryUsage().rss;
+  const before = heldBytes();
   for (let seed = 0; seed < 2000; seed += 8) {
     await Promise.all(Array.from({ length: 8 }, (_, at) => attack(seed + at)));
   }
-  const grownBy = Deno.memoryUsage().rss - before;
-  assert.ok(grownBy < 128 * 1024 * 1024, `memory grew by ${grownBy} bytes`);
+  const grownBy = heldBytes() - before;
+  assert.ok(grownBy < 32 * 1024 * 1024, `memory grew by ${grownBy} bytes`);
   assert.equal(target.node.metrics().communication.active_connections, 1);
   await target.assertUnharmed();
 });
