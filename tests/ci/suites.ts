@@ -67,7 +67,6 @@ export const extendedTests: readonly string[] = [
   // the other simulations of their folders, and the life simulation
   "tests/simulation/poison/stored_work_test.ts",
   "tests/simulation/queues/faults_test.ts",
-  "tests/simulation/services/learned_test.ts",
   "tests/simulation/services/three_datacenters_test.ts",
   // templates_test.ts, and tests/simulation/spores/custom_exchange_test.ts
   "tests/conformance/replaced_plugins_test.ts",

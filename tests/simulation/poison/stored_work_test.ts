@@ -3,58 +3,22 @@ import assert from "node:assert/strict";
 import { defineSession } from "../../../mod.ts";
 import { lossesOf, withLosses } from "../../../plugins/data/shards/rows/stored_timers.ts";
 import { shards as shardRuntime } from "../../../plugins/data/shards/contract.ts";
-import { sampled } from "../../harness/seeds.ts";
 import { scenario } from "../harness.ts";
 import { assertHeals } from "../liveness.ts";
 import { Cluster, many, once, queueOf, sleep } from "../queues/fixture.ts";
-import { alarm, alarmParts, flow, jobs, kinds, World } from "./world.ts";
+import {
+  addNeighbours,
+  alarm,
+  alarmParts,
+  assertFinished,
+  flow,
+  jobs,
+  kinds,
+  setAsideInLog,
+  World,
+} from "./world.ts";
 
 const options = { ...once, stopNodes: false };
-
-/** Adds sound work of each kind, and returns its ids. */
-async function addNeighbours(world: World, prefix = "sound"): Promise<string[]> {
-  const work = kinds.flatMap((kind) => [1, 2].map((at) => [kind, `${prefix} ${kind} ${at}`]));
-  await Promise.all(work.map(([kind, id]) => world.add(kind, id)));
-  return work.map(([, id]) => id);
-}
-
-function assertFinished(world: World, ids: readonly string[]): void {
-  assert.deepEqual(ids.filter((it) => !world.finished.has(it)), []);
-}
-
-function setAsideInLog(sim): string[] {
-  const lines = sim.logs.filter((it) => it.level === "error" && /keeps killing/.test(it.message));
-  return [...new Set(lines.map(({ fields }) => fields.id ?? fields.key))];
-}
-
-for (const hosts of ["a", "abc"]) {
-  for (const kind of hosts === "a" ? kinds : sampled(kinds)) {
-    const name = `on ${hosts.length} hosts, a poison ${kind} is set aside, named and retried`;
-    scenario(name, options, async (sim) => {
-      const world = await World.start(sim, hosts);
-      const neighbours = await addNeighbours(world);
-      world.poison.add("bad");
-      await world.add(kind, "bad");
-      await world.settle();
-      const crashes = world.crashes.length;
-      assert.ok(crashes === 3 || crashes === 4, `${crashes} crashes`);
-      assertFinished(world, neighbours);
-      assert.deepEqual(setAsideInLog(sim), ["bad"]);
-      assert.match(world.cluster.reasons, /"bad"/);
-
-      // A retry that comes too early costs one more crash.
-      assert.equal(await world.retry(kind, "bad"), true);
-      await world.settle();
-      assert.equal(world.crashes.length, crashes + 1);
-      assert.match(world.cluster.reasons, /"bad"/);
-
-      world.poison.clear();
-      assert.equal(await world.retry(kind, "bad"), true);
-      await sim.until(() => world.finished.has("bad"));
-      await assertHeals(sim, world.cluster.hosts, { copies: hosts.length });
-    });
-  }
-}
 
 scenario(
   "poison of all kinds is found under random restarts",

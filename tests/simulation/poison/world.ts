@@ -1,4 +1,5 @@
 // A cluster whose nodes run every kind of stored work, and a supervisor that restarts them.
+import assert from "node:assert/strict";
 import { z } from "zod";
 import { defineSession, type Node } from "../../../mod.ts";
 import { shards as shardRuntime } from "../../../plugins/data/shards/contract.ts";
@@ -124,4 +125,20 @@ export class World {
           this.poison.has(run.id) ? this.#die(node, run.id) : void this.finished.add(run.id),
       }));
   }
+}
+
+/** Adds sound work of each kind, and returns its ids. */
+export async function addNeighbours(world: World, prefix = "sound"): Promise<string[]> {
+  const work = kinds.flatMap((kind) => [1, 2].map((at) => [kind, `${prefix} ${kind} ${at}`]));
+  await Promise.all(work.map(([kind, id]) => world.add(kind, id)));
+  return work.map(([, id]) => id);
+}
+
+export function assertFinished(world: World, ids: readonly string[]): void {
+  assert.deepEqual(ids.filter((it) => !world.finished.has(it)), []);
+}
+
+export function setAsideInLog(sim): string[] {
+  const lines = sim.logs.filter((it) => it.level === "error" && /keeps killing/.test(it.message));
+  return [...new Set(lines.map(({ fields }) => fields.id ?? fields.key))];
 }

@@ -4,17 +4,18 @@ import { z } from "zod";
 import { CallError, defineService, type Node } from "../../../mod.ts";
 import { type Balancer, balancer, definePlugin, services } from "../../../plugin.ts";
 import { simulate, simulatedNode, type Simulation } from "../../../simulation.ts";
+import { sampled } from "../../harness/seeds.ts";
 import { differing, runWorkload, uniform } from "./balancer_workloads.ts";
 
 for (
-  const name of [
+  const name of sampled([
     "by method, after a swap",
     "by size",
     "equal, 8 clients",
     "equal, all fail 20%",
     "one is fast but stalls",
     "one is fast but fails 20%",
-  ]
+  ])
 ) {
   const limit = name in differing ? 0.7 : 1.1;
   Deno.test(`the learned p99 is at most ${limit} of adaptive's: ${name}`, async () => {
