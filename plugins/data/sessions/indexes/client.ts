@@ -114,9 +114,17 @@ export class IndexClient {
   readonly #dependencies: IndexClientDependencies;
   readonly #pages = new PageReader();
   readonly #live = new Map<string, LiveQueries>();
+  /**
+   * Ends each watch when the node stops. They share one abort listener, since adding a listener
+   * takes time in proportion to those that a signal has.
+   */
+  readonly #watchStops = new Set<() => void>();
 
   constructor(dependencies: IndexClientDependencies) {
     this.#dependencies = dependencies;
+    onAbort(dependencies.signal, () => {
+      for (const stop of this.#watchStops) stop();
+    });
   }
 
   /** See `IndexedSessions.index`. */
@@ -214,7 +222,6 @@ export class IndexClient {
     { timeout, signal, fields }: SessionQueryOptions & Chosen,
   ): AsyncIterableIterator<SessionEntry<unknown>[]> {
     const timeoutMs = parseDuration(timeout ?? defaultTimeoutMs);
-    const { signal: stopped } = this.#dependencies;
     const ended = new AbortController();
     const pages = this.#follow(definition.name, input, timeoutMs, ended.signal);
     const listeners = new DisposableStack();
@@ -226,7 +233,9 @@ export class IndexClient {
     const listen = (): void => {
       const call = listeners.use(callCancellation(this.#dependencies.host)).signal;
       listeners.use(onAbort(call, () => end(abortedError(call))));
-      listeners.use(onAbort(stopped, () => end(stopping())));
+      const stop = (): void => void end(stopping());
+      this.#watchStops.add(stop);
+      listeners.defer(() => void this.#watchStops.delete(stop));
       if (signal !== undefined) listeners.use(onAbort(signal, () => end(abortedError(signal))));
     };
     let hasStarted = false;
