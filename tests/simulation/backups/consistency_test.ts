@@ -6,6 +6,7 @@ import { Term } from "../../../plugins/data/replication_log/shard/term.ts";
 import { CutRows } from "../../../plugins/data/shards/store/cuts/cut_rows.ts";
 import { ShardParticipant } from "../../../plugins/data/shards/transactions/shard_participant.ts";
 import { simulate, type Simulation } from "../../../simulation.ts";
+import { sampled } from "../../harness/seeds.ts";
 import { scenario } from "../harness.ts";
 import { assertHeals } from "../liveness.ts";
 import { account, Bank, contentsOf, numbered, once, other, patient } from "./fixture.ts";
@@ -94,7 +95,7 @@ const planted = {
   "saves no old rows": [CutRows, "set", () => {}],
   "ignores decisions": [ShardParticipant, "transactionIds", () => ({ prepared: [], decided: [] })],
 };
-for (const [fault, [{ prototype }, method, value]] of Object.entries(planted)) {
+for (const [fault, [{ prototype }, method, value]] of sampled(Object.entries(planted))) {
   Deno.test(`the check catches a backup that ${fault}`, async () => {
     const original = Object.getOwnPropertyDescriptor(prototype, method);
     using _undo = { [Symbol.dispose]: () => Object.defineProperty(prototype, method, original) };

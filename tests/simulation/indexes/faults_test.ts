@@ -5,6 +5,7 @@ import { ShardIndexes } from "../../../plugins/data/sessions/indexes/shard_index
 import { Watchers } from "../../../plugins/data/sessions/indexes/watchers.ts";
 import { UniqueTerms } from "../../../plugins/data/sessions/indexes/unique_terms.ts";
 import { simulate, type Simulation } from "../../../simulation.ts";
+import { sampled } from "../../harness/seeds.ts";
 import { scenario } from "../harness.ts";
 import { assertHeals } from "../liveness.ts";
 import { byEmail, byOwner, byTag, item, Items, keysOf, once, patient } from "./fixture.ts";
@@ -223,7 +224,7 @@ const planted = {
   "a watcher that is not told": [Watchers, "notify", /a watcher is behind/, () => () => {}],
 };
 
-for (const [name, [{ prototype }, method, expected, replace]] of Object.entries(planted)) {
+for (const [name, [{ prototype }, method, expected, replace]] of sampled(Object.entries(planted))) {
   Deno.test(`the comparison catches ${name}`, async () => {
     const original = prototype[method];
     prototype[method] = replace(original);

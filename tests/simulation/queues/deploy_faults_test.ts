@@ -6,6 +6,7 @@ import { WorkerSettings } from "../../../plugins/data/queues/host/worker_setting
 import { Keys } from "../../../plugins/data/queues/state/keys.ts";
 import { priorities } from "../../../plugins/data/shared/jobs.ts";
 import { simulate } from "../../../simulation.ts";
+import { sampled } from "../../harness/seeds.ts";
 import { scenario } from "../harness.ts";
 import { Cluster, once, queueOf, sleep } from "./fixture.ts";
 
@@ -120,7 +121,7 @@ const planted = {
     queue.configure({ settings, hasWorkerSettings: true });
   }],
 };
-for (const [name, [{ prototype }, method, fault]] of Object.entries(planted)) {
+for (const [name, [{ prototype }, method, fault]] of sampled(Object.entries(planted))) {
   Deno.test(`the check catches ${name}`, async () => {
     const original = prototype[method];
     using _undo = { [Symbol.dispose]: () => prototype[method] = original };

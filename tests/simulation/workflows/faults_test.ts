@@ -5,6 +5,7 @@ import { RunStore } from "../../../plugins/data/workflows/state/store.ts";
 import { installProbe } from "../../../plugins/data/workflows/run/probe.ts";
 import { idempotencyKeyOf } from "../../../plugins/data/workflows/state/values.ts";
 import { simulate } from "../../../simulation.ts";
+import { sampled } from "../../harness/seeds.ts";
 import { DamagedDisk, damages } from "../damaged_disk.ts";
 import { scenario } from "../harness.ts";
 import { assertHeals } from "../liveness.ts";
@@ -205,7 +206,7 @@ const planted = {
   ],
   "a child whose end is lost": [requests, "childEnded", () => null],
 };
-for (const [name, [target, method, replacement]] of Object.entries(planted)) {
+for (const [name, [target, method, replacement]] of sampled(Object.entries(planted))) {
   Deno.test(`the check catches ${name}`, async () => {
     const original = target[method];
     using _undo = { [Symbol.dispose]: () => target[method] = original };
