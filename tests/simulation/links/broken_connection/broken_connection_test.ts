@@ -9,8 +9,7 @@ import { Conversation } from "./workload.ts";
 import { Lives } from "./test_node.ts";
 
 /** Multiplies each stride. A prime, so that the offsets do not line up with frame sizes. */
-const usualThinning = isSample() ? 17 : 7;
-const thinning = Deno.env.get("MYCNET_EVERY_BYTE") === "1" ? 1 : usualThinning;
+const thinning = Deno.env.get("MYCNET_EVERY_BYTE") === "1" ? 1 : 7;
 
 /** Bytes beyond the end: what was said may vary a little in length from one run to the next. */
 const beyond = 40;
@@ -48,7 +47,7 @@ async function sweep(direction: Direction, { large, stride, ...how }: Sweep): Pr
 
 for (const direction of ["dialer", "acceptor"] as const) {
   Deno.test(`broken at any byte of the ${direction}'s, a conversation keeps its promises`, () =>
-    sweep(direction, { large: false, wires: 1, silent: false, stride: 1 }));
+    sweep(direction, { large: false, wires: 1, silent: false, stride: isSample() ? 3 : 1 }));
 
   Deno.test(`cut off unnoticed at bytes of the ${direction}'s, it keeps them too`, () =>
     sweep(direction, { large: false, wires: 1, silent: true, stride: 13 }));
