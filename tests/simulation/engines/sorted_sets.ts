@@ -57,7 +57,7 @@ function startEngine(shard: EngineShard) {
       return null;
     });
   };
-  const rowsOf = (prefix: string) => [...shard.scan(prefix, prefix, 16)];
+  const rowsOf = (prefix: string) => [...shard.scan(prefix, prefix)];
   return {
     call(method: string, input, context) {
       const set = context.sessionCall.key;

@@ -71,7 +71,7 @@ scenario(
         for (const email of ["x", "y"]) {
           assert.deepEqual(await claimantsOf(own, own.catalog.active[0], encodeValue(email)), []);
         }
-        assert.deepEqual([...term.scan(["x", "y"], 1)], []);
+        assert.deepEqual([...term.scan(["x", "y"])], []);
       }
       await items.set("e", { email: "x" });
     } finally {

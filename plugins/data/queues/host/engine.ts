@@ -120,7 +120,7 @@ export class QueueEngine implements ShardEngine {
     const shard = this.#shard;
     try {
       for (let after = "";;) {
-        const [row] = shard.scan("", after, 1);
+        const [row] = shard.scan("", after);
         if (row === undefined) return;
         const [name] = row[0].split("/", 1);
         this.#open(name).stepIn(0);

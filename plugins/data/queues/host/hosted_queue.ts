@@ -71,7 +71,7 @@ export class HostedQueue {
     const table = new Table(this.#shard, this.name, [jobLayout]);
     const queue = new Queue(table, noSettings, this.#shard.history);
     const prefix = `${this.name}/staged/`;
-    for (const [key] of this.#shard.scan(prefix, prefix, 1)) this.stage(key);
+    for (const [key] of this.#shard.scan(prefix, prefix)) this.stage(key);
     this.workers.adopt(queue);
     this.#queue = queue;
     return queue;

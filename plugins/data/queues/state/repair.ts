@@ -37,7 +37,7 @@ export function* repairQueues(shard: DamagedShard): RepairSteps {
     yield;
   }
   for (let after = "";;) {
-    const [row] = shard.scan("", after, 1);
+    const [row] = shard.scan("", after);
     if (row === undefined) return;
     const [name] = row[0].split("/", 1);
     yield* new QueueRepair(shard, name).run();

@@ -7,9 +7,6 @@ import { failureReasonOf, isUncertain } from "./outcome.ts";
 /** The most outcomes in one answer, and the size at which it takes no more. */
 export const outcomePage = { count: 500, bytes: 256 * 1024 } as const;
 
-/** The number of rows that are read at a time. Each may be large. */
-const expectedOutcomes = 32;
-
 /** Returns the index that holds an owner's outcomes. */
 export function outboxOf({ type, shard }: OutcomeOwner): string {
   return `outcome/${type}/${shard}/`;
@@ -56,7 +53,7 @@ export class Outcomes {
     const outbox = outboxOf(owner);
     const outcomes: [string, JobOutcome][] = [];
     let bytes = 0;
-    for (const [key, outcome] of this.#jobs.table.stored<JobOutcome>(outbox, expectedOutcomes)) {
+    for (const [key, outcome] of this.#jobs.table.stored<JobOutcome>(outbox)) {
       if (outcomes.length === outcomePage.count || bytes >= outcomePage.bytes) {
         return { outcomes, hasMore: true };
       }

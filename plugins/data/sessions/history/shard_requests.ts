@@ -97,7 +97,7 @@ function deletedKeys(
   const sessions: RequestAnswer<HistoryRequests["deletedKeys"]>["sessions"] = [];
   let next = after;
   for (let count = 0, bytes = 0; count < pageChanges && bytes < pageBytes; count++) {
-    const key = nextDeletedKey((range) => term.copy.scan(range, 1), prefix, next);
+    const key = nextDeletedKey((range) => term.copy.scan(range), prefix, next);
     if (key === undefined) return { sessions };
     next = key;
     const [row]: Iterable<HistoryRow | undefined> = changesOf(history, key);

@@ -36,7 +36,7 @@ export function backfillSome(indexes: ShardIndexes, index: ShardIndex): Backfill
     if (index.spec.unique) terms.push(...found.filter(isExclusive));
     return rows.slice(firstRow).reduce((bytes, it) => bytes + it.key.length, value.length);
   };
-  const records = indexes.term.scan([index.position!, recordRows[1]], stepLimits.rows);
+  const records = indexes.term.scan([index.position!, recordRows[1]]);
   const { items, last } = takeStep(records, stepLimits, addSession);
   indexes.term.write(rows);
   const sessionsRead = index.sessionsRead + items.length;
@@ -53,7 +53,7 @@ export function deleteSomeGarbage(
   from: string,
 ): string | undefined {
   for (let after = from;;) {
-    const [row] = term.copy.scan([after, indexRows[1]], 1);
+    const [row] = term.copy.scan([after, indexRows[1]]);
     if (row === undefined) return undefined;
     const { id, range } = rowsOfSameIndex(row.key);
     if (catalog.active.some((it) => it.id === id)) {
@@ -73,12 +73,12 @@ export function deleteSomeMarks({ term }: ShardIndexes, index: ShardIndex): bool
   }
   for (const kind of ["changed", "failed"] as const) {
     const [start, end] = rowsOfKind(index, kind);
-    let [mark] = term.copy.scan([start, end], 1);
+    let [mark] = term.copy.scan([start, end]);
     while (mark !== undefined) {
       const id = projectionOfMark(mark.key);
       const marks = projectionMarks(index, kind, id);
       if (!index.projections.some((it) => it.id === id)) return term.deleteSome(marks);
-      [mark] = term.copy.scan([marks[1], end], 1);
+      [mark] = term.copy.scan([marks[1], end]);
     }
   }
   return false;

@@ -189,7 +189,7 @@ function rowsIn(group: string, [after, before]: PositionRange): RowRange {
 function visibleRows({ part, range, isBackward }: Scan, group: string): Iterator<EntryRow> {
   const { copy } = part.primary.term;
   const rows = rowsIn(group, range);
-  if (part.index.lastProjection === undefined) return copy.scanKeys(rows, isBackward, 16);
+  if (part.index.lastProjection === undefined) return copy.scanKeys(rows, isBackward);
   const decoded = isBackward ? copy.scanBackward(rows) : copy.scan(rows);
   return decoded.filter((it) => isVisible(it.value, part.within));
 }

@@ -132,7 +132,7 @@ export class Projector {
 
   /** Returns some of the sessions that cannot be converted. */
   failuresOf(index: ShardIndex, { id }: Projection, limit: number): IndexFault[] {
-    return this.#indexes.term.scan(projectionMarks(index, "failed", id), limit).take(limit)
+    return this.#indexes.term.scan(projectionMarks(index, "failed", id)).take(limit)
       .map((it) => ({ key: sessionIn(it.key), reason: decode(it.value) as string })).toArray();
   }
 
@@ -190,7 +190,7 @@ export class Projector {
     const { term, type: { host } } = this.#indexes;
     const progress = this.#progressOf(target);
     const [start, end] = projectionMarks(target.index, "failed", target.projection.id);
-    const [failed] = term.scan([progress.lastRetried ?? start, end], 1);
+    const [failed] = term.scan([progress.lastRetried ?? start, end]);
     if (failed === undefined && progress.lastRetried === undefined) return Infinity;
     progress.retryMs ??= host.now() + backoffMs(retries, progress.retries++, host.random());
     if (progress.retryMs > host.now()) return progress.retryMs - host.now();
@@ -215,7 +215,7 @@ export class Projector {
     const { term } = this.#indexes;
     const target = this.#current(known);
     if (target === undefined) return undefined;
-    const records = term.scan(marks, limits.rows).flatMap(({ key: mark }) => {
+    const records = term.scan(marks).flatMap(({ key: mark }) => {
       const key = recordRow(sessionIn(mark));
       const value = term.peek(key);
       return value === undefined ? [] : [{ mark, key, value }];

@@ -230,7 +230,7 @@ export class ShardIndexes {
   /** True if some session has changed since a projection has converted it. */
   hasChanged(index: ShardIndex, projection: Projection): boolean {
     if (this.#settled.has(projection)) return false;
-    const [mark] = this.term.scan(projectionMarks(index, "changed", projection.id), 1);
+    const [mark] = this.term.scan(projectionMarks(index, "changed", projection.id));
     if (mark === undefined) this.#settled.add(projection);
     return mark !== undefined;
   }
@@ -332,7 +332,7 @@ export class ShardIndexes {
   /** Returns the mark of the first session that an index cannot hold, committed or not. */
   firstProblem(index: ShardIndex): Row | undefined {
     if (this.#faultless.has(index.id)) return undefined;
-    const [problem] = this.term.scan(rowsOfKind(index, "problem"), 1);
+    const [problem] = this.term.scan(rowsOfKind(index, "problem"));
     if (problem === undefined) this.#faultless.add(index.id);
     return problem;
   }

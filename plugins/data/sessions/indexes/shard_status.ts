@@ -39,7 +39,7 @@ function problemsOf(
   { term, indexes }: IndexedPrimary,
   index: ShardIndex,
 ): ShardIndexStatus["problems"] {
-  const unindexable = term.scan(rowsOfKind(index, "problem"), maxReported).take(maxReported)
+  const unindexable = term.scan(rowsOfKind(index, "problem")).take(maxReported)
     .map((it) => ({ key: sessionIn(it.key), reason: decode(it.value) as string }));
   const { projector } = indexes.builder;
   const failures = index.projections.flatMap((it) => projector.failuresOf(index, it, maxReported));
@@ -49,6 +49,6 @@ function problemsOf(
 }
 
 function duplicatesOf({ term }: IndexedPrimary, index: ShardIndex): ShardIndexStatus["duplicates"] {
-  return term.scan(rowsOfKind(index, "duplicate"), maxReported).take(maxReported).map(termInRow)
+  return term.scan(rowsOfKind(index, "duplicate")).take(maxReported).map(termInRow)
     .toArray();
 }

@@ -111,7 +111,7 @@ export class UniqueTerms {
 
   /** Returns the sessions that have a term as far as a claimant is concerned, committed or not. */
   holdersOf(index: ShardIndex, term: string, claimant: Claimant): IteratorObject<string> {
-    return this.#indexes.term.scan(entryRows(index, term), 1)
+    return this.#indexes.term.scan(entryRows(index, term))
       .filter(({ value }) => projectionsFor(index, claimant).some((it) => isVisible(value, it)))
       .map((it) => sessionIn(it.key));
   }

@@ -156,7 +156,7 @@ function readBlock(
     };
   };
   for (const range of [recordRows, resultRows]) {
-    for (const row of cut.scan([after > range[0] ? after : range[0], range[1]], blockSessions)) {
+    for (const row of cut.scan([after > range[0] ? after : range[0], range[1]])) {
       bytes += row.key.length + row.value.length;
       if (range === resultRows) results.push(resultOf(row));
       else {

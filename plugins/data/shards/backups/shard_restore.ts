@@ -152,7 +152,7 @@ async function untilIdle({ term, participant }: Primary): Promise<void> {
 function deleteMessages({ term }: Primary, keptReceivers: readonly string[]): boolean {
   let destination: string | undefined;
   while (true) {
-    const [row]: Iterable<Row> = term.copy.scan(outboxRowsAfter(destination), 1);
+    const [row]: Iterable<Row> = term.copy.scan(outboxRowsAfter(destination));
     if (row === undefined) return false;
     destination = destinationOfRow(row.key)!;
     if (keptReceivers.includes(parseDestination(destination).type)) continue;

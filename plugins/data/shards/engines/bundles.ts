@@ -31,8 +31,6 @@ const marker = "*";
 const memberHeaderBytes = 3;
 /** Enough for the jobs that a few hundred adders and handlers have in flight. */
 const cachedBundles = 128;
-/** A scan reads at most this many rows at first, since each may be a bundle. */
-const firstScanRows = 32;
 
 type StoredRow = readonly [key: string, value: Uint8Array];
 
@@ -125,12 +123,12 @@ export class BundledRows implements ShardRows {
     return this.#read(stem).get(name) ?? this.#stored.get(key);
   }
 
-  *scan(prefix: string, after: string, expected: number): Generator<StoredRow> {
+  *scan(prefix: string, after: string): Generator<StoredRow> {
     const start = this.#stemOf(after) ?? after;
     const isWanted = ([key]: StoredRow): boolean => key > after && key.startsWith(prefix);
     /** The members that are still to come, the next one last. Single rows may lie between them. */
     let members: StoredRow[] = [];
-    for (const row of this.#stored.scan(prefix, start, Math.min(expected, firstScanRows))) {
+    for (const row of this.#stored.scan(prefix, start)) {
       const [key] = row;
       while (members.length > 0 && members.at(-1)![0] < key) yield members.pop()!;
       if (isBundle(this.#bundling, key)) {

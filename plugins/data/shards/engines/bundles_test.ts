@@ -63,7 +63,7 @@ Deno.test("bundled rows read like single ones, whatever their sizes", () => {
 
       for (let at = 0; at <= 40; at++) assert.deepEqual(rows.get(keyOf(at)), model.get(keyOf(at)));
       for (const after of ["index/", keyOf(step.after)]) {
-        assert.deepEqual([...rows.scan("index/", after, 1)], model.scan("index/", after));
+        assert.deepEqual([...rows.scan("index/", after)], model.scan("index/", after));
       }
       const all = [...stored.scan("", "")].flatMap((it) => unbundle(bundling, it));
       assert.deepEqual(all.map(([key]) => key).sort(), model.keys);
@@ -104,7 +104,7 @@ Deno.test("a write to very many bundles stays small, and takes effect whole or n
   const rows = new BundledRows(stored, bundling);
   for (let at = 0; at < 5000; at++) rows.write([created(at, 300)]);
   const deletions = Array.from({ length: 500 }, (_, at): RowWrite => [keyOf(10 * at), undefined]);
-  const count = () => [...rows.scan("index/", "index/", 1)].length;
+  const count = () => [...rows.scan("index/", "index/")].length;
   stored.room = 100;
   assert.throws(() => rows.write(deletions), /refused/);
   assert.equal(count(), 5000);

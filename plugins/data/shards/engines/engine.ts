@@ -50,7 +50,7 @@ export interface ShardRows {
   readonly signal?: AbortSignal;
   get(key: string): Uint8Array | undefined;
   /** Reads the rows after `after` that have a prefix, in order. Take them before the next write. */
-  scan(prefix: string, after: string, expected: number): Iterable<readonly [string, Uint8Array]>;
+  scan(prefix: string, after: string): Iterable<readonly [string, Uint8Array]>;
   /** Appends writes that commit together. @throws if the shard refuses them all. */
   write(rows: Iterable<RowWrite>, call?: CallResult): void;
   /**

@@ -264,7 +264,7 @@ export class EngineRunner implements CallRunner, TermPart {
           return read();
         }),
       get: (key) => rows.get(key),
-      scan: (prefix, after, expected) => rows.scan(prefix, after, expected),
+      scan: (prefix, after) => rows.scan(prefix, after),
       write: (writes, call) => rows.write(writes, call),
       prefetch: (key) => rows.prefetch?.(key),
       prefetchRange: (after, expected) => rows.prefetchRange?.(after, expected),
@@ -290,8 +290,8 @@ export class EngineRunner implements CallRunner, TermPart {
         const value = term.peek(recordRow(key));
         return value && viewRecord(value).state;
       },
-      scan: (prefix, after, expected) =>
-        term.scan([recordRow(after), `${rowPrefix(prefix)}\u{10ffff}`], expected)
+      scan: (prefix, after) =>
+        term.scan([recordRow(after), `${rowPrefix(prefix)}\u{10ffff}`])
           .map((it) => [sessionOfRow(it.key)!, viewRecord(it.value).state]),
       write: (writes, call) => {
         signal.throwIfAborted();

@@ -177,9 +177,9 @@ export class Table {
   }
 
   /** Yields the stored rows under a prefix, without the buffered writes. Take them before a flush. */
-  *stored<T>(prefix: string, expected: number): Generator<TableRow<T>> {
+  *stored<T>(prefix: string): Generator<TableRow<T>> {
     const start = this.#prefix + prefix;
-    for (const [path, bytes] of this.#rows.scan(start, start, expected)) {
+    for (const [path, bytes] of this.#rows.scan(start, start)) {
       const key = path.slice(this.#prefix.length);
       yield [key, this.#decode(key, bytes) as T];
     }
@@ -189,7 +189,7 @@ export class Table {
   scan<T>(prefix: string, after: string, limit: number): TableRow<T>[] {
     const rows: TableRow<unknown>[] = [];
     for (
-      const [path, bytes] of this.#rows.scan(this.#prefix + prefix, this.#prefix + after, limit)
+      const [path, bytes] of this.#rows.scan(this.#prefix + prefix, this.#prefix + after)
     ) {
       const key = path.slice(this.#prefix.length);
       if (!this.#writes.has(key) && rows.push([key, this.#decode(key, bytes)]) === limit) break;

@@ -67,7 +67,7 @@ export class Outbox implements TermPart {
   resume(): void {
     try {
       for (let name: string | undefined = undefined; this.#term.deliversMessages;) {
-        const [row]: Iterable<Row> = this.#term.copy.scan(outboxRowsAfter(name), 1);
+        const [row]: Iterable<Row> = this.#term.copy.scan(outboxRowsAfter(name));
         if (row === undefined) return;
         this.#note(row);
         name = destinationOfRow(row.key);
@@ -147,7 +147,7 @@ export class Outbox implements TermPart {
     let limit: BatchLimit<object> | undefined;
     const messages: StoredMessage[] = [];
     const writes: Row[] = [];
-    for (const row of this.#term.scan(outboxRowsOf(name), 64)) {
+    for (const row of this.#term.scan(outboxRowsOf(name))) {
       const message = messageOf(row.value);
       if (message.from !== undefined) return row;
       limit ??= this.#receiverOf(name).newLimit();

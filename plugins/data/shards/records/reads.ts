@@ -56,7 +56,7 @@ export const recordReads: ShardHandlers<Primary, RecordReads> = {
         await copy.prefetchRange(after, countedRows);
         const keys = await step(() => {
           checkReadable(primary);
-          return copy.scan([after, before], countedRows).take(countedRows).map((it) => it.key)
+          return copy.scan([after, before]).take(countedRows).map((it) => it.key)
             .toArray();
         });
         total += keys.length;
@@ -130,7 +130,7 @@ export function recordsAfter(
   const from = least > sortable(start) ? rowPrefix(after) : start;
   let bytes = 0;
   let hasMore = false;
-  for (const row of copy.scan([from, recordRows[1]], limit)) {
+  for (const row of copy.scan([from, recordRows[1]])) {
     if (!row.key.startsWith(start)) break;
     const order = sortable(row.key.slice(0, -1));
     if (order <= least) continue;

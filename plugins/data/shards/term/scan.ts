@@ -9,7 +9,7 @@ export interface StepLimits {
 
 /** A term, which has the latest rows, or its copy, which has the committed ones. */
 export interface RowSource {
-  scan(range: RowRange, expected: number): Iterable<LiveRow>;
+  scan(range: RowRange): Iterable<LiveRow>;
 }
 
 /** The limits of a step that only deletes what it reads. */
@@ -21,7 +21,7 @@ export function readStep(
   range: RowRange,
   limits: StepLimits,
 ): { rows: LiveRow[]; next: string | undefined } {
-  const found = source.scan(range, limits.rows);
+  const found = source.scan(range);
   const { items, last } = takeStep(found, limits, (it) => it.value.length);
   return { rows: items, next: last?.key };
 }

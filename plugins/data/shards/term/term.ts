@@ -171,14 +171,14 @@ export class Term implements PrimaryTerm {
   }
 
   /** Like `ShardCopy.scan`, but includes uncommitted writes. */
-  scan(range: RowRange, expected: number): Generator<LiveRow> {
+  scan(range: RowRange): Generator<LiveRow> {
     const writes = sortedKeys(this.#rows.keys(), range).map((it) => this.#rows.get(it)!);
-    return overlay(this.copy.scan(range, expected), writes);
+    return overlay(this.copy.scan(range), writes);
   }
 
   /** True if a range has no row, committed or not. */
   isEmpty(range: RowRange): boolean {
-    return !this.scan(range, 1).some(() => true);
+    return !this.scan(range).some(() => true);
   }
 
   /** Like `scan`, from the end of the range. */

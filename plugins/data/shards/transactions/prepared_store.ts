@@ -174,7 +174,7 @@ export class PreparedStore {
   /** Returns a header that covers the rows that a loss has left, if there are any. */
   #deriveHeader(): Uint8Array | undefined {
     let slots = 0;
-    for (const { key } of this.#term.scan(slotRows, 16)) {
+    for (const { key } of this.#term.scan(slotRows)) {
       slots = Math.max(slots, Number(key.slice(headerRow.length)) + 1);
     }
     const hasCommits = !this.#term.isEmpty(commitRows);

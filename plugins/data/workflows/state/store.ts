@@ -260,7 +260,7 @@ export class RunStore {
   }
 
   watchedQueues(): Map<string, WatchedQueue> {
-    const rows = this.meta.hasQueues ? this.#table.stored<WatchedQueue>("queue/", 1) : [];
+    const rows = this.meta.hasQueues ? this.#table.stored<WatchedQueue>("queue/") : [];
     return new Map(Array.from(rows, ([key, queue]) => [key.slice("queue/".length), queue]));
   }
 
@@ -271,7 +271,7 @@ export class RunStore {
 
   /** Returns the whole keys of the rows in which transactions have committed messages, oldest first. */
   stagedKeys(): string[] {
-    const rows = [...this.#table.stored<StagedBatch>("staged/", 1)];
+    const rows = [...this.#table.stored<StagedBatch>("staged/")];
     rows.sort(([, a], [, b]) => a.number - b.number);
     return rows.map(([key]) => `${this.#prefix}/${key}`);
   }

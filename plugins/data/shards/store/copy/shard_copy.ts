@@ -214,7 +214,7 @@ export class ShardCopy implements Disposable {
    * Reads a range in order, without caching it. Take the rows before the next change is applied,
    * and those of a group before the next `await`.
    */
-  scan(range: RowRange, _expected?: number): Generator<LiveRow> {
+  scan(range: RowRange): Generator<LiveRow> {
     if (groupOfRange(range)) return this.#decoded(this.#scanGroup(range, false));
     const stored = this.#storedIsStale ? [] : this.#stored.scan(range);
     return this.#withUnwritten(stored, range, false);
@@ -231,7 +231,6 @@ export class ShardCopy implements Disposable {
   scanKeys(
     range: RowRange,
     isBackward: boolean,
-    _expected?: number,
   ): Generator<{ readonly key: string }> {
     return this.#scanGroup(range, isBackward);
   }

@@ -99,13 +99,13 @@ export class CutRows {
   }
 
   /** Like `ShardCopy.scan`, as of the cut. Saved rows have no due time. */
-  scan([after, before]: RowRange, expected?: number): Generator<LiveRow> {
+  scan([after, before]: RowRange): Generator<LiveRow> {
     const { copy } = this.#term;
     const prefix = this.#prefix;
     const saved = copy.scan([prefix + after, prefix + before]).map(({ key, value }): Row => (
       { key: key.slice(prefix.length), value: isAbsent(value) ? undefined : value, due: 0 }
     ));
-    return overlay(copy.scan([after, before], expected), saved);
+    return overlay(copy.scan([after, before]), saved);
   }
 
   #markerOf({ run, attempt }: Cut): Marker | undefined {

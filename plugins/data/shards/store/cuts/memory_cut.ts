@@ -59,8 +59,8 @@ export class MemoryCut {
   }
 
   /** Like `ShardCopy.scan`, as of the cut. */
-  scan(range: RowRange, expected?: number): Generator<LiveRow> {
+  scan(range: RowRange): Generator<LiveRow> {
     const saved = sortedKeys(this.#saved.keys(), range).map((it) => this.#saved.get(it)!);
-    return overlay(this.#term.copy.scan(range, expected), saved);
+    return overlay(this.#term.copy.scan(range), saved);
   }
 }

@@ -1,5 +1,5 @@
 /**
- * The rows in which a shard records an accepted loss. Release 4 ignores them.
+ * The rows in which a shard records an accepted loss.
  *
  * | row            | meaning                                                       |
  * |----------------|---------------------------------------------------------------|
