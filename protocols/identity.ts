@@ -42,11 +42,11 @@ export interface NodeDescription extends Principal {
   readonly datacenter?: string;
   /** The node's rack within the datacenter. */
   readonly rack?: string;
-  /** The name of the node's machine. Only a hello carries it, from release 6 on. */
+  /** The name of the node's machine. Only a hello carries it. */
   readonly machine?: string;
   /** The node's configured resources. Balancers weight by its `cpus`. */
   readonly capacity?: NodeCapacity;
-  /** The node's measured CPUs and memory. Only a hello carries them, from release 4 on. */
+  /** The node's measured CPUs and memory. Only a hello carries them. */
   readonly resources?: NodeCapacity;
   /** Up to 32 free-form labels, with names of at most 63 characters and values of at most 255. */
   readonly metadata?: Readonly<Record<string, string>>;

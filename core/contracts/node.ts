@@ -113,7 +113,7 @@ export interface NodeControl {
     readonly plugin: string;
     readonly provides: string;
     readonly startMs: number;
-    /** Why it runs. A node of release 6 does not say. */
+    /** Why it runs. */
     readonly reason?: PluginReason;
   }[];
   /**

@@ -71,7 +71,7 @@ export type CoordinationCommand =
   | { readonly kind: "open"; readonly owner: string; readonly ttlMs: number }
   /** Closes sessions and deletes their bound entries. */
   | { readonly kind: "close"; readonly sessions: readonly number[] }
-  /** Has later revisions continue above a number. Release 5 adds it. */
+  /** Has later revisions continue above a number. */
   | { readonly kind: "raise"; readonly floor: number }
   /** Applies a transaction exactly once, even if the log contains it several times. */
   | {

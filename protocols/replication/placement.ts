@@ -29,7 +29,7 @@ export interface ShardRecord {
   readonly version: number;
   /** Rises with each start of a primary. */
   readonly epoch: number;
-  /** What a restore has added to the epoch that programs see. Release 4 drops it. */
+  /** What a restore has added to the epoch that programs see. */
   readonly epochOffset?: number | undefined;
   /** The id of the shard's history. It changes only when a loss is accepted. */
   readonly lineage: number;

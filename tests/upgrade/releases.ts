@@ -42,7 +42,7 @@ export function hasTables(release: Release): boolean {
 /** Looks up a release's commit in the table of docs/operations/upgrading.md. */
 function commitOf(release: Release): string {
   const page = Deno.readTextFileSync(`${rootPath}docs/operations/upgrading.md`);
-  const commit = new RegExp(`^\\| \\[${release}\\]\\S* +\\| \`([0-9a-f]+)\``, "m").exec(page)?.[1];
+  const commit = new RegExp(`^\\| \\[?${release}\\b\\S* +\\| \`([0-9a-f]+)\``, "m").exec(page)?.[1];
   if (commit === undefined) {
     throw new Error(`docs/operations/upgrading.md has no commit for release ${release}`);
   }

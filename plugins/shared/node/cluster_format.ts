@@ -88,9 +88,3 @@ export interface Upgrade {
 
 /** The capability token of {@linkcode Upgrade}. */
 export const upgrade: Capability<Upgrade> = capability("mycnet.upgrade");
-
-/** A format of the cluster, and the name of the feature that needs it. */
-export interface RequiredFormat {
-  readonly format: number;
-  readonly feature: string;
-}

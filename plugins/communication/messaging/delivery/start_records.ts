@@ -2,7 +2,7 @@
  * Counts the processes that ended while they handled a message (plugins/shared/calls/suspects.ts).
  *
  * A record is stored before a handler starts, and taken back when it ends. One that is found later
- * therefore shows a loss. The records are rows of the table `meta`, where release 4 ignores them.
+ * therefore shows a loss. The records are rows of the table `meta`.
  */
 import { type Host, textOf } from "../../../../core/mod.ts";
 import {

@@ -4,7 +4,7 @@
  * The body is the byte 0xc1 and then the MessagePack array
  * `[key, client, sequence, acknowledged, extras, input]`. `extras` is nil or
  * `[chain, idempotencyKey, transaction, version?, stateVersion?]`, and an undefined input is left
- * out. A read of several keys has their list in place of the key, which release 6 refuses. MessagePack
+ * out. A read of several keys has their list in place of the key. MessagePack
  * never uses 0xc1, so no input of an ordinary call can be mistaken for a session call. A call that
  * is sent ahead of its turn has `after` as a MessagePack float 64 between the marker and the array.
  * The first call of a pipeline has 0 there.

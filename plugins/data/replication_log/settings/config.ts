@@ -2,9 +2,6 @@
 import { z } from "zod";
 import { boundedInt, duration } from "../../../../core/mod.ts";
 
-/** The cluster format from which logs share a journal, and are placed evenly. */
-export const sharedFormat = 5;
-
 /** The parsed settings. Times are in ms. */
 export interface LogConfig {
   readonly copies: number;

@@ -52,8 +52,8 @@ export class Tracker implements Disposable {
     this.#stop.use(host.on(sporeChanged, ({ held: { spore }, gone }) => {
       const page = this.#pages.get(spore.subject);
       if (page === undefined) return;
-      // A change of policy drops a page. A tombstone of release 5 replaces it, and so does a version
-      // that peers have kept while this node's table was without it.
+      // A change of policy drops a page. It is replaced by a version that peers have kept while
+      // this node's table was without it.
       const isCurrent = !gone && Buffer.compare(spore.body, encodePage(page.rows)) === 0;
       if (!isCurrent) this.#setRows(page, page.rows);
     }));
