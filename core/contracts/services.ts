@@ -549,7 +549,10 @@ export interface ServeOptions {
 
 /** Options of {@linkcode Serving.whenReady}. */
 export interface ReadyOptions {
-  /** How long to wait: `"5s"`, or milliseconds; 0 only checks. Default 30 s. */
+  /**
+   * How long to wait: `"5s"`, or milliseconds; 0 only checks. Default 30 s, beyond the time that the
+   * node takes to convert the files of an earlier release.
+   */
   readonly timeout?: number | string | undefined;
   /** Cancels the wait. */
   readonly signal?: AbortSignal | undefined;

@@ -12,6 +12,7 @@ import {
   validateOptions,
 } from "../../../core/mod.ts";
 import type { ServingContext } from "../../../core/node/catalog.ts";
+import { startProgressed } from "../../shared/node/start_progress.ts";
 
 const defaultTimeout = "30s";
 /** Readiness depends on several plugins, which a reload may replace, so it is polled. In ms. */
@@ -72,7 +73,10 @@ async function untilReady(
   validateOptions(host, "whenReady", options, rules);
   const { timeout = defaultTimeout, signal } = options;
   const limitMs = parseDuration(timeout, "timeout");
-  const endMs = host.now() + limitMs;
+  let endMs = host.now() + limitMs;
+  using _progress = host.on(startProgressed, () => {
+    if (options.timeout === undefined) endMs = host.now() + limitMs;
+  });
   while (!signal?.aborted) {
     const reason = notReady();
     if (reason === undefined) return;

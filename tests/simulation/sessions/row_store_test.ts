@@ -56,7 +56,7 @@ async function start(sim: Simulation, names: string) {
   };
   const writeAll = (keys: number, bytes: number) =>
     forEachConcurrently([...Array(keys).keys()], 16, (key) => write(key, bytes));
-  return { nodes, user, host, write, writeAll };
+  return { nodes, user, host, hosting, write, writeAll };
 }
 
 const countOf = (file, table) => file.prepare(`SELECT count(*) n FROM ${table}`).get().n;
@@ -114,6 +114,29 @@ scenario("a host that stops does not wait for its conversion", once, async (sim)
   }
   assert.equal(countOf(file(), "rows"), 200);
   await host.start();
+  await assertConverted();
+});
+
+scenario("whenReady outlasts a long conversion, which health names", once, async (sim) => {
+  const { host, hosting, reports, assertConverted } = await withPlainTable(sim);
+  const { write } = ShardDatabase.prototype;
+  ShardDatabase.prototype.write = async function (batches) {
+    await sim.run(10_000);
+    return await write.call(this, batches);
+  };
+  try {
+    hosting.clear();
+    await host.start();
+    const sinceMs = sim.now;
+    const hosted = host.value.host(page, handlers);
+    const converting = /sessions.db is being converted: 1 shard is left/;
+    await assert.rejects(hosted.whenReady({ timeout: "15s" }), converting);
+    await reports(converting);
+    await hosted.whenReady();
+    assert.ok(sim.now - sinceMs > 45_000);
+  } finally {
+    ShardDatabase.prototype.write = write;
+  }
   await assertConverted();
 });
 

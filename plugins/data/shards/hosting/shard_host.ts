@@ -78,7 +78,10 @@ export class ShardHost implements AsyncDisposable {
       });
     let stopped: Promise<void> | undefined;
     const hosting = {
-      notReady: () => hosted.notReady(),
+      notReady: () => {
+        const conversion = hosted.isInMemory ? undefined : this.store.conversionProgress;
+        return conversion ?? hosted.notReady();
+      },
       [Symbol.asyncDispose]: () => stopped ??= stop(),
     };
     this.#hosted.set(hosted, hosting);
@@ -124,7 +127,8 @@ export class ShardHost implements AsyncDisposable {
 
   /** Reports the first problem, or else the warnings. */
   health(): HealthReport {
-    const { problem: ofFile, whyNoDisk } = this.store;
+    const { whyNoDisk } = this.store;
+    const ofFile = this.store.problem ?? this.store.conversionProgress;
     if (ofFile !== undefined) return { status: "degraded", reason: ofFile };
     for (const { problem, type, isInMemory } of this.#hosted.keys()) {
       if (problem !== undefined) return { status: "degraded", reason: problem };

@@ -78,6 +78,11 @@ export class ShardDatabases implements AsyncDisposable {
     return this.#file?.conversion?.shardsLeft ?? 0;
   }
 
+  /** See `Conversion.progress`. */
+  get conversionProgress(): string | undefined {
+    return this.#file?.conversion?.progress;
+  }
+
   /** Why the file cannot be used or converted, if it cannot. */
   get problem(): string | undefined {
     return this.#file?.problem ?? this.#file?.conversion?.problem;

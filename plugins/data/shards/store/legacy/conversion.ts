@@ -14,6 +14,7 @@ import {
   textOf,
   withoutCallContext,
 } from "../../../../../core/mod.ts";
+import { startProgressed } from "../../../../shared/node/start_progress.ts";
 import {
   type Disk,
   diskRefusal,
@@ -73,6 +74,15 @@ export class Conversion {
     this.#dependencies = dependencies;
     this.#signal = AbortSignal.any([stopped, database.damage]);
     this.ended = withoutCallContext(() => this.#run());
+  }
+
+  /** Describes what is left to do, while an attempt runs. */
+  get progress(): string | undefined {
+    if (this.shardsLeft === 0 || this.problem !== undefined || this.#signal.aborted) {
+      return undefined;
+    }
+    const shards = this.shardsLeft === 1 ? "1 shard is" : `${this.shardsLeft} shards are`;
+    return `sessions.db is being converted: ${shards} left`;
   }
 
   /** Resolves once the running attempt has succeeded or failed. */
@@ -196,7 +206,9 @@ export class Conversion {
   }
 
   #pause(): Promise<void> {
-    return this.#dependencies.host.sleep(pauseMs, this.#signal);
+    const { host } = this.#dependencies;
+    host.emit(startProgressed, undefined);
+    return host.sleep(pauseMs, this.#signal);
   }
 }
 
