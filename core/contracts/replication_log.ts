@@ -285,7 +285,7 @@ export interface ReplicationLog {
   /**
    * Deletes a log that no running node hosts. Each node deletes its copies when it learns of that.
    * Hosting the name again starts an empty log, which may have other settings.
-   * @throws `conflict` while it is hosted; `not_found`; `not_finalized`; `permission_denied` unless
+   * @throws `conflict` while it is hosted; `not_found`; `permission_denied` unless
    * this is a full node; `no_quorum`, after which it may or may not have been dropped.
    */
   drop?(name: string): Promise<void>;

@@ -44,7 +44,7 @@ Deno.test("only a reachable node of too old a release delays the format, and is 
 
     await upgradeNode("a");
     const blocks = `is a Raft member and runs release ${tooOld}`;
-    assert.match(reasonsOf("a"), new RegExp(`"b" ${blocks}; "c" ${blocks}; upgrade or stop`));
+    assert.match(reasonsOf("a"), new RegExp(`"b" ${blocks}; "c" ${blocks}; to keep serving`));
     assert.match(reasonsOf("a"), /cannot host "counter"/);
     assert.equal(await format(), tooOld);
     assert.equal(await add("b"), 2);

@@ -3,7 +3,13 @@
  * connected node restarts or is killed.
  */
 import type { NodeType } from "@mycnet/protocols/identity";
-import { type NodeReport, parseDuration, type RollingRestartProgress } from "../../../core/mod.ts";
+import {
+  codeOf,
+  type NodeReport,
+  parseDuration,
+  type RollingRestartProgress,
+  textOf,
+} from "../../../core/mod.ts";
 import {
   mayBeRetired,
   type RestartChannel,
@@ -71,11 +77,24 @@ async function awaitsUnobtainableCopies(
 /**
  * An upgraded worker hosts no shards while the cluster's format is too old, and only a full node may
  * raise that. Full nodes restart later, so the connected one is asked to finalize its own release.
+ * @returns what to do if it refuses. The next call tries again.
  */
-async function raiseFormatForWorker(client: AdminClient): Promise<void> {
-  const { release, format } = await client.call("GET /api/v1/upgrade");
-  if (release !== oldestFormat || format >= oldestFormat) return;
-  await client.call("POST /api/v1/upgrade/finalize");
+async function raiseFormatForWorker(client: AdminClient): Promise<string | undefined> {
+  try {
+    const { release, format } = await client.call("GET /api/v1/upgrade");
+    if (release !== oldestFormat || format >= oldestFormat) return undefined;
+    await client.call("POST /api/v1/upgrade/finalize");
+    return undefined;
+  } catch (error) {
+    if (codeOf(error) !== "conflict") return undefined;
+    return `Upgraded workers host no shards until the cluster has format ${oldestFormat}, but ` +
+      `${textOf(error)}. Restart a full node first, with --only.`;
+  }
+}
+
+function warn(out: Output, message: string): void {
+  if (out.json) out.value({ event: "warning", message });
+  else out.note(printable(message));
 }
 
 /** Creates a channel over a full node's admin endpoint, which also records the nodes' releases. */
@@ -84,6 +103,7 @@ async function adminChannel(
   releases: Map<string, ReleaseChange>,
 ): Promise<RestartChannel> {
   let client = await AdminClient.open(context, { actsOnNode: true });
+  let lastRefusal: string | undefined;
   const firstGenerations = new Map<string, number>();
   return {
     async nodes() {
@@ -98,8 +118,9 @@ async function adminChannel(
       const release = releases.getOrInsert(id, {})[isFirst ? "before" : "after"] ??=
         await askRelease(client, id);
       if (release === currentRelease && report.type !== "sclerotia") {
-        // After a failure, the next report tries again, and the worker's health names the cause.
-        await raiseFormatForWorker(client).catch(() => {});
+        const refusal = await raiseFormatForWorker(client);
+        if (refusal !== undefined && refusal !== lastRefusal) warn(context.out, refusal);
+        lastRefusal = refusal ?? lastRefusal;
       }
       return await awaitsUnobtainableCopies(client, report, release)
         ? { ...report, owes: undefined }
@@ -158,10 +179,7 @@ async function run(context: Context): Promise<number> {
     timeout: parseDuration(timeout ?? "2m", "--timeout"),
     force: context.options.force,
     signal,
-    onWarning(message) {
-      if (out.json) out.value({ event: "warning", message });
-      else out.note(printable(message));
-    },
+    onWarning: (message) => warn(out, message),
     onProgress: (progress) => printProgress(out, progress, releases.get(progress.id)),
   });
   await restart.prepare();

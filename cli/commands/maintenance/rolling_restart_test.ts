@@ -1,5 +1,7 @@
 import assert from "node:assert/strict";
 import type { NodeReport } from "../../../core/contracts/node.ts";
+import { problem, problemResponse } from "../../../plugins/shared/http/problem.ts";
+import { currentRelease } from "../../../plugins/shared/node/release.ts";
 import { cli, inFolder } from "../../fakes.ts";
 
 /** Nodes as the endpoint of `a` tells of them. Whoever is told to restart is back at the next look. */
@@ -15,6 +17,8 @@ class FakeNodes implements AsyncDisposable {
   dies = "";
   /** Runs once the node that is asked is told to restart, which then does not answer once. */
   gone: (() => Promise<void>) | undefined;
+  /** Answers to other requests, by the end of their paths. */
+  readonly routes = new Map<string, () => Response>();
   #away = false;
   readonly #server = Deno.serve(
     { port: 0, hostname: "127.0.0.1", onListen() {} },
@@ -54,6 +58,7 @@ class FakeNodes implements AsyncDisposable {
       this.#away = false;
       return Response.redirect(this.address); // The client fails at it as where nobody listens.
     }
+    for (const [end, answer] of this.routes) if (pathname.endsWith(end)) return answer();
     if (pathname === "/api/v1/services") {
       const nodes = [...this.nodes.values()];
       const names = [...new Set(nodes.flatMap(({ services }) => services))];
@@ -94,6 +99,17 @@ Deno.test("nodes restart in turn, the one that is asked last, and clients not at
   assert.equal(code, 0);
   assert.deepEqual(nodes.asked, ["hold 30000", "restart b", "restart c", "restart a", "hold 0"]);
   assert.match(out, /Restarted: b, c, a$/m);
+});
+
+Deno.test("a refusal to raise the format for an upgraded worker is shown once", async () => {
+  await using nodes = new FakeNodes("a", "w");
+  nodes.nodes.set("w", { ...nodes.nodes.get("w")!, type: "rhizomorph" });
+  const refusal = problem("conflict", '"c" is a Raft member and cannot be reached');
+  nodes.routes.set("/w/stats", () => Response.json({ release: currentRelease }));
+  nodes.routes.set("/upgrade", () => Response.json({ release: currentRelease - 1, format: 3 }));
+  nodes.routes.set("/finalize", () => problemResponse(refusal));
+  const { err } = await nodes.run("--only", "w");
+  assert.equal(err.match(/"c" is a Raft member .* Restart a full node first/g)?.length, 1, err);
 });
 
 Deno.test("the token is known while the node that is asked restarts, and its note is gone", () =>

@@ -36,7 +36,8 @@ function nextStep(status: UpgradeStatus | Error, target: number, pending: number
     ? `The cluster still has the formats of release ${status.format}. A full node of release ${target} ` +
       `raises that to ${target - 1} once no older voter or host runs.\n`
     : "";
-  return `Release ${target} is not finalized: you can roll back, and its new formats are off.\n` +
+  return `Release ${target} is not finalized: ` +
+    `you can roll back to release ${target - 1}, and the new formats are off.\n` +
     skipped +
     `${pending > 0 ? "After the upgrade" : "To finish"}, run \`mycnet upgrade finalize\`.`;
 }

@@ -91,7 +91,7 @@ function refuseFor(blockers: readonly UpgradeBlocker[]): void {
   const named = describeBlockers(blockers);
   throw new MycnetError("conflict", `the upgrade cannot be finalized: ${named}`, {
     remedy: `Nothing was changed. Run release ${currentRelease} on these nodes, or remove those ` +
-      "that are gone for good with `mycnet remove`.",
+      "that are gone for good with `mycnet remove <id> --unknown`.",
   });
 }
 

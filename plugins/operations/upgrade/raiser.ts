@@ -10,10 +10,17 @@
  */
 import { backOff, codeOf, errorFields, type Host, withoutCallContext } from "../../../core/mod.ts";
 import { oldestFormat } from "../../shared/node/cluster_format.ts";
+import { currentRelease } from "../../shared/node/release.ts";
 import { type BlockerDependencies, describeBlockers, findBlockers } from "./blockers.ts";
 import { readFormat, writeFormat } from "./record.ts";
 
 const retries = { initial: 200, cap: 2000, least: 0.5 };
+
+const cannotRaise = `the cluster's format cannot be raised to ${oldestFormat}`;
+const needsFullNode = `${cannotRaise} by this node; upgrade a full node`;
+/** Moving the old nodes to this release one by one would leave the shards without hosts meanwhile. */
+const afterSkippedRelease = `to keep serving, first run release ${oldestFormat} on this node and ` +
+  `on those; otherwise stop all nodes, and start release ${currentRelease} on each`;
 
 /** Runs the attempts, one at a time. */
 export class FormatRaiser {
@@ -41,6 +48,8 @@ export class FormatRaiser {
       try {
         if (await this.#attempt()) break;
       } catch (error) {
+        // Raft takes the record only from full nodes. Its own health reports a lost quorum.
+        this.problem = codeOf(error) === "permission_denied" ? needsFullNode : undefined;
         this.#host.log.debug("Could not raise the cluster's format; retrying.", errorFields(error));
       }
       await backOff(this.#host, retries, failures, signal);
@@ -53,26 +62,16 @@ export class FormatRaiser {
   async #attempt(): Promise<boolean> {
     const { format, revision } = await readFormat(this.#dependencies);
     if (format >= oldestFormat) return true;
-    const waiting = `the cluster's format cannot be raised from ${format} to ${oldestFormat}`;
     const blockers = (await findBlockers(this.#dependencies))
       .filter(({ release }) => release !== undefined && release < oldestFormat);
     if (blockers.length > 0) {
-      this.problem = `${waiting}: ${describeBlockers(blockers)}; upgrade or stop those nodes`;
+      this.problem = `${cannotRaise}: ${describeBlockers(blockers)}; ${afterSkippedRelease}`;
       return false;
     }
-    try {
-      const isRaised = await writeFormat(this.#dependencies, oldestFormat, revision);
-      if (isRaised) {
-        this.#host.log.info("Raised the cluster's format.", { from: format, to: oldestFormat });
-      }
-      return isRaised;
-    } catch (error) {
-      // Raft takes this record only from full nodes.
-      const isRefused = codeOf(error) === "permission_denied";
-      this.problem = isRefused
-        ? `${waiting} by this node; upgrade a full node, or run \`mycnet rolling-restart\``
-        : undefined;
-      throw error;
+    const isRaised = await writeFormat(this.#dependencies, oldestFormat, revision);
+    if (isRaised) {
+      this.#host.log.info("Raised the cluster's format.", { from: format, to: oldestFormat });
     }
+    return isRaised;
   }
 }

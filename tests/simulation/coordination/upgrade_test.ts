@@ -101,7 +101,7 @@ scenario("a worker hosts nothing until a full node has raised the format", once,
   const worker = await sim.node("w", simulatedNode({ node: { type: "rhizomorph" }, plugins }));
   hostCounter(worker);
   const reasons = () => worker.value.health().reasons.join();
-  await sim.until(() => /from 3 to \d+ by this node; upgrade a full node/.test(reasons()));
+  await sim.until(() => /raised to \d+ by this node; upgrade a full node/.test(reasons()));
   assert.match(reasons(), /cannot host "counter": the cluster's format has yet to be raised/);
 
   await sim.node("b", simulatedNode({ plugins }));

@@ -6,7 +6,7 @@ export function sharesMachine(a: ShardHost, b: ShardHost): boolean {
   return a.node === b.node || (a.machine !== undefined && a.machine === b.machine);
 }
 
-/** True if the nodes are on several machines. Unlike placement, it needs no finalized upgrade. */
+/** True if the nodes are on several machines. */
 export function spansMachines(hosts: readonly ShardHost[], nodes: readonly string[]): boolean {
   const named = hosts.filter((it) => nodes.includes(it.node));
   return named.some((it) => !sharesMachine(named[0], it));
