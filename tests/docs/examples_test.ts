@@ -117,15 +117,18 @@ clusterTest("a seed file joins nodes, and only latent spores work without a quor
 
 clusterTest("a region's counter goes on after a kill, and after a stop of all", async () => {
   await using child = startExample("memory_region.ts");
-  assert.deepEqual(await outputOf(child), [
-    "seat 1 from oak",
-    "seat 2 from oak",
-    "oak is killed",
-    "seat 3 from elm",
-    "seat 4 from elm",
+  // Which nodes hold the region depends on every message of the simulation.
+  const output = (await outputOf(child)).join("\n");
+  const lines = [
+    "^seat 1 from (\\w+)",
+    "seat 2 from \\1",
+    "\\1 is killed",
+    "seat 3 from (?!\\1)(\\w+)",
+    "seat 4 from \\2",
     "all nodes stop, and start again",
-    "seat 5 from ash",
-  ]);
+    "seat 5 from \\w+$",
+  ];
+  assert.match(output, new RegExp(lines.join("\n")));
 });
 
 clusterTest("pages of a query for two authors come with their names", async () => {

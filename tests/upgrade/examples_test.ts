@@ -213,7 +213,7 @@ const seventhRelease: Record<string, Scenario> = {
   ...sixthRelease,
   "change_feed.ts": endsWith(/cake at 450, tea at 320$/),
   "conduit/app_test.ts": passes,
-  "memory_region.ts": endsWith(/^seat 5 from ash$/),
+  "memory_region.ts": endsWith(/^seat 5 from /),
   "minimal_node/main.ts": endsWith(/Add "mycnet.locks": {} to mycnet.plugins/),
   "nat_relay.ts": endsWith(/^office reads 21 from sensor, via hub$/),
   "profiles.ts": endsWith(/encryption minimal, compression high, delivery best-effort$/),
