@@ -53,7 +53,13 @@ function convert(database: ShardDatabase, disk?: object) {
     failed.resolve();
     return retried.promise;
   };
-  const host = { now: () => nowMs, random: () => 0, sleep, log: { info: log, warn: log } };
+  const host = {
+    now: () => nowMs,
+    random: () => 0,
+    sleep,
+    emit() {},
+    log: { info: log, warn: log },
+  };
   const dependencies = { host, databases: disk, converted() {} };
   const conversion = new Conversion(database, dependencies as never, stopped.signal);
   const settled = () => Promise.race([conversion.ended, failed.promise]);
