@@ -16,6 +16,8 @@ interface Process {
   config: MycnetConfig;
   readonly ended: PromiseWithResolvers<undefined>;
   state: "running" | "stopping" | "ended";
+  /** When its latest reload ended. Infinite during one. */
+  reloadedAtMs: number;
   /** Its entries in the record of faults, which last until the node starts again or is deleted. */
   readonly absences: DisposableStack;
 }
@@ -92,6 +94,22 @@ export class Cluster {
   /** Returns the result of `work`, or undefined if the node's process ends first. */
   whileAlive<T>(node: Node, work: Promise<T>): Promise<T | undefined> {
     return Promise.race([work, this.#processes.get(node)!.ended.promise]);
+  }
+
+  /** Has a node reload a configuration. */
+  async reload(node: Node, config: MycnetConfig): Promise<void> {
+    const process = this.#processes.get(node)!;
+    process.reloadedAtMs = Infinity;
+    try {
+      await node.reconfigure(config);
+    } finally {
+      process.reloadedAtMs = this.#life.sim.now;
+    }
+  }
+
+  /** True if a node's process has served since a time, and has not reloaded. */
+  isUninterrupted(node: Node, sinceMs: number): boolean {
+    return this.isServing(node) && this.#processes.get(node)!.reloadedAtMs < sinceMs;
   }
 
   /** Returns the configuration file as a node would read it now. */
@@ -232,6 +250,7 @@ export class Cluster {
         config,
         ended: Promise.withResolvers(),
         state: "running",
+        reloadedAtMs: -Infinity,
         absences: new DisposableStack(),
       };
       this.#latest.get(name)?.absences.dispose();

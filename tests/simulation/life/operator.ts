@@ -130,7 +130,7 @@ export async function reconfigure(
   await Promise.all(cluster.members.map(async (member, index) => {
     await sim.run(index * gapMs);
     const node = await cluster.whenRunning(member);
-    await cluster.whileAlive(node, node.reconfigure(cluster.configOf(node)));
+    await cluster.whileAlive(node, cluster.reload(node, cluster.configOf(node)));
   }));
 }
 

@@ -30,7 +30,7 @@ export const refusedReload: LifeEvent = {
       life.note(`nodes refuse ${mistake.path.join(".")}, with ${describeChanges(changes)}`);
       await Promise.all(cluster.serving.map(({ value: node }) => {
         const config = withChanges(cluster.configOf(node), [...changes, mistake]);
-        return cluster.whileAlive(node, assert.rejects(node.reconfigure(config)));
+        return cluster.whileAlive(node, assert.rejects(cluster.reload(node, config)));
       }));
       await life.load.rush();
       await sim.run(1000);

@@ -3,6 +3,7 @@ export * from "./authorize.ts";
 export * from "./cron.ts";
 export * from "./deletions.ts";
 export * from "./disk_sessions.ts";
+export * from "./guarantees.ts";
 export * from "./history.ts";
 export * from "./indexes.ts";
 export * from "./jobs.ts";
