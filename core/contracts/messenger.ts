@@ -113,7 +113,8 @@ export interface RequestOptions extends SendOptions {
    * bytes) gets the first reply without running the handler again, so it is safe to retry after
    * `link_lost`. This holds until the receiver restarts, within the limits of `plugins.messenger`.
    * Reusing a key with different bytes fails with `invalid_argument`. If the reply was not
-   * retained, the request fails with `answer_gone`.
+   * retained, the request fails with `answer_gone`. A failure that reports an outage, such as
+   * `unavailable` or `no_quorum`, is not remembered, so a repeat runs the handler again.
    */
   readonly idempotencyKey?: string;
 }

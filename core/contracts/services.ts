@@ -152,7 +152,8 @@ export interface CallOptions {
    * A deduplication key of 1 to 64 bytes of UTF-8, for unary methods only. A repeated call (same
    * caller, method, key and input) gets the first call's response without running again, even while
    * that call is in flight. A server remembers keys until it restarts; by default at most 10,000
-   * keys, 16 MiB of responses and 10 minutes.
+   * keys, 16 MiB of responses and 10 minutes. A failure that reports an outage, such as
+   * `unavailable` or `no_quorum`, is not remembered, so a repeat runs the handler again.
    *
    * After a lost link the call is retried on the same server incarnation, and later calls from this
    * node with the key go there too. If that incarnation is gone, a non-idempotent call fails with

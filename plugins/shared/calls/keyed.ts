@@ -44,13 +44,24 @@ export interface Refusal {
   readonly mayHaveRun: boolean;
 }
 
+/** The codes of passing conditions that lack the trait `transient`. */
+const passingCodes: readonly ErrorCode[] = [
+  "rate_limited",
+  "transaction_aborted",
+  "state_lost",
+  "no_connections_available",
+  "no_connections_remaining",
+];
+
 /**
- * True for a failure that is about the moment rather than the request. The trait `silent` is too
- * wide: a handler that reports a `timeout` may have had its effect, and must not run again.
+ * True for a failure that is about the moment rather than the request. Each repeat keeps a cached
+ * failure alive, so a cached outage would last for as long as its caller retries.
  */
 function freesKey(failure: { readonly code: string; readonly mayHaveRun: boolean }): boolean {
-  return !failure.mayHaveRun ||
-    hasTrait(failure, "nodeFailure", "interrupted", "deadline_exceeded");
+  if (!failure.mayHaveRun || failure.code === "deadline_exceeded") return true;
+  // A handler that got no answer from another system may have had its effect there.
+  if (hasTrait(failure, "silent")) return false;
+  return hasTrait(failure, "transient", "interrupted", ...passingCodes);
 }
 
 /** The idempotency cache of one layer of a node. */

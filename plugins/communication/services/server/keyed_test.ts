@@ -366,3 +366,18 @@ Deno.test("a call to oneself is remembered as well", async () => {
   assert.equal(await client.pay("", { idempotencyKey: "k" }), "1");
   assert.equal(await client.pay("", { idempotencyKey: "k" }), "1");
 });
+
+Deno.test("a repeat after an outage runs the handler again", async () => {
+  for (
+    const outage of ["no_quorum", "state_lost", "rate_limited", "transaction_aborted"] as const
+  ) {
+    const { network, client, ran } = pair(() => {
+      if (ran.length === 1) throw new CallError(outage, "not now");
+      return "paid";
+    });
+    await using _ = network;
+    await network.settle();
+    await assert.rejects(client.pay("10", { idempotencyKey: "k" }), code(outage));
+    assert.equal(await client.pay("10", { idempotencyKey: "k" }), "paid");
+  }
+});
