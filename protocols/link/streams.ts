@@ -155,6 +155,11 @@ export class Streams<Owner = undefined> {
     return this.#table.outgoingStreams >= this.#maxStreams;
   }
 
+  /** The fraction of `maxExchanges` that this end has opened, from 0 to 1. */
+  get exchangeUsage(): number {
+    return this.#maxOutgoing === 0 ? 0 : this.#table.outgoing / this.#maxOutgoing;
+  }
+
   /** True once queued output reaches the high-water mark. Wait until it is written. */
   get full(): boolean {
     return this.#writer.bytes >= this.#limits.outputHighWaterBytes;

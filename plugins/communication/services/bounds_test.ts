@@ -102,3 +102,20 @@ Deno.test("the inputs of calls that were given up count until their handlers hav
   assert.equal(refused.length, 1);
   deadlines[Symbol.dispose]();
 });
+
+Deno.test("stuck calls of the application leave room for the runtime's services", async () => {
+  await using network = new FakeNetwork();
+  const node = network.add("a", { settings: { maxConcurrentCalls: 2 } });
+  const gate = Promise.withResolvers<void>();
+  const methods = { run: { input: z.any(), output: z.void() } };
+  node.layer.serve(defineService("stuck", { version: 1, methods }), { run: () => gate.promise });
+  node.layer.serve(defineService("mycnet.leases", { version: 1, methods }), { run: () => {} });
+  const call = (service: string) => node.layer.call(service, "run", 0);
+  const stuck = Promise.allSettled([call("stuck"), call("stuck")]);
+  await network.settle();
+  const renewal = call("mycnet.leases").then(() => "ok", (error) => error.code);
+  await network.settle();
+  gate.resolve();
+  await stuck;
+  assert.equal(await renewal, "ok");
+});

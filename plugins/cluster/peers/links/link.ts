@@ -37,6 +37,7 @@ import {
   slowdownOf,
   type Timer,
 } from "../../../../core/mod.ts";
+import { isRuntimeExchange } from "../../../shared/network/runtime_traffic.ts";
 import { InputBudget } from "../../../shared/network/input_budget.ts";
 import type { SpreadingLink } from "../../../shared/network/spreading_link.ts";
 import { isBackground, isGossip } from "./background.ts";
@@ -46,6 +47,9 @@ import { offeredCapabilities, signerOf } from "./features.ts";
 import { Intake } from "./intake.ts";
 import { type Batch, LinkWriter, WriteWaiters } from "./writer.ts";
 import { privateSlot, Receiver, type ReceiverSetup } from "./receiver.ts";
+
+/** The part of a link's exchanges that the application may use. The rest is kept for the runtime. */
+const applicationShare = 63 / 64;
 
 /** The lifecycle events of a link. None of these callbacks may throw. */
 export interface LinkEvents {
@@ -337,6 +341,11 @@ export class Link implements ExchangeLink {
     handlers: ExchangeHandlers,
   ): LinkExchange {
     const { streams } = this;
+    if (streams.exchangeUsage >= applicationShare && !isRuntimeExchange(type, fields.route)) {
+      const message = `too many requests to node "${this.peer.id}" are already in flight ` +
+        "(peers.link.maxExchanges); wait for responses";
+      throw new MycnetError("overloaded", message);
+    }
     const hasItems = upload || handlers.streaming === true;
     const nowMs = this.#clock.now();
     const exchange = new LinkExchange(this, handlers, type, hasItems ? -1 : nowMs);

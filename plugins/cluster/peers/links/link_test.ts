@@ -203,3 +203,12 @@ Deno.test("what waits behind a write that is outstanding has not been sent", asy
   await t.host.barrier();
   assert.deepEqual([first, second], [["closed link_lost sent"], ["closed link_lost unsent"]]);
 });
+
+Deno.test("the application's requests leave some of a link's exchanges to the runtime", async () => {
+  await using t = await linked({ maxExchanges: 64 });
+  const open = (route: string) => t.a.link.open(type, { route }, empty, false, noting([]));
+  for (let n = 0; n < 63; n++) open("lookup");
+  assert.throws(() => open("lookup"), { code: "overloaded" });
+  open("mycnet.files");
+  assert.throws(() => open("mycnet.files"), { code: "overloaded" });
+});

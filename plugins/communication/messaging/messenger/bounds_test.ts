@@ -100,3 +100,28 @@ Deno.test("what a handler fails with is passed on up to 4,096 characters", async
   assert.equal(error.code, "not_found");
   assert.equal(error.message.match(/x{100,}/)?.[0].length, 4096);
 });
+
+Deno.test("stuck handlers leave room for other names and for the runtime", async () => {
+  await using cluster = new Cluster("a", "b");
+  const [a, b] = [cluster.of("a"), cluster.of("b")];
+  const gate = Promise.withResolvers<void>();
+  const fill = async (name: string): Promise<void> => {
+    b.handle(name, () => gate.promise);
+    const body = new Uint8Array(8 * 1024 * 1024);
+    const { messages_dropped: before } = b.metrics();
+    while (b.metrics().messages_dropped === before) {
+      await cluster.settled(a.send("b", name, body, { reliability: "best-effort" }));
+    }
+    for (let n = 0; n < 300; n++) {
+      await cluster.settled(a.send("b", name, bytes(""), { reliability: "best-effort" }));
+    }
+  };
+  const vote = "consensus.message/coordination";
+  for (const name of ["custom.ping", vote]) b.handle(name, () => bytes("here"));
+  await fill("custom.stuck");
+  assert.equal((await cluster.fails(a.request("b", "custom.stuck", bytes("")))).code, "overloaded");
+  for (const name of ["custom.ping", vote]) {
+    assert.equal(text(await cluster.settled(a.request("b", name, bytes("")))), "here");
+  }
+  gate.resolve();
+});

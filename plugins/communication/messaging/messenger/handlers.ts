@@ -2,7 +2,7 @@
  * The receiving side of the messenger: the registered handlers and their running invocations.
  *
  * Handlers are looked up by frame type and route, so no name is built per message. Invocations are
- * bounded per sender. Each counts until its handler returns, because a cancelled one still holds
+ * bounded (handler_quota.ts). Each counts until its handler returns, because a cancelled one still holds
  * its bytes.
  *
  * `pause` drains the invocations before the embedding program stops or registers its handlers
@@ -17,7 +17,6 @@ import {
   codeOf,
   type Deadlines,
   type Delivery,
-  FairShareQuota,
   type Host,
   type IncomingExchange,
   type IncomingHandlers,
@@ -33,16 +32,11 @@ import { IntrusiveSet } from "../../../shared/collections/intrusive_set.ts";
 import type { KeyedRequests } from "../../../shared/calls/keyed.ts";
 import type { Tracing } from "../../../shared/calls/tracing.ts";
 import { mayBeLate } from "../../../shared/calls/late_request.ts";
+import { HandlerQuota } from "./handler_quota.ts";
 import { holdRequest } from "./held_request.ts";
 import { Invocation, type InvocationSetup, stopping } from "./invocation.ts";
 import { runKeyed } from "./keyed_request.ts";
 
-/**
- * The maximum concurrent invocations per sender. The total for all senders is twice this. Beyond
- * it, requests are refused, best-effort messages are dropped and counted, and acknowledged messages
- * are left for their sender to retransmit.
- */
-const maxHandled = 10_000;
 /**
  * A message takes one slot of the quota per this many bytes, because a small compressed frame can
  * expand to a large body.
@@ -79,8 +73,11 @@ export class Handlers implements Disposable {
   readonly #delivery: Delivery;
   readonly #keyed: KeyedRequests;
   readonly #receiving: Disposable;
-  /** The slots taken by running handlers, by sender. */
-  readonly #handled = new FairShareQuota(2 * maxHandled);
+  /**
+   * The slots taken by running handlers. Without a slot, a request is refused, a best-effort message
+   * is dropped and counted, and an acknowledged message is left for its sender to retransmit.
+   */
+  readonly #handled = new HandlerQuota();
   #disposed = false;
   /** Which messages may start: all, all except guaranteed ones, or none. */
   #begins: "all" | "unkept" | "nothing" = "all";
@@ -105,7 +102,7 @@ export class Handlers implements Disposable {
       tracing,
       longestMs,
       done: (invocation) => this.#invocations.delete(invocation),
-      handled: ({ from, places }) => this.#handled.give(from.id, places),
+      handled: ({ from, name, places }) => this.#handled.give(from.id, name, places),
       lost: () => void this.lost++,
     };
     this.#receiving = delivery.receive((message) => this.#acknowledged(message));
@@ -205,7 +202,7 @@ export class Handlers implements Disposable {
     const places = slotsOf(body);
     if (
       known === undefined || (this.#begins === "nothing" && !isRaft(known)) ||
-      !this.#handled.take(link.peer.id, places)
+      !this.#handled.take(link.peer.id, known.name, places)
     ) {
       this.dropped++;
       return;
@@ -234,7 +231,7 @@ export class Handlers implements Disposable {
       return "unhandled";
     }
     const places = slotsOf(body);
-    if (!this.#handled.take(from.id, places)) return "busy";
+    if (!this.#handled.take(from.id, known.name, places)) return "busy";
     const invocation = new Invocation(this.#setup, from, known.name, fields, undefined, message);
     invocation.places = places;
     invocation.run(known.handler, ownedBytes(body));
@@ -255,8 +252,9 @@ export class Handlers implements Disposable {
   ): IncomingHandlers | undefined {
     const { peer } = exchange.link;
     const places = slotsOf(body);
-    if (!this.#handled.take(peer.id, places)) {
-      const message = `node "${peer.id}" has too many messages in flight on this node`;
+    if (!this.#handled.take(peer.id, known.name, places)) {
+      const message =
+        `node "${peer.id}" has too many "${known.name}" messages in flight on this node`;
       exchange.reset("overloaded", `${message}; wait for responses`);
       return undefined;
     }
@@ -284,7 +282,7 @@ export class Handlers implements Disposable {
       if (!isClosed && !isLate && !this.#disposed && this.#begins !== "nothing") {
         return this.#start(known, exchange, { ...fields, deadlineMs }, body, places);
       }
-      this.#handled.give(peer.id, places);
+      this.#handled.give(peer.id, known.name, places);
       if (isClosed) return undefined;
       if (isLate) {
         exchange.reset("deadline_exceeded", "the deadline passed before the handler started");

@@ -177,12 +177,9 @@ export class ServiceServer implements ServedCallOwner<ServedCall>, MessageHandle
   readonly #services = new Map<string, Service>();
   /** By `service/method`. */
   readonly #routes = new Map<string, Route>();
-  /** Running handlers, by calling node. */
-  readonly #places: FairShareQuota;
-  /** Endless streams, by calling node. */
-  readonly #streams: FairShareQuota;
-  /** Bytes of the inputs of both. */
-  readonly #inputs: FairShareQuota;
+  readonly #application: CallQuotas;
+  /** Separate, so that the application's stuck handlers cannot stop the renewal of a lease. */
+  readonly #runtime: CallQuotas;
   readonly #memoryGuard: MemoryGuard | undefined;
   /** The callbacks of drains that wait for calls to finish. */
   readonly #draining = new Set<() => void>();
@@ -198,10 +195,9 @@ export class ServiceServer implements ServedCallOwner<ServedCall>, MessageHandle
     this.chain = chain;
     this.callTurns = new CallTurns(host);
     this.#limits = limits;
-    this.#places = new FairShareQuota(() => 2 * limits().maxConcurrentCalls);
-    this.#streams = new FairShareQuota(() => 2 * limits().maxEndlessStreams);
     this.#memoryGuard = deps.memoryGuard;
-    this.#inputs = new FairShareQuota(() => inputQuota(this.#memoryGuard?.limitBytes ?? Infinity));
+    this.#application = this.#newQuotas();
+    this.#runtime = this.#newQuotas();
     this.#keyed = keys;
     keys.limits = () => limits().results;
     this.#tracing = tracing;
@@ -217,17 +213,17 @@ export class ServiceServer implements ServedCallOwner<ServedCall>, MessageHandle
 
   /** The number of admitted calls that have not been released. */
   get active(): number {
-    return this.#places.total + this.#streams.total;
+    return callsIn(this.#application) + callsIn(this.#runtime);
   }
 
   /** Describes a limit that is nearly used up, if there is one. */
   get nearLimit(): string | undefined {
     const { maxConcurrentCalls, maxEndlessStreams } = this.#limits();
-    const calls = this.#places.total;
+    const calls = Math.max(this.#application.places.total, this.#runtime.places.total);
     if (calls >= maxConcurrentCalls * 0.9) {
       return `${calls} calls are in flight; the limit per caller is ${maxConcurrentCalls}`;
     }
-    const streams = this.#streams.total;
+    const streams = Math.max(this.#application.streams.total, this.#runtime.streams.total);
     if (streams < maxEndlessStreams * 0.9) return undefined;
     return `${streams} endless streams are open; the limit per caller is ${maxEndlessStreams}`;
   }
@@ -260,7 +256,7 @@ export class ServiceServer implements ServedCallOwner<ServedCall>, MessageHandle
 
   /** True while a caller uses at most half of its slots, so that the rest stay for calls that run. */
   mayWaitForTurn(caller: Principal): boolean {
-    return this.#places.of(caller.id) <= this.#limits().maxConcurrentCalls / 2;
+    return this.#application.places.of(caller.id) <= this.#limits().maxConcurrentCalls / 2;
   }
 
   memoryRefusal({ method, priority, sessionCall }: ServedCall): Failure | undefined {
@@ -556,31 +552,42 @@ export class ServiceServer implements ServedCallOwner<ServedCall>, MessageHandle
     bytes: number,
     priority: Priority = "normal",
   ): string | undefined {
-    const slots = this.#slotsFor(route);
-    if (slots === this.#streams && !slots.fits(id)) {
+    const quotas = this.#quotasFor(route);
+    const slots = slotsFor(quotas, route);
+    if (slots === quotas.streams && !slots.fits(id)) {
       return `node "${id}" already has ${slots.of(id)} endless streams open on this node ` +
         `(services.maxEndlessStreams is ${this.#limits().maxEndlessStreams}); close some, or ` +
         "add servers";
     }
-    const placed = slots.take(id) || (this.#backlog.makeRoom(id, priority) && slots.take(id));
-    if (!placed) {
-      return `node "${id}" already has ${this.#places.of(id)} calls in flight on this node ` +
+    if (quotas === this.#application && !slots.fits(id)) this.#backlog.makeRoom(id, priority);
+    if (!slots.take(id)) {
+      return `node "${id}" already has ${slots.of(id)} calls in flight on this node ` +
         `(services.maxConcurrentCalls is ${this.#limits().maxConcurrentCalls}); make fewer ` +
         "concurrent calls, or add servers";
     }
-    if (bytes <= smallBytes || this.#inputs.take(id, bytes)) return undefined;
+    if (bytes <= smallBytes || quotas.inputs.take(id, bytes)) return undefined;
     slots.give(id);
-    return `the inputs of in-flight calls from node "${id}" already use ${this.#inputs.of(id)} ` +
+    return `the inputs of in-flight calls from node "${id}" already use ${quotas.inputs.of(id)} ` +
       "bytes on this node; make fewer concurrent calls";
   }
 
-  #slotsFor(method: ServedMethod): FairShareQuota {
-    return method.kind === "stream" && isEndless(method) ? this.#streams : this.#places;
+  #newQuotas(): CallQuotas {
+    return {
+      places: new FairShareQuota(() => 2 * this.#limits().maxConcurrentCalls),
+      streams: new FairShareQuota(() => 2 * this.#limits().maxEndlessStreams),
+      inputs: new FairShareQuota(() => inputQuota(this.#memoryGuard?.limitBytes ?? Infinity)),
+    };
+  }
+
+  /** The runtime's session types, such as that of queues, do the application's work. */
+  #quotasFor({ isSession, service }: ServedMethod): CallQuotas {
+    return !isSession && isRuntimeService(service.name) ? this.#runtime : this.#application;
   }
 
   #leave(method: ServedMethod, id: string, bytes: number): void {
-    this.#slotsFor(method).give(id);
-    if (bytes > smallBytes) this.#inputs.give(id, bytes);
+    const quotas = this.#quotasFor(method);
+    slotsFor(quotas, method).give(id);
+    if (bytes > smallBytes) quotas.inputs.give(id, bytes);
   }
 
   /** Refuses a call that has taken a slot, and frees it. */
@@ -637,6 +644,24 @@ export class ServiceServer implements ServedCallOwner<ServedCall>, MessageHandle
     route?.meter.fail(code);
     exchange.fail(encodeFailure({ code, message, mayHaveRun }));
   }
+}
+
+/** The limits that a group of services shares, each by calling node. */
+interface CallQuotas {
+  /** Running handlers. */
+  readonly places: FairShareQuota;
+  /** Endless streams. */
+  readonly streams: FairShareQuota;
+  /** Bytes of the inputs of both. */
+  readonly inputs: FairShareQuota;
+}
+
+function callsIn({ places, streams }: CallQuotas): number {
+  return places.total + streams.total;
+}
+
+function slotsFor({ places, streams }: CallQuotas, method: ServedMethod): FairShareQuota {
+  return method.kind === "stream" && isEndless(method) ? streams : places;
 }
 
 /** Returns the input bytes that all callers may have in handlers. A lone caller gets half. */
