@@ -260,6 +260,31 @@ Deno.test("a transfer that moves a little is not idle", async () => {
   assert.equal(bytes, 100);
 });
 
+Deno.test("a transfer whose reader works slowly through its buffer is not idle", async () => {
+  await using cluster = new Cluster({ idleTimeout: 1000 });
+  cluster.of("b").handle("import", async (transfer) => {
+    for await (const _chunk of transfer.accept()) await cluster.host.sleep(700);
+  });
+  const source = new Source(2_000_000);
+  const { bytes } = await cluster.settled(cluster.of("a").send("b", "import", source.from));
+  assert.equal(bytes, source.total);
+});
+
+Deno.test("the application's transfers leave room for the runtime's", async () => {
+  await using cluster = new Cluster({ maxTransfers: 1 });
+  const go = Promise.withResolvers<void>();
+  cluster.of("b").handle("held", async (transfer) => {
+    await go.promise;
+    await readAll(transfer.accept());
+  });
+  cluster.of("b").handle("mycnet.files.put", async (it) => void await readAll(it.accept()));
+  const send = (name: string) => cluster.of("a").send("b", name, new Source(10).from);
+  const held = send("held");
+  await cluster.settled(send("mycnet.files.put"));
+  go.resolve();
+  await cluster.settled(held);
+});
+
 Deno.test("a node that has as many transfers as it may keeps no other from sending, and one that ends makes room", async () => {
   await using cluster = new Cluster({ maxTransfers: 3 }, ["a", "b", "c"]);
   const go = Promise.withResolvers<void>();

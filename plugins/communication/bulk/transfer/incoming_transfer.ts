@@ -5,6 +5,9 @@
  * and reads. Items are digested on arrival and passed to the reader. Credit is returned as the
  * reader consumes them, so at most one window plus one item is buffered.
  *
+ * Credit returns in large steps, and not at all for the last window. A slow reader would therefore
+ * look stalled to the sender, so progress is reported separately.
+ *
  * The trailer is verified before the reader's stream closes, so a reader that reaches the end has
  * exactly what was sent. The receipt is sent once the data has ended and the handler has resolved.
  */
@@ -44,12 +47,16 @@ import {
  * MB/s at a round trip of 25 ms.
  */
 const widenedBytes = 1280 * 1024;
+/** The minimum time between two reports of progress to the sender. */
+const reportIntervalMs = 100;
 
 interface IncomingTransferSetup {
   readonly log: Logger;
   readonly exchange: IncomingExchange;
   readonly name: string;
   readonly head: Head;
+  /** Returns the monotonic time in ms. */
+  now(): number;
   /** Resolves in the next turn of the event loop. */
   turn(): Promise<void>;
   /** Counts bytes that arrive. */
@@ -78,6 +85,7 @@ export class IncomingTransfer implements IncomingBulk, IncomingHandlers {
   #cancelledByReader = false;
   #moved = true;
   #idleTicks = 0;
+  #reportedMs = -Infinity;
   #over = false;
 
   /** Nothing happens before {@linkcode run}. */
@@ -134,7 +142,7 @@ export class IncomingTransfer implements IncomingBulk, IncomingHandlers {
     this.#offset = offset;
     const inflow = this.#inflow = new Inflow({
       read: (bytes) => exchange.grant(bytes),
-      asked: () => void (this.#moved = true),
+      asked: () => this.#noteProgress(),
       // The handler decides the outcome. Until then the sender gets no credit.
       cancelled: () => void (this.#cancelledByReader = true),
       turn: this.#setup.turn,
@@ -166,7 +174,7 @@ export class IncomingTransfer implements IncomingBulk, IncomingHandlers {
   }
 
   item(body: Uint8Array): void {
-    this.#moved = true;
+    this.#noteProgress();
     const { exchange, received, head } = this.#setup;
     if (this.#cancelledByReader) return;
     if (this.#offset === undefined || this.#trailer !== undefined) {
@@ -217,6 +225,15 @@ export class IncomingTransfer implements IncomingBulk, IncomingHandlers {
 
   closed(loss: ExchangeLoss): void {
     this.#finish(lossError(loss, `the transfer of "${this.name}" from "${this.from.id}"`));
+  }
+
+  /** Restarts the idle timeout at both ends. */
+  #noteProgress(): void {
+    this.#moved = true;
+    const nowMs = this.#setup.now();
+    if (nowMs - this.#reportedMs < reportIntervalMs) return;
+    this.#reportedMs = nowMs;
+    this.#setup.exchange.accept();
   }
 
   #handled(): void {

@@ -147,6 +147,11 @@ export class OutgoingTransfer implements ExchangeHandlers {
     this.#wake();
   }
 
+  /** The receiver reports that data has arrived, or that its handler has read some. */
+  accepted(): void {
+    this.#moved = true;
+  }
+
   response(_fields: MessageFields, body: Uint8Array): void {
     const receipt = decodeTrailer(body);
     const trailer = this.#trailer;

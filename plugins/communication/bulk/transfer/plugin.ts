@@ -35,6 +35,7 @@ import {
   repeatEvery,
 } from "../../../../core/mod.ts";
 import { LinkFinder } from "../../../shared/network/link_finder.ts";
+import { isRuntimeName } from "../../../shared/network/runtime_traffic.ts";
 import { IncomingTransfer } from "./incoming_transfer.ts";
 import { OutgoingTransfer } from "./outgoing_transfer.ts";
 import { decodeHead, encodeHead, maxNameBytes } from "./wire.ts";
@@ -85,6 +86,12 @@ const type = messageTypes["bulk.data"];
 const ticks = 4;
 const utf8 = new TextEncoder();
 
+/** Transfer quotas, by node. A slot for sending is taken before the link exists. */
+interface TransferQuotas {
+  readonly sending: FairShareQuota;
+  readonly receiving: FairShareQuota;
+}
+
 /** The transfers of one node. */
 export class NodeBulk implements Bulk, Disposable {
   static {
@@ -96,9 +103,9 @@ export class NodeBulk implements Bulk, Disposable {
   readonly #handlers = new Map<string, BulkHandler>();
   readonly #outgoing = new Set<OutgoingTransfer>();
   readonly #incoming = new Set<IncomingTransfer>();
-  /** Transfer quota per node. A slot is taken before the link exists. */
-  readonly #sending: FairShareQuota;
-  readonly #receiving: FairShareQuota;
+  readonly #application: TransferQuotas;
+  /** Separate, so that an operator can copy a file however busy the application is. */
+  readonly #runtime: TransferQuotas;
   readonly #stop = new AbortController();
   readonly #finder: LinkFinder;
   readonly #registration: Disposable;
@@ -115,8 +122,9 @@ export class NodeBulk implements Bulk, Disposable {
     this.#host = host;
     this.#config = config;
     this.#finder = new LinkFinder(peers, this.#stop.signal);
-    this.#sending = new FairShareQuota(() => 2 * config().maxTransfers);
-    this.#receiving = new FairShareQuota(() => 2 * config().maxTransfers);
+    const newQuota = () => new FairShareQuota(() => 2 * config().maxTransfers);
+    this.#application = { sending: newQuota(), receiving: newQuota() };
+    this.#runtime = { sending: newQuota(), receiving: newQuota() };
     this.#registration = peers.handle(type, {
       request: (exchange, fields, body, upload) => this.#request(exchange, fields, body, upload),
     });
@@ -131,11 +139,12 @@ export class NodeBulk implements Bulk, Disposable {
     checkName(name);
     const { total, metadata = {}, sha256 = false, priority = "low" } = options;
     const head = encodeHead({ total, metadata, sha256 });
-    if (!this.#sending.take(node)) throw this.#tooMany(this.#sending.of(node), `to "${node}"`);
+    const { sending } = this.#quotasFor(name);
+    if (!sending.take(node)) throw this.#tooMany(sending.of(node), `to "${node}"`);
     try {
       return await this.#send(node, name, source, options, head, priority);
     } finally {
-      this.#sending.give(node);
+      sending.give(node);
     }
   }
 
@@ -247,13 +256,14 @@ export class NodeBulk implements Bulk, Disposable {
     const handler = this.#handlers.get(route);
     const from = exchange.link.peer.id;
     const head = upload ? decodeHead(body) : undefined;
+    const { receiving } = this.#quotasFor(route);
     const refusal = handler === undefined
       ? new MycnetError("unhandled", `this node has no handler for "${route}" transfers`)
       : head === undefined
       ? new MycnetError("invalid_argument", "malformed transfer header")
-      : this.#receiving.take(from)
+      : receiving.take(from)
       ? undefined
-      : this.#tooMany(this.#receiving.of(from), `from "${from}"`);
+      : this.#tooMany(receiving.of(from), `from "${from}"`);
     if (handler === undefined || head === undefined || refusal !== undefined) {
       exchange.fail(encodeFailure(failureOf(refusal, "the transfer was refused")));
       return undefined;
@@ -263,13 +273,14 @@ export class NodeBulk implements Bulk, Disposable {
       exchange,
       name: route,
       head,
+      now: () => this.#host.now(),
       turn: () => this.#host.barrier(),
       received: (bytes) => void (this.#receivedBytes += bytes),
       done: (it, error) => {
         if (error === undefined) this.#completed++;
         else this.#failed++;
         this.#incoming.delete(it);
-        this.#receiving.give(from);
+        receiving.give(from);
         if (this.#active === 0) this.#drained();
       },
     });
@@ -277,6 +288,10 @@ export class NodeBulk implements Bulk, Disposable {
     this.#watch();
     transfer.run(handler);
     return transfer.over ? undefined : transfer;
+  }
+
+  #quotasFor(name: string): TransferQuotas {
+    return isRuntimeName(name) ? this.#runtime : this.#application;
   }
 
   #tooMany(count: number, where: string): MycnetError {
