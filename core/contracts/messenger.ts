@@ -58,7 +58,7 @@ export interface SendOptions {
    *
    * - `best-effort`: at most once. Resolves when the link has accepted the message.
    * - `high`: acknowledged, retried up to 3 times, and handled once per incarnation of the
-   * receiver. Resolves when the handler has been called; do not modify the bytes until then.
+   * receiver. Resolves when the handler has been called.
    * Rejects with `unhandled` if there is no handler; `invalid_argument` if validation fails or the
    * handler throws that code synchronously; `undelivered` if it was not acknowledged, though it may
    * have been handled. Other handler errors go to the receiver's log.
@@ -139,7 +139,14 @@ export interface Messenger {
     bytes: Uint8Array,
     options?: RequestOptions,
   ): Promise<Uint8Array<ArrayBuffer>>;
-  /** Sends to every other node, linked or not. Reports how many were reached, and each failure. */
+  /**
+   * Sends to every other node that is up, linked or not. Reports how many were reached, and each
+   * failure.
+   *
+   * A `guaranteed` broadcast is also stored for the full nodes and workers that are away but have
+   * not left. It waits at most 5 minutes for a client node. A node whose share of the outbox is full
+   * is listed as failed, unless `wait` is true.
+   */
   broadcast(
     name: string,
     bytes: Uint8Array,
@@ -152,13 +159,16 @@ export interface Messenger {
     options?: RequestOptions & { readonly nodes?: readonly string[] },
   ): AsyncIterable<Reply>;
   /**
-   * Sends a request to `nodes` and resolves with the first `need` successful replies.
+   * Sends a request to `nodes` and resolves with the first `need` successful replies. The
+   * other requests go on until their timeout or `signal`.
+   * @param validate is awaited for each reply. If it throws, that node has failed.
    * @throws `no_quorum` as soon as that many can no longer succeed.
    */
   quorum(
     name: string,
     bytes: Uint8Array,
     options: RequestOptions & { readonly nodes: readonly string[]; readonly need: number },
+    validate?: (reply: Uint8Array) => unknown,
   ): Promise<readonly Reply[]>;
   /** Registers the handler for a message name. Each name can have one handler. */
   handle(name: string, handler: NamedHandler): Disposable;
@@ -280,7 +290,7 @@ export interface WaitingMessages {
 
 /** A node's reliable delivery layer: acknowledgements, retries and dead letters. */
 export interface Delivery {
-  /** Sends a message; see `SendOptions.reliability`. Do not modify the bytes until it settles. */
+  /** Sends a message; see `SendOptions.reliability`. It copies the bytes before it returns. */
   send(
     node: string,
     level: AcknowledgedLevel,

@@ -364,6 +364,11 @@ export interface Peers {
   list(): readonly PeerInfo[];
   /** Returns the ids of the other known cluster members, linked or not. */
   ids(): readonly string[];
+  /**
+   * True if a node is known to have left for good, or to have been removed. One that has only
+   * stopped has the state `left` too. Optional so that older implementations type-check.
+   */
+  hasLeft?(id: string): boolean;
   /** Returns the peer with this id, if known. */
   get(id: string): PeerInfo | undefined;
   /**

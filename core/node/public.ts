@@ -25,6 +25,7 @@ export {
   type ReceivedValue,
   type ReplyValue,
   type RequestDefinition,
+  type TypedReply,
 } from "./messages/define.ts";
 export {
   type ConsensusMessage,
@@ -48,7 +49,9 @@ export {
 export {
   type BroadcastResult,
   NodeMessages,
+  type QuorumOptions,
   type ReceivedMessage,
+  type ScatterOptions,
 } from "./messages/node_messages.ts";
 export type { KnownNode } from "./program.ts";
 export type { CronJob, CronOptions } from "../contracts/cron.ts";

@@ -14,6 +14,7 @@ import {
   MycnetError,
   type NamedHandler,
   parseValue,
+  type Reply,
   type SchemaInput,
   type SchemaOutput,
   textOf,
@@ -48,6 +49,11 @@ export type ReplyValue<D extends MessageDefinition> = D["reply"] extends AnySche
 
 /** The reply type that a requester gets, after parsing. */
 export type ReceivedReply<D extends RequestDefinition> = SchemaOutput<D["reply"]>;
+
+/** One node's parsed reply, or its error, in a typed `scatter` or `quorum`. */
+export type TypedReply<D extends RequestDefinition> =
+  | { readonly node: string; readonly ok: true; readonly value: ReceivedReply<D> }
+  | Extract<Reply, { readonly ok: false }>;
 
 /** The handler of a message type. */
 export type MessageHandlerOf<D extends MessageDefinition> = (
@@ -108,17 +114,17 @@ function invalid(message: string): MycnetError {
 // request fails with `invalid_argument`. Large byte fields are copied once when sent, and the
 // handler gets views of the received bytes.
 
-/** Validates and encodes a message. @throws {MycnetError} `invalid_argument`, naming the field. */
-export async function toBytes(
+/**
+ * Validates and encodes a message as it is now. Returns a promise only if the schema does.
+ * @throws {MycnetError} `invalid_argument`, naming the field.
+ */
+export function toBytes(
   { name, schema }: MessageDefinition,
   value: unknown,
-): Promise<Uint8Array<ArrayBuffer>> {
-  const parsed = await parseValue(schema, value);
-  if (parsed.issues !== undefined) {
-    const problems = formatIssues(parsed.issues);
+): Uint8Array<ArrayBuffer> | Promise<Uint8Array<ArrayBuffer>> {
+  return write(schema, value, `"${name}"`, (problems) => {
     throw new MycnetError("invalid_argument", `"${name}" was not sent: ${problems}`);
-  }
-  return encoded(value, `"${name}"`);
+  });
 }
 
 /** Decodes a reply. @throws {MycnetError} `internal` if it does not match the reply schema. */
@@ -129,6 +135,20 @@ export async function replyOf(
   return await read(reply, bytes, (problems) => {
     throw new MycnetError("internal", `the reply to "${name}" is invalid: ${problems}`);
   });
+}
+
+/** Decodes one node's reply. A reply that does not match its schema counts as that node's error. */
+export async function typedReply(
+  message: RequestDefinition,
+  reply: Reply,
+): Promise<TypedReply<RequestDefinition>> {
+  if (!reply.ok) return reply;
+  const { node, bytes } = reply;
+  try {
+    return { node, ok: true, value: await replyOf(message, bytes) };
+  } catch (error) {
+    return { node, ok: false, error: error as MycnetError };
+  }
 }
 
 /** @throws {MycnetError} `invalid_argument` if the message has no reply schema. */
@@ -156,9 +176,7 @@ export function bytesHandler<D extends MessageDefinition>(
   };
   const answer = (value: unknown) => {
     if (reply === undefined) return undefined;
-    return after(parseValue(reply, value), (parsed) => {
-      if (parsed.issues === undefined) return encoded(value, `the reply to "${name}"`);
-      const problems = formatIssues(parsed.issues);
+    return write(reply, value, `the reply to "${name}"`, (problems) => {
       throw new Error(`the handler of "${name}" returned an invalid reply: ${problems}`);
     });
   };
@@ -167,6 +185,22 @@ export function bytesHandler<D extends MessageDefinition>(
       read(schema, bytes, refuse),
       (value) => after(handler(value as never, context) as unknown, answer),
     ) as ReturnType<NamedHandler>;
+}
+
+/** Validates and encodes a value. Returns a promise only if the schema does. */
+function write(
+  schema: AnySchema,
+  value: unknown,
+  what: string,
+  refuse: (problems: string) => never,
+): Uint8Array<ArrayBuffer> | Promise<Uint8Array<ArrayBuffer>> {
+  const parsed = parseValue(schema, value);
+  if (!(parsed instanceof Promise)) {
+    return parsed.issues === undefined ? encoded(value, what) : refuse(formatIssues(parsed.issues));
+  }
+  // The caller may change the value while the schema works.
+  const bytes = encoded(value, what);
+  return parsed.then(({ issues }) => issues === undefined ? bytes : refuse(formatIssues(issues)));
 }
 
 /** Decodes and validates bytes. Returns a promise only if the schema does. */

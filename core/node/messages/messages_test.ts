@@ -83,7 +83,7 @@ Deno.test("what is wrong is told by its field before anything is sent", async ()
     [messages.transactionCommit, undefined, /expected object/],
   ];
   for (const [definition, value, message] of wrong) {
-    await assert.rejects(toBytes(definition, value), (error: Error) => {
+    await assert.rejects(async () => await toBytes(definition, value), (error: Error) => {
       assert.equal(codeOf(error), "invalid_argument");
       assert.match(error.message, message);
       return true;

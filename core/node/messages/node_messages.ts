@@ -2,7 +2,8 @@
  * The messaging methods of `Node`.
  *
  * Each takes either a name and bytes, or a definition and a value (define.ts), which is validated
- * and encoded. Both forms are the same on the wire.
+ * and encoded. Both forms are the same on the wire. Either is read before the method returns, so
+ * the caller may change it at once.
  *
  * An editor shows the comments of a method's overloads, and the API reference shows that of its
  * implementation.
@@ -21,11 +22,14 @@ import {
   replyOf,
   type RequestDefinition,
   toBytes,
+  type TypedReply,
+  typedReply,
 } from "./define.ts";
 import {
   bindAndCacheMethods,
   bindMethods,
   BoundedQueue,
+  copyOf,
   defaultTimeoutMs,
   type Host,
   type MessageContext,
@@ -43,6 +47,12 @@ import {
 
 /** The result of a broadcast: how many nodes it reached, and which ones failed. */
 export type BroadcastResult = Awaited<ReturnType<Messenger["broadcast"]>>;
+
+/** The options of `node.scatter`. */
+export type ScatterOptions = NonNullable<Parameters<Messenger["scatter"]>[2]>;
+
+/** The options of `node.quorum`. */
+export type QuorumOptions = Parameters<Messenger["quorum"]>[2];
 
 /** The messaging methods of a node: send, request, broadcast and handle. */
 export abstract class NodeMessages {
@@ -188,8 +198,7 @@ export abstract class NodeMessages {
     if (running !== undefined) {
       return running.messenger.send(node, message, value as Uint8Array, options);
     }
-    return this.#program.reloaded(options ?? {})
-      .then(() => this.send(node, message, value as Uint8Array, options));
+    return this.#sendAfterReload(node, message, snapshot(value), options);
   }
 
   /** Sends a request to a node and waits for the reply. See {@linkcode Messenger.request}. */
@@ -242,8 +251,7 @@ export abstract class NodeMessages {
     if (running !== undefined) {
       return running.messenger.request(node, message, value as Uint8Array, options);
     }
-    return this.#program.reloaded({ ...options, timeout: options?.timeout ?? defaultTimeoutMs })
-      .then((left) => this.request(node, message, value as Uint8Array, left));
+    return this.#askAfterReload(node, message, snapshot(value), options);
   }
 
   /** Sends a message to every other node. See {@linkcode Messenger.broadcast}. */
@@ -276,15 +284,24 @@ export abstract class NodeMessages {
     options?: SendOptions,
   ): Promise<BroadcastResult> {
     validateOptions(this.#host, "node.broadcast", options, rules.send);
-    const named = typeof message === "string";
-    const bytes = named ? value as Uint8Array : await toBytes(message, value);
+    const payload = payloadOf(message, value);
+    const bytes = payload instanceof Promise ? await payload : payload;
     if (this.#program.running === undefined) await this.#program.reloaded(options ?? {});
     const { messenger } = this.#program.layers;
-    return await messenger.broadcast(named ? message : message.name, bytes, options);
+    return await messenger.broadcast(nameOf(message), bytes, options);
   }
 
+  /** Sends a request to several nodes and yields the replies. See {@linkcode Messenger.scatter}. */
+  scatter(name: string, bytes: Uint8Array, options?: ScatterOptions): AsyncIterable<Reply>;
+  /** Sends a typed request to several nodes. An invalid reply is yielded as that node's error. */
+  scatter<D extends RequestDefinition>(
+    message: D,
+    value: MessageValue<D>,
+    options?: ScatterOptions,
+  ): AsyncIterable<TypedReply<D>>;
   /**
-   * Sends a request to several nodes and yields the replies. See {@linkcode Messenger.scatter}.
+   * Sends a request to several nodes and yields the replies: for a message type and a value, or for
+   * a name and bytes.
    *
    * @example
    * ```ts
@@ -298,17 +315,28 @@ export abstract class NodeMessages {
    * }
    * ```
    */
-  async *scatter(...args: Parameters<Messenger["scatter"]>): ReturnType<Messenger["scatter"]> {
-    const [name, bytes, options = {}] = args;
-    validateOptions(this.#host, "node.scatter", options, rules.scatter);
-    const left = this.#program.running === undefined
-      ? await this.#program.reloaded(options)
-      : options;
-    yield* this.#program.layers.messenger.scatter(name, bytes, left);
+  scatter(
+    message: string | RequestDefinition,
+    value: unknown,
+    options: ScatterOptions = {},
+  ): AsyncIterable<Reply | TypedReply<RequestDefinition>> {
+    // A generator's body starts only with its loop, when the value may have changed.
+    const payload = Promise.try(payloadOf, message, value);
+    payload.catch(() => {}); // The loop throws the error.
+    return this.#scatter(message, payload, options);
   }
 
+  /** Sends a request to several nodes and waits for a quorum. See {@linkcode Messenger.quorum}. */
+  quorum(name: string, bytes: Uint8Array, options: QuorumOptions): Promise<readonly Reply[]>;
+  /** Sends a typed request and waits for a quorum, toward which an invalid reply does not count. */
+  quorum<D extends RequestDefinition>(
+    message: D,
+    value: MessageValue<D>,
+    options: QuorumOptions,
+  ): Promise<readonly Extract<TypedReply<D>, { readonly ok: true }>[]>;
   /**
-   * Sends a request to several nodes and waits for a quorum. See {@linkcode Messenger.quorum}.
+   * Sends a request to several nodes and waits for a quorum: for a message type and a value, or for
+   * a name and bytes.
    *
    * @example
    * ```ts
@@ -321,13 +349,23 @@ export abstract class NodeMessages {
    * }
    * ```
    */
-  async quorum(...args: Parameters<Messenger["quorum"]>): Promise<readonly Reply[]> {
-    const [name, bytes, options] = args;
+  async quorum(
+    message: string | RequestDefinition,
+    value: unknown,
+    options: QuorumOptions,
+  ): Promise<readonly (Reply | TypedReply<RequestDefinition>)[]> {
     validateOptions(this.#host, "node.quorum", options, rules.quorum);
+    if (typeof message !== "string") checkHasReply(message);
+    const payload = payloadOf(message, value);
+    const bytes = payload instanceof Promise ? await payload : payload;
     const left = this.#program.running === undefined
       ? await this.#program.reloaded(options)
       : options;
-    return await this.#program.layers.messenger.quorum(name, bytes, left);
+    const { messenger } = this.#program.layers;
+    if (typeof message === "string") return await messenger.quorum(message, bytes, left);
+    const validate = (reply: Uint8Array) => replyOf(message, reply);
+    const replies = await messenger.quorum(message.name, bytes, left, validate);
+    return await Promise.all(replies.map((reply) => typedReply(message, reply)));
   }
 
   /** Ends all message streams. Buffered messages can still be read. */
@@ -341,7 +379,47 @@ export abstract class NodeMessages {
     value: unknown,
     options?: SendOptions,
   ): Promise<void> {
-    await this.send(node, message.name, await toBytes(message, value), options);
+    const payload = toBytes(message, value);
+    const bytes = payload instanceof Promise ? await payload : payload;
+    await this.send(node, message.name, bytes, options);
+  }
+
+  async #sendAfterReload(
+    node: string,
+    name: string,
+    bytes: Uint8Array,
+    options: SendOptions | undefined,
+  ): Promise<void> {
+    await this.#program.reloaded(options ?? {});
+    await this.send(node, name, bytes, options);
+  }
+
+  async #askAfterReload(
+    node: string,
+    name: string,
+    bytes: Uint8Array,
+    options: RequestOptions | undefined,
+  ): Promise<unknown> {
+    const timeout = options?.timeout ?? defaultTimeoutMs;
+    const left = await this.#program.reloaded({ ...options, timeout });
+    return await this.request(node, name, bytes, left);
+  }
+
+  async *#scatter(
+    message: string | RequestDefinition,
+    payload: Promise<Uint8Array>,
+    options: ScatterOptions,
+  ): AsyncIterable<Reply | TypedReply<RequestDefinition>> {
+    validateOptions(this.#host, "node.scatter", options, rules.scatter);
+    if (typeof message !== "string") checkHasReply(message);
+    const bytes = await payload;
+    const left = this.#program.running === undefined
+      ? await this.#program.reloaded(options)
+      : options;
+    const { messenger } = this.#program.layers;
+    for await (const reply of messenger.scatter(nameOf(message), bytes, left)) {
+      yield typeof message === "string" ? reply : await typedReply(message, reply);
+    }
   }
 
   async #ask(
@@ -351,9 +429,27 @@ export abstract class NodeMessages {
     options: RequestOptions | undefined,
   ): Promise<unknown> {
     checkHasReply(message);
-    const bytes = await toBytes(message, value);
+    const payload = toBytes(message, value);
+    const bytes = payload instanceof Promise ? await payload : payload;
     return await replyOf(message, await this.request(node, message.name, bytes, options));
   }
+}
+
+function nameOf(message: string | MessageDefinition): string {
+  return typeof message === "string" ? message : message.name;
+}
+
+/** Returns the bytes that a value has now. Later changes to the value do not reach them. */
+function payloadOf(
+  message: string | MessageDefinition,
+  value: unknown,
+): Uint8Array | Promise<Uint8Array> {
+  return typeof message === "string" ? snapshot(value) : toBytes(message, value);
+}
+
+/** Copies bytes. Any other value is left for the messenger to refuse. */
+function snapshot(value: unknown): Uint8Array {
+  return value instanceof Uint8Array ? copyOf(value) : value as Uint8Array;
 }
 
 // `node.messages()`: messages as an async iterator.

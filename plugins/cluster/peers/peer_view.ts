@@ -56,6 +56,15 @@ export class PeerView {
       (this.#book.hinted(id) && id !== this.#setup.self.id ? this.#unseen(id) : undefined);
   }
 
+  /** True if a node has said that it leaves for good, or an operator has said so for it. */
+  hasLeft(id: string): boolean {
+    const peer = this.#table.get(id);
+    if (peer?.pick() !== undefined) return false;
+    // A node that stops says goodbye on its links. One that was forced to leave has not.
+    const wasForced = peer?.state === "dead" && this.#setup.stateOf?.(id) === "left";
+    return peer?.hasLeft === true || wasForced || this.isRemoved(id);
+  }
+
   /** True if a node was removed, and no later one is known to have its id. */
   isRemoved(id: string): boolean {
     const { removals, lastNames = [] } = this.#setup;

@@ -335,6 +335,10 @@ export class NodePeers implements RelayedPeers, AsyncDisposable {
     return this.#view.ids();
   }
 
+  hasLeft(id: string): boolean {
+    return this.#view.hasLeft(id);
+  }
+
   get(id: string): PeerInfo | undefined {
     return this.#view.get(id);
   }

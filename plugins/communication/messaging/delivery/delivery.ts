@@ -153,11 +153,13 @@ export class NodeDelivery implements Delivery, Disposable {
     level: AcknowledgedLevel,
     type: number,
     fields: DeliveredFields,
-    body: Uint8Array,
+    bytes: Uint8Array,
     options: SendOptions,
   ): Promise<void> {
     if (this.#stop.signal.aborted) return this.#refuse(this.#stop.signal.reason);
     if (options.signal?.aborted) return this.#refuse(abortedError(options.signal));
+    // The sender may reuse its buffer at once. The link takes this copy, and makes no other.
+    const body = copyOf(bytes);
     const index = laneIndex(options.priority ?? undefined);
     if (level === "guaranteed") {
       const ttl = options.ttl === undefined ? undefined : parseDuration(options.ttl, "ttl");
@@ -393,9 +395,7 @@ export class NodeDelivery implements Delivery, Disposable {
     return new Promise((resolve, reject) => {
       const peer = this.#peer(node);
       const channel = peer.durable(index, store);
-      // Copy the body: the sender may reuse its buffer once the message is on disk.
-      const body = copyOf(message.body);
-      channel.append({ ...message, body }, (error) => {
+      channel.append(message, (error) => {
         if (error !== undefined) {
           reject(error);
           return;

@@ -298,7 +298,7 @@ export class OutgoingPeer implements Disposable {
           redelivered,
         },
         body,
-        space === "durable",
+        true,
       );
     } catch (error) {
       const code = codeOf(error);

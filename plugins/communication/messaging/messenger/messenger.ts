@@ -5,6 +5,8 @@
  * the node, or dials one. If the link is full, the sender waits or fails with `overloaded`, so that
  * backpressure reaches the source.
  *
+ * The caller may reuse its bytes as soon as a method returns, so a message that waits has a copy.
+ *
  * A request is an exchange with its own deadline, and is never sent twice. It ends with the first
  * of: a response, a failure, a reset, the loss of the link, the deadline, or the caller's signal.
  *
@@ -27,6 +29,7 @@ import {
   anySignal,
   bindAndCacheMethods,
   codeOf,
+  copyOf,
   type Deadline,
   Deadlines,
   decodeFailure,
@@ -39,6 +42,7 @@ import {
   type ExchangeLoss,
   type Host,
   lossError,
+  type Member,
   type Messenger,
   MycnetError,
   type NamedHandler,
@@ -58,6 +62,7 @@ import { LinkFinder } from "../../../shared/network/link_finder.ts";
 import { spreadCall } from "../../../shared/network/spreading_link.ts";
 import { checkRelation } from "../../../shared/calls/relation.ts";
 import { Handlers } from "./handlers.ts";
+import { clientTtlMs, guaranteedRecipients } from "./recipients.ts";
 
 /** The largest deadline that a frame can carry. */
 const maxDeadlineMs = 2 ** 32 - 1;
@@ -110,6 +115,7 @@ export class NodeMessenger implements Messenger, Disposable {
   readonly #finder: LinkFinder;
   readonly #handlers: Handlers;
   readonly #times: () => HandlingTimes;
+  readonly #members: () => readonly Member[];
   readonly #names = new Map<string, ResolvedType>();
   readonly #stop = new AbortController();
   #failed = 0;
@@ -125,7 +131,9 @@ export class NodeMessenger implements Messenger, Disposable {
     tracing: Tracing = new Tracing(),
     keyed: KeyedRequests = new KeyedRequests(host),
     times: () => HandlingTimes = () => defaultTimes,
+    members: () => readonly Member[] = () => [],
   ) {
+    this.#members = members;
     this.#times = times;
     this.#host = host;
     this.#peers = peers;
@@ -163,7 +171,7 @@ export class NodeMessenger implements Messenger, Disposable {
       const isFull = link?.full &&
         !(options.priority === "critical" && options.wait === false && link.takesCritical);
       if (level === undefined || level === "best-effort" && (link === undefined || isFull)) {
-        return this.#sendLater(node, resolved, bytes, options);
+        return this.#sendLater(node, resolved, copyOf(bytes), options);
       }
       if (level !== "best-effort") return this.#deliver(node, level, resolved, bytes, options);
       this.#post(link!, resolved, bytes, options);
@@ -192,7 +200,7 @@ export class NodeMessenger implements Messenger, Disposable {
       this.#finder.check(options.signal);
       const link = this.#peers.link(node, "spread");
       return link === undefined || link.full
-        ? this.#askLater(node, resolved, name, bytes, timeoutMs, options)
+        ? this.#askLater(node, resolved, name, copyOf(bytes), timeoutMs, options)
         : this.#ask(spreadCall(link), resolved, name, bytes, timeoutMs, options);
     } catch (error) {
       this.#failed++;
@@ -207,9 +215,9 @@ export class NodeMessenger implements Messenger, Disposable {
   ): Promise<{ readonly sent: number; readonly failed: readonly Reply[] }> {
     this.#resolve(name);
     const failed: Reply[] = [];
-    const sends = this.#peers.ids().map(async (id) => {
+    const sends = [...this.#recipients(options)].map(async ([id, ownOptions]) => {
       try {
-        await this.send(id, name, bytes, options);
+        await this.send(id, name, bytes, ownOptions);
       } catch (error) {
         failed.push({ node: id, ok: false, error: withCode(error) });
       }
@@ -228,14 +236,7 @@ export class NodeMessenger implements Messenger, Disposable {
     const rest = new AbortController();
     const signal = anySignal(rest.signal, options.signal);
     try {
-      yield* completions(
-        [...nodes].map((node) =>
-          this.request(node, name, bytes, { ...options, signal }).then(
-            (bytes): Reply => ({ node, ok: true, bytes }),
-            (error): Reply => ({ node, ok: false, error: withCode(error) }),
-          )
-        ),
-      );
+      yield* this.#requestAll(nodes, name, bytes, { ...options, signal });
     } finally {
       // Cancel the remaining requests if the caller leaves the loop early.
       rest.abort();
@@ -246,6 +247,7 @@ export class NodeMessenger implements Messenger, Disposable {
     name: string,
     bytes: Uint8Array,
     options: RequestOptions & { readonly nodes: readonly string[]; readonly need: number },
+    validate?: (reply: Uint8Array) => unknown,
   ): Promise<readonly Reply[]> {
     const { need } = options;
     if (!Number.isInteger(need) || need < 0) {
@@ -254,13 +256,16 @@ export class NodeMessenger implements Messenger, Disposable {
         `need is ${need}; it must be a non-negative integer`,
       );
     }
-    const all = new Set(options.nodes).size;
+    this.#resolve(name);
+    const nodes = new Set(options.nodes);
+    const all = nodes.size;
     const replies: Reply[] = [];
     const good: Reply[] = [];
     const outOfReach = () => all - replies.length + good.length < need;
     if (need === 0) return good;
     if (!outOfReach()) {
-      for await (const reply of this.scatter(name, bytes, options)) {
+      // The slower nodes' requests go on, or a write would reach only the fastest replicas.
+      for await (const reply of this.#requestAll(nodes, name, bytes, options, validate)) {
         replies.push(reply);
         if (reply.ok) good.push(reply);
         if (good.length >= need) return good;
@@ -304,6 +309,42 @@ export class NodeMessenger implements Messenger, Disposable {
     this.#stop.abort(new MycnetError("closed", "this node is stopping or reloading"));
     this.#handlers[Symbol.dispose]();
     this.#deadlines[Symbol.dispose]();
+  }
+
+  /** Returns the nodes that get a broadcast, each with the options of its message. */
+  #recipients(options: SendOptions): Map<string, SendOptions> {
+    if (options.reliability !== "guaranteed") {
+      return new Map(this.#peers.ids().map((id) => [id, options]));
+    }
+    const wallTime = this.#host.wallTime();
+    const { servers, clients } = guaranteedRecipients(this.#peers, this.#members(), wallTime);
+    // A node that is away may stay so for days, and its full outbox must not hold up the caller.
+    const toServer = { ...options, wait: options.wait ?? false, toUnknown: true };
+    const ttlMs = options.ttl === undefined ? Infinity : parseDuration(options.ttl, "ttl");
+    const toClient = { ...toServer, ttl: Math.min(ttlMs, clientTtlMs) };
+    const recipients = new Map<string, SendOptions>();
+    for (const id of servers) recipients.set(id, toServer);
+    for (const id of clients) recipients.set(id, toClient);
+    return recipients;
+  }
+
+  /** Sends a request to each node, and yields the replies as they arrive. */
+  #requestAll(
+    nodes: Iterable<string>,
+    name: string,
+    bytes: Uint8Array,
+    options: RequestOptions,
+    validate?: (reply: Uint8Array) => unknown,
+  ): AsyncIterable<Reply> {
+    return completions(Array.from(nodes, async (node): Promise<Reply> => {
+      try {
+        const reply = await this.request(node, name, bytes, options);
+        if (validate !== undefined) await validate(reply);
+        return { node, ok: true, bytes: reply };
+      } catch (error) {
+        return { node, ok: false, error: withCode(error) };
+      }
+    }));
   }
 
   /** Waits for a link, and for buffer space if the message is best-effort, then sends. */

@@ -5,7 +5,10 @@ import {
   definePlugin,
   delivery,
   duration,
+  identity,
   live,
+  type Member,
+  membership,
   type Messenger,
   messenger,
   metricsSources,
@@ -25,7 +28,7 @@ const plugin: Plugin<Messenger> = definePlugin({
   name: "messenger",
   summary: "Named messages between nodes: send, request, broadcast, scatter and quorum.",
   provides: messenger,
-  needs: { peers, delivery, tracers: live(tracer) },
+  needs: { peers, delivery, identity, tracers: live(tracer), memberships: live(membership) },
   config: z.strictObject({
     maxResults: boundedInt(1, 1_000_000).default(defaultResultLimits.maxEntries)
       .describe(
@@ -49,7 +52,7 @@ const plugin: Plugin<Messenger> = definePlugin({
     "x-remote": ["maxResults", "maxResultBytes", "resultTtl", "drainTimeout", "handlerTimeout"],
   }),
   setup(scope): Messenger {
-    const { peers, delivery, tracers } = scope.needs;
+    const { peers, delivery, identity, tracers, memberships } = scope.needs;
     const tracing = new Tracing();
     scope.own(tracing.follow(tracers));
     const keyed = scope.lasting("keys", () => new KeyedRequests(scope.host));
@@ -60,8 +63,11 @@ const plugin: Plugin<Messenger> = definePlugin({
     };
     limit(scope.config);
     scope.onReconfigure(limit);
+    const isOtherNode = ({ id, node }: Member) =>
+      id !== identity.self.id && node?.cluster === identity.self.cluster;
+    const members = () => [...memberships].flatMap((it) => it.members()).filter(isOtherNode);
     const node = scope.own(
-      new NodeMessenger(scope.host, peers, delivery, tracing, keyed, () => scope.config),
+      new NodeMessenger(scope.host, peers, delivery, tracing, keyed, () => scope.config, members),
     );
     scope.contribute(metricsSources, { category: "communication", read: () => node.metrics() });
     scope.contribute(reloadGuards, {

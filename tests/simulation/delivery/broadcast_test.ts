@@ -1,0 +1,75 @@
+// Whom a guaranteed broadcast is stored for.
+import assert from "node:assert/strict";
+import type { Node } from "../../../mod.ts";
+import { peers } from "../../../core/mod.ts";
+import { simulatedNode } from "../../../simulation.ts";
+import { scenario } from "../harness.ts";
+
+const once = { seeds: 1, runs: 1, stopNodes: false } as const;
+const guaranteed = { reliability: "guaranteed" } as const;
+const plugins = { static: { seeds: ["a:7000"] }, swim: { insecure: true } };
+
+function broadcast(node: Node): ReturnType<Node["broadcast"]> {
+  return node.broadcast("custom.revoke", Uint8Array.of(1), guaranteed);
+}
+
+scenario(
+  "a guaranteed broadcast waits for nodes that are cut off or stopped",
+  once,
+  async (sim) => {
+    const handled: string[] = [];
+    const start = simulatedNode({ plugins });
+    const { value: a } = await sim.node("a", start);
+    const receiver: typeof start = async (...args) => {
+      const node = await start(...args);
+      node.handle("custom.revoke", () => void handled.push(node.id));
+      return node;
+    };
+    await sim.node("cut", receiver);
+    const stopped = await sim.node("stopped", receiver);
+    const leaver = await sim.node("leaver", receiver);
+    await sim.until(() =>
+      a.get(peers).list().filter(({ state }) => state === "alive").length === 3
+    );
+
+    await leaver.value.cluster.leave();
+    await sim.stop("stopped");
+    sim.partition(["a"], ["cut"]);
+    await sim.until(() => a.membership!.member("cut")?.state === "dead");
+    assert.deepEqual(await broadcast(a), { sent: 2, failed: [] });
+    sim.heal();
+    await stopped.start();
+    await sim.until(() => handled.length === 2);
+    assert.deepEqual(handled.sort(), ["cut", "stopped"]);
+  },
+);
+
+scenario("a guaranteed broadcast reaches a script, but does not wait for it", once, async (sim) => {
+  const { value: a } = await sim.node("a", simulatedNode({ plugins }));
+  const client = simulatedNode({ plugins: { static: plugins.static }, node: { type: "hyphae" } });
+  const { value: script } = await sim.node("script", client);
+  await sim.until(() => a.get(peers).list().some(({ id }) => id === "script"));
+  const handled = Promise.withResolvers<string>();
+  const handler = script.handle("custom.revoke", (_, it) => handled.resolve(it.reliability));
+  await broadcast(a);
+  assert.equal(await handled.promise, "guaranteed");
+
+  await handler[Symbol.asyncDispose]();
+  await broadcast(a);
+  await sim.stop("script");
+  assert.deepEqual(await broadcast(a), { sent: 0, failed: [] });
+  await sim.run(11 * 60_000);
+  assert.deepEqual(a.health().reports.delivery, { status: "healthy" });
+});
+
+scenario("a guaranteed broadcast lists a node whose outbox is full", once, async (sim) => {
+  const start = simulatedNode({ plugins: { ...plugins, delivery: { outbox: { rows: 4 } } } });
+  const { value: a } = await sim.node("a", start);
+  await sim.node("away", start);
+  await sim.until(() => a.get(peers).list().some(({ id }) => id === "away"));
+  sim.partition(["a"], ["away"]);
+  let result = await broadcast(a);
+  for (let n = 0; n < 8; n++) result = await broadcast(a);
+  const failed = result.failed.map((it) => [it.node, it.ok || it.error.code]);
+  assert.deepEqual(failed, [["away", "overloaded"]]);
+});
