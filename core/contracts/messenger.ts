@@ -66,19 +66,21 @@ export interface SendOptions {
    * and is retried until handled, across restarts of both nodes. At most 1 MiB.
    *
    * `high` and `guaranteed` messages are delivered in order for each level, priority and receiver.
-   * Guaranteed messages are handled one at a time. One whose handler fails or is not yet registered
-   * is retried with backoff and blocks those behind it, so use another priority for independent
-   * work.
+   * Guaranteed messages are handled one at a time. One whose handler fails is retried with backoff
+   * and blocks those behind it, so use another priority for independent work. A name without a
+   * handler blocks other names for at most 5 s. After that, order holds within each name.
    *
    * The receiver dead-letters a guaranteed message, unblocking the queue, at once on a validation
-   * error or `invalid_argument`, and otherwise after 20 attempts (`plugins.delivery.attempts`).
-   * Transient errors such as `unavailable` do not count. `mycnet outbox` lists and retries dead
-   * letters. Those that lacked a handler are retried automatically when one is registered.
+   * error, `invalid_argument` or a stale fencing token, and otherwise after 20 attempts
+   * (`plugins.delivery.attempts`). A timeout counts, and an outage such as `unavailable` does not.
+   * `mycnet outbox` lists and retries dead letters.
+   * Those that lacked a handler are retried automatically when one is registered.
    */
   readonly reliability?: ReliabilityLevel;
   /**
-   * The time to live of a guaranteed message: `"30s"` or milliseconds. After it, the message is
-   * counted as expired and not handled. Default: the sender dead-letters a message that is not
+   * The message's time to live: `"30s"` or milliseconds. After it, the message is not handled: a
+   * guaranteed one is counted as expired, and any other send rejects with `deadline_exceeded`.
+   * Default: the sender dead-letters a guaranteed message that is not
    * delivered within 7 days (`plugins.delivery.maxAge`). Downtime of this node counts as at most
    * one day, because the clock may have been changed.
    */
@@ -229,9 +231,18 @@ export interface ArrivedMessage {
  * - `unhandled`: its name has no handler. `busy`: too many messages are being handled.
  * - `refused`: the sender is permanently not allowed to send it.
  * - `invalid` (`high` only): the schema or the handler rejected it synchronously and permanently.
- * - A promise (`guaranteed` only): settles with the handler's outcome.
+ * - `stale` (`high` only): its fencing token is stale.
+ * - A promise: settles with the handler's outcome (`guaranteed`), or with the check of the fencing
+ *   token (`high`).
  */
-export type MessageVerdict = "taken" | "unhandled" | "refused" | "invalid" | "busy" | Promise<void>;
+export type MessageVerdict =
+  | "taken"
+  | "unhandled"
+  | "refused"
+  | "invalid"
+  | "stale"
+  | "busy"
+  | Promise<void>;
 
 /**
  * Why a message was dead-lettered. `invalid`: its schema or handler rejected it permanently.

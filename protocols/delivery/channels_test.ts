@@ -247,7 +247,20 @@ Deno.test("what an earlier start of the sender had sent can be acknowledged befo
 });
 
 const notice = fc.record<Notice>({
-  kind: fc.constantFrom("announce", "ack", "unhandled", "unable", "refused", "invalid"),
+  kind: fc.constantFrom(
+    "announce",
+    "ack",
+    "unhandled",
+    "unable",
+    "refused",
+    "invalid",
+    "probe",
+    "dropped",
+    "stale",
+    "expired",
+    "full",
+    "room",
+  ),
   space: fc.constantFrom("volatile", "durable"),
   lane: fc.constantFrom(...lanes),
   epoch: fc.bigInt(0n, 2n ** 64n - 1n),
@@ -292,7 +305,7 @@ Deno.test("what is no payload is refused, what later versions say is passed over
     { kind: "ack", space: "volatile", lane: "low", epoch: 1n, sequence: 2 },
   ]);
   const later = new Uint8Array(34);
-  later[0] = 0x90;
+  later[0] = 0xf0;
   later.set(known, 17);
   assert.deepEqual(decodeNotices(later), decodeNotices(known));
   const reserved = known.slice();

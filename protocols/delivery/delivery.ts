@@ -16,7 +16,7 @@ import type { Priority } from "../frame/prefix.ts";
 // 9..16  a sequence number, at most 2^53-1
 // ```
 //
-// The sender of messages sends `announce`, and the receiver the other kinds:
+// The sender of messages sends `announce` and `probe`, and the receiver the other kinds:
 //
 // - `announce` (0) precedes the first message on each link. It sets the epoch, and says that no
 //   lower sequence number will be sent.
@@ -25,11 +25,30 @@ import type { Priority } from "../frame/prefix.ts";
 // - `unable` (3): the receiver has no storage and accepts no durable messages.
 // - `refused` (4): the receiver's policy rejects this message.
 // - `invalid` (5): the receiver's schema or handler rejects this message permanently.
+// - `probe` (6): like `announce`, but the sender resends nothing. It asks for the acknowledgement,
+//   and for `dropped` if that applies.
+// - `dropped` (7): the receiver has discarded this message and all later ones.
+// - `stale` (8): this message has a stale fencing token.
+// - `expired` (9): this message arrived after its deadline.
+// - `full` (10): this message's name has no handler, and has filled its share of the disk.
+// - `room` (11): a name that was `full` has room again. The other fields are unused.
 //
 // Unknown kinds are skipped, so that later versions can add more.
 
 /** The type of a delivery notice. */
-export type NoticeKind = "announce" | "ack" | "unhandled" | "unable" | "refused" | "invalid";
+export type NoticeKind =
+  | "announce"
+  | "ack"
+  | "unhandled"
+  | "unable"
+  | "refused"
+  | "invalid"
+  | "probe"
+  | "dropped"
+  | "stale"
+  | "expired"
+  | "full"
+  | "room";
 
 /** The lifetime of sequence numbers: the sender's process (`volatile`) or its disk (`durable`). */
 export type SequenceSpace = "volatile" | "durable";
@@ -62,6 +81,12 @@ const kinds: readonly NoticeKind[] = [
   "unable",
   "refused",
   "invalid",
+  "probe",
+  "dropped",
+  "stale",
+  "expired",
+  "full",
+  "room",
 ];
 const durableBit = 0x04;
 const reservedBit = 0x08;
@@ -279,10 +304,14 @@ export class Senders {
 // (`announceDue`), the receiver acknowledges what it has, and the rest is retransmitted before new
 // messages.
 //
-// On a live link, the same happens after a timeout of max(minRetryMs, 4 round trips) x 2^n with
-// jitter, in bounded batches until the receiver has caught up. A message is abandoned after 1 +
-// `retries` transmissions. Older messages were sent at least as often, so the abandoned ones are
-// always the oldest.
+// A live link loses nothing, so a late acknowledgement means a slow link or a slow handler, and a
+// retransmission would only add to the delay. After a timeout of max(minRetryMs, 4 round trips) x
+// 2^n with jitter, the sender therefore only probes. It retransmits after that timeout if the
+// receiver has reported a drop, in bounded batches until the receiver has caught up. A receiver that
+// does not report drops gets a retransmission after every timeout.
+//
+// A message is abandoned after 1 + `retries` transmissions. Older messages were sent at least as
+// often, so the abandoned ones are always the oldest.
 //
 // The round trip is measured on messages, with RFC 6298's smoothing and without retransmitted ones
 // (Karn's algorithm). A receiver that acknowledges slowly therefore gets no extra retransmissions.
@@ -307,6 +336,11 @@ export interface SendChannelOptions {
   readonly minRetryMs: number;
   /** The maximum retransmission timeout after backoff, in ms. */
   readonly maxRetryMs: number;
+  /**
+   * The slowest link to allow for, in bytes per ms, if the receiver does not report drops. The
+   * timeout grows by the time that the buffered messages need at this rate. Default: Infinity.
+   */
+  readonly minBytesPerMs?: number;
   /**
    * On a new link, wait for the receiver's acknowledgement before sending, in case it is ahead of
    * this sender.
@@ -333,6 +367,8 @@ export interface SendChannelHandler<T> {
 const recoveryMessages = 256;
 /** The maximum fraction added to a timeout, so that channels which fail together retry apart. */
 const jitter = 0.25;
+/** A receiver that answers no probe for this long is assumed to have dropped the messages. */
+const maxSilenceMs = 60_000;
 
 /** The sending side of a channel, which buffers and retransmits messages of type `T`. */
 export class SendChannel<T> {
@@ -342,6 +378,8 @@ export class SendChannel<T> {
   redelivered = false;
   /** True when the receiver must be told {@linkcode SendChannel.base} before the next message. */
   announceDue = true;
+  /** True when the receiver should get a probe. Whoever sends the probe resets this. */
+  probeDue = false;
   /** The total number of retransmissions. */
   retransmitted = 0;
 
@@ -356,6 +394,13 @@ export class SendChannel<T> {
   #end: number;
   #bytes = 0;
   #linked = false;
+  #reportsDrops = false;
+  /** The first message that the receiver has dropped since the last retransmission. */
+  #dropped: number | undefined;
+  /** The number of probes since the last progress or retransmission. */
+  #probes = 0;
+  /** When the oldest unanswered probe was due. */
+  #probedAtMs: number | undefined;
   /** True while waiting for the receiver to answer the announcement. */
   #syncing = false;
   #recovering = false;
@@ -395,6 +440,11 @@ export class SendChannel<T> {
   /** Whether there is a link. */
   get hasLink(): boolean {
     return this.#linked;
+  }
+
+  /** Whether the receiver reports the messages that it drops on the current link. */
+  get reportsDrops(): boolean {
+    return this.#reportsDrops;
   }
 
   /** The number of buffered messages, sent or unsent. */
@@ -507,8 +557,10 @@ export class SendChannel<T> {
   }
 
   /** Reports a new link, on which the channel's base must be announced. */
-  linked(nowMs: number): void {
+  linked(nowMs: number, reportsDrops = false): void {
     this.#linked = true;
+    this.#reportsDrops = reportsDrops;
+    this.#probedAtMs = undefined;
     this.announceDue = true;
     this.#rewind();
     this.#syncing = this.#options.cautious || this.#base < this.#next;
@@ -538,11 +590,14 @@ export class SendChannel<T> {
       if (next > this.#options.sentBefore || next > this.#end) return false;
       this.#next = next;
     }
+    this.#probedAtMs = undefined;
     if (next > this.#base) {
       if (this.#sampled >= 0 && this.#sampled < next) this.#measure(nowMs - this.#sampledAtMs);
       while (this.#base < next) this.#handler.acknowledged(this.#takeFirst());
       if (this.#cursor < next) this.#cursor = next;
       this.#waits = 0;
+      this.#probes = 0;
+      if (this.#dropped !== undefined && this.#dropped < next) this.#dropped = undefined;
       if (this.#base < this.#next) this.#arm(nowMs);
     }
     if (current && this.#syncing) {
@@ -552,16 +607,34 @@ export class SendChannel<T> {
     return true;
   }
 
+  /** Handles the receiver's report that it has dropped the messages from `first` on. */
+  handleDrop(first: number, nowMs: number): void {
+    // The messages from the cursor on are going to be sent anyway.
+    if (first >= this.#cursor) return;
+    const earlier = this.#dropped;
+    this.#dropped = Math.min(first, earlier ?? first);
+    if (earlier !== undefined) return;
+    this.#probes = 0;
+    this.#arm(nowMs);
+  }
+
   /** Returns the unacknowledged message with this sequence number. */
   sent(sequence: number): T | undefined {
     if (sequence < this.#base || sequence >= this.#next) return undefined;
     return this.#items[sequence & this.#items.length - 1];
   }
 
-  /** Retransmits messages that timed out. Safe to call at any time. */
+  /** Probes for, or retransmits, messages that timed out. Safe to call at any time. */
   handleTimer(nowMs: number): void {
     const due = this.nextTimerMs;
     if (due === undefined || nowMs < due) return;
+    if (this.#mayBeOnTheirWay(nowMs)) {
+      this.probeDue = true;
+      this.#probedAtMs ??= nowMs;
+      this.#probes++;
+      this.#arm(nowMs);
+      return;
+    }
     // The answer to the announcement may be lost. Retransmissions also prompt an acknowledgement.
     this.#syncing = this.#options.cautious;
     this.#giveUpExhausted();
@@ -572,7 +645,7 @@ export class SendChannel<T> {
     }
     this.#waits++;
     this.#recovering = true;
-    this.#rewind();
+    this.#rewind(this.#dropped);
     this.#arm(nowMs);
   }
 
@@ -612,9 +685,18 @@ export class SendChannel<T> {
     this.#giveUp(this.#end, "closed");
   }
 
-  #rewind(): void {
-    this.#cursor = this.#base;
+  /** True if nothing suggests that the unacknowledged messages are lost. */
+  #mayBeOnTheirWay(nowMs: number): boolean {
+    if (!this.#reportsDrops || this.#syncing || this.#dropped !== undefined) return false;
+    return nowMs - (this.#probedAtMs ?? nowMs) < maxSilenceMs;
+  }
+
+  #rewind(to: number = this.#base): void {
+    this.#cursor = Math.max(to, this.#base);
     this.#sampled = -1;
+    this.#dropped = undefined;
+    this.#probes = 0;
+    this.probeDue = false;
   }
 
   #giveUpExhausted(): void {
@@ -658,8 +740,17 @@ export class SendChannel<T> {
 
   #arm(nowMs: number): void {
     const { minRetryMs, maxRetryMs, random } = this.#options;
-    const wait = Math.max(minRetryMs, 4 * (this.#roundTripMs ?? 0)) * 2 ** this.#waits;
+    const timeouts = this.#waits + this.#probes;
+    const wait = Math.max(minRetryMs, 4 * (this.#roundTripMs ?? 0)) * 2 ** timeouts;
     this.#dueMs = nowMs + Math.min(wait, maxRetryMs) * (1 + jitter * random());
+    if (!this.#reportsDrops && !this.#syncing) this.#dueMs += this.#transferMs();
+  }
+
+  /** How long the buffered messages may need on a slow link. The first one always gets its time. */
+  #transferMs(): number {
+    const { minBytesPerMs = Infinity, maxRetryMs } = this.#options;
+    const firstMs = this.#sizes[this.#base & this.#items.length - 1] / minBytesPerMs;
+    return Math.max(firstMs, Math.min(this.#bytes / minBytesPerMs, maxRetryMs));
   }
 
   #grow(): void {

@@ -152,7 +152,7 @@ export abstract class NodeMessages {
    */
   messages(name: string, options?: ReaderOptions): AsyncIterableIterator<ReceivedMessage> {
     validateOptions(this.#host, "node.messages", options, rules.reader);
-    return this.#readers.receive((handler) => this.handle(name, handler), options);
+    return this.#readers.receive(this.#host, (handler) => this.handle(name, handler), options);
   }
 
   /** Sends a one-way message to a node. See {@linkcode Messenger.send}. */
@@ -476,6 +476,12 @@ export type ReceivedMessage =
   }
   | { readonly type: "lagged"; readonly dropped: number };
 
+/**
+ * How long a message still counts as being handled after its reader has left the loop. An uncaught
+ * error ends the process within that time, so the crash counts against the message.
+ */
+const unwindMs = 50;
+
 /** An acknowledged message that is being handled. */
 interface Acknowledgement extends PromiseWithResolvers<void> {
   readonly context: MessageContext;
@@ -492,8 +498,10 @@ class Reader implements AsyncIterableIterator<ReceivedMessage> {
   readonly #unread = new Map<ReceivedMessage, Acknowledgement>();
   /** Guaranteed messages that were read, but are not yet acknowledged. */
   readonly #unacknowledged: Acknowledgement[] = [];
+  readonly #host: Host;
 
-  constructor(queue: BoundedQueue<ReceivedMessage>) {
+  constructor(queue: BoundedQueue<ReceivedMessage>, host: Host) {
+    this.#host = host;
     this.#queue = queue;
     this.#values = queue.read();
   }
@@ -535,9 +543,11 @@ class Reader implements AsyncIterableIterator<ReceivedMessage> {
   }
 
   #rejectPending(): void {
-    for (const { reject } of [...this.#unacknowledged.splice(0), ...this.#unread.values()]) {
-      reject(gone());
+    for (const { reject, context } of this.#unacknowledged.splice(0)) {
+      const fail = () => reject(new Error("the reader left its loop while it handled the message"));
+      this.#host.sleep(unwindMs, context.signal).then(fail, fail);
     }
+    for (const { reject } of this.#unread.values()) reject(gone());
     this.#unread.clear();
   }
 }
@@ -552,6 +562,7 @@ class MessageReaders implements Disposable {
 
   /** Opens a stream. @param handle registers the stream's handler. */
   receive(
+    host: Host,
     handle: (handler: NamedHandler) => AsyncDisposable,
     options: ReaderOptions = {},
   ): AsyncIterableIterator<ReceivedMessage> {
@@ -564,7 +575,7 @@ class MessageReaders implements Disposable {
         void undo.disposeAsync(); // Unregistering a handler neither waits nor fails.
       },
     );
-    const reader = new Reader(queue);
+    const reader = new Reader(queue, host);
     if (queue.ended) return reader;
     undo.use(handle(reader.take));
     this.#open.add(queue);

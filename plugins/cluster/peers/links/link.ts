@@ -153,6 +153,8 @@ export class Link implements ExchangeLink {
   #deferredSend: (() => void) | undefined;
   #heardReportedMs = -Infinity;
   #upAt = 0;
+  /** The delivery notices sent. They keep a link in use while a slow handler has its messages. */
+  #acksSent = 0;
   #idleCount = 0;
   #idleSinceMs: number;
   #lastUse: { readonly count: number; readonly atMs: number } | undefined;
@@ -367,6 +369,7 @@ export class Link implements ExchangeLink {
   ack(payload: Uint8Array): void {
     try {
       this.#machine.ack(payload);
+      this.#acksSent++;
     } catch (error) {
       // The link is closing or full. Delivery repeats lost acknowledgements.
       this.log.debug("Failed to send an acknowledgement on a link.", errorFields(error));
@@ -417,7 +420,7 @@ export class Link implements ExchangeLink {
   idleMs(): number {
     const { streams, outputBytes, inputBytes, counters } = this.#machine;
     const { messagesSent, messagesReceived } = counters;
-    const count = messagesSent + messagesReceived;
+    const count = messagesSent + messagesReceived + this.#acksSent;
     const now = this.#host.now();
     if (count !== this.#idleCount || streams.size + outputBytes + inputBytes > 0) {
       this.#idleCount = count;
@@ -429,7 +432,7 @@ export class Link implements ExchangeLink {
   /** Like {@linkcode Link.idleMs}, but spore gossip does not count as a message. */
   unusedMs(): number {
     const { streams, counters: { messagesSent, messagesReceived } } = this.#machine;
-    const count = messagesSent + messagesReceived - this.gossipMessages;
+    const count = messagesSent + messagesReceived + this.#acksSent - this.gossipMessages;
     const now = this.#host.now();
     if (count !== this.#lastUse?.count || streams.size > 0) this.#lastUse = { count, atMs: now };
     return now - this.#lastUse.atMs;

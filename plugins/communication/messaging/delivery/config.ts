@@ -89,4 +89,7 @@ export class Counters {
   }
 }
 
+/** The smallest deadline that a frame can carry. It marks a message that has expired. */
+export const expiredMs = 1;
+
 export const fileName = "delivery.db";

@@ -8,8 +8,12 @@
  *
  * Messages that had no handler are retried automatically, because during a rolling upgrade the
  * sender may have a message name before this node does. They are handled as soon as a handler is
- * registered, with a fresh count of attempts. Later messages with the same sender and name queue
- * behind them to keep their order. Messages with other names are not blocked.
+ * registered. Later messages with the same sender and name queue behind them to keep their order.
+ * Messages with other names are not blocked: a name is reported as full, and then refused by its
+ * sender (full_names.ts), while the share still has room for those that are under way.
+ *
+ * A letter is never handled after its `ttl`. Its expiry is a row of the table `meta`, because the
+ * previous release must still read the table `dead`.
  */
 import { lanes } from "@mycnet/protocols/delivery";
 import { messageTypeName } from "@mycnet/protocols/frame";
@@ -17,24 +21,21 @@ import type { NodeDescription } from "@mycnet/protocols/identity";
 import {
   type ArrivedMessage,
   backoffMs,
-  codeOf,
   type DeadLetter,
   type DeadReason,
   FairShareQuota,
-  hasTrait,
   type Host,
   type MessageVerdict,
   MycnetError,
   type RetriedLetter,
   type SqlDatabase,
   type SqlRow,
-  statedReason,
   textOf,
 } from "../../../../core/mod.ts";
-import { isShortage } from "../../../shared/node/memory_shortage.ts";
 import { lossLimits, setAsideReason, type Suspects } from "../../../shared/calls/suspects.ts";
-import type { DeliveryConfig } from "./config.ts";
+import type { Counters, DeliveryConfig } from "./config.ts";
 import { contentColumns, type Contents, selectedContents } from "./contents.ts";
+import { firstRetryMs, hasKilledOthers, isInvalid, isOutage } from "./retry_rules.ts";
 import { StartRecord } from "./start_records.ts";
 import type { DeliveryStore } from "./store.ts";
 import { readText, selectText } from "./text_columns.ts";
@@ -45,6 +46,16 @@ const overheadBytes = 1024;
 const maxError = 1000;
 /** The delay before a letter is retried when the node is too busy to handle it. */
 const busyMs = 1000;
+/** The key of a letter's expiry in the table `meta` is this, followed by the letter's id. */
+const expiryPrefix = "expires ";
+/** Selects those rows of `meta`. */
+const isExpiry = `key GLOB '${expiryPrefix}*'`;
+/** The letter's id in such a row. */
+const expiryId = `CAST(substr(key, ${expiryPrefix.length + 1}) AS INTEGER)`;
+/** The most letters that one check for expired ones deletes. */
+const maxExpiredAtOnce = 10_000;
+
+const expiredText = "the message's ttl has passed, so it can only be deleted";
 
 /** A message to dead-letter. */
 interface DeadMessage extends Contents {
@@ -57,6 +68,17 @@ interface DeadMessage extends Contents {
   readonly reason: DeadReason;
   readonly error: unknown;
   readonly attempts: number;
+  /** When its `ttl` ends, by the store's clock. Undefined if it has none. */
+  readonly expiresAt: number | undefined;
+}
+
+/** The letters of one sender and name that wait for a handler. */
+interface LetterQueue {
+  isDraining: boolean;
+  /** What they take of the sender's share. */
+  bytes: number;
+  /** True if the sender may have been told that the name is full. */
+  wasFull: boolean;
 }
 
 /** A stored dead letter. */
@@ -70,6 +92,9 @@ interface DeadLettersSetup {
   readonly suspects: Suspects;
   /** Read at each use. */
   readonly config: Pick<DeliveryConfig, "deadLetterBytes" | "attempts" | "maxBackoff">;
+  readonly counters: Counters;
+  /** Tells a sender that a name which was full has room again. */
+  reportRoom(sender: string): void;
   /** Aborts when delivery stops. */
   readonly signal: AbortSignal;
   /** Passes a message to its handler. */
@@ -83,11 +108,8 @@ export class DeadLetters {
   count = 0;
   readonly #setup: DeadLettersSetup;
   readonly #shares: FairShareQuota;
-  /**
-   * Queues of letters that wait for a handler, by sender and message name. True while a queue is
-   * being drained.
-   */
-  readonly #queues = new Map<string, boolean>();
+  /** By sender and message name. */
+  readonly #queues = new Map<string, LetterQueue>();
   /** The ids of the letters that are being handled. */
   readonly #handling = new Set<number>();
 
@@ -103,16 +125,42 @@ export class DeadLetters {
     for (const row of rows) {
       const count = row.count as number;
       this.count += count;
-      this.#shares.hold(
-        holderOf(row.node as string, row.incoming === 1),
-        row.bytes as number + count * overheadBytes,
-      );
+      const bytes = row.bytes as number + count * overheadBytes;
+      this.#shares.hold(holderOf(row.node as string, row.incoming === 1), bytes);
       if (row.reason === "unhandled") {
-        this.#queues.set(
-          queueOf(row.node as string, row.type as number, readText(row.route)),
-          false,
-        );
+        this.#enqueue(queueOf(row.node as string, row.type as number, readText(row.route)), bytes);
       }
+    }
+    setup.store.hasExpiringLetters = this.#hasExpiries();
+  }
+
+  /** True if a name without a handler holds more of its sender's share than is still free. */
+  isFull(node: string, type: number, route: string | undefined): boolean {
+    const queue = this.#queues.get(queueOf(node, type, route ?? null));
+    if (queue === undefined || this.#shares.fits(holderOf(node, true), queue.bytes)) return false;
+    queue.wasFull = true;
+    return true;
+  }
+
+  /** Deletes the expired letters that wait for a handler. The others stay for the operator. */
+  expire(): void {
+    const { store, host } = this.#setup;
+    if (!store.hasExpiringLetters) return;
+    try {
+      const rows = this.#read(
+        `SELECT key, id FROM meta LEFT JOIN dead ON id = ${expiryId}
+         WHERE ${isExpiry} AND value <= ? AND (id IS NULL OR reason = 'unhandled') LIMIT ?`,
+        store.clockMs,
+        maxExpiredAtOnce,
+      );
+      for (const { key, id } of rows) {
+        // The previous release deletes a letter without its expiry.
+        if (id === null) store.transaction((database) => deleteExpiry(database, key as string));
+        else if (!this.#handling.has(id as number)) this.#removeExpired(this.#get(id as number)!);
+      }
+      store.hasExpiringLetters = this.#hasExpiries();
+    } catch (error) {
+      host.log.error("Failed to delete expired dead letters", { error: textOf(error) });
     }
   }
 
@@ -142,23 +190,31 @@ export class DeadLetters {
       this.#shares.give(holder, cost);
     };
     try {
-      store.transaction((database) =>
-        database.prepare(
+      store.transaction((database) => {
+        const { lastInsertRowid: id } = database.prepare(
           `INSERT INTO dead (node, incoming, lane, ${contentColumns}, sender, reason, error,
              attempts, at) VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)`,
         ).run(
           ...[node, from === undefined ? 0 : 1, lane, ...store.columns.of(node, message)],
           ...[from === undefined ? null : JSON.stringify(from), reason, error, message.attempts],
           Math.floor(host.wallTime()),
-        )
-      );
+        );
+        if (message.expiresAt === undefined) return;
+        database.prepare("INSERT OR REPLACE INTO meta VALUES (?, ?)")
+          .run(`${expiryPrefix}${id}`, message.expiresAt);
+        store.hasExpiringLetters = true;
+      });
     } catch {
       undo();
       return false;
     }
     store.commits.tell((failure) => failure !== undefined && undo());
-    const queue = queueOf(node, type, fields.route ?? null);
-    if (reason === "unhandled" && !this.#queues.has(queue)) this.#queues.set(queue, false);
+    if (reason === "unhandled") {
+      const isFirst = !this.queues(node, type, fields.route);
+      this.#enqueue(queueOf(node, type, fields.route ?? null), cost);
+      store.commits.tell((failure) => failure !== undefined && this.#dequeue(message));
+      if (!isFirst) return true;
+    }
     host.log.warn("Dead-lettered a guaranteed message; see `mycnet outbox`", {
       name: messageTypeName(type, fields.route),
       [from === undefined ? "to" : "from"]: node,
@@ -207,6 +263,7 @@ export class DeadLetters {
   async retry(id: number): Promise<RetriedLetter> {
     const letter = this.#get(id);
     if (letter === undefined) return { id, ok: false, error: "dead letter not found" };
+    if (this.#hasExpired(letter)) return { id, ok: false, error: expiredText };
     try {
       if (letter.from === undefined) {
         this.#setup.store.transaction((database) => this.#remove(database, letter));
@@ -221,20 +278,20 @@ export class DeadLetters {
         : "no handler is registered for the message";
       return { id, ok: false, error };
     } catch (error) {
-      if (letter.from !== undefined) this.#failedAgain(letter, error, !isTransient(error));
+      if (letter.from !== undefined) this.#failedAgain(letter, error, !isOutage(error));
       return { id, ok: false, error: textOf(error) };
     }
   }
 
   /** Retries the letters that had no handler. Called when a handler is registered. */
   retryUnhandled(): void {
-    for (const [queue, handling] of this.#queues) {
-      if (handling) continue;
-      this.#queues.set(queue, true);
-      this.#handleQueue(queue).catch((error) => {
+    for (const [key, queue] of this.#queues) {
+      if (queue.isDraining) continue;
+      queue.isDraining = true;
+      this.#handleQueue(key).catch((error) => {
         this.#setup.host.log.error("Failed to process dead letters", { error: textOf(error) });
       }).finally(() => {
-        if (this.#queues.has(queue)) this.#queues.set(queue, false);
+        queue.isDraining = false;
       });
     }
   }
@@ -245,7 +302,6 @@ export class DeadLetters {
     const [node, type, route] = JSON.parse(queue);
     const starts = new StartRecord(this.#setup, `letters ${queue}`);
     let tries = 0;
-    let failures = 0;
     while (!signal.aborted) {
       const [first] = this.#read(
         `SELECT id FROM dead WHERE reason = 'unhandled' AND node = ? AND type = ? AND route IS ?
@@ -269,14 +325,15 @@ export class DeadLetters {
         const taken = await this.#handleRecorded(letter, starts);
         if (taken === "unhandled") return;
         if (taken === "busy") waitMs = busyMs;
-        else tries = failures = 0;
+        else tries = 0;
       } catch (error) {
         if (signal.aborted) return;
-        if (!isTransient(error)) failures++;
-        const givenUp = failures >= config.attempts || codeOf(error) === "invalid_argument" ||
+        // The previous release stored a letter with one round of attempts spent on waiting.
+        const isLastAttempt = (letter.attempts + 1) % config.attempts === 0;
+        const givenUp = isLastAttempt && !isOutage(error) || isInvalid(error, letter.fields) ||
           hasKilledOthers(error);
-        if (!isTransient(error)) this.#failedAgain(letter, error, givenUp);
-        if (givenUp) tries = failures = 0;
+        if (givenUp || !isOutage(error)) this.#failedAgain(letter, error, givenUp);
+        if (givenUp) tries = 0;
         else {
           const backoff = { initial: firstRetryMs, cap: config.maxBackoff, least: 1 };
           waitMs = backoffMs(backoff, tries++, 0);
@@ -293,6 +350,11 @@ export class DeadLetters {
       await starts.begin(letter.id, 0, this.#setup.signal);
       // An operator may have retried or deleted it meanwhile.
       if (this.#get(letter.id) === undefined) return "taken";
+      if (this.#hasExpired(letter)) {
+        this.#removeExpired(letter);
+        await this.#setup.store.commits.written();
+        return "taken";
+      }
       const label = () => `the dead letter ${letter.id}`;
       return await starts.run(label, () => this.#handle(letter, letter.from!));
     } finally {
@@ -361,7 +423,8 @@ export class DeadLetters {
   }
 
   /** Records a failed retry. @param givenUp True to stop retrying the letter automatically. */
-  #failedAgain({ id, attempts }: Letter, error: unknown, givenUp: boolean): void {
+  #failedAgain(letter: Letter, error: unknown, givenUp: boolean): void {
+    const { id, attempts } = letter;
     const text = textOf(error).slice(0, maxError);
     this.#setup.store.transaction((database) =>
       database.prepare(
@@ -369,22 +432,57 @@ export class DeadLetters {
            reason = CASE WHEN ? AND reason = 'unhandled' THEN 'failed' ELSE reason END WHERE id = ?`,
       ).run(attempts + 1, text, givenUp ? 1 : 0, id)
     );
+    if (givenUp) this.#setup.store.commits.tell((failure) => failure ?? this.#dequeue(letter));
+  }
+
+  #enqueue(key: string, bytes: number): void {
+    const queue = this.#queues.get(key);
+    if (queue === undefined) this.#queues.set(key, { isDraining: false, bytes, wasFull: false });
+    else queue.bytes += bytes;
+  }
+
+  /** Records that a letter no longer waits for a handler. */
+  #dequeue({ node, type, fields, body, reason }: DeadMessage): void {
+    const queue = this.#queues.get(queueOf(node, type, fields.route ?? null));
+    if (queue === undefined || reason !== "unhandled") return;
+    queue.bytes = Math.max(0, queue.bytes - body.length - overheadBytes);
+    if (!queue.wasFull || queue.bytes > 0 && this.isFull(node, type, fields.route)) return;
+    queue.wasFull = false;
+    this.#setup.reportRoom(node);
+  }
+
+  #hasExpiries(): boolean {
+    return this.#read(`SELECT 1 FROM meta WHERE ${isExpiry} LIMIT 1`).length > 0;
+  }
+
+  #hasExpired({ expiresAt }: Letter): boolean {
+    return expiresAt !== undefined && expiresAt <= this.#setup.store.clockMs;
+  }
+
+  #removeExpired(letter: Letter): void {
+    this.#setup.store.transaction((database) => this.#remove(database, letter));
+    this.#setup.counters.expired++;
   }
 
   /** Must be called inside a transaction. */
-  #remove(database: SqlDatabase, { id, node, from, body }: Letter): void {
+  #remove(database: SqlDatabase, letter: Letter): void {
+    const { id, node, from, body } = letter;
+    if (letter.expiresAt !== undefined) deleteExpiry(database, `${expiryPrefix}${id}`);
     if (Number(database.prepare("DELETE FROM dead WHERE id = ?").run(id).changes) === 0) return;
     this.#setup.store.commits.tell((error) => {
       if (error !== undefined) return;
       this.count--;
       this.#shares.give(holderOf(node, from !== undefined), body.length + overheadBytes);
+      this.#dequeue(letter);
     });
   }
 
   #get(id: number): Letter | undefined {
     const [row] = this.#read(
-      `SELECT node, lane, sender, reason, attempts, ${selectText("error")}, ${selectedContents}
+      `SELECT node, lane, sender, reason, attempts, ${selectText("error")}, ${selectedContents},
+         (SELECT value FROM meta WHERE key = ?) AS expires
        FROM dead WHERE id = ?`,
+      `${expiryPrefix}${id}`,
       id,
     );
     if (row === undefined) return undefined;
@@ -397,12 +495,17 @@ export class DeadLetters {
       reason: row.reason as DeadReason,
       error: readText(row.error),
       attempts: row.attempts as number,
+      expiresAt: row.expires as number | null ?? undefined,
     };
   }
 
   #read(sql: string, ...values: (string | number | null)[]): SqlRow[] {
     return this.#setup.store.read(sql, ...values);
   }
+}
+
+function deleteExpiry(database: SqlDatabase, key: string): void {
+  database.prepare("DELETE FROM meta WHERE key = ?").run(key);
 }
 
 /** The quota owner. Each peer has separate shares for incoming and outgoing letters. */
@@ -412,17 +515,4 @@ function holderOf(node: string, incoming: boolean): string {
 
 function queueOf(node: string, type: number, route: string | null): string {
   return JSON.stringify([node, type, route]);
-}
-
-/** The delay before the first retry of a handler. */
-export const firstRetryMs = 100;
-
-/** Returns true for the error of a call that was given up because it keeps killing its hosts. */
-export function hasKilledOthers(error: unknown): boolean {
-  return statedReason(error) === "process_lost";
-}
-
-/** Returns true if the error is transient. Such failures do not count as attempts. */
-export function isTransient(error: unknown): boolean {
-  return hasTrait(error, "transient", "interrupted") || isShortage(error);
 }

@@ -123,7 +123,7 @@ Deno.test("what nobody handles makes way, and is handled in order as soon as som
   await send("new", "n2");
   await send("old", "o2");
   await net.host.until(() => handled.length === 2, 100);
-  assert.deepEqual(aside(b), ["unhandled from a after 5", "unhandled from a after 0"]);
+  assert.deepEqual(aside(b), ["unhandled from a after 0", "unhandled from a after 0"]);
   known = ["custom.old", "custom.new"];
   b.delivery.retryUnhandled();
   await send("new", "n3");

@@ -163,11 +163,14 @@ export class NodeDelivery implements Delivery, Disposable {
     const index = laneIndex(options.priority ?? undefined);
     if (level === "guaranteed") {
       const ttl = options.ttl === undefined ? undefined : parseDuration(options.ttl, "ttl");
-      const message = { type, fields, body, ttl };
+      const message = { type, fields, body, ttl, sinceMs: this.#setup.host.now() };
       const kept = this.#sendGuaranteed(node, index, message, options);
       kept.catch(this.#countFailure);
       return kept;
     }
+    const endMs = options.ttl === undefined || options.ttl === Infinity
+      ? undefined
+      : this.#setup.host.now() + parseDuration(options.ttl, "ttl");
     const peer = this.#peer(node);
     const channel = peer.volatile(index);
     const refused = options.wait === false
@@ -183,6 +186,7 @@ export class NodeDelivery implements Delivery, Disposable {
         type,
         fields,
         body,
+        endMs,
         redelivered: false,
         resolve,
         reject,
@@ -352,7 +356,8 @@ export class NodeDelivery implements Delivery, Disposable {
       }
     }
     if (options.signal?.aborted) return Promise.reject(abortedError(options.signal));
-    const refusal = options.priority === "critical" ? undefined : store.takeSpace(length);
+    const refusal = this.#outgoing.get(node)?.fullNames.refusal(message) ??
+      (options.priority === "critical" ? undefined : store.takeSpace(length));
     if (refusal !== undefined) return Promise.reject(refusal);
     if (!this.#outboxCapacity.has(store, node, length)) {
       if (options.wait === false || !this.#outboxCapacity.mayWait(length)) {
@@ -447,6 +452,7 @@ export class NodeDelivery implements Delivery, Disposable {
       this.#dead = this.#deadLetters(store);
       this.#expiry = host.every(expiryMs, () => {
         for (const peer of this.#outgoing.values()) peer.expire(this.#dead!);
+        this.#dead!.expire();
         store.noteClock();
       });
       this.#resume(store);
@@ -471,10 +477,13 @@ export class NodeDelivery implements Delivery, Disposable {
       store,
       suspects,
       config,
+      counters: this.#counters,
       signal: this.#stop.signal,
       receive: (message) => this.#receive(message),
-      resend: ({ node, lane, type, fields, body }) => {
-        const message = { type, fields, body, ttl: undefined };
+      reportRoom: (sender) => this.#incoming.reportRoom(sender),
+      resend: ({ node, lane, type, fields, body, expiresAt }) => {
+        const ttl = expiresAt === undefined ? undefined : expiresAt - store.clockMs;
+        const message = { type, fields, body, ttl, sinceMs: host.now() };
         // The caller awaits the commit and sees any failure there.
         this.#write(store, node, lane, message).catch(() => {});
       },
@@ -542,6 +551,7 @@ export class NodeDelivery implements Delivery, Disposable {
     for (const notice of notices) {
       try {
         if (notice.kind === "announce") this.#incoming.announced(link, notice);
+        else if (notice.kind === "probe") this.#incoming.probed(link, notice);
         else {
           this.#outgoing.get(link.peer.id)?.handleNotice(link, notice, lanes.indexOf(notice.lane));
         }

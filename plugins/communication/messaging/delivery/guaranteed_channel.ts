@@ -9,11 +9,12 @@
  *
  * A message whose handler fails or is missing is retried with exponential backoff. Later messages
  * wait, to keep their order.
- * - A message that its handler rejects as invalid is dead-lettered at once (dead_letters.ts).
+ * - A message that can never succeed is dead-lettered at once (retry_rules.ts, dead_letters.ts).
+ * - A message without a handler is dead-lettered after `handlerWaitMs`.
  * - Any other is dead-lettered after `attempts` failures. The count is on disk and survives
  *   restarts.
- * - Transient errors do not count, so a handler should throw `unavailable` while a dependency is
- *   down.
+ * - An outage does not count, so a handler should throw `unavailable` while a dependency is down.
+ *   The message then waits for up to `maxAge`.
  * - A message whose `ttl` has passed is not handled.
  * - A message whose handler keeps ending the process is dead-lettered (start_records.ts). Only the
  *   redelivered messages with which a channel begins can have done so, and only they are recorded.
@@ -22,13 +23,12 @@
  * They can be dropped safely, because the sender has them on disk and retransmits them. For a
  * sender without a link, only the message that is being handled is kept.
  */
-import { ReceiveChannel } from "@mycnet/protocols/delivery";
+import { type NoticeKind, ReceiveChannel } from "@mycnet/protocols/delivery";
 import { type MessageFields, messageTypeName } from "@mycnet/protocols/frame";
 import type { NodeDescription } from "@mycnet/protocols/identity";
 import {
   type ArrivedMessage,
   backoffMs,
-  codeOf,
   copyOf,
   type DeadReason,
   errorFields,
@@ -41,8 +41,9 @@ import {
   type Timer,
 } from "../../../../core/mod.ts";
 import { lossLimits, setAsideReason, type Suspects } from "../../../shared/calls/suspects.ts";
-import type { Counters, DeliveryConfig } from "./config.ts";
-import { type DeadLetters, firstRetryMs, hasKilledOthers, isTransient } from "./dead_letters.ts";
+import { type Counters, type DeliveryConfig, expiredMs } from "./config.ts";
+import type { DeadLetters } from "./dead_letters.ts";
+import { firstRetryMs, hasKilledOthers, isInvalid, isOutage } from "./retry_rules.ts";
 import { StartRecord } from "./start_records.ts";
 import type { DeliveryStore } from "./store.ts";
 
@@ -51,6 +52,8 @@ const maxChannelMessages = 2048;
 const maxChannelBytes = 8 * 1024 * 1024;
 /** The fixed cost charged per message. It bounds the number of small messages. */
 const overheadBytes = 1024;
+/** How long names without a handler hold up others. A starting program registers them meanwhile. */
+const handlerWaitMs = 5000;
 
 interface GuaranteedSetup {
   readonly host: Host;
@@ -70,6 +73,8 @@ interface GuaranteedSetup {
   /** The number of failed attempts at that first message so far. */
   readonly failures: number;
   receive(message: ArrivedMessage): MessageVerdict;
+  /** Sends a notice about a message. */
+  notify(link: PeerLink, kind: NoticeKind, sequence: number): void;
   /** Schedules an acknowledgement on a link. */
   acknowledge(link: PeerLink): void;
   /** May drop other senders' buffered messages, so that this sender can buffer `bytes` more. */
@@ -84,7 +89,9 @@ interface QueuedMessage {
   readonly type: number;
   readonly fields: MessageFields;
   readonly body: Uint8Array;
-  /** When the message expires, on the host's monotonic clock. */
+  /** When the message arrived, on the host's monotonic clock. */
+  readonly arrivedMs: number;
+  /** When the message expires, on the same clock. */
   readonly endMs: number;
   /** Unsuccessful attempts since the message arrived. */
   tries: number;
@@ -140,8 +147,13 @@ export class GuaranteedChannel {
   /** When the first attempt at the current message started. */
   #sinceMs: number | undefined;
   #committing = false;
-  /** True during a retry caused by a new handler, which may be for another message name. */
-  #prompted = false;
+  /**
+   * The end of the latest wait for a handler. All messages that arrive before then share that wait,
+   * so that several missing handlers do not add up.
+   */
+  #handlerDueMs = -Infinity;
+  /** True from a drop until the sender has retransmitted, or moved to another link. */
+  #hasDropped = false;
   /** Undefined from the first message that no earlier process can have seen. */
   #starts: StartRecord | undefined;
   /** Set while the first message waits for its start to be recorded. */
@@ -185,6 +197,7 @@ export class GuaranteedChannel {
    * `base`.
    */
   announced(link: PeerLink, base: number): void {
+    if (link !== this.#link) this.#hasDropped = false;
     this.#link = link;
     if (base <= this.window.expected) return;
     // The sender is ahead of this channel, so the local state was lost.
@@ -192,6 +205,19 @@ export class GuaranteedChannel {
     this.window.announced(base);
     this.#handled = base;
     this.#failures = 0;
+  }
+
+  /** Handles the sender's probe. Repeats the report of a drop, which may have been lost. */
+  probed(link: PeerLink, base: number): void {
+    const hasMissedAnnouncement = link !== this.#link || base > this.window.expected;
+    this.announced(link, base);
+    if (hasMissedAnnouncement || this.#hasDropped) this.reportDrop();
+  }
+
+  /** Asks the sender to retransmit, starting with the next expected message. */
+  reportDrop(): void {
+    this.#hasDropped = true;
+    this.#notify("dropped", this.window.expected);
   }
 
   linkDown(link: PeerLink): void {
@@ -209,9 +235,18 @@ export class GuaranteedChannel {
     if (!held.take(sender, cost)) return false;
     this.window.take();
     this.#bytes += cost;
-    // Subtract 1 ms: the smallest deadline that a frame can carry means already expired.
-    const endMs = host.now() + (fields.deadlineMs ?? Infinity) - 1;
-    this.#queue.push({ from, type, fields, body: copyOf(body), endMs, tries: 0, hasFailed: false });
+    this.#hasDropped = false;
+    const arrivedMs = host.now();
+    this.#queue.push({
+      from,
+      type,
+      fields,
+      body: copyOf(body),
+      arrivedMs,
+      endMs: arrivedMs + (fields.deadlineMs ?? Infinity) - expiredMs,
+      tries: 0,
+      hasFailed: false,
+    });
     this.#run();
     return true;
   }
@@ -220,9 +255,7 @@ export class GuaranteedChannel {
   retry(): void {
     if (this.#retry === undefined) return;
     this.#cancelRetry();
-    this.#prompted = true;
     this.#run();
-    this.#prompted = false;
   }
 
   /** Drops all messages except the one being handled. The sender retransmits them. */
@@ -230,6 +263,7 @@ export class GuaranteedChannel {
     const dropped = this.#queue.splice(this.#attempt === undefined ? 0 : 1);
     this.window.forget(this.window.expected - dropped.length);
     this.#release(dropped);
+    if (dropped.length > 0) this.reportDrop();
     this.#cancelRetry();
     if (this.#attempt === undefined) this.#endStart();
   }
@@ -279,6 +313,7 @@ export class GuaranteedChannel {
       // The transaction may have failed and cleared the queue.
       if (this.#attempt !== attempt) continue;
       this.#attempt = undefined;
+      if (taken === "refused") this.#notify("refused", this.#handled);
       if (taken === "taken" || taken === "refused") this.#done(attempt);
       else this.#putOff(waiting, attempt, taken);
     }
@@ -294,14 +329,11 @@ export class GuaranteedChannel {
   /** Continues once the start of the first message is on disk. */
   async #runRecorded(starts: StartRecord): Promise<void> {
     const { signal } = this.#starting = new AbortController();
-    const wasPrompted = this.#prompted;
     // A redelivered message may have had one loss. This fails only if the signal aborts.
     await starts.begin(this.#handled, 1, signal).catch(() => {});
     if (signal.aborted) return;
     this.#starting = undefined;
-    this.#prompted = wasPrompted;
     this.#run();
-    this.#prompted = false;
   }
 
   /** Records that no handler is running, so that a crash now is not a message's loss. */
@@ -309,6 +341,10 @@ export class GuaranteedChannel {
     this.#starting?.abort();
     this.#starting = undefined;
     this.#starts?.end(this.#handled);
+  }
+
+  #notify(kind: NoticeKind, sequence: number): void {
+    if (this.#link !== undefined) this.#setup.notify(this.#link, kind, sequence);
   }
 
   #receive(attempt: Attempt): MessageVerdict {
@@ -350,27 +386,34 @@ export class GuaranteedChannel {
   /** Counts a failure. Returns the reason to dead-letter the message, or undefined to retry it. */
   #judge(waiting: QueuedMessage, why: unknown): DeadReason | undefined {
     if (why === "busy") return undefined;
-    if (why === "unhandled" && this.#queues(waiting)) return "unhandled";
-    if (why === "unhandled" && this.#prompted) return undefined;
-    if (isTransient(why)) return undefined;
+    const { host, config } = this.#setup;
+    const nowMs = host.now();
+    if (why === "unhandled") {
+      if (this.#queues(waiting)) return "unhandled";
+      if (waiting.arrivedMs > this.#handlerDueMs) this.#handlerDueMs = nowMs + handlerWaitMs;
+      return nowMs < this.#handlerDueMs ? undefined : "unhandled";
+    }
+    if (isOutage(why)) return nowMs - this.#sinceMs! < config.maxAge ? undefined : "failed";
     this.#failures++;
-    if (codeOf(why) === "invalid_argument") return "invalid";
+    if (isInvalid(why, waiting.fields)) return "invalid";
     if (this.#losses >= lossLimits.setAside || hasKilledOthers(why)) return "failed";
-    if (this.#failures < this.#setup.config.attempts) return undefined;
-    return why === "unhandled" ? "unhandled" : "failed";
+    return this.#failures < config.attempts ? undefined : "failed";
   }
 
   /** Dead-letters the first message. Returns false if that fails, and the message stays queued. */
   #setAside(waiting: QueuedMessage, reason: DeadReason, why: unknown): boolean {
-    const { type, from, body, fields } = waiting;
-    const { dead, sender, index } = this.#setup;
-    return dead.add({
+    const { type, from, body, fields, endMs } = waiting;
+    const { dead, sender, index, host, store } = this.#setup;
+    const isStored = dead.add({
       ...{ type, from, body, fields, reason },
+      expiresAt: endMs === Infinity ? undefined : store.clockMs + Math.floor(endMs - host.now()),
       node: sender,
       lane: index,
       error: why === "unhandled" ? "no handler is registered for the message" : why,
       attempts: this.#failures,
     });
+    if (dead.isFull(sender, type, fields.route)) this.#notify("full", this.#handled);
+    return isStored;
   }
 
   #putOff(waiting: QueuedMessage, attempt: Attempt, why: unknown): void {
@@ -404,7 +447,10 @@ export class GuaranteedChannel {
       return;
     }
     const backoff = { initial: firstRetryMs, cap: config.maxBackoff, least: 1 };
-    this.#retry = host.after(backoffMs(backoff, waiting.tries - 1, 0), () => {
+    const delayMs = backoffMs(backoff, waiting.tries - 1, 0);
+    const awaitsHandler = why === "unhandled" && reason === undefined;
+    const maxDelayMs = awaitsHandler ? Math.ceil(this.#handlerDueMs - host.now()) : Infinity;
+    this.#retry = host.after(Math.min(delayMs, maxDelayMs), () => {
       this.#retry = undefined;
       this.#run();
     });
@@ -453,6 +499,7 @@ export class GuaranteedChannel {
     this.#clear();
     this.#handled = from;
     this.window.forget();
+    this.reportDrop();
   }
 
   /** Drops all buffered messages. */

@@ -260,7 +260,7 @@ Deno.test("a message that nobody handles yet waits for its handler, and is handl
   a.node.hint("b", "b");
   b.answer = () => "unhandled";
   await outcome(net, a.send("b", "1", "guaranteed"));
-  await net.host.advance(30_000);
+  await net.host.advance(4000);
   assert.deepEqual(b.arrived, []);
   b.answer = () => "taken";
   b.delivery.retryUnhandled();
@@ -277,7 +277,7 @@ for (const verdict of ["unhandled", "busy"] as const) {
     const b = new DeliveryNode(net, "b");
     b.answer = () => verdict;
     await outcome(net, a.send("b", "1", "guaranteed"));
-    await net.host.advance(5000);
+    await net.host.advance(1000);
     // A handler fails, and the message waits once more. The mark must survive that wait.
     const outcomes = [() => Promise.reject(new Error("on purpose")), () => verdict];
     b.answer = () => outcomes.shift()?.() ?? "taken";

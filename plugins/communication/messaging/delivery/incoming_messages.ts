@@ -2,7 +2,8 @@
  * The receiving side of acknowledged delivery.
  *
  * A message belongs to the channel that was announced on its link. A message without an
- * announcement, or out of sequence, is refused, and its sender retransmits it or gives up. Accepted
+ * announcement, or out of sequence, is refused. The sender retransmits only after a `dropped`
+ * notice, so every drop is reported at once, or in the answer to the sender's next probe. Accepted
  * `high` messages go to the receiver at once, and `guaranteed` ones go one at a time
  * (guaranteed_channel.ts). Acknowledgements are sent once per event loop turn on the link that
  * carried the messages, with one sequence number for each channel that advanced.
@@ -13,6 +14,7 @@
  */
 import {
   type ArrivedMessage,
+  codeOf,
   FairShareQuota,
   type Host,
   type MessageVerdict,
@@ -24,13 +26,15 @@ import {
   lanes,
   maxNotices,
   type Notice,
+  type NoticeKind,
   type ReceiveChannel,
   type SenderChannels,
   Senders,
 } from "@mycnet/protocols/delivery";
 import type { MessageFields, Priority } from "@mycnet/protocols/frame";
 import type { Suspects } from "../../../shared/calls/suspects.ts";
-import type { Counters, DeliveryConfig } from "./config.ts";
+import { mayBeLate } from "../../../shared/calls/late_request.ts";
+import { type Counters, type DeliveryConfig, expiredMs } from "./config.ts";
 import type { DeadLetters } from "./dead_letters.ts";
 import { GuaranteedChannel } from "./guaranteed_channel.ts";
 import type { DeliveryStore } from "./store.ts";
@@ -71,6 +75,13 @@ class IncomingLink {
   readonly durable: (GuaranteedChannel | undefined)[] = new Array(4).fill(undefined);
   /** One bit for each channel to acknowledge: bits 0 to 3 are volatile, 4 to 7 durable. */
   dirty = 0;
+  /** One bit for each volatile channel that has dropped a message since its announcement. */
+  dropped = 0;
+  /**
+   * For each volatile channel, the messages whose fencing token is being checked, oldest first. They
+   * are not acknowledged yet, so that a rejection can still reach the sender.
+   */
+  readonly checking: (Set<number> | undefined)[] = [];
   readonly said: Notice[] = [];
   scheduled = false;
   unableSaid = false;
@@ -128,33 +139,48 @@ export class IncomingMessages implements Disposable {
       if (channel === undefined) this.#setup.counters.refused++;
       return;
     }
-    const taken = this.#setup.receive({
-      from: link.peer,
-      type,
-      fields,
-      body,
-      level: "high",
-      redelivered: fields.redelivered === true,
-      transaction: undefined,
-    });
-    if (taken === "busy") {
+    const verdict = this.#receiveHigh(link, fields, body, type);
+    if (verdict === "busy") {
       this.#setup.counters.refused++;
-      return;
+      state.dropped |= 1 << index;
+    } else {
+      channel.take();
+      channel.finish();
     }
-    channel.take();
-    channel.finish();
-    if (taken === "unhandled" || taken === "refused" || taken === "invalid") {
-      const { sequence } = fields;
-      state.said.push({
-        kind: taken,
-        space: "volatile",
-        lane: lanes[index],
-        epoch: known!.epoch,
-        sequence: sequence!,
-      });
-      if (state.said.length >= maxNotices - 8) this.#say(link, state);
-    }
+    if (verdict !== "taken") this.#reportVerdict(link, state, index, fields.sequence!, verdict);
     this.#acknowledge(link, state, 1 << index);
+  }
+
+  /** Answers a sender that has waited long for an acknowledgement. */
+  probed(link: PeerLink, notice: Notice): void {
+    const index = lanes.indexOf(notice.lane);
+    const state = this.#links.get(link);
+    if (state === undefined || !isAnnounced(state, notice, index)) {
+      // The announcement was lost, or a reload has discarded it. The messages went the same way.
+      this.announced(link, notice);
+      this.#notify(link, { ...notice, kind: "dropped" });
+    } else if (notice.space === "volatile") {
+      const channel = state.volatile!.channels[index]!;
+      channel.announced(Math.min(notice.sequence, maxFirst));
+      this.#acknowledge(link, state, 1 << index);
+      if ((state.dropped & 1 << index) === 0) return;
+      this.#notify(link, { ...notice, kind: "dropped", sequence: channel.expected });
+    } else {
+      this.#acknowledge(link, state, 16 << index);
+      state.durable[index]!.probed(link, Math.min(notice.sequence, maxFirst));
+    }
+  }
+
+  /** Tells a sender that a name which was full has room again. */
+  reportRoom(sender: string): void {
+    const room = {
+      kind: "room",
+      space: "durable",
+      lane: "normal",
+      epoch: 0n,
+      sequence: 0,
+    } as const;
+    this.#setup.peers.link(sender)?.ack(encodeNotices([room]));
   }
 
   /** Handles a sender's announcement of a channel's first sequence number. */
@@ -169,6 +195,7 @@ export class IncomingMessages implements Disposable {
     let state = this.#links.get(link);
     if (state === undefined) this.#links.set(link, state = new IncomingLink());
     if (space === "volatile") {
+      state.dropped &= ~(1 << index);
       state.volatile = this.#senders.announced(id, generation, epoch, index, sequence);
       if (state.volatile === undefined) this.#setup.counters.refused++;
       else this.#acknowledge(link, state, 1 << index);
@@ -217,6 +244,57 @@ export class IncomingMessages implements Disposable {
     this.#links.clear();
   }
 
+  #receiveHigh(
+    link: PeerLink,
+    fields: MessageFields,
+    body: Uint8Array,
+    type: number,
+  ): MessageVerdict | "expired" {
+    if (fields.deadlineMs === expiredMs) return "expired";
+    if (mayHaveExpired(link, fields)) return "busy";
+    return this.#setup.receive({
+      from: link.peer,
+      type,
+      fields,
+      body,
+      level: "high",
+      redelivered: fields.redelivered === true,
+      transaction: undefined,
+    });
+  }
+
+  /** Tells the sender why its `high` message was not handled. A promise is a fencing check. */
+  #reportVerdict(
+    link: PeerLink,
+    state: IncomingLink,
+    index: number,
+    sequence: number,
+    verdict: Exclude<MessageVerdict, "taken"> | "expired",
+  ): void {
+    const { epoch } = state.volatile!;
+    const report = (kind: NoticeKind): void =>
+      this.#notify(link, { kind, space: "volatile", lane: lanes[index], epoch, sequence });
+    if (typeof verdict === "string") return report(verdict === "busy" ? "dropped" : verdict);
+    state.checking[index] ??= new Set();
+    const checking = state.checking[index];
+    checking.add(sequence);
+    verdict.catch((error) => {
+      if (codeOf(error) === "lease_lost") report("stale");
+    }).then(() => {
+      checking.delete(sequence);
+      this.#acknowledge(link, state, 1 << index);
+    });
+  }
+
+  /** Sends a notice before the link's next acknowledgements. */
+  #notify(link: PeerLink, notice: Notice): void {
+    const state = this.#links.get(link);
+    if (state === undefined) return;
+    state.said.push(notice);
+    if (state.said.length >= maxNotices - 8) this.#say(link, state);
+    else this.#acknowledge(link, state, 0);
+  }
+
   #guaranteedMessage(
     state: IncomingLink,
     link: PeerLink,
@@ -231,7 +309,9 @@ export class IncomingMessages implements Disposable {
       return;
     }
     if (!this.#isNext(state, link, channel.window, 4 + index, fields.sequence!)) return;
-    if (!channel.take(link.peer, type, fields, body)) this.#setup.counters.refused++;
+    if (!mayHaveExpired(link, fields) && channel.take(link.peer, type, fields, body)) return;
+    this.#setup.counters.refused++;
+    channel.reportDrop();
   }
 
   #isNext(
@@ -285,16 +365,9 @@ export class IncomingMessages implements Disposable {
       dead: this.#setup.dead(),
       first: Math.max(base, handled?.next ?? 0),
       failures: handled !== undefined && handled.next >= base ? handled.failures : 0,
-      receive: (message) => {
-        const taken = this.#setup.receive(message);
-        const state = this.#links.get(this.#setup.peers.link(id)!);
-        if (taken === "refused" && state !== undefined) {
-          const { sequence } = message.fields;
-          const lane = lanes[index];
-          state.said.push({ kind: taken, space: "durable", lane, epoch, sequence: sequence! });
-        }
-        return taken;
-      },
+      receive: (message) => this.#setup.receive(message),
+      notify: (link, kind, sequence) =>
+        this.#notify(link, { kind, space: "durable", lane: lanes[index], epoch, sequence }),
       acknowledge: (link) => {
         const state = this.#links.get(link);
         if (state !== undefined) this.#acknowledge(link, state, 16 << index);
@@ -335,8 +408,7 @@ export class IncomingMessages implements Disposable {
   #unable(link: PeerLink, state: IncomingLink, { space, lane, epoch, sequence }: Notice): void {
     if (state.unableSaid) return;
     state.unableSaid = true;
-    state.said.push({ kind: "unable", space, lane, epoch, sequence });
-    this.#acknowledge(link, state, 0);
+    this.#notify(link, { kind: "unable", space, lane, epoch, sequence });
   }
 
   #acknowledge(link: PeerLink, state: IncomingLink, bits: number): void {
@@ -355,7 +427,8 @@ export class IncomingMessages implements Disposable {
       const known = state.volatile;
       const channel = known?.channels[index];
       if ((state.dirty & 1 << index) !== 0 && channel !== undefined && !known!.retired) {
-        notices.push(ack("volatile", index, known!.epoch, channel.done));
+        const unchecked = state.checking[index]?.values().next().value;
+        notices.push(ack("volatile", index, known!.epoch, unchecked ?? channel.done));
       }
       const durable = state.durable[index];
       if ((state.dirty & 16 << index) !== 0 && durable !== undefined && !durable.closed) {
@@ -365,6 +438,26 @@ export class IncomingMessages implements Disposable {
     state.dirty = 0;
     if (notices.length > 0) link.ack(encodeNotices(notices));
   }
+}
+
+/** True if the channel that a notice is about is open on the link. */
+function isAnnounced(state: IncomingLink, { space, epoch }: Notice, index: number): boolean {
+  if (space === "durable") {
+    const channel = state.durable[index];
+    return channel?.epoch === epoch && !channel.closed;
+  }
+  const known = state.volatile;
+  return known?.epoch === epoch && !known.retired && known.channels[index] !== undefined;
+}
+
+/**
+ * True if a stalled link may have held a message beyond its deadline. Only the sender can tell, so
+ * the message is dropped, and comes again with the time that is really left.
+ */
+function mayHaveExpired(link: PeerLink, { deadlineMs }: MessageFields): boolean {
+  if (deadlineMs === undefined || deadlineMs === expiredMs) return false;
+  const { catchingUp } = link;
+  return catchingUp !== undefined && mayBeLate(catchingUp, deadlineMs);
 }
 
 function ack(space: Notice["space"], index: number, epoch: bigint, sequence: number): Notice {

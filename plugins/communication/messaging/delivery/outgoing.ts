@@ -20,6 +20,7 @@ import {
   type Peers,
   type Timer,
 } from "../../../../core/mod.ts";
+import { expiredMs } from "./config.ts";
 import type { DeadLetters } from "./dead_letters.ts";
 import {
   type ChannelSetup,
@@ -29,7 +30,12 @@ import {
   type OutgoingMessage,
   VolatileChannel,
 } from "./outgoing_channel.ts";
+import { FullNames } from "./full_names.ts";
+import { isRejection, rejectionError } from "./rejections.ts";
 import type { DeliveryStore } from "./store.ts";
+
+/** The first release that answers probes and reports the messages that it drops. */
+const dropReportsRelease = 8;
 
 interface OutgoingSetup extends ChannelSetup {
   readonly peers: Peers;
@@ -41,6 +47,7 @@ interface OutgoingSetup extends ChannelSetup {
 
 /** The outgoing channels to one node. */
 export class OutgoingPeer implements Disposable {
+  readonly fullNames: FullNames;
   readonly #setup: OutgoingSetup;
   readonly #epoch: bigint;
   /** Two entries per priority lane: the volatile channel, then the durable one. */
@@ -48,6 +55,7 @@ export class OutgoingPeer implements Disposable {
   readonly #timer: LazyTimer;
   #link: PeerLink | undefined;
   #generation: number | undefined;
+  #reportsDrops = false;
   #turnScheduled = false;
   #pumpDue = false;
   #awaitingRoom: PeerLink | undefined;
@@ -62,6 +70,7 @@ export class OutgoingPeer implements Disposable {
     this.#setup = setup;
     const { host } = setup;
     this.#epoch = new DataView(host.randomBytes(8).buffer).getBigUint64(0);
+    this.fullNames = new FullNames(host);
     this.#timer = new LazyTimer(host, () => this.#tick());
   }
 
@@ -127,6 +136,7 @@ export class OutgoingPeer implements Disposable {
 
   /** Handles an acknowledgement or a rejection from the node. */
   handleNotice(link: PeerLink, { kind, space, epoch, sequence }: Notice, index: number): void {
+    if (kind === "room") return this.fullNames.clear();
     const channel = this.#channels[index * 2 + (space === "durable" ? 1 : 0)];
     if (channel === undefined || channel.epoch !== epoch) {
       this.#setup.counters.refused++;
@@ -136,12 +146,16 @@ export class OutgoingPeer implements Disposable {
       this.#failures = 0;
       channel.acknowledged(sequence, this.#setup.turnMs(), link === this.#link);
       this.sendSoon();
-    } else if (kind === "unhandled" && channel instanceof VolatileChannel) {
-      channel.unhandled(sequence);
-    } else if (kind === "invalid" && channel instanceof VolatileChannel) {
-      channel.invalid(sequence);
+    } else if (kind === "dropped" && link === this.#link) {
+      channel.window.handleDrop(sequence, this.#setup.turnMs());
+      this.#schedule();
+    } else if (channel instanceof VolatileChannel) {
+      if (isRejection(kind)) channel.rejected(sequence, kind);
+    } else if (kind === "full") {
+      const message = channel.window.sent(sequence);
+      if (message !== undefined) this.fullNames.add(link, message);
     } else if (kind === "refused") {
-      this.#refused(channel, sequence);
+      this.#refused();
     } else if (kind === "unable" && !this.#warnedUnable) {
       this.#warnedUnable = true;
       this.#setup.host.log.warn(
@@ -152,10 +166,9 @@ export class OutgoingPeer implements Disposable {
     }
   }
 
-  /** Handles a message that the receiver's policy denied. The receiver still acknowledges it. */
-  #refused(channel: OutgoingChannel, sequence: number): void {
+  /** Reports a guaranteed message that the receiver's policy denied. It is still acknowledged. */
+  #refused(): void {
     const { node, counters, host } = this.#setup;
-    if (channel instanceof VolatileChannel) return channel.refused(sequence);
     counters.undelivered++;
     host.log.error("Dropped a guaranteed message that its receiver rejected.", {
       node,
@@ -208,7 +221,7 @@ export class OutgoingPeer implements Disposable {
 
   #add<L extends OutgoingChannel>(channel: L, at: number): L {
     this.#channels[at] = channel;
-    if (this.#link !== undefined) channel.window.linked(this.#setup.turnMs());
+    if (this.#link !== undefined) channel.window.linked(this.#setup.turnMs(), this.#reportsDrops);
     return channel;
   }
 
@@ -229,9 +242,12 @@ export class OutgoingPeer implements Disposable {
     const restarted = this.#generation !== undefined && this.#generation !== generation;
     this.#generation = generation;
     this.#link = other;
+    // Only this node itself has a link without a handshake, and so no stated release.
+    const release = this.#setup.peers.get(this.#setup.node)?.release ?? dropReportsRelease;
+    this.#reportsDrops = release >= dropReportsRelease;
     for (const channel of this.channels) {
       if (restarted && channel instanceof VolatileChannel) channel.window.restarted();
-      channel.window.linked(this.#setup.turnMs());
+      channel.window.linked(this.#setup.turnMs(), this.#reportsDrops);
       channel.refill();
     }
     this.#pumpDue = true;
@@ -282,6 +298,11 @@ export class OutgoingPeer implements Disposable {
     const { type, body } = message;
     const { route, metadata, trace, affinityKey, fencingEpoch } = message.fields;
     const deadlineMs = timeLeft(message, this.#setup.host);
+    if (deadlineMs === expiredMs && space === "volatile" && !redelivered) {
+      window.unpoll(true);
+      fail(message, rejectionError(this.#setup.node, "expired"), this.#setup.counters);
+      return true;
+    }
     try {
       link.send(
         type,
@@ -311,22 +332,23 @@ export class OutgoingPeer implements Disposable {
       // The peer does not accept such a message on any link.
       if (space === "volatile" && window.unpoll(true)) {
         fail(message, error as MycnetError, this.#setup.counters);
-      }
+      } else window.handleDrop(sequence, this.#setup.turnMs());
       return true;
     }
     if (window.redelivered) this.#setup.counters.retransmitted++;
     return true;
   }
 
-  /** Announces the first sequence number of each channel for which the receiver may not know it. */
+  /** Sends the announcements and probes that are due. */
   #announce(link: PeerLink): void {
     const notices: Notice[] = [];
     for (const channel of this.#channels) {
-      if (channel === undefined || !channel.window.announceDue || channel.window.size === 0) {
-        continue;
-      }
+      if (channel === undefined || channel.window.size === 0) continue;
       const { space, priority, epoch, window } = channel;
-      notices.push({ kind: "announce", space, lane: priority, epoch, sequence: window.base });
+      if (!window.announceDue && !window.probeDue) continue;
+      const kind = window.announceDue ? "announce" : "probe";
+      notices.push({ kind, space, lane: priority, epoch, sequence: window.base });
+      window.probeDue = false;
       window.announced(this.#setup.turnMs());
     }
     if (notices.length > 0) link.ack(encodeNotices(notices));
@@ -411,10 +433,10 @@ export class OutgoingPeer implements Disposable {
 const maxDeadlineMs = 2 ** 32 - 1;
 
 /**
- * Returns the remaining lifetime for the frame's deadline field. An expired message is still sent,
- * because it has a sequence number.
+ * Returns the remaining lifetime for the frame's deadline field. An expired message that has a
+ * sequence number is still sent.
  */
 function timeLeft({ endMs }: OutgoingMessage, host: Host): number | undefined {
   if (endMs === undefined) return undefined;
-  return Math.min(maxDeadlineMs, Math.max(1, Math.floor(endMs - host.now())));
+  return Math.min(maxDeadlineMs, Math.max(expiredMs, Math.floor(endMs - host.now())));
 }

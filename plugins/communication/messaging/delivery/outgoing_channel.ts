@@ -19,6 +19,7 @@ import {
   SendChannel,
   type SequenceSpace,
 } from "@mycnet/protocols/delivery";
+import { type Rejection, rejectionError } from "./rejections.ts";
 import type { Counters, DeliveryConfig } from "./config.ts";
 import { waiterBytes } from "./waiting.ts";
 import type { DeadLetters } from "./dead_letters.ts";
@@ -31,6 +32,10 @@ const durableMessages = 1024;
 const durableBytes = 4 * 1024 * 1024;
 /** The delay before a failed read from the outbox is retried. */
 const rereadMs = 1000;
+/** How often a channel checks whether the previous epoch's messages have left the disk. */
+const epochWaitMs = 100;
+/** 256 kbit/s. Timed retransmissions to a release 7 receiver are spaced for a link this slow. */
+const minBytesPerMs = 32;
 
 /** A message in a sending channel. */
 export interface OutgoingMessage {
@@ -41,7 +46,7 @@ export interface OutgoingMessage {
   readonly redelivered: boolean;
   /** For a guaranteed message: when it was queued, on the host's monotonic clock. */
   readonly sinceMs?: number;
-  /** For a guaranteed message with a `ttl`: when it expires, on the same clock. */
+  /** For a message with a `ttl`: when it expires, on the same clock. */
   readonly endMs?: number;
   /** Settle the sender's promise. Undefined for a guaranteed message. */
   readonly resolve: (() => void) | undefined;
@@ -51,7 +56,10 @@ export interface OutgoingMessage {
 }
 
 /** A guaranteed message before it is written to the outbox. */
-export type NewMessage = Omit<OutboxMessage, "at">;
+export interface NewMessage extends Omit<OutboxMessage, "at"> {
+  /** When it was sent, on the host's monotonic clock. It ages while it waits for the outbox. */
+  readonly sinceMs: number;
+}
 
 export interface ChannelSetup {
   readonly node: string;
@@ -212,6 +220,7 @@ export class VolatileChannel implements OutgoingChannel {
       get maxRetryMs() {
         return config.maxBackoff;
       },
+      minBytesPerMs,
       cautious: false,
       sentBefore: 0,
       random: () => host.random(),
@@ -266,44 +275,11 @@ export class VolatileChannel implements OutgoingChannel {
     this.refill();
   }
 
-  /** Fails a message for which the receiver has no handler. */
-  unhandled(sequence: number): void {
-    const { node } = this.#setup;
-    this.#fail(
-      sequence,
-      new MycnetError("unhandled", `node "${node}" has no handler for the message`),
-    );
-  }
-
-  /** Fails a message that the receiver's schema or handler rejected as invalid. */
-  invalid(sequence: number): void {
-    const { node } = this.#setup;
-    this.#fail(
-      sequence,
-      new MycnetError("invalid_argument", `node "${node}" rejected the message as invalid`, {
-        remedy:
-          `See the log of node "${node}" for details, and check that both nodes use the same ` +
-          "message definition.",
-      }),
-    );
-  }
-
-  /** Fails a message that the receiver's policy denied. */
-  refused(sequence: number): void {
-    const { node } = this.#setup;
-    this.#fail(
-      sequence,
-      new MycnetError(
-        "permission_denied",
-        `the policy of node "${node}" does not allow this node to send messages of that class`,
-        { remedy: `Allow it in plugins.policy.allow on node "${node}".` },
-      ),
-    );
-  }
-
-  #fail(sequence: number, error: MycnetError): void {
+  /** Fails a message that the receiver has rejected. The receiver still acknowledges it. */
+  rejected(sequence: number, why: Rejection): void {
+    const { node, counters } = this.#setup;
     const message = this.window.sent(sequence);
-    if (message !== undefined) fail(message, error, this.#setup.counters);
+    if (message !== undefined) fail(message, rejectionError(node, why), counters);
   }
 
   /** Removes an unsent message. Returns false if it may have been transmitted already. */
@@ -330,7 +306,8 @@ export class VolatileChannel implements OutgoingChannel {
  * Each process run numbers its messages in a new epoch. The receiver therefore never sees one
  * sequence number for two messages, even if the database was restored from a backup. Messages left
  * by earlier runs are sent first, in their own epoch. The next epoch starts when they are
- * acknowledged.
+ * acknowledged and deleted. The receiver remembers one epoch only, so it would handle them again if
+ * a crash brought them back after that.
  */
 export class DurableChannel implements OutgoingChannel {
   readonly space = "durable";
@@ -348,7 +325,7 @@ export class DurableChannel implements OutgoingChannel {
   #writing = 0;
   /** An earlier process run or window may have transmitted the sequence numbers below this one. */
   #old: number;
-  /** When to retry a failed read from the outbox. */
+  /** When to read from the outbox again, if no acknowledgement will prompt that. */
   #rereadMs: number | undefined;
   #acknowledged = 0;
   #acknowledgedBytes = 0;
@@ -386,7 +363,8 @@ export class DurableChannel implements OutgoingChannel {
 
   /** Writes a message to the outbox. `committed` runs when the write is durable or has failed. */
   append(message: NewMessage, committed: (error?: MycnetError) => void): void {
-    const kept = { ...message, at: this.#store.clockMs };
+    const waitedMs = Math.floor(this.#setup.host.now() - message.sinceMs);
+    const kept = { ...message, at: this.#store.clockMs - waitedMs };
     const sequence = this.#store.append(this.#setup.node, this.index, kept, (error) => {
       this.#writing--;
       if (error === undefined) {
@@ -477,7 +455,8 @@ export class DurableChannel implements OutgoingChannel {
     const { node } = this.#setup;
     const error = "not delivered within plugins.delivery.maxAge";
     const why = { reason: "expired", error, attempts: 0 } as const;
-    return dead.add({ ...message, ...why, node, lane: this.index, from: undefined });
+    const expiresAt = message.ttl === undefined ? undefined : message.at + message.ttl;
+    return dead.add({ ...message, ...why, node, lane: this.index, from: undefined, expiresAt });
   }
 
   close(): void {}
@@ -506,10 +485,10 @@ export class DurableChannel implements OutgoingChannel {
 
   /** Starts a new window at `first`, which is announced to the receiver. */
   #restart(first: number): void {
-    const { hasLink } = this.window;
+    const { hasLink, reportsDrops } = this.window;
     this.#loaded = first;
     this.window = this.#newWindow(first);
-    if (hasLink) this.window.linked(this.#setup.host.now());
+    if (hasLink) this.window.linked(this.#setup.host.now(), reportsDrops);
   }
 
   #newWindow(first: number): SendChannel<OutgoingMessage> {
@@ -525,6 +504,7 @@ export class DurableChannel implements OutgoingChannel {
       get maxRetryMs() {
         return config.maxBackoff;
       },
+      minBytesPerMs,
       cautious: true,
       sentBefore: this.#old,
       random: () => host.random(),
@@ -539,12 +519,16 @@ export class DurableChannel implements OutgoingChannel {
   }
 
   /**
-   * Puts the next message into the window. Returns false if the window is full, or still holds
-   * messages of another epoch.
+   * Puts the next message into the window. Returns false if the window is full, or messages of
+   * another epoch remain.
    */
   #take({ type, fields, body, at, ttl }: OutboxMessage, sequence: number, epoch: bigint): boolean {
     if (epoch !== this.epoch) {
       if (this.window.size > 0) return false;
+      if (this.#store.isDeleting(this.#setup.node, this.index)) {
+        this.#rereadMs = this.#setup.host.now() + epochWaitMs;
+        return false;
+      }
       this.epoch = epoch;
       this.#restart(sequence);
     }

@@ -88,6 +88,8 @@ export class DeliveryStore implements Disposable {
   readonly bytes: FairShareQuota;
   /** The error of the last transaction; undefined if it succeeded. */
   problem: MycnetError | undefined;
+  /** True if a dead letter may have a `ttl`. It then needs the clock, as pending messages do. */
+  hasExpiringLetters = false;
   readonly columns: MessageColumns;
   /** Keeps the outbox and the dead letters out of the reserve of free space. */
   readonly allowance: WriteAllowance;
@@ -164,7 +166,7 @@ export class DeliveryStore implements Disposable {
 
   /** Stores the clock reading if messages are pending. Call it periodically and before closing. */
   noteClock(): void {
-    if (this.rows.total === 0) return;
+    if (this.rows.total === 0 && !this.hasExpiringLetters) return;
     this.#clockNotedMs = -Infinity;
     try {
       this.commits.begin();
@@ -274,6 +276,11 @@ export class DeliveryStore implements Disposable {
     this.#deletes.set(keyOf(node, lane), { node, lane, below });
     this.#deleteAfter(deleteDelayMs);
     this.#freed();
+  }
+
+  /** True while acknowledged messages of a lane are still on disk. */
+  isDeleting(node: string, lane: number): boolean {
+    return this.#deletes.has(keyOf(node, lane));
   }
 
   /**
@@ -489,7 +496,7 @@ function fromEpoch(epoch: bigint): Uint8Array {
 //
 // - meta: the floor, which is the first sequence number of lanes that are not in `outgoing`; the
 //   database's clock and the wall-clock time at which it was stored, in ms; the id of the
-//   encryption key (contents.ts).
+//   encryption key (contents.ts); when each dead letter with a `ttl` expires (dead_letters.ts).
 // - outgoing: the next sequence number for each node and lane.
 // - outbox: unacknowledged messages, each with its epoch: 64 random bits that are drawn each time
 //   the database is opened.

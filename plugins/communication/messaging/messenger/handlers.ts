@@ -236,10 +236,7 @@ export class Handlers implements Disposable {
     invocation.places = places;
     invocation.run(known.handler, ownedBytes(body));
     if (!invocation.over) this.#keep(invocation);
-    if (level === "high") {
-      const { failure } = invocation;
-      return failure !== undefined && codeOf(failure) === "invalid_argument" ? "invalid" : "taken";
-    }
+    if (level === "high") return highVerdict(invocation);
     if (!invocation.over) return invocation.finished();
     return invocation.failure === undefined ? "taken" : Promise.reject(invocation.failure);
   }
@@ -312,6 +309,14 @@ export class Handlers implements Disposable {
     this.#keep(invocation);
     return handlers;
   }
+}
+
+/** Returns what the sender of a `high` message learns, once its invocation has started. */
+function highVerdict({ failure, fencingEpoch, fenceCheck }: Invocation): MessageVerdict {
+  if (failure === undefined) return fenceCheck ?? "taken";
+  const code = codeOf(failure);
+  if (code === "lease_lost" && fencingEpoch !== undefined) return "stale";
+  return code === "invalid_argument" ? "invalid" : "taken";
 }
 
 function slotsOf(body: Uint8Array): number {

@@ -74,6 +74,8 @@ export class Invocation implements MessageContext, IncomingHandlers, IntrusiveSe
   readonly redelivered: boolean;
   /** The error, once the invocation has failed. */
   failure: unknown;
+  /** Set by `withFencing` if the handler has to wait for the check of its fencing token. */
+  fenceCheck: Promise<void> | undefined;
   readonly #setup: InvocationSetup;
   readonly #arrived: ArrivedMessage | undefined;
   #finished: PromiseWithResolvers<void> | undefined;
@@ -240,10 +242,12 @@ export class Invocation implements MessageContext, IncomingHandlers, IntrusiveSe
 
   #answer(answer: Uint8Array | void): void {
     if (this.#over) return;
+    // Nobody reads the result of a one-way message.
+    if (this.#exchange === undefined) return this.#finish();
     if (!(answer instanceof Uint8Array) && (answer ?? undefined) !== undefined) {
       return this.#fail(new TypeError(`the handler returned ${textOf(answer)} instead of bytes`));
     }
-    if (this.#exchange?.link.full) this.#waitForRoom(this.#exchange.link, answer);
+    if (this.#exchange.link.full) this.#waitForRoom(this.#exchange.link, answer);
     else this.#respond(answer);
   }
 

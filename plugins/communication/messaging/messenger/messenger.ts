@@ -61,6 +61,7 @@ import { Tracing } from "../../../shared/calls/tracing.ts";
 import { LinkFinder } from "../../../shared/network/link_finder.ts";
 import { spreadCall } from "../../../shared/network/spreading_link.ts";
 import { checkRelation } from "../../../shared/calls/relation.ts";
+import { AwaitedLinks } from "./awaited_links.ts";
 import { Handlers } from "./handlers.ts";
 import { clientTtlMs, guaranteedRecipients } from "./recipients.ts";
 
@@ -113,6 +114,7 @@ export class NodeMessenger implements Messenger, Disposable {
   readonly #levels = new WeakMap<PeerLink, ReliabilityLevel>();
   readonly #deadlines: Deadlines;
   readonly #finder: LinkFinder;
+  readonly #awaitedLinks: AwaitedLinks;
   readonly #handlers: Handlers;
   readonly #times: () => HandlingTimes;
   readonly #members: () => readonly Member[];
@@ -141,6 +143,7 @@ export class NodeMessenger implements Messenger, Disposable {
     this.#tracing = tracing;
     this.#deadlines = new Deadlines(host);
     this.#finder = new LinkFinder(peers, this.#stop.signal);
+    this.#awaitedLinks = new AwaitedLinks(peers, this.#stop.signal);
     const longestMs = () => times().handlerTimeout;
     this.#handlers = new Handlers(
       peers,
@@ -166,11 +169,14 @@ export class NodeMessenger implements Messenger, Disposable {
       this.#finder.check(options.signal);
       const link = this.#peers.link(node);
       const level = options.reliability ?? (link === undefined ? undefined : this.#levelOf(link));
+      if (level === undefined || level === "high" && this.#awaitedLinks.has(node)) {
+        return this.#sendWhenLinked(node, resolved, copyOf(bytes), options);
+      }
       // A critical message bypasses a full link only if it would not wait, so waiting messages stay
       // in order.
       const isFull = link?.full &&
         !(options.priority === "critical" && options.wait === false && link.takesCritical);
-      if (level === undefined || level === "best-effort" && (link === undefined || isFull)) {
+      if (level === "best-effort" && (link === undefined || isFull)) {
         return this.#sendLater(node, resolved, copyOf(bytes), options);
       }
       if (level !== "best-effort") return this.#deliver(node, level, resolved, bytes, options);
@@ -347,24 +353,38 @@ export class NodeMessenger implements Messenger, Disposable {
     }));
   }
 
-  /** Waits for a link, and for buffer space if the message is best-effort, then sends. */
+  /** Waits for the link whose profile sets the default reliability, then sends. */
+  #sendWhenLinked(
+    node: string,
+    resolved: ResolvedType,
+    bytes: Uint8Array,
+    options: SendOptions,
+  ): Promise<void> {
+    const sinceMs = this.#host.now();
+    return this.#awaitedLinks.whenLinked(node, options.signal, (link) => {
+      const level = options.reliability ?? this.#levelOf(link);
+      const left = afterWaiting(options, this.#host.now() - sinceMs);
+      return level === "best-effort"
+        ? this.#sendLater(node, resolved, bytes, left)
+        : this.#deliver(node, level, resolved, bytes, left);
+    }, this.#countFailure);
+  }
+
+  /** Waits for a link with buffer space, then sends a best-effort message. */
   async #sendLater(
     node: string,
     resolved: ResolvedType,
     bytes: Uint8Array,
     options: SendOptions,
   ): Promise<void> {
-    let link: PeerLink;
+    const sinceMs = this.#host.now();
     try {
-      link = await this.#finder.find(node, options);
-      const level = options.reliability ?? this.#levelOf(link);
-      if (level === "best-effort") return this.#post(link, resolved, bytes, options);
+      const link = await this.#finder.find(node, options);
+      this.#post(link, resolved, bytes, afterWaiting(options, this.#host.now() - sinceMs));
     } catch (error) {
       this.#failed++;
       throw error;
     }
-    const level = this.#levelOf(link) as AcknowledgedLevel;
-    return await this.#deliver(node, level, resolved, bytes, options);
   }
 
   /** Writes a best-effort message to the link. */
@@ -488,6 +508,14 @@ function withCode(error: unknown): Error & { readonly code: ErrorCode } {
     return error as Error & { readonly code: ErrorCode };
   }
   return new MycnetError("internal", textOf(error), { cause: error });
+}
+
+/** Returns the options with the `ttl` that is left. @throws `deadline_exceeded` if none is. */
+function afterWaiting(options: SendOptions, waitedMs: number): SendOptions {
+  if (options.ttl === undefined || options.ttl === Infinity) return options;
+  const ttl = Math.floor(parseDuration(options.ttl, "ttl") - waitedMs);
+  if (ttl > 0) return { ...options, ttl };
+  throw new MycnetError("deadline_exceeded", "the message's ttl passed while it waited for a link");
 }
 
 function isApplicationMessage(name: string): boolean {

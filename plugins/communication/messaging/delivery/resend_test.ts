@@ -1,0 +1,89 @@
+// When messages are sent again, over links in memory and virtual time.
+import assert from "node:assert/strict";
+import { FakeNet } from "../../../../tests/doubles/network.ts";
+import {
+  DeliveryNode,
+  end,
+  hasCode,
+  numbers,
+  outbox,
+  outcome,
+} from "../../../../tests/doubles/delivery.ts";
+
+function pair(): [FakeNet, DeliveryNode, DeliveryNode] {
+  const net = new FakeNet();
+  const a = new DeliveryNode(net, "a");
+  a.node.hint("b", "b");
+  return [net, a, new DeliveryNode(net, "b")];
+}
+
+Deno.test("a handler that needs minutes gets each message once, over one link", async () => {
+  const [net, a, b] = pair();
+  b.answer = () => net.host.sleep(400_000);
+  for (const it of numbers(1, 2)) await outcome(net, a.send("b", it, "guaranteed"));
+  await net.host.until(() => outbox(a) === 0, 900_000);
+  assert.equal(a.delivery.metrics().messages_retransmitted, 0);
+  assert.equal(net.wires.length, 1);
+  await end(net, a, b);
+});
+
+Deno.test("a drop whose report was lost is reported again in answer to a probe", async () => {
+  const [net, a, b] = pair();
+  await outcome(net, a.send("b", "0"));
+  const link = b.node.peers.link("a")!;
+  const { ack } = link;
+  link.ack = () => void (link.ack = ack);
+  const verdicts = ["busy"] as const;
+  const answers = verdicts.values();
+  b.answer = () => answers.next().value ?? "taken";
+  const startMs = net.host.now();
+  assert.equal(await outcome(net, a.send("b", "1")), undefined);
+  assert.deepEqual(b.arrived, ["0", "again:1"]);
+  assert(net.host.now() - startMs < 1000);
+  await end(net, a, b);
+});
+
+Deno.test("a receiver that answers no probe leaves a high message undelivered", async () => {
+  const [net, a, b] = pair();
+  await outcome(net, a.send("b", "0"));
+  b.node.peers.link("a")!.ack = () => {};
+  let error: unknown;
+  a.send("b", "1").catch((it) => error = it);
+  await net.host.until(() => error !== undefined, 180_000);
+  hasCode(error, "undelivered");
+  await end(net, a, b);
+});
+
+Deno.test("a high message is not handled after its ttl, whether it was sent or still waited", async () => {
+  const net = new FakeNet();
+  const a = new DeliveryNode(net, "a", { delivery: { window: { messages: 1 } } });
+  const b = new DeliveryNode(net, "b");
+  a.node.hint("b", "b");
+  await outcome(net, a.send("b", "0"));
+  b.answer = () => "busy";
+  const errors = ["sent", "waiting"].map((it) =>
+    a.send("b", it, "high", { ttl: 100 }).catch((error) => error)
+  );
+  await net.host.advance(50);
+  b.answer = () => "taken";
+  assert.equal(await outcome(net, a.send("b", "in time", "high", { ttl: "5s" })), undefined);
+  for (const error of await Promise.all(errors)) hasCode(error, "deadline_exceeded");
+  assert.deepEqual(b.texts, ["0", "in time"]);
+  await end(net, a, b);
+});
+
+Deno.test("an earlier run's messages have left the disk before the receiver sees a later one", async () => {
+  const net = new FakeNet();
+  const first = new DeliveryNode(net, "a");
+  await outcome(net, first.send("b", "old", "guaranteed"));
+  await first.crash();
+  const a = new DeliveryNode(net, "a", { databases: first.databases, generation: 2 });
+  await outcome(net, a.send("b", "new", "guaranteed"));
+  const b = new DeliveryNode(net, "b");
+  const stored: unknown[] = [];
+  b.answer = () => (stored.push(outbox(a)), "taken");
+  a.node.hint("b", "b");
+  await net.host.until(() => outbox(a) === 0, 60_000);
+  assert.deepEqual(stored, [2, 1]);
+  await end(net, a, b);
+});
