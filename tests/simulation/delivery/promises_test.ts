@@ -1,0 +1,78 @@
+// What a sender can rely on, between whole nodes.
+import assert from "node:assert/strict";
+import type { Node } from "../../../mod.ts";
+import { simulatedNode, type Simulation } from "../../../simulation.ts";
+import { scenario } from "../harness.ts";
+
+const once = { seeds: 1, runs: 1, stopNodes: false } as const;
+const guaranteed = { reliability: "guaranteed" } as const;
+const empty = new Uint8Array(0);
+
+async function pair(sim: Simulation, delivery = {}): Promise<[Node, Node]> {
+  const start = simulatedNode({ plugins: { static: { seeds: ["a:7000"] }, delivery } });
+  const { value: a } = await sim.node("a", start);
+  const { value: b } = await sim.node("b", start);
+  await sim.run(3000);
+  return [a, b];
+}
+
+scenario("default messages keep their order while the link is replaced", once, async (sim) => {
+  const [a, b] = await pair(sim);
+  const handled: number[] = [];
+  b.handle("custom.step", ([step]) => void handled.push(step));
+  const steps = Array.from({ length: 200 }, (_, at) => at);
+  const sends: Promise<void>[] = [];
+  for (const step of steps) {
+    const signal = step % 3 === 0 ? new AbortController().signal : undefined;
+    const reliability = step % 5 === 0 ? "high" : undefined;
+    sends.push(a.send("b", "custom.step", Uint8Array.of(step), { signal, reliability }));
+    if (step % 100 === 20) sim.reset("a", "b");
+    await sim.run(0.2);
+  }
+  await Promise.all(sends);
+  assert.deepEqual(handled, steps);
+});
+
+scenario("the value that a one-way handler returns is ignored", once, async (sim) => {
+  const [a, b] = await pair(sim);
+  let runs = 0;
+  b.handle("custom.order", () => Promise.resolve({ rowCount: ++runs }) as never);
+  await a.send("b", "custom.order", empty, guaranteed);
+  await sim.run(2000);
+  assert.equal(runs, 1);
+});
+
+scenario("a high send with a stale fencing token rejects", once, async (sim) => {
+  const [a, b] = await pair(sim);
+  let runs = 0;
+  b.handle("custom.write", () => void runs++);
+  const send = (fencingEpoch: number) =>
+    a.send("b", "custom.write", empty, { affinity: "report", fencingEpoch });
+  await send(5);
+  await assert.rejects(send(4), { code: "lease_lost" });
+  assert.equal(runs, 1);
+});
+
+scenario("a message on which a reader's loop keeps failing is set aside", once, async (sim) => {
+  const [a, b] = await pair(sim, { attempts: 3 });
+  for (const it of [1, 2]) await a.send("b", "custom.order", Uint8Array.of(it), guaranteed);
+  const read: number[] = [];
+  while (read.length < 4) {
+    for await (const message of b.messages("custom.order")) {
+      if (message.type === "message") read.push(message.bytes[0]);
+      break;
+    }
+  }
+  assert.deepEqual(read, [1, 1, 1, 2]);
+});
+
+scenario("a broadcast lists a receiver whose share of the outbox is full", once, async (sim) => {
+  const [a, b] = await pair(sim, { outbox: { rows: 4 } });
+  b.handle("custom.update", () => new Promise(() => {}));
+  const failed: string[] = [];
+  for (let round = 0; round < 3; round++) {
+    const result = await a.broadcast("custom.update", empty, guaranteed);
+    failed.push(...result.failed.map(({ node }) => node));
+  }
+  assert.deepEqual(failed, ["b"]);
+});
