@@ -145,6 +145,14 @@ export type {
   WorkflowSignals,
   WorkflowStatus,
 } from "./core/contracts/workflows.ts";
+export type {
+  TopicContext,
+  TopicDefinition,
+  TopicGap,
+  TopicParams,
+  TopicSubscribeOptions,
+} from "./core/contracts/topics.ts";
+export { defineTopic } from "./core/kit/define_topic.ts";
 export { defineQueue, NonRetryableError } from "./core/kit/define_queue.ts";
 export { RetryLaterError, type RetryLaterOptions } from "./core/kit/retry_later.ts";
 export { defineService } from "./core/kit/define_service.ts";

@@ -253,6 +253,8 @@ export { databases, store, storeLimits } from "./contracts/store.ts";
 export type * from "./contracts/tables.ts";
 export type * from "./contracts/telemetry.ts";
 export { healthSources, metricFamilies, metricsSources, tracer } from "./contracts/telemetry.ts";
+export type * from "./contracts/topics.ts";
+export { topics } from "./contracts/topics.ts";
 export type * from "./contracts/transactions.ts";
 export { sessionBranches, transactionLimits, transactions } from "./contracts/transactions.ts";
 export type * from "./contracts/transport.ts";
@@ -315,6 +317,7 @@ export {
 } from "./kit/call_context.ts";
 export { clientMembership } from "./kit/client_membership.ts";
 export { forEachConcurrently } from "./kit/concurrency.ts";
+export { defineTopic, topicFilter, topicSubject } from "./kit/define_topic.ts";
 export { checkQueue, defineQueue, durationIn, integerIn, jobDelay } from "./kit/define_queue.ts";
 export {
   approximateSchema,

@@ -31,6 +31,7 @@ export const builtInCommands: Commands = {
   "query": () => import("./cluster/gossip.ts").then((it) => it.query),
   "rtt": () => import("./cluster/gossip.ts").then((it) => it.rtt),
   "outbox": () => import("./services/outbox.ts").then((it) => it.outbox),
+  "topics": () => import("./services/topics.ts").then((it) => it.topics),
   "coordination": () => import("./coordination/coordination.ts").then((it) => it.coordination),
   "cron": () => import("./coordination/coordination.ts").then((it) => it.cron),
   "store": () => import("./coordination/store.ts").then((it) => it.store),

@@ -8,6 +8,7 @@
 import type { NodeDescription } from "@mycnet/protocols/identity";
 import {
   admin,
+  type AnySchema,
   type AnyTable,
   bindAndCacheMethods,
   bindSession,
@@ -77,6 +78,7 @@ import {
   type SavedRegion,
   type SaveRegionOptions,
   type Schema,
+  type SchemaInput,
   type SchemaOutput,
   type ServeOptions,
   type ServiceDefinition,
@@ -99,6 +101,10 @@ import {
   type StoreOptions,
   type TableHandlers,
   type TableOf,
+  type TopicContext,
+  type TopicDefinition,
+  type TopicParams,
+  type TopicSubscribeOptions,
   type TransactionBodyContext,
   type TransactionOptions,
   transactions,
@@ -117,6 +123,7 @@ import { NodeMessages } from "./messages/node_messages.ts";
 import type { ChosenPlugins } from "./chosen_plugins.ts";
 import { type MethodContext, requirePlugin } from "./methods/context.ts";
 import { tableClient } from "./methods/tables.ts";
+import { TopicMethods } from "./methods/topics.ts";
 import * as rules from "./option_rules.ts";
 import { type Attach, Joiner, type Program, programMembership } from "./program.ts";
 import { type ClusterControl, clusterControl } from "./cluster_control.ts";
@@ -193,6 +200,7 @@ export class Node extends NodeMessages implements AsyncDisposable {
   readonly #events: NodeEvents;
   readonly #reconfigure: NodeDependencies["reconfigure"];
   readonly #membership: Membership;
+  readonly #topics: TopicMethods;
   readonly #sessionClients = new WeakMap<SessionDefinition, KeyedClient>();
   readonly #tables = new WeakMap<AnyTable, unknown>();
   #self: NodeDescription | undefined;
@@ -236,6 +244,7 @@ export class Node extends NodeMessages implements AsyncDisposable {
     this.#lifecycle = lifecycle;
     const isDraining = () => lifecycle.isWindingDown;
     this.#context = { catalog, host, kernel, program, lifecycle, chosen, node: this, isDraining };
+    this.#topics = new TopicMethods(this.#context);
     this.cluster = clusterControl(
       this,
       parts.host,
@@ -637,6 +646,60 @@ export class Node extends NodeMessages implements AsyncDisposable {
     options: FollowOptions = {},
   ): AsyncDisposable {
     return followSessions(this.#context, definition, name, handler, options);
+  }
+
+  /**
+   * Publishes a value to the matching subscriptions on all nodes, this one included. Each gets it at
+   * most once, in this node's order. Resolves when the value is queued, and waits for no subscriber.
+   *
+   * @example
+   * ```ts
+   * import { defineTopic, type Node } from "@mycnet/runtime";
+   * import { z } from "zod";
+   *
+   * const reading = defineTopic("reading.{site}.{device}", z.object({ celsius: z.number() }));
+   *
+   * async function report(node: Node, celsius: number) {
+   *   await node.publish(reading, { site: "ams", device: "d7" }, { celsius });
+   * }
+   * ```
+   * @throws `invalid_argument`, naming the parameter or field; `too_large` above 1 MiB.
+   */
+  publish<Name extends string, S extends AnySchema>(
+    definition: TopicDefinition<Name, S>,
+    params: NoInfer<TopicParams<Name>>,
+    value: NoInfer<SchemaInput<S>>,
+  ): Promise<void> {
+    return this.#topics.publish(definition, params, value);
+  }
+
+  /**
+   * Subscribes to a topic until disposed. Resolves when the reachable publishers know of it.
+   *
+   * @example
+   * ```ts
+   * import { defineTopic, type Node } from "@mycnet/runtime";
+   * import { z } from "zod";
+   *
+   * const reading = defineTopic("reading.{site}.{device}", z.object({ celsius: z.number() }));
+   *
+   * async function app(node: Node) {
+   *   await node.subscribe(reading, { site: "ams" }, ({ celsius }, { params }) => {
+   *     console.log(params.device, celsius);
+   *   });
+   * }
+   * ```
+   * @param params the texts to match exactly. A parameter that is left out matches anything.
+   * @param handler gets one value at a time. If it returns a promise, the next value waits.
+   * @throws `invalid_argument`; `overloaded` above 50,000 subscriptions on this node.
+   */
+  subscribe<Name extends string, S extends AnySchema>(
+    definition: TopicDefinition<Name, S>,
+    params: NoInfer<Partial<TopicParams<Name>>>,
+    handler: NoInfer<(value: SchemaOutput<S>, context: TopicContext<Name>) => unknown>,
+    options?: TopicSubscribeOptions,
+  ): Promise<AsyncDisposable> {
+    return this.#topics.subscribe(definition, params, handler as never, options);
   }
 
   /**

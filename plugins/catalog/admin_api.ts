@@ -11,6 +11,7 @@ import type { membershipRoutes } from "../cluster/membership/swim/routes.ts";
 import type { FileOperation } from "../communication/bulk/files/routes.ts";
 import type { authorizeRoutes } from "../communication/services/authorization/admin_routes.ts";
 import type { routingRoutes } from "../communication/services/rules/admin_routes.ts";
+import type { topicRoutes } from "../communication/topics/routes.ts";
 import type { backupRoutes } from "../data/backups/routes.ts";
 import type { queueRoutes } from "../data/queues/admin/routes.ts";
 import type { logRoutes } from "../data/replication_log/node/reports.ts";
@@ -85,6 +86,7 @@ type PluginRoute =
     | typeof sporeRoutes
     | typeof stateRoutes
     | typeof storeRoutes
+    | typeof topicRoutes
     | typeof transactionRoutes
     | typeof upgradeRoutes
     | typeof vmRoutes

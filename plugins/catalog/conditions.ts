@@ -34,3 +34,8 @@ export function hasCoordination(config: MycnetConfig): boolean {
 export function hasBulk(config: MycnetConfig): boolean {
   return config.plugins?.bulk !== false;
 }
+
+/** True unless `services` is switched off. */
+export function hasServices(config: MycnetConfig): boolean {
+  return config.plugins?.services !== false;
+}

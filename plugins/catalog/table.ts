@@ -33,6 +33,7 @@ import {
   sporeExchange,
   spores,
   store,
+  topics,
   transactions,
   transport,
   views,
@@ -42,7 +43,14 @@ import { shards } from "../data/shards/contract.ts";
 import { suspects } from "../shared/calls/suspects.ts";
 import { upgrade } from "../shared/node/cluster_format.ts";
 import type { PluginTable } from "./built_in.ts";
-import { always, gossips, hasBulk, hasCoordination, isClustered } from "./conditions.ts";
+import {
+  always,
+  gossips,
+  hasBulk,
+  hasCoordination,
+  hasServices,
+  isClustered,
+} from "./conditions.ts";
 
 /** A client has no gossip key. */
 const gossiping = ["sclerotia", "rhizomorph"] as const;
@@ -129,6 +137,12 @@ export const table: PluginTable = {
     defaultFor: services,
     needs: ["latent"],
     namedBy: balancersOfServices,
+  },
+  "mycnet.topics": {
+    load: () => import("../communication/topics/plugin.ts"),
+    isDefault: hasServices,
+    defaultFor: topics,
+    isSealed: true,
   },
   "upkeep": {
     load: () => import("../operations/admin/maintenance/plugin.ts"),

@@ -32,7 +32,6 @@ import {
   type Plugin,
   raceTimeout,
   repeatEvery,
-  type ServiceRecord,
   sporeChanged,
   sporeExchange,
   type SporeExchangeResult,
@@ -42,6 +41,7 @@ import {
   sporesCaughtUp,
   withTimeout,
 } from "../../core/mod.ts";
+import type { DirectoryRecord } from "../shared/calls/service_record.ts";
 import { noGossipFields } from "../shared/network/no_gossip.ts";
 import type { PingedLink } from "../shared/network/pinged_link.ts";
 import { BootGate } from "../shared/node/readiness.ts";
@@ -109,9 +109,11 @@ const plugin: Plugin<LatentExchange> = definePlugin({
 });
 export default plugin;
 
-/** True for a node's entry, and for its directory record while that lists no service. */
+/** True for a node's entry, and for its directory record while that lists no service or topic. */
 function offersNothing({ spore: { kind }, value }: HeldSpore): boolean {
-  return kind === "node" || kind === "services" && (value as ServiceRecord).services.length === 0;
+  if (kind !== "services") return kind === "node";
+  const { services, topics } = value as DirectoryRecord;
+  return services.length === 0 && topics === undefined;
 }
 
 function trySend(link: PeerLink, fields: MessageFields, bytes: Uint8Array): void {

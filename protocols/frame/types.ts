@@ -58,6 +58,7 @@ export const messageTypes = {
   "node.members": 0x0309,
   "node.views": 0x0310,
   "sessions.data": 0x0311,
+  "topic.feed": 0x0320,
   "custom": 0x03ff,
   "resource.allocation": 0x0401,
   "memory.control": 0x0402,

@@ -56,6 +56,7 @@ b link.join
 309 node.members
 310 node.views
 311 sessions.data
+320 topic.feed
 3ff custom
 401 resource.allocation
 402 memory.control

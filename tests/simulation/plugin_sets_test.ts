@@ -1,7 +1,13 @@
 // Nodes with random sets of plugins either work beside default nodes, or name the missing plugin.
 import assert from "node:assert/strict";
 import { z } from "zod";
-import { defineQueue, defineService, defineSession, defineWorkflow } from "../../mod.ts";
+import {
+  defineQueue,
+  defineService,
+  defineSession,
+  defineTopic,
+  defineWorkflow,
+} from "../../mod.ts";
 import { table } from "../../plugins/catalog/table.ts";
 import { simulatedNode } from "../../simulation.ts";
 import { scenario } from "./harness.ts";
@@ -35,6 +41,13 @@ const uses = {
     if (node.id.startsWith("hyphae")) return; // The default policy lets it only call.
     node.serve(echoOf(node.id), { echo: (it) => it });
     assert.equal(await other.client(echoOf(node.id)).echo(2), 2);
+  },
+  async "mycnet.topics"(node, other) {
+    const topic = defineTopic("seen.{by}", z.int());
+    const seen = Promise.withResolvers();
+    await using _subscription = await node.subscribe(topic, { by: node.id }, seen.resolve);
+    await other.publish(topic, { by: node.id }, 1);
+    assert.equal(await seen.promise, 1);
   },
   async "mycnet.locks"(node) {
     await using _lock = await node.lock(node.id);

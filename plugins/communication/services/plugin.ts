@@ -29,6 +29,7 @@ import {
   tracer,
   transport,
 } from "../../../core/mod.ts";
+import { ownTopicsChanged } from "../../shared/calls/topic_record.ts";
 import { Tracing } from "../../shared/calls/tracing.ts";
 import { uncheckedNames } from "../../shared/calls/unchecked_names.ts";
 import { memoryShortages, nativeMemory } from "../../shared/node/memory_shortage.ts";
@@ -120,6 +121,7 @@ const plugin: Plugin<Services> = definePlugin({
       node.reconfigured();
       return true;
     });
+    scope.own(scope.host.on(ownTopicsChanged, (topics) => node.setTopics(topics)));
     const told = () => node.setAddresses(peers.addresses);
     scope.own(scope.host.on(addressesChanged, told));
     // Clear the addresses: the record outlives the node, and later nodes would take it for a

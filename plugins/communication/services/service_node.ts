@@ -53,6 +53,7 @@ import {
 import { relayFound } from "../../shared/network/reachability.ts";
 import { defaultResultLimits, KeyedRequests } from "../../shared/calls/keyed.ts";
 import { LruCache } from "../../shared/collections/lru_cache.ts";
+import type { RecordedTopics } from "../../shared/calls/topic_record.ts";
 import { Tracing } from "../../shared/calls/tracing.ts";
 import { type CallCounts, ParkingLot, type PinnedNode } from "./caller/attempts.ts";
 import {
@@ -469,6 +470,11 @@ export class ServiceNode implements Services, AsyncDisposable {
   setAddresses(addresses: readonly string[]): void {
     const own = this.#directory.own.addresses;
     if (addresses.join(" ") !== own.join(" ")) this.#directory.publish({ addresses });
+  }
+
+  /** Publishes this node's topics in its record. @throws `too_large` if the record is full. */
+  setTopics(topics: RecordedTopics): void {
+    this.#directory.publish({ topics });
   }
 
   /** Reports methods that break running callers, and the first other problem. */

@@ -13,6 +13,7 @@ import {
   withoutCodegen,
 } from "../../../core/mod.ts";
 import { LruCache } from "../collections/lru_cache.ts";
+import { maxTopics, type RecordedTopics } from "./topic_record.ts";
 
 /** The longest reason of a failed health check in a record, in characters. */
 export const maxReason = 200;
@@ -27,9 +28,10 @@ export interface BrokenCall {
   readonly reason: string;
 }
 
-/** A record with the parts that only the services plugin reads. */
+/** A record with the parts that only the built-in plugins read. */
 export interface DirectoryRecord extends ServiceRecord {
   readonly brokenCalls?: readonly BrokenCall[] | undefined;
+  readonly topics?: RecordedTopics | undefined;
 }
 
 const maxAddresses = 32;
@@ -82,11 +84,13 @@ const brokenCall = z.object({
   reason: stringUpTo(maxReason),
 });
 const serviceList = z.object({ services: z.array(service).max(maxServices) });
+const topicHashes = z.array(z.number()).max(maxTopics);
 const recordSchema = z.object({
   // Addresses that this build cannot dial are dropped, because others may still work.
   addresses: z.array(stringUpTo(255)).max(maxAddresses)
     .transform((all) => all.filter(isFullAddress)),
   brokenCalls: z.array(brokenCall).max(maxBrokenCalls).optional().catch(undefined),
+  topics: z.object({ subscribes: topicHashes, publishes: topicHashes }).optional().catch(undefined),
   troubles: z.record(stringUpTo(63), trouble).optional().catch(undefined),
 });
 

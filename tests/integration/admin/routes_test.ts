@@ -32,6 +32,7 @@ const exceptions: Readonly<Record<string, string>> = {
   "GET /api/v1/stores/latent/watch": "operate",
   "GET /api/v1/stores/primary/record": "operate",
   "GET /api/v1/stores/primary/watch": "operate",
+  "GET /api/v1/topics/listen": "operate",
   "GET /api/v1/workflows/{workflow}/count": "operate",
   "GET /api/v1/workflows/{workflow}/run": "operate",
   "GET /api/v1/workflows/{workflow}/runs": "operate",

@@ -1,7 +1,13 @@
 // Plugins that are switched off, and the parts that a client starts on first use.
 import assert from "node:assert/strict";
 import { z } from "zod";
-import { defineQueue, defineService, defineSession, defineWorkflow } from "../../../mod.ts";
+import {
+  defineQueue,
+  defineService,
+  defineSession,
+  defineTopic,
+  defineWorkflow,
+} from "../../../mod.ts";
 import { simulatedNode } from "../../../simulation.ts";
 import { once } from "../coordination/fixture.ts";
 import { scenario } from "../harness.ts";
@@ -17,6 +23,7 @@ scenario("a node works without its optional plugins, and names them", once, asyn
     "mycnet.cron": (it) => it.cron("a", "* * * * *", {}, () => {}),
     "mycnet.stores": (it) => it.store("a", z.int()),
     "mycnet.rolling-restart": (it) => it.cluster.rollingRestart(),
+    "mycnet.topics": (it) => it.publish(defineTopic("a", z.int()), {}, 1),
     "bulk": (it) => it.bulk.handle("a", () => {}),
   };
   const off = Object.fromEntries(Object.keys(uses).map((it) => [it, false]));

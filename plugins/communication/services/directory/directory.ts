@@ -33,7 +33,10 @@ const maxDenied = 5;
 const kind = "services";
 
 /** The content of a node's record. */
-type RecordBody = Pick<DirectoryRecord, "addresses" | "services" | "troubles" | "brokenCalls">;
+type RecordBody = Pick<
+  DirectoryRecord,
+  "addresses" | "services" | "troubles" | "brokenCalls" | "topics"
+>;
 
 /** The fields of a record that routing rules use. See `NodeDetails`. */
 interface RuleFields {
@@ -77,7 +80,7 @@ export class Directory implements Offers {
   readonly #changed: (record: ServiceRecord, gone: boolean) => void;
   readonly #held = new Map<string, Entry>();
   readonly #serving = new Map<string, Map<string, Offer>>();
-  #own: ServiceRecord;
+  #own: DirectoryRecord;
   #ruleFields: RuleFields = {};
   /** Services that this node has withdrawn from its record, and that are still draining. */
   readonly #leaving = new Map<string, ServiceDescription>();
@@ -123,9 +126,9 @@ export class Directory implements Offers {
   }
 
   #encode(part: Partial<RecordBody>, ruleFields: RuleFields): Uint8Array {
-    const { addresses, services, troubles, brokenCalls } = { ...this.#own, ...part };
+    const { addresses, services, troubles, brokenCalls, topics } = { ...this.#own, ...part };
     const encodeWith = (services: readonly ServiceDescription[]): Uint8Array =>
-      encode(defined({ addresses, services, troubles, brokenCalls, ...ruleFields }));
+      encode(defined({ addresses, services, troubles, brokenCalls, topics, ...ruleFields }));
     let body = encodeWith(services);
     if (body.length > sporeLimits.bodyBytes) body = encodeWith(services.map(withExactSchemas));
     if (body.length > sporeLimits.bodyBytes) {

@@ -1,0 +1,73 @@
+/** Topics: publish and subscribe between the nodes that are running. */
+import type { Principal } from "@mycnet/protocols/identity";
+import { type Capability, capability } from "../kernel/plugin.ts";
+import type { AnySchema } from "./services.ts";
+
+/** A topic, created by `defineTopic`. */
+export interface TopicDefinition<Name extends string = string, S extends AnySchema = AnySchema> {
+  /** The name with its placeholders, such as `reading.{site}.{device}`. It identifies the topic. */
+  readonly name: Name;
+  /** The names of the parameters, in the order of their placeholders. */
+  readonly params: readonly string[];
+  /** The schema of a value. */
+  readonly schema: S;
+}
+
+/** The parameters of a topic: a string for each placeholder in its name. */
+export type TopicParams<Name extends string, Found extends string = never> = string extends Name
+  ? Readonly<Record<string, string>>
+  : Name extends `${string}{${infer Param}}${infer Rest}` ? TopicParams<Rest, Found | Param>
+  : [Found] extends [never] ? Readonly<Record<string, never>>
+  : { readonly [Param in Found]: string };
+
+/** What a subscription's handler gets beside the value. */
+export interface TopicContext<Name extends string = string> {
+  /** The parameters that the value was published with. */
+  readonly params: TopicParams<Name>;
+  /** The id of the node that published the value. */
+  readonly from: Principal["id"];
+}
+
+/** A report that a subscription has missed values, or may have. */
+export type TopicGap =
+  /** The handler was too slow, and the oldest values of its backlog were dropped. */
+  | { readonly reason: "backlog"; readonly dropped: number }
+  /** Values of this topic from one node may not have arrived, as after a broken link. */
+  | { readonly reason: "link"; readonly from: string };
+
+/** Options of `node.subscribe`. */
+export interface TopicSubscribeOptions {
+  /** The most values that wait for the handler. They also take at most 16 MiB. Default 10,000. */
+  readonly backlog?: number;
+  /** Called after values were missed, before the next value. Default: the node logs a warning. */
+  readonly onGap?: (gap: TopicGap) => unknown;
+}
+
+/** A topic's name, followed by its parameters. */
+export type TopicSubject = readonly string[];
+
+/** A topic's name, followed by its parameters. Null matches any text. */
+export type TopicFilter = readonly (string | null)[];
+
+/** A subscription as the plugin gets it. */
+export interface TopicSubscriber extends TopicSubscribeOptions {
+  readonly definition: TopicDefinition;
+  readonly filter: TopicFilter;
+  readonly handler: (value: unknown, context: TopicContext) => unknown;
+}
+
+/** Implements `node.publish` and `node.subscribe`. */
+export interface Topics {
+  /** Resolves when the methods below can be called. Undefined if they can be called now. */
+  loading(): Promise<unknown> | undefined;
+  /**
+   * Sends an encoded value to the matching subscriptions.
+   * @returns a promise if the caller should pause, so that the node can send.
+   */
+  publish(subject: TopicSubject, value: Uint8Array): Promise<void> | undefined;
+  /** Adds a subscription, which outlives reloads. Resolves when the publishers know of it. */
+  subscribe(subscriber: TopicSubscriber): Promise<Disposable>;
+}
+
+/** The capability token of {@linkcode Topics}. */
+export const topics: Capability<Topics> = capability("mycnet.topics");

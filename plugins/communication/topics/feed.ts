@@ -1,0 +1,217 @@
+/**
+ * A feed: all that this node publishes to one other node.
+ *
+ * It sends batches as requests, and never sends one twice. It changes links only while no request
+ * is open, so a link that is replaced in good order loses and reorders nothing.
+ */
+import { encode } from "@mycnet/protocols/codec";
+import {
+  type BackoffConfig,
+  backoffMs,
+  Condition,
+  type Host,
+  inCleanContext,
+  type PeerLink,
+  type Peers,
+  type RateLimitedLogger,
+  textOf,
+  type TopicSubject,
+} from "../../../core/mod.ts";
+import type { TopicCounters } from "./counters.ts";
+import { RemoteFilters } from "./remote_filters.ts";
+import { SendQueue } from "./send_queue.ts";
+import { readFiltersResponse, sendRequest, writeBatch } from "./wire.ts";
+
+/** The most bytes and batches that are sent and not yet confirmed. */
+const window = { bytes: 1024 * 1024, batches: 64 } as const;
+/** How long values wait for a node that cannot be reached, in ms. */
+const holdMs = 5000;
+export const redialBackoff: BackoffConfig = { initial: 100, cap: 5000, least: 0.5 };
+
+/** What all feeds of a node share. */
+export interface FeedDependencies {
+  readonly host: Host;
+  readonly peers: Peers;
+  readonly log: RateLimitedLogger;
+  readonly counters: TopicCounters;
+  /** Returns the hashes of the topics that this node publishes. */
+  readonly published: () => readonly number[];
+}
+
+/** The values for one incarnation of a subscribing node. */
+export class Feed implements Disposable {
+  readonly generation: number;
+  readonly #node: string;
+  readonly #id: string;
+  readonly #dependencies: FeedDependencies;
+  readonly #queue: SendQueue;
+  readonly #filters = new RemoteFilters();
+  readonly #ended = new AbortController();
+  readonly #progress = new Condition();
+  /** The link on which the filters were fetched. The subscriber reports changes while it is up. */
+  #link: PeerLink | undefined;
+  /** How many fetches of the filters were asked for, and how many of those are answered. */
+  #refreshesWanted = 0;
+  #refreshesDone = 0;
+  #trustedFromRefresh = 0;
+  #isRunning = false;
+  #sequence = 0;
+  #openBatches = 0;
+  #openBytes = 0;
+  #failures = 0;
+
+  constructor(node: string, generation: number, dependencies: FeedDependencies) {
+    this.#node = node;
+    this.generation = generation;
+    this.#id = dependencies.host.id();
+    this.#dependencies = dependencies;
+    this.#queue = new SendQueue(dependencies.counters);
+  }
+
+  /** While the filters may be out of date, every value is sent, and the subscriber matches it. */
+  wants(subject: TopicSubject): boolean {
+    if (this.#link === undefined || this.#refreshesDone < this.#trustedFromRefresh) return true;
+    return this.#filters.matches(subject);
+  }
+
+  push(topic: string, subject: Uint8Array, value: Uint8Array): void {
+    this.#queue.push(topic, subject, value);
+    this.#start();
+  }
+
+  linkDown(link: PeerLink): void {
+    if (link === this.#link) this.#link = undefined;
+  }
+
+  /** Stops trusting the filters, and fetches them again. */
+  invalidate(): void {
+    void this.refresh();
+    this.#trustedFromRefresh = this.#refreshesWanted;
+  }
+
+  /** Fetches the filters. Resolves when that is done or has failed, or when the feed ends. */
+  async refresh(): Promise<void> {
+    const wanted = ++this.#refreshesWanted;
+    this.#progress.changed();
+    this.#start();
+    await this.#until(() => this.#refreshesDone >= wanted).catch(() => {});
+  }
+
+  /** Sends what is queued, and tells the subscriber that it has missed nothing. */
+  async close(): Promise<void> {
+    const isSent = () => !this.#isRunning && this.#openBatches === 0;
+    await this.#until(() => isSent() || this.#failures > 0);
+    const link = this.#dependencies.peers.link(this.#node);
+    if (link === undefined || !isSent()) return;
+    await sendRequest(link, "close", encode({ feed: this.#id }));
+  }
+
+  [Symbol.dispose](): void {
+    this.#ended.abort();
+    this.#queue.loseAll();
+  }
+
+  #until(holds: () => boolean): Promise<void> {
+    return this.#progress.until(holds, this.#ended.signal);
+  }
+
+  #start(): void {
+    if (this.#isRunning) return;
+    this.#isRunning = true;
+    void inCleanContext(() => this.#run());
+  }
+
+  get #needsRefresh(): boolean {
+    return this.#refreshesDone < this.#refreshesWanted;
+  }
+
+  async #run(): Promise<void> {
+    const { host } = this.#dependencies;
+    const { signal } = this.#ended;
+    await host.barrier(); // The values of this turn go in one batch.
+    let workedAtMs = host.now();
+    while (!signal.aborted && (this.#needsRefresh || !this.#queue.isEmpty)) {
+      try {
+        await this.#step();
+        workedAtMs = host.now();
+      } catch (error) {
+        if (signal.aborted) break;
+        this.#fail(error);
+        if (host.now() - workedAtMs >= holdMs) this.#queue.loseAll();
+      }
+      if (this.#failures > 0 && !signal.aborted) await this.#pause();
+    }
+    this.#isRunning = false;
+    this.#progress.changed();
+  }
+
+  /** Backs off after a failure, unless the subscriber gets in touch. */
+  async #pause(): Promise<void> {
+    const { host } = this.#dependencies;
+    const waitMs = backoffMs(redialBackoff, this.#failures - 1, host.random());
+    let isOver = false;
+    using _timer = host.after(waitMs, () => {
+      isOver = true;
+      this.#progress.changed();
+    });
+    await this.#until(() => isOver || this.#needsRefresh).catch(() => {});
+  }
+
+  /** Fetches the filters if that is due, and otherwise sends one batch. */
+  async #step(): Promise<void> {
+    const link = this.#link;
+    if (link === undefined || !link.usable || this.#needsRefresh) return await this.#fetchFilters();
+    if (this.#isWindowFull()) return await this.#until(() => !this.#isWindowFull());
+    if (link.full) return await link.writable(this.#ended.signal);
+    void this.#sendBatch(link);
+  }
+
+  #isWindowFull(): boolean {
+    return this.#openBytes >= window.bytes || this.#openBatches >= window.batches;
+  }
+
+  async #fetchFilters(): Promise<void> {
+    const { peers, published } = this.#dependencies;
+    let link = this.#link;
+    if (link === undefined || !link.usable) {
+      await this.#until(() => this.#openBatches === 0);
+      link = await peers.connect(this.#node, { signal: this.#ended.signal });
+    }
+    const wanted = this.#refreshesWanted;
+    const { table, version } = this.#filters;
+    const request = encode({ feed: this.#id, topics: published(), table, version });
+    this.#filters.apply(readFiltersResponse(await sendRequest(link, "filters", request)));
+    this.#link = link.usable ? link : undefined;
+    this.#refreshesDone = wanted;
+    this.#failures = 0;
+    this.#progress.changed();
+  }
+
+  async #sendBatch(link: PeerLink): Promise<void> {
+    const { batch, lost } = this.#queue.take();
+    const body = writeBatch({ feed: this.#id, sequence: ++this.#sequence, lost }, batch.parts);
+    this.#dependencies.counters.sent += batch.count;
+    this.#openBatches++;
+    this.#openBytes += batch.bytes;
+    try {
+      await sendRequest(link, "values", body);
+    } catch (error) {
+      this.#queue.lose(batch, lost);
+      this.#fail(error);
+      this.#start();
+    }
+    this.#openBatches--;
+    this.#openBytes -= batch.bytes;
+    this.#progress.changed();
+  }
+
+  #fail(error: unknown): void {
+    this.#link = undefined;
+    this.#refreshesDone = this.#refreshesWanted;
+    this.#failures++;
+    this.#progress.changed();
+    if (this.#queue.isEmpty || this.#ended.signal.aborted) return;
+    const fields = { node: this.#node, error: textOf(error) };
+    this.#dependencies.log.say("warn", "Failed to send to a subscriber.", fields, this.#node);
+  }
+}

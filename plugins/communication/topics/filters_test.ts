@@ -1,0 +1,75 @@
+import assert from "node:assert/strict";
+import fc from "fast-check";
+import { TopicCounters } from "./counters.ts";
+import { FilterTree } from "./filter_tree.ts";
+import { RemoteFilters } from "./remote_filters.ts";
+import { SubscriptionTable } from "./subscription_table.ts";
+import { BatchReader, maxSubscriptions, writeBatch } from "./wire.ts";
+
+const text = fc.constantFrom("a", "b", "*", "", "a.b", "null");
+const name = fc.constantFrom("one", "two");
+const filters = fc.array(fc.tuple(name, fc.option(text, { freq: 2 }), fc.option(text)));
+const subject = fc.tuple(name, text, text);
+const matches = (filter, subject) => filter.every((it, at) => it === null || it === subject[at]);
+
+function newTable() {
+  const table = new SubscriptionTable("table", { counters: new TopicCounters() });
+  const add = (filter) => table.add({ definition: { name: filter[0] }, filter });
+  return { table, add };
+}
+
+Deno.test("a tree finds exactly the filters that match, and keeps nothing of deleted ones", () => {
+  fc.assert(fc.property(filters, subject, (all, subject) => {
+    const tree = new FilterTree();
+    all.forEach((it, at) => tree.add(it, at));
+    const expected = [...all.keys()].filter((at) => matches(all[at], subject));
+    assert.deepEqual(tree.collect(subject).sort((a, b) => a - b), expected);
+    assert.equal(tree.matches(subject), expected.length > 0);
+    all.forEach((it, at) => tree.delete(it, at));
+    assert.ok(tree.isEmpty);
+  }));
+});
+
+Deno.test("a publisher's copy agrees with the table whenever it catches up", () => {
+  fc.assert(fc.property(fc.array(fc.tuple(filters, fc.nat(5), subject)), (steps) => {
+    const { table, add } = newTable();
+    const copy = new RemoteFilters();
+    const live = [];
+    for (const [added, ended, subject] of steps) {
+      live.push(...added.map(add));
+      for (const it of live.splice(0, ended)) table.delete(it);
+      copy.apply(table.changesSince(copy.table, copy.version));
+      assert.equal(copy.matches(subject), table.matching(subject).length > 0);
+    }
+  }));
+});
+
+Deno.test("subscriptions are bounded, and one change among many is sent alone", () => {
+  const { table, add } = newTable();
+  const all = Array.from({ length: maxSubscriptions }, (_, at) => add(["one", `${at}`]));
+  assert.throws(() => add(["one", "more"]), { code: "overloaded", message: /50000 subscriptions/ });
+  const { version } = table;
+  table.delete(all[7]);
+  assert.deepEqual(table.changesSince("table", version).changes, [[all[7].id, null]]);
+  assert.ok(table.changesSince("table", 1).isSnapshot);
+  assert.ok(table.changesSince("an earlier table", version).isSnapshot);
+});
+
+Deno.test("the number of topics and the size of all filters are bounded", () => {
+  const topics = newTable();
+  assert.throws(
+    () => Array.from({ length: 1025 }, (_, at) => topics.add([`${at}`])),
+    /1024 topics/,
+  );
+  const long = newTable();
+  const filter = ["one", ...Array(8).fill("x".repeat(256))];
+  assert.throws(() => Array.from({ length: 2000 }, () => long.add(filter)), /characters/);
+});
+
+Deno.test("a batch that is cut short is refused", () => {
+  const header = { feed: "feed", sequence: 1, lost: ["one"] };
+  const body = writeBatch(header, [Uint8Array.of(1, 2, 3)]);
+  const batch = new BatchReader(body);
+  assert.deepEqual([batch.header, batch.readPart()], [header, Uint8Array.of(1, 2, 3)]);
+  assert.throws(() => new BatchReader(body.subarray(0, -1)).readPart(), /cut short/);
+});

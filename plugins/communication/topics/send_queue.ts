@@ -1,0 +1,73 @@
+/** The values that wait to be sent to one node, in batches. */
+import type { TopicCounters } from "./counters.ts";
+
+/** A batch is complete at this size, in bytes. */
+const batchBytes = 48 * 1024;
+/** The most bytes that wait for one node. */
+export const maxQueuedBytes = 8 * 1024 * 1024;
+
+/** Values that are sent in one request. */
+export class Batch {
+  /** Each value's encoded subject, then the value. Other nodes' batches share them. */
+  readonly parts: Uint8Array[] = [];
+  readonly topics: Set<string> = new Set();
+  bytes = 0;
+
+  get count(): number {
+    return this.parts.length / 2;
+  }
+}
+
+/** A bounded queue that drops its oldest batches, and remembers their topics. */
+export class SendQueue {
+  readonly #counters: TopicCounters;
+  readonly #batches: Batch[] = [];
+  readonly #lostTopics = new Set<string>();
+  #bytes = 0;
+
+  constructor(counters: TopicCounters) {
+    this.#counters = counters;
+  }
+
+  /** True if there is neither a value nor a loss to send. */
+  get isEmpty(): boolean {
+    return this.#batches.length === 0 && this.#lostTopics.size === 0;
+  }
+
+  push(topic: string, subject: Uint8Array, value: Uint8Array): void {
+    const bytes = subject.length + value.length + 8;
+    let batch = this.#batches.at(-1);
+    if (batch === undefined || batch.bytes + bytes > batchBytes) {
+      batch = new Batch();
+      this.#batches.push(batch);
+    }
+    batch.parts.push(subject, value);
+    batch.topics.add(topic);
+    batch.bytes += bytes;
+    this.#bytes += bytes;
+    while (this.#bytes > maxQueuedBytes) this.lose(this.#shift());
+  }
+
+  /** Takes the oldest batch, which may be empty, and the topics that lost values before it. */
+  take(): { readonly batch: Batch; readonly lost: readonly string[] } {
+    const lost = [...this.#lostTopics];
+    this.#lostTopics.clear();
+    return { batch: this.#shift(), lost };
+  }
+
+  /** Counts a batch as lost. @param lost the earlier losses that it was to report. */
+  lose(batch: Batch, lost: readonly string[] = []): void {
+    this.#counters.droppedByPublisher += batch.count;
+    for (const topic of [...batch.topics, ...lost]) this.#lostTopics.add(topic);
+  }
+
+  loseAll(): void {
+    while (this.#batches.length > 0) this.lose(this.#shift());
+  }
+
+  #shift(): Batch {
+    const batch = this.#batches.shift() ?? new Batch();
+    this.#bytes -= batch.bytes;
+    return batch;
+  }
+}

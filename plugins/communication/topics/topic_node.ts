@@ -1,0 +1,196 @@
+/** Connects the publishing and the subscribing side of a node to its links and its directory. */
+import { encode } from "@mycnet/protocols/codec";
+import {
+  inCleanContext,
+  type IncomingExchange,
+  linkDown,
+  MycnetError,
+  peerDown,
+  peerUp,
+  RateLimitedLogger,
+  textOf,
+  type TopicSubject,
+  type TopicSubscriber,
+} from "../../../core/mod.ts";
+import type { TopicCounters } from "./counters.ts";
+import type { TopicsScope } from "./needs.ts";
+import { Notifier } from "./notifier.ts";
+import { Publisher } from "./publisher.ts";
+import { Receiver } from "./receiver.ts";
+import { SubscriptionTable } from "./subscription_table.ts";
+import { TopicDirectory } from "./topic_directory.ts";
+import {
+  frameType,
+  noBytes,
+  readClose,
+  readFiltersRequest,
+  readRefresh,
+  topicHash,
+} from "./wire.ts";
+
+/** How long a topic stays in the record after its last subscription, in ms. Another may follow. */
+const lingerMs = 30_000;
+
+/** What outlives a reload. */
+interface LastingState {
+  readonly table: SubscriptionTable;
+  readonly receiver: Receiver;
+  /** The instance that is running. */
+  current?: TopicNode | undefined;
+}
+
+/** The topics of one node, from the start of the plugin to its stop. */
+export class TopicNode implements AsyncDisposable {
+  readonly #scope: TopicsScope;
+  readonly #self: string;
+  readonly #counters: TopicCounters;
+  readonly #state: LastingState;
+  readonly #directory: TopicDirectory;
+  readonly #publisher: Publisher;
+  readonly #notifier: Notifier;
+  readonly #owned = new DisposableStack();
+  /** The topics whose subscriptions have changed in this turn, and the announcement of that. */
+  #changes: { readonly topics: Set<number>; readonly announced: Promise<void> } | undefined;
+  /** Resolves when the linked nodes have the latest topic in this node's record. */
+  #advertised: Promise<void> | undefined;
+  #linger: Disposable | undefined;
+
+  constructor(scope: TopicsScope, counters: TopicCounters) {
+    const { host, needs: { peers, identity, services, spores, latent } } = scope;
+    const log = new RateLimitedLogger(host);
+    const self = identity.self.id;
+    this.#scope = scope;
+    this.#self = self;
+    this.#counters = counters;
+    this.#state = scope.lasting("subscriptions", () => {
+      const table = new SubscriptionTable(host.id(), { host, log, counters });
+      return { table, receiver: new Receiver(table) };
+    });
+    this.#state.current = this;
+    const changed = (node: string) => this.#recordChanged(node);
+    const directory = new TopicDirectory({ host, self, services, spores, latent, changed });
+    const published = () => directory.own.publishes;
+    const owned = this.#owned;
+    this.#directory = owned.use(directory);
+    this.#publisher = owned.use(
+      new Publisher(directory, { host, peers, log, counters, published }),
+    );
+    this.#notifier = owned.use(new Notifier(host, peers, directory));
+    owned.use(peers.handle(frameType, {
+      request: (exchange, { route }, body) => {
+        void this.#answer(exchange, route, body);
+        return { item() {}, end() {}, writable() {}, closed() {} };
+      },
+    }));
+    owned.use(host.on(linkDown, ({ link }) => this.#publisher.linkDown(link)));
+    owned.use(host.on(peerUp, ({ id }) => this.#notifier.linked(id)));
+    owned.use(host.on(peerDown, ({ peer, left }) => {
+      if (left) directory.forget(peer.id, peer.generation);
+      else this.#notifier.notify(peer.id);
+    }));
+    for (const name of this.#state.table.topics()) void this.#announce(name);
+  }
+
+  /** See `Topics.publish`. */
+  publish(subject: TopicSubject, value: Uint8Array): Promise<void> | undefined {
+    this.#checkRunning();
+    const pause = this.#publisher.publish(subject, value);
+    this.#counters.published++;
+    for (const it of this.#state.table.matching(subject)) it.enqueue(subject, value, this.#self);
+    return pause;
+  }
+
+  /** See `Topics.subscribe`. */
+  async subscribe(subscriber: TopicSubscriber): Promise<Disposable> {
+    this.#checkRunning();
+    const state = this.#state;
+    const { name } = subscriber.definition;
+    const subscription = state.table.add(subscriber);
+    await this.#announce(name);
+    return {
+      [Symbol.dispose]: () => {
+        state.table.delete(subscription);
+        if (state.current !== undefined) state.current.#withdraw(name);
+      },
+    };
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    this.#state.current = undefined;
+    this.#linger?.[Symbol.dispose]();
+    if (this.#scope.closing.aborted) this.#state.table.clear();
+    await this.#publisher.close();
+    this.#owned.dispose();
+    const { subscribes, publishes } = this.#directory.own;
+    if (subscribes.length + publishes.length === 0) return;
+    this.#directory.advertise({ subscribes: [], publishes: [] });
+  }
+
+  #checkRunning(): void {
+    if (this.#state.current === this) return;
+    throw new MycnetError("closed", "this node is stopping or reloading");
+  }
+
+  #recordChanged(node: string): void {
+    this.#publisher.review(node);
+    this.#notifier.notify(node);
+    if (!this.#directory.nodes.has(node)) this.#state.receiver.reportBreak(node);
+  }
+
+  /** Tells the publishers of a topic of the changes of this turn. */
+  #announce(name: string): Promise<void> {
+    if (this.#changes === undefined) {
+      const topics = new Set<number>();
+      this.#changes = { topics, announced: inCleanContext(() => this.#announceAll(topics)) };
+    }
+    this.#changes.topics.add(topicHash(name));
+    return this.#changes.announced;
+  }
+
+  async #announceAll(topics: ReadonlySet<number>): Promise<void> {
+    await this.#scope.host.barrier();
+    this.#changes = undefined;
+    if (this.#state.current !== this) return;
+    if (!topics.isSubsetOf(new Set(this.#directory.own.subscribes))) {
+      this.#advertiseSubscriptions();
+      this.#advertised = this.#directory.synchronize();
+    }
+    await this.#advertised;
+    await this.#notifier.notifyAll(topics);
+  }
+
+  #withdraw(name: string): void {
+    void this.#announce(name);
+    this.#linger ??= this.#scope.host.after(lingerMs, () => {
+      this.#linger = undefined;
+      const isOutdated = this.#state.table.topics().length < this.#directory.own.subscribes.length;
+      if (isOutdated && this.#changes === undefined) this.#advertiseSubscriptions();
+    });
+  }
+
+  #advertiseSubscriptions(): void {
+    this.#directory.advertise({ subscribes: this.#state.table.topics().map(topicHash) });
+  }
+
+  /** The body is read before the first wait, because it is only borrowed. */
+  async #answer(
+    exchange: IncomingExchange,
+    route: string | undefined,
+    body: Uint8Array,
+  ): Promise<void> {
+    const { receiver } = this.#state;
+    const from = exchange.link.peer.id;
+    try {
+      let response = noBytes;
+      if (route === "values") receiver.handleValues(from, body);
+      else if (route === "close") receiver.handleClose(from, readClose(body).feed);
+      else if (route === "refresh") await this.#publisher.refresh(from, readRefresh(body).topics);
+      else if (route === "filters") {
+        response = encode(receiver.handleFilters(from, readFiltersRequest(body)));
+      } else return exchange.reset("unhandled", "the request about topics is unknown");
+      exchange.respond(response);
+    } catch (error) {
+      exchange.reset("protocol", textOf(error));
+    }
+  }
+}

@@ -1,0 +1,14 @@
+/** The topics in a node's directory record. The topics plugin sets them, and services publishes. */
+import { type Topic, topic } from "../../../core/mod.ts";
+
+/** The most topics that a node subscribes to, and the most that it publishes. */
+export const maxTopics = 1024;
+
+/** The hashes of the names of a node's topics. */
+export interface RecordedTopics {
+  readonly subscribes: readonly number[];
+  readonly publishes: readonly number[];
+}
+
+/** Emitted when this node's topics change. */
+export const ownTopicsChanged: Topic<RecordedTopics> = topic("topics.own_changed");
