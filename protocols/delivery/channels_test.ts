@@ -260,6 +260,8 @@ const notice = fc.record<Notice>({
     "expired",
     "full",
     "room",
+    "final",
+    "busy",
   ),
   space: fc.constantFrom("volatile", "durable"),
   lane: fc.constantFrom(...lanes),

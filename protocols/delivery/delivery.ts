@@ -16,7 +16,7 @@ import type { Priority } from "../frame/prefix.ts";
 // 9..16  a sequence number, at most 2^53-1
 // ```
 //
-// The sender of messages sends `announce` and `probe`, and the receiver the other kinds:
+// The sender of messages sends `announce`, `probe` and `final`, and the receiver the other kinds:
 //
 // - `announce` (0) precedes the first message on each link. It sets the epoch, and says that no
 //   lower sequence number will be sent.
@@ -32,6 +32,8 @@ import type { Priority } from "../frame/prefix.ts";
 // - `expired` (9): this message arrived after its deadline.
 // - `full` (10): this message's name has no handler, and has filled its share of the disk.
 // - `room` (11): a name that was `full` has room again. The other fields are unused.
+// - `final` (12) follows an `announce`: the lower sequence numbers are sent for the last time.
+// - `busy` (13): the receiver had no room at this message's last attempt, and skips it.
 //
 // Unknown kinds are skipped, so that later versions can add more.
 
@@ -48,7 +50,9 @@ export type NoticeKind =
   | "stale"
   | "expired"
   | "full"
-  | "room";
+  | "room"
+  | "final"
+  | "busy";
 
 /** The lifetime of sequence numbers: the sender's process (`volatile`) or its disk (`durable`). */
 export type SequenceSpace = "volatile" | "durable";
@@ -87,6 +91,8 @@ const kinds: readonly NoticeKind[] = [
   "expired",
   "full",
   "room",
+  "final",
+  "busy",
 ];
 const durableBit = 0x04;
 const reservedBit = 0x08;
@@ -432,6 +438,11 @@ export class SendChannel<T> {
     return this.#next;
   }
 
+  /** The messages below this sequence number have at most one retransmission left. */
+  get finalEnd(): number {
+    return this.#endOfAttempts(this.#options.retries);
+  }
+
   /** The oldest buffered message. */
   get first(): T | undefined {
     return this.#items[this.#base & this.#items.length - 1];
@@ -700,10 +711,14 @@ export class SendChannel<T> {
   }
 
   #giveUpExhausted(): void {
-    let to = this.#base;
-    const most = this.#options.retries;
-    while (to < this.#next && this.#attempts[to & this.#items.length - 1] > most) to++;
-    this.#giveUp(to, "retries");
+    this.#giveUp(this.#endOfAttempts(this.#options.retries + 1), "retries");
+  }
+
+  /** Returns the first sequence number that has had fewer than so many attempts. */
+  #endOfAttempts(attempts: number): number {
+    let end = this.#base;
+    while (end < this.#next && this.#attempts[end & this.#items.length - 1] >= attempts) end++;
+    return end;
   }
 
   #giveUp(to: number, reason: GiveUpReason): void {

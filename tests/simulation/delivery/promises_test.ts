@@ -76,3 +76,28 @@ scenario("a broadcast lists a receiver whose share of the outbox is full", once,
   }
   assert.deepEqual(failed, ["b"]);
 });
+
+scenario("a high send with the token of a released lock rejects", once, async (sim) => {
+  const start = simulatedNode({ plugins: { file: {}, raft: { bootstrap: true } } });
+  const { value: a } = await sim.node("a", start);
+  a.handle("custom.write", () => assert.fail("handled"));
+  const lock = await a.lock("report");
+  await lock.release();
+  await assert.rejects(a.send("a", "custom.write", empty, lock.fence), { code: "lease_lost" });
+});
+
+scenario("a message that a stalled link holds beyond its ttl is not handled", once, async (sim) => {
+  const [a, b] = await pair(sim);
+  const handled: number[] = [];
+  b.handle("custom.open", ([door]) => void handled.push(door));
+  await a.send("b", "custom.open", Uint8Array.of(0));
+  sim.partition(["a"], ["b"]);
+  const late = a.send("b", "custom.open", Uint8Array.of(1), { ttl: "2s" }).catch((it) => it);
+  await a.send("b", "custom.open", Uint8Array.of(2), { ...guaranteed, ttl: "2s" });
+  await a.send("b", "custom.open", Uint8Array.of(3), { ...guaranteed, ttl: "1m" });
+  await sim.run(4000);
+  sim.heal();
+  await sim.until(() => handled.includes(3));
+  assert.equal((await late)?.code, "deadline_exceeded");
+  assert.deepEqual(handled, [0, 3]);
+});

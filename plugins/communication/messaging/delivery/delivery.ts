@@ -552,6 +552,7 @@ export class NodeDelivery implements Delivery, Disposable {
       try {
         if (notice.kind === "announce") this.#incoming.announced(link, notice);
         else if (notice.kind === "probe") this.#incoming.probed(link, notice);
+        else if (notice.kind === "final") this.#incoming.finalAnnounced(link, notice);
         else {
           this.#outgoing.get(link.peer.id)?.handleNotice(link, notice, lanes.indexOf(notice.lane));
         }

@@ -62,10 +62,10 @@ Deno.test("a receiver that does not take a message gets it three times more, the
   const startMs = net.host.now();
   const error = await outcome(net, a.send("b", "x"));
   hasCode(error, "undelivered");
-  assert.match((error as Error).message, /node "b" did not acknowledge/);
+  assert.match((error as Error).message, /node "b" had no room/);
   assert.equal(asked, 4);
   const tookMs = net.host.now() - startMs;
-  assert(tookMs >= 3000 && tookMs <= 3000 * 1.3, `${tookMs} ms`);
+  assert(tookMs >= 1400 && tookMs <= 1400 * 1.3, `${tookMs} ms`);
   b.answer = () => "taken";
   assert.equal(await outcome(net, a.send("b", "y")), undefined);
   assert.deepEqual(b.texts, ["y"], "what was given up does not come later");

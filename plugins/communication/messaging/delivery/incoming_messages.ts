@@ -78,6 +78,11 @@ class IncomingLink {
   /** One bit for each volatile channel that has dropped a message since its announcement. */
   dropped = 0;
   /**
+   * For each volatile channel, the end of the messages that are on their last attempt. One that
+   * finds no room is skipped. Dropping it would also use up the last attempt of those behind it.
+   */
+  readonly finalEnds: number[] = [0, 0, 0, 0];
+  /**
    * For each volatile channel, the messages whose fencing token is being checked, oldest first. They
    * are not acknowledged yet, so that a rejection can still reach the sender.
    */
@@ -140,15 +145,25 @@ export class IncomingMessages implements Disposable {
       return;
     }
     const verdict = this.#receiveHigh(link, fields, body, type);
-    if (verdict === "busy") {
+    const sequence = fields.sequence!;
+    if (verdict === "busy" && sequence >= state.finalEnds[index]) {
       this.#setup.counters.refused++;
       state.dropped |= 1 << index;
-    } else {
-      channel.take();
-      channel.finish();
+      this.#reportVerdict(link, state, index, sequence, "dropped");
+      return;
     }
-    if (verdict !== "taken") this.#reportVerdict(link, state, index, fields.sequence!, verdict);
+    channel.take();
+    channel.finish();
+    if (verdict !== "taken") this.#reportVerdict(link, state, index, sequence, verdict);
     this.#acknowledge(link, state, 1 << index);
+  }
+
+  /** Records which of a sender's `high` messages come for the last time. */
+  finalAnnounced(link: PeerLink, { space, lane, sequence }: Notice): void {
+    const state = this.#links.get(link);
+    if (state !== undefined && space === "volatile") {
+      state.finalEnds[lanes.indexOf(lane)] = sequence;
+    }
   }
 
   /** Answers a sender that has waited long for an acknowledgement. */
@@ -196,6 +211,7 @@ export class IncomingMessages implements Disposable {
     if (state === undefined) this.#links.set(link, state = new IncomingLink());
     if (space === "volatile") {
       state.dropped &= ~(1 << index);
+      state.finalEnds[index] = 0;
       state.volatile = this.#senders.announced(id, generation, epoch, index, sequence);
       if (state.volatile === undefined) this.#setup.counters.refused++;
       else this.#acknowledge(link, state, 1 << index);
@@ -269,12 +285,12 @@ export class IncomingMessages implements Disposable {
     state: IncomingLink,
     index: number,
     sequence: number,
-    verdict: Exclude<MessageVerdict, "taken"> | "expired",
+    verdict: NoticeKind | Promise<void>,
   ): void {
     const { epoch } = state.volatile!;
     const report = (kind: NoticeKind): void =>
       this.#notify(link, { kind, space: "volatile", lane: lanes[index], epoch, sequence });
-    if (typeof verdict === "string") return report(verdict === "busy" ? "dropped" : verdict);
+    if (typeof verdict === "string") return report(verdict);
     state.checking[index] ??= new Set();
     const checking = state.checking[index];
     checking.add(sequence);

@@ -348,6 +348,9 @@ export class OutgoingPeer implements Disposable {
       if (!window.announceDue && !window.probeDue) continue;
       const kind = window.announceDue ? "announce" : "probe";
       notices.push({ kind, space, lane: priority, epoch, sequence: window.base });
+      if (kind === "announce" && window.reportsDrops && window.finalEnd > window.base) {
+        notices.push({ kind: "final", space, lane: priority, epoch, sequence: window.finalEnd });
+      }
       window.probeDue = false;
       window.announced(this.#setup.turnMs());
     }

@@ -7,7 +7,6 @@
  */
 import {
   abortedError,
-  copyOf,
   type DeliveredFields,
   type Host,
   MycnetError,
@@ -41,7 +40,7 @@ const minBytesPerMs = 32;
 export interface OutgoingMessage {
   readonly type: number;
   readonly fields: DeliveredFields;
-  body: Uint8Array;
+  readonly body: Uint8Array;
   /** True if an earlier process run may have sent it. */
   readonly redelivered: boolean;
   /** For a guaranteed message: when it was queued, on the host's monotonic clock. */
@@ -91,8 +90,7 @@ export function listen(
   counters: Counters,
 ): void {
   const abort = () => {
-    // A transmitted message may be retransmitted, and the sender may now reuse its buffer.
-    if (!channel.withdraw(message)) message.body = copyOf(message.body);
+    channel.withdraw(message);
     fail(message, abortedError(signal), counters);
   };
   signal.addEventListener("abort", abort, { once: true });
@@ -279,7 +277,9 @@ export class VolatileChannel implements OutgoingChannel {
   rejected(sequence: number, why: Rejection): void {
     const { node, counters } = this.#setup;
     const message = this.window.sent(sequence);
-    if (message !== undefined) fail(message, rejectionError(node, why), counters);
+    if (message === undefined) return;
+    if (why === "busy") counters.undelivered++;
+    fail(message, rejectionError(node, why), counters);
   }
 
   /** Removes an unsent message. Returns false if it may have been transmitted already. */

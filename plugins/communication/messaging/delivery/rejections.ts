@@ -1,7 +1,7 @@
 /** The errors of `high` messages that their receiver does not handle. */
 import { MycnetError } from "../../../../core/mod.ts";
 
-const rejections = ["unhandled", "invalid", "refused", "stale", "expired"] as const;
+const rejections = ["unhandled", "invalid", "refused", "stale", "expired", "busy"] as const;
 
 /** The kind of a notice that rejects one message for good. */
 export type Rejection = (typeof rejections)[number];
@@ -31,6 +31,11 @@ export function rejectionError(node: string, why: Rejection): MycnetError {
       return new MycnetError(
         "lease_lost",
         `node "${node}" rejected the message's stale fencing token`,
+      );
+    case "busy":
+      return new MycnetError(
+        "undelivered",
+        `node "${node}" had no room for the message at any attempt, and did not handle it`,
       );
     case "expired":
       return new MycnetError(

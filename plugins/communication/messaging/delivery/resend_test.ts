@@ -1,5 +1,7 @@
 // When messages are sent again, over links in memory and virtual time.
 import assert from "node:assert/strict";
+import { MycnetError } from "../../../../core/mod.ts";
+import { text } from "../../../../tests/doubles/connections.ts";
 import { FakeNet } from "../../../../tests/doubles/network.ts";
 import {
   DeliveryNode,
@@ -33,9 +35,7 @@ Deno.test("a drop whose report was lost is reported again in answer to a probe",
   const link = b.node.peers.link("a")!;
   const { ack } = link;
   link.ack = () => void (link.ack = ack);
-  const verdicts = ["busy"] as const;
-  const answers = verdicts.values();
-  b.answer = () => answers.next().value ?? "taken";
+  b.answer = ({ redelivered }) => redelivered ? "taken" : "busy";
   const startMs = net.host.now();
   assert.equal(await outcome(net, a.send("b", "1")), undefined);
   assert.deepEqual(b.arrived, ["0", "again:1"]);
@@ -85,5 +85,33 @@ Deno.test("an earlier run's messages have left the disk before the receiver sees
   a.node.hint("b", "b");
   await net.host.until(() => outbox(a) === 0, 60_000);
   assert.deepEqual(stored, [2, 1]);
+  await end(net, a, b);
+});
+
+Deno.test("a message that never finds room does not fail those behind it", async () => {
+  const [net, a, b] = pair();
+  b.answer = ({ body }) => text(body) === "stuck" ? "busy" : "taken";
+  const sends = ["stuck", "1", "stuck", "2"].map((it) =>
+    a.send("b", it).then(() => "ok", ({ code }) => code)
+  );
+  await outcome(net, Promise.all(sends));
+  assert.deepEqual(await Promise.all(sends), ["undelivered", "ok", "undelivered", "ok"]);
+  assert.deepEqual(b.texts, ["1", "2"]);
+  await end(net, a, b);
+});
+
+Deno.test("a high send awaits a slow check of its fencing token", async () => {
+  const [net, a, b] = pair();
+  b.answer = ({ body }) => {
+    if (text(body) === "plain") return "taken";
+    return net.host.sleep(1000).then(() => {
+      if (text(body) === "stale") throw new MycnetError("lease_lost", "on purpose");
+    });
+  };
+  const sends = ["stale", "plain", "valid"].map((it) =>
+    a.send("b", it).then(() => "ok", ({ code }) => code)
+  );
+  await outcome(net, Promise.all(sends));
+  assert.deepEqual(await Promise.all(sends), ["lease_lost", "ok", "ok"]);
   await end(net, a, b);
 });
