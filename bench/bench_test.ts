@@ -20,6 +20,7 @@ import { benchRoutingRules } from "./routing_rules.ts";
 import { benchUnresponsiveServer } from "./unresponsive_server.ts";
 import { benchStart } from "./start.ts";
 import { assertFigures } from "./testing.ts";
+import { benchTopics } from "./topics.ts";
 import { benchTracing } from "./tracing.ts";
 
 /** So little that it says nothing, and shows that everything runs. */
@@ -264,4 +265,8 @@ Deno.test("the bench of broadcasts sets the gateway beside a bare server", async
   const report = await benchBroadcast({ ...tiny, install: false }, 3);
   assert.deepEqual(report.rows.slice(0, 2).map((it) => it.server), ["bare Deno", "mycnet"]);
   assertFigures(report, ["perSecond", "ratio"]);
+});
+
+Deno.test("the bench of topics counts deliveries, beside NATS if that is installed", async () => {
+  assertFigures(await benchTopics({ ...tiny, install: false }, [1]), ["ours"]);
 });

@@ -47,6 +47,7 @@ import { benchReleaseRates } from "./release_rates.ts";
 import { benchRemoval } from "./removal.ts";
 import { benchReplication } from "./replication.ts";
 import { benchRoutingRules } from "./routing_rules.ts";
+import { benchTopics } from "./topics.ts";
 import { runBenches } from "./lib/run.ts";
 import { benchScaling } from "./scaling.ts";
 import { benchSessionKeys } from "./session_keys.ts";
@@ -91,6 +92,7 @@ if (import.meta.main) {
     benchGateway,
     benchOpenPages,
     benchBroadcast,
+    benchTopics,
     benchDashboard,
     benchOneWay,
     benchBulk,

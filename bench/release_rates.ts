@@ -1,5 +1,5 @@
 /**
- * Calls, session updates, jobs and runs beside the previous release, to show a regression.
+ * Calls, messages, session updates, jobs and runs beside the previous release, to show a regression.
  *
  *     deno run -A bench/release_rates.ts [--seconds 3] [--rounds 10] [--json]
  *
@@ -21,7 +21,7 @@ const programPath = "bench/programs/release_rates.ts";
 const ids = ["a", "b", "c"];
 const inFlight = 128;
 const pairs = 3;
-const kinds = ["calls", "updates", "jobs", "runs"];
+const allKinds = ["calls", "messages", "updates", "jobs", "runs"];
 
 async function start(stack: AsyncDisposableStack, root: string): Promise<Program> {
   const { stateDir } = stack.use(await makeCluster(ids.map((id) => ({ id, type: "sclerotia" }))));
@@ -29,7 +29,10 @@ async function start(stack: AsyncDisposableStack, root: string): Promise<Program
 }
 
 /** Measures both releases in turns. */
-export async function benchReleaseRates({ seconds, rounds }: BenchOptions): Promise<Report> {
+export async function benchReleaseRates(
+  { seconds, rounds }: BenchOptions,
+  kinds: readonly string[] = allKinds,
+): Promise<Report> {
   await using stack = new AsyncDisposableStack();
   const previousRoot = `${stack.use(await tempFolder()).path}/`;
   await unpackInto(previousRoot, previousRelease);

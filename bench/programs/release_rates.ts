@@ -2,6 +2,7 @@
 import { z } from "zod";
 import {
   createNode,
+  defineMessage,
   defineQueue,
   defineService,
   defineSession,
@@ -16,6 +17,7 @@ const echo = defineService("echo", { version: 1, methods: { echo: numbers } });
 const counter = defineSession("counter", { version: 1, state: z.int(), methods: { add: numbers } });
 const queue = defineQueue("queue", { version: 1, ...numbers });
 const flow = defineWorkflow("flow", { version: 1, ...numbers });
+const note = defineMessage("custom.note", z.int());
 const patient = { timeout: "2m" };
 
 const { stateDir, ids } = programArgument<{ stateDir: string; ids: string[] }>();
@@ -37,12 +39,19 @@ const registrations = nodes.flatMap((node) => [
 ]);
 await Promise.all(registrations.map((it) => it.whenReady(patient)));
 
-const [caller] = nodes;
+const [caller, receiver] = nodes;
+/** The callbacks of the messages that are in flight, in the order in which they arrive. */
+const unhandled: (() => void)[] = [];
+receiver.handle(note, () => unhandled.shift()!());
 const client = caller.client(echo, patient);
 const jobs = caller.queue(queue);
 let count = 0;
 const starts: Record<string, Start> = {
   calls: (done) => void client.echo(1).then(done),
+  messages(done) {
+    unhandled.push(done);
+    void caller.send(ids[1], note, 1);
+  },
   updates: (done) =>
     void caller.session(counter, `k${count++ % 10_000}`).add(1, patient).then(done),
   jobs: (done) => void jobs.add(1).then(({ id }) => jobs.result(id)).then(done),
