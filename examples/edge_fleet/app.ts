@@ -1,11 +1,12 @@
-/** A device that serves its meter, and reads those of all other devices. See README.md. */
-import { codeOf, defineService, type Node } from "@mycnet/runtime";
+/** A device that serves and publishes its meter, and reads those of all others. See README.md. */
+import { codeOf, defineService, defineTopic, type Node } from "@mycnet/runtime";
 import { z } from "zod";
 
 const meter = defineService("meter", {
   version: 1,
   methods: { read: { input: z.void(), output: z.int(), idempotent: true } },
 });
+const readings = defineTopic("reading.{device}", z.int());
 
 /** Prints a reading of each other device, and the hub that has relayed it. */
 async function readOthers(node: Node): Promise<void> {
@@ -21,9 +22,15 @@ async function readOthers(node: Node): Promise<void> {
   }
 }
 
-export default function app(node: Node): void {
+export default async function app(node: Node): Promise<void> {
   let reading = 0;
   node.serve(meter, { read: () => ++reading });
-  const timer = setInterval(() => readOthers(node), 1000);
+  const timer = setInterval(() => {
+    node.publish(readings, { device: node.id }, ++reading).catch(console.error);
+    void readOthers(node);
+  }, 1000);
   node.beforeStop(() => clearInterval(timer));
+  await node.subscribe(readings, {}, (value, { params: { device } }) => {
+    if (device !== node.id) console.log(`${device} publishes ${value}`);
+  });
 }

@@ -21,6 +21,14 @@ async function readings({ child }, count = 3) {
   return (await waitFor("relayed readings", relays, (it) => it.length >= count)).at(-1);
 }
 
+/** Waits for a further reading that the other device has published. */
+async function published({ child }) {
+  const before = child.stdout.length;
+  const lines = () => child.stdout.slice(before);
+  const isPublished = (line) => /^device-2 publishes \d+$/.test(line);
+  await waitFor("a published reading", lines, (it) => it.some(isPublished));
+}
+
 async function admin(network, node, path) {
   const script = `const headers = { authorization: "Bearer ${node.token}" };
     console.log(await (await fetch("${node.admin}${path}", { headers })).text());`;
@@ -51,6 +59,7 @@ for (const transport of ["tls", "quic"]) {
     const device = nodes["device-1"];
 
     const relay = await readings(device);
+    await published(device);
     const before = device.child.stdout.length;
     await nodes[relay].child.stop();
     assert.notEqual(await readings(device), relay);
@@ -59,6 +68,7 @@ for (const transport of ["tls", "quic"]) {
 
     await network.putBehindNat("device-2");
     await readings(device, 5);
+    await published(device);
     const health = async () =>
       (await admin(network, nodes["device-2"], "/api/v1/network/health")).node;
     await waitFor("a healthy device", health, (it) => it.status === "healthy");
