@@ -58,7 +58,7 @@ export interface SendOptions {
    *
    * - `best-effort`: at most once. Resolves when the link has accepted the message.
    * - `high`: acknowledged, retried up to 3 times, and handled once per incarnation of the
-   * receiver. Resolves when the handler has been called.
+   * receiver. Resolves when the handler has been called; do not modify raw bytes until then.
    * Rejects with `unhandled` if there is no handler; `invalid_argument` if validation fails or the
    * handler throws that code synchronously; `undelivered` if it was not acknowledged, though it may
    * have been handled. Other handler errors go to the receiver's log.
@@ -301,7 +301,7 @@ export interface WaitingMessages {
 
 /** A node's reliable delivery layer: acknowledgements, retries and dead letters. */
 export interface Delivery {
-  /** Sends a message; see `SendOptions.reliability`. It copies the bytes before it returns. */
+  /** Sends a message; see `SendOptions.reliability`. `high` keeps the bytes until it settles. */
   send(
     node: string,
     level: AcknowledgedLevel,

@@ -3,7 +3,7 @@
  *
  * Each takes either a name and bytes, or a definition and a value (define.ts), which is validated
  * and encoded. Both forms are the same on the wire. Either is read before the method returns, so
- * the caller may change it at once.
+ * the caller may change it at once. Only a `high` message keeps raw bytes until it settles.
  *
  * An editor shows the comments of a method's overloads, and the API reference shows that of its
  * implementation.

@@ -50,6 +50,8 @@ scenario("a message carries the value that it had at the call", once, async (sim
   }
   for (const message of [print, slowPrint, "custom.raw"]) {
     for (const [way, send] of Object.entries(senders(nodes[0], message))) {
+      const borrowsBytes = way.startsWith("high") || way === "broadcast";
+      if (message === "custom.raw" && borrowsBytes) continue;
       const job = { page: 0 };
       const bytes = new Uint8Array(1);
       await Promise.all([1, 2, 3].map((number) => {

@@ -153,17 +153,16 @@ export class NodeDelivery implements Delivery, Disposable {
     level: AcknowledgedLevel,
     type: number,
     fields: DeliveredFields,
-    bytes: Uint8Array,
+    body: Uint8Array,
     options: SendOptions,
   ): Promise<void> {
     if (this.#stop.signal.aborted) return this.#refuse(this.#stop.signal.reason);
     if (options.signal?.aborted) return this.#refuse(abortedError(options.signal));
-    // The sender may reuse its buffer at once. The link takes this copy, and makes no other.
-    const body = copyOf(bytes);
     const index = laneIndex(options.priority ?? undefined);
     if (level === "guaranteed") {
       const ttl = options.ttl === undefined ? undefined : parseDuration(options.ttl, "ttl");
-      const message = { type, fields, body, ttl, sinceMs: this.#setup.host.now() };
+      // Copy the body: the sender may reuse its buffer at once.
+      const message = { type, fields, body: copyOf(body), ttl, sinceMs: this.#setup.host.now() };
       const kept = this.#sendGuaranteed(node, index, message, options);
       kept.catch(this.#countFailure);
       return kept;

@@ -319,7 +319,7 @@ export class OutgoingPeer implements Disposable {
           redelivered,
         },
         body,
-        true,
+        space === "durable",
       );
     } catch (error) {
       const code = codeOf(error);

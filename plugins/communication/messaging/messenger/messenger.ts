@@ -6,6 +6,7 @@
  * backpressure reaches the source.
  *
  * The caller may reuse its bytes as soon as a method returns, so a message that waits has a copy.
+ * The exception is a `high` message, where a copy would cost over a tenth of the throughput.
  *
  * A request is an exchange with its own deadline, and is never sent twice. It ends with the first
  * of: a response, a failure, a reset, the loss of the link, the deadline, or the caller's signal.
