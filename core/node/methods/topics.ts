@@ -1,6 +1,7 @@
 /** The methods of `Node` that publish and subscribe. */
-import { encode } from "@mycnet/protocols/codec";
+import { encodeShared } from "@mycnet/protocols/codec";
 import {
+  copyOf,
   formatIssues,
   MycnetError,
   option,
@@ -141,7 +142,7 @@ function checkValid({ name }: TopicDefinition, { issues }: Awaited<Validation>):
 
 function encodeValue({ name }: TopicDefinition, value: unknown): Uint8Array {
   try {
-    return encode(value);
+    return copyOf(encodeShared(value));
   } catch (cause) {
     const message = `"${name}" was not published: ${textOf(cause)}`;
     throw new MycnetError("invalid_argument", message, { cause });

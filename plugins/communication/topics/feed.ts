@@ -20,7 +20,7 @@ import {
 import type { TopicCounters } from "./counters.ts";
 import { RemoteFilters } from "./remote_filters.ts";
 import { SendQueue } from "./send_queue.ts";
-import { readFiltersResponse, sendRequest, writeBatch } from "./wire.ts";
+import { readFiltersResponse, sendRequest } from "./wire.ts";
 
 /** The most bytes and batches that are sent and not yet confirmed. */
 const window = { bytes: 1024 * 1024, batches: 64 } as const;
@@ -74,8 +74,8 @@ export class Feed implements Disposable {
     return this.#filters.matches(subject);
   }
 
-  push(topic: string, subject: Uint8Array, value: Uint8Array): void {
-    this.#queue.push(topic, subject, value);
+  push(subject: TopicSubject, value: Uint8Array): void {
+    this.#queue.push(subject, value);
     this.#start();
   }
 
@@ -189,7 +189,7 @@ export class Feed implements Disposable {
 
   async #sendBatch(link: PeerLink): Promise<void> {
     const { batch, lost } = this.#queue.take();
-    const body = writeBatch({ feed: this.#id, sequence: ++this.#sequence, lost }, batch.parts);
+    const body = batch.toBody({ feed: this.#id, sequence: ++this.#sequence, lost });
     this.#dependencies.counters.sent += batch.count;
     this.#openBatches++;
     this.#openBytes += batch.bytes;

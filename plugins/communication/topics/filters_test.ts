@@ -4,7 +4,7 @@ import { TopicCounters } from "./counters.ts";
 import { FilterTree } from "./filter_tree.ts";
 import { RemoteFilters } from "./remote_filters.ts";
 import { SubscriptionTable } from "./subscription_table.ts";
-import { BatchReader, maxSubscriptions, writeBatch } from "./wire.ts";
+import { Batch, BatchReader, maxSubscriptions } from "./wire.ts";
 
 const text = fc.constantFrom("a", "b", "*", "", "a.b", "null");
 const name = fc.constantFrom("one", "two");
@@ -66,10 +66,24 @@ Deno.test("the number of topics and the size of all filters are bounded", () => 
   assert.throws(() => Array.from({ length: 2000 }, () => long.add(filter)), /characters/);
 });
 
-Deno.test("a batch that is cut short is refused", () => {
+Deno.test("a batch is read as it was written, and refused if it is cut short", () => {
   const header = { feed: "feed", sequence: 1, lost: ["one"] };
-  const body = writeBatch(header, [Uint8Array.of(1, 2, 3)]);
-  const batch = new BatchReader(body);
-  assert.deepEqual([batch.header, batch.readPart()], [header, Uint8Array.of(1, 2, 3)]);
-  assert.throws(() => new BatchReader(body.subarray(0, -1)).readPart(), /cut short/);
+  const read = (body) => {
+    const reader = new BatchReader(body);
+    assert.deepEqual(reader.header, header);
+    const values = [];
+    while (reader.hasMore) {
+      values.push([reader.readSubject() ?? values.at(-1)[0], reader.readPart()]);
+    }
+    return values;
+  };
+  const value = fc.uint8Array({ maxLength: 600, size: "max" });
+  const repeating = fc.oneof(subject, fc.constant(["one", "a", "a"]));
+  fc.assert(fc.property(fc.array(fc.tuple(repeating, value)), (values) => {
+    const batch = new Batch();
+    for (const [subject, value] of values) batch.add(subject, value);
+    const body = batch.toBody(header);
+    assert.deepEqual(read(body), values);
+    assert.throws(() => read(body.subarray(0, -1)));
+  }));
 });

@@ -1,5 +1,4 @@
 /** The publishing side: keeps a feed to each node that subscribes to one of this node's topics. */
-import { encode } from "@mycnet/protocols/codec";
 import {
   Condition,
   inCleanContext,
@@ -124,12 +123,7 @@ export class Publisher implements Disposable {
   }
 
   #send({ feeds }: PublishedTopic, subject: TopicSubject, value: Uint8Array): void {
-    let encoded: Uint8Array | undefined;
-    for (const feed of feeds) {
-      if (!feed.wants(subject)) continue;
-      encoded ??= encode(subject);
-      feed.push(subject[0]!, encoded, value);
-    }
+    for (const feed of feeds) if (feed.wants(subject)) feed.push(subject, value);
   }
 
   #hold(search: Search, subject: TopicSubject, value: Uint8Array): Promise<void> | undefined {

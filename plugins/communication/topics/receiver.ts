@@ -1,5 +1,6 @@
 /** The receiving end of feeds: passes values to subscriptions, and detects gaps. */
-import { inCleanContext } from "../../../core/mod.ts";
+import { inCleanContext, type TopicSubject } from "../../../core/mod.ts";
+import type { Subscription } from "./subscription.ts";
 import type { SubscriptionTable } from "./subscription_table.ts";
 import { BatchReader, type FiltersRequest, type FiltersResponse, topicHash } from "./wire.ts";
 
@@ -47,10 +48,16 @@ export class Receiver {
       for (const subscription of this.#table.ofTopic(name)) subscription.noteGap(from);
     }
     inCleanContext(() => {
+      let subject: TopicSubject = [];
+      let matching: readonly Subscription[] = [];
       while (batch.hasMore) {
-        const subject = batch.readSubject();
+        const next = batch.readSubject();
+        if (next !== undefined) {
+          subject = next;
+          matching = this.#table.matching(subject);
+        }
         const value = batch.readPart();
-        for (const it of this.#table.matching(subject)) it.receive(subject, value, from);
+        for (const it of matching) it.receive(subject, value, from);
       }
     });
   }

@@ -1,22 +1,12 @@
 /** The values that wait to be sent to one node, in batches. */
+import type { TopicSubject } from "../../../core/mod.ts";
 import type { TopicCounters } from "./counters.ts";
+import { Batch } from "./wire.ts";
 
 /** A batch is complete at this size, in bytes. */
 const batchBytes = 48 * 1024;
 /** The most bytes that wait for one node. */
 export const maxQueuedBytes = 8 * 1024 * 1024;
-
-/** Values that are sent in one request. */
-export class Batch {
-  /** Each value's encoded subject, then the value. Other nodes' batches share them. */
-  readonly parts: Uint8Array[] = [];
-  readonly topics: Set<string> = new Set();
-  bytes = 0;
-
-  get count(): number {
-    return this.parts.length / 2;
-  }
-}
 
 /** A bounded queue that drops its oldest batches, and remembers their topics. */
 export class SendQueue {
@@ -34,17 +24,15 @@ export class SendQueue {
     return this.#batches.length === 0 && this.#lostTopics.size === 0;
   }
 
-  push(topic: string, subject: Uint8Array, value: Uint8Array): void {
-    const bytes = subject.length + value.length + 8;
+  push(subject: TopicSubject, value: Uint8Array): void {
     let batch = this.#batches.at(-1);
-    if (batch === undefined || batch.bytes + bytes > batchBytes) {
+    if (batch === undefined || batch.bytes + value.length > batchBytes) {
       batch = new Batch();
       this.#batches.push(batch);
     }
-    batch.parts.push(subject, value);
-    batch.topics.add(topic);
-    batch.bytes += bytes;
-    this.#bytes += bytes;
+    const before = batch.bytes;
+    batch.add(subject, value);
+    this.#bytes += batch.bytes - before;
     while (this.#bytes > maxQueuedBytes) this.lose(this.#shift());
   }
 

@@ -1,7 +1,8 @@
 /** Runs one subscription's handler, one value at a time, behind a bounded backlog. */
-import { decode } from "@mycnet/protocols/codec";
+import { decodeViews } from "@mycnet/protocols/codec";
 import {
   asPromise,
+  copyOf,
   errorFields,
   formatIssues,
   type Host,
@@ -68,7 +69,7 @@ export class Subscription {
 
   /** Handles a value now if possible. Call it in a clean context. The bytes are only borrowed. */
   receive(subject: TopicSubject, value: Uint8Array, from: string): void {
-    if (this.#phase !== "idle") return this.enqueue(subject, value.slice(), from);
+    if (this.#phase !== "idle") return this.enqueue(subject, new Uint8Array(value), from);
     const running = this.#handle(subject, value, from);
     if (running !== undefined) this.#startDraining(running);
   }
@@ -167,7 +168,7 @@ export class Subscription {
   #handle(subject: TopicSubject, bytes: Uint8Array, from: string): Promise<unknown> | undefined {
     let parsed: ReturnType<typeof parseValue>;
     try {
-      parsed = parseValue(this.subscriber.definition.schema, decode(bytes));
+      parsed = parseValue(this.subscriber.definition.schema, decodeViews(copyOf(bytes)));
     } catch (error) {
       return void this.#refuse(textOf(error), from);
     }

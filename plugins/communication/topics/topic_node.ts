@@ -96,7 +96,11 @@ export class TopicNode implements AsyncDisposable {
     this.#checkRunning();
     const pause = this.#publisher.publish(subject, value);
     this.#counters.published++;
-    for (const it of this.#state.table.matching(subject)) it.enqueue(subject, value, this.#self);
+    let copy: Uint8Array | undefined;
+    for (const it of this.#state.table.matching(subject)) {
+      copy ??= value.slice(); // A backlog must not retain the slab that holds the value.
+      it.enqueue(subject, copy, this.#self);
+    }
     return pause;
   }
 

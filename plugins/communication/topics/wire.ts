@@ -1,5 +1,5 @@
 /** The requests between publishers and subscribers. protocols/link/README.md specifies them. */
-import { decode, encode } from "@mycnet/protocols/codec";
+import { decode, encodeShared } from "@mycnet/protocols/codec";
 import { messageTypes } from "@mycnet/protocols/frame";
 import { z } from "zod";
 import { type PeerLink, type TopicSubject, withoutCodegen } from "../../../core/mod.ts";
@@ -9,6 +9,7 @@ export const frameType: number = messageTypes["topic.feed"];
 export const noBytes: Uint8Array = new Uint8Array(0);
 /** The most subscriptions of one node. */
 export const maxSubscriptions = 50_000;
+const firstBufferBytes = 1024;
 
 /** The routes of the requests. */
 export type Route = "refresh" | "filters" | "values" | "close";
@@ -77,21 +78,63 @@ export function topicHash(name: string): number {
   return hash >>> 0;
 }
 
-/** Joins a header with the encoded subjects and values, which alternate in `parts`. */
-export function writeBatch(header: BatchHeader, parts: readonly Uint8Array[]): Uint8Array {
-  const all = [encode(header), ...parts];
-  const body = new Uint8Array(all.reduce((bytes, it) => bytes + 4 + it.length, 0));
-  const view = new DataView(body.buffer);
-  let offset = 0;
-  for (const part of all) {
-    view.setUint32(offset, part.length);
-    body.set(part, offset + 4);
-    offset += 4 + part.length;
+/** Values that are sent in one request. It copies them, so it retains nothing else. */
+export class Batch {
+  readonly topics: Set<string> = new Set();
+  count = 0;
+  /** The size of the parts so far, in bytes. */
+  bytes = 0;
+  #buffer = noBytes;
+  #subject: TopicSubject = [];
+
+  add(subject: TopicSubject, value: Uint8Array): void {
+    if (isSameSubject(subject, this.#subject)) this.#append(noBytes);
+    else {
+      this.#append(encodeShared(subject));
+      this.#subject = subject;
+      this.topics.add(subject[0]!);
+    }
+    this.#append(value);
+    this.count++;
   }
-  return body;
+
+  /** Returns the body of the request. */
+  toBody(header: BatchHeader): Uint8Array {
+    const first = encodeShared(header);
+    const body = new Uint8Array(4 + first.length + this.bytes);
+    writePart(body, 0, first);
+    body.set(this.#buffer.subarray(0, this.bytes), 4 + first.length);
+    return body;
+  }
+
+  #append(part: Uint8Array): void {
+    const end = this.bytes + 4 + part.length;
+    if (end > this.#buffer.length) {
+      const grown = new Uint8Array(Math.max(end, 4 * this.#buffer.length, firstBufferBytes));
+      grown.set(this.#buffer);
+      this.#buffer = grown;
+    }
+    writePart(this.#buffer, this.bytes, part);
+    this.bytes = end;
+  }
 }
 
-/** Reads the output of {@linkcode writeBatch}. Its methods throw if that is malformed. */
+function writePart(into: Uint8Array, offset: number, part: Uint8Array): void {
+  const { length } = part;
+  into[offset] = length >>> 24;
+  into[offset + 1] = length >>> 16;
+  into[offset + 2] = length >>> 8;
+  into[offset + 3] = length;
+  if (length > 0) into.set(part, offset + 4);
+}
+
+function isSameSubject(a: TopicSubject, b: TopicSubject): boolean {
+  if (a.length !== b.length) return false;
+  for (let at = 0; at < a.length; at++) if (a[at] !== b[at]) return false;
+  return true;
+}
+
+/** Reads the body of a {@linkcode Batch}. Its methods throw if that is malformed. */
 export class BatchReader {
   readonly header: BatchHeader;
   readonly #body: Uint8Array;
@@ -108,7 +151,12 @@ export class BatchReader {
     return this.#offset < this.#body.length;
   }
 
-  readSubject(): TopicSubject {
+  /** Returns undefined if the subject is that of the previous value. */
+  readSubject(): TopicSubject | undefined {
+    if (this.#view.getUint32(this.#offset) === 0) {
+      this.#offset += 4;
+      return undefined;
+    }
     const subject = decode(this.readPart());
     if (Array.isArray(subject) && subject.every(isString)) return subject;
     throw new Error("a subject is not a list of strings");
@@ -134,7 +182,7 @@ export function sendRequest(link: PeerLink, route: Route, body: Uint8Array): Pro
       item() {},
       end() {},
       writable() {},
-      response: (_fields, answer) => resolve(answer.slice()),
+      response: (_fields, answer) => resolve(new Uint8Array(answer)),
       failure: () => reject(new Error(`"${link.peer.id}" failed the request "${route}"`)),
       closed: ({ message }) => reject(new Error(message)),
     });
