@@ -4,7 +4,7 @@ import { z } from "zod";
 import { topics } from "../../../core/mod.ts";
 import { defineTopic, type Node, type NodeOptions, type TopicGap } from "../../../mod.ts";
 import { simulatedNode, type Simulation } from "../../../simulation.ts";
-import { scenario } from "../harness.ts";
+import { lossy, scenario } from "../harness.ts";
 
 const once = { seeds: 1 };
 const reading = defineTopic("reading.{site}.{device}", z.object({ n: z.int() }));
@@ -125,6 +125,25 @@ scenario("a broken link is reported before the next value", { seeds: 2 }, async 
   assert.deepEqual(seen.filter(Number.isInteger), [0, 2]);
   assert.deepEqual(seen.slice(-2), [{ reason: "link", from: "hub" }, 2]);
   assert.equal(metric(hub, "values_lost"), 1);
+});
+
+scenario("resets repeat nothing, and hide no loss", { seeds: 5 }, async (sim) => {
+  const hub = await start(sim, "hub");
+  const script = await start(sim, "script", client);
+  sim.link("hub", "script", lossy);
+  const { seen } = await listen(script);
+  for (const n of range(200)) {
+    await publish(hub, [n]);
+    if (n % 40 === 20) sim.reset("hub", "script");
+    await sim.run(sim.random.pick([1, 10, 100]));
+  }
+  await sim.until(() => seen.at(-1) === 199);
+  let last = -1;
+  for (const [at, it] of seen.entries()) {
+    if (typeof it !== "number") continue;
+    assert.ok(it === last + 1 || it > last && typeof seen[at - 1] === "object", `${last}, ${it}`);
+    last = it;
+  }
 });
 
 scenario("a publisher holds a bounded queue for a silent node", once, async (sim) => {
