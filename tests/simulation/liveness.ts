@@ -1,4 +1,5 @@
 // The checks that every fault simulation of shards shares: health tells the truth, and all heals.
+import { peers } from "../../core/contracts/peers.ts";
 import { replicationLog } from "../../core/contracts/replication_log.ts";
 import { transactions } from "../../core/contracts/transactions.ts";
 import type { Node } from "../../mod.ts";
@@ -9,7 +10,17 @@ export function isUp(node: SimNode<Node>): boolean {
   return node.state === "running" && (node.value.ready || node.value.draining);
 }
 
-const running = (nodes: readonly SimNode<Node>[]) => nodes.filter(isUp);
+/** False for a drained node in the middle of a reload, which still counts as up. */
+function hasPlugins({ value }: SimNode<Node>): boolean {
+  try {
+    value.get(peers);
+    return true;
+  } catch {
+    return false;
+  }
+}
+
+const running = (nodes: readonly SimNode<Node>[]) => nodes.filter(isUp).filter(hasPlugins);
 
 /**
  * Returns what is wrong with each shard, by `log/shard`. It looks into all hosts at once.

@@ -8,7 +8,7 @@ import type { Life } from "../life.ts";
 import { sleep } from "../watch.ts";
 import type { Workload } from "../workload.ts";
 
-const hint = defineMessage("custom.hint", numbered);
+const hint = defineMessage("custom.hint", z.string());
 const notice = defineMessage("custom.notice", numbered);
 const order = defineMessage("custom.order", z.string());
 
@@ -29,7 +29,7 @@ async function dropOrphans(life: Life, node: Node): Promise<void> {
 
 export function guarantees(life: Life): Workload {
   const { cluster, sim } = life;
-  const hints = new Arrivals(life, "the best-effort message");
+  const hints = new Set<string>();
   const notices = new Arrivals(life, "the high message");
   const orders = life.ledgers.open("wipe");
   const receivers = new Map<string, Member>();
@@ -52,7 +52,10 @@ export function guarantees(life: Life): Workload {
 
   return {
     start(node) {
-      node.handle(hint, (it) => hints.note(node, it));
+      node.handle(hint, (id) => {
+        if (hints.has(id)) sim.fail(`the best-effort message ${id} has arrived twice`);
+        hints.add(id);
+      });
       node.handle(notice, (it) => notices.note(node, it));
       node.handle(order, async (id) => {
         await sleep(100);
@@ -67,7 +70,7 @@ export function guarantees(life: Life): Workload {
       receivers.set(id, receiver);
       await node.send(receiver.name, order, id, { reliability: "guaranteed" });
       orders.acknowledge(id, node.id);
-      await node.send(process.id, hint, hints.next(node, id), { reliability: "best-effort" })
+      await node.send(process.id, hint, id, { reliability: "best-effort" })
         .catch(() => {}); // It may be lost at any time.
       await sendHigh(node, id, process);
     },

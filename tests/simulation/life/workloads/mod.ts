@@ -19,4 +19,5 @@ export * from "./runs.ts";
 export * from "./services.ts";
 export * from "./stores.ts";
 export * from "./tables.ts";
+export * from "./topics.ts";
 export * from "./transactions.ts";
