@@ -1,5 +1,4 @@
 // The checks that every fault simulation of shards shares: health tells the truth, and all heals.
-import { peers } from "../../core/contracts/peers.ts";
 import { replicationLog } from "../../core/contracts/replication_log.ts";
 import { transactions } from "../../core/contracts/transactions.ts";
 import type { Node } from "../../mod.ts";
@@ -11,16 +10,16 @@ export function isUp(node: SimNode<Node>): boolean {
 }
 
 /** False for a drained node in the middle of a reload, which still counts as up. */
-function hasPlugins({ value }: SimNode<Node>): boolean {
+function hasReplicationLog({ value }: SimNode<Node>): boolean {
   try {
-    value.get(peers);
+    value.get(replicationLog);
     return true;
   } catch {
     return false;
   }
 }
 
-const running = (nodes: readonly SimNode<Node>[]) => nodes.filter(isUp).filter(hasPlugins);
+const running = (nodes: readonly SimNode<Node>[]) => nodes.filter(isUp).filter(hasReplicationLog);
 
 /**
  * Returns what is wrong with each shard, by `log/shard`. It looks into all hosts at once.
