@@ -291,14 +291,14 @@ export abstract class NodeMessages {
     return await messenger.broadcast(nameOf(message), bytes, options);
   }
 
-  /** Sends a request to several nodes and yields the replies. See {@linkcode Messenger.scatter}. */
-  scatter(name: string, bytes: Uint8Array, options?: ScatterOptions): AsyncIterable<Reply>;
   /** Sends a typed request to several nodes. An invalid reply is yielded as that node's error. */
   scatter<D extends RequestDefinition>(
     message: D,
     value: MessageValue<D>,
     options?: ScatterOptions,
   ): AsyncIterable<TypedReply<D>>;
+  /** Sends a request to several nodes and yields the replies. See {@linkcode Messenger.scatter}. */
+  scatter(...args: Parameters<Messenger["scatter"]>): AsyncIterable<Reply>;
   /**
    * Sends a request to several nodes and yields the replies: for a message type and a value, or for
    * a name and bytes.
@@ -326,14 +326,16 @@ export abstract class NodeMessages {
     return this.#scatter(message, payload, options);
   }
 
-  /** Sends a request to several nodes and waits for a quorum. See {@linkcode Messenger.quorum}. */
-  quorum(name: string, bytes: Uint8Array, options: QuorumOptions): Promise<readonly Reply[]>;
   /** Sends a typed request and waits for a quorum, toward which an invalid reply does not count. */
   quorum<D extends RequestDefinition>(
     message: D,
     value: MessageValue<D>,
     options: QuorumOptions,
   ): Promise<readonly Extract<TypedReply<D>, { readonly ok: true }>[]>;
+  /** Sends a request to several nodes and waits for a quorum. See {@linkcode Messenger.quorum}. */
+  quorum(
+    ...args: [name: string, bytes: Uint8Array, options: QuorumOptions]
+  ): Promise<readonly Reply[]>;
   /**
    * Sends a request to several nodes and waits for a quorum: for a message type and a value, or for
    * a name and bytes.
