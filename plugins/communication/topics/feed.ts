@@ -79,6 +79,12 @@ export class Feed implements Disposable {
     this.#start();
   }
 
+  /** Tells the subscriber that it may have missed values of these topics. */
+  reportLoss(topics: readonly string[]): void {
+    this.#queue.noteLoss(topics);
+    this.#start();
+  }
+
   linkDown(link: PeerLink): void {
     if (link === this.#link) this.#link = undefined;
   }

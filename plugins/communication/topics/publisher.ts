@@ -8,6 +8,7 @@ import {
   type TopicSubject,
 } from "../../../core/mod.ts";
 import { maxTopics } from "../../shared/calls/topic_record.ts";
+import { LruCache } from "../../shared/collections/lru_cache.ts";
 import { Feed, type FeedDependencies } from "./feed.ts";
 import { maxQueuedBytes } from "./send_queue.ts";
 import { answerMs, type TopicDirectory } from "./topic_directory.ts";
@@ -19,9 +20,12 @@ const maxValueBytes = 1024 * 1024;
 const bytesPerTurn = 512 * 1024;
 /** What a value counts for beyond its bytes, in the limits of this file. */
 const overheadBytes = 128;
+/** The most vanished subscribers that are remembered. The earliest is forgotten. */
+const maxCutOff = 4096;
 
 /** A topic that this node has published. */
 interface PublishedTopic {
+  readonly name: string;
   readonly hash: number;
   /** The feeds of the nodes whose records list the topic. */
   readonly feeds: Set<Feed>;
@@ -42,6 +46,11 @@ export class Publisher implements Disposable {
   readonly #directory: TopicDirectory;
   readonly #topics = new Map<string, PublishedTopic>();
   readonly #feeds = new Map<string, Feed>();
+  /**
+   * The generations of the subscribers whose records have expired, as in a long partition. A new
+   * feed alone would show a gap only to one that has heard of the feed before it.
+   */
+  readonly #cutOff = new LruCache<number>(maxCutOff);
   readonly #recordsChanged = new Condition();
   #isDisposed = false;
   #bytesInTurn = 0;
@@ -79,6 +88,7 @@ export class Publisher implements Disposable {
     if (feed !== undefined) {
       for (const topic of this.#topics.values()) topic.feeds.delete(feed);
       if (shared.length === 0 || feed.generation !== record?.generation) {
+        if (record === undefined) this.#cutOff.set(node, feed.generation);
         feed[Symbol.dispose]();
         this.#feeds.delete(node);
         feed = undefined;
@@ -89,6 +99,9 @@ export class Publisher implements Disposable {
       this.#feeds.set(node, feed);
       for (const topic of shared) topic.feeds.add(feed);
       feed.invalidate();
+      const hasReturned = this.#cutOff.get(node) === record.generation;
+      if (hasReturned) feed.reportLoss(shared.map((it) => it.name));
+      this.#cutOff.delete(node);
     }
     this.#recordsChanged.changed();
   }
@@ -143,7 +156,8 @@ export class Publisher implements Disposable {
         remedy: 'Put the part of the name that varies in a parameter, as in "order.{id}".',
       });
     }
-    const topic: PublishedTopic = { hash: topicHash(name), feeds: new Set(), search: undefined };
+    const hash = topicHash(name);
+    const topic: PublishedTopic = { name, hash, feeds: new Set(), search: undefined };
     this.#topics.set(name, topic);
     topic.search = { values: [], bytes: 0, done: inCleanContext(() => this.#search(topic)) };
     return topic;

@@ -46,7 +46,12 @@ export class SendQueue {
   /** Counts a batch as lost. @param lost the earlier losses that it was to report. */
   lose(batch: Batch, lost: readonly string[] = []): void {
     this.#counters.droppedByPublisher += batch.count;
-    for (const topic of [...batch.topics, ...lost]) this.#lostTopics.add(topic);
+    this.noteLoss([...batch.topics, ...lost]);
+  }
+
+  /** Has the next batch report that topics have lost values. */
+  noteLoss(topics: readonly string[]): void {
+    for (const topic of topics) this.#lostTopics.add(topic);
   }
 
   loseAll(): void {

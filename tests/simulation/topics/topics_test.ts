@@ -202,3 +202,18 @@ scenario("mistakes name their field, and unused topics leave no trace", once, as
   }
   assert.equal(hub.services()[0].topics, undefined);
 });
+
+scenario("a first value that a long partition has lost is reported", once, async (sim) => {
+  const hub = await start(sim, "hub");
+  const other = await start(sim, "other");
+  const { seen } = await listen(other);
+  await sim.run(10_000);
+  sim.partition(["hub"], ["other"]);
+  await publish(hub, [1]);
+  await sim.run(400_000); // The subscriber's record expires.
+  sim.heal();
+  await sim.run(120_000);
+  await publish(hub, [2]);
+  await sim.run(1000);
+  assert.deepEqual(seen, [{ reason: "link", from: "hub" }, 2]);
+});
