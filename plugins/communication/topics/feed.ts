@@ -114,6 +114,11 @@ export class Feed implements Disposable {
 
   [Symbol.dispose](): void {
     this.#ended.abort();
+    if (this.#queue.hasValues) {
+      const remedy = "If neither node has a port that the other can reach, add a relay.";
+      const fields = { node: this.#node, remedy };
+      this.#dependencies.log.say("warn", "Dropped values for a subscriber.", fields, "dropped");
+    }
     this.#queue.loseAll();
   }
 

@@ -24,6 +24,10 @@ export class SendQueue {
     return this.#batches.length === 0 && this.#lostTopics.size === 0;
   }
 
+  get hasValues(): boolean {
+    return this.#batches.length > 0;
+  }
+
   push(subject: TopicSubject, value: Uint8Array): void {
     let batch = this.#batches.at(-1);
     if (batch === undefined || batch.bytes + value.length > batchBytes) {

@@ -217,3 +217,12 @@ scenario("a first value that a long partition has lost is reported", once, async
   await sim.run(1000);
   assert.deepEqual(seen, [{ reason: "link", from: "hub" }, 2]);
 });
+
+scenario("a script that stops with unsent values says so", once, async (sim) => {
+  await start(sim, "hub");
+  await listen(await start(sim, "listener", client));
+  await publish(await start(sim, "script", client), [1]);
+  await sim.stop("script");
+  const warnings = sim.logs.filter((it) => it.node === "script" && it.level === "warn");
+  assert.match(JSON.stringify(warnings), /Dropped values.*"listener".*add a relay/);
+});
