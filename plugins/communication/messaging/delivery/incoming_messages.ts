@@ -75,8 +75,18 @@ class IncomingLink {
   readonly durable: (GuaranteedChannel | undefined)[] = new Array(4).fill(undefined);
   /** One bit for each channel to acknowledge: bits 0 to 3 are volatile, 4 to 7 durable. */
   dirty = 0;
+  /**
+   * One bit for each volatile channel that was announced on this link. `volatile` cannot tell,
+   * because its channels outlive links and reloads.
+   */
+  announced = 0;
   /** One bit for each volatile channel that has dropped a message since its announcement. */
   dropped = 0;
+  /**
+   * For each channel, in the order of `dirty`: the sequence number after the last discarded message.
+   * A message with that number was already on its way, so the same report covers it.
+   */
+  readonly discardedEnds: number[] = new Array(8).fill(-1);
   /**
    * For each volatile channel, the end of the messages that are on their last attempt. One that
    * finds no room is skipped. Dropping it would also use up the last attempt of those behind it.
@@ -148,10 +158,11 @@ export class IncomingMessages implements Disposable {
     const sequence = fields.sequence!;
     if (verdict === "busy" && sequence >= state.finalEnds[index]) {
       this.#setup.counters.refused++;
-      state.dropped |= 1 << index;
-      this.#reportVerdict(link, state, index, sequence, "dropped");
+      state.discardedEnds[index] = sequence + 1;
+      this.#reportDrop(link, state, index);
       return;
     }
+    state.dropped &= ~(1 << index);
     channel.take();
     channel.finish();
     if (verdict !== "taken") this.#reportVerdict(link, state, index, sequence, verdict);
@@ -173,13 +184,15 @@ export class IncomingMessages implements Disposable {
     if (state === undefined || !isAnnounced(state, notice, index)) {
       // The announcement was lost, or a reload has discarded it. The messages went the same way.
       this.announced(link, notice);
-      this.#notify(link, { ...notice, kind: "dropped" });
+      const opened = this.#links.get(link);
+      if (opened !== undefined && isAnnounced(opened, notice, index)) {
+        this.#reportDrop(link, opened, notice.space === "durable" ? 4 + index : index);
+      } else this.#notify(link, { ...notice, kind: "dropped" });
     } else if (notice.space === "volatile") {
       const channel = state.volatile!.channels[index]!;
       channel.announced(Math.min(notice.sequence, maxFirst));
       this.#acknowledge(link, state, 1 << index);
-      if ((state.dropped & 1 << index) === 0) return;
-      this.#notify(link, { ...notice, kind: "dropped", sequence: channel.expected });
+      if ((state.dropped & 1 << index) !== 0) this.#reportDrop(link, state, index);
     } else {
       this.#acknowledge(link, state, 16 << index);
       state.durable[index]!.probed(link, Math.min(notice.sequence, maxFirst));
@@ -212,7 +225,10 @@ export class IncomingMessages implements Disposable {
     if (space === "volatile") {
       state.dropped &= ~(1 << index);
       state.finalEnds[index] = 0;
-      state.volatile = this.#senders.announced(id, generation, epoch, index, sequence);
+      const known = this.#senders.announced(id, generation, epoch, index, sequence);
+      if (known !== state.volatile) state.announced = 0;
+      state.announced |= 1 << index;
+      state.volatile = known;
       if (state.volatile === undefined) this.#setup.counters.refused++;
       else this.#acknowledge(link, state, 1 << index);
       return;
@@ -302,6 +318,19 @@ export class IncomingMessages implements Disposable {
     });
   }
 
+  /**
+   * Asks the sender to retransmit from the next expected message on. Probes get the same answer
+   * until it does, because the notice may be lost.
+   * @param bit The channel's position in `IncomingLink.dirty`.
+   */
+  #reportDrop(link: PeerLink, state: IncomingLink, bit: number): void {
+    if (bit >= 4) return state.durable[bit - 4]!.reportDrop();
+    const { epoch, channels } = state.volatile!;
+    const sequence = channels[bit]!.expected;
+    state.dropped |= 1 << bit;
+    this.#notify(link, { kind: "dropped", space: "volatile", lane: lanes[bit], epoch, sequence });
+  }
+
   /** Sends a notice before the link's next acknowledgements. */
   #notify(link: PeerLink, notice: Notice): void {
     const state = this.#links.get(link);
@@ -327,6 +356,7 @@ export class IncomingMessages implements Disposable {
     if (!this.#isNext(state, link, channel.window, 4 + index, fields.sequence!)) return;
     if (!mayHaveExpired(link, fields) && channel.take(link.peer, type, fields, body)) return;
     this.#setup.counters.refused++;
+    state.discardedEnds[4 + index] = fields.sequence! + 1;
     channel.reportDrop();
   }
 
@@ -339,8 +369,11 @@ export class IncomingMessages implements Disposable {
   ): boolean {
     const judgement = channel.judge(sequence);
     if (judgement === "next") return true;
-    if (judgement === "gap") this.#setup.counters.refused++;
-    else {
+    if (judgement === "gap") {
+      this.#setup.counters.refused++;
+      if (sequence !== state.discardedEnds[bit]) this.#reportDrop(link, state, bit);
+      state.discardedEnds[bit] = sequence + 1;
+    } else {
       this.#setup.counters.duplicates++;
       this.#acknowledge(link, state, 1 << bit);
     }
@@ -463,7 +496,7 @@ function isAnnounced(state: IncomingLink, { space, epoch }: Notice, index: numbe
     return channel?.epoch === epoch && !channel.closed;
   }
   const known = state.volatile;
-  return known?.epoch === epoch && !known.retired && known.channels[index] !== undefined;
+  return known?.epoch === epoch && !known.retired && (state.announced & 1 << index) !== 0;
 }
 
 /**

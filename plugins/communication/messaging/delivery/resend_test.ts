@@ -1,9 +1,11 @@
 // When messages are sent again, over links in memory and virtual time.
 import assert from "node:assert/strict";
+import { decodeNotices, encodeNotices } from "@mycnet/protocols/delivery";
 import { MycnetError } from "../../../../core/mod.ts";
 import { text } from "../../../../tests/doubles/connections.ts";
 import { FakeNet } from "../../../../tests/doubles/network.ts";
 import {
+  deliveryConfigOf,
   DeliveryNode,
   end,
   hasCode,
@@ -11,6 +13,8 @@ import {
   outbox,
   outcome,
 } from "../../../../tests/doubles/delivery.ts";
+import { newSenders, NodeDelivery } from "./delivery.ts";
+import { SuspectLimiter } from "../../../cluster/suspects/limiter.ts";
 
 function pair(): [FakeNet, DeliveryNode, DeliveryNode] {
   const net = new FakeNet();
@@ -115,3 +119,62 @@ Deno.test("a high send awaits a slow check of its fencing token", async () => {
   assert.deepEqual(await Promise.all(sends), ["lease_lost", "ok", "ok"]);
   await end(net, a, b);
 });
+
+/** Loses the next notice of a kind that `node` sends to node "a". */
+function loseNotice(node: DeliveryNode, kind: string): void {
+  const link = node.node.peers.link("a")!;
+  const ack = link.ack.bind(link);
+  link.ack = (payload) => {
+    const notices = decodeNotices(payload)!;
+    const others = notices.filter((it) => it.kind !== kind);
+    if (others.length < notices.length) link.ack = ack;
+    if (others.length > 0) ack(encodeNotices(others));
+  };
+}
+
+for (const isLost of [false, true]) {
+  const name = isLost ? ", even if the report of the drop is lost" : "";
+  Deno.test(`every priority goes on after a reload that keeps the link${name}`, async () => {
+    const net = new FakeNet();
+    const senders = newSenders();
+    const a = new DeliveryNode(net, "a");
+    const b = new DeliveryNode(net, "b", { senders });
+    a.node.hint("b", "b");
+    const priorities = ["high", "normal"] as const;
+    const sendAll = () =>
+      Promise.all(priorities.map((priority) => a.send("b", priority, "high", { priority })));
+    await outcome(net, sendAll());
+    b.delivery[Symbol.dispose]();
+    const { host, peers, policy } = b.node;
+    const reloaded = new NodeDelivery({
+      ...{ host, peers, policy, senders },
+      self: "b",
+      databases: b.databases,
+      suspects: new SuspectLimiter(host),
+      config: deliveryConfigOf(),
+    });
+    reloaded.receive(() => "taken");
+    if (isLost) loseNotice(b, "dropped");
+    assert.equal(await outcome(net, sendAll()), undefined);
+    reloaded[Symbol.dispose]();
+    await end(net, a, b);
+  });
+}
+
+for (const level of ["high", "guaranteed"] as const) {
+  Deno.test(`a gap before a ${level} message is reported as a drop`, async () => {
+    const [net, a, b] = pair();
+    await outcome(net, a.send("b", "0", level));
+    await net.host.advance(100);
+    const link = a.node.peers.link("b")!;
+    const { send } = link;
+    link.send = () => {
+      link.send = send;
+      return true;
+    };
+    await outcome(net, Promise.all(numbers(1, 3).map((it) => a.send("b", it, level))));
+    await net.host.until(() => b.texts.length === 4, 1000);
+    assert.deepEqual(b.texts, numbers(0, 3));
+    await end(net, a, b);
+  });
+}
