@@ -101,3 +101,23 @@ scenario("a message that a stalled link holds beyond its ttl is not handled", on
   assert.equal((await late)?.code, "deadline_exceeded");
   assert.deepEqual(handled, [0, 3]);
 });
+
+scenario("a late handler that is slower than its sender refuses no send", once, async (sim) => {
+  const [a, b] = await pair(sim, { deadLetterBytes: 100_000 });
+  const handled: number[] = [];
+  const steps = Array.from({ length: 60 }, (_, at) => at);
+  const options = { ...guaranteed, wait: false };
+  for (const step of steps) {
+    if (step === 8) {
+      b.handle("custom.step", async ([it]) => {
+        await new Promise((resolve) => setTimeout(resolve, 3000));
+        handled.push(it);
+      });
+    }
+    await a.send("b", "custom.step", Uint8Array.of(step), options);
+    await sim.run(1000);
+  }
+  assert.equal(b.metrics().communication.dead_letters, 0);
+  await sim.run(180_000);
+  assert.deepEqual(handled, steps);
+});

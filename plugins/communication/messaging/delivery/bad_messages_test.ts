@@ -59,16 +59,26 @@ Deno.test("names without a handler hold up another for 5 s in all", async () => 
   await end(net, a, b);
 });
 
-Deno.test("a name that has filled its share is refused until it has a handler, and others pass", async () => {
+Deno.test("a name that has filled its share waits for a handler, and others pass", async () => {
   const { net, a, b, send } = pair({ deadLetterBytes: 20_000 });
   const accepted: string[] = [];
   for (const it of numbers(1, 20)) {
-    const error = await send("new", it);
+    const error = await send("new", it, { wait: false });
     if (error === undefined) accepted.push(it);
     else hasCode(error, "overloaded");
     await net.host.advance(2000);
   }
   assert.deepEqual(accepted, numbers(1, 5));
+  const { custom } = messageTypes;
+  const waiting = a.delivery.send(
+    "b",
+    "guaranteed",
+    custom,
+    { route: "new" },
+    bytes("waiting"),
+    {},
+  );
+  assert.equal(await Promise.race([waiting, net.host.advance(1000).then(() => "waits")]), "waits");
   assert.equal(await send("test", "other"), undefined);
   await net.host.until(() => b.texts.includes("other"), 100);
   b.answer = () => "taken";
@@ -76,7 +86,7 @@ Deno.test("a name that has filled its share is refused until it has a handler, a
   await net.host.advance(100);
   assert.equal(await send("new", "later"), undefined);
   await net.host.until(() => outbox(a) === 0);
-  assert.deepEqual(b.texts, ["other", ...accepted, "later"]);
+  assert.deepEqual(b.texts, ["other", ...accepted, "waiting", "later"]);
   await end(net, a, b);
 });
 

@@ -8,9 +8,12 @@
  *
  * Messages that had no handler are retried automatically, because during a rolling upgrade the
  * sender may have a message name before this node does. They are handled as soon as a handler is
- * registered. Later messages with the same sender and name queue behind them to keep their order.
- * Messages with other names are not blocked: a name is reported as full, and then refused by its
- * sender (full_names.ts), while the share still has room for those that are under way.
+ * registered. Until then, later messages with the same sender and name queue behind them to keep
+ * their order. Messages with other names are not blocked: a name is reported as full, and then held
+ * back by its sender (full_names.ts), while the share still has room for those that are under way.
+ *
+ * While the letters drain, later messages stay in their channel. If they joined the letters, they
+ * would be acknowledged at once, and nothing would slow a sender that is faster than the handler.
  *
  * A letter is never handled after its `ttl`. Its expiry is a row of the table `meta`, because the
  * previous release must still read the table `dead`.
@@ -72,9 +75,12 @@ interface DeadMessage extends Contents {
   readonly expiresAt: number | undefined;
 }
 
+/** What the letters of one sender and name are doing. */
+export type QueuePhase = "awaitingHandler" | "draining";
+
 /** The letters of one sender and name that wait for a handler. */
 interface LetterQueue {
-  isDraining: boolean;
+  phase: QueuePhase;
   /** What they take of the sender's share. */
   bytes: number;
   /** True if the sender may have been told that the name is full. */
@@ -95,6 +101,8 @@ interface DeadLettersSetup {
   readonly counters: Counters;
   /** Tells a sender that a name which was full has room again. */
   reportRoom(sender: string): void;
+  /** Resumes the channels that wait for letters to drain. */
+  resumeChannels(): void;
   /** Aborts when delivery stops. */
   readonly signal: AbortSignal;
   /** Passes a message to its handler. */
@@ -137,7 +145,8 @@ export class DeadLetters {
   /** True if a name without a handler holds more of its sender's share than is still free. */
   isFull(node: string, type: number, route: string | undefined): boolean {
     const queue = this.#queues.get(queueOf(node, type, route ?? null));
-    if (queue === undefined || this.#shares.fits(holderOf(node, true), queue.bytes)) return false;
+    if (queue === undefined || queue.phase === "draining") return false;
+    if (this.#shares.fits(holderOf(node, true), queue.bytes)) return false;
     queue.wasFull = true;
     return true;
   }
@@ -164,9 +173,10 @@ export class DeadLetters {
     }
   }
 
-  /** Returns true if messages with this sender and name are queued here, waiting for a handler. */
-  queues(node: string, type: number, route: string | undefined): boolean {
-    return this.#queues.size > 0 && this.#queues.has(queueOf(node, type, route ?? null));
+  /** Returns the phase of the queued letters with this sender and name, if there are any. */
+  phaseOf(node: string, type: number, route: string | undefined): QueuePhase | undefined {
+    if (this.#queues.size === 0) return undefined;
+    return this.#queues.get(queueOf(node, type, route ?? null))?.phase;
   }
 
   /**
@@ -210,7 +220,7 @@ export class DeadLetters {
     }
     store.commits.tell((failure) => failure !== undefined && undo());
     if (reason === "unhandled") {
-      const isFirst = !this.queues(node, type, fields.route);
+      const isFirst = this.phaseOf(node, type, fields.route) === undefined;
       this.#enqueue(queueOf(node, type, fields.route ?? null), cost);
       store.commits.tell((failure) => failure !== undefined && this.#dequeue(message));
       if (!isFirst) return true;
@@ -286,12 +296,13 @@ export class DeadLetters {
   /** Retries the letters that had no handler. Called when a handler is registered. */
   retryUnhandled(): void {
     for (const [key, queue] of this.#queues) {
-      if (queue.isDraining) continue;
-      queue.isDraining = true;
+      if (queue.phase !== "awaitingHandler") continue;
+      queue.phase = "draining";
       this.#handleQueue(key).catch((error) => {
         this.#setup.host.log.error("Failed to process dead letters", { error: textOf(error) });
       }).finally(() => {
-        queue.isDraining = false;
+        queue.phase = "awaitingHandler";
+        this.#setup.resumeChannels();
       });
     }
   }
@@ -437,8 +448,8 @@ export class DeadLetters {
 
   #enqueue(key: string, bytes: number): void {
     const queue = this.#queues.get(key);
-    if (queue === undefined) this.#queues.set(key, { isDraining: false, bytes, wasFull: false });
-    else queue.bytes += bytes;
+    if (queue !== undefined) queue.bytes += bytes;
+    else this.#queues.set(key, { phase: "awaitingHandler", bytes, wasFull: false });
   }
 
   /** Records that a letter no longer waits for a handler. */

@@ -11,7 +11,7 @@
  * outbox. The `Delivery` contract states the guarantees, and protocols/delivery implements them.
  */
 import { decodeNotices, lanes, Senders } from "@mycnet/protocols/delivery";
-import { messageClassOf } from "@mycnet/protocols/frame";
+import { messageClassOf, messageTypeName } from "@mycnet/protocols/frame";
 import { isNodeId } from "@mycnet/protocols/identity";
 import {
   abortedError,
@@ -66,6 +66,11 @@ const maxListedNodes = 3;
 const reopenMs = 10_000;
 /** Above this number of destinations, the state of idle ones is dropped. */
 const maxOutgoing = 4096;
+/**
+ * The bytes that may wait for full names. They are all sent when a report lapses, and must then fit
+ * into the rest of the receiver's share, or they would hold up other names.
+ */
+const maxFullNameBytes = 1024 * 1024;
 
 interface DeliverySetup {
   readonly host: Host;
@@ -103,6 +108,8 @@ export class NodeDelivery implements Delivery, Disposable {
   readonly #outgoing = new Map<string, OutgoingPeer>();
   readonly #incoming: IncomingMessages;
   readonly #outboxCapacity: OutboxCapacity;
+  /** The senders that wait for a full name. A destination is a node and a name, as JSON. */
+  readonly #nameWaiters = new OutboxCapacity({ waitingBytes: maxFullNameBytes });
   readonly #unknownNodes: UnknownNodeWaiters;
   readonly #stop = new AbortController();
   readonly #registrations = new DisposableStack();
@@ -332,6 +339,7 @@ export class NodeDelivery implements Delivery, Disposable {
     this.#reopen?.[Symbol.dispose]();
     this.#expiry?.[Symbol.dispose]();
     this.#outboxCapacity.close(closed);
+    this.#nameWaiters.close(closed);
     for (const peer of this.#outgoing.values()) peer.close(closed);
     this.#outgoing.clear();
     this.#store?.[Symbol.dispose]();
@@ -355,8 +363,39 @@ export class NodeDelivery implements Delivery, Disposable {
       }
     }
     if (options.signal?.aborted) return Promise.reject(abortedError(options.signal));
-    const refusal = this.#outgoing.get(node)?.fullNames.refusal(message) ??
-      (options.priority === "critical" ? undefined : store.takeSpace(length));
+    // A report may have lapsed, and the senders that waited for it go first.
+    this.#resumeNames();
+    const refusal = this.#outgoing.get(node)?.fullNames.refusal(message);
+    if (refusal === undefined) return this.#admit(store, node, index, message, options);
+    if (options.wait === false || !this.#nameWaiters.mayWait(length)) {
+      return Promise.reject(refusal);
+    }
+    return this.#nameWaiters.wait(
+      JSON.stringify([node, messageTypeName(message.type, message.fields.route)]),
+      length,
+      options.signal,
+      () => this.#admit(store, node, index, message, options),
+    );
+  }
+
+  /** Resumes the senders whose names are no longer full. */
+  #resumeNames(): void {
+    this.#nameWaiters.resume((destination) => {
+      const [node, name] = JSON.parse(destination);
+      return this.#outgoing.get(node)?.fullNames.has(name) !== true;
+    });
+  }
+
+  /** Writes a message into the outbox as soon as that has space. */
+  #admit(
+    store: DeliveryStore,
+    node: string,
+    index: number,
+    message: NewMessage,
+    options: SendOptions,
+  ): Promise<void> {
+    const { length } = message.body;
+    const refusal = options.priority === "critical" ? undefined : store.takeSpace(length);
     if (refusal !== undefined) return Promise.reject(refusal);
     if (!this.#outboxCapacity.has(store, node, length)) {
       if (options.wait === false || !this.#outboxCapacity.mayWait(length)) {
@@ -452,6 +491,7 @@ export class NodeDelivery implements Delivery, Disposable {
       this.#expiry = host.every(expiryMs, () => {
         for (const peer of this.#outgoing.values()) peer.expire(this.#dead!);
         this.#dead!.expire();
+        this.#resumeNames();
         store.noteClock();
       });
       this.#resume(store);
@@ -480,6 +520,7 @@ export class NodeDelivery implements Delivery, Disposable {
       signal: this.#stop.signal,
       receive: (message) => this.#receive(message),
       reportRoom: (sender) => this.#incoming.reportRoom(sender),
+      resumeChannels: () => this.#incoming.retry(),
       resend: ({ node, lane, type, fields, body, expiresAt }) => {
         const ttl = expiresAt === undefined ? undefined : expiresAt - store.clockMs;
         const message = { type, fields, body, ttl, sinceMs: host.now() };
@@ -531,6 +572,7 @@ export class NodeDelivery implements Delivery, Disposable {
 
   #linkDown(link: PeerLink): void {
     this.#incoming.linkDown(link);
+    this.#resumeNames();
     const { id } = link.peer;
     const peer = this.#outgoing.get(id);
     if (peer === undefined) return;
@@ -554,6 +596,7 @@ export class NodeDelivery implements Delivery, Disposable {
         else if (notice.kind === "final") this.#incoming.finalAnnounced(link, notice);
         else {
           this.#outgoing.get(link.peer.id)?.handleNotice(link, notice, lanes.indexOf(notice.lane));
+          if (notice.kind === "room") this.#resumeNames();
         }
       } catch (error) {
         // A disk operation failed. The peer repeats a notice that gets no answer.

@@ -3,7 +3,7 @@
  *
  * A receiver stores the guaranteed messages of a name without a handler. Once that filled the
  * sender's share of its disk, no other name would get through. So it reports the name as `full`
- * early, and the sender refuses new messages of that name until the receiver reports `room`.
+ * early, and the sender holds back new messages of that name until the receiver reports `room`.
  */
 import { messageTypeName } from "@mycnet/protocols/frame";
 import { type Host, MycnetError, type PeerLink } from "../../../../core/mod.ts";
@@ -40,13 +40,18 @@ export class FullNames {
     this.#reports.clear();
   }
 
+  /** True while the report about a name holds. */
+  has(name: string): boolean {
+    const report = this.#reports.get(name);
+    return report !== undefined && report.link.usable && report.untilMs > this.#host.now();
+  }
+
   /** Returns the error for a new message, if its name is full. */
   refusal({ type, fields }: Contents): MycnetError | undefined {
     if (this.#reports.size === 0) return undefined;
     const name = messageTypeName(type, fields.route);
-    const report = this.#reports.get(name);
-    if (!report?.link.usable || report.untilMs <= this.#host.now()) return undefined;
-    const { id } = report.link.peer;
+    if (!this.has(name)) return undefined;
+    const { id } = this.#reports.get(name)!.link.peer;
     return new MycnetError(
       "overloaded",
       `node "${id}" has no room for more messages "${name}" that wait for a handler`,

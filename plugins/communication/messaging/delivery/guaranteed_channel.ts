@@ -11,6 +11,7 @@
  * wait, to keep their order.
  * - A message that can never succeed is dead-lettered at once (retry_rules.ts, dead_letters.ts).
  * - A message without a handler is dead-lettered after `handlerWaitMs`.
+ * - A message waits in the channel while earlier ones of its name drain from the dead letters.
  * - Any other is dead-lettered after `attempts` failures. The count is on disk and survives
  *   restarts.
  * - An outage does not count, so a handler should throw `unavailable` while a dependency is down.
@@ -42,7 +43,7 @@ import {
 } from "../../../../core/mod.ts";
 import { lossLimits, setAsideReason, type Suspects } from "../../../shared/calls/suspects.ts";
 import { type Counters, type DeliveryConfig, expiredMs } from "./config.ts";
-import type { DeadLetters } from "./dead_letters.ts";
+import type { DeadLetters, QueuePhase } from "./dead_letters.ts";
 import { firstRetryMs, hasKilledOthers, isInvalid, isOutage } from "./retry_rules.ts";
 import { StartRecord } from "./start_records.ts";
 import type { DeliveryStore } from "./store.ts";
@@ -302,7 +303,7 @@ export class GuaranteedChannel {
         break;
       }
       this.#attempt = attempt;
-      const taken = this.#queues(waiting) ? "unhandled" : this.#receive(attempt);
+      const taken = this.#dispatch(waiting, attempt);
       if (taken instanceof Promise) {
         taken.then(
           () => this.#ended(attempt, waiting),
@@ -347,6 +348,13 @@ export class GuaranteedChannel {
     if (this.#link !== undefined) this.#setup.notify(this.#link, kind, sequence);
   }
 
+  /** Passes a message to its handler, unless it must follow dead letters of its name. */
+  #dispatch(waiting: QueuedMessage, attempt: Attempt): MessageVerdict {
+    const phase = this.#letterPhase(waiting);
+    if (phase === undefined) return this.#receive(attempt);
+    return phase === "draining" ? "busy" : "unhandled";
+  }
+
   #receive(attempt: Attempt): MessageVerdict {
     const { receive, sender } = this.#setup;
     if (this.#starts === undefined) return receive(attempt);
@@ -374,13 +382,10 @@ export class GuaranteedChannel {
     if (!attempt.noted) this.#handledOne();
   }
 
-  /**
-   * Returns true if earlier messages with the same name wait for a handler in the dead-letter
-   * queue.
-   */
-  #queues({ type, fields }: QueuedMessage): boolean {
+  /** Returns the phase of the earlier messages with the same name in the dead-letter queue. */
+  #letterPhase({ type, fields }: QueuedMessage): QueuePhase | undefined {
     const { dead, sender } = this.#setup;
-    return dead.queues(sender, type, fields.route);
+    return dead.phaseOf(sender, type, fields.route);
   }
 
   /** Counts a failure. Returns the reason to dead-letter the message, or undefined to retry it. */
@@ -389,7 +394,7 @@ export class GuaranteedChannel {
     const { host, config } = this.#setup;
     const nowMs = host.now();
     if (why === "unhandled") {
-      if (this.#queues(waiting)) return "unhandled";
+      if (this.#letterPhase(waiting) !== undefined) return "unhandled";
       if (waiting.arrivedMs > this.#handlerDueMs) this.#handlerDueMs = nowMs + handlerWaitMs;
       return nowMs < this.#handlerDueMs ? undefined : "unhandled";
     }
@@ -430,8 +435,8 @@ export class GuaranteedChannel {
     } catch {
       // The store has logged the write error. Losing the count of one attempt is harmless.
     }
-    // "busy" (overload or shutdown) is temporary and is not logged. The health check reports it if
-    // it lasts.
+    // "busy" (a pause, or letters that drain) is temporary and is not logged. The health check
+    // reports it if it lasts.
     if (waiting.tries++ === 0 && why !== "busy") {
       host.log.warn("Guaranteed message was not handled; it and later messages wait for a retry", {
         name: messageTypeName(waiting.type, waiting.fields.route),

@@ -107,6 +107,14 @@ export class OutboxCapacity {
     }
   }
 
+  /** Resumes all senders of each destination for which `isReady` returns true. */
+  resume(isReady: (destination: string) => boolean): void {
+    for (const [destination, waiters] of this.#waiters) {
+      if (!isReady(destination)) continue;
+      for (const waiter of waiters) waiter.go();
+    }
+  }
+
   /** Fails all waiting senders. */
   close(error: MycnetError): void {
     for (const waiters of this.#waiters.values()) {
