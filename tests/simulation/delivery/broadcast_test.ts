@@ -73,3 +73,26 @@ scenario("a guaranteed broadcast lists a node whose outbox is full", once, async
   const failed = result.failed.map((it) => [it.node, it.ok || it.error.code]);
   assert.deepEqual(failed, [["away", "overloaded"]]);
 });
+
+scenario("a guaranteed broadcast waits for a client that stays connected", once, async (sim) => {
+  const { value: a } = await sim.node("a", simulatedNode({ plugins }));
+  const client = simulatedNode({ plugins: { static: plugins.static }, node: { type: "hyphae" } });
+  const { value: till } = await sim.node("till", client);
+  await sim.until(() => a.get(peers).list().some(({ id }) => id === "till"));
+  await broadcast(a);
+  await sim.run(7 * 60_000);
+  let runs = 0;
+  const handler = till.handle("custom.revoke", () => void runs++);
+  await sim.run(1000);
+  assert.equal(runs, 1);
+
+  // Only the broadcast is dropped once the client is gone.
+  await handler[Symbol.asyncDispose]();
+  await broadcast(a);
+  await a.send("till", "custom.revoke", Uint8Array.of(2), guaranteed);
+  await sim.stop("till");
+  await sim.run(4 * 60_000);
+  assert.equal(a.metrics().communication.outbox_messages, 2);
+  await sim.run(3 * 60_000);
+  assert.equal(a.metrics().communication.outbox_messages, 1);
+});

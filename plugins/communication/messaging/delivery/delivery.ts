@@ -42,7 +42,9 @@ import {
   type Timer,
   type WaitingMessages,
 } from "../../../../core/mod.ts";
+import type { BroadcastOptions } from "../../../shared/calls/guaranteed.ts";
 import type { Suspects } from "../../../shared/calls/suspects.ts";
+import { markBroadcast, sweepMarks } from "./client_broadcasts.ts";
 import { Counters, type DeliveryConfig, fileName } from "./config.ts";
 import { DeadLetters } from "./dead_letters.ts";
 import { IncomingMessages, laneIndex } from "./incoming_messages.ts";
@@ -350,7 +352,7 @@ export class NodeDelivery implements Delivery, Disposable {
     node: string,
     index: number,
     message: NewMessage,
-    options: SendOptions,
+    options: BroadcastOptions,
   ): Promise<void> {
     const { length } = message.body;
     const problem = this.#whyNot(node, length);
@@ -392,7 +394,7 @@ export class NodeDelivery implements Delivery, Disposable {
     node: string,
     index: number,
     message: NewMessage,
-    options: SendOptions,
+    options: BroadcastOptions,
   ): Promise<void> {
     const { length } = message.body;
     const refusal = options.priority === "critical" ? undefined : store.takeSpace(length);
@@ -407,10 +409,10 @@ export class NodeDelivery implements Delivery, Disposable {
         node,
         length,
         options.signal,
-        () => this.#write(store, node, index, message),
+        () => this.#write(store, node, index, message, options),
       );
     }
-    return this.#write(store, node, index, message);
+    return this.#write(store, node, index, message, options);
   }
 
   #receive(message: ArrivedMessage): MessageVerdict {
@@ -434,6 +436,7 @@ export class NodeDelivery implements Delivery, Disposable {
     node: string,
     index: number,
     message: NewMessage,
+    { broadcastTo }: BroadcastOptions = {},
   ): Promise<void> {
     return new Promise((resolve, reject) => {
       const peer = this.#peer(node);
@@ -446,7 +449,17 @@ export class NodeDelivery implements Delivery, Disposable {
         resolve();
         peer.sendSoon();
       });
+      if (broadcastTo === "client") markBroadcast(store, node, index);
     });
+  }
+
+  #dropClientBroadcasts(store: DeliveryStore): void {
+    try {
+      for (const peer of this.#outgoing.values()) peer.dropClientBroadcasts(store);
+      sweepMarks(store);
+    } catch (error) {
+      this.#setup.host.log.error("Failed to drop broadcasts to clients", { error: textOf(error) });
+    }
   }
 
   /**
@@ -490,6 +503,7 @@ export class NodeDelivery implements Delivery, Disposable {
       this.#dead = this.#deadLetters(store);
       this.#expiry = host.every(expiryMs, () => {
         for (const peer of this.#outgoing.values()) peer.expire(this.#dead!);
+        this.#dropClientBroadcasts(store);
         this.#dead!.expire();
         this.#resumeNames();
         store.noteClock();

@@ -20,6 +20,7 @@ import {
   type Peers,
   type Timer,
 } from "../../../../core/mod.ts";
+import { clientAbsenceMs, firstUnmarked } from "./client_broadcasts.ts";
 import { expiredMs } from "./config.ts";
 import type { DeadLetters } from "./dead_letters.ts";
 import {
@@ -54,6 +55,8 @@ export class OutgoingPeer implements Disposable {
   readonly #channels: (OutgoingChannel | undefined)[] = new Array(8).fill(undefined);
   readonly #timer: LazyTimer;
   #link: PeerLink | undefined;
+  /** Since when there has been no link, on the host's clock. */
+  #unlinkedMs: number;
   #generation: number | undefined;
   #reportsDrops = false;
   #turnScheduled = false;
@@ -70,6 +73,7 @@ export class OutgoingPeer implements Disposable {
     this.#setup = setup;
     const { host } = setup;
     this.#epoch = new DataView(host.randomBytes(8).buffer).getBigUint64(0);
+    this.#unlinkedMs = host.now();
     this.fullNames = new FullNames(host);
     this.#timer = new LazyTimer(host, () => this.#tick());
   }
@@ -185,6 +189,17 @@ export class OutgoingPeer implements Disposable {
     }
   }
 
+  /** Drops the broadcasts to a client that is gone, up to the first message that is not one. */
+  dropClientBroadcasts(store: DeliveryStore): void {
+    const { host, node, counters } = this.#setup;
+    if (this.#link !== undefined || host.now() - this.#unlinkedMs < clientAbsenceMs) return;
+    for (const channel of this.channels) {
+      if (!(channel instanceof DurableChannel) || channel.size === 0) continue;
+      const below = firstUnmarked(store, node, channel.index, channel.window.base);
+      counters.expired += channel.drop(below);
+    }
+  }
+
   /**
    * Deletes the pending guaranteed messages and returns their number. A message that was already
    * transmitted may still arrive.
@@ -258,6 +273,7 @@ export class OutgoingPeer implements Disposable {
   #unlink(): void {
     if (this.#link === undefined) return;
     this.#link = undefined;
+    this.#unlinkedMs = this.#setup.host.now();
     for (const channel of this.channels) channel.window.unlinked();
   }
 

@@ -57,6 +57,7 @@ import {
   type Span,
   textOf,
 } from "../../../../core/mod.ts";
+import type { BroadcastOptions } from "../../../shared/calls/guaranteed.ts";
 import { checkIdempotencyKey, KeyedRequests } from "../../../shared/calls/keyed.ts";
 import { Tracing } from "../../../shared/calls/tracing.ts";
 import { LinkFinder } from "../../../shared/network/link_finder.ts";
@@ -64,7 +65,7 @@ import { spreadCall } from "../../../shared/network/spreading_link.ts";
 import { checkRelation } from "../../../shared/calls/relation.ts";
 import { AwaitedLinks } from "./awaited_links.ts";
 import { Handlers } from "./handlers.ts";
-import { clientTtlMs, guaranteedRecipients } from "./recipients.ts";
+import { guaranteedRecipients } from "./recipients.ts";
 
 /** The largest deadline that a frame can carry. */
 const maxDeadlineMs = 2 ** 32 - 1;
@@ -327,8 +328,7 @@ export class NodeMessenger implements Messenger, Disposable {
     const { servers, clients } = guaranteedRecipients(this.#peers, this.#members(), wallTime);
     // A node that is away may stay so for days, and its full outbox must not hold up the caller.
     const toServer = { ...options, wait: options.wait ?? false, toUnknown: true };
-    const ttlMs = options.ttl === undefined ? Infinity : parseDuration(options.ttl, "ttl");
-    const toClient = { ...toServer, ttl: Math.min(ttlMs, clientTtlMs) };
+    const toClient: BroadcastOptions = { ...toServer, broadcastTo: "client" };
     const recipients = new Map<string, SendOptions>();
     for (const id of servers) recipients.set(id, toServer);
     for (const id of clients) recipients.set(id, toClient);

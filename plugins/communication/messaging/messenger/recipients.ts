@@ -12,12 +12,6 @@ import type { Member, Peers } from "../../../../core/mod.ts";
  */
 const expectedBackMs = 3_600_000;
 
-/**
- * How long a broadcast waits for a client node. A script that ends does not always say so, and its
- * messages must expire before the outbox reports them as slow.
- */
-export const clientTtlMs: number = 5 * 60_000;
-
 /** The other nodes that get a guaranteed broadcast. */
 export interface Recipients {
   /** The full nodes and workers that have not left for good. */
