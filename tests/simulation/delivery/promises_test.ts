@@ -121,3 +121,28 @@ scenario("a late handler that is slower than its sender refuses no send", once, 
   await sim.run(180_000);
   assert.deepEqual(handled, steps);
 });
+
+scenario("a name whose quota is full holds up another for 5 s", once, async (sim) => {
+  const [a, b] = await pair(sim);
+  const stuck = Promise.withResolvers<void>();
+  const handled: (number | string)[] = [];
+  b.handle("custom.stuck", ([step], { reliability }) => {
+    if (reliability !== "guaranteed") return stuck.promise;
+    handled.push(step);
+  });
+  b.handle("custom.order", () => void handled.push("order"));
+  await Promise.all(Array.from({ length: 10_000 }, () => a.send("b", "custom.stuck", empty)));
+  for (const step of [1, 2]) await a.send("b", "custom.stuck", Uint8Array.of(step), guaranteed);
+  await a.send("b", "custom.order", empty, guaranteed);
+  await sim.run(5100);
+  assert.deepEqual(handled, ["order"]);
+
+  await a.send("b", "custom.stuck", Uint8Array.of(3), guaranteed);
+  await a.send("b", "custom.order", empty, guaranteed);
+  await sim.run(100);
+  assert.deepEqual(handled, ["order", "order"]);
+  stuck.resolve();
+  await sim.run(2000);
+  assert.deepEqual(handled, ["order", "order", 1, 2, 3]);
+  assert.equal(b.metrics().communication.dead_letters, 0);
+});

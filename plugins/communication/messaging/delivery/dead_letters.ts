@@ -15,6 +15,9 @@
  * While the letters drain, later messages stay in their channel. If they joined the letters, they
  * would be acknowledged at once, and nothing would slow a sender that is faster than the handler.
  *
+ * A message whose name has no room in the handlers' quota is stored as `unhandled` too, and is
+ * retried until there is room.
+ *
  * A letter is never handled after its `ttl`. Its expiry is a row of the table `meta`, because the
  * previous release must still read the table `dead`.
  */
@@ -35,6 +38,7 @@ import {
   type SqlRow,
   textOf,
 } from "../../../../core/mod.ts";
+import { NameFullError } from "../../../shared/calls/guaranteed.ts";
 import { lossLimits, setAsideReason, type Suspects } from "../../../shared/calls/suspects.ts";
 import type { Counters, DeliveryConfig } from "./config.ts";
 import { contentColumns, type Contents, selectedContents } from "./contents.ts";
@@ -76,7 +80,7 @@ interface DeadMessage extends Contents {
 }
 
 /** What the letters of one sender and name are doing. */
-export type QueuePhase = "awaitingHandler" | "draining";
+export type QueuePhase = "awaitingHandler" | "awaitingRoom" | "draining";
 
 /** The letters of one sender and name that wait for a handler. */
 interface LetterQueue {
@@ -288,7 +292,8 @@ export class DeadLetters {
         : "no handler is registered for the message";
       return { id, ok: false, error };
     } catch (error) {
-      if (letter.from !== undefined) this.#failedAgain(letter, error, !isOutage(error));
+      const hasRun = letter.from !== undefined && !(error instanceof NameFullError);
+      if (hasRun) this.#failedAgain(letter, error, !isOutage(error));
       return { id, ok: false, error: textOf(error) };
     }
   }
@@ -296,22 +301,37 @@ export class DeadLetters {
   /** Retries the letters that had no handler. Called when a handler is registered. */
   retryUnhandled(): void {
     for (const [key, queue] of this.#queues) {
-      if (queue.phase !== "awaitingHandler") continue;
-      queue.phase = "draining";
-      this.#handleQueue(key).catch((error) => {
-        this.#setup.host.log.error("Failed to process dead letters", { error: textOf(error) });
-      }).finally(() => {
-        queue.phase = "awaitingHandler";
-        this.#setup.resumeChannels();
-      });
+      this.#startQueue(key, queue, "draining");
     }
   }
 
+  /** Retries the letters of a name whose quota is full, once the current transaction commits. */
+  retryWhenRoom(node: string, type: number, route: string | undefined): void {
+    const key = queueOf(node, type, route ?? null);
+    this.#setup.store.commits.tell(() => {
+      const queue = this.#queues.get(key);
+      // The commit may be the last one before the database closes.
+      if (queue !== undefined) queueMicrotask(() => this.#startQueue(key, queue, "awaitingRoom"));
+    });
+  }
+
+  /** Starts to handle the letters of a queue, unless that is under way. */
+  #startQueue(key: string, queue: LetterQueue, phase: QueuePhase): void {
+    if (queue.phase !== "awaitingHandler" || this.#setup.signal.aborted) return;
+    queue.phase = phase;
+    this.#handleQueue(key, queue).catch((error) => {
+      this.#setup.host.log.error("Failed to process dead letters", { error: textOf(error) });
+    }).finally(() => {
+      queue.phase = "awaitingHandler";
+      this.#setup.resumeChannels();
+    });
+  }
+
   /** Handles the letters of one queue in order, for as long as their name has a handler. */
-  async #handleQueue(queue: string): Promise<void> {
+  async #handleQueue(key: string, queue: LetterQueue): Promise<void> {
     const { host, signal, config } = this.#setup;
-    const [node, type, route] = JSON.parse(queue);
-    const starts = new StartRecord(this.#setup, `letters ${queue}`);
+    const [node, type, route] = JSON.parse(key);
+    const starts = new StartRecord(this.#setup, `letters ${key}`);
     let tries = 0;
     while (!signal.aborted) {
       const [first] = this.#read(
@@ -321,7 +341,7 @@ export class DeadLetters {
       );
       if (first === undefined) {
         starts.clear();
-        this.#queues.delete(queue);
+        this.#queues.delete(key);
         return;
       }
       const letter = this.#get(first.id as number)!;
@@ -335,10 +355,15 @@ export class DeadLetters {
       try {
         const taken = await this.#handleRecorded(letter, starts);
         if (taken === "unhandled") return;
+        queue.phase = "draining";
         if (taken === "busy") waitMs = busyMs;
         else tries = 0;
       } catch (error) {
         if (signal.aborted) return;
+        if (error instanceof NameFullError) {
+          await this.#awaitRoom(queue);
+          continue;
+        }
         // The previous release stored a letter with one round of attempts spent on waiting.
         const isLastAttempt = (letter.attempts + 1) % config.attempts === 0;
         const givenUp = isLastAttempt && !isOutage(error) || isInvalid(error, letter.fields) ||
@@ -353,6 +378,16 @@ export class DeadLetters {
       // The sleep rejects when delivery stops, and the loop then ends.
       if (waitMs > 0) await host.sleep(waitMs, signal).catch(() => {});
     }
+  }
+
+  /** Waits before the next try for room. Meanwhile, later messages join the letters. */
+  async #awaitRoom(queue: LetterQueue): Promise<void> {
+    const { host, signal, resumeChannels } = this.#setup;
+    const wasDraining = queue.phase === "draining";
+    queue.phase = "awaitingRoom";
+    if (wasDraining) resumeChannels();
+    // The sleep rejects when delivery stops.
+    await host.sleep(busyMs, signal).catch(() => {});
   }
 
   /** Handles a letter that is retried by itself, and so could kill one process after another. */

@@ -10,7 +10,8 @@
  * A message whose handler fails or is missing is retried with exponential backoff. Later messages
  * wait, to keep their order.
  * - A message that can never succeed is dead-lettered at once (retry_rules.ts, dead_letters.ts).
- * - A message without a handler is dead-lettered after `handlerWaitMs`.
+ * - A message without a handler, or whose name has a full quota, is dead-lettered after
+ *   `handlerWaitMs`.
  * - A message waits in the channel while earlier ones of its name drain from the dead letters.
  * - Any other is dead-lettered after `attempts` failures. The count is on disk and survives
  *   restarts.
@@ -41,6 +42,7 @@ import {
   type SqlDatabase,
   type Timer,
 } from "../../../../core/mod.ts";
+import { NameFullError } from "../../../shared/calls/guaranteed.ts";
 import { lossLimits, setAsideReason, type Suspects } from "../../../shared/calls/suspects.ts";
 import { type Counters, type DeliveryConfig, expiredMs } from "./config.ts";
 import type { DeadLetters, QueuePhase } from "./dead_letters.ts";
@@ -352,6 +354,7 @@ export class GuaranteedChannel {
   #dispatch(waiting: QueuedMessage, attempt: Attempt): MessageVerdict {
     const phase = this.#letterPhase(waiting);
     if (phase === undefined) return this.#receive(attempt);
+    if (phase === "awaitingRoom") return Promise.reject(new NameFullError());
     return phase === "draining" ? "busy" : "unhandled";
   }
 
@@ -367,6 +370,7 @@ export class GuaranteedChannel {
     if (this.#attempt !== attempt) return;
     this.#attempt = undefined;
     if (error === undefined || attempt.noted) this.#done(attempt);
+    else if (error instanceof NameFullError) this.#putOff(waiting, attempt, error);
     else {
       this.#setup.counters.failures++;
       waiting.hasFailed = true;
@@ -393,7 +397,7 @@ export class GuaranteedChannel {
     if (why === "busy") return undefined;
     const { host, config } = this.#setup;
     const nowMs = host.now();
-    if (why === "unhandled") {
+    if (lacksHandler(why)) {
       if (this.#letterPhase(waiting) !== undefined) return "unhandled";
       if (waiting.arrivedMs > this.#handlerDueMs) this.#handlerDueMs = nowMs + handlerWaitMs;
       return nowMs < this.#handlerDueMs ? undefined : "unhandled";
@@ -417,6 +421,7 @@ export class GuaranteedChannel {
       error: why === "unhandled" ? "no handler is registered for the message" : why,
       attempts: this.#failures,
     });
+    if (isStored && why instanceof NameFullError) dead.retryWhenRoom(sender, type, fields.route);
     if (dead.isFull(sender, type, fields.route)) this.#notify("full", this.#handled);
     return isStored;
   }
@@ -453,7 +458,7 @@ export class GuaranteedChannel {
     }
     const backoff = { initial: firstRetryMs, cap: config.maxBackoff, least: 1 };
     const delayMs = backoffMs(backoff, waiting.tries - 1, 0);
-    const awaitsHandler = why === "unhandled" && reason === undefined;
+    const awaitsHandler = lacksHandler(why) && reason === undefined;
     const maxDelayMs = awaitsHandler ? Math.ceil(this.#handlerDueMs - host.now()) : Infinity;
     this.#retry = host.after(Math.min(delayMs, maxDelayMs), () => {
       this.#retry = undefined;
@@ -528,6 +533,11 @@ export class GuaranteedChannel {
     this.#retry?.[Symbol.dispose]();
     this.#retry = undefined;
   }
+}
+
+/** True if the message's name has no handler, or none with room for it. */
+function lacksHandler(why: unknown): boolean {
+  return why === "unhandled" || why instanceof NameFullError;
 }
 
 function costOf(body: Uint8Array): number {

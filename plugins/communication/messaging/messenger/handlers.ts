@@ -29,6 +29,7 @@ import {
   RateLimitedLogger,
 } from "../../../../core/mod.ts";
 import { IntrusiveSet } from "../../../shared/collections/intrusive_set.ts";
+import { NameFullError } from "../../../shared/calls/guaranteed.ts";
 import type { KeyedRequests } from "../../../shared/calls/keyed.ts";
 import type { Tracing } from "../../../shared/calls/tracing.ts";
 import { mayBeLate } from "../../../shared/calls/late_request.ts";
@@ -231,7 +232,9 @@ export class Handlers implements Disposable {
       return "unhandled";
     }
     const places = slotsOf(body);
-    if (!this.#handled.take(from.id, known.name, places)) return "busy";
+    if (!this.#handled.take(from.id, known.name, places)) {
+      return level === "high" ? "busy" : Promise.reject(new NameFullError());
+    }
     const invocation = new Invocation(this.#setup, from, known.name, fields, undefined, message);
     invocation.places = places;
     invocation.run(known.handler, ownedBytes(body));
