@@ -33,7 +33,6 @@ import {
 } from "@mycnet/protocols/delivery";
 import type { MessageFields, Priority } from "@mycnet/protocols/frame";
 import type { Suspects } from "../../../shared/calls/suspects.ts";
-import { mayBeLate } from "../../../shared/calls/late_request.ts";
 import { type Counters, type DeliveryConfig, expiredMs } from "./config.ts";
 import type { DeadLetters } from "./dead_letters.ts";
 import { GuaranteedChannel } from "./guaranteed_channel.ts";
@@ -283,7 +282,6 @@ export class IncomingMessages implements Disposable {
     type: number,
   ): MessageVerdict | "expired" {
     if (fields.deadlineMs === expiredMs) return "expired";
-    if (mayHaveExpired(link, fields)) return "busy";
     return this.#setup.receive({
       from: link.peer,
       type,
@@ -354,7 +352,7 @@ export class IncomingMessages implements Disposable {
       return;
     }
     if (!this.#isNext(state, link, channel.window, 4 + index, fields.sequence!)) return;
-    if (!mayHaveExpired(link, fields) && channel.take(link.peer, type, fields, body)) return;
+    if (channel.take(link.peer, type, fields, body)) return;
     this.#setup.counters.refused++;
     state.discardedEnds[4 + index] = fields.sequence! + 1;
     channel.reportDrop();
@@ -497,16 +495,6 @@ function isAnnounced(state: IncomingLink, { space, epoch }: Notice, index: numbe
   }
   const known = state.volatile;
   return known?.epoch === epoch && !known.retired && (state.announced & 1 << index) !== 0;
-}
-
-/**
- * True if a stalled link may have held a message beyond its deadline. Only the sender can tell, so
- * the message is dropped, and comes again with the time that is really left.
- */
-function mayHaveExpired(link: PeerLink, { deadlineMs }: MessageFields): boolean {
-  if (deadlineMs === undefined || deadlineMs === expiredMs) return false;
-  const { catchingUp } = link;
-  return catchingUp !== undefined && mayBeLate(catchingUp, deadlineMs);
 }
 
 function ack(space: Notice["space"], index: number, epoch: bigint, sequence: number): Notice {
