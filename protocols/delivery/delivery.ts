@@ -22,7 +22,8 @@ import type { Priority } from "../frame/prefix.ts";
 //   lower sequence number will be sent.
 // - `ack` (1): all lower sequence numbers are processed.
 // - `unhandled` (2): this message was accepted, but its name has no handler.
-// - `unable` (3): the receiver has no storage and accepts no durable messages.
+// - `unable` (3): the receiver has no storage and accepts no durable messages. For a volatile
+//   message: its fencing token could not be checked.
 // - `refused` (4): the receiver's policy rejects this message.
 // - `invalid` (5): the receiver's schema or handler rejects this message permanently.
 // - `probe` (6): like `announce`, but the sender resends nothing. It asks for the acknowledgement,
@@ -34,6 +35,7 @@ import type { Priority } from "../frame/prefix.ts";
 // - `room` (11): a name that was `full` has room again. The other fields are unused.
 // - `final` (12) follows an `announce`: the lower sequence numbers are sent for the last time.
 // - `busy` (13): the receiver had no room at this message's last attempt, and skips it.
+// - `admitted` (14): this volatile message's fencing token is valid. It may follow the `ack`.
 //
 // Unknown kinds are skipped, so that later versions can add more.
 
@@ -52,7 +54,8 @@ export type NoticeKind =
   | "full"
   | "room"
   | "final"
-  | "busy";
+  | "busy"
+  | "admitted";
 
 /** The lifetime of sequence numbers: the sender's process (`volatile`) or its disk (`durable`). */
 export type SequenceSpace = "volatile" | "durable";
@@ -93,6 +96,7 @@ const kinds: readonly NoticeKind[] = [
   "room",
   "final",
   "busy",
+  "admitted",
 ];
 const durableBit = 0x04;
 const reservedBit = 0x08;

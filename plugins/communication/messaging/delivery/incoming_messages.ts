@@ -44,6 +44,9 @@ import type { DeliveryStore } from "./store.ts";
  */
 const maxFirst = 2 ** 52;
 
+/** The first release that awaits the outcome of a fencing check. */
+const checkReportsRelease = 8;
+
 /** Returns the lane index of a priority. */
 export function laneIndex(priority: Priority | undefined): number {
   return priority === undefined ? 2 : lanes.indexOf(priority);
@@ -91,11 +94,6 @@ class IncomingLink {
    * finds no room is skipped. Dropping it would also use up the last attempt of those behind it.
    */
   readonly finalEnds: number[] = [0, 0, 0, 0];
-  /**
-   * For each volatile channel, the messages whose fencing token is being checked, oldest first. They
-   * are not acknowledged yet, so that a rejection can still reach the sender.
-   */
-  readonly checking: (Set<number> | undefined)[] = [];
   readonly said: Notice[] = [];
   scheduled = false;
   unableSaid = false;
@@ -165,6 +163,9 @@ export class IncomingMessages implements Disposable {
     channel.take();
     channel.finish();
     if (verdict !== "taken") this.#reportVerdict(link, state, index, sequence, verdict);
+    else if (fields.fencingEpoch !== undefined) {
+      this.#reportVerdict(link, state, index, sequence, "admitted");
+    }
     this.#acknowledge(link, state, 1 << index);
   }
 
@@ -293,7 +294,10 @@ export class IncomingMessages implements Disposable {
     });
   }
 
-  /** Tells the sender why its `high` message was not handled. A promise is a fencing check. */
+  /**
+   * Tells the sender what became of its `high` message. A promise is a fencing check. Its outcome
+   * follows the acknowledgement, which is cumulative and would otherwise hold up later messages.
+   */
   #reportVerdict(
     link: PeerLink,
     state: IncomingLink,
@@ -302,18 +306,23 @@ export class IncomingMessages implements Disposable {
     verdict: NoticeKind | Promise<void>,
   ): void {
     const { epoch } = state.volatile!;
-    const report = (kind: NoticeKind): void =>
-      this.#notify(link, { kind, space: "volatile", lane: lanes[index], epoch, sequence });
-    if (typeof verdict === "string") return report(verdict);
-    state.checking[index] ??= new Set();
-    const checking = state.checking[index];
-    checking.add(sequence);
-    verdict.catch((error) => {
-      if (codeOf(error) === "lease_lost") report("stale");
-    }).then(() => {
-      checking.delete(sequence);
-      this.#acknowledge(link, state, 1 << index);
-    });
+    const about = { space: "volatile", lane: lanes[index], epoch, sequence } as const;
+    if (typeof verdict === "string") return this.#notify(link, { ...about, kind: verdict });
+    const report = (kind: NoticeKind): void => this.#reportCheck(link, { ...about, kind });
+    verdict.then(
+      () => report("admitted"),
+      (error) => report(codeOf(error) === "lease_lost" ? "stale" : "unable"),
+    );
+  }
+
+  /** Sends the outcome of a fencing check, which may have outlasted the message's link. */
+  #reportCheck(link: PeerLink, notice: Notice): void {
+    const { peers } = this.#setup;
+    const { id } = link.peer;
+    const release = peers.get(id)?.release ?? checkReportsRelease;
+    if (release < checkReportsRelease) return;
+    const current = link.usable ? link : peers.link(id) ?? link;
+    current.ack(encodeNotices([notice]));
   }
 
   /**
@@ -474,8 +483,7 @@ export class IncomingMessages implements Disposable {
       const known = state.volatile;
       const channel = known?.channels[index];
       if ((state.dirty & 1 << index) !== 0 && channel !== undefined && !known!.retired) {
-        const unchecked = state.checking[index]?.values().next().value;
-        notices.push(ack("volatile", index, known!.epoch, unchecked ?? channel.done));
+        notices.push(ack("volatile", index, known!.epoch, channel.done));
       }
       const durable = state.durable[index];
       if ((state.dirty & 16 << index) !== 0 && durable !== undefined && !durable.closed) {

@@ -154,7 +154,8 @@ export class OutgoingPeer implements Disposable {
       channel.window.handleDrop(sequence, this.#setup.turnMs());
       this.#schedule();
     } else if (channel instanceof VolatileChannel) {
-      if (isRejection(kind)) channel.rejected(sequence, kind);
+      if (kind === "admitted") channel.admitted(sequence);
+      else if (isRejection(kind)) channel.rejected(sequence, kind);
     } else if (kind === "full") {
       const message = channel.window.sent(sequence);
       if (message !== undefined) this.fullNames.add(link, message);

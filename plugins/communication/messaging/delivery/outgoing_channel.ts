@@ -35,6 +35,11 @@ const rereadMs = 1000;
 const epochWaitMs = 100;
 /** 256 kbit/s. Timed retransmissions to a release 7 receiver are spaced for a link this slow. */
 const minBytesPerMs = 32;
+/** How long an acknowledged message waits for the outcome of its fencing check. */
+const fenceCheckMs = 30_000;
+/** The maximum number of such messages in one channel. */
+const maxFenceChecks = 16_384;
+const noBody = new Uint8Array(0);
 
 /** A message in a sending channel. */
 export interface OutgoingMessage {
@@ -52,6 +57,15 @@ export interface OutgoingMessage {
   readonly reject: ((error: MycnetError) => void) | undefined;
   /** Removes the listener from the sender's abort signal. */
   unlisten: (() => void) | undefined;
+  /** True once the receiver has admitted or rejected the message. */
+  hasVerdict?: boolean;
+}
+
+/** An acknowledged message whose fencing token the receiver is still checking. */
+interface FenceCheck {
+  readonly message: OutgoingMessage;
+  /** When the send fails if no outcome has arrived, on the host's monotonic clock. */
+  readonly dueMs: number;
 }
 
 /** A guaranteed message before it is written to the outbox. */
@@ -192,12 +206,14 @@ export class VolatileChannel implements OutgoingChannel {
   readonly window: SendChannel<OutgoingMessage>;
   readonly #setup: ChannelSetup;
   readonly #line: WindowQueue<OutgoingMessage>;
+  /** By sequence number, oldest first. They have left the window, so they hold up no others. */
+  readonly #checks = new Map<number, FenceCheck>();
 
   /** @param epoch Identifies this series of sequence numbers. */
   constructor(setup: ChannelSetup, readonly index: number, readonly epoch: bigint) {
     this.#setup = setup;
     this.priority = lanes[index];
-    const { host, config, counters, node } = setup;
+    const { host, config, counters } = setup;
     this.#line = new WindowQueue(() => config.waitingBytes);
     this.window = new SendChannel({
       // Start at random, so that frames of an earlier epoch that are still on a link do not match
@@ -225,21 +241,22 @@ export class VolatileChannel implements OutgoingChannel {
     }, {
       acknowledged: (message) => {
         counters.acknowledged++;
-        succeed(message);
+        if (message.fields.fencingEpoch === undefined) succeed(message);
+        else this.#awaitCheck(message, this.window.base - 1);
       },
-      gaveUp: (message, reason) => {
-        counters.undelivered++;
-        fail(message, undelivered(node, reason), counters);
-      },
+      gaveUp: (message, reason) => this.#abandon(message, reason),
     });
   }
 
   get size(): number {
-    return this.window.size;
+    return this.window.size + this.#checks.size;
   }
 
   get nextTimerMs(): number | undefined {
-    return this.window.nextTimerMs;
+    const { nextTimerMs } = this.window;
+    if (this.#checks.size === 0) return nextTimerMs;
+    const [oldest] = this.#checks.values();
+    return Math.min(oldest.dueMs, nextTimerMs ?? Infinity);
   }
 
   /** True if a message would have to wait. */
@@ -260,6 +277,7 @@ export class VolatileChannel implements OutgoingChannel {
   }
 
   refill(): void {
+    if (this.#checks.size > 0) this.#abandonChecks(this.#setup.host.now(), "unchecked");
     for (let next; (next = this.#line.first) !== undefined;) {
       const bytes = next.body.length + overheadBytes;
       if (!this.window.fits(bytes)) return;
@@ -276,10 +294,16 @@ export class VolatileChannel implements OutgoingChannel {
   /** Fails a message that the receiver has rejected. The receiver still acknowledges it. */
   rejected(sequence: number, why: Rejection): void {
     const { node, counters } = this.#setup;
-    const message = this.window.sent(sequence);
+    const message = this.#takeForVerdict(sequence);
     if (message === undefined) return;
     if (why === "busy") counters.undelivered++;
     fail(message, rejectionError(node, why), counters);
+  }
+
+  /** Resolves the send of a message whose fencing token the receiver has accepted. */
+  admitted(sequence: number): void {
+    const message = this.#takeForVerdict(sequence);
+    if (message !== undefined) succeed(message);
   }
 
   /** Removes an unsent message. Returns false if it may have been transmitted already. */
@@ -297,6 +321,40 @@ export class VolatileChannel implements OutgoingChannel {
   close(error: MycnetError): void {
     this.failUnsent(error);
     this.window.close();
+    this.#abandonChecks(Infinity, "closed");
+  }
+
+  /** Keeps the send of an acknowledged, fenced message pending until its verdict arrives. */
+  #awaitCheck(message: OutgoingMessage, sequence: number): void {
+    if (message.hasVerdict) return;
+    // A receiver that reports no drops reports no checks either.
+    if (!this.window.reportsDrops) return succeed(message);
+    if (this.#checks.size >= maxFenceChecks) return this.#abandon(message, "unchecked");
+    const dueMs = this.#setup.host.now() + fenceCheckMs;
+    this.#checks.set(sequence, { message: { ...message, body: noBody }, dueMs });
+  }
+
+  /** Returns the message that a verdict is about, which then awaits no other. */
+  #takeForVerdict(sequence: number): OutgoingMessage | undefined {
+    const message = this.window.sent(sequence) ?? this.#checks.get(sequence)?.message;
+    this.#checks.delete(sequence);
+    if (message !== undefined) message.hasVerdict = true;
+    return message;
+  }
+
+  /** Fails the sends whose verdict was due by `untilMs`. */
+  #abandonChecks(untilMs: number, reason: "unchecked" | "closed"): void {
+    for (const [sequence, { message, dueMs }] of this.#checks) {
+      if (dueMs > untilMs) return;
+      this.#checks.delete(sequence);
+      this.#abandon(message, reason);
+    }
+  }
+
+  #abandon(message: OutgoingMessage, reason: GiveUpReason | "unchecked"): void {
+    const { node, counters } = this.#setup;
+    counters.undelivered++;
+    fail(message, undelivered(node, reason), counters);
   }
 }
 
@@ -547,8 +605,13 @@ export class DurableChannel implements OutgoingChannel {
   }
 }
 
-function undelivered(node: string, reason: GiveUpReason): MycnetError {
+function undelivered(node: string, reason: GiveUpReason | "unchecked"): MycnetError {
   switch (reason) {
+    case "unchecked":
+      return new MycnetError(
+        "undelivered",
+        `node "${node}" did not confirm the message's fencing token, but may have handled it`,
+      );
     case "closed":
       return new MycnetError(
         "closed",

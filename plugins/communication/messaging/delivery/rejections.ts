@@ -1,7 +1,15 @@
 /** The errors of `high` messages that their receiver does not handle. */
 import { MycnetError } from "../../../../core/mod.ts";
 
-const rejections = ["unhandled", "invalid", "refused", "stale", "expired", "busy"] as const;
+const rejections = [
+  "unhandled",
+  "invalid",
+  "refused",
+  "stale",
+  "expired",
+  "busy",
+  "unable",
+] as const;
 
 /** The kind of a notice that rejects one message for good. */
 export type Rejection = (typeof rejections)[number];
@@ -31,6 +39,11 @@ export function rejectionError(node: string, why: Rejection): MycnetError {
       return new MycnetError(
         "lease_lost",
         `node "${node}" rejected the message's stale fencing token`,
+      );
+    case "unable":
+      return new MycnetError(
+        "unavailable",
+        `node "${node}" could not check the message's fencing token, and did not handle it`,
       );
     case "busy":
       return new MycnetError(

@@ -1,8 +1,9 @@
 // When messages are sent again, over links in memory and virtual time.
 import assert from "node:assert/strict";
 import { decodeNotices, encodeNotices } from "@mycnet/protocols/delivery";
+import { messageTypes } from "@mycnet/protocols/frame";
 import { MycnetError } from "../../../../core/mod.ts";
-import { text } from "../../../../tests/doubles/connections.ts";
+import { bytes, text } from "../../../../tests/doubles/connections.ts";
 import { FakeNet } from "../../../../tests/doubles/network.ts";
 import {
   deliveryConfigOf,
@@ -104,21 +105,46 @@ Deno.test("a message that never finds room does not fail those behind it", async
   await end(net, a, b);
 });
 
-Deno.test("a high send awaits a slow check of its fencing token", async () => {
-  const [net, a, b] = pair();
+Deno.test("a fenced send awaits the check of its token, and other sends do not", async () => {
+  const net = new FakeNet();
+  const a = new DeliveryNode(net, "a", { delivery: { window: { messages: 2 } } });
+  const b = new DeliveryNode(net, "b");
+  a.node.hint("b", "b");
   b.answer = ({ body }) => {
-    if (text(body) === "plain") return "taken";
+    const what = text(body);
+    if (what === "plain" || what === "known") return "taken";
     return net.host.sleep(1000).then(() => {
-      if (text(body) === "stale") throw new MycnetError("lease_lost", "on purpose");
+      if (what === "stale") throw new MycnetError("lease_lost", "on purpose");
+      if (what === "failing") throw new MycnetError("no_quorum", "on purpose");
     });
   };
-  const sends = ["stale", "plain", "valid"].map((it) =>
-    a.send("b", it).then(() => "ok", ({ code }) => code)
+  const sends = ["stale", "valid", "failing", "known"].map((it) =>
+    sendFenced(a, it).then(() => "ok", ({ code }) => code)
   );
+  const startMs = net.host.now();
+  assert.equal(await outcome(net, a.send("b", "plain")), undefined);
+  assert(net.host.now() - startMs < 500);
   await outcome(net, Promise.all(sends));
-  assert.deepEqual(await Promise.all(sends), ["lease_lost", "ok", "ok"]);
+  assert.deepEqual(await Promise.all(sends), ["lease_lost", "ok", "unavailable", "ok"]);
   await end(net, a, b);
 });
+
+Deno.test("a fenced send rejects if the outcome of its check is lost", async () => {
+  const [net, a, b] = pair();
+  await outcome(net, a.send("b", "0"));
+  b.answer = () => Promise.reject(new MycnetError("lease_lost", "on purpose"));
+  loseNotice(b, "stale");
+  let error: unknown;
+  sendFenced(a, "stale").catch((it) => error = it);
+  await net.host.until(() => error !== undefined, 31_000);
+  hasCode(error, "undelivered");
+  await end(net, a, b);
+});
+
+function sendFenced(from: DeliveryNode, what: string): Promise<void> {
+  const fields = { route: "test", fencingEpoch: 1 };
+  return from.delivery.send("b", "high", messageTypes.custom, fields, bytes(what), {});
+}
 
 /** Loses the next notice of a kind that `node` sends to node "a". */
 function loseNotice(node: DeliveryNode, kind: string): void {
