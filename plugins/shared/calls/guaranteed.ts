@@ -1,10 +1,16 @@
 /** What the messenger and the delivery plugin tell each other, beyond their public contracts. */
-import { MycnetError, type SendOptions } from "../../../core/mod.ts";
+import { type Delivery, MycnetError, type SendOptions } from "../../../core/mod.ts";
 
 /** The options of one recipient's copy of a guaranteed broadcast. */
 export interface BroadcastOptions extends SendOptions {
-  /** The kind of recipient. A server is a full node or a worker. */
-  readonly broadcastTo?: "client" | "server";
+  /** Set if the recipient is a client node. */
+  readonly broadcastTo?: "client";
+}
+
+/** A delivery plugin that may remember across restarts which nodes have left. */
+export interface DeliveryWithDepartures extends Delivery {
+  /** True if this node saw the other one leave for good, and has not seen it return. */
+  hasDeparted?(node: string): boolean;
 }
 
 /**

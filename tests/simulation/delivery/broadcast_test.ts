@@ -96,3 +96,34 @@ scenario("a guaranteed broadcast waits for a client that stays connected", once,
   await sim.run(3 * 60_000);
   assert.equal(a.metrics().communication.outbox_messages, 1);
 });
+
+for (const absence of ["the sender restarts", "two hours pass"]) {
+  const options = { ...once, maxVirtualMs: 3 * 3_600_000 };
+  scenario(
+    `a guaranteed broadcast remembers who has left when ${absence}`,
+    options,
+    async (sim) => {
+      const handled: string[] = [];
+      const start = simulatedNode({ plugins });
+      const a = await sim.node("a", start);
+      const stopped = await sim.node("stopped", async (...args: Parameters<typeof start>) => {
+        const node = await start(...args);
+        node.handle("custom.revoke", () => void handled.push(node.id));
+        return node;
+      });
+      const leaver = await sim.node("leaver", start);
+      await sim.run(10_000);
+      await leaver.value.cluster.leave();
+      await sim.stop("stopped");
+      await sim.run(5000);
+      if (absence === "two hours pass") await sim.run(2 * 3_600_000);
+      else {
+        await sim.stop("a");
+        await a.start();
+      }
+      assert.deepEqual(await broadcast(a.value), { sent: 1, failed: [] });
+      await stopped.start();
+      await sim.until(() => handled.length === 1);
+    },
+  );
+}

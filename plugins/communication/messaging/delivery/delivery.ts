@@ -47,6 +47,7 @@ import type { Suspects } from "../../../shared/calls/suspects.ts";
 import { markBroadcast, sweepMarks } from "./client_broadcasts.ts";
 import { Counters, type DeliveryConfig, fileName } from "./config.ts";
 import { DeadLetters } from "./dead_letters.ts";
+import { addDeparture, deleteDeparture, isDeparted } from "./departures.ts";
 import { IncomingMessages, laneIndex } from "./incoming_messages.ts";
 import { OutgoingPeer } from "./outgoing.ts";
 import {
@@ -149,9 +150,15 @@ export class NodeDelivery implements Delivery, Disposable {
     use.use(peers.handle(sequencedMessages, {
       message: (link, fields, body, type) => this.#incoming.message(link, fields, body, type),
     }));
-    use.use(host.on(linkUp, (link) => this.#outgoing.get(link.peer.id)?.linkUp()));
+    use.use(host.on(linkUp, ({ peer }) => {
+      this.#outgoing.get(peer.id)?.linkUp();
+      if (peer.type !== "hyphae") this.#recordPresence(peer.id, "present");
+    }));
     use.use(host.on(memberEvent, ({ type, member }) => {
-      if (type === "joined" || type === "recovered") this.#outgoing.get(member.id)?.peerRecovered();
+      if (type === "left" && peers.hasLeft?.(member.id)) this.#recordPresence(member.id, "left");
+      if (type !== "joined" && type !== "recovered") return;
+      this.#outgoing.get(member.id)?.peerRecovered();
+      this.#recordPresence(member.id, "present");
     }));
     use.use(host.on(linkDown, ({ link }) => this.#linkDown(link)));
     if (databases.exists(fileName)) this.#openStore();
@@ -225,6 +232,11 @@ export class NodeDelivery implements Delivery, Disposable {
   retryUnhandled(): void {
     this.#dead?.retryUnhandled();
     this.#incoming.retry();
+  }
+
+  /** True if this node saw the other one leave for good, and has not seen it return. */
+  hasDeparted(node: string): boolean {
+    return this.#store !== undefined && isDeparted(this.#store, node);
   }
 
   drop(node: string): Promise<number> {
@@ -584,10 +596,23 @@ export class NodeDelivery implements Delivery, Disposable {
     }
   }
 
+  #recordPresence(node: string, presence: "present" | "left"): void {
+    const store = presence === "left" ? this.#openStore() : this.#store;
+    if (store === undefined) return;
+    try {
+      if (presence === "left") addDeparture(store, node);
+      else deleteDeparture(store, node);
+    } catch (error) {
+      const fields = { node, error: textOf(error) };
+      this.#setup.host.log.error("Failed to record whether a node has left", fields);
+    }
+  }
+
   #linkDown(link: PeerLink): void {
     this.#incoming.linkDown(link);
     this.#resumeNames();
-    const { id } = link.peer;
+    const { id, type } = link.peer;
+    if (type !== "hyphae" && this.#setup.peers.hasLeft?.(id)) this.#recordPresence(id, "left");
     const peer = this.#outgoing.get(id);
     if (peer === undefined) return;
     peer.linkDown(link);

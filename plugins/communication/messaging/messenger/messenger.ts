@@ -43,7 +43,6 @@ import {
   type ExchangeLoss,
   type Host,
   lossError,
-  type Member,
   type Messenger,
   MycnetError,
   type NamedHandler,
@@ -65,6 +64,7 @@ import { spreadCall } from "../../../shared/network/spreading_link.ts";
 import { checkRelation } from "../../../shared/calls/relation.ts";
 import { AwaitedLinks } from "./awaited_links.ts";
 import { Handlers } from "./handlers.ts";
+import type { KnownServers } from "./known_servers.ts";
 import { guaranteedRecipients } from "./recipients.ts";
 
 /** The largest deadline that a frame can carry. */
@@ -119,7 +119,7 @@ export class NodeMessenger implements Messenger, Disposable {
   readonly #awaitedLinks: AwaitedLinks;
   readonly #handlers: Handlers;
   readonly #times: () => HandlingTimes;
-  readonly #members: () => readonly Member[];
+  readonly #knownServers: KnownServers | undefined;
   readonly #names = new Map<string, ResolvedType>();
   readonly #stop = new AbortController();
   #failed = 0;
@@ -135,9 +135,9 @@ export class NodeMessenger implements Messenger, Disposable {
     tracing: Tracing = new Tracing(),
     keyed: KeyedRequests = new KeyedRequests(host),
     times: () => HandlingTimes = () => defaultTimes,
-    members: () => readonly Member[] = () => [],
+    knownServers?: KnownServers,
   ) {
-    this.#members = members;
+    this.#knownServers = knownServers;
     this.#times = times;
     this.#host = host;
     this.#peers = peers;
@@ -223,15 +223,28 @@ export class NodeMessenger implements Messenger, Disposable {
   ): Promise<{ readonly sent: number; readonly failed: readonly Reply[] }> {
     this.#resolve(name);
     const failed: Reply[] = [];
-    const sends = [...this.#recipients(options)].map(async ([id, ownOptions]) => {
-      try {
-        await this.send(id, name, bytes, ownOptions);
-      } catch (error) {
-        failed.push({ node: id, ok: false, error: withCode(error) });
+    const sends = new Map<string, Promise<void>>();
+    const sendToRest = (body: Uint8Array): void => {
+      for (const [id, ownOptions] of this.#recipients(options)) {
+        if (sends.has(id)) continue;
+        const sending = this.send(id, name, body, ownOptions).catch((error) => {
+          failed.push({ node: id, ok: false, error: withCode(error) });
+        });
+        sends.set(id, sending);
       }
-    });
-    await Promise.all(sends);
-    return { sent: sends.length - failed.length, failed };
+    };
+    sendToRest(bytes);
+    const loading = options.reliability === "guaranteed"
+      ? this.#knownServers?.loading()
+      : undefined;
+    if (loading !== undefined && bytes instanceof Uint8Array) {
+      // Just after a start, the spores on disk may name further nodes.
+      const copy = copyOf(bytes);
+      await loading;
+      sendToRest(copy);
+    }
+    await Promise.all(sends.values());
+    return { sent: sends.size - failed.length, failed };
   }
 
   async *scatter(
@@ -324,8 +337,8 @@ export class NodeMessenger implements Messenger, Disposable {
     if (options.reliability !== "guaranteed") {
       return new Map(this.#peers.ids().map((id) => [id, options]));
     }
-    const wallTime = this.#host.wallTime();
-    const { servers, clients } = guaranteedRecipients(this.#peers, this.#members(), wallTime);
+    const known = this.#knownServers?.ids() ?? [];
+    const { servers, clients } = guaranteedRecipients(this.#peers, this.#delivery, known);
     // A node that is away may stay so for days, and its full outbox must not hold up the caller.
     const toServer = { ...options, wait: options.wait ?? false, toUnknown: true };
     const toClient: BroadcastOptions = { ...toServer, broadcastTo: "client" };

@@ -7,7 +7,6 @@ import {
   duration,
   identity,
   live,
-  type Member,
   membership,
   type Messenger,
   messenger,
@@ -15,10 +14,12 @@ import {
   peers,
   type Plugin,
   reloadGuards,
+  spores,
   tracer,
 } from "../../../../core/mod.ts";
 import { defaultResultLimits, KeyedRequests } from "../../../shared/calls/keyed.ts";
 import { Tracing } from "../../../shared/calls/tracing.ts";
+import { KnownServers } from "./known_servers.ts";
 import { NodeMessenger } from "./messenger.ts";
 
 /**
@@ -28,7 +29,14 @@ const plugin: Plugin<Messenger> = definePlugin({
   name: "messenger",
   summary: "Named messages between nodes: send, request, broadcast, scatter and quorum.",
   provides: messenger,
-  needs: { peers, delivery, identity, tracers: live(tracer), memberships: live(membership) },
+  needs: {
+    peers,
+    delivery,
+    identity,
+    tracers: live(tracer),
+    memberships: live(membership),
+    sporeTables: live(spores),
+  },
   config: z.strictObject({
     maxResults: boundedInt(1, 1_000_000).default(defaultResultLimits.maxEntries)
       .describe(
@@ -52,7 +60,7 @@ const plugin: Plugin<Messenger> = definePlugin({
     "x-remote": ["maxResults", "maxResultBytes", "resultTtl", "drainTimeout", "handlerTimeout"],
   }),
   setup(scope): Messenger {
-    const { peers, delivery, identity, tracers, memberships } = scope.needs;
+    const { peers, delivery, identity, tracers, memberships, sporeTables } = scope.needs;
     const tracing = new Tracing();
     scope.own(tracing.follow(tracers));
     const keyed = scope.lasting("keys", () => new KeyedRequests(scope.host));
@@ -63,11 +71,11 @@ const plugin: Plugin<Messenger> = definePlugin({
     };
     limit(scope.config);
     scope.onReconfigure(limit);
-    const isOtherNode = ({ id, node }: Member) =>
-      id !== identity.self.id && node?.cluster === identity.self.cluster;
-    const members = () => [...memberships].flatMap((it) => it.members()).filter(isOtherNode);
+    const servers = scope.own(
+      new KnownServers(scope.host, identity.self, memberships, sporeTables),
+    );
     const node = scope.own(
-      new NodeMessenger(scope.host, peers, delivery, tracing, keyed, () => scope.config, members),
+      new NodeMessenger(scope.host, peers, delivery, tracing, keyed, () => scope.config, servers),
     );
     scope.contribute(metricsSources, { category: "communication", read: () => node.metrics() });
     scope.contribute(reloadGuards, {

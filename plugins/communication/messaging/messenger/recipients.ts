@@ -4,13 +4,8 @@
  * Other broadcasts go to the nodes that are up. A guaranteed one must also wait for those that are
  * cut off, have crashed or are restarting, but not for a script that will never return.
  */
-import type { Member, Peers } from "../../../../core/mod.ts";
-
-/**
- * Gossip reports a stop as a leave. A member that is known only from gossip is expected back for so
- * long, which is also how long a stopped peer is remembered.
- */
-const expectedBackMs = 3_600_000;
+import type { Peers } from "../../../../core/mod.ts";
+import type { DeliveryWithDepartures } from "../../../shared/calls/guaranteed.ts";
 
 /** The other nodes that get a guaranteed broadcast. */
 export interface Recipients {
@@ -20,25 +15,24 @@ export interface Recipients {
   readonly clients: readonly string[];
 }
 
-/** @param members the other members of this cluster, as gossip knows them. */
+/** @param knownServers the other full nodes and workers that gossip or the spores know of. */
 export function guaranteedRecipients(
-  peers: Pick<Peers, "list" | "ids" | "hasLeft">,
-  members: readonly Member[],
-  wallTime: number,
+  peers: Pick<Peers, "list" | "ids" | "link" | "hasLeft">,
+  delivery: DeliveryWithDepartures,
+  knownServers: Iterable<string>,
 ): Recipients {
-  const servers: string[] = [];
+  const servers = new Set(knownServers);
   const clients: string[] = [];
   const present = new Set(peers.ids());
-  const listed = new Set<string>();
   for (const { id, type, state } of peers.list()) {
-    listed.add(id);
     const hasLeft = peers.hasLeft?.(id) ?? state === "left";
-    if (type !== "hyphae" && !hasLeft) servers.push(id);
-    else if (type === "hyphae" && present.has(id)) clients.push(id);
+    if (type === "hyphae" || hasLeft) servers.delete(id);
+    else servers.add(id);
+    if (type === "hyphae" && present.has(id)) clients.push(id);
   }
-  for (const { id, node, state, since } of members) {
-    if (listed.has(id) || node?.type === "hyphae" || peers.hasLeft?.(id)) continue;
-    if (state !== "left" || wallTime - since < expectedBackMs) servers.push(id);
+  for (const id of servers) {
+    if (peers.link(id) !== undefined) continue;
+    if (peers.hasLeft?.(id) || delivery.hasDeparted?.(id)) servers.delete(id);
   }
-  return { servers, clients };
+  return { servers: [...servers], clients };
 }
