@@ -146,8 +146,8 @@ export interface Messenger {
    * failure.
    *
    * A `guaranteed` broadcast is also stored for the full nodes and workers that are away but have
-   * not left. It waits at most 5 minutes for a client node. A node whose share of the outbox is full
-   * is listed as failed, unless `wait` is true.
+   * not left. It is dropped for a client node that has had no link for 5 minutes. A node whose share
+   * of the outbox is full is listed as failed, unless `wait` is true.
    */
   broadcast(
     name: string,
