@@ -41,11 +41,17 @@ export function history({ sim }: Life): Workload {
     if (copy.has(key)) copy.get(key).listing = "refused";
   };
   let batches = 0;
+  /** A key's retries back off for minutes, so a run of bad luck would outlast the wait for health. */
+  const failuresInRow = new Map<string, number>();
   const consume = async (changes, context) => {
     await sleep(50);
     batches++;
+    const { key } = changes.at(-1) ?? {};
+    const failures = failuresInRow.get(key) ?? 0;
+    const fails = failures < 2 && (batches % 7 === 0 || batches % 3 === 0);
+    failuresInRow.set(key, fails ? failures + 1 : 0);
+    if (!fails) return apply(changes, context);
     if (batches % 7 === 0) return refuseLast(changes, context);
-    if (batches % 3 !== 0) return apply(changes, context);
     apply(changes.slice(0, changes.length / 2), context);
     throw new Error("the consumer has lost its database");
   };
