@@ -18,6 +18,13 @@ export interface DeliveryWithDepartures extends Delivery {
  * the verdict `busy`, this says that other names may have room.
  */
 export class NameFullError extends MycnetError {
+  readonly #brand = true;
+
+  /** Unlike `instanceof`, this is safe for whatever a handler throws, such as a revoked proxy. */
+  static is(error: unknown): error is NameFullError {
+    return typeof error === "object" && error !== null && #brand in error;
+  }
+
   constructor() {
     super("overloaded", "too many messages of this name are in their handlers");
   }

@@ -292,7 +292,7 @@ export class DeadLetters {
         : "no handler is registered for the message";
       return { id, ok: false, error };
     } catch (error) {
-      const hasRun = letter.from !== undefined && !(error instanceof NameFullError);
+      const hasRun = letter.from !== undefined && !NameFullError.is(error);
       if (hasRun) this.#failedAgain(letter, error, !isOutage(error));
       return { id, ok: false, error: textOf(error) };
     }
@@ -360,7 +360,7 @@ export class DeadLetters {
         else tries = 0;
       } catch (error) {
         if (signal.aborted) return;
-        if (error instanceof NameFullError) {
+        if (NameFullError.is(error)) {
           await this.#awaitRoom(queue);
           continue;
         }

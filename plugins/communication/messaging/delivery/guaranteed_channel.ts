@@ -370,7 +370,7 @@ export class GuaranteedChannel {
     if (this.#attempt !== attempt) return;
     this.#attempt = undefined;
     if (error === undefined || attempt.noted) this.#done(attempt);
-    else if (error instanceof NameFullError) this.#putOff(waiting, attempt, error);
+    else if (NameFullError.is(error)) this.#putOff(waiting, attempt, error);
     else {
       this.#setup.counters.failures++;
       waiting.hasFailed = true;
@@ -421,7 +421,7 @@ export class GuaranteedChannel {
       error: why === "unhandled" ? "no handler is registered for the message" : why,
       attempts: this.#failures,
     });
-    if (isStored && why instanceof NameFullError) dead.retryWhenRoom(sender, type, fields.route);
+    if (isStored && NameFullError.is(why)) dead.retryWhenRoom(sender, type, fields.route);
     if (dead.isFull(sender, type, fields.route)) this.#notify("full", this.#handled);
     return isStored;
   }
@@ -537,7 +537,7 @@ export class GuaranteedChannel {
 
 /** True if the message's name has no handler, or none with room for it. */
 function lacksHandler(why: unknown): boolean {
-  return why === "unhandled" || why instanceof NameFullError;
+  return why === "unhandled" || NameFullError.is(why);
 }
 
 function costOf(body: Uint8Array): number {
