@@ -179,7 +179,8 @@ export class NodeMessenger implements Messenger, Disposable {
       const isFull = link?.full &&
         !(options.priority === "critical" && options.wait === false && link.takesCritical);
       if (level === "best-effort" && (link === undefined || isFull)) {
-        return this.#sendLater(node, resolved, copyOf(bytes), options);
+        const isRefused = isFull && options.wait === false;
+        return this.#sendLater(node, resolved, isRefused ? bytes : copyOf(bytes), options);
       }
       if (level !== "best-effort") return this.#deliver(node, level, resolved, bytes, options);
       this.#post(link!, resolved, bytes, options);
