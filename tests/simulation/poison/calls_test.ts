@@ -199,7 +199,6 @@ const serviceCalls: Record<string, [most: number, call: (node: Node) => Promise<
   ],
   "an idempotent call": [3, (node) => node.client(images).again(undefined, persistent)],
   "a hedged call": [4, (node) => node.client(images).again(undefined, { ...persistent, hedge: 1 })],
-  "a nested call": [4, (node) => node.client(images).nested(undefined, persistent)],
 };
 for (const [name, [most, call]] of Object.entries(serviceCalls)) {
   for (const servers of sampled([1, 8])) {
@@ -213,3 +212,30 @@ for (const [name, [most, call]] of Object.entries(serviceCalls)) {
     });
   }
 }
+
+// A handler that is lost with its own inner call counts its losses apart from that call's. With
+// several such servers the two limits multiply, so this bound holds for one only.
+scenario("a nested call kills its only server at most 4 times", once, async (sim) => {
+  const cluster = await new Supervised(sim, { hosts: ["s"] }).start(serveImages);
+  const error = await failureOf(
+    (await cluster.caller("x")).client(images).nested(undefined, persistent),
+  );
+  await sim.run(30_000);
+  assert.ok(cluster.crashes.length <= 4, `${cluster.crashes}`);
+  assert.equal(error.mayHaveRun, true);
+});
+
+scenario("a forwarded call kills at most 3 of 7 servers", once, async (sim) => {
+  const hosts = Array.from({ length: 8 }, (_, at) => `s${at}`);
+  const cluster = await new Supervised(sim, { hosts }).start((program) => {
+    const { node } = program;
+    if (node.id !== "s0") return serveImages(program);
+    node.serve(front, { forward: () => node.client(images).again(undefined, persistent) });
+  });
+  const error = await failureOf(
+    (await cluster.caller("x")).client(front).forward(undefined, persistent),
+  );
+  await sim.run(30_000);
+  assert.ok(cluster.crashes.length <= 3, `${cluster.crashes}`);
+  assert.equal(error.mayHaveRun, true);
+});
