@@ -143,7 +143,13 @@ scenario(
         name,
         simulatedNode({
           node: { type: name === seed ? "sclerotia" : "rhizomorph" },
-          plugins: { static: { seeds: [`${seed}:7000`] }, peers: { idleTimeout: "30s" }, swim },
+          plugins: {
+            static: { seeds: [`${seed}:7000`] },
+            peers: { idleTimeout: "30s" },
+            // Each round picks a link at random, so an idle timeout must span many rounds.
+            latent: { interval: "3s" },
+            swim,
+          },
         }),
       );
     const group = async (prefix: string, size: number, swim: false | object) => {
