@@ -247,7 +247,7 @@ scenario(
       await added.stop();
       await sim.run(500);
       const { voters, learners } = await sim.nodes[0].value.get(coordination).status();
-      assert.deepEqual([voters, learners], [["a", "b", "c"], []], `after ${delayMs} ms`);
+      assert.deepEqual([voters.toSorted(), learners], [["a", "b", "c"], []], `after ${delayMs} ms`);
     }
   },
 );

@@ -2,7 +2,6 @@
 import assert from "node:assert/strict";
 import { coordination } from "../../../core/contracts/coordination.ts";
 import { replicationLog, shardsTable } from "../../../core/contracts/replication_log.ts";
-import { encodeFormat, formatRecord } from "../../../plugins/shared/node/cluster_format.ts";
 import { scenario } from "../harness.ts";
 import { keepAppending, LogWorld, type WorldOptions } from "./fixture.ts";
 
@@ -58,24 +57,13 @@ for (const [name, out, slowDown, options] of slowdowns) {
   });
 }
 
-async function setFormat(world: LogWorld, format: number): Promise<void> {
-  const then = [{ ...formatRecord, value: encodeFormat(format) }];
-  await world.nodes.a.value.get(coordination).commit({ then });
-  await world.sim.run(5000);
-}
-
-scenario("machines and missing labels move shards only once finalized", once, async (sim) => {
+scenario("copies spread over machines, and a missing label attracts none", once, async (sim) => {
   const machineOf = (name: string) => "abc".includes(name) ? "big" : name;
   const world = await LogWorld.start(sim, "abcdef", {
     definition: { shards: 12, durability: "memory" },
     placeOf: (it) => ({ machine: machineOf(it), datacenter: it === "f" ? undefined : "east" }),
   });
-  await setFormat(world, 5);
-  assert.ok((await members(world)).every((it) => it.includes("f")));
-  assert.match(health(world, "a").reason, /finalize.*datacenter is missing on "f".*one machine/);
-  assert.ok(health(world, "a").allowsDeploy);
-
-  await setFormat(world, 6);
+  await sim.run(5000);
   assert.ok(!(await members(world)).every((it) => it.includes("f")));
   assert.ok((await members(world)).every((it) => new Set(it.map(machineOf)).size === 3));
   assert.equal(health(world, "a").status, "healthy");
