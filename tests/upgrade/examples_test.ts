@@ -12,6 +12,7 @@ import {
 import { compileMs } from "../harness/wait.ts";
 import {
   hasIndexes,
+  hasTables,
   hasWork,
   objectIdOf,
   previousRelease,
@@ -68,6 +69,15 @@ async function unpackProject(release: Release): Promise<TempFolder> {
   }
   const config = { imports, permissions, unstable, lock: false };
   await Deno.writeTextFile(`${folder.path}/deno.json`, JSON.stringify(config));
+  // This helper runs the command line from the root of its repository.
+  const keys = `${folder.path}/examples/temporary_keys.ts`;
+  if (hasTables(release)) {
+    const source = await Deno.readTextFile(keys);
+    await Deno.writeTextFile(
+      keys,
+      source.replace("${import.meta.dirname}/../mod.ts", `${rootPath}mod.ts`),
+    );
+  }
   return folder;
 }
 
@@ -80,7 +90,7 @@ function prints(...lines: string[]): Scenario {
 const passes: Scenario = async (project, path) => {
   const [verb, ...args] = project.commands(path)[0];
   const output = await project.run([verb, "--no-check", ...args]);
-  assert.match(output.join("\n"), /ok \| [1-9]\d* passed \| 0 failed/);
+  assert.match(output.join("\n"), /ok \| [1-9]\d* passed (\(\d+ steps\) )?\| 0 failed/);
 };
 
 const twoNodes: Scenario = async (project, path) => {
