@@ -388,7 +388,7 @@ export class SendChannel<T> {
   redelivered = false;
   /** True when the receiver must be told {@linkcode SendChannel.base} before the next message. */
   announceDue = true;
-  /** True when the receiver should get a probe. Whoever sends the probe resets this. */
+  /** True when the receiver should get a probe. The caller that sends it resets this. */
   probeDue = false;
   /** The total number of retransmissions. */
   retransmitted = 0;

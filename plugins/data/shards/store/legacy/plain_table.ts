@@ -102,7 +102,9 @@ export class PlainTable {
     const [page] = this.#sql.all(sql.page, after, pageRows);
     if (page.keys !== page.summed) throw this.#sql.damaged("a row or its checksum is missing");
     if (page.keys === null) return;
-    const [lengths, dues, sums] = [page.lengths, page.dues, page.sums].map(numbersOf);
+    const lengths = numbersOf(page.lengths);
+    const dues = numbersOf(page.dues);
+    const sums = numbersOf(page.sums);
     const inline = page.inline as Uint8Array ?? new Uint8Array();
     const seals = `${page.sealed}`;
     let start = 0;
