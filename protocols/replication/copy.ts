@@ -131,7 +131,7 @@ export class ShardCopy {
   /** Handles an append. If it is not rejected, {@linkcode takeAck} has the reply. */
   handleAppend(append: ShardAppend): ShardReject | undefined {
     const { previous, epochs, entries } = append;
-    if (append.epoch < this.#epoch) return this.reject(append.round, previous);
+    if (append.epoch < this.#epoch) return this.rejectOldEpoch(previous);
     this.promise(append.epoch);
     const follows = previous <= this.#commit || this.log.epochAt(previous) === append.previousEpoch;
     if (this.#id === 0 || append.lineage !== this.#lineage || !follows || this.#isAhead(append)) {
@@ -158,6 +158,14 @@ export class ShardCopy {
   /** True if this copy has accepted an append of an epoch, and knows no later one. */
   follows(epoch: number): boolean {
     return epoch === this.#epoch && this.#round > 0;
+  }
+
+  /**
+   * Returns the refusal of a message from an earlier epoch. It has no round: its sender may lead the
+   * present epoch too, and must not take it for the answer to one of that epoch's rounds.
+   */
+  rejectOldEpoch(previous = 0): ShardReject {
+    return this.reject(0, previous);
   }
 
   /** Returns a refusal that describes this copy. */

@@ -54,7 +54,7 @@ export interface ShardReject {
   readonly epoch: number;
   /** The copy's id; 0 if the node has no copy. */
   readonly copy: number;
-  /** The round of the refused append. */
+  /** The round of the refused append; 0 if that was of an earlier epoch. */
   readonly round: number;
   /** The history that the copy belongs to. */
   readonly lineage: number;

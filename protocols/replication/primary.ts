@@ -319,7 +319,7 @@ export class ShardLeader {
     if (reject.epoch > this.epoch) return "deposed";
     const it = this.#followers.get(node);
     if (it === undefined || reject.epoch < this.epoch || it.needsSnapshot) return;
-    if (reject.round < it.validRound) return;
+    if (reject.round < it.validRound || this.#refusesEarlierEpoch(it, reject)) return;
     const { log, lineage } = this.#copy;
     it.reset(reject.copy);
     if (reject.copy === 0 || reject.lineage !== lineage) it.needsSnapshot = true;
@@ -392,6 +392,18 @@ export class ShardLeader {
     }
     this.#copy.commitTo(matched);
     this.#confirmed = Math.max(this.#confirmed, round);
+  }
+
+  /**
+   * Release 7 refuses a late append of an earlier epoch with that append's round, so it can seem to
+   * have committed entries that this copy lacks. A copy whose log matches this one has none.
+   */
+  #refusesEarlierEpoch(it: Follower, reject: ShardReject): boolean {
+    const { log, lineage } = this.#copy;
+    if (reject.copy === 0 || reject.lineage !== lineage) return false;
+    if (reject.previous > reject.commit) return false;
+    const hasAcknowledged = it.copy === reject.copy && it.matched >= this.start;
+    return hasAcknowledged || log.epochAt(reject.last) === reject.lastEpoch;
   }
 
   get #mayCommit(): boolean {

@@ -86,7 +86,7 @@ export function answerConfirmation(
   question: ShardConfirmation,
 ): ShardMessage | undefined {
   const { copy, record } = shard;
-  if (question.epoch < copy.epoch) return copy.reject(question.round, 0);
+  if (question.epoch < copy.epoch) return copy.rejectOldEpoch();
   if (question.copy !== copy.id || !copy.follows(question.epoch)) return undefined;
   // Otherwise a primary that has missed its replacement could keep its successor waiting for ever.
   const isReplaced = record !== undefined && record.epoch > question.epoch;

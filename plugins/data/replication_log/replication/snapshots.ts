@@ -123,7 +123,9 @@ export class Snapshots {
   /** Handles a step of a transfer to this node. */
   async handleSnapshot(shard: Shard, node: string, message: ShardSnapshot): Promise<void> {
     const { copy, step, chunk } = message;
-    if (message.epoch < shard.copy.epoch) return this.#owner.send(node, shard.copy.reject(0, 0));
+    if (message.epoch < shard.copy.epoch) {
+      return this.#owner.send(node, shard.copy.rejectOldEpoch());
+    }
     const isFirst = step === 0 || step === emptyStep;
     const isLast = step > 0 && chunk.length === 0;
     if (isFirst && message.replaces === shard.copy.id) this.#incoming.set(shard, { copy, step });
