@@ -45,6 +45,8 @@ export class AddressBook {
   readonly #hintedAddresses = new Map<string, number>();
   readonly #answers = new Map<string, string>();
   readonly #answeredById = new Map<string, Set<string>>();
+  /** The hints whose node has not answered a dial. */
+  readonly #unanswered = new WeakSet<BookEntry>();
 
   /**
    * @param maxHints The limit per source, read at each use. The total for all sources is twice
@@ -115,6 +117,16 @@ export class AddressBook {
     if (this.#answers.size > maxAnswers) this.#forgetAnswer(this.#answers.keys().next().value!);
   }
 
+  /** Records that a node has not answered at any address. */
+  unanswered(id: string): void {
+    for (const hint of this.#hintsById.get(id) ?? []) this.#unanswered.add(hint);
+  }
+
+  /** True for a node that is dialled only on demand, if no such dial has failed. */
+  isUntried(id: string): boolean {
+    return this.#hintsById.get(id)?.every((it) => !it.keep && !this.#unanswered.has(it)) ?? false;
+  }
+
   /** Returns the id of the node that last answered at an address. */
   idAt(address: string): string | undefined {
     return this.#answers.get(address);
@@ -130,10 +142,10 @@ export class AddressBook {
     return undefined;
   }
 
-  /** Returns the description of a node from the first hint that has one. */
+  /** Returns what the hints say about a node. For each field, the latest hint counts. */
   aboutOf(id: string): PeerHint["about"] {
-    for (const { about } of this.#hintsById.get(id) ?? []) if (about !== undefined) return about;
-    return undefined;
+    const hints = this.#hintsById.get(id) ?? [];
+    return Object.assign({}, ...hints.map((it) => it.about));
   }
 
   /** True when some hint names this id, or an address at which it answered. */

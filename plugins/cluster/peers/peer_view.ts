@@ -99,6 +99,9 @@ export class PeerView {
   #unseen(id: string): PeerInfo {
     const { self: { cluster } } = this.#setup;
     const addresses = this.#book.addressesOf(id, []);
-    return unseenPeer(id, cluster, addresses, this.#book.aboutOf(id), this.#stateOf(id));
+    const state = this.#stateOf(id);
+    const info = unseenPeer(id, cluster, addresses, this.#book.aboutOf(id), state);
+    // Without gossip, nothing speaks against a node that this one has had no reason to dial.
+    return state === undefined && this.#book.isUntried(id) ? { ...info, health: "healthy" } : info;
   }
 }

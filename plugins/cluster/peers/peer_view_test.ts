@@ -12,7 +12,7 @@ function stateOfDeadNode(removalsInCertificate: number | undefined) {
     lastNames: [() => removalsInCertificate === undefined ? undefined : name],
   };
   const table = { get: () => undefined };
-  const book = { hinted: () => true, addressesOf: () => [], aboutOf: () => undefined };
+  const book = { hinted: () => true, addressesOf: () => [], aboutOf: () => ({}) };
   const view = new PeerView(setup as never, table as never, book as never, {} as never);
   return view.get("c")?.state;
 }

@@ -236,7 +236,10 @@ export class NodePeers implements RelayedPeers, AsyncDisposable {
       dialler: this.#dialler,
       waiting: this.#waiting,
       addresses: (id) => this.#addresses(id),
-      unanswered: (id) => setup.doubt?.(id),
+      unanswered: (id) => {
+        this.#book.unanswered(id);
+        setup.doubt?.(id);
+      },
       signal,
     });
     this.#pool = new LinkPool({

@@ -768,7 +768,7 @@ export class ServiceNode implements Services, AsyncDisposable {
   }
 
   /** Adds a record's addresses as a hint. The handshake still verifies the node that answers. */
-  #hint({ node, addresses }: ServiceRecord, gone: boolean): void {
+  #hint({ node, type, addresses }: ServiceRecord, gone: boolean): void {
     const known = this.#hints.get(node);
     const wanted = gone ? "" : addresses.join(" ");
     if ((known?.addresses ?? "") === wanted) return;
@@ -777,7 +777,8 @@ export class ServiceNode implements Services, AsyncDisposable {
     if (wanted === "") return;
     const { host, peers } = this.#deps;
     try {
-      const hint = peers.learn({ id: node, addresses, source: "directory", keep: false });
+      const about = type === undefined ? {} : { type };
+      const hint = peers.learn({ id: node, addresses, about, source: "directory", keep: false });
       this.#hints.set(node, { addresses: wanted, hint });
     } catch (error) {
       // The address book is full. The node's services are still known.

@@ -108,11 +108,10 @@ export class MemberView implements Disposable {
   /** Handles an event of gossip. */
   gossipChanged(type: MemberEvent["type"], member: LayerMember): void {
     const { name } = member;
+    const wasSuspected = this.witnesses.isAsked(name);
     this.witnesses.gossipChanged(name);
     if (this.#isDialOut) return;
-    if (type === "failed" && this.witnesses.best(name)?.state === "alive") {
-      this.#takeOver({ ...member, state: "suspect" });
-    }
+    if (type === "failed") this.#doubtFailure(member, wasSuspected);
     if (this.#linked.has(name)) this.#refresh(name);
     else this.#deps.changed(type, member);
   }
@@ -138,6 +137,21 @@ export class MemberView implements Disposable {
     return this.#isDialOut && id !== this.#deps.self ? undefined : this.#deps.layer().member(id);
   }
 
+  /**
+   * Keeps a member as a suspect if a link may yet show that it is alive. A verdict from across a cut
+   * between two other sites can arrive without a suspicion before it.
+   */
+  #doubtFailure(member: LayerMember, wasSuspected: boolean): void {
+    const { name } = member;
+    if (this.#linked.has(name)) return;
+    const suspect: LayerMember = { ...member, state: "suspect" };
+    if (this.witnesses.best(name)?.state === "alive") this.#takeOver(suspect);
+    else if (this.witnesses.awaitsAnswer(name)) {
+      this.#takeOver(suspect);
+      if (!wasSuspected) this.#deps.changed("suspected", suspect);
+    }
+  }
+
   #takeOver(member: LayerMember): void {
     const linked: LinkedMember = { ...member, dialsOut: false, dueMs: Infinity };
     const { state } = member;
@@ -150,6 +164,8 @@ export class MemberView implements Disposable {
     const linked = this.#linked.get(id);
     if (linked === undefined && report?.state !== "alive") return;
     const gossiped = this.#gossiped(id);
+    const isUndecided = gossiped?.state === "dead" && report?.state !== "alive";
+    if (isUndecided && this.witnesses.awaitsAnswer(id)) return;
     if (gossiped !== undefined && prevails(gossiped, report, linked)) {
       if (linked === undefined) return;
       this.#linked.delete(id);

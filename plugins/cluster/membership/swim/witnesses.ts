@@ -2,20 +2,23 @@
  * Collects what links show about members, first-hand and from directly linked nodes.
  *
  * This node is a witness for a peer that says that it can only dial out, and for one whose link
- * answers although gossip has given it up. It reports both kinds to its peers. A dial-out peer hears
- * no gossip, so it also gets a report about every member of the gossip.
+ * answers although gossip has given it up or keeps doubting it. It reports both kinds to its peers. A
+ * dial-out peer hears no gossip, so it also gets a report about every member of the gossip.
  */
 import { messageTypes } from "@mycnet/protocols/frame";
 import { z } from "zod";
 import { type Host, LazyTimer, peerDown, type Peers, peerUp } from "../../../../core/mod.ts";
 import { LinkReports } from "../../../shared/network/link_reports.ts";
 import type { PingedLink } from "../../../shared/network/pinged_link.ts";
+import { FalseSuspicions } from "./false_suspicions.ts";
 import type { Layer, LayerMember } from "./layer.ts";
 import type { NonGossipers } from "./non_gossipers.ts";
 import { generationOf, maxMetaBytes } from "./tags.ts";
 
 /** How long a link has to answer, and a node that has returned has to rejoin the gossip, in ms. */
 const answerMs = 2000;
+/** How long gossip's verdict waits for a link's answer, in ms. It is the timeout of one ping. */
+const graceMs = 500;
 
 const reportSchema = z.object({
   address: z.string().max(64).regex(/^(\[[0-9a-f:.]+\]|[\d.]+):\d{1,5}$/i),
@@ -54,6 +57,7 @@ export class Witnesses implements Disposable {
   readonly #own = new Map<string, MemberReport>();
   /** For linked members that gossip doubts: the time after which bytes count as an answer. */
   readonly #askedAtMs = new Map<string, number>();
+  readonly #falseSuspicions = new FalseSuspicions();
   readonly #owned = new DisposableStack();
   readonly #timer: LazyTimer;
 
@@ -94,10 +98,21 @@ export class Witnesses implements Disposable {
     return best;
   }
 
+  /** True if gossip doubts a member to which this node has a link. */
+  isAsked(id: string): boolean {
+    return this.#askedAtMs.has(id);
+  }
+
+  /** True while the link to a doubted member still has time to answer. */
+  awaitsAnswer(id: string): boolean {
+    return this.#deps.host.now() < (this.#askedAtMs.get(id) ?? -Infinity) + graceMs;
+  }
+
   /** Handles a change of a member in gossip. It does not call `changed`. */
   gossipChanged(id: string): void {
     if (this.dialOutPeers.size > 0 || this.#deps.isDialOut()) this.reports.update(id);
     if (id === this.#deps.self) return;
+    this.#countIfRefuted(id);
     this.#askIfDoubted(id);
     this.#observe(id);
   }
@@ -108,8 +123,9 @@ export class Witnesses implements Disposable {
     if (own !== undefined) this.#setOwn(id, { ...own, state: "left" });
   }
 
+  /** Withdraws this node's report, unless it vouches for the member in advance. */
   forget(id: string): void {
-    this.#setOwn(id, undefined);
+    this.#setOwn(id, this.#vouching(id));
   }
 
   [Symbol.dispose](): void {
@@ -134,14 +150,36 @@ export class Witnesses implements Disposable {
     this.#askedAtMs.getOrInsert(id, host.now());
     link.wake?.();
     if (!isLive(member)) this.#timer.by(host.now() + answerMs);
+    const isDecisive = member.state === "dead" || this.#falseSuspicions.isFrequent(id);
+    if (isDecisive && this.awaitsAnswer(id)) this.#timer.by(this.#askedAtMs.get(id)! + graceMs);
+  }
+
+  /** Counts a doubt that gossip has dropped, if the member's link has answered meanwhile. */
+  #countIfRefuted(id: string): void {
+    const { host, layer } = this.#deps;
+    if (!this.#hasAnswered(id) || layer().stateOf(id) !== "alive") return;
+    this.#falseSuspicions.add(id, host.now());
+    this.#timer.by(this.#falseSuspicions.nextMs);
+  }
+
+  #hasAnswered(id: string): boolean {
+    const askedAtMs = this.#askedAtMs.get(id);
+    if (askedAtMs === undefined) return false;
+    const link: PingedLink | undefined = this.#deps.peers.link(id);
+    return (link?.heardAtMs ?? -Infinity) > askedAtMs;
   }
 
   #checkAnswers(): void {
     for (const [id, askedAtMs] of this.#askedAtMs) {
-      const dueMs = askedAtMs + answerMs;
-      if (dueMs > this.#deps.host.now()) this.#timer.by(dueMs);
-      else this.review(id);
+      const waitsMs = this.awaitsAnswer(id) ? graceMs : answerMs;
+      if (askedAtMs + waitsMs > this.#deps.host.now()) this.#timer.by(askedAtMs + waitsMs);
+      if (!this.awaitsAnswer(id)) this.review(id);
     }
+    for (const id of this.#falseSuspicions.expire(this.#deps.host.now())) {
+      if (this.#deps.layer().stateOf(id) === "alive") this.forget(id);
+      this.review(id);
+    }
+    this.#timer.by(this.#falseSuspicions.nextMs);
   }
 
   /** Updates this node's own report about a member. */
@@ -153,19 +191,34 @@ export class Witnesses implements Disposable {
       else this.dialOutPeers.delete(id);
       this.reports.repeatTo(id);
     }
-    this.#setOwn(id, dialsOut ? said : this.#answering(id) ?? this.#lost(id));
+    this.#setOwn(id, dialsOut ? said : this.#answering(id) ?? this.#vouching(id) ?? this.#lost(id));
   }
 
   /** Returns a report for a member that gossip has given up, if its link has answered. */
   #answering(id: string): MemberReport | undefined {
-    const askedAtMs = this.#askedAtMs.get(id);
-    if (askedAtMs === undefined) return undefined;
-    const link: PingedLink | undefined = this.#deps.peers.link(id);
+    const member = this.#hasAnswered(id) ? this.#deps.layer().member(id) : undefined;
+    return member === undefined || isLive(member) ? undefined : this.#aliveReport(member);
+  }
+
+  /** Returns a report for a member that gossip keeps doubting, until its link fails to answer. */
+  #vouching(id: string): MemberReport | undefined {
+    if (!this.#falseSuspicions.isFrequent(id)) return undefined;
     const member = this.#deps.layer().member(id);
-    if (link === undefined || member === undefined || isLive(member)) return undefined;
-    if ((link.heardAtMs ?? -Infinity) <= askedAtMs) return undefined;
+    if (member === undefined || member.state === "left") return undefined;
+    const isSilent = this.isAsked(id) && !this.#hasAnswered(id) && !this.awaitsAnswer(id);
+    return isSilent ? undefined : this.#aliveReport(member);
+  }
+
+  /** Returns undefined without a link. */
+  #aliveReport(member: LayerMember): MemberReport | undefined {
+    const id = member.name;
+    const link = this.#deps.peers.link(id);
+    if (link === undefined) return undefined;
     const tags = { ...member.tags, gen: link.peer.generation.toString(36) };
-    const report: MemberReport = { ...reportOf(member), tags, state: "alive" };
+    // Each refutation raises the incarnation, which is not worth a new report to every peer.
+    const own = this.#own.get(id);
+    const { incarnation } = own?.state === "alive" ? own : member;
+    const report: MemberReport = { ...reportOf(member), tags, incarnation, state: "alive" };
     return this.#deps.nonGossipers.has(id) ? { ...report, isGossipOff: true } : report;
   }
 
