@@ -299,17 +299,13 @@ Deno.test("notices survive the wire, and sixty of them fit into 1 KiB", () => {
   }));
 });
 
-Deno.test("what is no payload is refused, what later versions say is passed over, nothing throws", () => {
+Deno.test("what is no payload is refused, and nothing throws", () => {
   assert.equal(decodeNotices(new Uint8Array(0)), undefined);
   assert.equal(decodeNotices(new Uint8Array(16)), undefined);
   assert.equal(decodeNotices(new Uint8Array(61 * 17)), undefined);
   const known = encodeNotices([
     { kind: "ack", space: "volatile", lane: "low", epoch: 1n, sequence: 2 },
   ]);
-  const later = new Uint8Array(34);
-  later[0] = 0xf0;
-  later.set(known, 17);
-  assert.deepEqual(decodeNotices(later), decodeNotices(known));
   const reserved = known.slice();
   reserved[0] |= 0x08;
   assert.equal(decodeNotices(reserved), undefined);

@@ -36,8 +36,11 @@ import type { Priority } from "../frame/prefix.ts";
 // - `final` (12) follows an `announce`: the lower sequence numbers are sent for the last time.
 // - `busy` (13): the receiver had no room at this message's last attempt, and skips it.
 // - `admitted` (14): this volatile message's fencing token is valid. It may follow the `ack`.
+// - `resend` (15): like `dropped`, because a stalled link may have held this message beyond its
+//   deadline. The sender repeats it at once, with the time that is really left.
 //
-// Unknown kinds are skipped, so that later versions can add more.
+// Release 7 skips the kinds from 6 on. All 16 are taken, so a further one needs the zero bit, and
+// may be sent only to a release that knows it.
 
 /** The type of a delivery notice. */
 export type NoticeKind =
@@ -55,7 +58,8 @@ export type NoticeKind =
   | "room"
   | "final"
   | "busy"
-  | "admitted";
+  | "admitted"
+  | "resend";
 
 /** The lifetime of sequence numbers: the sender's process (`volatile`) or its disk (`durable`). */
 export type SequenceSpace = "volatile" | "durable";
@@ -97,6 +101,7 @@ const kinds: readonly NoticeKind[] = [
   "final",
   "busy",
   "admitted",
+  "resend",
 ];
 const durableBit = 0x04;
 const reservedBit = 0x08;
@@ -125,7 +130,7 @@ export function encodeNotices(notices: readonly Notice[]): Uint8Array<ArrayBuffe
   return bytes;
 }
 
-/** Decodes notices, skipping unknown kinds. Returns undefined for a malformed payload. */
+/** Decodes notices. Returns undefined for a malformed payload. */
 export function decodeNotices(bytes: Uint8Array): Notice[] | undefined {
   const count = bytes.length / noticeBytes;
   if (!Number.isInteger(count) || count === 0 || count > maxNotices) return undefined;
@@ -135,10 +140,8 @@ export function decodeNotices(bytes: Uint8Array): Notice[] | undefined {
     const head = bytes[at];
     const sequence = Number(view.getBigUint64(at + 9));
     if ((head & reservedBit) !== 0 || !Number.isSafeInteger(sequence)) return undefined;
-    const kind = kinds[head >> 4];
-    if (kind === undefined) continue;
     notices.push({
-      kind,
+      kind: kinds[head >> 4],
       space: (head & durableBit) === 0 ? "volatile" : "durable",
       lane: lanes[head & 3],
       epoch: view.getBigUint64(at + 1),
@@ -386,6 +389,8 @@ export class SendChannel<T> {
   sequence = 0;
   /** Whether that message had been sent before. */
   redelivered = false;
+  /** Whether the receiver may have that message already. */
+  mayBeDuplicate = false;
   /** True when the receiver must be told {@linkcode SendChannel.base} before the next message. */
   announceDue = true;
   /** True when the receiver should get a probe. The caller that sends it resets this. */
@@ -537,6 +542,7 @@ export class SendChannel<T> {
     this.#attempts[at]++;
     this.sequence = cursor;
     this.redelivered = !fresh;
+    this.mayBeDuplicate = this.#attempts[at] > 1;
     return this.#items[at];
   }
 
@@ -631,6 +637,16 @@ export class SendChannel<T> {
     if (earlier !== undefined) return;
     this.#probes = 0;
     this.#arm(nowMs);
+  }
+
+  /**
+   * Handles the receiver's request for the messages from `first` on, which it has discarded unread.
+   * They are due at once, and the discarded transmissions do not count as attempts.
+   */
+  handleResend(first: number): void {
+    if (first < this.#base || first >= this.#cursor) return;
+    for (let at = first; at < this.#cursor; at++) this.#attempts[at & this.#items.length - 1]--;
+    this.#rewind(first);
   }
 
   /** Returns the unacknowledged message with this sequence number. */

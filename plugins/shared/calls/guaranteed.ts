@@ -7,8 +7,10 @@ export interface BroadcastOptions extends SendOptions {
   readonly broadcastTo?: "client";
 }
 
-/** A delivery plugin that may remember across restarts which nodes have left. */
-export interface DeliveryWithDepartures extends Delivery {
+/** A delivery plugin that may remember across restarts which nodes exist, and which have left. */
+export interface DeliveryWithRecords extends Delivery {
+  /** Records these full nodes and workers, and returns all that are recorded. */
+  rememberServers?(nodes: Iterable<string>): Iterable<string>;
   /** True if this node saw the other one leave for good, and has not seen it return. */
   hasDeparted?(node: string): boolean;
 }

@@ -127,3 +127,34 @@ for (const absence of ["the sender restarts", "two hours pass"]) {
     },
   );
 }
+
+scenario(
+  "a guaranteed broadcast waits for a worker that only the sender's disk remembers",
+  { ...once, maxVirtualMs: 4 * 3_600_000 },
+  async (sim) => {
+    const withoutGossip = { static: plugins.static, delivery: { maxAge: "90m" } };
+    const a = await sim.node("a", simulatedNode({ plugins: withoutGossip }));
+    const start = simulatedNode({ plugins: withoutGossip, node: { type: "rhizomorph" } });
+    let runs = 0;
+    const worker = await sim.node("worker", async (...args: Parameters<typeof start>) => {
+      const node = await start(...args);
+      node.handle("custom.revoke", () => void runs++);
+      return node;
+    });
+    await sim.node("lost", start);
+    await sim.until(() => a.value.get(peers).links().length === 2);
+    await broadcast(a.value);
+    await sim.until(() => runs === 1);
+    await sim.stop("worker");
+    await sim.stop("lost");
+    await sim.run(70 * 60_000);
+    await sim.stop("a");
+    await a.start();
+    assert.deepEqual(await broadcast(a.value), { sent: 2, failed: [] });
+    await worker.start();
+    await sim.until(() => runs === 2);
+
+    await sim.run(85 * 60_000);
+    assert.deepEqual(await broadcast(a.value), { sent: 1, failed: [] });
+  },
+);

@@ -1,29 +1,49 @@
-// Messages with a ttl on idle links, in the simulator.
+// Messages with a ttl on idle and stalled links, in the simulator.
 import assert from "node:assert/strict";
 import { simulate, simulatedNode, type Simulation } from "../../../simulation.ts";
 
-/** Starts two nodes with a link. Node "b" records the first byte of each message. */
-async function pair(sim: Simulation) {
-  const plugins = { static: { seeds: ["a:7000"] }, delivery: { retries: 0 } };
+/** Starts two linked nodes. "b" records the first byte of each message. */
+async function pair(sim: Simulation, retries: number) {
+  const plugins = { static: { seeds: ["a:7000"] }, delivery: { retries } };
   const { value: a } = await sim.node("a", simulatedNode({ plugins }));
   const { value: b } = await sim.node("b", simulatedNode({ plugins }));
   const handled: number[] = [];
-  b.handle("custom.note", (body) => void handled.push(body[0]));
+  const repeats: number[] = [];
+  b.handle("custom.note", (body, { redelivered }) => {
+    handled.push(body[0]);
+    if (redelivered) repeats.push(body[0]);
+  });
   await sim.run(3000);
-  return { a, handled };
+  return { a, handled, repeats };
 }
 
 for (const reliability of ["high", "guaranteed"] as const) {
-  Deno.test(`a ${reliability} message with a ttl crosses an idle link at its first attempt`, async () => {
+  Deno.test(`a ${reliability} message with a ttl crosses an idle link without using up an attempt`, async () => {
     await simulate({ seed: 1, runs: 1 }, async (sim) => {
-      const { a, handled } = await pair(sim);
+      const { a, handled, repeats } = await pair(sim, 0);
       for (let count = 0; count < 8; count++) {
         await sim.run(11_000 + 4000 * count);
         await a.send("b", "custom.note", Uint8Array.of(count), { reliability, ttl: "200ms" });
       }
       await sim.run(1000);
       assert.deepEqual(handled, [0, 1, 2, 3, 4, 5, 6, 7]);
-      assert.equal(a.metrics().communication.messages_retransmitted, 0);
+      assert.deepEqual(repeats, []);
+    });
+  });
+
+  Deno.test(`a ${reliability} message does not run after a stalled link has held it`, async () => {
+    await simulate({ seed: 1, runs: 1 }, async (sim) => {
+      const { a, handled } = await pair(sim, 3);
+      const send = (value: number, ttl?: string) =>
+        a.send("b", "custom.note", Uint8Array.of(value), { reliability, ttl }).catch(() => {});
+      await send(1);
+      sim.partition(["a"], ["b"]);
+      const sends = [send(2, "1s"), send(3, "30s"), send(4, "2s"), send(5)];
+      await sim.run(4000);
+      sim.heal();
+      await Promise.all(sends);
+      await sim.until(() => handled.includes(5));
+      assert.deepEqual(handled, [1, 3, 5]);
     });
   });
 }

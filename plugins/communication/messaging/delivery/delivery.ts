@@ -28,6 +28,7 @@ import {
   linkDown,
   linkUp,
   maxGuaranteedBytes,
+  type Member,
   memberEvent,
   type MessageVerdict,
   MycnetError,
@@ -47,7 +48,6 @@ import type { Suspects } from "../../../shared/calls/suspects.ts";
 import { markBroadcast, sweepMarks } from "./client_broadcasts.ts";
 import { Counters, type DeliveryConfig, fileName } from "./config.ts";
 import { DeadLetters } from "./dead_letters.ts";
-import { addDeparture, deleteDeparture, isDeparted } from "./departures.ts";
 import { IncomingMessages, laneIndex } from "./incoming_messages.ts";
 import { OutgoingPeer } from "./outgoing.ts";
 import {
@@ -56,6 +56,7 @@ import {
   type NewMessage,
   type OutgoingMessage,
 } from "./outgoing_channel.ts";
+import { ServerRecords } from "./server_records.ts";
 import { DeliveryStore } from "./store.ts";
 import { OutboxCapacity, UnknownNodeWaiters } from "./waiting.ts";
 
@@ -123,6 +124,7 @@ export class NodeDelivery implements Delivery, Disposable {
   /** Schedules the next attempt to open the database. */
   #reopen: Timer | undefined;
   #dead: DeadLetters | undefined;
+  #servers: ServerRecords | undefined;
   #expiry: Timer | undefined;
   readonly #countFailure = () => void this.#counters.failed++;
   readonly #clock: CachedClock;
@@ -152,13 +154,15 @@ export class NodeDelivery implements Delivery, Disposable {
     }));
     use.use(host.on(linkUp, ({ peer }) => {
       this.#outgoing.get(peer.id)?.linkUp();
-      if (peer.type !== "hyphae") this.#recordPresence(peer.id, "present");
+      if (peer.type !== "hyphae") this.#record((it) => it.addReturn(peer.id));
     }));
     use.use(host.on(memberEvent, ({ type, member }) => {
-      if (type === "left" && peers.hasLeft?.(member.id)) this.#recordPresence(member.id, "left");
+      if (type === "left" || type === "failed") this.#recordAbsence(member.id);
       if (type !== "joined" && type !== "recovered") return;
       this.#outgoing.get(member.id)?.peerRecovered();
-      this.#recordPresence(member.id, "present");
+      if (isServer(member) && member.id !== setup.self) {
+        this.#record((it) => it.addReturn(member.id));
+      }
     }));
     use.use(host.on(linkDown, ({ link }) => this.#linkDown(link)));
     if (databases.exists(fileName)) this.#openStore();
@@ -236,10 +240,18 @@ export class NodeDelivery implements Delivery, Disposable {
 
   /** True if this node saw the other one leave for good, and has not seen it return. */
   hasDeparted(node: string): boolean {
-    return this.#store !== undefined && isDeparted(this.#store, node);
+    return this.#store !== undefined && this.#servers!.hasLeft(node);
+  }
+
+  /** Records these full nodes and workers, and returns all that are recorded. */
+  rememberServers(nodes: Iterable<string>): Iterable<string> {
+    this.#openStore();
+    for (const node of nodes) this.#record((it) => it.addSighting(node));
+    return this.#servers?.seen ?? [];
   }
 
   drop(node: string): Promise<number> {
+    this.#record((it) => it.forget(node));
     const count = this.#outgoing.get(node)?.drop() ?? 0;
     const problem = this.#store?.problem;
     if (count > 0 || problem === undefined) return Promise.resolve(count);
@@ -513,10 +525,12 @@ export class NodeDelivery implements Delivery, Disposable {
       this.#store = store;
       this.#storeError = undefined;
       this.#dead = this.#deadLetters(store);
+      this.#servers = new ServerRecords(store);
       this.#expiry = host.every(expiryMs, () => {
         for (const peer of this.#outgoing.values()) peer.expire(this.#dead!);
         this.#dropClientBroadcasts(store);
         this.#dead!.expire();
+        this.#record((it) => it.expire(config.maxAge));
         this.#resumeNames();
         store.noteClock();
       });
@@ -596,15 +610,22 @@ export class NodeDelivery implements Delivery, Disposable {
     }
   }
 
-  #recordPresence(node: string, presence: "present" | "left"): void {
-    const store = presence === "left" ? this.#openStore() : this.#store;
-    if (store === undefined) return;
+  /** Records that a server has left for good, or else that it was a member until now. */
+  #recordAbsence(node: string): void {
+    if (this.#setup.peers.hasLeft?.(node)) {
+      this.#openStore();
+      this.#record((it) => it.addDeparture(node));
+    } else this.#record((it) => it.renewSighting(node));
+  }
+
+  /** Changes the records of servers, if the database is open. */
+  #record(change: (records: ServerRecords) => void): void {
+    if (this.#store === undefined) return;
     try {
-      if (presence === "left") addDeparture(store, node);
-      else deleteDeparture(store, node);
+      change(this.#servers!);
     } catch (error) {
-      const fields = { node, error: textOf(error) };
-      this.#setup.host.log.error("Failed to record whether a node has left", fields);
+      const fields = { error: textOf(error) };
+      this.#setup.host.log.error("Failed to record which nodes get guaranteed broadcasts", fields);
     }
   }
 
@@ -612,7 +633,7 @@ export class NodeDelivery implements Delivery, Disposable {
     this.#incoming.linkDown(link);
     this.#resumeNames();
     const { id, type } = link.peer;
-    if (type !== "hyphae" && this.#setup.peers.hasLeft?.(id)) this.#recordPresence(id, "left");
+    if (type !== "hyphae") this.#recordAbsence(id);
     const peer = this.#outgoing.get(id);
     if (peer === undefined) return;
     peer.linkDown(link);
@@ -650,6 +671,10 @@ export class NodeDelivery implements Delivery, Disposable {
       }
     }
   }
+}
+
+function isServer({ node }: Member): boolean {
+  return node !== undefined && node.type !== "hyphae";
 }
 
 function named(ids: readonly string[]): string {

@@ -58,6 +58,9 @@ const overheadBytes = 1024;
 /** How long names without a handler hold up others. A starting program registers them meanwhile. */
 const handlerWaitMs = 5000;
 
+/** The notices that ask for a retransmission: after a backoff, or at once. */
+export type DropKind = Extract<NoticeKind, "dropped" | "resend">;
+
 interface GuaranteedSetup {
   readonly host: Host;
   readonly config: DeliveryConfig;
@@ -218,9 +221,9 @@ export class GuaranteedChannel {
   }
 
   /** Asks the sender to retransmit, starting with the next expected message. */
-  reportDrop(): void {
+  reportDrop(kind: DropKind = "dropped"): void {
     this.#hasDropped = true;
-    this.#notify("dropped", this.window.expected);
+    this.#notify(kind, this.window.expected);
   }
 
   linkDown(link: PeerLink): void {

@@ -35,7 +35,7 @@ import type { MessageFields, Priority } from "@mycnet/protocols/frame";
 import type { Suspects } from "../../../shared/calls/suspects.ts";
 import { type Counters, type DeliveryConfig, expiredMs } from "./config.ts";
 import type { DeadLetters } from "./dead_letters.ts";
-import { GuaranteedChannel } from "./guaranteed_channel.ts";
+import { type DropKind, GuaranteedChannel } from "./guaranteed_channel.ts";
 import type { DeliveryStore } from "./store.ts";
 
 /**
@@ -44,8 +44,10 @@ import type { DeliveryStore } from "./store.ts";
  */
 const maxFirst = 2 ** 52;
 
-/** The first release that awaits the outcome of a fencing check. */
-const checkReportsRelease = 8;
+/** The first release that knows the notices `resend` and `admitted`. */
+const noticesRelease = 8;
+/** A silence that is longer than any on an idle, healthy link, in ms. */
+const stallMs = 10_000;
 
 /** Returns the lane index of a priority. */
 export function laneIndex(priority: Priority | undefined): number {
@@ -151,8 +153,12 @@ export class IncomingMessages implements Disposable {
       if (channel === undefined) this.#setup.counters.refused++;
       return;
     }
-    const verdict = this.#receiveHigh(link, fields, body, type);
     const sequence = fields.sequence!;
+    if (this.#mayBeLate(link, fields)) {
+      state.discardedEnds[index] = sequence + 1;
+      return this.#reportDrop(link, state, index, "resend");
+    }
+    const verdict = this.#receiveHigh(link, fields, body, type);
     if (verdict === "busy" && sequence >= state.finalEnds[index]) {
       this.#setup.counters.refused++;
       state.discardedEnds[index] = sequence + 1;
@@ -318,11 +324,23 @@ export class IncomingMessages implements Disposable {
   /** Sends the outcome of a fencing check, which may have outlasted the message's link. */
   #reportCheck(link: PeerLink, notice: Notice): void {
     const { peers } = this.#setup;
-    const { id } = link.peer;
-    const release = peers.get(id)?.release ?? checkReportsRelease;
-    if (release < checkReportsRelease) return;
-    const current = link.usable ? link : peers.link(id) ?? link;
+    if (!this.#knowsNotices(link)) return;
+    const current = link.usable ? link : peers.link(link.peer.id) ?? link;
     current.ack(encodeNotices([notice]));
+  }
+
+  #knowsNotices({ peer }: PeerLink): boolean {
+    return (this.#setup.peers.get(peer.id)?.release ?? noticesRelease) >= noticesRelease;
+  }
+
+  /**
+   * True if a stalled link may have used up a message's `ttl`, or much of it. Only the sender can
+   * tell, so it is asked to send the message again.
+   */
+  #mayBeLate(link: PeerLink, { deadlineMs }: MessageFields): boolean {
+    if (deadlineMs === undefined || deadlineMs === expiredMs) return false;
+    const silenceMs = link.catchingUp?.silenceMs ?? 0;
+    return silenceMs >= Math.min(deadlineMs, stallMs) && this.#knowsNotices(link);
   }
 
   /**
@@ -330,12 +348,12 @@ export class IncomingMessages implements Disposable {
    * until it does, because the notice may be lost.
    * @param bit The channel's position in `IncomingLink.dirty`.
    */
-  #reportDrop(link: PeerLink, state: IncomingLink, bit: number): void {
-    if (bit >= 4) return state.durable[bit - 4]!.reportDrop();
+  #reportDrop(link: PeerLink, state: IncomingLink, bit: number, kind: DropKind = "dropped"): void {
+    if (bit >= 4) return state.durable[bit - 4]!.reportDrop(kind);
     const { epoch, channels } = state.volatile!;
     const sequence = channels[bit]!.expected;
     state.dropped |= 1 << bit;
-    this.#notify(link, { kind: "dropped", space: "volatile", lane: lanes[bit], epoch, sequence });
+    this.#notify(link, { kind, space: "volatile", lane: lanes[bit], epoch, sequence });
   }
 
   /** Sends a notice before the link's next acknowledgements. */
@@ -361,10 +379,11 @@ export class IncomingMessages implements Disposable {
       return;
     }
     if (!this.#isNext(state, link, channel.window, 4 + index, fields.sequence!)) return;
-    if (channel.take(link.peer, type, fields, body)) return;
-    this.#setup.counters.refused++;
+    const mayBeLate = this.#mayBeLate(link, fields);
+    if (!mayBeLate && channel.take(link.peer, type, fields, body)) return;
+    if (!mayBeLate) this.#setup.counters.refused++;
     state.discardedEnds[4 + index] = fields.sequence! + 1;
-    channel.reportDrop();
+    channel.reportDrop(mayBeLate ? "resend" : "dropped");
   }
 
   #isNext(

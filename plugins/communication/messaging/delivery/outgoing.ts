@@ -153,6 +153,9 @@ export class OutgoingPeer implements Disposable {
     } else if (kind === "dropped" && link === this.#link) {
       channel.window.handleDrop(sequence, this.#setup.turnMs());
       this.#schedule();
+    } else if (kind === "resend" && link === this.#link) {
+      channel.window.handleResend(sequence);
+      this.sendSoon();
     } else if (channel instanceof VolatileChannel) {
       if (kind === "admitted") channel.admitted(sequence);
       else if (isRejection(kind)) channel.rejected(sequence, kind);
@@ -311,11 +314,11 @@ export class OutgoingPeer implements Disposable {
     message: OutgoingMessage,
   ): boolean {
     const { sequence } = window;
-    const redelivered = window.redelivered || message.redelivered;
+    const redelivered = window.mayBeDuplicate || message.redelivered;
     const { type, body } = message;
     const { route, metadata, trace, affinityKey, fencingEpoch } = message.fields;
     const deadlineMs = timeLeft(message, this.#setup.host);
-    if (deadlineMs === expiredMs && space === "volatile" && !redelivered) {
+    if (deadlineMs === expiredMs && space === "volatile" && !window.redelivered) {
       window.unpoll(true);
       fail(message, rejectionError(this.#setup.node, "expired"), this.#setup.counters);
       return true;

@@ -1,36 +1,97 @@
 /**
- * Records the nodes that have left for good, as rows of the table `meta`.
+ * Records which full nodes and workers exist and which have left, as rows of the table `meta`.
  *
- * A full node's entry among the spores outlives its leave, and the peer table is in memory. Without
- * this record, a restarted sender would store each guaranteed broadcast for such a node.
+ * The peer table and gossip are in memory, and they forget a node that stays down. The spores keep a
+ * full node after its leave, and let a worker expire. Without these records, a guaranteed broadcast
+ * would skip a worker that is down, and be stored for a full node that has left.
  */
 import type { DeliveryStore } from "./store.ts";
 
-/** The most departures that are recorded. The oldest is deleted first. */
-const maxDepartures = 10_000;
+/** A row's key is one of these, a space and the node's id. Its value is the time of the write. */
+type Presence = "seen" | "left";
 
-/** True if the node is recorded as having left. */
-export function isDeparted(store: DeliveryStore, node: string): boolean {
-  return store.read("SELECT 1 FROM meta WHERE key = ?", keyOf(node)).length > 0;
-}
+/** The most rows of each kind. The oldest is deleted first. */
+const maxRows = 10_000;
+/** How old a sighting may be before another one is written, in ms. */
+const renewMs = 3_600_000;
 
-/** Records that a node has left. */
-export function addDeparture(store: DeliveryStore, node: string): void {
-  store.transaction((database) => {
-    database.prepare("INSERT OR REPLACE INTO meta VALUES (?, ?)").run(keyOf(node), store.clockMs);
-    database.exec(`DELETE FROM meta WHERE key IN (SELECT key FROM meta WHERE key GLOB 'left *'
-      ORDER BY value DESC LIMIT -1 OFFSET ${maxDepartures})`);
-  });
-}
+/** The records in one database. */
+export class ServerRecords {
+  readonly #store: DeliveryStore;
+  /** A copy of the `seen` rows, since each broadcast needs them all. */
+  readonly #seenAtMs = new Map<string, number>();
 
-/** Records that a node is back, if it had left. */
-export function deleteDeparture(store: DeliveryStore, node: string): void {
-  if (!isDeparted(store, node)) return;
-  store.transaction((database) =>
-    database.prepare("DELETE FROM meta WHERE key = ?").run(keyOf(node))
-  );
-}
+  constructor(store: DeliveryStore) {
+    this.#store = store;
+    for (
+      const { key, value } of store.read("SELECT key, value FROM meta WHERE key GLOB 'seen *'")
+    ) {
+      this.#seenAtMs.set((key as string).slice("seen ".length), value as number);
+    }
+  }
 
-function keyOf(node: string): string {
-  return `left ${node}`;
+  /** The nodes that were seen, and have not left or been forgotten since. */
+  get seen(): Iterable<string> {
+    return this.#seenAtMs.keys();
+  }
+
+  hasLeft(node: string): boolean {
+    return this.#store.read("SELECT 1 FROM meta WHERE key = ?", `left ${node}`).length > 0;
+  }
+
+  /** Records that a node is a member. */
+  addSighting(node: string): void {
+    const { clockMs } = this.#store;
+    const seenAtMs = this.#seenAtMs.get(node);
+    if (seenAtMs === undefined && this.#seenAtMs.size >= maxRows) return;
+    if (seenAtMs !== undefined && clockMs - seenAtMs < renewMs) return;
+    this.#write("seen", node);
+    this.#seenAtMs.set(node, clockMs);
+  }
+
+  /** Records that a node which was seen is still a member. */
+  renewSighting(node: string): void {
+    if (this.#seenAtMs.has(node)) this.addSighting(node);
+  }
+
+  /** Records that a node is here, even if it had left. */
+  addReturn(node: string): void {
+    if (this.hasLeft(node)) this.#delete("left", node);
+    this.addSighting(node);
+  }
+
+  /** Records that a node has left for good. */
+  addDeparture(node: string): void {
+    this.forget(node);
+    this.#write("left", node);
+    this.#store.transaction((database) =>
+      database.exec(`DELETE FROM meta WHERE key IN (SELECT key FROM meta WHERE key GLOB 'left *'
+        ORDER BY value DESC LIMIT -1 OFFSET ${maxRows})`)
+    );
+  }
+
+  /** Deletes a node's sighting. */
+  forget(node: string): void {
+    if (this.#seenAtMs.delete(node)) this.#delete("seen", node);
+  }
+
+  /** Forgets the nodes that were last seen longer ago than `maxAgeMs`. */
+  expire(maxAgeMs: number): void {
+    for (const [node, seenAtMs] of this.#seenAtMs) {
+      if (this.#store.clockMs - seenAtMs > maxAgeMs + renewMs) this.forget(node);
+    }
+  }
+
+  #write(presence: Presence, node: string): void {
+    const sql = "INSERT OR REPLACE INTO meta VALUES (?, ?)";
+    const { clockMs } = this.#store;
+    this.#store.transaction((database) =>
+      database.prepare(sql).run(`${presence} ${node}`, clockMs)
+    );
+  }
+
+  #delete(presence: Presence, node: string): void {
+    const sql = "DELETE FROM meta WHERE key = ?";
+    this.#store.transaction((database) => database.prepare(sql).run(`${presence} ${node}`));
+  }
 }

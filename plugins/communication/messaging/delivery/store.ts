@@ -497,8 +497,8 @@ function fromEpoch(epoch: bigint): Uint8Array {
 // - meta: the floor, which is the first sequence number of lanes that are not in `outgoing`; the
 //   database's clock and the wall-clock time at which it was stored, in ms; the id of the
 //   encryption key (contents.ts); when each dead letter with a `ttl` expires (dead_letters.ts);
-//   which messages were broadcast to a client (client_broadcasts.ts); which nodes have left
-//   (departures.ts).
+//   which messages were broadcast to a client (client_broadcasts.ts); which nodes exist or
+//   have left (server_records.ts).
 // - outgoing: the next sequence number for each node and lane.
 // - outbox: unacknowledged messages, each with its epoch: 64 random bits that are drawn each time
 //   the database is opened.

@@ -5,7 +5,7 @@
  * cut off, have crashed or are restarting, but not for a script that will never return.
  */
 import type { Peers } from "../../../../core/mod.ts";
-import type { DeliveryWithDepartures } from "../../../shared/calls/guaranteed.ts";
+import type { DeliveryWithRecords } from "../../../shared/calls/guaranteed.ts";
 
 /** The other nodes that get a guaranteed broadcast. */
 export interface Recipients {
@@ -17,22 +17,24 @@ export interface Recipients {
 
 /** @param knownServers the other full nodes and workers that gossip or the spores know of. */
 export function guaranteedRecipients(
-  peers: Pick<Peers, "list" | "ids" | "link" | "hasLeft">,
-  delivery: DeliveryWithDepartures,
+  peers: Pick<Peers, "list" | "get" | "ids" | "link" | "hasLeft">,
+  delivery: DeliveryWithRecords,
   knownServers: Iterable<string>,
 ): Recipients {
+  const hasLeft = (id: string): boolean =>
+    peers.link(id) === undefined && (peers.hasLeft?.(id) || delivery.hasDeparted?.(id) || false);
   const servers = new Set(knownServers);
   const clients: string[] = [];
   const present = new Set(peers.ids());
   for (const { id, type, state } of peers.list()) {
-    const hasLeft = peers.hasLeft?.(id) ?? state === "left";
-    if (type === "hyphae" || hasLeft) servers.delete(id);
+    const isGone = peers.hasLeft?.(id) ?? state === "left";
+    if (type === "hyphae" || isGone) servers.delete(id);
     else servers.add(id);
     if (type === "hyphae" && present.has(id)) clients.push(id);
   }
-  for (const id of servers) {
-    if (peers.link(id) !== undefined) continue;
-    if (peers.hasLeft?.(id) || delivery.hasDeparted?.(id)) servers.delete(id);
+  for (const id of servers) if (hasLeft(id)) servers.delete(id);
+  for (const id of delivery.rememberServers?.(servers) ?? []) {
+    if (!servers.has(id) && peers.get(id)?.type !== "hyphae" && !hasLeft(id)) servers.add(id);
   }
   return { servers: [...servers], clients };
 }
