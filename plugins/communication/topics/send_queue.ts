@@ -5,6 +5,8 @@ import { Batch } from "./wire.ts";
 
 /** A batch is complete at this size, in bytes. */
 const batchBytes = 48 * 1024;
+/** The two lengths before a value, in bytes. */
+const partHeaderBytes = 8;
 /** The most bytes that wait for one node. */
 export const maxQueuedBytes = 8 * 1024 * 1024;
 
@@ -31,7 +33,8 @@ export class SendQueue {
   push(subject: TopicSubject, value: Uint8Array): void {
     let batch = this.#batches.at(-1);
     if (batch === undefined || batch.bytes + value.length > batchBytes) {
-      batch = new Batch();
+      // After one full batch, the next is likely to fill too.
+      batch = new Batch(batch === undefined ? 0 : batchBytes + partHeaderBytes);
       this.#batches.push(batch);
     }
     const before = batch.bytes;

@@ -84,8 +84,13 @@ export class Batch {
   count = 0;
   /** The size of the parts so far, in bytes. */
   bytes = 0;
-  #buffer = noBytes;
+  #buffer: Uint8Array;
   #subject: TopicSubject = [];
+
+  /** @param capacity the bytes to allocate at once. The buffer grows if they are too few. */
+  constructor(capacity = 0) {
+    this.#buffer = capacity === 0 ? noBytes : new Uint8Array(capacity);
+  }
 
   add(subject: TopicSubject, value: Uint8Array): void {
     if (isSameSubject(subject, this.#subject)) this.#append(noBytes);
