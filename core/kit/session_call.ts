@@ -14,9 +14,9 @@ export interface SessionCall {
   readonly key: string;
   /** True if the caller's key had a mark that `key` lacks. See marked_keys.ts. */
   readonly isKeyMarked?: boolean | undefined;
-  /** A random id of the calling node's process run. */
+  /** A random id of one series of calls. A node has a few for each type. */
   readonly client: string;
-  /** The call's number among all session calls of that client, from 1. */
+  /** The call's number among the calls of that client, from 1. */
   readonly sequence: number;
   /** The client will never retry a call with a lower number. */
   readonly acknowledged: number;

@@ -22,7 +22,7 @@ scenario("a record of another layout is converted or refused", once, async (sim)
   for (const name of "uvwx") await older.insert(name, { name, cents: 250 });
   await cluster.deploy("c", hosting(inEuros, { migrate }));
   const newer = on(cluster, "c", inEuros);
-  for (const name of "uvwxy") await newer.get(name, patient);
+  assert.equal((await newer.getMany([..."uvwxyabcdefgh"])).filter(Boolean).length, 4);
   assert.deepEqual(cluster.nodes.get("c")!.value.health().reasons, []);
 
   assert.deepEqual(

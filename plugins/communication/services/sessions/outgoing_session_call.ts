@@ -44,6 +44,7 @@ import {
 import { CallReport } from "../caller/call_report.ts";
 import { callErrorOf } from "../wire.ts";
 import type { Interruptions, Losses } from "./call_losses.ts";
+import type { CallSeries } from "./call_numbers.ts";
 import type { RoutedCall } from "./session_lane.ts";
 import type { KnownHost, SessionRouter, SessionType } from "./session_router.ts";
 import { canAnswer } from "./session_versions.ts";
@@ -85,6 +86,8 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
   protected startedAtMs = 0;
   /** See `SessionCall.sequence`. A subscription has another in each attempt, and 0 here. */
   protected sequence = 0;
+  /** The series that `sequence` belongs to. */
+  protected series: CallSeries | undefined;
   #type!: SessionType;
   #lane: string | undefined;
   #shard: number | undefined;
@@ -128,9 +131,19 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
   /** The call is over and will not be retried. */
   protected finished(): void {}
 
+  /** Returns a new number for this call, and sets its series. */
+  protected takeNumber(): number {
+    const { service, session, streaming } = this.plan.target;
+    const type = this.deps.sessions.type(service);
+    const isRead = streaming || (session!.readOnly && this.args.session!.transaction === undefined);
+    const nowMs = this.deps.clock.now();
+    this.series = (isRead ? type.reads : type.changes).seriesAt(nowMs);
+    return this.series.begin(nowMs);
+  }
+
   /** Returns the session fields of this call. */
   protected sessionCall(sequence: number): SessionCall {
-    const { client, acknowledged } = this.deps.sessions;
+    const { client, acknowledged } = this.series!;
     const { ambient, idempotencyKey } = this.plan;
     const { key, transaction, otherKeys } = this.args.session!;
     const { version, stateVersion } = this.plan.target.session!;
@@ -150,10 +163,9 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
 
   /** Returns the session fields of one attempt to subscribe. */
   protected subscribeCall(): SessionCall {
-    const { sessions } = this.deps;
-    const sequence = sessions.begin();
+    const sequence = this.takeNumber();
     const call = this.sessionCall(sequence);
-    sessions.finish(sequence);
+    this.series!.finish(sequence);
     return call;
   }
 
@@ -302,7 +314,8 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
 
   sendAfter(previous: this): boolean {
     const link = previous.exchange?.link;
-    if (link === undefined) return false;
+    // The owner looks for the predecessor among the calls of the same client.
+    if (link === undefined || previous.series !== this.series) return false;
     if (this.exchange !== undefined) return this.exchange.link === link;
     const { sessions, parking } = this.deps;
     const { service, session } = this.plan.target;
@@ -412,7 +425,7 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
     if (!this.#type.mayAskToMove(this.#shard!, this.deps.clock.now())) return;
     const { metadata, priority } = this.plan;
     const route = `${this.#type.name}/${controlMethod}`;
-    const body = encodeSessionCall(call, ["move", `${version}`]);
+    const body = encodeSessionCall({ ...call, otherKeys: undefined }, ["move", `${version}`]);
     try {
       link.open(
         callType,

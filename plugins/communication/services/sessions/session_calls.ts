@@ -28,7 +28,8 @@ export class UnarySessionCall extends OutgoingSessionCall {
   /** Starts the call. @throws if the input cannot be sent. */
   constructor(deps: SessionCallDependencies, plan: CallPlan, args: CallArguments) {
     super(deps, plan, args);
-    this.sequence = deps.sessions.begin();
+    this.sequence = this.takeNumber();
+    deps.sessions.openCalls++;
     try {
       this.#body = encodeSessionCall(this.sessionCall(this.sequence), args.input);
     } catch (error) {
@@ -61,7 +62,8 @@ export class UnarySessionCall extends OutgoingSessionCall {
   }
 
   protected override finished(): void {
-    this.deps.sessions.finish(this.sequence);
+    this.series!.finish(this.sequence);
+    this.deps.sessions.openCalls--;
   }
 }
 

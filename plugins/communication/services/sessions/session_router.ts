@@ -16,6 +16,7 @@ import {
 } from "../../../../core/mod.ts";
 import { IntrusiveSet } from "../../../shared/collections/intrusive_set.ts";
 import { LossTracker } from "./call_losses.ts";
+import { CallNumbers } from "./call_numbers.ts";
 import type { Offer, Offers } from "../directory/offers.ts";
 import { Lane, type RoutedCall } from "./session_lane.ts";
 
@@ -47,6 +48,9 @@ export class SessionType {
   routes: LogRoutes | undefined;
   /** The calls whose turn has come. */
   readonly active = new IntrusiveSet<RoutedCall>();
+  /** Reads are numbered apart: they store no result, and some are long polls. */
+  readonly reads: CallNumbers;
+  readonly changes: CallNumbers;
   /** The lanes that have an active call. A lane with one call so far is stored as that call. */
   readonly #lanes = new ChurnMap<string, Lane | RoutedCall>();
   /** Calls whose turn has just come. */
@@ -55,8 +59,10 @@ export class SessionType {
   readonly #movesAsked = new Map<number, number>();
   #watch: Disposable | undefined;
 
-  constructor(name: string) {
+  constructor(name: string, newClient: () => string) {
     this.name = name;
+    this.reads = new CallNumbers(newClient);
+    this.changes = new CallNumbers(newClient);
   }
 
   /** Takes the routes from this log from now on. */
@@ -152,17 +158,16 @@ interface Dial {
 /** Numbers a node's session calls, and finds the links to their owners. */
 export class SessionRouter implements Disposable {
   readonly losses: LossTracker;
+  /** The number of unfinished unary calls. */
+  openCalls = 0;
   readonly #deps: SessionRouterDependencies;
   readonly #types = new Map<string, SessionType>();
   readonly #dials = new Map<string, Dial>();
-  /** The sequence numbers of unfinished calls. */
-  readonly #open = new ChurnMap<number, true>();
   /** Each link's peer as a host, by type. */
   readonly #hosts = new WeakMap<PeerLink, Map<string, KnownHost>>();
   #log: ReplicationLog | undefined;
-  #client: string | undefined;
-  #lastSequence = 0;
-  #acknowledged = 1;
+  #clientPrefix: string | undefined;
+  #clients = 0;
 
   constructor(deps: SessionRouterDependencies) {
     this.#deps = deps;
@@ -174,33 +179,9 @@ export class SessionRouter implements Disposable {
     return this.#deps.peers.link(this.#deps.self)!;
   }
 
-  /** See `SessionCall.client`. */
-  get client(): string {
-    return this.#client ??= this.#deps.host.randomBytes(12).toBase64();
-  }
-
-  /** The lowest sequence number of an unfinished call. */
-  get acknowledged(): number {
-    return this.#acknowledged;
-  }
-
   /** True if no more calls may be made for now. */
   get isFull(): boolean {
-    return this.#open.size >= maxOpenCalls;
-  }
-
-  /** Returns the next sequence number, which is unfinished until {@linkcode finish}. */
-  begin(): number {
-    this.#open.set(++this.#lastSequence, true);
-    return this.#lastSequence;
-  }
-
-  /** Records that a call will not be retried. */
-  finish(sequence: number): void {
-    this.#open.delete(sequence);
-    while (this.#acknowledged <= this.#lastSequence && !this.#open.has(this.#acknowledged)) {
-      this.#acknowledged++;
-    }
+    return this.openCalls >= maxOpenCalls;
   }
 
   /** Routes by this log until disposed. */
@@ -219,7 +200,7 @@ export class SessionRouter implements Disposable {
         this.#types.delete(idle.name);
       }
     }
-    const type = new SessionType(name);
+    const type = new SessionType(name, () => this.#newClient());
     type.follow(this.#log);
     this.#types.set(name, type);
     return type;
@@ -280,6 +261,13 @@ export class SessionRouter implements Disposable {
     for (const type of this.#types.values()) type.stop();
     this.#follow(undefined);
     this.losses[Symbol.dispose]();
+  }
+
+  /** See `SessionCall.client`. */
+  #newClient(): string {
+    this.#clientPrefix ??= this.#deps.host.randomBytes(12).toBase64();
+    this.#clients++;
+    return `${this.#clientPrefix}${this.#clients.toString(36)}`;
   }
 
   #follow(log: ReplicationLog | undefined): void {
