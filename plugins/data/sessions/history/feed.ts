@@ -21,7 +21,14 @@ import {
 import type { ShardClaims } from "./claims.ts";
 import { type FeedItem, itemsOf } from "./feed_items.ts";
 import { FeedShard } from "./feed_shard.ts";
-import { addCommand, type Failure, isOutage, listCommand, textOfFailure } from "./problems.ts";
+import {
+  addCommand,
+  type Failure,
+  isOutage,
+  keepsDeleted,
+  listCommand,
+  textOfFailure,
+} from "./problems.ts";
 import type { ConsumerClaim, ConsumerProgress, HistoryShards } from "./requests.ts";
 
 /** The pauses of a consumer that fails. */
@@ -84,6 +91,8 @@ export class Feed {
   /** The number of batches that have failed in a row. */
   #failedBatches = 0;
   #isListed = false;
+  /** True if deletions were missed, and the consumer has no `onListed` to make up for them. */
+  #keepsDeleted = false;
   /** The state of this node's call of `onListed` or `onResumed`. */
   #announcement: "wanted" | "postponed" | "done" = "wanted";
   #failedAnnouncements = 0;
@@ -98,8 +107,10 @@ export class Feed {
     const [first] = this.#failures.values();
     if (first !== undefined) return textOfFailure(first);
     const count = this.shards.reduce((sum, it) => sum + it.setAside.size, 0);
-    if (count === 0) return undefined;
     const { definition, consumer } = this.#dependencies;
+    if (count === 0) {
+      return this.#keepsDeleted ? keepsDeleted(definition.name, consumer.name) : undefined;
+    }
     return `${count === 1 ? "1 key is" : `${count} keys are`} set aside; ` +
       `see ${listCommand(definition.name, consumer.name)}`;
   }
@@ -139,12 +150,13 @@ export class Feed {
   }
 
   async #claim(shard: FeedShard): Promise<void> {
-    const { claims, restart } = this.#dependencies;
+    const { claims, consumer, restart } = this.#dependencies;
     const progress = await claims.progressIn(shard.number);
     if (progress?.listing !== claims.listing) return restart();
     shard.resume(progress);
     this.#batchChanges = Math.min(this.#batchChanges, progress.batchChanges ?? Infinity);
     this.#isListed ||= progress.isListed;
+    if (progress.mayKeepDeleted && consumer.onListed === undefined) this.#keepsDeleted = true;
     this.#clearFailure(shard.number);
     this.#arrivals.changed();
   }

@@ -42,3 +42,9 @@ export function textOfFailure({ error, blame }: Failure): string {
   const text = problem.slice(0, Math.max(0, maxFailureLength - remedy.length)) + remedy;
   return text.slice(0, maxFailureLength).toWellFormed();
 }
+
+/** Returns the problem of a consumer that has missed deletions, and cannot find out which. */
+export function keepsDeleted(type: string, consumer: string): string {
+  return "it has missed changes, and may keep deleted sessions; give it onListed, or empty its " +
+    `copy and run \`mycnet sessions drop-consumer ${type} ${consumer}\``;
+}

@@ -48,6 +48,8 @@ export interface ConsumerProgress {
   readonly handled: number;
   /** True once it has been told that the listing is complete. */
   readonly isListed: boolean;
+  /** Set by the shard if it has missed changes before this listing, so that it may lack deletions. */
+  readonly mayKeepDeleted?: boolean | undefined;
   /** Why it fails at the moment. */
   readonly failure?: string | undefined;
   readonly setAside?: readonly SetAsideKey[] | undefined;

@@ -22,6 +22,17 @@ export interface ConsumerTasks {
   readonly toSetAside?: string | undefined;
 }
 
+/** The keys that a consumer may still have although they were deleted. */
+export interface UnhandledDeletions {
+  readonly name: string;
+  readonly keys: readonly string[];
+  /** True if there may be more. */
+  readonly mayKeepDeleted: boolean;
+}
+
+/** The origin of a consumer that has to start again, but has missed nothing besides its tasks. */
+const inherited = "inherited";
+
 interface StoredConsumer extends ConsumerClaim, ConsumerProgress, ConsumerTasks {
   /** See `ShardHistory.origin`. */
   readonly origin: string;
@@ -66,7 +77,8 @@ export class ShardConsumers {
   /** Starts a consumer with a listing. @throws `too_large`. */
   start(claim: ConsumerClaim, listing: string): ConsumerProgress {
     const { type, origin, committed } = this.#history;
-    if (this.#find(claim) === undefined && this.#known.size >= maxConsumers) {
+    const earlier = this.#find(claim)?.latest;
+    if (earlier === undefined && this.#known.size >= maxConsumers) {
       throw new MycnetError("too_large", `"${type.name}" has ${maxConsumers} consumers already`, {
         remedy: "Drop unused ones with `mycnet sessions drop-consumer`.",
       });
@@ -81,6 +93,34 @@ export class ShardConsumers {
       cursor,
       handled: 0,
       isListed: false,
+      redeliveries: earlier?.redeliveries,
+      mayKeepDeleted: earlier && this.#mayKeepDeleted(earlier),
+    });
+  }
+
+  /** Returns what a consumer has yet to handle: some keys, and the changes after a position. */
+  backlogOf(name: string): UnhandledDeletions & { readonly position: number } {
+    const latest = this.#get(name);
+    const { redeliveries = [], setAside = [], cursor: { position } } = latest;
+    const keys = [...redeliveries, ...setAside].map((it) => it.key);
+    return { name, keys, position, mayKeepDeleted: this.#mayKeepDeleted(latest) };
+  }
+
+  /** Queues deletions from the shards that this one replaces, for the consumer's next listing. */
+  inherit({ name, keys, mayKeepDeleted }: UnhandledDeletions): void {
+    const { type: { host }, committed } = this.#history;
+    this.#store({
+      name,
+      node: "",
+      epoch: 0,
+      origin: inherited,
+      listedAt: host.wallTime(),
+      listing: "",
+      cursor: { position: committed },
+      handled: 0,
+      isListed: false,
+      redeliveries: keys.slice(0, maxRedeliveries).map((key) => ({ id: host.id(), key })),
+      mayKeepDeleted: mayKeepDeleted || keys.length > maxRedeliveries,
     });
   }
 
@@ -94,7 +134,7 @@ export class ShardConsumers {
   advance(progress: ConsumerClaim & ConsumerProgress): boolean {
     if (!this.canContinue(progress)) return false;
     const known = this.#known.get(progress.name)!;
-    const { origin, isListed, cursor } = known.latest;
+    const { origin, isListed, cursor, mayKeepDeleted } = known.latest;
     const listedAt = cursor.listedKey === progress.cursor.listedKey
       ? known.latest.listedAt
       : this.#history.type.host.wallTime();
@@ -103,6 +143,7 @@ export class ShardConsumers {
       ...tasksLeft(known.latest, progress),
       origin,
       listedAt,
+      mayKeepDeleted,
       isListed: isListed || progress.isListed,
     };
     return true;
@@ -198,6 +239,12 @@ export class ShardConsumers {
     const known = this.#known.get(name);
     if (known === undefined || known.latest.epoch <= epoch) return known;
     throw new MycnetError("lease_lost", `"${known.latest.node}" runs the consumer "${name}" now`);
+  }
+
+  #mayKeepDeleted(consumer: StoredConsumer): boolean {
+    // One that `onListed` has swept stays marked, but reports nothing.
+    if (consumer.mayKeepDeleted) return true;
+    return consumer.origin !== inherited && this.#isOutdated(consumer);
   }
 
   #isOutdated({ origin, cursor }: StoredConsumer): boolean {

@@ -16,6 +16,7 @@ import type { ShardCopy } from "../../shards/store/mod.ts";
 import type { HistoryPrimary } from "./history_primary.ts";
 import type { HistoryShards } from "./requests.ts";
 import { changeRows } from "./rows.ts";
+import { missedDeletionsPart } from "./missed_deletions.ts";
 import { ShardConsumers } from "./shard_consumers.ts";
 import { declaredRetentionMs, ShardHistory } from "./shard_history.ts";
 import { mergeConsumers } from "./status.ts";
@@ -83,6 +84,7 @@ export class TypeHistory implements HostedFeature<HistoryPrimary> {
   lead(primary: SessionPrimary): HistoryPrimary {
     const history = new ShardHistory(primary.type, primary.term);
     const consumers = new ShardConsumers(history);
+    primary.term.add(missedDeletionsPart(history, consumers));
     new Trimmer(history).start();
     return { ...primary, history, consumers };
   }
