@@ -82,6 +82,8 @@ export interface SessionParts<
   readonly events?: V;
   /** Deletes a session that has had no call for this long: `"30d"` or milliseconds. */
   readonly expireAfter?: number | string;
+  /** When `expireAfter` starts to count. `"creation"` gives a fixed life. Default `"lastCall"`. */
+  readonly expireFrom?: "lastCall" | "lastChange" | "creation";
   /** Keeps each change for this long, for `history`, `undo` and `node.follow`: `"7d"` or milliseconds. */
   readonly history?: number | string;
   /** The indexes that find sessions by the values in their state. */

@@ -23,6 +23,7 @@ const partRules: OptionRules<AnyParts> = {
   state: option.delegated,
   events: option.delegated,
   expireAfter: option.delegated,
+  expireFrom: oneOf(["lastCall", "lastChange", "creation"]),
   history: option.delegated,
   indexes: option.object,
   stateVersion: {
@@ -98,6 +99,12 @@ export function defineSessionAs<
   checkSchema(`${name}: state`, session.state);
   if (session.events !== undefined) checkSchema(`${name}: events`, session.events);
   if (session.expireAfter !== undefined) parseDuration(session.expireAfter, `${name}: expireAfter`);
+  else if (session.expireFrom !== undefined) {
+    throw new MycnetError(
+      "invalid_argument",
+      `${name}: expireFrom needs expireAfter, such as "1h"`,
+    );
+  }
   if (session.history !== undefined) checkHistory(name, session.history);
   if (session.indexes !== undefined) checkIndexes(name, parts as AnyParts);
   for (const [method, declared] of Object.entries(methods)) {

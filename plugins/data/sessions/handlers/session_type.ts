@@ -160,6 +160,7 @@ export class SessionType implements ShardType {
   readonly #handlers: AnyHandlers;
   readonly #version: number;
   readonly #expireMs: number;
+  readonly #expireFrom: NonNullable<SessionDefinition["session"]["expireFrom"]>;
 
   /** @throws `invalid_argument` if a handler is missing. */
   constructor(
@@ -167,7 +168,7 @@ export class SessionType implements ShardType {
     handlers: AnyHandlers,
     { host, receivers = [], indexing, standardHandlers }: TypeDependencies,
   ) {
-    const { stateVersion = 1, expireAfter } = definition.session;
+    const { stateVersion = 1, expireAfter, expireFrom = "lastCall" } = definition.session;
     this.name = definition.name;
     this.definition = definition;
     this.host = host;
@@ -175,6 +176,7 @@ export class SessionType implements ShardType {
     this.#handlers = handlers;
     this.#version = stateVersion;
     this.#expireMs = expireAfter === undefined ? Infinity : parseDuration(expireAfter);
+    this.#expireFrom = expireFrom;
     const declared = Object.entries(definition.methods).filter(([name]) => name !== "subscribe");
     checkHandlers(definition, handlers);
     this.indexing = indexing;
@@ -263,7 +265,7 @@ export class SessionType implements ShardType {
     const { key, record, effects } = invocation;
     if (state === undefined) return this.touchOf(key, record, time);
     const rows = effects.sent?.rows(this.host, read) ?? [];
-    const usedAt = !this.expires ? 0 : invocation.keepsExpiry ? record!.usedAt : time;
+    const usedAt = this.usedAtAfterChange(record, invocation.keepsExpiry ? record!.usedAt : time);
     const events = effects.events === undefined
       ? record?.events
       : appendEvents(key, record?.events, effects.events, retention, read, rows);
@@ -277,9 +279,22 @@ export class SessionType implements ShardType {
     return rows;
   }
 
+  /** Returns the time from which a session's expiry counts after a change. */
+  usedAtAfterChange(record: SessionRecord | undefined, time: number): number {
+    if (!this.expires) return 0;
+    return this.#expireFrom === "creation" ? record?.usedAt || time : time;
+  }
+
+  /** True if a fixed life has ended, although the session may not have been deleted yet. */
+  hasExpired(record: SessionRecord): boolean {
+    return this.#expireFrom !== "lastCall" && this.expiryOf(record) <= this.host.wallTime();
+  }
+
   /** Returns the write that defers a session's expiry after a read, if one is due. */
   touchOf(key: string, record: SessionRecord | undefined, time: number): Row[] {
-    const isDue = record !== undefined && time - record.usedAt >= this.#expireMs * touchFraction;
+    // A session from before `expireAfter` has no time yet.
+    const counts = record !== undefined && (this.#expireFrom === "lastCall" || record.usedAt === 0);
+    const isDue = counts && time - record.usedAt >= this.#expireMs * touchFraction;
     return isDue ? [this.write(key, { ...record, usedAt: time })] : [];
   }
 
@@ -295,7 +310,8 @@ export class SessionType implements ShardType {
 
   /** Returns the wall-clock time at which a session expires, or `Infinity`. */
   expiryOf({ usedAt }: SessionRecord): number {
-    return usedAt === 0 ? Infinity : usedAt + this.#expireMs * (1 + touchFraction);
+    const slack = this.#expireFrom === "lastCall" ? touchFraction : 0;
+    return usedAt === 0 ? Infinity : usedAt + this.#expireMs * (1 + slack);
   }
 
   /** A new or migrated state is stored only if the handler changes the session. */

@@ -59,7 +59,9 @@ export async function writeState(
       return term.append({ time, rows, receipt, onCommit: () => subscriptions.end(key) }, cause);
     }
     const kept = record ?? { usedAt: type.expires ? time : 0, timers: [], events: undefined };
-    const changed = { ...kept, ...after, timers: timers ?? kept.timers, changedAt: time };
+    const isRenewed = type.definition.session.expireFrom === "lastChange";
+    const usedAt = isRenewed ? time : kept.usedAt;
+    const changed = { ...kept, ...after, usedAt, timers: timers ?? kept.timers, changedAt: time };
     term.append({ time, rows: [type.write(key, changed)], receipt }, cause);
   });
 }
