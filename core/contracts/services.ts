@@ -40,6 +40,11 @@ export interface MethodDescription {
   readonly readOnly?: boolean;
   /** For a method that every table has: the layout of the records that it takes and returns. */
   readonly stateVersion?: number;
+  /**
+   * True if such a method takes and returns the fields that only its caller declares.
+   * @internal
+   */
+  readonly wholeRecords?: boolean;
   /** The schemas that JSON Schema cannot express exactly. A date, for example, has no type. */
   readonly approximate?: {
     readonly input?: JsonSchema;

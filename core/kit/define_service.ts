@@ -256,7 +256,8 @@ export function describeMethod(
     ...(uploadItem && { uploadItem }),
     ...(streamItem && { streamItem }),
     ...(isSession && method.readOnly && { readOnly: true }),
-    ...(isSession && method.stateVersion && { stateVersion: method.stateVersion }),
+    ...(isSession && method.stateVersion &&
+      { stateVersion: method.stateVersion, wholeRecords: true }),
     ...(Object.keys(approximate).length > 0 && { approximate }),
   };
 }

@@ -30,6 +30,10 @@ export interface SessionCall {
   readonly version?: number | undefined;
   /** For a method that every table has: the layout of the caller's records. Absent: the host's. */
   readonly stateVersion?: number | undefined;
+  /** For such a method. Absent for a gateway or an earlier release: the host's schema stands in. */
+  readonly tableCaller?: TableCaller | undefined;
+  /** Set by the host if a gateway's client may update a record, but not read it. */
+  readonly hidesRecord?: boolean | undefined;
   /** For a table's `get`: further keys on the same host. The answer has a result for each key. */
   readonly otherKeys?: readonly string[] | undefined;
   /** Set by the host for such a read: how many bytes of states its answer may still take. */
@@ -38,6 +42,22 @@ export interface SessionCall {
   readonly after?: number | undefined;
   /** True if the client's next call to the key may be sent before this one is answered. */
   readonly isPipelined?: boolean | undefined;
+}
+
+/** What the caller of a table's method says about its own schema. */
+export interface TableCaller {
+  /** The fingerprint of its schema. With it, results are whole records. */
+  readonly digest?: string | undefined;
+  /** The `FieldMask` of its schema, once a host has had another one. */
+  readonly mask?: readonly object[] | undefined;
+  /** With the mask: the input as that schema parses it, in a list that is empty if it is the same. */
+  readonly parsed?: readonly unknown[] | undefined;
+  /** True if an update's changes were computed from the record, and so may hold stored values. */
+  readonly isEdit?: boolean | undefined;
+  /** The fields that an update removes, even if they allow null. */
+  readonly removed?: readonly string[] | undefined;
+  /** The digest that the whole record must still have. */
+  readonly expected?: string | undefined;
 }
 
 /** The first item of each attempt of a subscription. */

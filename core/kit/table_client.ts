@@ -4,6 +4,7 @@ import type { SessionCallOptions } from "../contracts/sessions.ts";
 import type { TableRecords } from "../contracts/tables.ts";
 import { isTable, type TableMethodName } from "./define_table.ts";
 import { CallError } from "./failure.ts";
+import { computeChanges, type RecordEdit, withEdit } from "./record_edit.ts";
 import { keyProblem } from "./session_call.ts";
 
 /** How the calls of a table's client are made. */
@@ -22,6 +23,8 @@ export interface TableCalls {
     work: (records: TableRecords, options: SessionCallOptions | undefined) => Promise<T>,
     options: SessionCallOptions | undefined,
   ): Promise<T>;
+  /** True if `atomically` locks nothing, and runs `work` again when the record has changed. */
+  readonly isOptimistic?: boolean;
   /** Has a transaction wait for the result of a method, and notice if its body has not. */
   track?<T>(result: Promise<T>): Promise<T>;
 }
@@ -29,8 +32,10 @@ export interface TableCalls {
 /** Returns the client of a table. */
 export function tableRecords(table: string, calls: TableCalls): TableRecords {
   const call = async (...args: Parameters<TableCalls["call"]>): Promise<unknown> => {
-    const [, key] = args;
+    const [method, key] = args;
     const problem = keyProblem(key);
+    // No record has such a key, which may come straight from a URL.
+    if (problem !== undefined && method === "get" && typeof key === "string") return undefined;
     if (problem !== undefined) throw new CallError("invalid_argument", `${table}: ${problem}`);
     return await calls.call(...args);
   };
@@ -50,19 +55,16 @@ export function tableRecords(table: string, calls: TableCalls): TableRecords {
     put: (key: string, state: unknown, options?: SessionCallOptions) =>
       call("put", key, state, options),
     update(key: string, changes: unknown, options?: SessionCallOptions) {
-      if (typeof changes !== "function") return call("update", key, changes, options);
+      if (typeof changes !== "function" || keyProblem(key) !== undefined) {
+        return call("update", key, changes, options);
+      }
       return calls.atomically(key, async (locked, options) => {
-        const state = await locked.get(key, options);
+        const edit: RecordEdit = { isOptimistic: calls.isOptimistic ?? false };
+        const { idempotencyKey: _, ...ofRead } = options ?? {};
+        const state = await locked.get(key, withEdit(ofRead, edit));
         if (state === undefined) throw noRecord(table, key);
-        const computed = await changes(state);
-        if (typeof computed === "object") return await locked.update(key, computed, options);
-        throw new CallError(
-          "invalid_argument",
-          `${table}: the function of update must return the changes`,
-          {
-            remedy: "Return an object, as in (it) => ({ count: it.count + 1 }).",
-          },
-        );
+        const computed = await computeChanges(table, state, changes as never, edit);
+        return await locked.update(key, computed as never, withEdit(options, edit));
       }, options);
     },
     delete: (key: string, options?: SessionCallOptions) => call("delete", key, undefined, options),

@@ -18,7 +18,7 @@ const maxRememberedColumns = 256;
 const maxRememberedNames = 10_000;
 /** So many lines show whether a file is an export. */
 const sampleLines = 100;
-const exportNames = ["key", "stateVersion", "state", "timers"];
+const exportNames = ["key", "stateVersion", "stored", "state", "timers"];
 /** When a parked timer is due in an export. */
 const never = "9999-12-31T00:00:00.000Z";
 
@@ -131,6 +131,7 @@ export async function* backupLines(
     return JSON.stringify({
       key,
       stateVersion,
+      stored: true,
       state: recoded(state, "state"),
       timers: timers.length > 0 ? timers.map(timerOf) : undefined,
     });

@@ -55,6 +55,7 @@ const method = z.object({
   streamItem: jsonSchema,
   readOnly: flag,
   stateVersion: count.optional().catch(undefined),
+  wholeRecords: flag,
   approximate: z.object({
     input: jsonSchema,
     output: jsonSchema,

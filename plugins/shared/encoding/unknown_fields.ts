@@ -7,7 +7,8 @@
  * that is moved or copied, and stored items are never matched with new ones by position.
  */
 import { decode, encode } from "@mycnet/protocols/codec";
-import { type AnySchema, isPlain, parseValue } from "../../../core/mod.ts";
+import { type AnySchema, isPlain, type SchemaResult } from "../../../core/mod.ts";
+import { probeStored } from "../records/stored_values.ts";
 
 type Fields = Record<string, unknown>;
 
@@ -48,12 +49,12 @@ export function unknownFieldsOf(
   schema: AnySchema,
   value: unknown,
 ): string[] | undefined | Promise<string[] | undefined> {
-  const namesOf = (parsed: Awaited<ReturnType<typeof parseValue>>): string[] | undefined => {
+  const namesOf = (parsed: SchemaResult<unknown>): string[] | undefined => {
     if (parsed.issues !== undefined) return undefined;
     if (!hasStrippedFields(value, parsed.value)) return [];
     return [...new Set(strippedFields(value, parsed.value).map((it) => it.name))];
   };
-  const parsed = parseValue(schema, value);
+  const parsed = probeStored(schema, value);
   return parsed instanceof Promise ? parsed.then(namesOf) : namesOf(parsed);
 }
 

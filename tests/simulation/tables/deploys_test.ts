@@ -80,11 +80,9 @@ scenario("older code keeps the fields that newer code has added", once, async (s
   assert.deepEqual(await older.get("u", patient), { name: "u", size: { width: 1 } });
   await older.update("u", { size: { width: 3 } });
   await older.put("u", { ...await older.get("u"), name: "U" });
-  await assert.rejects(on(cluster, "a", second).update("u", { color: "blue" }), {
-    code: "unavailable",
-  });
+  assert.equal((await on(cluster, "a", second).update("u", { color: "blue" })).size.height, 2);
   await cluster.deploy("a", hosting(second));
-  const kept = { name: "U", color: "red", size: { width: 3, height: 2 } };
+  const kept = { name: "U", color: "blue", size: { width: 3, height: 2 } };
   assert.deepEqual(await on(cluster, "a", second).get("u", patient), kept);
 });
 
@@ -118,4 +116,67 @@ scenario("a session type becomes a table in a rolling deploy", once, async (sim)
   assert.deepEqual(found, [...keys.map((name) => ({ name, cents: 5 })), undefined]);
   assert.deepEqual(await raiseAll(), keys.map(() => 10));
   assert.equal(await cluster.nodes.get("c")!.value.session(table, "new").raise(1, patient), 1);
+});
+
+scenario(
+  "a write from an older layout has its own defaults, and keeps new fields",
+  once,
+  async (sim) => {
+    const cents = z.number().default(1).transform((euros) => 100 * euros);
+    const first = defineTable("item", { state: z.object({ name: z.string(), cents }) });
+    const second = defineTable("item", {
+      stateVersion: 2,
+      state: inEuros.session.state.extend({ stock: z.int().default(0) }),
+    });
+    const cluster = await ProgramCluster.start(sim, "a", hosting(second, { migrate }));
+    const older = on(cluster, "a", first);
+    const newer = on(cluster, "a", second);
+    await older.insert("u", { name: "u" });
+    assert.deepEqual(await newer.update("u", { stock: 5 }), { name: "u", euros: 1, stock: 5 });
+    await older.put("u", { name: "U", cents: 2 });
+    assert.deepEqual(await newer.get("u"), { name: "U", euros: 2, stock: 5 });
+    await assert.rejects(older.put("u", { name: "U", cents: "2" }), {
+      code: "invalid_argument",
+      message: /cents/,
+    });
+  },
+);
+
+scenario("writes to a host with another schema keep their order", once, async (sim) => {
+  const name = z.string().transform((it) => Promise.resolve(it.toUpperCase()));
+  const hosted = defineTable("item", { state: z.object({ name }) });
+  const calling = defineTable("item", { state: z.object({ name, size: z.int().default(1) }) });
+  const cluster = await ProgramCluster.start(sim, "a", hosting(hosted));
+  const table = on(cluster, "a", calling);
+  const results = await Promise.all([
+    table.put("u", { name: "a" }),
+    table.update("u", { size: 2 }),
+    table.update("u", { size: "3" }).catch((it) => it.code),
+    table.delete("u"),
+    table.insert("u", { name: "b", size: 4 }),
+  ]);
+  assert.deepEqual(results, [
+    undefined,
+    { name: "A", size: 2 },
+    "invalid_argument",
+    true,
+    undefined,
+  ]);
+  assert.deepEqual(await table.get("u"), { name: "B", size: 4 });
+  await assert.rejects(table.put("u", { name: "c", sise: 5 }), /has no field "sise"/);
+});
+
+scenario("a bulk update erases a field only if it is retired", once, async (sim) => {
+  const state = z.object({ name: z.string() });
+  const optional = z.string().optional();
+  const wide = defineTable("item", {
+    state: state.extend({ passport: optional, color: optional }),
+  });
+  const narrow = defineTable("item", { state, retiredFields: ["passport"] });
+  const cluster = await ProgramCluster.start(sim, "a", hosting(narrow));
+  await on(cluster, "a", wide).insert("u", { name: "u", passport: "X1", color: "red" });
+  await on(cluster, "a", narrow).updateMany({ prefix: "" }, ({ name }, session) => {
+    session.state = { name };
+  });
+  assert.deepEqual(await on(cluster, "a", wide).get("u"), { name: "u", color: "red" });
 });

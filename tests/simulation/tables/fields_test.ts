@@ -153,17 +153,21 @@ scenario("the fields of another version are not taken for mistakes", once, async
 
   const rolledBack = await deploy(older);
   await rolledBack.update("1", (it) => ({ ...it, title: "b" }));
-  await rolledBack.put("1", { title: "c", color: "red" }); // As a query returns it.
+  await rolledBack.put("1", { title: "c", color: "red" });
   await node().transaction(async (tx) => {
     await tx.table(older).insert("copy", await tx.table(older).get("1"));
   });
   await assert.rejects(rolledBack.update("1", { color: "blue" }), unknown("color"));
-  await assert.rejects(node().table(newer).update("1", { color: null }), { code: "unavailable" });
+  await node().table(newer).put("3", { title: "c", color: "red" });
+  assert.deepEqual(await node().table(newer).update("3", { color: null }), { title: "c" });
   assert.deepEqual(await (await deploy(newer)).get("1"), { title: "c", color: "red" });
 
   await deploy(tableOf(z.object(fields), { version: 3, retiredFields: ["color"] }));
   await node().table(newer).insert("2", { title: "a", color: "red" });
-  assert.deepEqual(await node().table(newer).update("2", { color: "blue" }), { title: "a" });
+  assert.deepEqual(await node().table(newer).update("2", { color: "blue" }), {
+    title: "a",
+    color: "blue",
+  });
 });
 
 scenario("migrate never gets a null that was meant to remove a field", once, async (sim) => {
@@ -173,9 +177,10 @@ scenario("migrate never gets a null that was meant to remove a field", once, asy
   await table.insert("1", { cents: 250 });
   const migrate = ({ cents }) => cents === undefined ? {} : { euros: cents / 100 };
   const newer = await deploy(inEuros, { migrate });
-  await assert.rejects(node().table(inCents).update("1", { cents: null }), { code: "unavailable" });
-  assert.deepEqual(await newer.get("1"), { euros: 2.5 });
-  assert.deepEqual(await newer.update("1", { euros: null }), {});
+  await node().table(inCents).insert("2", { cents: 250 });
+  assert.deepEqual(await node().table(inCents).update("1", { cents: null }), {});
+  assert.deepEqual(await newer.getMany(["1", "2"]), [{}, { euros: 2.5 }]);
+  assert.deepEqual(await newer.update("2", { euros: null }), {});
 });
 
 scenario("null is not coerced to a value of a field that must stay", once, async (sim) => {

@@ -50,3 +50,16 @@ Deno.test("a gateway describes no table without authorize", () =>
     assert.match(await get("/services/open"), /likes/);
     assert.match(await get("/services/closed"), /has no `authorize` function/);
   }));
+
+Deno.test("a client that may only update does not get the record", () =>
+  simulate(once, async (sim) => {
+    const node = await start(sim);
+    const users = defineTable("user", { state, shards: 1 });
+    const authorize = ({ client, method }) => method === "update" || client.name === "ada";
+    await node.host(users, {}, { authorize }).whenReady();
+    await node.table(users).insert("ada", { role: "member" });
+    const as = (name: string) => asClient(node, { name }).session(users, "ada");
+    assert.deepEqual(await as("eve").update({}), {});
+    assert.deepEqual(await as("eve").update({ likes: 1 }), {});
+    assert.deepEqual(await as("ada").update({}), { role: "member", likes: 1 });
+  }));

@@ -57,7 +57,9 @@ scenario("a table inserts, reads, changes and deletes records", once, async (sim
     message: /likes/,
   });
   await assert.rejects(table.update("1", (it) => void it.likes++), /must return the changes/);
-  await assert.rejects(table.get(""), { code: "invalid_argument" });
+  assert.deepEqual(await table.getMany(["", "k".repeat(5000)]), [undefined, undefined]);
+  await assert.rejects(table.get(7), { code: "invalid_argument" });
+  await assert.rejects(table.put("", { name: "ada" }), { code: "invalid_argument" });
   const changed = await table.update("1", { likes: 2, name: undefined });
   assert.deepEqual(changed, { name: "ada", likes: 2, bio: "counts" });
   assert.equal((await table.index("byName", { name: "ada" }).first())?.state.likes, 2);
@@ -254,4 +256,56 @@ scenario("the handlers of any session type see whether it exists", once, async (
   const session = node.session(counter, "k");
   assert.deepEqual([await session.add(1), await session.add(1)], [false, true]);
   assert.throws(() => node.table(counter), /is not a table/);
+});
+
+for (const durability of ["disk", "memory"]) {
+  scenario(`a function updates and removes fields, in ${durability}`, once, async (sim) => {
+    const type = defineTable("user", {
+      state: state.extend({ tag: z.string().nullish() }),
+      durability,
+    });
+    const { node } = await start(sim, "a", (it) => it.host(type));
+    const table = node.table(type);
+    await table.insert("1", { name: "ada", bio: "counts", tag: "new" });
+    const like = (options?) => table.update("1", (it) => ({ likes: it.likes + 1 }), options);
+    await Promise.all(Array.from({ length: 30 }, () => like()));
+    for (const _ of [1, 2]) assert.equal((await like({ idempotencyKey: "once" })).likes, 31);
+
+    const without = (...names: string[]) => (record) => {
+      for (const name of names) delete record[name];
+      return record;
+    };
+    assert.deepEqual(await table.update("1", without("bio", "tag")), { name: "ada", likes: 31 });
+    await assert.rejects(table.update("1", without("name")), {
+      code: "invalid_argument",
+      message: /name/,
+    });
+  });
+}
+
+scenario("expireFrom decides what extends a record's life", once, async (sim) => {
+  const { node } = await start(sim, "a");
+  const livesOf = { creation: [false, false], lastChange: [true, false], lastCall: [true, true] };
+  for (const [expireFrom, expected] of Object.entries(livesOf)) {
+    const type = defineTable(expireFrom.toLowerCase(), {
+      state,
+      shards: 1,
+      expireAfter: "10s",
+      expireFrom,
+    });
+    await node.host(type).whenReady();
+    const table = node.table(type);
+    await table.insert("1", { name: "token" });
+    await sim.run(6000);
+    await table.update("1", { likes: 1 });
+    const lives: boolean[] = [];
+    for (const waitMs of [4100, 6000]) {
+      await sim.run(waitMs);
+      lives.push(await table.get("1") !== undefined);
+    }
+    assert.deepEqual(lives, expected, expireFrom);
+    await sim.run(2000);
+    assert.equal(await table.count(), Number(expected[1]));
+  }
+  assert.throws(() => defineTable("user", { state, expireFrom: "creation" }), /needs expireAfter/);
 });

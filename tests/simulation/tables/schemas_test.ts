@@ -1,7 +1,7 @@
 // Tables with schemas that transform, refine or describe no object.
 import assert from "node:assert/strict";
 import { z } from "zod";
-import { defineTable } from "../../../mod.ts";
+import { defineSession, defineTable } from "../../../mod.ts";
 import { scenario } from "../harness.ts";
 import { once, patient } from "../sessions/fixture.ts";
 import { ProgramCluster } from "../sessions/program.ts";
@@ -40,9 +40,11 @@ scenario("a record that its schema would not accept is read and changed", once, 
   assert.deepEqual(await table.update("1", { name: "b" }), { size: 3, name: "b", color: "red" });
 
   const strict = await deploy(z.strictObject({ ...fields, name: z.string().min(2) }));
-  assert.deepEqual(await strict.update("1", { size: "4" }), { size: 4, name: "b", color: "red" });
+  assert.deepEqual(await strict.update("1", { size: "4" }), { size: 4, name: "b" });
   await assert.rejects(strict.update("1", { name: "c" }), /name: Too small/);
   await assert.rejects(strict.update("1", { colour: "blue" }), /colour/);
+  const first = await deploy(z.object({ ...fields, color: z.string() }));
+  assert.equal((await first.get("1")).color, "red");
 });
 
 scenario("older code keeps the unknown fields of a list's items", once, async (sim) => {
@@ -80,3 +82,36 @@ scenario("update changes only an object, and only by an object", once, async (si
   await table.put("1", { size: 1 });
   await assert.rejects(table.update("1", new Map([["size", 2]])), /expected an object/);
 });
+
+scenario("a session's handlers and migrate transform only new values", once, async (sim) => {
+  const price = z.number().transform((euros) => 100 * euros);
+  const at = z.iso.datetime().transform((it) => new Date(it));
+  const state = z.object({ at, prices: z.array(price) });
+  const methods = { add: { input: z.number(), output: z.unknown() } };
+  const typeAt = (stateVersion) =>
+    defineSession("cart", { version: 1, shards: 1, stateVersion, state, methods });
+  const handlers = {
+    create: () => ({ at: new Date(5).toISOString(), prices: [1] }),
+    add: (euros, { state }) => void state.prices.unshift(euros),
+    migrate: (stored) => stored,
+  };
+  const cluster = await ProgramCluster.start(sim, "a", (it) => it.host(typeAt(1), handlers));
+  for (const euros of [2, 3]) await cluster.node("a").session(typeAt(1), "k").add(euros);
+  await cluster.deploy("a", (it) => it.host(typeAt(2), handlers));
+  await cluster.node("a").session(typeAt(2), "k").add(4, patient);
+  const [entry] = await Array.fromAsync(cluster.node("a").sessions(typeAt(2)).list());
+  assert.deepEqual(entry.state, { at: new Date(5), prices: [400, 300, 200, 100] });
+});
+
+scenario(
+  "an update's input is transformed even if another key has that value",
+  once,
+  async (sim) => {
+    const { table } = await start(
+      sim,
+      z.record(z.string(), z.number().transform((it) => 100 * it)),
+    );
+    await table.insert("1", { a: 5 });
+    assert.deepEqual(await table.update("1", { b: 500 }), { a: 500, b: 50_000 });
+  },
+);

@@ -73,9 +73,28 @@ export class CallCheck {
   async admit(call: CheckedCall, sent: unknown): Promise<SchemaResult<unknown>> {
     const parsed = await parseValue(this.#service.methods[this.#method].input, sent);
     if (parsed.issues !== undefined) throw inputError(parsed.issues);
-    const isUpdate = this.#method === "update" && isTable(this.#service);
-    await this.#ask(call, isUpdate ? await parseChanges(this.#service, sent) : parsed.value);
+    const table = this.#service as AnyTable;
+    await this.#ask(call, this.isTableUpdate ? await parseChanges(table, sent) : parsed.value);
     return parsed;
+  }
+
+  /** True if the client may not `get` the record, which an `update` would return. */
+  async hidesRecord({ metadata, sessionCall }: CheckedCall): Promise<boolean> {
+    const request = {
+      client: clientOf(metadata)!,
+      key: sessionCall?.key,
+      method: "get",
+      input: undefined,
+    };
+    try {
+      return await this.#authorize(request) !== true;
+    } catch {
+      return true;
+    }
+  }
+
+  get isTableUpdate(): boolean {
+    return this.#method === "update" && isTable(this.#service);
   }
 
   /**

@@ -73,6 +73,9 @@ export class GatewayRequest {
     } catch (error) {
       return this.#authorizeThrew(check, error);
     }
+    if (check.isTableUpdate && await check.hidesRecord(this.#call)) {
+      this.#call.sessionCall = { ...this.#call.sessionCall!, hidesRecord: true };
+    }
     if (this.#call.over) return this.#call.finish();
     if (this.#call.terms?.recheckMs !== undefined) this.#recheckAsAdmitted(check, parsed);
     this.#call.proceed(input, parsed);

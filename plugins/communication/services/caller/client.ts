@@ -252,12 +252,19 @@ export class Caller {
   }
 
   #begin(plan: CallPlan, args: CallArguments): Promise<unknown> {
-    if (args.session?.batch !== undefined) return readInBatch(this.#deps, plan, args);
-    if (args.session !== undefined) return new UnarySessionCall(this.#deps, plan, args).result;
+    if (args.session !== undefined) return this.#beginInSession(plan, args);
     const body = encodeInput(args.input);
     return plan.hedge === undefined
       ? startUnaryCall(this.#deps, plan, args, body).result
       : hedgedCall(this.#deps, plan, args, body);
+  }
+
+  #beginInSession(plan: CallPlan, args: CallArguments): Promise<unknown> {
+    const result = args.session!.batch === undefined
+      ? new UnarySessionCall(this.#deps, plan, args).result
+      : readInBatch(this.#deps, plan, args);
+    const table = plan.target.session?.table;
+    return table?.returnsRecord ? result.then((it) => table.resultOf(args, it)) : result;
   }
 
   async #unaryThroughMiddleware(

@@ -41,6 +41,8 @@ export class FieldComparison {
   readonly isLossless: boolean;
   /** Describes a field that makes some of the caller's calls fail, if there is one. */
   readonly breakingChange: string | undefined;
+  /** The method as the host describes it. */
+  readonly method: MethodDescription;
   readonly #version: number;
   readonly #callers: readonly Record<Part, Shape>[];
   readonly #host: Record<Part, Shape>;
@@ -52,6 +54,7 @@ export class FieldComparison {
     const { method, retiredFields = [] } = hosted;
     const host = this.#host = shapesOf(method);
     const isRetired = this.#isRetired = retiredIn(method.name, retiredFields);
+    this.method = method;
     this.#version = hosted.version;
     // A table's host converts or refuses the records of another layout.
     const isConverted = ({ stateVersion }: MethodDescription): boolean =>

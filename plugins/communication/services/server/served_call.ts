@@ -328,7 +328,7 @@ export class ServedCall implements IncomingHandlers, IncomingCall, IntrusiveSetM
   // Processing steps.
 
   get #schemas(): Pick<MethodDefinition, "input" | "output"> {
-    return this.#session?.hasOtherLayout ? unchecked : this.method.definition;
+    return this.#session?.hasOtherSchema ? unchecked : this.method.definition;
   }
 
   #readEach(): void {

@@ -16,11 +16,13 @@ import {
   controlMethod,
   type Deadline,
   decodeFailure,
+  editOf,
   type ErrorCode,
   type Exchange,
   type ExchangeHandlers,
   type Failure,
   isNotOwner,
+  type MethodDescription,
   type NestedCall,
   onAbort,
   type PeerLink,
@@ -47,7 +49,7 @@ import type { Interruptions, Losses } from "./call_losses.ts";
 import type { CallSeries } from "./call_numbers.ts";
 import type { RoutedCall } from "./session_lane.ts";
 import type { KnownHost, SessionRouter, SessionType } from "./session_router.ts";
-import { canAnswer } from "./session_versions.ts";
+import { canAnswer, canStore } from "./session_versions.ts";
 import { decodeSessionCall, encodeSessionCall, noChain, withPredecessor } from "./session_wire.ts";
 import { Turn } from "./suspect_turns.ts";
 
@@ -128,6 +130,8 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
   protected abstract answered(body: Uint8Array): void;
   /** The call has failed. */
   protected abstract failed(error: CallError): void;
+  /** The owner has another schema of the table, and asks for the caller's. */
+  protected describeFields(): void {}
   /** The call is over and will not be retried. */
   protected finished(): void {}
 
@@ -146,7 +150,7 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
     const { client, acknowledged } = this.series!;
     const { ambient, idempotencyKey } = this.plan;
     const { key, transaction, otherKeys } = this.args.session!;
-    const { version, stateVersion } = this.plan.target.session!;
+    const { version, stateVersion, table } = this.plan.target.session!;
     return {
       key,
       otherKeys,
@@ -158,6 +162,7 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
       transaction,
       version,
       stateVersion,
+      tableCaller: table?.callerOf(this.args),
     };
   }
 
@@ -201,8 +206,7 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
     // A transaction orders its own calls.
     if (target.session!.readOnly || transaction !== undefined) return;
     // A gateway's call may wait for the calls that `authorize` makes. No key has a lone surrogate.
-    const isOfGateway = ambient === undefined && this.plan.plainMetadata?.client !== undefined;
-    return isOfGateway ? `\ud800${key}` : key;
+    return this.#isOfGateway ? `\ud800${key}` : key;
   }
 
   #findShard(): number | undefined {
@@ -326,8 +330,12 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
     if (this.#wouldGoUnchecked(link, host.offer)) return false;
     if (host.refusal !== undefined || isOlder) return false;
     if (this.deps.hostFields.differences(link, this.plan.target) !== undefined) return false;
+    // Only the first call of a lane checks that its host honours a condition.
+    if (editOf(this.args.options)?.expected !== undefined) return false;
+    const body = this.body();
+    if (body === undefined) return false;
     this.#isAhead = true;
-    this.#send(link, withPredecessor(this.body()!, previous.sequence));
+    this.#send(link, withPredecessor(body, previous.sequence));
     return this.exchange !== undefined;
   }
 
@@ -339,7 +347,8 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
     if (body === undefined) return;
     if (this.#wouldGoUnchecked(link, offer)) return this.#awaitAuthorize(link, offer, body);
     const { method, session } = this.plan.target;
-    const { version, minVersion, schemas } = session!;
+    const { version, minVersion } = session!;
+    if (!this.#checkCondition(link, offer)) return;
     if (offer === undefined || offer.version >= version || method === controlMethod) {
       if (!this.#checkFields(link, offer, body)) return;
       const isFollowed = this.#type.lane(this.#lane)?.isOpen;
@@ -348,17 +357,46 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
     // The body has the input as it was when the call was made.
     const { call, input } = decodeSessionCall(body)!;
     const older = offer.described?.find((it) => it.name === method);
-    if (older && offer.version >= minVersion && canAnswer(older, schemas(), input)) {
+    const needed = Math.max(minVersion, offer.version + 1);
+    const canMove = this.deps.sessions.isOffered(this.#type.name, needed);
+    if (older && offer.version >= minVersion && this.#canAnswer(older, input, canMove)) {
       if (!this.#checkFields(link, offer, body)) return;
       return this.#send(link, encodeSessionCall({ ...call, version: offer.version }, input));
     }
-    const needed = Math.max(minVersion, offer.version + 1);
-    if (this.deps.sessions.isOffered(this.#type.name, needed)) this.#askToMove(link, call, needed);
+    if (canMove) this.#askToMove(link, call, needed);
     const problem =
       `${link.peer.id} hosts version ${offer.version}, but the caller needs version ${version}`;
     // Later calls may not overtake this one, and the older host may be able to answer them.
     if (!this.#holdsUpLaterCalls) return this.#wait(problem);
     this.#failOnShard("unavailable", `${problem}, and later calls to this key cannot wait longer`);
+  }
+
+  /** A newer host is preferred for a table's new fields, since it may have an index on them. */
+  #canAnswer(older: MethodDescription, input: unknown, canMove: boolean): boolean {
+    const { schemas } = this.plan.target.session!;
+    if (!this.#keepsWholeRecords(older)) return canAnswer(older, schemas(), input);
+    return canStore(older, schemas(), input, !canMove);
+  }
+
+  /** True if the host stores and returns the fields that only this caller declares. */
+  #keepsWholeRecords(method: MethodDescription | undefined): boolean {
+    const isOwnSchema = this.plan.target.session!.table !== undefined && !this.#isOfGateway;
+    return isOwnSchema && method?.wholeRecords === true;
+  }
+
+  get #isOfGateway(): boolean {
+    return this.plan.ambient === undefined && this.plan.plainMetadata?.client !== undefined;
+  }
+
+  /** Release 7 would ignore the condition of an update, so the call waits for another host. */
+  #checkCondition(link: PeerLink, offer: KnownHost["offer"]): boolean {
+    const isConditional = this.plan.target.method === "update" &&
+      editOf(this.args.options)?.expected !== undefined;
+    if (!isConditional || offer?.described?.some((it) => it.wholeRecords)) return true;
+    this.#wait(
+      `${link.peer.id} is not known to update a table in memory by a function; upgrade it`,
+    );
+    return false;
   }
 
   /**
@@ -371,6 +409,7 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
       this.#wait(`${link.peer.id} has not described its method`);
       return false;
     }
+    if (this.#keepsWholeRecords(differences?.method)) return true;
     const refusal = differences?.refusal(decodeSessionCall(body)!.input);
     if (refusal === undefined) return true;
     // An unlisted owner is about to hand the shard over, or to be listed and asked to move it.
@@ -558,7 +597,9 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
     if (this.over) return;
     const failure = decodeFailure(body);
     const { code, mayHaveRun, details, hadTurn } = failure;
-    if (this.#isAhead && !mayHaveRun && !hadTurn) return this.#awaitTurn();
+    const isAsked = !mayHaveRun && Object(details).needsFields === true;
+    if (isAsked) this.describeFields();
+    if (isAsked || (this.#isAhead && !mayHaveRun && !hadTurn)) return this.#awaitTurn();
     // A node that wakes from a pause sheds its backlog, and is probably not the owner any more.
     const wasShed = code === "overloaded" && !mayHaveRun && this.streaming;
     const hasMoved = code === "unavailable" && (!mayHaveRun || isNotOwner(details));
@@ -566,7 +607,7 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
     this.#attemptFailed(failure, hasMoved || wasShed || lacksMethod);
   }
 
-  /** The owner has refused an attempt ahead of the call's turn. That does not count as a retry. */
+  /** The owner wants the call again, in its turn or with its fields. That counts as no retry. */
   #awaitTurn(): void {
     this.exchange = undefined;
     this.#attempts--;

@@ -1,10 +1,26 @@
 /** The steps that only an incoming call of a session has. */
-import { outOfTurn, serveOnStack, type SessionCall, stateVersionOf } from "../../../../core/mod.ts";
+import {
+  type AnyTable,
+  type Failure,
+  outOfTurn,
+  serveOnStack,
+  type SessionCall,
+  stateVersionOf,
+} from "../../../../core/mod.ts";
 import { inputBytes } from "../../../shared/calls/keyed.ts";
+import { fingerprintOf } from "../../../shared/records/fingerprint.ts";
 import { isFromGateway } from "../authorization/call_check.ts";
 import type { IncomingCall, ServedCallOwner } from "../server/incoming_call.ts";
 import type { CallTurn } from "./call_turns.ts";
 import { decodeSessionCall, isSessionCall } from "./session_wire.ts";
+
+/** See table_call.ts. */
+const fieldsRequest: Failure = {
+  code: "unavailable",
+  message: "the host has another schema, and needs the caller's fields",
+  mayHaveRun: false,
+  details: { needsFields: true },
+};
 
 /** Keeps a call that was sent ahead behind the one before it. */
 export class ServedSessionCall {
@@ -19,8 +35,8 @@ export class ServedSessionCall {
   #hasTurnEnded = false;
   /** True once a session call that was sent ahead of its turn has been let through. */
   hasRunAhead = false;
-  /** True if the caller's records have another `stateVersion`, so that no schema here fits them. */
-  hasOtherLayout = false;
+  /** True if the caller's records have another schema, so that the handler parses the input. */
+  hasOtherSchema = false;
 
   constructor(call: IncomingCall, owner: ServedCallOwner) {
     this.#call = call;
@@ -37,11 +53,13 @@ export class ServedSessionCall {
           "node.session(definition, key), and upgrade gateways that do not support sessions";
       return this.#call.fail({ code: "invalid_argument", message, mayHaveRun: false });
     }
-    const { call, input } = decoded;
+    const { input } = decoded;
+    const call = isFromGateway(this.#call) ? withHostsSchema(decoded.call) : decoded.call;
     this.#call.sessionCall = call;
     if (call.stateVersion !== undefined || call.otherKeys !== undefined) {
       const message = this.#tableProblem(call);
       if (message) return this.#call.fail({ code: "invalid_argument", message, mayHaveRun: false });
+      if (this.#lacksFields(call)) return this.#call.fail(fieldsRequest);
     }
     const predecessor = this.#owner.callTurns.predecessorOf(call);
     if (predecessor === undefined) this.#takeTurn(call, input);
@@ -55,17 +73,31 @@ export class ServedSessionCall {
   }
 
   /** Notes the layout of a table's caller. Returns why the call cannot be served, if it cannot. */
-  #tableProblem({ stateVersion, otherKeys, transaction }: SessionCall): string | undefined {
+  #tableProblem(
+    { stateVersion, otherKeys, transaction, tableCaller }: SessionCall,
+  ): string | undefined {
     const { name, definition } = this.#call.method;
     const own = stateVersionOf(definition);
-    this.hasOtherLayout = own !== undefined && (stateVersion ?? own) !== own;
+    const hasOtherLayout = own !== undefined && (stateVersion ?? own) !== own;
+    this.hasOtherSchema = hasOtherLayout || (own !== undefined && tableCaller?.mask !== undefined);
     // `authorize` takes one key, and an input that this host's schema has parsed.
     const isAuthorized = isFromGateway(this.#call);
-    if (this.hasOtherLayout && isAuthorized) {
+    if (hasOtherLayout && isAuthorized) {
       return `the caller has state version ${stateVersion}, but the host has version ${own}`;
     }
     const takesBatch = own !== undefined && name === "get" && transaction === undefined;
     if (otherKeys !== undefined && (!takesBatch || isAuthorized)) return "the call takes one key";
+  }
+
+  /** True if a table's write comes from another schema, and does not describe that. */
+  #lacksFields({ tableCaller }: SessionCall): boolean {
+    const { name, service, definition } = this.#call.method;
+    if (tableCaller?.digest === undefined || tableCaller.mask !== undefined) return false;
+    if (stateVersionOf(definition) === undefined || name === "get" || name === "delete") {
+      return false;
+    }
+    const { digest } = fingerprintOf((service as AnyTable).session.state);
+    return this.hasOtherSchema || tableCaller.digest !== digest;
   }
 
   #takeTurn(call: SessionCall, input: unknown): void {
@@ -78,7 +110,8 @@ export class ServedSessionCall {
     }
     if (call.idempotencyKey !== undefined) {
       try {
-        this.sentInput = inputBytes(input);
+        // The repeat of a conditional update has computed its changes from a later record.
+        this.sentInput = inputBytes(call.tableCaller?.expected === undefined ? input : null);
       } catch {
         // An input that cannot be encoded again is compared only in its parsed form.
       }
@@ -94,4 +127,11 @@ export class ServedSessionCall {
     this.#owner.callTurns.end(this.#turn);
     this.#turn = undefined;
   }
+}
+
+/** `authorize` sees what the host's schema has parsed, so nothing else may be stored or returned. */
+function withHostsSchema(call: SessionCall): SessionCall {
+  if (call.tableCaller === undefined) return call;
+  const { isEdit, expected } = call.tableCaller;
+  return { ...call, tableCaller: { isEdit, expected } };
 }

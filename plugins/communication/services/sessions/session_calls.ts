@@ -9,19 +9,23 @@ import {
   sourceOf,
   sourceOnDemand,
   type SubscriptionMarker,
+  type TableCaller,
+  textOf,
 } from "../../../../core/mod.ts";
 import type { TakeOver } from "../../../../core/node/program.ts";
 import { type CallArguments, type CallPlan, takenOver } from "../caller/attempts.ts";
 import { ItemQueue } from "../items.ts";
 import { OutgoingSessionCall, type SessionCallDependencies } from "./outgoing_session_call.ts";
-import { encodeSessionCall } from "./session_wire.ts";
+import { decodeSessionCall, encodeSessionCall } from "./session_wire.ts";
 import { decodeBody, encodeInput } from "../wire.ts";
 
 /** A call to a session's method. */
 export class UnarySessionCall extends OutgoingSessionCall {
   /** The answer. */
   readonly result: Promise<unknown>;
-  readonly #body: Uint8Array;
+  #body: Uint8Array;
+  /** Whether the body has the fields of a table's caller. See table_call.ts. */
+  #fields: "absent" | "wanted" | "parsing" | "sent" = "absent";
   #resolve!: (value: unknown) => void;
   #reject!: (error: CallError) => void;
 
@@ -40,11 +44,45 @@ export class UnarySessionCall extends OutgoingSessionCall {
       this.#resolve = resolve;
       this.#reject = reject;
     });
+    if (plan.target.session!.table?.describesFields) this.#fields = "wanted";
     this.begin();
   }
 
-  protected override body(): Uint8Array {
-    return this.#body;
+  protected override body(): Uint8Array | undefined {
+    if (this.#fields === "wanted") this.#addFields();
+    return this.#fields === "parsing" ? undefined : this.#body;
+  }
+
+  protected override describeFields(): void {
+    this.plan.target.session!.table!.describesFields = true;
+    if (this.#fields === "absent") this.#fields = "wanted";
+  }
+
+  /** The call keeps its place among those to its key while an asynchronous schema runs. */
+  #addFields(): void {
+    this.#fields = "parsing";
+    const { call, input } = decodeSessionCall(this.#body)!;
+    const add = (tableCaller: TableCaller): void => {
+      this.#body = encodeSessionCall({ ...call, tableCaller }, input);
+      this.#fields = "sent";
+    };
+    // Not at once: the call's lane may be in the middle of sending.
+    const refuse = (error: unknown): void =>
+      queueMicrotask(() =>
+        this.reject({
+          code: "invalid_argument",
+          message: textOf(error),
+          mayHaveRun: false,
+          details: Object(error).details,
+        })
+      );
+    try {
+      const described = this.plan.target.session!.table!.describe(this.args, input);
+      if (described instanceof Promise) described.then(add).then(() => this.review(), refuse);
+      else add(described);
+    } catch (error) {
+      refuse(error);
+    }
   }
 
   protected override answered(body: Uint8Array): void {

@@ -1,5 +1,6 @@
 /** The caller's description of a session's method, from a definition or from the directory. */
 import {
+  type AnyTable,
   controlMethod,
   describeMethod,
   type MethodDescription,
@@ -13,6 +14,7 @@ import {
   placementOf,
 } from "../../../shared/shards/placement.ts";
 import type { MethodSchemas } from "./session_versions.ts";
+import { TableMethod } from "./table_call.ts";
 
 /** A session's method as it is called. */
 export interface SessionTarget {
@@ -26,6 +28,8 @@ export interface SessionTarget {
   readonly version: number;
   /** See `SessionCall.stateVersion`. */
   readonly stateVersion?: number | undefined;
+  /** Set for a typed client's call of a method that every table has. */
+  readonly table?: TableMethod | undefined;
   /** No host of a lower version gets the call. */
   readonly minVersion: number;
   /** Returns the method's schemas in `version`. */
@@ -35,6 +39,7 @@ export interface SessionTarget {
 /** Returns the target of a typed client's method. */
 export function sessionTarget(definition: ServiceDefinition, name: string): SessionTarget {
   const { methods, session, version, labelCall } = definition as PlacedType;
+  const stateVersion = stateVersionOf(methods[name]);
   let schemas: MethodSchemas | undefined;
   return {
     placement: placementOf(definition),
@@ -45,7 +50,10 @@ export function sessionTarget(definition: ServiceDefinition, name: string): Sess
       ? ["start", "execute", "signal", "request", "signalOrStart"].includes(name)
       : name !== controlMethod && !definition.name.startsWith("mycnet."),
     version,
-    stateVersion: stateVersionOf(methods[name]),
+    stateVersion,
+    table: stateVersion === undefined
+      ? undefined
+      : new TableMethod((definition as AnyTable).session.state, name),
     minVersion: 1,
     schemas: () => schemas ??= describeMethod(name, methods[name], true),
   };

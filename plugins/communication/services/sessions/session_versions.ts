@@ -41,6 +41,45 @@ export function canAnswer(older: MethodSchemas, newer: MethodSchemas, input: unk
   return textOf(oldOutput) === textOf(newOutput) || satisfies(oldOutput, newOutput);
 }
 
+/**
+ * Like {@linkcode canAnswer}, for a table's host that stores and returns whole records.
+ * @param allowsNewFields false if the host has to declare each field of the input.
+ */
+export function canStore(
+  older: MethodSchemas,
+  newer: MethodSchemas,
+  input: unknown,
+  allowsNewFields: boolean,
+): boolean {
+  const inputOf = (it: MethodSchemas): JsonSchema | undefined => it.input ?? it.approximate?.input;
+  const taken = { stateVersion: newer.stateVersion, input: inputOf(newer) };
+  if (!allowsNewFields || taken.input === undefined) return canAnswer(older, taken, input);
+  return canAnswer(older, { ...taken, input: commonPart(taken.input, inputOf(older)) }, input);
+}
+
+/** Returns a schema without the fields that an older one lacks. */
+function commonPart(newer: Schema, older: Schema | undefined): JsonSchema {
+  if (older === undefined) return { ...newer };
+  const common: Record<string, unknown> = { ...newer };
+  for (const keyword of ["anyOf", "oneOf"] as const) {
+    const variants = newer[keyword]?.map((it, at) => commonPart(it, older[keyword]?.[at]));
+    if (variants !== undefined) common[keyword] = variants;
+  }
+  if (newer.items) common.items = commonPart(newer.items, older.items);
+  if (typeof newer.additionalProperties === "object") {
+    common.additionalProperties = commonPart(
+      newer.additionalProperties,
+      Object(older.additionalProperties),
+    );
+  }
+  if (newer.properties && older.properties) {
+    const shared = Object.entries(newer.properties).filter(([name]) => propertyOf(older, name));
+    const parts = shared.map(([name, it]) => [name, commonPart(it, propertyOf(older, name))]);
+    common.properties = Object.fromEntries(parts);
+  }
+  return common;
+}
+
 /** True if the older schema accepts a value without dropping a field that the newer one knows. */
 function understands(older: Schema, newer: Schema, value: unknown): boolean {
   if (value === undefined || isSame(older, newer)) return true;

@@ -3,14 +3,22 @@
  *
  * The body is the byte 0xc1 and then the MessagePack array
  * `[key, client, sequence, acknowledged, extras, input]`. `extras` is nil or
- * `[chain, idempotencyKey, transaction, version?, stateVersion?]`, and an undefined input is left
+ * `[chain, idempotencyKey, transaction, version?, stateVersion?, tableCaller?]`, and an undefined input is left
  * out. A read of several keys has their list in place of the key. MessagePack
  * never uses 0xc1, so no input of an ordinary call can be mistaken for a session call. A call that
  * is sent ahead of its turn has `after` as a MessagePack float 64 between the marker and the array.
  * The first call of a pipeline has 0 there.
  */
-import { keyProblem, type SessionCall, storedKeyOf } from "../../../../core/mod.ts";
+import { z } from "zod";
+import {
+  keyProblem,
+  parseValue,
+  type SchemaResult,
+  type SessionCall,
+  storedKeyOf,
+} from "../../../../core/mod.ts";
 import { tryDecode } from "../../../shared/encoding/decoding.ts";
+import { maskSchema } from "../../../shared/records/field_mask.ts";
 import { encodeBody, encodeInput } from "../wire.ts";
 
 const marker = 0xc1;
@@ -19,6 +27,17 @@ const scratch = new DataView(new ArrayBuffer(8));
 const maxIdLength = 256;
 const maxChainLength = 1000;
 const maxChainEntryLength = 512;
+
+const tableCallerSchema = z.lazy(() =>
+  z.object({
+    digest: z.string().optional(),
+    mask: maskSchema().optional(),
+    parsed: z.array(z.unknown()).optional(),
+    isEdit: z.boolean().optional(),
+    removed: z.array(z.string()).optional(),
+    expected: z.string().optional(),
+  })
+);
 
 /** The most keys that one call reads. */
 export const maxBatchKeys = 1000;
@@ -64,7 +83,8 @@ export function encodeSessionCall(call: SessionCall, input: unknown): Uint8Array
   }
 }
 
-function versionsOf({ version = 1, stateVersion }: SessionCall): number[] {
+function versionsOf({ version = 1, stateVersion, tableCaller }: SessionCall): unknown[] {
+  if (tableCaller !== undefined) return [version, stateVersion, tableCaller];
   if (stateVersion !== undefined) return [version, stateVersion];
   return version > 1 ? [version] : [];
 }
@@ -116,6 +136,11 @@ export function decodeSessionCall(body: Uint8Array): DecodedSessionCall | undefi
     ...(Number.isSafeInteger(extras?.[3]) && { version: extras![3] }),
   };
   if (Number.isSafeInteger(extras?.[4])) Object.assign(call, { stateVersion: extras![4] });
+  if (extras?.[5] !== undefined) {
+    const parsed = parseValue(tableCallerSchema._zod.innerType, extras[5]) as SchemaResult<unknown>;
+    if (parsed.issues !== undefined) return undefined;
+    Object.assign(call, { tableCaller: parsed.value });
+  }
   if (otherKeys !== undefined) Object.assign(call, { otherKeys });
   if (after !== undefined) Object.assign(call, { after: after || undefined, isPipelined: true });
   if (call.key !== key) Object.assign(call, { isKeyMarked: true });
@@ -132,7 +157,7 @@ function isId(value: unknown): value is string {
 
 function areExtras(
   value: unknown,
-): value is [string[], string | null, string | null, number?, number?] {
+): value is [string[], string | null, string | null, number?, number?, unknown?] {
   if (!Array.isArray(value)) return false;
   const [chain, idempotencyKey, transaction] = value;
   return Array.isArray(chain) && chain.length <= maxChainLength &&

@@ -14,7 +14,7 @@ import {
   validateStrictly,
 } from "../../../../core/mod.ts";
 import { keyPart } from "../requests/collection.ts";
-import { entryOf } from "../requests/listing.ts";
+import { wholeEntryOf } from "../requests/listing.ts";
 import { inVersion } from "../requests/state_conversion.ts";
 import type { SessionShards } from "../requests/states.ts";
 import { defaultTimeoutMs } from "../../shards/requests/client.ts";
@@ -224,7 +224,7 @@ async function decodeEach(
   );
   return converted.map((session) => () => {
     if (errors.has(session[0])) throw errors.get(session[0]);
-    return entryOf(definition, session).state;
+    return wholeEntryOf(definition, session).state;
   });
 }
 

@@ -27,6 +27,7 @@ const lineSchema = z.lazy(() =>
   z.strictObject({
     key: z.string(),
     stateVersion: z.int().min(1).optional(),
+    stored: z.boolean().optional(),
     state: z.unknown().refine((it) => it !== undefined, "is missing"),
     timers: z.array(timerSchema).max(sessionLimits.timers)
       .refine((all) => new Set(all.map((it) => it.name)).size === all.length, "repeats a name")
@@ -61,10 +62,11 @@ export function lineOf(
 /** Reads a line. The reason of a bad one names its field. */
 export function writeOfLine(text: string): PlannedWrite {
   try {
-    const { key, stateVersion, state, timers } = checked(parseJson(text), lineSchema);
+    const { key, stateVersion, stored, state, timers } = checked(parseJson(text), lineSchema);
     return {
       key,
       stateVersion,
+      ...stored && { isStored: true },
       state: valueBytes(state, "state"),
       timers: timers?.map(storedTimer),
     };

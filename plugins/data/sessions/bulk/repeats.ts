@@ -3,7 +3,7 @@ import { encode } from "@mycnet/protocols/codec";
 import { isPlain } from "../../../../core/mod.ts";
 import { decodeState } from "../../../shared/encoding/stored_state.ts";
 import type { VersionedState } from "../requests/states.ts";
-import { itemsOf } from "../state/state_defaults.ts";
+import { itemsOf } from "../../../shared/records/state_defaults.ts";
 
 /**
  * Returns the given state with the stored value of each field that the type has added to it. If the

@@ -14,6 +14,8 @@ export interface SessionWrite {
   readonly state?: Uint8Array | undefined;
   /** Default: the host's. */
   readonly stateVersion?: number | undefined;
+  /** True if the state was exported, so that its values have passed their transforms. */
+  readonly isStored?: boolean | undefined;
   /** Default: those that the session has. */
   readonly timers?: readonly StoredTimer[] | undefined;
   /** The state that the session must have, or null if it must not exist. Default: any. */
@@ -86,7 +88,7 @@ export interface BulkRequests {
   /** Changes sessions without a handler. */
   writeSessions(input: WriteBatch): WriteResult[];
   /** Returns what `describeState` does, as JSON. */
-  stateSchema(input: null): { stateVersion: number; schema: string };
+  stateSchema(input: null): { stateVersion: number; schema: string; hasTransforms?: boolean };
 }
 
 /** The request by which an erasure finds deleted sessions. A history answers it. */

@@ -143,8 +143,11 @@ async function exportSome(
 ): Promise<{ lines: object[]; next?: string | undefined }> {
   const lines: object[] = [];
   let bytes = 0;
+  // An import takes the values of an unmarked line for input.
+  const { hasTransforms } = await shards.ask(0, "stateSchema", null);
+  const mark = hasTransforms ? { stored: true } : undefined;
   for await (const { sessions, next } of selectedPages(shards, { prefix }, "stored", after)) {
-    for (const line of await linesOf(shards, sessions)) lines.push(line);
+    for (const line of await linesOf(shards, sessions)) lines.push({ ...line, ...mark });
     for (const [, size] of sessions) bytes += size;
     if (lines.length >= exportLines || bytes >= exportBytes) return { lines, next };
   }

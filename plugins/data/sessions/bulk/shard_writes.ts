@@ -1,6 +1,7 @@
 /** Applies the writes of a bulk operation on a shard's primary, in line with each session's calls. */
 import { decode } from "@mycnet/protocols/codec";
 import { codeOf, formatIssues, MycnetError, parseValue } from "../../../../core/mod.ts";
+import { hasTransforms } from "../../../shared/records/stored_values.ts";
 import type { SessionPrimary } from "../primary/session_runner.ts";
 import { checkState } from "../primary/state_acceptance.ts";
 import { refusalOf, writeState } from "../primary/state_writer.ts";
@@ -23,6 +24,7 @@ const handlers: ShardHandlers<SessionPrimary, BulkRequests> = {
   stateSchema: ({ type }) => ({
     stateVersion: type.stateVersion,
     schema: JSON.stringify(describeState(type.definition.session.state) ?? {}),
+    hasTransforms: hasTransforms(type.definition.session.state),
   }),
 
   async writeSessions(primary, batch, { by }) {
@@ -60,7 +62,9 @@ async function apply(
   if (expected && !isSameState(expected, record)) return "conflict";
   try {
     const given = state && { stateVersion, state };
-    const options = { dryRun: batch.dryRun, namesUnknownFields: batch.unknownFields !== undefined };
+    const basis = batch.writes[at].isStored ? given : name === "update" ? record : undefined;
+    const namesUnknownFields = batch.unknownFields !== undefined;
+    const options = { dryRun: batch.dryRun, namesUnknownFields, basis };
     const after = given && await checkState(primary, key, given, options);
     const unknownFields = after?.unknownFields ?? [];
     if (batch.unknownFields === "refuse" && unknownFields.length > 0) {

@@ -1,6 +1,6 @@
 /** Describes a type's state to an import, which reads cells by it. */
 import { type AnySchema, type JsonSchema, jsonSchema } from "../../../../core/mod.ts";
-import { definitionOf, type ZodSchema } from "../state/zod_structure.ts";
+import { definitionOf, type ZodSchema } from "../../../shared/records/zod_structure.ts";
 
 /**
  * Returns the JSON Schema of what a schema takes, with the further types `date`, `bigint`, `bytes`

@@ -1,8 +1,16 @@
 /** Runs the callback of `updateMany`, and catches the mistakes of a script that has no type check. */
 import { sameBytes } from "@mycnet/protocols/bytes";
 import { decode, encodeShared } from "@mycnet/protocols/codec";
-import { copyOf, isPlain, type SessionBulk, type SessionDefinition } from "../../../../core/mod.ts";
+import {
+  copyOf,
+  isPlain,
+  isTable,
+  type SessionBulk,
+  type SessionDefinition,
+} from "../../../../core/mod.ts";
 import { unknownFieldsOf } from "../../../shared/encoding/unknown_fields.ts";
+import { retiredIn } from "../../../shared/fields/gaps.ts";
+import { withUnretiredFields } from "../../../shared/records/unknown_parts.ts";
 import type { PlannedWrite } from "./writer.ts";
 
 /** Returns the bytes of a state. */
@@ -21,7 +29,12 @@ export async function planUpdate(
   const before = encodeState(state);
   const session = { key, state };
   const result = await update(state, session);
-  const after = encodeState(session.state);
+  const isRetired = retiredIn("update", definition.retiredFields);
+  const after = encodeState(
+    isTable(definition)
+      ? await withUnretiredFields(schema, session.state, decode(before), isRetired)
+      : session.state,
+  );
   if (sameBytes(before, after)) {
     if (!isCopyOf(session.state, result)) return undefined;
     return { key, reason: "update returned a copy; change the state in place instead" };

@@ -18,9 +18,8 @@ import { kindOfWork, RecentDurations } from "../../../shared/calls/recent_durati
 import { causeOfHandler, causeOfTransaction } from "../handlers/causes.ts";
 import { Effects } from "../handlers/draft.ts";
 import { HandlerRun } from "../handlers/handler_run.ts";
+import { andThen, type Eventual } from "../../../shared/records/eventual.ts";
 import {
-  andThen,
-  type Eventual,
   hasOutsideEffects,
   type Invocation,
   type Outcome,

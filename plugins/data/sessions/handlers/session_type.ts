@@ -22,28 +22,23 @@ import {
   type CallContext,
   CallError,
   copyOf,
-  formatIssues,
   type Host,
   noRecord,
   parseDuration,
-  parseValue,
   type SessionDefinition,
   sessionLimits,
   stateVersionOf,
 } from "../../../../core/mod.ts";
 import { decodeState } from "../../../shared/encoding/stored_state.ts";
-import {
-  hasStrippedFields,
-  strippedFields,
-  withStoredFields,
-} from "../../../shared/encoding/unknown_fields.ts";
+import { strippedFields } from "../../../shared/encoding/unknown_fields.ts";
+import { andThen, type Eventual } from "../../../shared/records/eventual.ts";
 import type {
   ConvertedState,
   ConvertInput,
   KeyedState,
   VersionedState,
 } from "../requests/states.ts";
-import { fillDefaults } from "../state/state_defaults.ts";
+import { fillDefaults } from "../../../shared/records/state_defaults.ts";
 import type { OutboxReceiver } from "../../shards/outbox/receiver.ts";
 import { checkLimit } from "../../shards/rows/limits.ts";
 import { isParked } from "../../shards/rows/stored_timers.ts";
@@ -58,10 +53,8 @@ import {
   readOnlyError,
   requireAssignment,
 } from "./draft.ts";
+import { type Origin, parseState, validated } from "./state_parsing.ts";
 import { parkedCheckMs } from "./timer_rules.ts";
-
-/** A value that is only a promise if a handler or schema is asynchronous. */
-export type Eventual<T> = T | Promise<T>;
 
 /** The handlers of a session type, whose types were checked by `Sessions.host`. */
 export type AnyHandlers = Readonly<Record<string, (...values: unknown[]) => unknown>>;
@@ -141,11 +134,6 @@ export function hasOutsideEffects(method: SessionMethod): boolean {
   return method.outsideEffects ?? !method.isSynchronous;
 }
 
-/** Calls `next` with a value, at once unless the value is a promise. */
-export function andThen<T, U>(value: Eventual<T>, next: (value: T) => Eventual<U>): Eventual<U> {
-  return value instanceof Promise ? value.then(next) : next(value);
-}
-
 /** A session definition with its handlers. */
 export class SessionType implements ShardType {
   readonly hasEngine = false;
@@ -222,7 +210,7 @@ export class SessionType implements ShardType {
   }
 
   /** True if a record was stored under a lower `stateVersion` than this host's. */
-  isOlder({ stateVersion }: SessionRecord): boolean {
+  isOlder({ stateVersion }: VersionedState): boolean {
     return stateVersion < this.#version;
   }
 
@@ -239,12 +227,23 @@ export class SessionType implements ShardType {
     return asPromise(migrated) ?? migrated;
   }
 
-  /** Validates a state that no handler has made, and returns it as stored. Unknown fields are kept. */
-  accept(key: string, given: VersionedState): Eventual<Uint8Array> {
+  /**
+   * Validates a state that no handler has made, and returns it as stored. Unknown fields are kept.
+   * @param basis the stored state that it was made from. Without one, all its values are input.
+   */
+  accept(key: string, given: VersionedState, basis?: VersionedState): Eventual<Uint8Array> {
+    const kind = basis === undefined ? "imported" : "supplied";
     if (given.stateVersion !== this.#version) {
-      return this.migrate(key, given).then((it) => it.state);
+      return andThen(this.#migrated(key, given, basis ? "migrated" : kind), (state) => {
+        if (state instanceof Uint8Array) return state;
+        throw state.error;
+      });
     }
-    return this.#encodeState(decodeState(given.state), "the state", given.state);
+    const current = basis && this.isOlder(basis) ? this.migrate(key, basis) : basis;
+    return andThen(current, (stored) => {
+      const origin = { kind, state: given.state, basis: stored?.state } as const;
+      return this.#encodeState(decodeState(given.state), "the state", origin);
+    });
   }
 
   /** Runs a handler. It throws if the handler does, or if any of its output is invalid. */
@@ -325,6 +324,7 @@ export class SessionType implements ShardType {
   #migrated(
     key: string,
     { state, stateVersion }: VersionedState,
+    kind: Origin["kind"] = "migrated",
   ): Eventual<Uint8Array | Unreadable> {
     if (stateVersion > this.#version) {
       const message = `${this.name}/${key} has state version ${stateVersion}, but its ` +
@@ -334,7 +334,7 @@ export class SessionType implements ShardType {
     }
     try {
       const migrated = this.convert(decodeState(state), stateVersion);
-      const encoded = this.#encodeState(migrated, "the state from migrate", state);
+      const encoded = this.#encodeState(migrated, "the state from migrate", { kind, state });
       return encoded instanceof Promise ? encoded.catch((error) => ({ error })) : encoded;
     } catch (error) {
       return { error };
@@ -405,7 +405,8 @@ export class SessionType implements ShardType {
     if (hasEffects) checked = andThen(checked, () => this.#checkEffects(effects, timers));
     const encoded = andThen(
       checked,
-      () => isSame ? before : this.#encodeState(state, "the state", before),
+      () =>
+        isSame ? before : this.#encodeState(state, "the state", { kind: "handled", state: before }),
     );
     return andThen(encoded, (state) => ({ result, state }));
   }
@@ -459,18 +460,11 @@ export class SessionType implements ShardType {
     return checked;
   }
 
-  /** @param stored the state that this one was derived from. Its unknown fields are kept. */
-  #encodeState(state: Eventual<unknown>, what: string, stored?: Uint8Array): Eventual<Uint8Array> {
-    if (state instanceof Promise) return state.then((it) => this.#encodeState(it, what, stored));
-    const schema = this.definition.session.state;
-    return andThen(validated(schema, state, what), (parsed) => {
-      if (stored === undefined || !hasStrippedFields(state, parsed)) return encodeState(parsed);
-      const before = decodeState(stored);
-      return andThen(parseValue(schema, before), (result) => {
-        const known = result.issues === undefined ? result.value : undefined;
-        return encodeState(withStoredFields(state, parsed, before, known));
-      });
-    });
+  #encodeState(state: Eventual<unknown>, what: string, origin?: Origin): Eventual<Uint8Array> {
+    return andThen(
+      state,
+      (it) => andThen(parseState(this.definition, it, what, origin), encodeState),
+    );
   }
 }
 
@@ -490,12 +484,4 @@ function encodeState(state: unknown): Uint8Array {
 
 function checkStateSize({ length }: Uint8Array): void {
   checkLimit("the session's state", length, sessionLimits.stateBytes, "bytes");
-}
-
-/** Parses a value that the host's own code produced. The caller sees a failure as `internal`. */
-export function validated(schema: AnySchema, value: unknown, what: string): Eventual<unknown> {
-  return andThen(parseValue(schema, value), (parsed) => {
-    if (parsed.issues === undefined) return parsed.value;
-    throw new TypeError(`${what} does not match its schema: ${formatIssues(parsed.issues)}`);
-  });
 }

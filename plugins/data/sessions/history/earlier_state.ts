@@ -11,7 +11,7 @@ import type { SessionType } from "../handlers/session_type.ts";
 import { acceptState } from "../primary/state_writer.ts";
 import type { VersionedState } from "../requests/states.ts";
 import { LostFields } from "../schema/lost_fields.ts";
-import { fillDefaults } from "../state/state_defaults.ts";
+import { fillDefaults } from "../../../shared/records/state_defaults.ts";
 import type { HistoryPrimary } from "./history_primary.ts";
 
 /** Like `acceptState`, but also refuses a state that loses a field and gains a default instead. */

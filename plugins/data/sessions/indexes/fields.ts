@@ -11,7 +11,7 @@ import {
 import { decodeState } from "../../../shared/encoding/stored_state.ts";
 import type { ListedSession } from "../../shards/requests/requests.ts";
 import { entryOf } from "../requests/listing.ts";
-import { hasIndependentDefaults } from "../state/state_defaults.ts";
+import { hasIndependentDefaults } from "../../../shared/records/state_defaults.ts";
 
 /** The most names in the option `fields`. */
 export const maxFields = 256;

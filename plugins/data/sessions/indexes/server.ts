@@ -1,7 +1,7 @@
 /** Answers the requests about indexes, on the host that leads their shards. */
 import { z } from "zod";
 import { indexLimits, MycnetError, parseCompiled } from "../../../../core/mod.ts";
-import type { Eventual } from "../handlers/session_type.ts";
+import type { Eventual } from "../../../shared/records/eventual.ts";
 import type { HostTarget, ShardHandlers } from "../../shards/primary/feature.ts";
 import { checkServing } from "../../shards/primary/primary.ts";
 import type { QueryStep, RunQuery } from "../../shards/queries/query_scheduler.ts";

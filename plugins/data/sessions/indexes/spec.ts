@@ -1,6 +1,6 @@
 /** An index as data, with which a host can maintain it without the application's code. */
 import { followPath, type IndexDefinition, type SessionDefinition } from "../../../../core/mod.ts";
-import { fillDefaults } from "../state/state_defaults.ts";
+import { fillDefaults } from "../../../shared/records/state_defaults.ts";
 
 /** What the shards record of an index. */
 export interface IndexSpec {

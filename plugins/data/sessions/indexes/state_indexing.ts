@@ -4,7 +4,7 @@ import { inCleanContext, sessionLimits } from "../../../../core/mod.ts";
 import { decodeState } from "../../../shared/encoding/stored_state.ts";
 import type { SessionType, StateIndexing } from "../handlers/session_type.ts";
 import type { ConvertedState, KeyedState } from "../requests/states.ts";
-import { fillDefaults } from "../state/state_defaults.ts";
+import { fillDefaults } from "../../../shared/records/state_defaults.ts";
 import { checkLimit } from "../../shards/rows/limits.ts";
 import { entriesOf, haveSamePlaces } from "./entries.ts";
 import { isSameLevel } from "./projections.ts";

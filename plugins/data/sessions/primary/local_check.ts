@@ -20,6 +20,7 @@ export async function checkHere(
   key: string,
   given: VersionedState,
   namesUnknownFields: boolean,
+  basis: VersionedState | undefined,
 ): Promise<AcceptedState> {
   const { stateVersion } = type;
   const inTime = <T>(work: () => T | Promise<T>): T | Promise<T> => {
@@ -30,7 +31,7 @@ export async function checkHere(
     });
   };
   try {
-    const state = await inTime(() => type.accept(key, given));
+    const state = await inTime(() => type.accept(key, given, basis));
     if (!namesUnknownFields) return { stateVersion, state };
     const schema = type.definition.session.state;
     const unknownFields = await inTime(() => unknownFieldsOf(schema, decodeState(state)));

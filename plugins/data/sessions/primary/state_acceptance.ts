@@ -12,6 +12,8 @@ const newerHostMs = 10_000;
 export interface CheckOptions {
   readonly dryRun?: boolean | undefined;
   readonly namesUnknownFields?: boolean | undefined;
+  /** See `SessionType.accept`. */
+  readonly basis?: VersionedState | undefined;
 }
 
 /**
@@ -23,17 +25,17 @@ export async function checkState(
   primary: SessionPrimary,
   key: string,
   given: VersionedState,
-  { dryRun = false, namesUnknownFields = false }: CheckOptions = {},
+  { dryRun = false, namesUnknownFields = false, basis }: CheckOptions = {},
 ): Promise<AcceptedState> {
   const { type, term } = primary;
   const neededVersion = Math.max(given.stateVersion, term.recordOf(key)?.stateVersion ?? 0);
   if (neededVersion > type.stateVersion) {
     if (dryRun) {
-      const accepted = await checkOnNewerHost(primary, key, given, neededVersion);
+      const accepted = await checkOnNewerHost(primary, key, given, neededVersion, basis);
       if (accepted !== undefined) return accepted;
     } else if (term.primary.requestNewerHost?.()) throw term.notOwner(false);
   }
-  return await checkHere(type, key, given, namesUnknownFields);
+  return await checkHere(type, key, given, namesUnknownFields, basis);
 }
 
 /** Returns undefined if no host has that version. */
@@ -42,9 +44,15 @@ async function checkOnNewerHost(
   key: string,
   given: VersionedState,
   stateVersion: number,
+  basis: VersionedState | undefined,
 ): Promise<AcceptedState | undefined> {
   const hosts = await runner.open({ timeoutMs: newerHostMs });
-  const states = [{ key, stateVersion: given.stateVersion, state: given.state }];
+  const states = [{
+    key,
+    stateVersion: given.stateVersion,
+    state: given.state,
+    basis: basis && { stateVersion: basis.stateVersion, state: basis.state },
+  }];
   const results = await convertStates(hosts, { stateVersion, states, isSupplied: true }).catch(
     (error) => {
       if (Object(partsOf(error, "details").details).reason !== "newer_state") throw error;

@@ -21,14 +21,14 @@ export function refusalOf(error: unknown): string {
   return textOf(error).slice(0, maxReasonLength).toWellFormed();
 }
 
-/** Returns a state as this host stores it. @throws `invalid_argument` if the type refuses it. */
+/** Returns a state that was stored before as this host stores it. @throws `invalid_argument` if the type refuses it. */
 export async function acceptState(
   primary: SessionPrimary,
   key: string,
   given: VersionedState,
   dryRun = false,
 ): Promise<Uint8Array> {
-  return (await checkState(primary, key, given, { dryRun })).state;
+  return (await checkState(primary, key, given, { dryRun, basis: given })).state;
 }
 
 /**

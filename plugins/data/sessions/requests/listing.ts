@@ -1,13 +1,15 @@
 /** Lists the sessions of a type in key order, by merging the pages of its shards. */
 import {
   forEachConcurrently,
+  isTable,
   type SessionDefinition,
   type SessionEntry,
   type SessionListOptions,
 } from "../../../../core/mod.ts";
 import { decodeState } from "../../../shared/encoding/stored_state.ts";
 import { partitionOf } from "../../../shared/shards/placement.ts";
-import { fillDefaults } from "../state/state_defaults.ts";
+import { fillDefaults } from "../../../shared/records/state_defaults.ts";
+import { visibleRecord } from "../../../shared/records/unknown_parts.ts";
 import { concurrentShards } from "../../shards/requests/client.ts";
 import type { ListedSession, PageQuery } from "../../shards/requests/requests.ts";
 import type { TypeShards } from "../../shards/requests/type_shards.ts";
@@ -98,8 +100,18 @@ export function queryOf({ prefix = "", after = "", states }: SessionListOptions)
   return { prefix, after, states: states === false ? "none" : "migrated", hasLateTimer: false };
 }
 
-/** Returns a listed session as a program sees it. */
+/** Returns a listed session as a program sees it. A table hides the fields that it does not declare. */
 export function entryOf(
+  definition: SessionDefinition,
+  session: ListedSession,
+): SessionEntry<unknown> {
+  const entry = wholeEntryOf(definition, session);
+  if (entry.state === undefined || !isTable(definition)) return entry;
+  return { ...entry, state: visibleRecord(definition.session.state, entry.state) };
+}
+
+/** Returns a listed session with all its stored fields. */
+export function wholeEntryOf(
   { name, session: { state: schema, stateVersion: expected = 1 } }: SessionDefinition,
   [key, bytes, changedAt, timers, stateVersion, state]: ListedSession,
 ): SessionEntry<unknown> {

@@ -13,6 +13,8 @@ export interface KeyedState extends VersionedState {
   readonly key: string;
   /** True if its last conversion has failed, so queries do not wait long for this one. */
   readonly hasFailed?: boolean;
+  /** Of a supplied state. See `SessionType.accept`. */
+  readonly basis?: VersionedState | undefined;
 }
 
 /** States for the code of a version to convert. */

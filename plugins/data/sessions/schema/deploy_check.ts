@@ -18,7 +18,7 @@ import {
 } from "../../../../core/mod.ts";
 import { tryDecode } from "../../../shared/encoding/decoding.ts";
 import type { SessionType } from "../handlers/session_type.ts";
-import { fillDefaults } from "../state/state_defaults.ts";
+import { fillDefaults } from "../../../shared/records/state_defaults.ts";
 import type { ListedSession } from "../../shards/requests/requests.ts";
 import type { OpenShards, TypeShards } from "../../shards/requests/type_shards.ts";
 import { acceptSchema, isSameSchema, readHistory } from "./history.ts";

@@ -3,7 +3,7 @@ import { codeOf, type ReplicationLog } from "../../../../core/mod.ts";
 import type { SessionType } from "../handlers/session_type.ts";
 import type { HostFacts } from "../../shards/requests/requests.ts";
 import type { TypeShards } from "../../shards/requests/type_shards.ts";
-import { fingerprintOf } from "./fingerprint.ts";
+import { fingerprintOf } from "../../../shared/records/fingerprint.ts";
 import type { SchemaId } from "./history.ts";
 
 /** A running host. */

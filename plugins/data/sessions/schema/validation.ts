@@ -3,7 +3,6 @@ import { encode } from "@mycnet/protocols/codec";
 import {
   type AnySchema,
   inCleanContext,
-  parseValue,
   raceTimeout,
   type SchemaIssue,
   sessionLimits,
@@ -11,9 +10,10 @@ import {
 import { decodeState } from "../../../shared/encoding/stored_state.ts";
 import type { SessionType } from "../handlers/session_type.ts";
 import type { KeyedState } from "../requests/states.ts";
-import { fillDefaults } from "../state/state_defaults.ts";
+import { fillDefaults } from "../../../shared/records/state_defaults.ts";
+import { parseStored } from "../../../shared/records/stored_values.ts";
 import { checkLimit } from "../../shards/rows/limits.ts";
-import { fingerprintOf } from "./fingerprint.ts";
+import { fingerprintOf } from "../../../shared/records/fingerprint.ts";
 
 /** How long `migrate` and the schema have for one state, in ms. */
 const convertMs = 5000;
@@ -32,7 +32,7 @@ interface DetailedIssue extends SchemaIssue {
  * unknown fields. The schema's messages and the keys of records are left out, since they hold data.
  */
 export async function mismatchOf(schema: AnySchema, state: unknown): Promise<string | undefined> {
-  const { issues } = await parseValue(schema, state);
+  const { issues } = await parseStored(schema, state);
   const issue = issues?.find((it) => !isUnknownField(it));
   if (issue === undefined) return undefined;
   const path = (issue.path ?? []).map((it) => typeof it === "object" ? it.key : it);

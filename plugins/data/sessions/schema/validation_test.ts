@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { z } from "zod";
-import { fillDefaults } from "../state/state_defaults.ts";
-import { fingerprintOf } from "./fingerprint.ts";
+import { fillDefaults } from "../../../shared/records/state_defaults.ts";
+import { fingerprintOf } from "../../../shared/records/fingerprint.ts";
 import { mismatchOf } from "./validation.ts";
 
 Deno.test("a mismatch ignores unknown fields, and quotes no data", async () => {

@@ -11,85 +11,147 @@ import {
   givenFields,
   isPlain,
   noRecord,
+  parseValue,
+  recordChanged,
   schemaOfFields,
   type SessionCallContext,
+  type TableCaller,
   type TableMethodName,
 } from "../../../../core/mod.ts";
 import { decodeState } from "../../../shared/encoding/stored_state.ts";
+import { withStoredFields } from "../../../shared/encoding/unknown_fields.ts";
 import { excludesNull, withRemovals } from "../../../shared/fields/record_fields.ts";
-import { Draft } from "../handlers/draft.ts";
 import {
   andThen,
   type Eventual,
-  type SessionType,
-  type StandardHandler,
-} from "../handlers/session_type.ts";
-import { fillDefaults } from "../state/state_defaults.ts";
+  runSteps,
+  settled,
+  type Steps,
+} from "../../../shared/records/eventual.ts";
+import { Declared } from "../../../shared/records/field_mask.ts";
+import { fillDefaults } from "../../../shared/records/state_defaults.ts";
+import { parseEdited } from "../../../shared/records/stored_values.ts";
 import {
-  changedRecord,
-  parseRecord,
-  replacedRecord,
-  visibleFields,
+  parseKnown,
+  recordDigest,
   visibleRecord,
-} from "./records.ts";
+  withUnknownFields,
+} from "../../../shared/records/unknown_parts.ts";
+import { Draft } from "../handlers/draft.ts";
+import type { SessionType, StandardHandler } from "../handlers/session_type.ts";
+import { changedRecord, recordOf, replacedRecord, type Write } from "./records.ts";
 import { checkChanges, checkRecord, checkUpdateResult } from "./undeclared_fields.ts";
 
-/** The handlers. The input of a caller with another layout has not been parsed. */
+type Fields = Record<string, unknown>;
+
+/** The handlers. The input of a caller with another schema has not been parsed. */
 export const tableHandlers: Record<TableMethodName, StandardHandler> = {
   get(type, _input, draft) {
     const { record, call } = Draft.subjectOf(draft);
     const stateVersion = layoutOfCaller(type, draft);
-    if (record === undefined) return undefined;
+    if (record === undefined || type.hasExpired(record)) return undefined;
     const room = call.sessionCall?.room;
     if (room !== undefined) {
       room.bytes -= record.state.length;
       if (room.bytes < 0) throw new CallError("too_large", "the answer is full");
     }
-    const stored = read(type, draft.key, record, stateVersion);
-    if (stateVersion < type.stateVersion) return stored;
-    // The function of an update carries unknown fields along when it copies an item of a list.
-    const visible = call.sessionCall?.transaction === undefined ? visibleRecord : visibleFields;
-    return andThen(stored, (it) => visible(type.definition.session.state, it));
+    return andThen(read(type, draft.key, record, stateVersion), (it) => resultOf(type, draft, it));
   },
 
   insert(type, state, draft) {
-    if (!draft.exists) return store(type, state, draft);
+    if (!draft.exists) return runSteps(store(type, state, draft));
     const message = `"${type.name}" already has a record ${JSON.stringify(draft.key)}`;
     throw new CallError("conflict", message, { remedy: "Use put to replace it." });
   },
 
-  put: store,
+  put: (type, state, draft) => runSteps(store(type, state, draft)),
 
-  update(type, changes, draft) {
-    const { record } = Draft.subjectOf(draft);
-    const stateVersion = layoutOfCaller(type, draft);
-    if (record === undefined) throw noRecord(type.name, draft.key);
-    return andThen(read(type, draft.key, record, stateVersion), (before) => {
-      if (!isPlain(before)) throw hasNoFields(type, draft.key);
-      const given = givenFields(changes);
-      if (stateVersion < type.stateVersion) {
-        checkNoNewNull(type, before, given);
-        const after = { ...before, ...given };
-        return andThen(store(type, after, draft), () => after);
-      }
-      const schema = type.definition.session.state;
-      const resolved = withRemovals(schema, given, before);
-      const checked = checkChanges(type, draft, before);
-      return andThen(andThen(checked, () => changedRecord(schema, before, resolved)), (after) => {
-        checkNullsKept(type, resolved, Object(after));
-        checkUpdateResult(type, draft, before, after);
-        checkAuthorized(type, draft, resolved, after);
-        draft.state = after;
-        return visibleRecord(schema, after);
-      });
-    });
-  },
+  update: (type, changes, draft) => runSteps(update(type, changes, draft)),
 
   delete(_type, _input, draft) {
     if (draft.exists) draft.delete();
     return draft.exists;
   },
 };
+
+function callerOf(draft: Draft): TableCaller {
+  return Draft.subjectOf(draft).call.sessionCall?.tableCaller ?? {};
+}
+
+function writeOf(type: SessionType, draft: Draft, sent: unknown): Write {
+  const { mask, parsed } = callerOf(draft);
+  const parsedByCaller = parsed && (parsed.length === 0 ? sent : parsed[0]);
+  return {
+    schema: type.definition.session.state,
+    sent,
+    declared: mask && new Declared(mask),
+    parsedByCaller,
+  };
+}
+
+/** A caller with a schema of its own gets the whole record. For others, the host's stands in. */
+function resultOf(type: SessionType, draft: Draft, record: unknown): unknown {
+  const { sessionCall } = Draft.subjectOf(draft).call;
+  if (sessionCall?.hidesRecord) return {};
+  const isWhole = callerOf(draft).digest !== undefined;
+  if (isWhole || layoutOfCaller(type, draft) < type.stateVersion) return record;
+  // The function of an update runs in a transaction, and may copy the items of a list.
+  const keepsItems = draft.method === "get" && sessionCall?.transaction !== undefined;
+  return visibleRecord(type.definition.session.state, record, keepsItems);
+}
+
+function* update(type: SessionType, changes: unknown, draft: Draft): Steps<unknown> {
+  const { record } = Draft.subjectOf(draft);
+  const stateVersion = layoutOfCaller(type, draft);
+  if (record === undefined || type.hasExpired(record)) throw noRecord(type.name, draft.key);
+  const before = yield* settled(read(type, draft.key, record, stateVersion));
+  if (!isPlain(before)) throw hasNoFields(type, draft.key);
+  checkExpected(type, draft, before);
+  if (stateVersion < type.stateVersion) return yield* updateOlder(type, changes, draft, before);
+  const schema = type.definition.session.state;
+  const { isEdit = false, removed = [], parsed } = callerOf(draft);
+  fillDefaults(schema, before);
+  // A caller that has parsed its changes has also decided what each null means.
+  const given = givenFields(changes);
+  const resolved = { ...parsed === undefined ? withRemovals(schema, given, before) : given };
+  for (const name of removed) resolved[name] = undefined;
+  yield* settled(checkChanges(type, draft, before));
+  const after = yield* changedRecord(writeOf(type, draft, resolved), before, isEdit);
+  checkNullsKept(type, resolved, Object(after));
+  checkUpdateResult(type, draft, before, after);
+  checkAuthorized(type, draft, resolved, after);
+  draft.state = after;
+  return resultOf(type, draft, after);
+}
+
+/** Changes a record in its older layout, and stores it in the host's. */
+function* updateOlder(
+  type: SessionType,
+  changes: unknown,
+  draft: Draft,
+  before: Fields,
+): Steps<unknown> {
+  const { declared, parsedByCaller } = writeOf(type, draft, changes);
+  if (parsedByCaller === undefined) checkNoNewNull(type, before, givenFields(changes));
+  const changed = { ...before, ...givenFields(parsedByCaller ?? changes) };
+  for (const name of callerOf(draft).removed ?? []) delete changed[name];
+  const after = declared ? withUnknownFields(changed, before, declared.pick(before)) : changed;
+  const converted = yield* convert(type, draft, after);
+  draft.state = converted.parsed;
+  return after;
+}
+
+/** @throws `conflict` if the record is not the one that an update's changes were computed from. */
+function checkExpected(type: SessionType, draft: Draft, before: Fields): void {
+  const { expected } = callerOf(draft);
+  if (expected === undefined) return;
+  if (expected === recordDigest(resultOf(type, draft, structuredClone(before)))) return;
+  const message =
+    `the record ${JSON.stringify(draft.key)} of "${type.name}" keeps changing while ` +
+    "the function of update runs";
+  const remedy = "Raise the timeout, or change a busy record in a method.";
+  throw new CallError("conflict", message, { remedy, details: recordChanged });
+}
 
 /** @throws `unavailable` if the caller's code is newer than this host's. */
 function layoutOfCaller(type: SessionType, draft: Draft): number {
@@ -116,34 +178,80 @@ function read(
       `${record.stateVersion}, but this program has version ${stateVersion}`;
     throw new CallError("unavailable", message, { remedy: "Finish the deploy." });
   }
-  const state = decodeState(record.state);
-  if (isCurrent) fillDefaults(type.definition.session.state, state);
-  return state;
+  return decodeState(record.state);
 }
 
 /** Assigns a whole record in the caller's layout. */
-function store(type: SessionType, given: unknown, draft: Draft): Eventual<void> {
-  const stateVersion = layoutOfCaller(type, draft);
-  if (stateVersion === type.stateVersion) {
-    return andThen(checkRecord(type, draft, given), () => assign(type, given, draft));
-  }
-  const schema = type.definition.session.state;
-  const parsed = andThen(type.convert(given, stateVersion), (it) => parseRecord(schema, it));
-  return andThen(parsed, (state) => assign(type, state, draft));
+function* store(type: SessionType, given: unknown, draft: Draft): Steps<void> {
+  const isOlder = layoutOfCaller(type, draft) < type.stateVersion;
+  if (isOlder) return yield* storeOlder(type, given, draft);
+  const write = writeOf(type, draft, given);
+  const { schema, declared } = write;
+  const parsed = declared === undefined
+    ? given
+    : yield* recordOf(parseKnown(schema, given, (it) => parseValue(schema, it)));
+  yield* settled(checkRecord(type, draft, parsed));
+  draft.state = yield* replacedRecord(write, parsed, yield* replacedState(type, draft));
 }
 
-/** Assigns a parsed state. The stored fields that this code does not know stay, for newer code. */
-function assign(type: SessionType, state: unknown, draft: Draft): Eventual<void> {
+function* storeOlder(type: SessionType, given: unknown, draft: Draft): Steps<void> {
   const { record } = Draft.subjectOf(draft);
-  draft.state = state;
-  if (record === undefined || type.isOlder(record)) return;
+  const { schema, declared, parsedByCaller = given } = writeOf(type, draft, given);
+  if (record?.stateVersion === layoutOfCaller(type, draft)) {
+    const stored = decodeState(record.state);
+    const whole = declared
+      ? withUnknownFields(parsedByCaller, stored, declared.pick(stored))
+      : given;
+    draft.state = (yield* convert(type, draft, whole)).parsed;
+    return;
+  }
+  const { migrated, parsed } = yield* convert(type, draft, parsedByCaller);
+  const stored = yield* replacedState(type, draft);
+  draft.state = yield* replacedRecord({ schema, sent: migrated, declared }, parsed, stored);
+}
+
+/** Converts a record from the caller's layout. @throws `invalid_argument`. */
+function* convert(
+  type: SessionType,
+  draft: Draft,
+  record: unknown,
+): Steps<{ migrated: unknown; parsed: unknown }> {
+  const schema = type.definition.session.state;
+  // Without the caller's schema, its values have not passed their transforms yet.
+  const isParsed = callerOf(draft).parsed !== undefined;
+  const { record: before } = Draft.subjectOf(draft);
+  const unchanged = draft.method === "update" ? decodeState(before!.state) : undefined;
+  const stored = isParsed ? record : unchanged;
+  const migrated = yield* settled(
+    type.convert(structuredClone(record), layoutOfCaller(type, draft)),
+  );
+  const basis = { stored, isMigrated: true };
+  const parsed = yield* recordOf(
+    parseKnown(schema, migrated, (it) => parseEdited(schema, it, basis)),
+  );
+  // As in a migration of the stored record, the unknown fields that `migrate` passes on stay.
+  return {
+    migrated,
+    parsed: stored ? withStoredFields(migrated, parsed, stored, undefined) : parsed,
+  };
+}
+
+/** Returns the record that a `put` replaces, in the host's layout and with its defaults. */
+function* replacedState(type: SessionType, draft: Draft): Steps<unknown> {
+  const { record } = Draft.subjectOf(draft);
+  if (record === undefined) return undefined;
   if (type.isNewer(record)) {
     const message = `the record ${JSON.stringify(draft.key)} of "${type.name}" has state version ` +
       `${record.stateVersion}, but its host has version ${type.stateVersion}`;
     throw new CallError("unavailable", message, { remedy: "Deploy the newer code on all hosts." });
   }
-  const after = replacedRecord(type.definition.session.state, decodeState(record.state), state);
-  return andThen(after, (it) => void (draft.state = it));
+  // A `put` is the way to repair a record that `migrate` fails for.
+  const current = type.isOlder(record)
+    ? yield* settled(type.migrate(draft.key, record).catch(() => undefined))
+    : record;
+  const state = current && decodeState(current.state);
+  fillDefaults(type.definition.session.state, state);
+  return state;
 }
 
 /** Where fields cannot be parsed alone, `authorize` has seen a gateway's changes as they were sent. */

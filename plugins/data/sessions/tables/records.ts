@@ -1,12 +1,11 @@
 /**
- * Combines a table's stored records with what callers read and write.
+ * Computes what a table stores for a write.
  *
- * A stored record is the output of its schema, so parsing it again may fail or transform it twice.
- * It is parsed only to learn which fields the schema does not know. Those are hidden from plain
- * reads, and stay stored for newer code.
+ * The host's schema parses and validates the input. The caller's schema decides which stored fields
+ * the write replaces, and supplies the values of those that the host does not declare.
  */
 import { isDeepStrictEqual } from "node:util";
-import { encode } from "@mycnet/protocols/codec";
+import { decode, encode } from "@mycnet/protocols/codec";
 import {
   type AnySchema,
   givenFields,
@@ -15,137 +14,211 @@ import {
   isPlain,
   parseValue,
   schemaOfFields,
+  type SchemaResult,
 } from "../../../../core/mod.ts";
 import {
   hasStrippedFields,
   outputsOf,
+  strippedFields,
   withCopiedFields,
 } from "../../../shared/encoding/unknown_fields.ts";
-import { andThen, type Eventual } from "../handlers/session_type.ts";
+import { type Eventual, settled, type Steps } from "../../../shared/records/eventual.ts";
+import { type Declared, mapItems } from "../../../shared/records/field_mask.ts";
+import { fillDefaults, itemsOf } from "../../../shared/records/state_defaults.ts";
+import { mayTransform, parseEdited, parseStored } from "../../../shared/records/stored_values.ts";
+import {
+  declaredBy,
+  knownPart,
+  parseKnown,
+  withUnknownFields,
+} from "../../../shared/records/unknown_parts.ts";
+import { definitionOf, isZodSchema } from "../../../shared/records/zod_structure.ts";
 
 type Fields = Record<string, unknown>;
 
-/** Returns a stored record without the fields that its schema strips. */
-export function visibleRecord(schema: AnySchema, stored: unknown): Eventual<unknown> {
-  return andThen(parseValue(schema, stored), (known) => {
-    return known.issues === undefined ? withoutUnknownFields(stored, known.value) : stored;
-  });
+/** A write, as the host's schema and the caller's see it. */
+export interface Write {
+  /** The host's. */
+  readonly schema: AnySchema;
+  /** The record or the changes before parsing. A change to undefined removes its field. */
+  readonly sent: unknown;
+  /** The fields of a caller with another schema. */
+  readonly declared?: Declared | undefined;
+  /** `sent` as that schema parses it. */
+  readonly parsedByCaller?: unknown;
 }
 
-/** Like {@linkcode visibleRecord}, but the fields that stay keep their own unknown fields. */
-export function visibleFields(schema: AnySchema, stored: unknown): Eventual<unknown> {
-  return andThen(visibleRecord(schema, stored), (visible) => {
-    if (visible === stored || !isPlain(visible) || !isPlain(stored)) return stored;
-    return Object.fromEntries(Object.keys(visible).map((name) => [name, stored[name]]));
-  });
-}
-
-/** Returns what to store for a parsed record that replaces a stored one. */
-export function replacedRecord(
-  schema: AnySchema,
-  stored: unknown,
-  parsed: unknown,
-): Eventual<unknown> {
-  return andThen(parseValue(schema, stored), (known) => {
-    return known.issues === undefined ? withUnknownFields(parsed, stored, known.value) : parsed;
-  });
+/**
+ * Returns what to store for a whole record.
+ * @param parsed `sent` as the host's schema parses it.
+ * @param stored the record that it replaces, with its defaults.
+ */
+export function* replacedRecord(write: Write, parsed: unknown, stored: unknown): Steps<unknown> {
+  const { schema, sent, declared } = write;
+  const own = withCallersValues(write, parsed);
+  if (stored === undefined) return own;
+  const known = yield* settled(knownPart(schema, stored));
+  if (declared === undefined) return withUnknownFields(own, stored, known);
+  const taken = declaredBy(schema, "input");
+  const replaced = withDerivedFields(declared.pick(stored), known, taken);
+  const after = withUnknownFields(
+    withoutHostsDefaults(own, sent, declared, taken),
+    stored,
+    replaced,
+  );
+  const filled = copyOf(after);
+  fillDefaults(schema, filled);
+  return filled;
 }
 
 /**
  * Returns what to store after some fields have changed.
- * @param changes has undefined for each field to remove.
+ * @param isEdit true if the changes may hold stored values.
  * @throws `invalid_argument`.
  */
-export function changedRecord(
-  schema: AnySchema,
-  stored: Fields,
-  changes: Fields,
-): Eventual<unknown> {
+export function* changedRecord(write: Write, stored: Fields, isEdit: boolean): Steps<unknown> {
+  const { schema } = write;
+  const changes = write.sent as Fields;
   const whole = givenFields({ ...stored, ...changes });
-  const parseWhole = (): Eventual<unknown> => parseRecord(schema, whole);
-  return andThen(parseValue(schema, stored), (known) => {
-    if (known.issues !== undefined) {
-      if (hasRecordRules(schema)) return parseWhole();
-      const values = givenFields(changes);
-      const parsed = parseRecord(schemaOfFields(schema, values)!, values);
-      const kept = Object.entries(stored).filter(([name]) => Object.hasOwn(whole, name));
-      return andThen(parsed, (it) => ({ ...Object.fromEntries(kept), ...it as Fields }));
-    }
-    return andThen(parseWhole(), (parsed) => {
-      if (!isPlain(parsed) || !isPlain(known.value)) return parsed;
-      const carried = hasStrippedFields(whole, parsed)
-        ? withCopiedFields(whole, parsed, stored, known.value)
-        : parsed;
-      const after = { ...withUnknownFields(carried, stored, known.value) as Fields };
-      // A field that is derived from a changed one differs between the two parsed forms.
-      for (const [name, field] of Object.entries(stored)) {
-        if (Object.hasOwn(changes, name)) continue;
-        if (isDeepStrictEqual(parsed[name], known.value[name])) after[name] = field;
-      }
-      return after;
-    });
-  });
-}
-
-/** @throws `invalid_argument`. */
-export function parseRecord(schema: AnySchema, record: unknown): Eventual<unknown> {
-  return andThen(parseValue(schema, record), (parsed) => {
-    if (parsed.issues === undefined) return parsed.value;
-    throw inputError(parsed.issues, "the record");
-  });
-}
-
-/** @param known the stored value after parsing. */
-function withoutUnknownFields(stored: unknown, known: unknown): unknown {
-  if (!hasStrippedFields(stored, known)) return stored;
-  if (isPlain(stored) && isPlain(known)) {
-    const names = Object.keys(stored).filter((name) => Object.hasOwn(known, name));
-    return Object.fromEntries(names.map((it) => [it, withoutUnknownFields(stored[it], known[it])]));
+  const parsed = yield* parseChanged(schema, stored, changes, isEdit);
+  if (!isPlain(parsed)) return parsed;
+  const known = yield* settled(knownPart(schema, stored));
+  const after = { ...withUnknownFields(parsed, stored, known) as Fields };
+  const mayDerive = mayTransform(schema) && hasRecordRules(schema);
+  for (const name of Object.keys(stored)) {
+    if (Object.hasOwn(changes, name) || !Object.hasOwn(after, name)) continue;
+    const isSame = !mayDerive || isDeepStrictEqual(parsed[name], Object(known)[name]);
+    if (isSame) after[name] = stored[name];
   }
-  if (stored instanceof Map && known instanceof Map) {
-    return new Map([...stored].map(([key, it]) => [key, withoutUnknownFields(it, known.get(key))]));
-  }
-  if (!isList(stored) || !isList(known)) return stored;
-  const knownItems = outputsOf([...stored], [...known]);
-  return listLike(stored, [...stored].map((it, at) => withoutUnknownFields(it, knownItems[at])));
-}
-
-/** Adds the unknown fields of a stored value to a new one. @param known `stored` after parsing. */
-function withUnknownFields(value: unknown, stored: unknown, known: unknown): unknown {
-  if (!hasStrippedFields(stored, known)) return value;
-  if (value instanceof Map && stored instanceof Map && known instanceof Map) {
-    return new Map(
-      [...value].map(([key, it]) => [key, withUnknownFields(it, stored.get(key), known.get(key))]),
-    );
-  }
-  if (isList(value) && isList(stored) && isList(known)) {
-    return listLike(value, itemsWithUnknownFields([...value], [...stored], [...known]));
-  }
-  if (!isPlain(value) || !isPlain(stored) || !isPlain(known)) return value;
-  const after = { ...value };
-  for (const [name, field] of Object.entries(stored)) {
-    if (Object.hasOwn(value, name)) {
-      after[name] = withUnknownFields(value[name], field, known[name]);
-    } else if (!Object.hasOwn(known, name)) after[name] = field;
+  // The function of an update carries unknown fields along when it copies an item of a list.
+  const callersKnown = write.declared?.pick(stored) ?? known;
+  const carry = (value: unknown, known: unknown): unknown =>
+    hasStrippedFields(whole, value) ? withCopiedFields(whole, value, stored, known) : value;
+  const carried = carry(carry(parsed, known), callersKnown);
+  const replaced = yield* replacedRecord({ ...write, sent: whole }, carried, stored);
+  for (const name of Object.keys(changes)) {
+    if (Object.hasOwn(Object(replaced), name)) after[name] = Object(replaced)[name];
+    else delete after[name];
   }
   return after;
 }
 
-/** Items move, so a stored item passes its unknown fields only to a new item that equals it. */
-function itemsWithUnknownFields(items: unknown[], stored: unknown[], known: unknown[]): unknown[] {
-  const contentOf = (item: unknown): string => encode(item, "state").toBase64();
-  const outputs = outputsOf(stored, known);
-  const positions = Map.groupBy(outputs.keys(), (at) => contentOf(outputs[at]));
-  return items.map((item) => {
-    const at = positions.get(contentOf(item))?.shift();
-    return at === undefined ? item : withUnknownFields(item, stored[at], outputs[at]);
-  });
+/** Returns a parsed value. @throws `invalid_argument`. */
+export function* recordOf(result: Eventual<SchemaResult<unknown>>): Steps<unknown> {
+  const parsed = yield* settled(result);
+  if (parsed.issues === undefined) return parsed.value;
+  throw inputError(parsed.issues, "the record");
 }
 
-function isList(value: unknown): value is unknown[] | Set<unknown> {
-  return Array.isArray(value) || value instanceof Set;
+/** Returns the changed record as the host's schema parses it. @throws `invalid_argument`. */
+function* parseChanged(
+  schema: AnySchema,
+  stored: Fields,
+  changes: Fields,
+  isEdit: boolean,
+): Steps<unknown> {
+  const values = givenFields(changes);
+  const whole = givenFields({ ...stored, ...changes });
+  const basis = { stored, inputFields: isEdit ? undefined : Object.keys(changes) };
+  const parse = (schema: AnySchema, record: unknown): Eventual<SchemaResult<unknown>> =>
+    parseKnown(schema, record, (it) => parseEdited(schema, it, basis));
+  const result = yield* settled(parse(schema, whole));
+  if (result.issues === undefined) {
+    return isEdit ? result.value : yield* withOwnValues(schema, result.value, values);
+  }
+  if (hasRecordRules(schema)) return yield* recordOf(result);
+  // A field that was invalid before must not keep the others from changing.
+  const before = yield* settled(parseStored(schema, stored));
+  if (before.issues === undefined) return yield* recordOf(result);
+  const parsed = yield* recordOf(parse(schemaOfFields(schema, changes)!, values));
+  const kept = Object.entries(stored).filter(([name]) => !Object.hasOwn(changes, name));
+  return { ...Object.fromEntries(kept), ...parsed as Fields };
 }
 
-function listLike(list: unknown[] | Set<unknown>, items: unknown[]): unknown {
-  return list instanceof Set ? new Set(items) : items;
+/** The keys of a `z.record` share a transform, so an input may have passed for another's value. */
+function* withOwnValues(schema: AnySchema, parsed: unknown, values: Fields): Steps<unknown> {
+  if (!isZodSchema(schema) || !mayTransform(schema)) return parsed;
+  const definition = definitionOf(schema);
+  if (definition.type !== "record") return parsed;
+  const own = { ...parsed as Fields };
+  for (const [name, value] of Object.entries(values)) {
+    if (!isDeepStrictEqual(own[name], value) && typeof value !== "object") continue;
+    own[name] = yield* recordOf(parseValue(definition.valueType as AnySchema, value));
+  }
+  return own;
+}
+
+/** Adds what only the caller's schema gives. A field that the host's has consumed stays out. */
+function withCallersValues({ schema, sent, parsedByCaller }: Write, parsed: unknown): unknown {
+  if (parsedByCaller === undefined || isDeepStrictEqual(parsedByCaller, parsed)) return parsed;
+  const declared = declaredBy(schema, "input").pick(sent);
+  const consumed = new Set(strippedFields(declared, parsed).map((it) => it.name));
+  const merge = (host: unknown, caller: unknown, raw: unknown): unknown => {
+    if (!isPlain(host) || !isPlain(caller)) {
+      const callers = itemsOf(caller);
+      const raws = itemsOf(raw);
+      // The caller's default or transform counts unless the host has a transform too.
+      if (raws.length === 0) {
+        return raw === undefined || isDeepStrictEqual(host, raw) ? caller : host;
+      }
+      if (callers.length !== itemsOf(host).length || !isInPlace(host, raws)) return host;
+      return isInPlace(caller, raws)
+        ? mapItems(host, (it, at) => merge(it, callers[at], raws[at]))
+        : caller;
+    }
+    const merged = { ...host };
+    for (const [name, value] of Object.entries(givenFields(caller))) {
+      if (Object.hasOwn(host, name)) merged[name] = merge(host[name], value, Object(raw)[name]);
+      else if (!consumed.has(name)) merged[name] = value;
+    }
+    return merged;
+  };
+  return merge(parsed, parsedByCaller, sent);
+}
+
+/** False if a transform has moved the items of a list. */
+function isInPlace(parsed: unknown, sent: readonly unknown[]): boolean {
+  const items = itemsOf(parsed);
+  return outputsOf(sent, items) === items;
+}
+
+/** A default of a field that the caller does not know must not replace the stored value. */
+function withoutHostsDefaults(
+  value: unknown,
+  sent: unknown,
+  caller: Declared,
+  host: Declared,
+): unknown {
+  if (typeof value !== "object") return value;
+  if (!isPlain(value)) {
+    const items = itemsOf(sent);
+    return mapItems(
+      value,
+      (it, at) => withoutHostsDefaults(it, items[at], caller.items, host.items),
+    );
+  }
+  const callers = caller.fieldsOf(value);
+  const hosts = host.fieldsOf(value);
+  const kept: Fields = {};
+  for (const [name, field] of Object.entries(value)) {
+    const given = Object(sent)[name];
+    const ofCaller = callers(name);
+    const ofHost = hosts(name);
+    if (ofCaller && ofHost) kept[name] = withoutHostsDefaults(field, given, ofCaller, ofHost);
+    else if (ofCaller || !ofHost || given !== undefined) kept[name] = field;
+  }
+  return kept;
+}
+
+/** Any write replaces the top-level fields that the host's transform derives. */
+function withDerivedFields(replaced: unknown, known: unknown, taken: Declared): unknown {
+  if (!isPlain(replaced) || !isPlain(known)) return replaced;
+  const field = taken.fieldsOf(known);
+  const derived = Object.entries(known).filter(([name]) => field(name) === undefined);
+  return { ...replaced, ...Object.fromEntries(derived) };
+}
+
+/** A schema may freeze its output. */
+function copyOf(value: unknown): unknown {
+  return decode(encode(value, "state"));
 }

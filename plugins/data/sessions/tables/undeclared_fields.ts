@@ -1,8 +1,9 @@
 /**
  * Refuses a write with a field that the table does not declare, such as a misspelled one.
  *
- * Three kinds of undeclared field pass: a retired one, one that the schema keeps or derives, and one
- * that the record already has with that value, because a caller may write back what it has read.
+ * Four kinds of undeclared field pass: a retired one, one that the caller's schema declares, one that
+ * the schema keeps or derives, and one that the record already has with that value, because a caller
+ * may write back what it has read.
  * A timer's input is not checked, since no caller could correct it.
  */
 import { encode } from "@mycnet/protocols/codec";
@@ -15,8 +16,10 @@ import {
   type UndeclaredField,
   undeclaredFields,
 } from "../../../shared/fields/record_fields.ts";
+import { Declared } from "../../../shared/records/field_mask.ts";
 import { Draft } from "../handlers/draft.ts";
-import { andThen, type Eventual, type SessionType } from "../handlers/session_type.ts";
+import { andThen, type Eventual } from "../../../shared/records/eventual.ts";
+import type { SessionType } from "../handlers/session_type.ts";
 
 /** Checks the input of `insert` or `put`, given its parsed form. @throws `invalid_argument`. */
 export function checkRecord(type: SessionType, draft: Draft, parsed: unknown): Eventual<void> {
@@ -58,12 +61,17 @@ function checkVariants(type: SessionType, whole: unknown, parsed: unknown): void
 /** @param whole the new record before parsing. */
 function check(type: SessionType, draft: Draft, whole: unknown, stored: unknown): Eventual<void> {
   const { session: { state: schema }, retiredFields } = type.definition;
-  const { method, unparsedInput } = callOf(draft);
+  const { method, unparsedInput, sessionCall } = callOf(draft);
   const undeclared = undeclaredFields(schema, unparsedInput, whole);
   if (undeclared.length === 0) return;
   const isRetired = retiredIn(method!, retiredFields);
   const known = new Set(undeclaredFields(schema, stored, whole).map(identify));
-  const added = undeclared.filter((it) => !isRetired(it.path) && !known.has(identify(it)));
+  const mask = sessionCall?.tableCaller?.mask;
+  const ofCaller = mask && new Declared(mask).pick(whole);
+  for (const field of undeclaredFields(schema, ofCaller, whole)) known.add(nameOf(field));
+  const added = undeclared.filter((it) =>
+    !isRetired(it.path) && !known.has(identify(it)) && !known.has(nameOf(it))
+  );
   if (added.length === 0) return;
   return andThen(unknownFieldsOf(schema, whole), (stripped) => {
     const lost = added.find(({ path }) => stripped?.includes(path.at(-1)!) ?? true);
@@ -73,6 +81,10 @@ function check(type: SessionType, draft: Draft, whole: unknown, stored: unknown)
 
 function callOf(draft: Draft): Partial<SessionCallContext> {
   return Draft.subjectOf(draft).call as Partial<SessionCallContext>;
+}
+
+function nameOf({ path }: UndeclaredField): string {
+  return JSON.stringify(path);
 }
 
 function identify({ path, value }: UndeclaredField): string {

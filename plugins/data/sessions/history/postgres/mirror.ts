@@ -72,7 +72,9 @@ export function mirrorToPostgres(
     type: definition.name,
     takeOverFrom: options.takeOverFrom,
   });
-  return node.follow(definition, name, (changes, context) => mirror.write(changes, context), {
+  // A row must hold the whole record, also while older code runs the mirror.
+  const whole = { ...definition, isTable: false };
+  return node.follow(whole, name, (changes, context) => mirror.write(changes, context), {
     onListed: (context) => mirror.removeUnlisted(context),
     onResumed: (context) => mirror.verify(context),
   });

@@ -2,13 +2,28 @@
  * Reads the structure of zod schemas, from the definitions that `zod/v4/core` exports for libraries.
  */
 import { z } from "zod";
-import { parseValue } from "../../../../core/mod.ts";
+import { parseValue } from "../../../core/mod.ts";
 
 export type ZodSchema = z.core.$ZodType;
 type Definition = z.core.$ZodTypes["_zod"]["def"];
 
 /** Ends the search for a default in a recursive schema that creates new parts for ever. */
 const maxSearchedSchemas = 2000;
+
+/** The settings in which definitions hold their parts, besides an object's shape. */
+const partNames: readonly string[] = [
+  "catchall",
+  "items",
+  "rest",
+  "element",
+  "valueType",
+  "options",
+  "left",
+  "right",
+  "in",
+  "out",
+  "innerType",
+];
 
 /** What each lazy schema's getter has returned. A recursive one may build new schemas each time. */
 const lazySchemas = new WeakMap<object, ZodSchema>();
@@ -96,4 +111,28 @@ export function optionOf(union: ZodSchema, tag: unknown): ZodSchema | undefined 
 function fixedKeysOf(keyType: z.core.$ZodRecordKey): string[] {
   const emptyRecord = z.record(keyType, z.boolean().default(true)).prefault({});
   return Object.keys(defaultOf(emptyRecord) ?? {});
+}
+
+/** Returns a copy of a schema with other parts. Those that may be recursive are made on demand. */
+export function withParts(schema: ZodSchema, map: (part: ZodSchema) => ZodSchema): ZodSchema {
+  const definition = definitionOf(schema);
+  if (definition.type === "lazy") {
+    return z.lazy(() => map(partsOf(schema)[0])).check(
+      ...(definition.checks ?? []) as z.core.$ZodCheck<unknown>[],
+    );
+  }
+  const parts: Record<string, unknown> = {};
+  for (const name of partNames) {
+    const part: ZodSchema | ZodSchema[] | undefined = Reflect.get(definition, name);
+    if (part) parts[name] = Array.isArray(part) ? part.map(map) : map(part);
+  }
+  if (definition.type === "object") {
+    const shape = {};
+    for (const [name, field] of Object.entries(definition.shape)) {
+      const copy = z.core.util.cached(() => map(field));
+      Object.defineProperty(shape, name, { enumerable: true, get: () => copy.value });
+    }
+    parts.shape = shape;
+  }
+  return z.core.clone(schema, z.core.util.mergeDefs(definition, parts));
 }

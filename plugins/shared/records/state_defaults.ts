@@ -10,7 +10,7 @@
  * are taken from the result.
  */
 import { decode, encode } from "@mycnet/protocols/codec";
-import { type AnySchema, isPlain, jsonSchema, parseValue } from "../../../../core/mod.ts";
+import { type AnySchema, isPlain, jsonSchema, parseValue } from "../../../core/mod.ts";
 import {
   containsDefault,
   defaultOf,

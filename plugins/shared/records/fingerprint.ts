@@ -1,7 +1,7 @@
 /** Identifies a state's schema, so that a host can tell whether a deploy has changed it. */
 import { createHash } from "node:crypto";
 import type { z } from "zod";
-import { type AnySchema, jsonSchema } from "../../../../core/mod.ts";
+import { type AnySchema, jsonSchema } from "../../../core/mod.ts";
 
 /** Ends the walk of a recursive schema that creates new parts for ever. */
 const maxParts = 20_000;

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { z } from "zod";
-import type { AnySchema } from "../../../../core/contracts/services.ts";
+import type { AnySchema } from "../../../core/contracts/services.ts";
 import { fillDefaults } from "./state_defaults.ts";
 
 /** Returns a filled copy of a state, and checks that filling it again adds nothing. */

@@ -1,0 +1,94 @@
+/**
+ * The caller's part in the methods that every table has.
+ *
+ * A host returns whole records, and the caller's schema picks what the program sees. A write names
+ * that schema by its digest. A host with another schema asks for more: the caller then repeats the
+ * call with the fields that it declares, and with the input as its own schema parses it.
+ */
+import { isDeepStrictEqual } from "node:util";
+import {
+  type AnySchema,
+  editOf,
+  givenFields,
+  inputError,
+  isPlain,
+  parseValue,
+  type RecordEdit,
+  schemaOfFields,
+  type SchemaResult,
+  type TableCaller,
+} from "../../../../core/mod.ts";
+import { withRemovals } from "../../../shared/fields/record_fields.ts";
+import { andThen, type Eventual } from "../../../shared/records/eventual.ts";
+import { maskOf } from "../../../shared/records/field_mask.ts";
+import { fingerprintOf } from "../../../shared/records/fingerprint.ts";
+import { parseEdited } from "../../../shared/records/stored_values.ts";
+import { parseKnown, recordDigest, visibleRecord } from "../../../shared/records/unknown_parts.ts";
+import type { CallArguments } from "../caller/attempts.ts";
+
+/** One such method of a typed client. */
+export class TableMethod {
+  readonly #schema: AnySchema;
+  readonly #name: string;
+  /** Set once a host has had another schema. Later calls save the round trip. */
+  describesFields = false;
+
+  constructor(schema: AnySchema, name: string) {
+    this.#schema = schema;
+    this.#name = name;
+  }
+
+  get returnsRecord(): boolean {
+    return this.#name === "get" || this.#name === "update";
+  }
+
+  /** Returns what each call says about its caller. */
+  callerOf({ options }: CallArguments): TableCaller {
+    const { digest } = fingerprintOf(this.#schema);
+    const edit = this.#name === "update" ? editOf(options) : undefined;
+    if (edit === undefined) return { digest };
+    const { removed = [], expected } = edit;
+    return { digest, isEdit: true, removed, ...expected && { expected } };
+  }
+
+  /** Returns what a host with another schema needs too. @throws `invalid_argument`. */
+  describe(args: CallArguments, input: unknown): Eventual<TableCaller> {
+    const caller = { ...this.callerOf(args), mask: maskOf(this.#schema, "input") };
+    if (this.#name === "update") return this.#describeUpdate(caller, input, editOf(args.options));
+    const parsed = parseKnown(this.#schema, input, (it) => parseValue(this.#schema, it));
+    return andThen(parsed, (it) => withParsed(caller, input, it));
+  }
+
+  /** Returns a host's result as the program sees it. */
+  resultOf({ options }: CallArguments, record: unknown): unknown {
+    if (record === undefined) return undefined;
+    const edit = this.#name === "get" ? editOf(options) : undefined;
+    if (edit?.isOptimistic) edit.expected = recordDigest(record);
+    return visibleRecord(this.#schema, record, edit !== undefined);
+  }
+
+  /** Only an object's fields can be parsed without the record. The host's schema parses the others. */
+  #describeUpdate(caller: TableCaller, input: unknown, edit?: RecordEdit): Eventual<TableCaller> {
+    if (!isPlain(input)) throw inputError([{ message: "expected an object" }]);
+    const changes = withRemovals(this.#schema, givenFields(input));
+    for (const name of edit?.removed ?? []) changes[name] = undefined;
+    const values = givenFields(changes);
+    const schema = schemaOfFields(this.#schema, changes);
+    if (schema === undefined) return caller;
+    const removed = Object.keys(changes).filter((name) => changes[name] === undefined);
+    const parse = (it: unknown): Eventual<SchemaResult<unknown>> =>
+      parseEdited(schema, it, { stored: edit?.before });
+    return andThen(parseKnown(schema, values, parse), (parsed) => {
+      return withParsed({ ...caller, removed }, input, parsed);
+    });
+  }
+}
+
+function withParsed(
+  caller: TableCaller,
+  input: unknown,
+  result: SchemaResult<unknown>,
+): TableCaller {
+  if (result.issues !== undefined) throw inputError(result.issues);
+  return { ...caller, parsed: isDeepStrictEqual(result.value, input) ? [] : [result.value] };
+}

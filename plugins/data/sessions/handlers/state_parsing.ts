@@ -1,0 +1,86 @@
+/** Parses a new state before it is stored, and keeps what must outlast that. */
+import {
+  type AnySchema,
+  formatIssues,
+  isTable,
+  parseValue,
+  type SchemaResult,
+  type SessionDefinition,
+} from "../../../../core/mod.ts";
+import { decodeState } from "../../../shared/encoding/stored_state.ts";
+import { hasStrippedFields, withStoredFields } from "../../../shared/encoding/unknown_fields.ts";
+import { retiredIn } from "../../../shared/fields/gaps.ts";
+import { andThen, type Eventual } from "../../../shared/records/eventual.ts";
+import { fillDefaults } from "../../../shared/records/state_defaults.ts";
+import { mayTransform, parseEdited, probeStored } from "../../../shared/records/stored_values.ts";
+import { parseKnown, withUnretiredFields } from "../../../shared/records/unknown_parts.ts";
+
+/** The state that a new one was made from. Its unknown fields are kept. */
+export interface Origin {
+  /** An operator has `supplied` a changed or an earlier state. An `imported` one is all input. */
+  readonly kind: "handled" | "migrated" | "supplied" | "imported";
+  readonly state: Uint8Array;
+  /** The state whose values are stored ones. Default: `state`. */
+  readonly basis?: Uint8Array | undefined;
+}
+
+/** Returns a state as it is to be stored. @throws {TypeError} if the schema refuses it. */
+export function parseState(
+  definition: SessionDefinition,
+  state: unknown,
+  what: string,
+  origin: Origin | undefined,
+): Eventual<unknown> {
+  const schema = definition.session.state;
+  if (origin === undefined) return validated(schema, state, what);
+  const isRecord = isTable(definition) && origin.kind !== "imported";
+  const parse = parserOf(schema, origin);
+  const result = isRecord ? parseKnown(schema, state, parse) : parse(state);
+  const kept = andThen(
+    result,
+    (it) => withCarriedFields(schema, state, checkedValue(it, what), origin),
+  );
+  if (!isRecord || origin.kind !== "handled") return kept;
+  const isRetired = retiredIn("update", definition.retiredFields);
+  return andThen(
+    kept,
+    (it) => withUnretiredFields(schema, it, decodeState(origin.state), isRetired),
+  );
+}
+
+/** Parses a value that the host's own code produced. The caller sees a failure as `internal`. */
+export function validated(schema: AnySchema, value: unknown, what: string): Eventual<unknown> {
+  return andThen(parseValue(schema, value), (it) => checkedValue(it, what));
+}
+
+function parserOf(
+  schema: AnySchema,
+  { kind, state, basis = state }: Origin,
+): (value: unknown) => Eventual<SchemaResult<unknown>> {
+  if (kind === "imported" || !mayTransform(schema)) return (it) => parseValue(schema, it);
+  const stored = decodeState(basis);
+  fillDefaults(schema, stored);
+  return (it) => parseEdited(schema, it, { stored, isMigrated: kind === "migrated" });
+}
+
+/** Puts back the stored unknown fields that the new state still had before parsing. */
+function withCarriedFields(
+  schema: AnySchema,
+  state: unknown,
+  parsed: unknown,
+  origin: Origin,
+): Eventual<unknown> {
+  if (!hasStrippedFields(state, parsed)) return parsed;
+  const before = decodeState(origin.state);
+  const parse = (it: unknown): Eventual<SchemaResult<unknown>> =>
+    origin.kind === "imported" ? parseValue(schema, it) : probeStored(schema, it);
+  return andThen(parse(before), (result) => {
+    const known = result.issues === undefined ? result.value : undefined;
+    return withStoredFields(state, parsed, before, known);
+  });
+}
+
+function checkedValue(result: SchemaResult<unknown>, what: string): unknown {
+  if (result.issues === undefined) return result.value;
+  throw new TypeError(`${what} does not match its schema: ${formatIssues(result.issues)}`);
+}
