@@ -13,6 +13,7 @@
  *   member that was partitioned returns without forcing an election.
  * - Leader stickiness (section 4.2.3): a member that hears a leader ignores vote requests.
  * - CheckQuorum (section 6.2): a leader that hears no quorum steps down.
+ * - A member whose committed entries a leader contradicts stops for good (contradiction.ts).
  *
  * After each call, the driver executes `takeOutput` until it returns undefined. A message about
  * this member's vote or log is held until the write that it depends on is durable
@@ -24,6 +25,7 @@
  * messages.ts.
  */
 import { type RaftConfig, raftConfig } from "./config.ts";
+import { findContradiction } from "./contradiction.ts";
 import { Leadership } from "./leadership.ts";
 import { RaftLog } from "./log.ts";
 import {
@@ -47,6 +49,7 @@ import type {
 import { compareLogs, RestartGuard, termProbe } from "./restart_guard.ts";
 import type { LogPosition, RaftEntryKind, RaftSnapshot } from "./entry.ts";
 import type {
+  RaftCommitted,
   RaftOptions,
   RaftOutput,
   RaftProgress,
@@ -146,6 +149,9 @@ export class RaftMachine {
   #reportedIndex = 0;
   /** The last read ticket that this member issued as leader. */
   #lastTicket = 0;
+  /** The commit index before the restart. It serves only to find contradictions. */
+  #storedCommitIndex = 0;
+  #contradictedAt: number | undefined;
 
   /**
    * Starts as a follower.
@@ -167,10 +173,15 @@ export class RaftMachine {
       );
     }
     const isNew = this.#term === 0 && this.#log.membership.members.length === 0;
-    this.#guard = new RestartGuard(id, this.#log, isNew ? 0 : this.#config.restartWaitMs ?? 0);
+    const waitMs = isNew ? 0 : this.#config.restartWaitMs ?? 0;
+    this.#guard = new RestartGuard(id, this.#log, this.#term, waitMs);
     this.#nowMs = this.#timerMs = nowMs;
     // A single voter needs no election timeout.
     if (voterIds(this.#log.membership).length !== 1) this.#timerMs += this.#electionMs();
+    const { committed } = stored;
+    if (committed === undefined || this.#log.termAt(committed.index) !== committed.term) return;
+    this.#storedCommitIndex = committed.index;
+    if (committed.contradictedAt !== undefined) this.#halt(committed.contradictedAt);
   }
 
   /** This member's current role. */
@@ -199,6 +210,7 @@ export class RaftMachine {
    */
   get isCatchingUp(): boolean {
     if (this.#role === "leader" || this.#guard.hasEnded(this.#nowMs)) return false;
+    if (this.#contradictedAt !== undefined) return false;
     return voterIds(this.#log.membership).includes(this.id);
   }
 
@@ -220,6 +232,14 @@ export class RaftMachine {
   /** The highest log index known to be committed. */
   get commitIndex(): number {
     return this.#log.commitIndex;
+  }
+
+  /** What this member knows to be committed. Store it now and then, for the next start. */
+  get committed(): RaftCommitted {
+    const index = Math.max(this.#log.commitIndex, this.#storedCommitIndex);
+    const position = { index, term: this.#log.termAt(index)! };
+    const contradictedAt = this.#contradictedAt;
+    return contradictedAt === undefined ? position : { ...position, contradictedAt };
   }
 
   /** The log's size in memory, in bytes. `compact` reduces it. */
@@ -254,6 +274,7 @@ export class RaftMachine {
   handleMessage(message: RaftMessage, nowMs: number): void {
     this.#enter(nowMs);
     if (message.to !== this.id || message.from === this.id) return;
+    if (this.#contradictedAt !== undefined) return;
     this.#guard.observe(message, this.#nowMs);
     this.#handle(message);
   }
@@ -442,6 +463,8 @@ export class RaftMachine {
   /** Handles a message from another member, or this member's vote for itself. */
   #handle(message: RaftMessage): void {
     if (message.type === "vote_request" && this.#isLoyal(message)) return;
+    // A probe for terms, which has term 0, starts no election.
+    if (message.type === "vote_request" && message.term > 0) this.#skipTerms(message.term);
     if (message.term > this.#term) this.#enterTerm(message.term);
     if (message.term < this.#term) return this.#handleOld(message);
     switch (message.type) {
@@ -481,6 +504,13 @@ export class RaftMachine {
     return this.#role === "leader" || this.#nowMs - this.#leaderHeardMs < this.#silenceMs;
   }
 
+  /** Moves beyond the terms that this member may have forgotten (restart_guard.ts). */
+  #skipTerms(candidateTerm: number): void {
+    const term = Math.max(this.#term, candidateTerm);
+    const skipped = this.#guard.termsToSkip(term, this.#nowMs, this.#random);
+    if (skipped > 0) this.#enterTerm(term + skipped);
+  }
+
   /** Enters a new term and resets all state about the previous leader. */
   #enterTerm(term: number, vote = 0): void {
     this.#ballot(term, vote);
@@ -510,6 +540,7 @@ export class RaftMachine {
     this.#leader = leader;
     this.#isLeaderIdle = isIdle;
     if (leader === 0) return;
+    this.#guard.noteLeader();
     this.#leaderlessTerms = 0;
     this.#leaderHeardMs = this.#nowMs;
     this.#timerMs = this.#nowMs + this.#silenceMs + this.#random() * this.#config.electionMs;
@@ -531,6 +562,7 @@ export class RaftMachine {
       return;
     }
     const pre = role === "precandidate";
+    if (pre) this.#skipTerms(this.#term);
     if (!pre) this.#enterTerm(this.#term + 1, this.id);
     this.#role = role;
     this.#votes.clear();
@@ -577,6 +609,7 @@ export class RaftMachine {
   }
 
   #lead(): void {
+    this.#guard.noteLeader();
     this.#role = "leader";
     this.#leader = this.id;
     this.#leaderlessTerms = 0;
@@ -632,7 +665,7 @@ export class RaftMachine {
     const { from, previous, commitIndex, round, entries } = message;
     const log = this.#log;
     // Two leaders in one term: a member has lost its stored vote.
-    if (this.#leadership !== undefined) return;
+    if (this.#leadership !== undefined || this.#haltIfContradicted(message)) return;
     this.#follow(from, message.idle === true && Boolean(this.#config.idleHeartbeatMs));
     if (!this.#guard.admits(message, this.#nowMs)) return this.#askForTerms();
     const matches = previous.index <= log.commitIndex ||
@@ -652,6 +685,21 @@ export class RaftMachine {
     if (entries.length === 0) this.#reportShared(previous.index, round);
   }
 
+  /** @returns true if the message contradicts a committed entry. */
+  #haltIfContradicted(message: AppendRequest | SnapshotRequest): boolean {
+    const index = findContradiction(this.#log, this.committed, message);
+    if (index !== undefined) this.#halt(index);
+    return index !== undefined;
+  }
+
+  /** Stops voting and following for good. */
+  #halt(contradictedAt: number): void {
+    this.#contradictedAt = contradictedAt;
+    this.#follow(0);
+    this.#held = [];
+    this.#timerMs = Infinity;
+  }
+
   #askForTerms(): void {
     for (const to of this.#guard.takeProbes(this.#nowMs)) {
       this.#post({ ...termProbe, from: this.id, to, last: this.#log.last });
@@ -663,6 +711,7 @@ export class RaftMachine {
     const { snapshot, offset, bytes, last } = piece;
     const { index, term } = snapshot;
     if (this.#leadership !== undefined || this.#newSnapshot !== undefined) return;
+    if (this.#haltIfContradicted(message)) return;
     this.#follow(from);
     if (!this.#guard.admits(message, this.#nowMs)) return this.#askForTerms();
     if (index <= this.#log.commitIndex || this.#log.termAt(index) === term) {

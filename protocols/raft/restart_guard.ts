@@ -13,14 +13,19 @@
  *
  * Pre-Vote messages carry all of this, so the others need not know of the guard. A voter may stay
  * absent, so the first and third rule end when nothing new was heard for `restartWaitMs`.
+ *
+ * The absent member may know of terms that this one has forgotten. If one of them were used again, two
+ * different logs could seem to match. So the next election skips a random number of terms.
  */
 import type { LogPosition } from "./entry.ts";
 import type { RaftLog } from "./log.ts";
-import { membershipLimits, voterIds } from "./membership.ts";
+import { agreed, membershipLimits, voterIds } from "./membership.ts";
 import type { AppendRequest, RaftMessage, SnapshotRequest } from "./messages.ts";
 
 /** How often the voters are asked for their terms during one wait. */
 const probesPerWait = 30;
+/** The fewest terms that are skipped, and the range of the random number that is added. */
+const skippedTerms = { least: 100, range: 900 };
 
 /** The fields of a vote request that only asks for the receiver's term: term 0 is refused with it. */
 export const termProbe = { type: "vote_request", term: 0, pre: true, transfer: true } as const;
@@ -49,9 +54,12 @@ export class RestartGuard {
   #refused = { index: 0, sinceMs: Infinity };
   /** The leader reacts to refusals, or was already replaced once. */
   #trustsLeader = false;
+  /** This member may have forgotten the terms below this one. 0 once it has had a leader. */
+  #freshTerm: number;
 
   /** @param waitMs 0 turns the guard off. */
-  constructor(self: number, log: RaftLog, waitMs: number) {
+  constructor(self: number, log: RaftLog, term: number, waitMs: number) {
+    this.#freshTerm = waitMs === 0 ? 0 : term + skippedTerms.least;
     this.#self = self;
     this.#log = log;
     this.#waitMs = waitMs;
@@ -118,6 +126,26 @@ export class RestartGuard {
     if (this.#isOver || this.#trustsLeader) return false;
     if (index !== this.#refused.index) this.#refused = { index, sinceMs: nowMs };
     return this.#trustsLeader = nowMs - this.#refused.sinceMs >= this.#waitMs;
+  }
+
+  /** Notes that the group has a leader, so that no terms need to be skipped. */
+  noteLeader(): void {
+    this.#freshTerm = 0;
+  }
+
+  /** Returns how many terms to skip before an election: 0, unless it does without an absent member. */
+  termsToSkip(term: number, nowMs: number, random: () => number): number {
+    if (term >= this.#freshTerm || !this.hasEnded(nowMs)) return 0;
+    const { membership } = this.#log;
+    const isHeard = (id: number) => id === this.#self || this.#heard.has(id);
+    // Without a quorum there is no election, and a higher term would only depose a leader later.
+    if (agreed(membership, (id) => isHeard(id) ? 1 : 0) !== 1) return 0;
+    // Only learners can know the forgotten terms of a single voter.
+    const witnesses = this.#others.length > 0
+      ? this.#others
+      : membership.members.map((it) => it.id);
+    if (witnesses.every(isHeard)) return 0;
+    return skippedTerms.least + Math.floor(random() * skippedTerms.range);
   }
 
   /** True once the restrictions have ended. */

@@ -1,6 +1,6 @@
 /** The input and output types of the Raft machine. */
 import type { RaftConfig } from "./config.ts";
-import type { RaftEntry, RaftSnapshot } from "./entry.ts";
+import type { LogPosition, RaftEntry, RaftSnapshot } from "./entry.ts";
 import type { RaftMessage, SnapshotPiece } from "./messages.ts";
 
 /** A member's term and vote. They must be durable, or it could vote twice in a term. */
@@ -22,6 +22,20 @@ export interface RaftStored {
   readonly snapshot: RaftSnapshot;
   /** The log, without gaps. It may overlap the snapshot. */
   readonly entries: readonly RaftEntry[];
+  /**
+   * An earlier value of the machine's `committed`. Without it, a restarted member notices a
+   * contradiction only in its snapshot. It is ignored if the log does not have that position.
+   */
+  readonly committed?: RaftCommitted | undefined;
+}
+
+/** The last position that a member knows to be committed. */
+export interface RaftCommitted extends LogPosition {
+  /**
+   * Set once a leader's log has differed from the committed entries, at or before this index. A
+   * majority has then lost writes. The member keeps its log, and ignores all messages.
+   */
+  readonly contradictedAt?: number;
 }
 
 /** Options for creating a Raft machine. */
