@@ -47,6 +47,7 @@ const plugin: Plugin<Coordination> = definePlugin({
       contribute(adminRoutes, it.coordinationRoutes(scope, client));
     });
     contribute(servedStoreEngines, { tier: "primary", engine: client, signal: scope.signal });
+    contribute(healthSources, () => client.seen.health());
     if (identity.self.type !== "sclerotia") return client;
     if (store === undefined) {
       contribute(healthSources, () => healthWithoutStore(needs.services));

@@ -9,6 +9,8 @@
  * A session opens with the first commit. It lasts until the node stops, or is out of contact for so
  * long that the group may have expired it. All keys bound to the session are then deleted, and the
  * next commit opens a new session.
+ *
+ * A leader that has lost writes which this client has seen is refused (seen_history.ts).
  */
 import {
   nameFault,
@@ -44,9 +46,11 @@ import {
   withoutCallContext,
 } from "../../../../core/mod.ts";
 import { IntrusiveSet } from "../../../shared/collections/intrusive_set.ts";
+import { formatRecord } from "../../../shared/node/cluster_format.ts";
 import { Feed } from "./feed.ts";
 import { type GroupCallOptions, withForwarding } from "./forwarding.ts";
 import { LeaderRoute } from "./leader_route.ts";
+import { oldLeaderRemedy, SeenHistory } from "./seen_history.ts";
 import {
   coordinationService,
   type GroupStatus,
@@ -54,6 +58,7 @@ import {
   maxReads,
   offeredService,
   pauses,
+  type ReadAnswer,
 } from "./service.ts";
 import { type AnyWait, isAwaited, Wait } from "./wait.ts";
 import { type Commit, Session, ttlMs, urgentCall } from "./session.ts";
@@ -102,6 +107,7 @@ export class GroupClient implements Coordination, AsyncDisposable {
   readonly id: string;
   readonly supportsRanges = true;
   readonly route: LeaderRoute;
+  readonly seen: SeenHistory;
   readonly #setup: ClientSetup;
   readonly #client: Client<typeof coordinationService>;
   readonly #closing = new AbortController();
@@ -112,6 +118,7 @@ export class GroupClient implements Coordination, AsyncDisposable {
   /** The last known leader. */
   #leader: string | undefined;
   #isFindingLeader = false;
+  #isCheckingLeader = false;
   /** For each leader, a controller that aborts when contact with it is lost. */
   readonly #contacts = new Map<string | undefined, AbortController>();
   readonly #feed: Feed;
@@ -140,14 +147,19 @@ export class GroupClient implements Coordination, AsyncDisposable {
     });
     const direct = setup.services.client(coordinationService, { priority: "high" });
     this.#client = withForwarding(direct, () => this.route.forwarding!);
-    this.#feed = new Feed(setup.host, (input, signal, isAgain) => {
-      this.#checkLinked(isAgain);
+    this.seen = new SeenHistory(setup.host, () => {
+      this.#feed.move();
+      this.#lockFeed.move();
+      void this.#checkLeaderInBackground();
+    });
+    this.#feed = new Feed(setup.host, this.seen, (input, signal, isAgain) => {
+      this.#checkMayWatch(isAgain);
       return this.#client.changes(input, { signal });
     });
-    this.#lockFeed = new Feed(setup.host, (input, signal, isAgain) => {
+    this.#lockFeed = new Feed(setup.host, this.seen, (input, signal, isAgain) => {
       const leader = this.#leader;
       const node = isAgain || (leader && this.route.isLost(leader)) ? undefined : leader;
-      this.#checkLinked(isAgain);
+      this.#checkMayWatch(isAgain);
       return this.#client.changes(input, { signal, ...node && { node, attempts: 1 } });
     });
   }
@@ -253,6 +265,8 @@ export class GroupClient implements Coordination, AsyncDisposable {
   disconnected(node: string): void {
     if (node === this.#leader) this.lost(node);
     else this.route.lost(node);
+    // An old copy of that node may take its place, and a watch would only go quiet.
+    if (this.#feed.isActive) void this.#checkLeaderInBackground();
   }
 
   async status(options: CoordinationOptions = {}): Promise<CoordinationStatus> {
@@ -290,9 +304,9 @@ export class GroupClient implements Coordination, AsyncDisposable {
   }
 
   /** Asks the leader to add this node's member to the group. */
-  async join(member: number, signal: AbortSignal): Promise<boolean> {
+  async join(member: number, group: string, signal: AbortSignal): Promise<boolean> {
     const { node } = this.#setup;
-    return await this.ask((to) => this.#client.join({ member, node }, to), signal);
+    return await this.ask((to) => this.#client.join({ member, node, group }, to), signal);
   }
 
   /**
@@ -341,8 +355,31 @@ export class GroupClient implements Coordination, AsyncDisposable {
     }
   }
 
-  /** @throws `unavailable` while no member has a link, which a feed retries. */
-  #checkLinked(isRetry: boolean): void {
+  /** Reads keys from a leader. @throws `unavailable` if that leader is refused. */
+  async #readKeys(keys: [string, string][], to: CallOptions): Promise<ReadAnswer> {
+    const before = this.seen.latest;
+    const answer = await this.#client.read(keys, to);
+    this.seen.checkRead(before, answer.revision, answer.source);
+    return answer;
+  }
+
+  /** Reads any key, for its revision. @throws `unavailable` if the leader is refused. */
+  async #checkLeader(to: CallOptions): Promise<void> {
+    await this.#readKeys([[formatRecord.table, formatRecord.key]], to);
+  }
+
+  /** Asks until a leader is accepted, so that health is current without any request. */
+  async #checkLeaderInBackground(): Promise<void> {
+    if (this.#isCheckingLeader) return;
+    this.#isCheckingLeader = true;
+    // The node stops, or may not read. Its requests report that.
+    await this.ask((to) => this.#checkLeader(to), this.#closing.signal).catch(() => {});
+    this.#isCheckingLeader = false;
+  }
+
+  /** @throws `unavailable`, which a feed retries, without a link to a member or an accepted leader. */
+  #checkMayWatch(isRetry: boolean): void {
+    this.seen.throwIfRefused();
     if (!this.route.mayCall(isRetry)) {
       throw new CallError("unavailable", "no Raft member is linked");
     }
@@ -426,7 +463,7 @@ export class GroupClient implements Coordination, AsyncDisposable {
       reads = reads.filter(isAwaited);
       if (reads.length === 0) return;
       const keys = reads.slice(0, maxReads).map((it): [string, string] => [it.table, it.key]);
-      const { revision, found, values } = await this.#client.read(keys, to);
+      const { revision, found, values } = await this.#readKeys(keys, to);
       let at = 0;
       reads.splice(0, found.length).forEach(({ table, key, wait }, i) => {
         const it = found[i];
@@ -471,7 +508,9 @@ export class GroupClient implements Coordination, AsyncDisposable {
       using _asker = onAbort(signal, () => over.abort());
       using _leader = onAbort(to.signal!, () => over.abort());
       const view = { revision: 0, entries: [] as TableEntry[], isPinned: false };
+      const before = this.seen.latest;
       for await (const piece of this.#client.list(input, { ...to, signal: over.signal })) {
+        this.seen.checkRead(before, piece.revision, piece.source);
         if (piece.isPinned) onPinned?.();
         view.isPinned ||= piece.isPinned === true;
         view.revision = piece.revision;
@@ -497,9 +536,10 @@ export class GroupClient implements Coordination, AsyncDisposable {
       do {
         let sentMs = 0;
         const id = await this.ask(
-          (to) => {
+          async (to) => {
+            await this.#checkLeader(to);
             sentMs = host.now();
-            return this.#client.open({ ttlMs }, to);
+            return await this.#client.open({ ttlMs }, to);
           },
           this.#closing.signal,
           true,
@@ -547,6 +587,10 @@ export class GroupClient implements Coordination, AsyncDisposable {
   }
 
   #noQuorum(ms: number): MycnetError {
+    if (this.seen.problem !== undefined) {
+      const message = `consensus timed out after ${ms} ms: ${this.seen.problem}`;
+      return new MycnetError("no_quorum", message, { remedy: oldLeaderRemedy });
+    }
     const who = this.#leader === undefined
       ? "no Raft leader is known"
       : `the Raft leader "${this.#leader}" is not responding`;

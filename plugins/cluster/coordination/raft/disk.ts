@@ -2,9 +2,9 @@
  * The persistent state of a Raft member: its id, term and vote, log and snapshot.
  *
  * Everything but the snapshot's data is in a journal. A record is either a log entry or the state
- * (id, ballot and snapshot metadata), of which the latest applies. An entry replaces all entries
- * with the same or a higher index. So one sync makes a ballot and entries durable, and nothing is
- * overwritten.
+ * (id, ballot, snapshot metadata and commit position), of which the latest applies. An entry
+ * replaces all entries with the same or a higher index. So one sync makes a ballot and entries
+ * durable, and nothing is overwritten.
  *
  * A snapshot's data is a separate file, which takes effect once the state refers to it. It consists
  * of parts, each preceded by its length and its CRC-32 (4 bytes each, big-endian). A journal
@@ -21,6 +21,7 @@ import { codecLimits, decodeViews, defined, encode, encodeShared } from "@mycnet
 import type {
   PieceRequest,
   RaftBallot,
+  RaftCommitted,
   RaftEntry,
   RaftSnapshot,
   RaftStored,
@@ -48,6 +49,8 @@ interface State {
   readonly file: SnapshotFile;
   /** The snapshot replaced the whole log at this record. */
   readonly replaces: boolean;
+  /** It names the member, because release 7 keeps this field when it starts a new one. */
+  readonly committed?: { readonly id: number; readonly position: RaftCommitted };
 }
 
 const noFile: SnapshotFile = { number: 0, bytes: 0 };
@@ -130,8 +133,9 @@ export class RaftDisk implements AsyncDisposable {
       await disk[Symbol.asyncDispose]();
       throw error;
     }
-    const { ballot, snapshot } = disk.#state;
-    return { disk, stored: { ballot, snapshot, entries } };
+    const { id, ballot, snapshot, committed } = disk.#state;
+    const known = committed?.id === id ? { committed: committed.position } : {};
+    return { disk, stored: { ballot, snapshot, entries, ...known } };
   }
 
   /** The member id. */
@@ -165,6 +169,15 @@ export class RaftDisk implements AsyncDisposable {
     });
     if (snapshot === undefined) await this.#journal.synced();
     else await this.#compact();
+  }
+
+  /** Records how far the entries of the earlier writes are committed. */
+  async saveCommitted(position: RaftCommitted): Promise<void> {
+    await this.#turns.take(() => {
+      this.#change({ committed: { id: this.id, position } });
+      return Promise.resolve();
+    });
+    await this.#journal.synced();
   }
 
   /** Saves a newer snapshot that this member has taken, and drops the entries that it covers. */

@@ -22,6 +22,7 @@ import {
   onAbort,
   withoutCallContext,
 } from "../../../../core/mod.ts";
+import type { SeenHistory } from "./seen_history.ts";
 import {
   coordinationService,
   indexRanges,
@@ -30,6 +31,7 @@ import {
   maxRanges,
   type NamedRange,
   pauses,
+  type StreamedChange,
 } from "./service.ts";
 
 /** The largest backlog of a watch, in bytes. */
@@ -43,7 +45,7 @@ type Open = (
   input: { tables: string[]; ranges: NamedRange[]; after: number },
   signal: AbortSignal,
   isAgain: boolean,
-) => AsyncIterable<TableChange>;
+) => AsyncIterable<StreamedChange>;
 
 interface Watch {
   readonly range: TableRange;
@@ -69,6 +71,8 @@ interface Stream {
   /** The last revision received. */
   at: number;
   hasCaughtUp: boolean;
+  /** The id of the member's group, once it has named it. */
+  group?: string;
   /** The set of watches has changed, so the stream must be restarted. */
   isOutdated: boolean;
 }
@@ -79,11 +83,20 @@ export class Feed {
   readonly #open: Open;
   /** By table. */
   readonly #watches = new Map<string, RangeIndex<Watch>>();
+  readonly #seen: SeenHistory;
   #stream: Stream | undefined;
+  /** The group whose revisions the watches count in. */
+  #group: string | undefined;
 
-  constructor(host: Host, open: Open) {
+  constructor(host: Host, seen: SeenHistory, open: Open) {
     this.#host = host;
+    this.#seen = seen;
     this.#open = open;
+  }
+
+  /** True while there are watches. */
+  get isActive(): boolean {
+    return this.#stream !== undefined;
   }
 
   /**
@@ -140,6 +153,8 @@ export class Feed {
         const input = { tables: [...stream.tables], ranges: stream.ranges, after: stream.at };
         for await (const change of this.#open(input, signal, failures > 0)) {
           failures = 0;
+          if (change.group) this.#noteGroup(stream, change.group);
+          if (change.entries.length > 0) this.#seen.advance(stream.group, change.revision);
           this.#dispatch(stream, change);
         }
       } catch (error) {
@@ -154,6 +169,16 @@ export class Feed {
       await backOff(this.#host, pauses, failures++, signal);
     }
     this.#stream = undefined;
+    this.#group = undefined;
+  }
+
+  /** A new group may count from a lower revision, so the watches must read their tables again. */
+  #noteGroup(stream: Stream, group: string): void {
+    const isNew = this.#group !== undefined && this.#group !== group;
+    this.#group = group;
+    stream.group = group;
+    if (!isNew) return;
+    for (const [table, it] of [...this.#all()]) this.#end(table, it);
   }
 
   /** Describes a stream that covers all watches. */

@@ -8,7 +8,6 @@ import {
   isLockTable,
   RangeIndex,
   recoveryMark,
-  type TableChange,
   type TableEntry,
   type TableQuery,
   type Transaction,
@@ -37,8 +36,12 @@ import {
   type GroupStatus,
   indexRanges,
   offeredService,
+  type ReadAnswer,
+  type ReadSource,
+  type SeenRevision,
   type ShortEntry,
   type ShortOutcome,
+  type StreamedChange,
 } from "./service.ts";
 
 /** How often the watcher of a quiet table is sent the current revision, in ms. */
@@ -114,24 +117,24 @@ export function coordinationHandlers(
         if (refused === undefined) return revision;
         throw new CallError("overloaded", "the Raft group has reached its session limit");
       }),
-    renew: ({ session }, { caller }) => leading((member) => member.renew(session, caller.id)),
+    renew: (input, { caller }) => leading((member) => renew(member, caller, input)),
     close: ({ session }, { caller }) => leading((member) => close(member, caller, session)),
     commit: (input, { caller }) =>
       leading((member) => commit(member, undecided, policy, caller, input)),
     raise: ({ floor }, { caller }) => leading((member) => raise(member, caller, floor)),
     read: (keys) => leading((member) => read(member, keys)),
     async *list({ table, query = {}, prefixes }, { caller }) {
-      const { revision, entries } = await leading(async (member) => {
+      const { revision, entries, source } = await leading(async (member) => {
         await member.fresh();
-        return viewOf(member, table, query, prefixes);
+        return { ...viewOf(member, table, query, prefixes), source: sourceOf(member) };
       });
       const bytes = entries.reduce((sum, it) => sum + entrySize(it), 0);
       if (!listed.take(caller.id, bytes)) {
         throw new CallError("overloaded", `"${caller.id}" has too much unread response data`);
       }
       try {
-        if (prefixes !== undefined) yield { revision, entries: [], isPinned: true };
-        for (const piece of pieces(entries)) yield { revision, entries: piece };
+        if (prefixes !== undefined) yield { revision, entries: [], isPinned: true, source };
+        for (const piece of pieces(entries)) yield { revision, entries: piece, source };
       } finally {
         listed.give(caller.id, bytes);
       }
@@ -139,7 +142,7 @@ export function coordinationHandlers(
     changes: ({ tables, after, ranges = [] }, { signal }) =>
       changes(present(), new Set(tables), indexRanges(ranges), after, signal),
     status: () => statusOf(present()),
-    join: ({ member, node }, { caller }) =>
+    join: ({ member, node, group }, { caller }) =>
       leading((present) => {
         if (caller.type !== "sclerotia" || caller.id !== node) {
           throw new CallError(
@@ -148,9 +151,26 @@ export function coordinationHandlers(
           );
         }
         if (present.raft.role !== "leader") throw new NotLeading(present.leader);
-        return admit(member, node);
+        return (!group || group === present.state.origin.group) && admit(member, node);
       }),
   };
+}
+
+function sourceOf({ state, run }: Member): ReadSource {
+  return { group: state.origin.group, run };
+}
+
+/** Whether a member's state is older than a revision. Before a read barrier, it may only lag. */
+function isBehind({ state }: Member, seen: SeenRevision | undefined): boolean {
+  return seen?.group === state.origin.group && state.revision < seen.revision;
+}
+
+async function renew(
+  member: Member,
+  caller: Principal,
+  { session, seen }: { session: number; seen?: SeenRevision | undefined },
+): Promise<boolean> {
+  return await member.renew(session, caller.id) && !isBehind(member, seen);
 }
 
 async function close(member: Member, caller: Principal, session: number): Promise<null> {
@@ -186,8 +206,9 @@ async function commit(
   undecided: FairShareQuota,
   policy: Policy,
   caller: Principal,
-  { session, answered, commits }: {
+  { session, answered, commits, seen }: {
     session: number;
+    seen?: SeenRevision | undefined;
     answered: number;
     commits: [number, unknown][];
   },
@@ -210,8 +231,11 @@ async function commit(
       `commits: ${bytes} bytes exceed the limit of ${batchBytes}`,
     );
   }
-  // A new leader may have yet to learn of the session.
-  if (member.state.session(session)?.owner === owner || await member.owns(owner, session)) {
+  const hasSession = () =>
+    member.state.session(session)?.owner === owner && !isBehind(member, seen);
+  // A new leader may have yet to apply the session, or what the caller has seen.
+  if (!hasSession()) await member.fresh();
+  if (hasSession()) {
     // A lagging member might refuse as `early` a write that the leader has committed.
     if (member.state.hasFormerHolders) await member.fresh();
     if (!undecided.take(owner, bytes)) {
@@ -273,7 +297,10 @@ function refusal(
   return undefined;
 }
 
-async function read(member: Member, keys: readonly [table: string, key: string][]) {
+async function read(
+  member: Member,
+  keys: readonly [table: string, key: string][],
+): Promise<ReadAnswer> {
   await member.fresh();
   const { state } = member;
   const found: (ShortEntry | null)[] = [];
@@ -285,7 +312,7 @@ async function read(member: Member, keys: readonly [table: string, key: string][
     if (it !== undefined) values.push(it.value);
     if ((bytes += it?.value.length ?? 0) >= pieceBytes) break;
   }
-  return { revision: state.revision, found, values: joinBytes(values) };
+  return { revision: state.revision, found, values: joinBytes(values), source: sourceOf(member) };
 }
 
 /** Splits entries into lists that each fit a message. The last may be empty. */
@@ -307,7 +334,7 @@ async function* changes(
   ranges: ReadonlyMap<string, RangeIndex<null>>,
   after: number,
   signal: AbortSignal,
-): AsyncGenerator<TableChange, void, undefined> {
+): AsyncGenerator<StreamedChange, void, undefined> {
   using watcher = member.watch(tables, signal);
   let at = after;
   let told = after;
@@ -318,6 +345,9 @@ async function* changes(
     if (member.isClosed) throw new CallError("unavailable", "this Raft member is stopping");
     if (member.isCutOff) {
       throw new CallError("unavailable", "this Raft member has no contact with a leader");
+    }
+    if (member.contradictedAt !== undefined) {
+      throw new CallError("unavailable", "this Raft member's history differs from the leader's");
     }
     if (member.isStuck) {
       throw new CallError("unavailable", "this Raft member is waiting for its disk");
@@ -335,7 +365,8 @@ async function* changes(
     at = missed.revision;
     if (at >= present || !hasMoved && (present < Infinity || isQuiet && at > told)) {
       [present, isQuiet] = [Infinity, false];
-      yield { revision: told = at, entries: [] };
+      told = at;
+      yield { revision: at, entries: [], group: member.state.origin.group };
       continue; // The wait must start in the same turn as the last check.
     }
     if (hasMoved) continue; // More changes may have arrived while the consumer was reading.

@@ -21,6 +21,7 @@ import {
 } from "@mycnet/protocols/coordination";
 import {
   type LogPosition,
+  type RaftCommitted,
   type RaftConfig,
   RaftMachine,
   type RaftMember,
@@ -77,6 +78,8 @@ export interface MemberDependencies {
   send(node: string, message: RaftMessage, isBulk: boolean): void;
   /** Called when the disk has failed or the log is unreadable. The member is then unusable. */
   failed(error: unknown): void;
+  /** Called when a leader has contradicted this member's committed entries. */
+  contradicted?(): void;
 }
 
 /** Thrown by a member that is not the leader. The request should be retried on the leader. */
@@ -119,6 +122,8 @@ export class Member implements AsyncDisposable {
   state!: CoordinationState;
   /** The recent changes of `state`. */
   history!: TableHistory;
+  /** Differs between the starts of a member, also between those from copies of one disk. */
+  readonly run: string;
   readonly #dependencies: MemberDependencies;
   readonly #machine: RaftMachine;
   readonly #owned = new DisposableStack();
@@ -150,6 +155,8 @@ export class Member implements AsyncDisposable {
   #writes = 0;
   #writtenMs = 0;
   #applied: number;
+  /** The commit position that was last handed to the disk. */
+  #savedCommit: RaftCommitted;
   #appliedMs = -Infinity;
   /** When a watcher last started to wait. */
   #watchedMs = -Infinity;
@@ -186,6 +193,8 @@ export class Member implements AsyncDisposable {
         ...config,
       },
     }, host.now());
+    this.run = `${disk.id}@${host.wallTime()}`;
+    this.#savedCommit = this.#machine.committed;
     this.#applied = stored.snapshot.index;
     this.#timer = this.#owned.use(
       new LazyTimer(host, () => {
@@ -198,6 +207,7 @@ export class Member implements AsyncDisposable {
         this.#checkDiskStall();
         this.#checkLeaderContact();
         this.#expireSessions();
+        this.#saveCommit();
         this.#save();
         this.#scheduleReview(host.now());
       }),
@@ -231,6 +241,11 @@ export class Member implements AsyncDisposable {
   /** True after a restart, until a quorum can count on this member or it finds no leader. */
   get isCatchingUp(): boolean {
     return this.#machine.isCatchingUp && !this.isCutOff;
+  }
+
+  /** The log index up to which a leader has contradicted this member, which has then stopped. */
+  get contradictedAt(): number | undefined {
+    return this.#savedCommit.contradictedAt;
   }
 
   /** A read-only view of the Raft machine. */
@@ -370,6 +385,7 @@ export class Member implements AsyncDisposable {
     this.#nextRead?.reject(stopping());
     this.#fail(stopping());
     this.#notifyAll();
+    this.#saveCommit();
     await this.#dependencies.disk[Symbol.asyncDispose]();
   }
 
@@ -416,6 +432,11 @@ export class Member implements AsyncDisposable {
     for (let output = this.#machine.takeOutput(); output; output = this.#machine.takeOutput()) {
       this.#handleOutput(output);
     }
+    if (this.#machine.committed.contradictedAt !== this.contradictedAt) {
+      this.#saveCommit();
+      this.#notifyAll();
+      this.#dependencies.contradicted?.();
+    }
     const nowMs = this.#dependencies.host.now();
     if (nowMs >= this.#applyMs) {
       this.#appliedMs = nowMs;
@@ -437,7 +458,7 @@ export class Member implements AsyncDisposable {
       ? this.#leaderlessSinceMs ?? nowMs
       : undefined;
     const isPending = this.#writes > 0 || this.#leaderlessSinceMs !== undefined || this.isStuck ||
-      this.isCutOff || this.#isLoading || this.#needsSnapshot ||
+      this.isCutOff || this.#isLoading || this.#needsSnapshot || this.#hasUnsavedCommit ||
       this.#leases !== undefined && this.#expired.size > 0;
     const dueMs = isPending ? nowMs : this.#leases?.nextEndMs ?? Infinity;
     if (dueMs < Infinity) this.#reviewTimer.by(Math.max(dueMs, nowMs + reviewMs));
@@ -658,6 +679,21 @@ export class Member implements AsyncDisposable {
       this.#isDamaged = true;
       this.#wake();
     }
+  }
+
+  get #hasUnsavedCommit(): boolean {
+    const { committed, membership } = this.#machine;
+    if (committed.contradictedAt !== this.contradictedAt) return true;
+    // No leader can contradict a member that is alone.
+    return committed.index > this.#savedCommit.index && membership.members.length > 1;
+  }
+
+  /** Stores the commit position. After a restart, a leader could otherwise overwrite those entries. */
+  #saveCommit(): void {
+    if (!this.#hasUnsavedCommit) return;
+    const { disk, failed } = this.#dependencies;
+    this.#savedCommit = this.#machine.committed;
+    disk.saveCommitted(this.#savedCommit).catch((error) => this.isClosed || failed(error));
   }
 
   get #needsSnapshot(): boolean {

@@ -96,7 +96,9 @@ export class OtherGroups {
     if (group === own.group || group === "" || own.group === "") {
       return void (this.rival = undefined);
     }
-    if (recoveries > own.recoveries) {
+    // A node outside its own group does not serve it, so no other group would yield to it.
+    const isOutside = !member.raft.membership.members.some(({ id }) => id === member.id);
+    if (recoveries > own.recoveries || isOutside) {
       host.log.warn("Abandoning this node's Raft group for a recovered one", {
         node: other.node,
       });

@@ -90,6 +90,35 @@ export interface GroupStatus extends CoordinationOrigin {
   readonly members: readonly (RaftMember & { readonly isCaughtUp: boolean })[];
 }
 
+/** The newest revision that a client has seen, and the id of the group that committed it. */
+export interface SeenRevision {
+  readonly group: string;
+  readonly revision: number;
+}
+
+/** A leader that lacks this revision treats the caller's session as ended. */
+const seen = z.object({ group: z.string().max(100), revision: z.int().min(0) }).optional();
+
+/** The leader that has answered a read. Release 7 does not say. */
+export interface ReadSource {
+  readonly group: string;
+  /** Identifies one start of the leader's member. */
+  readonly run: string;
+}
+
+/** The answer to a read of keys. */
+export interface ReadAnswer {
+  readonly revision: number;
+  readonly found: (ShortEntry | null)[];
+  readonly values: Uint8Array;
+  readonly source?: ReadSource;
+}
+
+/** An item of a change stream. Those that mark progress name the group, except on release 7. */
+export interface StreamedChange extends TableChange {
+  readonly group?: string;
+}
+
 /** The service that Raft members offer. */
 export const coordinationService = defineService("mycnet.coordination", {
   version: 3,
@@ -107,7 +136,7 @@ export const coordinationService = defineService("mycnet.coordination", {
       idempotent: true,
     },
     /** Renews a session. Returns false if it has ended. */
-    renew: { input: z.object({ session: id }), output: z.boolean(), idempotent: true },
+    renew: { input: z.object({ session: id, seen }), output: z.boolean(), idempotent: true },
     /** Ends a session. */
     close: { input: z.object({ session: id }), output: z.null(), idempotent: true },
     /**
@@ -118,6 +147,7 @@ export const coordinationService = defineService("mycnet.coordination", {
       input: z.object({
         session: id,
         answered: id,
+        seen,
         commits: pairs<number, unknown>(
           coordinationLimits.unanswered,
           (sequence) => Number.isSafeInteger(sequence) && sequence as number >= 1,
@@ -129,7 +159,7 @@ export const coordinationService = defineService("mycnet.coordination", {
     /** Reads [table, key] pairs in order, as many as fit a message. The values are concatenated. */
     read: {
       input: pairs<string, string>(maxReads, (table, key) => isName(table) && isName(key)),
-      output: z.custom<{ revision: number; found: (ShortEntry | null)[]; values: Uint8Array }>(),
+      output: z.custom<ReadAnswer>(),
       idempotent: true,
     },
     /**
@@ -143,7 +173,7 @@ export const coordinationService = defineService("mycnet.coordination", {
         query: query.optional(),
         prefixes: z.array(name).max(16).optional(),
       }),
-      stream: z.custom<TableView & { isPinned?: true }>(),
+      stream: z.custom<TableView & { isPinned?: true; source?: ReadSource }>(),
       idempotent: true,
     },
     /**
@@ -156,13 +186,18 @@ export const coordinationService = defineService("mycnet.coordination", {
         /** Tables that are not named here are followed whole. */
         ranges: z.array(range.extend({ table: name })).max(maxRanges).optional(),
       }),
-      stream: z.custom<TableChange>(),
+      stream: z.custom<StreamedChange>(),
     },
     /** Returns the group's status. */
     status: { input: z.object({}), output: z.custom<GroupStatus>(), idempotent: true },
     /** Asks to add a full node's member. Returns true if it is, or will be, in the group. */
     join: {
-      input: z.object({ member: id, node: z.string().refine(isNodeId) }),
+      input: z.object({
+        member: id,
+        node: z.string().refine(isNodeId),
+        /** The group whose state the member has, if any. Another group declines it. */
+        group: z.string().max(100).optional(),
+      }),
       output: z.boolean(),
       idempotent: true,
     },

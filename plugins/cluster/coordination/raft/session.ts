@@ -17,7 +17,8 @@ import {
   textOf,
 } from "../../../../core/mod.ts";
 import { LocalLease } from "../lease.ts";
-import { coordinationService } from "./service.ts";
+import type { SeenHistory } from "./seen_history.ts";
+import { coordinationService, type SeenRevision } from "./service.ts";
 import { isAwaited, Wait } from "./wait.ts";
 
 /** The session TTL, in ms: how long the locks of a dead node stay held. */
@@ -46,6 +47,7 @@ interface Batch {
 
 /** The client that opened a session. */
 interface SessionOwner {
+  readonly seen: SeenHistory;
   /** Calls the leader, and retries until the signal aborts. */
   ask<T>(
     call: (to: CallOptions) => Promise<T>,
@@ -61,6 +63,8 @@ export class Session extends LocalLease {
   readonly id: number;
   readonly #client: Client<typeof coordinationService>;
   readonly #group: SessionOwner;
+  /** The id of the Raft group that has this session, if the leader has named it. */
+  readonly #groupId: string | undefined;
   /** The sequence number of the next commit. */
   #next = 1;
   /** Unanswered batches, oldest first. */
@@ -94,6 +98,7 @@ export class Session extends LocalLease {
     this.id = id;
     this.#client = client;
     this.#group = group;
+    this.#groupId = group.seen.latest?.group;
     this.signal.addEventListener("abort", () => {
       const sent = this.#batches.flatMap((it) => it.commits);
       for (const { wait } of [...sent, ...this.#queued]) wait.fail(this.signal.reason);
@@ -115,7 +120,7 @@ export class Session extends LocalLease {
         let sentMs = 0;
         const lives = await this.#group.ask((to) => {
           sentMs = this.host.now();
-          return this.#client.renew({ session: this.id }, { ...to, ...urgentCall });
+          return this.#client.renew(this.#reference(), { ...to, ...urgentCall });
         }, this.signal);
         if (lives) this.renewed(sentMs);
         else this.end("the Raft group ended it");
@@ -124,6 +129,15 @@ export class Session extends LocalLease {
         this.host.log.warn("Failed to renew the session", { error: textOf(error) });
       }
     }
+  }
+
+  /** Names the session in a request. @throws `unavailable` while the leader is refused. */
+  #reference(): { session: number; seen?: SeenRevision } {
+    const { seen } = this.#group;
+    seen.throwIfRefused();
+    return seen.latest === undefined
+      ? { session: this.id }
+      : { session: this.id, seen: seen.latest };
   }
 
   #sendSoon(): void {
@@ -199,6 +213,7 @@ export class Session extends LocalLease {
    */
   async #attempt(batch: Batch, to: CallOptions): Promise<Commit[]> {
     const { first, commits: all } = batch;
+    const reference = this.#reference();
     batch.attempts++;
     const commits: [number, unknown][] = [];
     all.forEach((it, i) => {
@@ -207,7 +222,7 @@ export class Session extends LocalLease {
     if (commits.length === 0) return [];
     const asked = all.filter(isAwaited);
     const outcomes = await this.#client.commit({
-      session: this.id,
+      ...reference,
       answered: this.#oldest,
       commits,
     }, to);
@@ -220,7 +235,10 @@ export class Session extends LocalLease {
       const { held, revision, refused }: CommandOutcome = typeof it === "number"
         ? { held: true, revision: it }
         : it;
-      if (refused === undefined) return commit.wait.answer({ held, revision, lease: this });
+      if (refused === undefined) {
+        this.#group.seen.advance(this.#groupId, revision);
+        return commit.wait.answer({ held, revision, lease: this });
+      }
       const error = errorFor(refused);
       if (error === undefined) orphans.push(commit);
       else commit.wait.fail(error);

@@ -5,7 +5,8 @@
  * One node of a cluster is configured to bootstrap the group. It does so once, and only if it finds
  * no existing group. The other nodes ask to join, and the leader admits as many as it needs
  * (protocols/coordination/placement.ts). After a disk failure the member is restarted from its
- * files. A member with damaged files is replaced (repair.ts).
+ * files. A member with damaged files is replaced (repair.ts). One that a leader has contradicted keeps
+ * its files and serves nothing, until an operator's recovery starts a new group.
  */
 import {
   type CoordinationSnapshot,
@@ -79,6 +80,11 @@ const leaderTransferMs = 1000;
 const catchUpMs = 10_000;
 /** The backoff between restarts of a failed member. */
 const restarts = { initial: 1000, cap: 60_000, least: 0.5 };
+
+/** What to do about two histories, as a sentence. */
+const contradictionRemedy =
+  "Run `mycnet coordination recover` on the full node whose history you " +
+  "want to keep. The writes of the other history are then lost.";
 
 /** The dependencies of {@linkcode RaftSupervisor}. */
 export interface RaftSupervisorDependencies extends PlacementSetup {
@@ -187,6 +193,13 @@ export class RaftSupervisor implements RaftParticipant, AsyncDisposable {
 
   /** Reports a second group, a failed or rebuilding member, or the lack of a group. */
   health(): HealthReport {
+    const index = this.#member?.contradictedAt;
+    if (index !== undefined) {
+      const reason = `the Raft leader has lost acknowledged writes: its log contradicts this ` +
+        `node's committed entry ${index}, as after a start from an old state folder. This node ` +
+        `keeps its files and does not vote. ${contradictionRemedy}`;
+      return { status: "degraded", reason };
+    }
     if (this.#otherGroups.rival !== undefined) {
       const reason =
         `"${this.#otherGroups.rival}" belongs to a second Raft group in this cluster: run \`mycnet ` +
@@ -209,12 +222,14 @@ export class RaftSupervisor implements RaftParticipant, AsyncDisposable {
       const reason =
         `coordination: ${this.#setup.store.locate("raft-*")} is missing or empty, and ` +
         "no Raft group was found: start its other voters or, if there are none, restore a backup " +
-        "with `mycnet coordination restore` or start empty with `mycnet coordination bootstrap`";
+        "with `mycnet coordination restore` and `mycnet restore`, or start empty with " +
+        "`mycnet coordination bootstrap`";
       return { status: "degraded", reason };
     }
     const reason =
       "no Raft group was found, so locks, jobs and stores are unavailable: start its " +
-      "voters or, if this cluster never had one, run `mycnet coordination bootstrap --yes` once";
+      "voters or, if this cluster never had one, run `mycnet coordination bootstrap --yes` once. " +
+      'If every full node is lost, follow "Disaster recovery" in the manual';
     return { status: "degraded", reason };
   }
 
@@ -430,13 +445,26 @@ export class RaftSupervisor implements RaftParticipant, AsyncDisposable {
     };
     try {
       const begun = await this.#pendingChange?.change(disk, stored);
-      const member = await Member.start({ host, disk, stored: begun ?? stored, send, failed });
+      const contradicted = () => this.#reportContradiction();
+      const dependencies = { host, disk, stored: begun ?? stored, send, failed, contradicted };
+      const member = await Member.start(dependencies);
       this.#problem = undefined;
       return member;
     } catch (error) {
       await disk[Symbol.asyncDispose](); // The next member reopens it.
       throw error;
     }
+  }
+
+  #reportContradiction(): void {
+    const { host } = this.#setup;
+    host.log.error("The Raft leader has lost acknowledged writes; this member stops", {
+      index: this.#member?.contradictedAt,
+      remedy: contradictionRemedy,
+    });
+    this.#updateService().catch((error) => {
+      host.log.warn("Failed to withdraw the coordination service", errorFields(error));
+    });
   }
 
   /**
@@ -534,7 +562,7 @@ export class RaftSupervisor implements RaftParticipant, AsyncDisposable {
 
   /** Asks the leader to admit this node. The leader does so only if the group needs it. */
   async #requestToJoin(member: Member): Promise<void> {
-    if (this.#isLeaving) return;
+    if (this.#isLeaving || member.contradictedAt !== undefined) return;
     const { client, host } = this.#setup;
     const limit = {
       host,
@@ -544,7 +572,8 @@ export class RaftSupervisor implements RaftParticipant, AsyncDisposable {
     };
     this.#isOffered = true;
     this.#failedOffers++;
-    this.#isOffered = await withTimeout(limit, (signal) => client.join(member.id, signal));
+    const { group } = member.state.origin;
+    this.#isOffered = await withTimeout(limit, (signal) => client.join(member.id, group, signal));
     if (this.#isOffered) this.#failedOffers--;
     else this.#repair.rebuilding = undefined; // The group may not need this node.
   }
@@ -578,6 +607,11 @@ export class RaftSupervisor implements RaftParticipant, AsyncDisposable {
     const member = this.#member;
     if (member === undefined || !this.#isMember) {
       throw new MycnetError("unavailable", "this node is not a member of the Raft group", {
+        remedy,
+      });
+    }
+    if (member.contradictedAt !== undefined) {
+      throw new MycnetError("unavailable", "this node's history differs from the leader's", {
         remedy,
       });
     }
@@ -642,7 +676,7 @@ export class RaftSupervisor implements RaftParticipant, AsyncDisposable {
   /** Serves the coordination service while this node is a member. */
   async #updateService(): Promise<void> {
     const { services } = this.#setup;
-    const serves = this.#isMember && !this.#hasLeft;
+    const serves = this.#isMember && !this.#hasLeft && this.#member?.contradictedAt === undefined;
     if (serves === (this.#serving !== undefined)) return;
     this.#setup.client.offered(this.#setup.identity.self.id, serves);
     if (this.#serving !== undefined) {
