@@ -173,7 +173,7 @@ export class Kernel implements AsyncDisposable {
     this.#closing.signal.throwIfAborted();
     if (!force && this.#running.length > 0) await this.#check(wanted);
     const transition = new Transition(this.#host);
-    const protection: Protection = force ? new Map() : this.#protection();
+    const protection: Protection = force ? new Map() : this.#protection(wanted);
     try {
       const { plan, pending } = reducePlan(wanted, this.#running, protection);
       await this.#transition(plan, transition, (error) => {
@@ -187,13 +187,13 @@ export class Kernel implements AsyncDisposable {
     }
   }
 
-  #protection(): Protection {
-    return findProtected(this.#running, (token) => this.live(token));
+  #protection(wanted: readonly PreparedEntry[]): Protection {
+    return findProtected(wanted, this.#running, (token) => this.live(token));
   }
 
   /** Lets the protected plugins check their changes, which no `setup` will see before a restart. */
   async #check(wanted: readonly PreparedEntry[]): Promise<void> {
-    for (const instance of this.#protection().keys()) {
+    for (const instance of this.#protection(wanted).keys()) {
       const entry = wanted.find((it) => instance.isInstanceOf(it));
       if (entry === undefined || instance.runs(entry)) continue;
       for (const { plugin, value: guard } of this.live(reloadGuards).entries()) {

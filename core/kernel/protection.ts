@@ -18,6 +18,7 @@ type Path = readonly string[];
 
 /** Finds the instances that hold something now, and all that they depend on. */
 export function findProtected(
+  wanted: readonly PreparedEntry[],
   running: readonly Instance[],
   live: <T>(token: Slot<T>) => LiveList<T>,
 ): Protection {
@@ -37,12 +38,22 @@ export function findProtected(
   };
   // Consumers first, because their reasons mean most to the application.
   for (const { plugin, value: guard } of guards.toReversed()) {
+    if (guard.allowsRestart && keepsRunning(running.find((it) => it.id === plugin), wanted)) {
+      continue;
+    }
     const reason = reasonOf(plugin, guard);
     if (reason === undefined) continue;
     protect(plugin, reason);
     protectUsed(guard, reason);
   }
   return found;
+}
+
+/** Whether a plan still has a plugin, and a provider of each capability that it uses. */
+function keepsRunning(instance: Instance | undefined, wanted: readonly PreparedEntry[]): boolean {
+  if (instance === undefined || !wanted.some((it) => instance.isInstanceOf(it))) return false;
+  const provided = new Set(wanted.map((it) => it.plugin.provides.id));
+  return [...instance.providers].every((it) => provided.has(it.plugin.provides.id));
 }
 
 /** A guard that throws protects its plugin, because it cannot rule out a loss. */

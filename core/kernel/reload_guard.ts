@@ -9,6 +9,11 @@ export interface ReloadGuard {
   /** Names what a stop of the plugin would lose now, such as `"3 open orders"`, if anything. */
   holds?(): string | undefined;
   /**
+   * True if what `holds` names survives a restart of the plugin. The guard then applies only to a
+   * reload that removes the plugin, or a capability that it uses.
+   */
+  readonly allowsRestart?: boolean;
+  /**
    * The `live` dependencies that must keep running too: while `holds` names something or, without
    * `holds`, whenever the plugin is protected.
    */

@@ -4,6 +4,7 @@ import {
   healthSources,
   holders,
   metricsSources,
+  type ReloadGuard,
   reloadGuards,
   shardsTable,
   type Store,
@@ -82,9 +83,7 @@ export async function startFullNode(
     }),
   );
   contribute(adminRoutes, stateRoutes(supervisor, cipher));
-  contribute(reloadGuards, {
-    holds: () => supervisor.tables.some(isApplicationTable) ? "the application's data" : undefined,
-  });
+  for (const guard of guardsOf(supervisor)) contribute(reloadGuards, guard);
   contribute(raftParticipants, supervisor);
   const missing = () => supervisor.voters.filter((it) => !hears(it));
   const quorum = own(new QuorumMonitor(host, missing));
@@ -94,7 +93,17 @@ export async function startFullNode(
   own(sweepExpiredKeys({ host, engine: client, owner: node }));
   contribute(healthSources, () => supervisor.health());
   contribute(healthSources, () => quorum.health());
-  contribute(healthSources, () => supervisor.voterHealth());
+  contribute(healthSources, () => supervisor.presence.health());
+}
+
+/** A reload may not interrupt the application's data, nor take a vote from the other members. */
+function guardsOf(supervisor: RaftSupervisor): ReloadGuard[] {
+  const hasData = () => supervisor.tables.some(isApplicationTable);
+  const isNeeded = () => supervisor.votes && supervisor.membership().members.length > 1;
+  return [
+    { holds: () => isNeeded() ? "a Raft vote" : undefined, allowsRestart: true },
+    { holds: () => hasData() ? "the application's data" : undefined },
+  ];
 }
 
 /** True for the tables of stores, locks, elections, cron jobs, shards and regions. */

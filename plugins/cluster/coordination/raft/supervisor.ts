@@ -14,7 +14,6 @@ import {
   encodeSnapshot,
   hasRoom,
   nextMembers,
-  type PlacedMember,
   recoveredSnapshot,
 } from "@mycnet/protocols/coordination";
 import {
@@ -59,6 +58,7 @@ import { Placement, type PlacementSetup } from "./placement.ts";
 import { isDamage, noQuorumRemedy, Repair } from "./repair.ts";
 import { coordinationService, offeredService } from "./service.ts";
 import { StepDown } from "./step_down.ts";
+import { VoterPresence } from "./voter_presence.ts";
 
 /** The name of the messages between Raft members. */
 const messageName = "consensus.message/coordination";
@@ -72,8 +72,6 @@ const groupLookupMs = 1000;
 const searchMs = 5000;
 /** A leader also declines a new node while the group changes, so it counts as joining this often. */
 const maxAwaitedOffers = 3;
-/** How long a voter may be silent before health names it, in ms. */
-const absentMs = 5000;
 /** How long a stopping leader waits for its successor, in ms. */
 const leaderTransferMs = 1000;
 /** How long a backup waits for this member to catch up, in ms. */
@@ -107,6 +105,8 @@ type DiskChange = (disk: RaftDisk, stored: RaftStored) => Promise<RaftStored>;
 
 /** Runs a full node's Raft member, joins it to the group, and manages membership while it leads. */
 export class RaftSupervisor implements RaftParticipant, AsyncDisposable {
+  /** Which members answer Raft. */
+  readonly presence: VoterPresence;
   readonly #setup: RaftSupervisorDependencies;
   readonly #closing = new AbortController();
   readonly #owned = new DisposableStack();
@@ -177,6 +177,7 @@ export class RaftSupervisor implements RaftParticipant, AsyncDisposable {
       signal: this.#closing.signal,
       member,
     };
+    this.presence = new VoterPresence({ ...common, client: setup.client, placement, hears });
     this.#stepDown = this.#owned.use(new StepDown({ ...common, placement }));
     this.#handover = this.#owned.use(
       new Handover({
@@ -259,20 +260,6 @@ export class RaftSupervisor implements RaftParticipant, AsyncDisposable {
     await this.#work;
   }
 
-  /** On the leader, names the voters that are down. Other members need no link to each other. */
-  voterHealth(): HealthReport {
-    const member = this.#member;
-    if (member?.raft.role !== "leader") return { status: "healthy" };
-    const absent = this.#placement.placed(member)
-      .filter((it) => it.votes && !it.isGone && it.silentMs >= absentMs)
-      .filter((it) => !this.#setup.hears(it.node));
-    if (absent.length === 0) return { status: "healthy" };
-    const names = absent.map((it) => `"${it.node}"`).join(", ");
-    const reason = `Raft voters are unreachable (${names}), so stopping another may lose the ` +
-      "quorum; start them, or run `mycnet remove` for those that are gone for good";
-    return { status: "degraded", reason, allowsDeploy: true };
-  }
-
   /** The node ids of the voters, as far as this node knows. */
   get voters(): readonly string[] {
     const members = this.#member?.raft.membership.members ?? [];
@@ -289,9 +276,9 @@ export class RaftSupervisor implements RaftParticipant, AsyncDisposable {
     return wanted.filter((it) => it.votes).length > previous.filter((it) => it.votes).length;
   }
 
-  /** The members as this node sees them. Only the leader knows which ones are behind. */
-  get members(): readonly PlacedMember[] {
-    return this.#member === undefined ? [] : this.#placement.placed(this.#member);
+  /** True while this node's member leads or follows a leader, so the group has a quorum. */
+  get hasLeader(): boolean {
+    return this.#member?.leader !== undefined;
   }
 
   /** True if this node is a voter. */
@@ -491,7 +478,8 @@ export class RaftSupervisor implements RaftParticipant, AsyncDisposable {
         if (this.#isDrained && !this.#isLeaving) await this.stepDown(checkIntervalMs);
         if (this.#member?.raft.role === "leader") this.#placement.regroup(this.#member);
         if (this.#member?.raft.role === "leader") void this.#otherGroups.outlast(this.#member);
-        if (this.#member !== undefined && this.#isMember) {
+        void this.presence.refresh();
+        if (this.#member !== undefined && this.#member.state.origin.group !== "") {
           await this.#otherGroups.compare(this.#member);
         }
       } catch (error) {

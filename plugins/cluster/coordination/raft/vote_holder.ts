@@ -39,11 +39,11 @@ export function voteHolder(
       }
       if (supervisor.isCatchingUp) return [{ name, waitingFor: "to catch up with the Raft log" }];
       if (!supervisor.votes) return [];
-      const members = supervisor.members.map((it) => ({
+      const members = supervisor.presence.members().map((it) => ({
         ...it,
         isCaughtUp: it.isCaughtUp && !it.isGone && isRunning(it.node),
       }));
-      return quorumHoldings(node, members);
+      return quorumHoldings(node, members, supervisor.hasLeader);
     },
     async handOver({ operation, timeoutMs }) {
       if (operation !== "leave") return await supervisor.stepDown(timeoutMs);
@@ -55,14 +55,19 @@ export function voteHolder(
 }
 
 /** Lists the vote of a node without which the group would have no quorum. */
-function quorumHoldings(node: string, members: readonly PlacedMember[]): Holding[] {
+function quorumHoldings(
+  node: string,
+  members: readonly PlacedMember[],
+  hasLeader: boolean,
+): Holding[] {
   const voters = members.filter((it) => it.votes);
   const absent = voters.filter((it) => !it.isCaughtUp);
   const spare = voters.length - absent.length - (Math.floor(voters.length / 2) + 1);
   if (spare > 0) return [];
   if (spare === 0 && membersWithSubstitute(node, members) !== undefined) return [];
   // A quorum that is already lost needs no protection, and its repair may need a restart.
-  if (voters.length < 3 || spare < 0) return [{ name, redundancy: "none" }];
+  const isLost = spare < 0 && !hasLeader;
+  if (voters.length < 3 || isLost) return [{ name, redundancy: "none" }];
   const names = absent.map((it) => `"${it.node}"`).join(", ");
   const waitingFor = `to keep its Raft vote until other voters are back in sync: ${names}`;
   return [{ name, redundancy: "lost", waitingFor }];
