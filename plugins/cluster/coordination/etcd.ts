@@ -59,6 +59,7 @@ import {
 import { encodeFormat, formatRecord } from "../../shared/node/cluster_format.ts";
 import { isFinal, isNoSpace } from "../../shared/etcd/errors.ts";
 import { Compactor, SpaceMonitor } from "./etcd/maintenance.ts";
+import { EtcdMonitor } from "./etcd/monitor.ts";
 import { EtcdRevisions, raiseDelay, raisesTable } from "./etcd/revisions.ts";
 import { EtcdTables } from "./etcd/tables.ts";
 import { EtcdWatches } from "./etcd/watches.ts";
@@ -94,8 +95,11 @@ const plugin: Plugin<Coordination> = definePlugin({
     if (config.compaction !== undefined) {
       own(new Compactor(host, client, prefix, config.compaction));
     }
+    const tables = new EtcdTables(client, prefix);
+    const monitor = own(new EtcdMonitor(host, tables, raisesTable));
+    contribute(healthSources, () => monitor.health());
     const engine = own(
-      new EtcdCoordination({ id, host, client, space, prefix, ttlMs: config.ttl }),
+      new EtcdCoordination({ id, host, client, tables, monitor, space, prefix, ttlMs: config.ttl }),
     );
     contribute(adminRoutes, coordinationRoutes(scope, engine));
     contribute(servedStoreEngines, { tier: "primary", engine, signal: scope.signal });
@@ -110,6 +114,8 @@ interface Setup {
   readonly id: string;
   readonly host: Host;
   readonly client: EtcdClient;
+  readonly tables: EtcdTables;
+  readonly monitor: EtcdMonitor;
   readonly space: SpaceMonitor;
   readonly prefix: string;
   readonly ttlMs: number;
@@ -146,10 +152,11 @@ class EtcdCoordination implements Coordination, AsyncDisposable {
   constructor(setup: Setup) {
     this.id = setup.id;
     this.#setup = setup;
-    this.#tables = new EtcdTables(setup.client, setup.prefix);
+    const { host, tables, monitor } = setup;
+    this.#tables = tables;
     const { signal } = this.#closing;
-    this.#revisions = new EtcdRevisions(setup.host, this.#tables, signal);
-    this.#watches = new EtcdWatches(setup.host, this.#tables, this.#revisions, signal);
+    this.#revisions = new EtcdRevisions(host, tables, monitor, signal);
+    this.#watches = new EtcdWatches(host, tables, this.#revisions, monitor, signal);
   }
 
   async commit(transaction: Transaction, options: CoordinationOptions = {}): Promise<CommitResult> {

@@ -7,7 +7,7 @@ import { isNoSpace, isRevisionGone } from "../../../shared/etcd/errors.ts";
 const alarmCheckMs = 15_000;
 
 /** Runs a task again and again, with a pause before each run, until disposed of. */
-function repeat(
+export function repeat(
   host: Host,
   pauseMs: number,
   task: (signal: AbortSignal) => Promise<void>,

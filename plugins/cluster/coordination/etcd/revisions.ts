@@ -12,6 +12,7 @@ import {
   type TableEntry,
   withTimeout,
 } from "../../../../core/mod.ts";
+import type { EtcdMonitor } from "./monitor.ts";
 import type { EtcdTables } from "./tables.ts";
 
 /** The table of the raises. */
@@ -35,14 +36,18 @@ interface Raise {
 export class EtcdRevisions {
   readonly #host: Host;
   readonly #tables: EtcdTables;
+  readonly #monitor: EtcdMonitor;
   readonly #closing: AbortSignal;
   /** Oldest first. */
   #raises: readonly Raise[] = [];
   /** The revision of etcd up to which `#raises` is complete. */
   #known = 0;
+  /** The history in which `#raises` was read. A restore of etcd may have undone some. */
+  #history: AbortSignal | undefined;
   #reading: Promise<void> | undefined;
 
-  constructor(host: Host, tables: EtcdTables, closing: AbortSignal) {
+  constructor(host: Host, tables: EtcdTables, monitor: EtcdMonitor, closing: AbortSignal) {
+    this.#monitor = monitor;
     this.#host = host;
     this.#tables = tables;
     this.#closing = closing;
@@ -50,6 +55,7 @@ export class EtcdRevisions {
 
   /** Returns the cluster's number of a revision of etcd. */
   async fromEtcd(revision: number, signal: AbortSignal): Promise<number> {
+    this.#monitor.note(revision);
     await this.#readUntil(() => revision <= this.#known, signal);
     return this.#raised(revision);
   }
@@ -80,13 +86,14 @@ export class EtcdRevisions {
 
   /** Callers share reads. The first may have started before the call, but the second has not. */
   async #readUntil(isEnough: () => boolean, signal: AbortSignal): Promise<void> {
-    for (let reads = 0; reads < 2 && !isEnough(); reads++) {
+    for (let reads = 0; reads < 2 && (this.#history?.aborted || !isEnough()); reads++) {
       this.#reading ??= this.#read().finally(() => this.#reading = undefined);
       await orAborted(this.#reading, signal);
     }
   }
 
   async #read(): Promise<void> {
+    const { history } = this.#monitor;
     const { revision, entries } = await withTimeout(
       { host: this.#host, ms: readMs, what: "etcd", signal: this.#closing },
       (signal) => this.#tables.read(raisesTable, {}, signal),
@@ -97,6 +104,7 @@ export class EtcdRevisions {
       const offset = Number(key) - from;
       if (offset > (raises.at(-1)?.offset ?? 0)) raises.push({ from, offset });
     }
+    this.#history = history;
     this.#raises = raises;
     this.#known = revision + raiseDelay;
   }

@@ -19,6 +19,7 @@ import {
   type TableRange,
   type TableView,
 } from "../../../../core/mod.ts";
+import type { EtcdMonitor } from "./monitor.ts";
 import type { EtcdRevisions } from "./revisions.ts";
 import type { EtcdTables } from "./tables.ts";
 
@@ -50,6 +51,7 @@ export class EtcdWatches {
   readonly #host: Host;
   readonly #tables: EtcdTables;
   readonly #revisions: EtcdRevisions;
+  readonly #monitor: EtcdMonitor;
   readonly #closing: AbortSignal;
   /** The number of unshared streams, by table. */
   readonly #ownStreams = new Map<string, number>();
@@ -57,7 +59,14 @@ export class EtcdWatches {
   readonly #readEnded = new Condition();
   #reads = 0;
 
-  constructor(host: Host, tables: EtcdTables, revisions: EtcdRevisions, closing: AbortSignal) {
+  constructor(
+    host: Host,
+    tables: EtcdTables,
+    revisions: EtcdRevisions,
+    monitor: EtcdMonitor,
+    closing: AbortSignal,
+  ) {
+    this.#monitor = monitor;
     this.#host = host;
     this.#tables = tables;
     this.#revisions = revisions;
@@ -104,9 +113,10 @@ export class EtcdWatches {
     // A consumer may abort and never resume this generator.
     using _abandoned = onAbort(signal, () => this.#countOwn(table, -1));
     try {
+      const { history } = this.#monitor;
       const view = await this.#view(table, range, signal);
       yield { kind: "view", ...view };
-      for await (const change of this.#follow(table, range, view.revision, signal)) {
+      for await (const change of this.#follow(table, range, view.revision, history, signal)) {
         yield { kind: "change", ...change };
       }
     } finally {
@@ -164,9 +174,12 @@ export class EtcdWatches {
 
   async #dispatch(table: string, stream: SharedStream): Promise<void> {
     const { signal } = stream.over;
+    const { history } = this.#monitor;
     stream.revision = await this.#tables.revision(table, signal);
+    this.#monitor.note(stream.revision);
     stream.started.resolve();
-    for await (const { revision, entries } of this.#follow(table, {}, stream.revision, signal)) {
+    const changes = this.#follow(table, {}, stream.revision, history, signal);
+    for await (const { revision, entries } of changes) {
       const selected = new Map<Subscriber, TableChange["entries"][number][]>();
       for (const entry of entries) {
         for (const queue of stream.subscribers.matching(entry.key)) {
@@ -179,17 +192,28 @@ export class EtcdWatches {
     }
   }
 
-  /** Yields the changes after a revision, across reconnects, until some are missed. */
+  /**
+   * Yields the changes after a revision, across reconnects, until some are missed.
+   * @param history the history that has this revision.
+   */
   async *#follow(
     table: string,
     range: TableRange,
     after: number,
-    signal: AbortSignal,
+    history: AbortSignal,
+    wanted: AbortSignal,
   ): AsyncGenerator<TableChange> {
+    if (history.aborted || wanted.aborted) return;
+    const over = new AbortController();
+    using _restored = onAbort(history, () => over.abort());
+    using _unwanted = onAbort(wanted, () => over.abort());
+    const { signal } = over;
     // A reconnect starts one revision early: older versions of etcd accept a watch that starts at
     // the compacted revision, but omit that revision's deletions.
     for (let failures = 0, from = after + 1; !signal.aborted; failures++, from = after) {
       try {
+        const isReconnect = from === after;
+        if (isReconnect) await this.#monitor.check(table, signal);
         for await (const change of this.#tables.changes(table, range, from, signal)) {
           if (change === "missed") return;
           if (change.revision <= after) continue;
