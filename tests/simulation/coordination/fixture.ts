@@ -1,6 +1,7 @@
 /** A group with a client, for the simulations of coordination. */
 import type { Node } from "../../../mod.ts";
 import { Random, type SimNode, simulatedNode, type Simulation } from "../../../simulation.ts";
+import { adminRoutes } from "../../../core/contracts/admin.ts";
 import { coordination } from "../../../core/contracts/coordination.ts";
 
 /** One seed, run once. */
@@ -24,6 +25,18 @@ export async function cluster(
   while ((await engine.status({ timeout: "60s" })).spare < names.length >> 1) await sim.run(500);
   await engine.lease();
   return [user, ...nodes];
+}
+
+/** Does what `mycnet coordination recover` or `bootstrap` does on a node. */
+export async function changeGroup(node: Node, verb: "recover" | "bootstrap"): Promise<void> {
+  const path = "/api/v1/coordination/state";
+  const request = new Request(`http://node${path}/${verb}`, { method: "POST" });
+  const answer = Promise.withResolvers<Response>();
+  await using _asking = node.with(adminRoutes, (it) => {
+    if (it.path === path) answer.resolve(it.fetch(request, {}));
+  });
+  const response = await answer.promise;
+  if (!response.ok) throw new Error(await response.text());
 }
 
 const random = new Random(1);

@@ -49,6 +49,7 @@ export function standardLives(): Arguments[] {
       workloads: "messages,presence,jobs,services,transactions",
     },
     { events: "longAbsence", workloads: "latentStore,primaryStore,register,presence,regions" },
+    { events: "oldMajority", workloads: "primaryStore,register" },
     ...eventsOf("outage").map((it) => ({ events: it, workloads: fewerWorkloads[it] })),
     ...eventsOf("planned").map((it) => ({ events: it })),
     { events: "blueGreen", workloads: "log", "copy-seconds": "240" },

@@ -16,6 +16,8 @@ export * from "./full_stop.ts";
 export * from "./instance_refresh.ts";
 export * from "./leave.ts";
 export * from "./long_absence.ts";
+export * from "./old_folder.ts";
+export * from "./old_majority.ts";
 export * from "./partition.ts";
 export * from "./pause.ts";
 export * from "./power_cut.ts";
