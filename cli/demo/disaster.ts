@@ -1,14 +1,14 @@
 /**
  * `mycnet demo --disaster`: every full node is lost with its disk. The commands of
- * docs/guides/spores.md rebuild the cluster from one rhizomorph, the seed file, the root key and a
- * backup.
+ * docs/operations/disaster-recovery.md rebuild the cluster from one rhizomorph, the seed file, the
+ * root key and the backups.
  *
  * Nodes and commands are real processes. No configuration contains another node's address, and each
  * process listens on an ephemeral port.
  */
 import { join } from "node:path";
 import { z } from "zod";
-import { coordination, defineService, spores, store } from "../../core/mod.ts";
+import { coordination, defineService, defineTable, spores, store } from "../../core/mod.ts";
 import { clusterPaths, nodePaths } from "../../plugins/shared/storage/state_files.ts";
 import type { NetworkEntry } from "../../plugins/spores/kinds.ts";
 import { ofKind } from "../../plugins/spores/registry.ts";
@@ -34,12 +34,16 @@ interface StepContext extends DemoEnvironment {
 const lostNodes = ["oak", "elm", "ash"];
 const newNodes = ["yew", "fir", "box"];
 
-/** Orders are stored by consensus, and flags by gossip. */
+const customers = defineTable("customer", { shards: 2, state: z.object({ name: z.string() }) });
+
+/** Orders are stored by consensus, flags by gossip, and customers in shards. */
 const shop = defineService("shop", {
   version: 1,
   methods: {
     order: { input: z.array(z.string()), output: z.int() },
     flag: { input: z.string(), output: z.void() },
+    register: { input: z.string(), output: z.void() },
+    customer: { input: z.null(), output: z.string().optional() },
     state: {
       input: z.null(),
       output: z.object({ orders: z.array(z.string()), flags: z.array(z.string()) }),
@@ -66,7 +70,10 @@ const drill: Drill<State> = {
     const flags = node.store("flags", z.boolean(), { tier: "latent" });
     const patiently = { timeout: "60s" }; // An election can be slow on a busy machine.
     const keysOf = async (it: typeof orders) => (await it.list(patiently)).map(({ key }) => key);
+    if (node.id !== "fern") node.host(customers);
     node.serve(shop, {
+      register: async (name) => void await node.table(customers).put("first", { name }, patiently),
+      customer: async () => (await node.table(customers).get("first", patiently))?.name,
       async order(keys) {
         let revision = 0;
         for (const key of keys) revision = await orders.set(key, true, patiently);
@@ -101,11 +108,13 @@ async function runUntilDisaster(site: StepContext): Promise<void> {
   await start(site, [...lostNodes, "fern"]);
   await untilConverged(site, lostNodes);
   await run(site, "oak", 'call shop/order ["tea"] --timeout 60s');
-  say("tea is ordered");
-  await show(site, "oak", "coordination backup backup");
-  const ordered = await run(site, "oak", 'call shop/order ["jam","oil"] --timeout 60s');
+  await run(site, "oak", 'call shop/register "Ada" --timeout 60s');
   await run(site, "oak", 'call shop/flag "sale" --target oak');
-  say("jam and oil are ordered, and oak sets the flag sale in a latent store");
+  say("tea is ordered, Ada is a customer, and oak sets the flag sale in a latent store");
+  await show(site, "oak", "coordination backup raft.backup");
+  await show(site, "oak", "backup data.backup");
+  const ordered = await run(site, "oak", 'call shop/order ["jam","oil"] --timeout 60s');
+  say("jam and oil are ordered");
   await cluster.until(
     "the seed is written",
     () => cluster.state("fern")!.seeded >= Number(ordered),
@@ -135,11 +144,12 @@ async function recover(site: StepContext): Promise<string> {
     "yew has read the seed",
     () => (yew()?.seeded ?? 0) > 0,
   );
-  const said = await show(site, "yew", "coordination restore backup --yes");
+  const said = await show(site, "yew", "coordination restore raft.backup --yes");
   await start(site, newNodes.slice(1));
   await untilConverged(site, newNodes);
   await cluster.until("yew has the flag", () => yew()!.isFlagOnDisk);
   say("yew, fir and box form a Raft group, and fern has found them");
+  await show(site, "yew", "restore data.backup --overwrite");
   for (const id of lostNodes) {
     say(`$ mycnet remove ${id} --unknown --yes`);
     await run(site, "yew", `remove ${id} --unknown --yes`);
@@ -149,10 +159,12 @@ async function recover(site: StepContext): Promise<string> {
   const state = await run(site, "fern", "call shop/state null --target yew --timeout 60s");
   const { orders, flags } = JSON.parse(state);
   if (`${orders} ${flags}` !== "tea sale") throw new Error(`the shop holds ${state}`);
+  const customer = await run(site, "fern", "call shop/customer null --target yew --timeout 60s");
+  if (!customer.includes("Ada")) throw new Error(`the first customer is ${customer}`);
   if (!(Number(/Lost: (\d+)/.exec(said)?.[1]) >= 2)) {
     throw new Error("the lost writes were not reported");
   }
-  return "Recovered: tea from the backup, the flag from fern. Jam and oil are lost, as reported.";
+  return "Recovered: tea, Ada and the flag are back. Jam and oil are lost, as reported.";
 }
 
 /** Starts nodes that know where the seed file is, and nothing else. */

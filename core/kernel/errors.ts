@@ -92,7 +92,7 @@ export const errorCodes = {
   memory_lost: 'Both copies are lost. Use `mycnet memory load` or `remove`, or ifLost: "empty".',
   // Sessions and transactions
   state_lost:
-    "Bring back a node that has a copy, or give the data up with `mycnet sessions accept-loss`.",
+    "Bring back a node that has a copy, load a backup with `mycnet restore`, or give the data up with `mycnet sessions accept-loss`.",
   unique_violation: "Nothing was changed. Use another value, or change the session that has it.",
   transaction_aborted: "Nothing was changed. Run the transaction again, or raise its attempts.",
   transaction_unknown:

@@ -94,6 +94,10 @@ async function restore(client: AdminClient, out: Output, file: string): Promise<
     });
   announceNewGroup(out, restored.formerMembers);
   printLostWrites(out, await client.call("GET /api/v1/spores"), restored);
+  out.note(
+    "This file has no sessions, tables, queues or workflows. If their hosts are lost too, start " +
+      "your program and run `mycnet restore <file> --overwrite` with a file of `mycnet backup`.",
+  );
   return exitCodes.ok;
 }
 

@@ -28,6 +28,8 @@ import { isRetired } from "./retired_types.ts";
 
 /** Longer than the lease of a node that has crashed with the lock, in ms. */
 const lockWaitMs = 15_000;
+/** A restore may follow a recovery of the Raft group, which grants no lock for 15 s or more. */
+const restoreLockWaitMs = 30_000;
 /** The errors of a coordination store whose disks are full. */
 const unwritableCodes: readonly unknown[] = ["no_quorum", "overloaded"];
 /** How long such a store gets to answer a read, in ms. */
@@ -81,7 +83,8 @@ export async function startRun(
 ): Promise<Run> {
   const { host, engine, identity: { self: { id } } } = dependencies;
   checkFullNode(dependencies);
-  const waiting = { wait: lockWaitMs, signal: anySignal(options.signal, dependencies.signal) };
+  const wait = kind === "restore" ? restoreLockWaitMs : lockWaitMs;
+  const waiting = { wait, signal: anySignal(options.signal, dependencies.signal) };
   const lock = await takeLock({ host, engine, owner: id }, backupLock, waiting).catch((cause) => {
     if (codeOf(cause) !== "lock_held") throw cause;
     const message = `another backup or restore is running: ${cause.message}`;

@@ -11,7 +11,7 @@ import {
   spansDatacenters,
 } from "@mycnet/protocols/replication";
 import type { Shard } from "../shard/shard.ts";
-import { nodesOf } from "../records/status.ts";
+import { lossRemedy, nodesOf } from "../records/status.ts";
 
 /** How long a state that an ordinary failover passes through may last before it is reported, in ms. */
 export const stalledAfterMs = 10_000;
@@ -134,8 +134,8 @@ export function shortage(view: PlacementView, record: ShardRecord): string | und
   const required = requiredCopies(record, view.minCopies);
   const running = runningMembers(view, record);
   if (running.length === 0) {
-    return `none of its in-sync copies is running; start one of ${nodesOf(record)}, or give ` +
-      "them up with `mycnet sessions accept-loss`";
+    return `none of its in-sync copies is running; start one of ${nodesOf(record)}, or ` +
+      lossRemedy("<type>");
   }
   if (running.length < required) {
     return `needs ${required} in-sync copies, and has ${running.length} running ` +

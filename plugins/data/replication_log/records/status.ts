@@ -23,6 +23,12 @@ export function copiesOf({ members }: ShardRecord): CopyStatus[] {
   }));
 }
 
+/** Says what to do about copies that will not return. A backup comes first, since it keeps the data. */
+export function lossRemedy(name: string): string {
+  return 'load a backup with `mycnet restore <file> --overwrite` (see "Disaster recovery" in ' +
+    `the manual), or give up what only they had with \`mycnet sessions accept-loss ${name}\``;
+}
+
 /** Returns why a shard has no working primary, as far as its record tells. */
 export function shardProblem(view: RecordView, shard: number): string | undefined {
   return recordProblem(view, shard) ?? verificationProblem(view.name, view.get(shard)!);
@@ -40,14 +46,13 @@ export function recordProblem(view: RecordView, shard: number): string | undefin
         "start again without that command";
     }
     return `all its in-sync copies are gone or damaged (they were on ${nodesOf(record)}); ` +
-      "restore the state folder from a backup, or run `mycnet restore <file> --overwrite`, or " +
-      `\`mycnet sessions accept-loss ${view.name}\``;
+      `put back the state folder, or ${lossRemedy(view.name)}`;
   }
   if (!view.isUnconfirmed(record)) return undefined;
   return `the coordination store was restored, and it waits for its copies on ${
     nodesOf(record)
   }; ` +
-    `if one of them is gone for good, run \`mycnet sessions accept-loss ${view.name}\``;
+    `if one of them is gone for good, ${lossRemedy(view.name)}`;
 }
 
 /** Describes a shard whose restarted primary has not heard another member. */
@@ -56,7 +61,7 @@ function verificationProblem(name: string, record: ShardRecord): string | undefi
   const [primary, ...others] = record.members;
   return `"${primary.node}" has restarted, and must compare its copy with another one; start one ` +
     `of ${nodesOf({ ...record, members: others.filter((it) => !it.lost) })}, or if they are gone ` +
-    `for good, run \`mycnet sessions accept-loss ${name}\``;
+    `for good, ${lossRemedy(name)}`;
 }
 
 /** Describes a shard for the error of a call that it did not answer. */
