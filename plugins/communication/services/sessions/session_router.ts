@@ -251,9 +251,12 @@ export class SessionRouter implements Disposable {
     return host;
   }
 
-  /** True if some node offers this version of a type, or a higher one. */
+  /** True if some running node offers this version of a type, or a higher one. */
   isOffered(name: string, version: number): boolean {
-    return this.#deps.directory.serving(name).some((it) => it.version >= version);
+    const { directory, peers } = this.#deps;
+    // The offer of a crashed node stays in the directory.
+    return directory.serving(name)
+      .some((it) => it.version >= version && peers.get(it.node)?.state !== "dead");
   }
 
   /** Fails the calls that are not in flight. */

@@ -71,6 +71,9 @@ function commonPart(newer: Schema, older: Schema | undefined): JsonSchema {
       newer.additionalProperties,
       Object(older.additionalProperties),
     );
+  } else if (typeof older.additionalProperties !== "object") {
+    // A strict schema also stores the fields that only its caller declares.
+    common.additionalProperties = older.additionalProperties;
   }
   if (newer.properties && older.properties) {
     const shared = Object.entries(newer.properties).filter(([name]) => propertyOf(older, name));
