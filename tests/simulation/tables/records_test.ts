@@ -309,3 +309,25 @@ scenario("expireFrom decides what extends a record's life", once, async (sim) =>
   }
   assert.throws(() => defineTable("user", { state, expireFrom: "creation" }), /needs expireAfter/);
 });
+
+scenario("a record whose life has ended is absent before it is deleted", once, async (sim) => {
+  const type = defineTable("token", {
+    state,
+    shards: 1,
+    expireAfter: "2s",
+    expireFrom: "creation",
+  });
+  const { node } = await start(sim, "a", (it) => it.host(type));
+  for (const method of ["insert", "put"]) {
+    await node.table(type).insert(method, { name: "token" });
+    // The transaction's lock holds up the deletion.
+    await node.transaction(async (tx) => {
+      await tx.table(type).get(method);
+      await sim.run(2100);
+      assert.equal(await tx.table(type).get(method), undefined);
+      await tx.table(type)[method](method, { name: "token" });
+    });
+    await sim.run(1000);
+    assert.equal((await node.table(type).get(method))?.name, "token");
+  }
+});

@@ -264,7 +264,7 @@ export class SessionType implements ShardType {
     const { key, record, effects } = invocation;
     if (state === undefined) return this.touchOf(key, record, time);
     const rows = effects.sent?.rows(this.host, read) ?? [];
-    const usedAt = this.usedAtAfterChange(record, invocation.keepsExpiry ? record!.usedAt : time);
+    const usedAt = this.#usedAtAfterChange(invocation, time);
     const events = effects.events === undefined
       ? record?.events
       : appendEvents(key, record?.events, effects.events, retention, read, rows);
@@ -279,9 +279,12 @@ export class SessionType implements ShardType {
   }
 
   /** Returns the time from which a session's expiry counts after a change. */
-  usedAtAfterChange(record: SessionRecord | undefined, time: number): number {
+  #usedAtAfterChange({ record, method, keepsExpiry }: Invocation, time: number): number {
     if (!this.expires) return 0;
-    return this.#expireFrom === "creation" ? record?.usedAt || time : time;
+    if (keepsExpiry) return record!.usedAt;
+    if (this.#expireFrom !== "creation" || record === undefined) return time;
+    const isReplaced = method.isStandard && method.name !== "update" && this.hasExpired(record);
+    return isReplaced ? time : record.usedAt || time;
   }
 
   /** True if a fixed life has ended, although the session may not have been deleted yet. */
@@ -427,7 +430,7 @@ export class SessionType implements ShardType {
     if (method.isStandard) {
       const state = encodeState(draft.state);
       const isSame = record?.stateVersion === this.#version && sameBytes(state, record.state);
-      return { result, state: isSame ? undefined : state };
+      return { result, state: isSame && !this.hasExpired(record) ? undefined : state };
     }
     const checked = andThen(
       validated(method.output, result, "the result"),

@@ -47,9 +47,10 @@ type Fields = Record<string, unknown>;
 /** The handlers. The input of a caller with another schema has not been parsed. */
 export const tableHandlers: Record<TableMethodName, StandardHandler> = {
   get(type, _input, draft) {
-    const { record, call } = Draft.subjectOf(draft);
+    const { call } = Draft.subjectOf(draft);
+    const record = liveRecord(type, draft);
     const stateVersion = layoutOfCaller(type, draft);
-    if (record === undefined || type.hasExpired(record)) return undefined;
+    if (record === undefined) return undefined;
     const room = call.sessionCall?.room;
     if (room !== undefined) {
       room.bytes -= record.state.length;
@@ -59,7 +60,7 @@ export const tableHandlers: Record<TableMethodName, StandardHandler> = {
   },
 
   insert(type, state, draft) {
-    if (!draft.exists) return runSteps(store(type, state, draft));
+    if (liveRecord(type, draft) === undefined) return runSteps(store(type, state, draft));
     const message = `"${type.name}" already has a record ${JSON.stringify(draft.key)}`;
     throw new CallError("conflict", message, { remedy: "Use put to replace it." });
   },
@@ -68,11 +69,17 @@ export const tableHandlers: Record<TableMethodName, StandardHandler> = {
 
   update: (type, changes, draft) => runSteps(update(type, changes, draft)),
 
-  delete(_type, _input, draft) {
+  delete(type, _input, draft) {
     if (draft.exists) draft.delete();
-    return draft.exists;
+    return liveRecord(type, draft) !== undefined;
   },
 };
+
+/** Returns the stored record, unless its life has ended and its deletion is only pending. */
+function liveRecord(type: SessionType, draft: Draft): SessionRecord | undefined {
+  const { record } = Draft.subjectOf(draft);
+  return record === undefined || type.hasExpired(record) ? undefined : record;
+}
 
 function callerOf(draft: Draft): TableCaller {
   return Draft.subjectOf(draft).call.sessionCall?.tableCaller ?? {};
@@ -101,9 +108,9 @@ function resultOf(type: SessionType, draft: Draft, record: unknown): unknown {
 }
 
 function* update(type: SessionType, changes: unknown, draft: Draft): Steps<unknown> {
-  const { record } = Draft.subjectOf(draft);
+  const record = liveRecord(type, draft);
   const stateVersion = layoutOfCaller(type, draft);
-  if (record === undefined || type.hasExpired(record)) throw noRecord(type.name, draft.key);
+  if (record === undefined) throw noRecord(type.name, draft.key);
   const before = yield* settled(read(type, draft.key, record, stateVersion));
   if (!isPlain(before)) throw hasNoFields(type, draft.key);
   checkExpected(type, draft, before);
@@ -195,7 +202,7 @@ function* store(type: SessionType, given: unknown, draft: Draft): Steps<void> {
 }
 
 function* storeOlder(type: SessionType, given: unknown, draft: Draft): Steps<void> {
-  const { record } = Draft.subjectOf(draft);
+  const record = liveRecord(type, draft);
   const { schema, declared, parsedByCaller = given } = writeOf(type, draft, given);
   if (record?.stateVersion === layoutOfCaller(type, draft)) {
     const stored = decodeState(record.state);
@@ -238,7 +245,7 @@ function* convert(
 
 /** Returns the record that a `put` replaces, in the host's layout and with its defaults. */
 function* replacedState(type: SessionType, draft: Draft): Steps<unknown> {
-  const { record } = Draft.subjectOf(draft);
+  const record = liveRecord(type, draft);
   if (record === undefined) return undefined;
   if (type.isNewer(record)) {
     const message = `the record ${JSON.stringify(draft.key)} of "${type.name}" has state version ` +
