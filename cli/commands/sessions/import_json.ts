@@ -107,12 +107,15 @@ export async function* rowLines(
 /**
  * Converts the sessions of one type in the output of `mycnet backup export`.
  * @param skipped the fields to leave out of each state.
+ * @param marksStored whether to say that the values have passed their transforms. A node of release
+ * 7 refuses such a line, and reports no transforms.
  * @throws `not_found` if it has none; `usage` if no state has had a skipped field.
  */
 export async function* backupLines(
   lines: AsyncIterable<TextLine>,
   type: string,
   skipped: readonly string[],
+  marksStored: boolean,
 ): AsyncGenerator<TextLine> {
   const types = new Set<unknown>();
   const unused = new Set(skipped);
@@ -131,7 +134,7 @@ export async function* backupLines(
     return JSON.stringify({
       key,
       stateVersion,
-      stored: true,
+      stored: marksStored || undefined,
       state: recoded(state, "state"),
       timers: timers.length > 0 ? timers.map(timerOf) : undefined,
     });

@@ -15,7 +15,7 @@ import type { ListedSession } from "../../shards/requests/requests.ts";
 import { type BulkChange, changePage } from "./changes.ts";
 import type { BulkDependencies } from "./client.ts";
 import { lineOf, writeOfLine } from "./lines.ts";
-import { type BulkShards, BulkTally } from "./requests.ts";
+import { type BulkRequests, type BulkShards, BulkTally } from "./requests.ts";
 import {
   type IndexFilter,
   noIndexes,
@@ -128,13 +128,13 @@ export function sessionBulkRoutes({ host, open }: BulkDependencies, findFilter?:
 /** During a deploy, every host can store the states of the oldest version. */
 async function oldestSchema(
   shards: BulkShards,
-): Promise<{ stateVersion: number; schema: JsonSchema }> {
-  let oldest = { stateVersion: Infinity, schema: "{}" };
+): Promise<{ stateVersion: number; schema: JsonSchema; hasTransforms?: boolean | undefined }> {
+  let oldest: ReturnType<BulkRequests["stateSchema"]> = { stateVersion: Infinity, schema: "{}" };
   await forEachConcurrently(shards.all, concurrentShards, async (shard) => {
     const described = await shards.ask(shard, "stateSchema", null);
     if (described.stateVersion < oldest.stateVersion) oldest = described;
   });
-  return { stateVersion: oldest.stateVersion, schema: JSON.parse(oldest.schema) };
+  return { ...oldest, schema: JSON.parse(oldest.schema) };
 }
 
 async function exportSome(
