@@ -1,0 +1,70 @@
+// Tables whose callers and hosts run this code and the previous release.
+import assert from "node:assert/strict";
+import { z } from "zod";
+import * as current from "../../mod.ts";
+import { simulate, simulatedNode } from "../../simulation.ts";
+import { previousRelease } from "./releases.ts";
+import { Runtime } from "./runtimes.ts";
+
+const cents = z.number().transform((euros) => 100 * euros);
+const narrow = z.object({
+  name: z.string(),
+  likes: z.int().default(0),
+  note: z.string().optional(),
+});
+const wide = narrow.extend({ cents: cents.optional() });
+
+/** Uses each method of a table. */
+async function useRecord(node, type): Promise<void> {
+  const table = node.table(type);
+  await table.insert("k", { name: "a", note: "n" });
+  await table.put("k", { name: "b", note: "n" });
+  await table.update("k", (it) => ({ likes: it.likes + 1 }));
+  const record = { name: "b", likes: 1 };
+  assert.deepEqual(await table.update("k", { note: null }), record);
+  assert.deepEqual(await table.getMany(["k", "absent"]), [record, undefined]);
+  assert.deepEqual((await Array.fromAsync(table.list())).map((it) => it.state), [record]);
+  assert.equal(await table.delete("k"), true);
+}
+
+Deno.test("a table's calls pass between releases, and lose no field", async () => {
+  await using release = await Runtime.of(previousRelease);
+  const older = {
+    ...await import(`file://${release.path}mod.ts`),
+    ...await import(`file://${release.path}simulation.ts`),
+  };
+  const code = { a: older, b: { ...current, simulatedNode } };
+  const plugins = { static: { seeds: ["a:7000", "b:7000"] }, raft: true };
+  const typeOf = (on, host, state) => code[on].defineTable(`table-${host}`, { state, shards: 1 });
+  const inMemory = (on) =>
+    code[on].defineTable("memory", { state: narrow, shards: 1, durability: "memory" });
+  await simulate({ seed: 1, runs: 1 }, async (sim) => {
+    const nodes = {};
+    for (const name of "ab") {
+      nodes[name] = (await sim.node(name, code[name].simulatedNode({ plugins }))).value;
+      nodes[name].host(typeOf(name, name, narrow));
+    }
+    nodes.a.host(inMemory("a"));
+    await sim.run(15_000);
+    for (const [from, to] of ["ab", "ba"]) await useRecord(nodes[from], typeOf(from, to, narrow));
+
+    // For a caller of the previous release, the host's schema stands in.
+    const newer = nodes.b.table(typeOf("b", "b", wide));
+    await newer.insert("k", { name: "a", cents: 2 });
+    const earlier = nodes.a.table(typeOf("a", "b", narrow));
+    await earlier.put("k", { name: "b" });
+    await earlier.update("k", (it) => ({ ...it, likes: 1 }));
+    assert.deepEqual(await earlier.get("k"), { name: "b", likes: 1 });
+    assert.deepEqual(await newer.get("k"), { name: "b", likes: 1, cents: 200 });
+
+    // A host of that release would drop the field, and ignore the condition of an update.
+    const onOlder = nodes.b.table(typeOf("b", "a", wide));
+    await assert.rejects(
+      onOlder.put("k", { name: "a", cents: 2 }),
+      /lacks the input field "cents"/,
+    );
+    const memory = nodes.b.table(inMemory("b"));
+    await memory.insert("k", { name: "a" });
+    await assert.rejects(memory.update("k", () => ({ likes: 1 })), /upgrade it/);
+  });
+});
