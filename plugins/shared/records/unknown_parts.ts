@@ -11,6 +11,7 @@ import { andThen, type Eventual } from "./eventual.ts";
 import { Declared, mapItems, maskOf } from "./field_mask.ts";
 import { fillDefaults } from "./state_defaults.ts";
 import { probeStored, transformsObjects } from "./stored_values.ts";
+import { isZodSchema } from "./zod_structure.ts";
 
 const needsProbe = new WeakMap<AnySchema, boolean>();
 
@@ -33,6 +34,9 @@ export function knownPart(
 ): Eventual<unknown> {
   const declared = declaredBy(schema, "output").pick(stored, keepsItems);
   if (!needsProbe.getOrInsertComputed(schema, transformsObjects)) return declared;
+  const mayHaveOthers = !isZodSchema(schema) ||
+    hasStrippedFields(stored, declaredBy(schema, "input").pick(stored));
+  if (!mayHaveOthers) return declared;
   // Only running a transform shows which fields it derives.
   const probed = parseKnown(schema, stored, (it) => probeStored(schema, it));
   return andThen(
