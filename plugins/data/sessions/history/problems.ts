@@ -46,5 +46,5 @@ export function textOfFailure({ error, blame }: Failure): string {
 /** Returns the problem of a consumer that has missed deletions, and cannot find out which. */
 export function keepsDeleted(type: string, consumer: string): string {
   return "it has missed changes, and may keep deleted sessions; give it onListed, or empty its " +
-    `copy and run \`mycnet sessions drop-consumer ${type} ${consumer}\``;
+    `copy and run \`mycnet sessions drop-consumer ${type} ${consumer} --yes\``;
 }
