@@ -180,3 +180,22 @@ scenario("a bulk update erases a field only if it is retired", once, async (sim)
   });
   assert.deepEqual(await on(cluster, "a", wide).get("u"), { name: "u", color: "red" });
 });
+
+scenario("an import replaces only the fields that its caller declares", once, async (sim) => {
+  const state = z.object({ name: z.string(), note: z.string().optional() });
+  const narrow = defineTable("item", { state });
+  const wide = defineTable("item", { state: state.extend({ credits: z.int().default(0) }) });
+  const cluster = await ProgramCluster.start(sim, "a", hosting(wide));
+  const overwrite = (type) =>
+    on(cluster, "a", type).importMany([{ key: "u", state: { name: "U" } }], { overwrite: true });
+  for (const hosted of [wide, narrow]) {
+    await cluster.deploy("a", hosting(hosted));
+    const table = on(cluster, "a", wide);
+    await table.put("u", { name: "u", note: "n", credits: 50 }, patient);
+    await overwrite(narrow);
+    assert.deepEqual(await table.get("u"), { name: "U", credits: 50 });
+    assert.equal((await overwrite(narrow)).unchanged, 1);
+    await overwrite(wide);
+    assert.deepEqual(await table.get("u"), { name: "U", credits: 0 });
+  }
+});

@@ -2,6 +2,7 @@
 import {
   type Host,
   invalidOption,
+  isTable,
   MycnetError,
   option,
   parseDuration,
@@ -13,6 +14,7 @@ import {
   textOf,
   validateStrictly,
 } from "../../../../core/mod.ts";
+import { maskOf } from "../../../shared/records/field_mask.ts";
 import { keyPart } from "../requests/collection.ts";
 import { wholeEntryOf } from "../requests/listing.ts";
 import { inVersion } from "../requests/state_conversion.ts";
@@ -152,13 +154,15 @@ async function runOperation(
   const id = host.id();
   const tally = new BulkTally();
   const unknownFields = name === "import" ? "report" : undefined;
+  const isTableImport = name === "import" && isTable(definition);
+  const mask = isTableImport ? maskOf(definition.session.state, "input") : undefined;
   const label = `the ${name} ${id} of ${definition.name}`;
   await work({
     shards,
     tally,
     writer: new BulkWriter(
       shards,
-      { id, name, dryRun, eraseHistory, unknownFields },
+      { id, name, dryRun, eraseHistory, unknownFields, mask },
       id,
       timeoutMs,
     ),

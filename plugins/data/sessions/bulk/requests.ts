@@ -1,6 +1,7 @@
 /** The request with which bulk operations change sessions, and the sum of its outcomes. */
 import type { StoredTimer } from "@mycnet/protocols/sessions";
 import type { SessionBulkReport } from "../../../../core/mod.ts";
+import type { FieldMask } from "../../../shared/records/field_mask.ts";
 import type { SessionShards, VersionedState } from "../requests/states.ts";
 import type { ShardAsker } from "../../shards/requests/type_shards.ts";
 
@@ -39,6 +40,8 @@ export interface BulkOperation {
   readonly eraseHistory?: boolean | undefined;
   /** What to do about fields that the schema does not know. Default: keep them. */
   readonly unknownFields?: "report" | "refuse" | undefined;
+  /** For an import into a table: the fields that the caller declares. Default: the host's. */
+  readonly mask?: FieldMask | undefined;
 }
 
 /** Writes to one shard. They are numbered like a client's calls, so that a retry repeats none. */

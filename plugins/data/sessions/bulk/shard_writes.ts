@@ -1,6 +1,6 @@
 /** Applies the writes of a bulk operation on a shard's primary, in line with each session's calls. */
 import { decode } from "@mycnet/protocols/codec";
-import { codeOf, formatIssues, MycnetError, parseValue } from "../../../../core/mod.ts";
+import { codeOf, formatIssues, isTable, MycnetError, parseValue } from "../../../../core/mod.ts";
 import { hasTransforms } from "../../../shared/records/stored_values.ts";
 import type { SessionPrimary } from "../primary/session_runner.ts";
 import { checkState } from "../primary/state_acceptance.ts";
@@ -12,6 +12,7 @@ import {
   type ShardHandlers,
 } from "../../shards/primary/feature.ts";
 import { busy, checkServing, lockKey } from "../../shards/primary/primary.ts";
+import { overwrittenRecord } from "./overwrite.ts";
 import { withStoredDefaults } from "./repeats.ts";
 import type { BulkRequests, SessionWrite, WriteBatch, WriteResult } from "./requests.ts";
 import { describeState } from "./state_schema.ts";
@@ -65,14 +66,18 @@ async function apply(
     const basis = batch.writes[at].isStored ? given : name === "update" ? record : undefined;
     const namesUnknownFields = batch.unknownFields !== undefined;
     const options = { dryRun: batch.dryRun, namesUnknownFields, basis };
-    const after = given && await checkState(primary, key, given, options);
-    const unknownFields = after?.unknownFields ?? [];
+    const accepted = given && await checkState(primary, key, given, options);
+    const unknownFields = accepted?.unknownFields ?? [];
     if (batch.unknownFields === "refuse" && unknownFields.length > 0) {
       const name = JSON.stringify(unknownFields[0]);
       throw new MycnetError("invalid_argument", `the schema has no field ${name}`);
     }
     const resultOf = (outcome: "changed" | "unchanged"): WriteResult =>
       batch.unknownFields && unknownFields.length > 0 ? { outcome, unknownFields } : outcome;
+    const overwrites = name === "import" && expected !== null && isTable(type.definition);
+    const after = overwrites && given && accepted && record
+      ? await overwrittenRecord(type, { key, given, accepted, stored: record, mask: batch.mask })
+      : accepted;
     const replacesTimers = timers !== undefined && expected !== null;
     if (isSameState(record, after) && !replacesTimers && !batch.eraseHistory) {
       return resultOf("unchanged");
