@@ -24,7 +24,11 @@ import { maskOf } from "../../../shared/records/field_mask.ts";
 import { fingerprintOf } from "../../../shared/records/fingerprint.ts";
 import { parseEdited } from "../../../shared/records/stored_values.ts";
 import { parseKnown, recordDigest, visibleRecord } from "../../../shared/records/unknown_parts.ts";
-import type { CallArguments } from "../caller/attempts.ts";
+
+/** What is needed of a call's arguments. */
+interface TableCall {
+  readonly options?: unknown;
+}
 
 /** One such method of a typed client. */
 export class TableMethod {
@@ -43,7 +47,7 @@ export class TableMethod {
   }
 
   /** Returns what each call says about its caller. */
-  callerOf({ options }: CallArguments): TableCaller {
+  callerOf({ options }: TableCall): TableCaller {
     const { digest } = fingerprintOf(this.#schema);
     const edit = this.#name === "update" ? editOf(options) : undefined;
     if (edit === undefined) return { digest };
@@ -52,7 +56,7 @@ export class TableMethod {
   }
 
   /** Returns what a host with another schema needs too. @throws `invalid_argument`. */
-  describe(args: CallArguments, input: unknown): Eventual<TableCaller> {
+  describe(args: TableCall, input: unknown): Eventual<TableCaller> {
     const caller = { ...this.callerOf(args), mask: maskOf(this.#schema, "input") };
     if (this.#name === "update") return this.#describeUpdate(caller, input, editOf(args.options));
     const parsed = parseKnown(this.#schema, input, (it) => parseValue(this.#schema, it));
@@ -60,7 +64,7 @@ export class TableMethod {
   }
 
   /** Returns a host's result as the program sees it. */
-  resultOf({ options }: CallArguments, record: unknown): unknown {
+  resultOf({ options }: TableCall, record: unknown): unknown {
     if (record === undefined) return undefined;
     const edit = this.#name === "get" ? editOf(options) : undefined;
     if (edit?.isOptimistic) edit.expected = recordDigest(record);
