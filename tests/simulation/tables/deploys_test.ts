@@ -199,3 +199,15 @@ scenario("an import replaces only the fields that its caller declares", once, as
     assert.deepEqual(await table.get("u"), { name: "U", credits: 0 });
   }
 });
+
+scenario("bulk changes transform a field that only their caller declares", once, async (sim) => {
+  const cents = z.number().transform((euros) => 100 * euros);
+  const narrow = defineTable("item", { state: z.object({ price: cents }) });
+  const wide = defineTable("item", { state: z.object({ price: cents, tax: cents, fee: cents }) });
+  const table = on(await ProgramCluster.start(sim, "a", hosting(narrow)), "a", wide);
+  const rows = [{ key: "u", state: { price: 1, tax: 2, fee: 3 } }];
+  await table.importMany(rows);
+  assert.equal((await table.importMany(rows)).unchanged, 1);
+  await table.updateMany({ prefix: "" }, (state) => void (state.fee = 4));
+  assert.deepEqual(await table.get("u"), { price: 100, tax: 200, fee: 400 });
+});

@@ -32,7 +32,7 @@ import {
   selectedPages,
   type Selection,
 } from "./selection.ts";
-import { encodeState, planUpdate } from "./update.ts";
+import { encodeState, parsedForHost, planUpdate } from "./update.ts";
 import { BulkWriter, type PlannedWrite } from "./writer.ts";
 
 /** An import holds at most about so much in memory. */
@@ -67,7 +67,6 @@ interface Run extends Pick<BulkChange, "writer" | "tally" | "decode"> {
 
 /** Returns the bulk operations of a type. */
 export function bulkOf(dependencies: BulkDependencies, definition: SessionDefinition): SessionBulk {
-  const { stateVersion = 1 } = definition.session;
   return {
     updateMany(given, update, options = {}) {
       validateStrictly<SessionBulkOptions>("updateMany", options, rules);
@@ -105,7 +104,7 @@ export function bulkOf(dependencies: BulkDependencies, definition: SessionDefini
         definition,
         "import",
         options,
-        (it) => importAll(it, roundsOf(sessions, stateVersion), options),
+        (it) => importAll(it, roundsOf(sessions, definition), options),
       );
     },
   };
@@ -234,14 +233,15 @@ async function decodeEach(
 
 async function* roundsOf(
   sessions: Parameters<SessionBulk["importMany"]>[0],
-  stateVersion: number,
+  definition: SessionDefinition,
 ): AsyncGenerator<PlannedWrite[]> {
+  const { stateVersion = 1 } = definition.session;
   let writes: PlannedWrite[] = [];
   let bytes = 0;
   for await (const { key, state: given } of sessions) {
     try {
       const state = encodeState(given);
-      writes.push({ key, stateVersion, state });
+      writes.push({ key, stateVersion, state, parsed: await parsedForHost(definition, state) });
       bytes += state.length;
     } catch (error) {
       writes.push({ key, reason: textOf(error) });

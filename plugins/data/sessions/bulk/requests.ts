@@ -17,6 +17,8 @@ export interface SessionWrite {
   readonly stateVersion?: number | undefined;
   /** True if the state was exported, so that its values have passed their transforms. */
   readonly isStored?: boolean | undefined;
+  /** For a table with transforms: the state as the caller's schema parses it. */
+  readonly parsed?: Uint8Array | undefined;
   /** Default: those that the session has. */
   readonly timers?: readonly StoredTimer[] | undefined;
   /** The state that the session must have, or null if it must not exist. Default: any. */

@@ -12,10 +12,10 @@ import {
   type ShardHandlers,
 } from "../../shards/primary/feature.ts";
 import { busy, checkServing, lockKey } from "../../shards/primary/primary.ts";
-import { overwrittenRecord } from "./overwrite.ts";
 import { withStoredDefaults } from "./repeats.ts";
 import type { BulkRequests, SessionWrite, WriteBatch, WriteResult } from "./requests.ts";
 import { describeState } from "./state_schema.ts";
+import { overwrittenRecord, withCallersTransforms } from "./table_records.ts";
 
 /** How long a receipt outlives its retries, to allow for clock skew, in ms. */
 const graceMs = 60_000;
@@ -52,7 +52,8 @@ async function apply(
 ): Promise<WriteResult> {
   const { type, term } = primary;
   const { id, name, client, sequence: acknowledged } = batch;
-  const { key, state, stateVersion = type.stateVersion, timers, expected } = batch.writes[at];
+  const { key, state, parsed, stateVersion = type.stateVersion, timers, expected } =
+    batch.writes[at];
   const sequence = acknowledged + at;
   using lock = await lockKey(primary, key).catch(() => undefined);
   await term.prefetch(key);
@@ -66,14 +67,15 @@ async function apply(
     const basis = batch.writes[at].isStored ? given : name === "update" ? record : undefined;
     const namesUnknownFields = batch.unknownFields !== undefined;
     const options = { dryRun: batch.dryRun, namesUnknownFields, basis };
-    const accepted = given && await checkState(primary, key, given, options);
-    const unknownFields = accepted?.unknownFields ?? [];
+    const checked = given && await checkState(primary, key, given, options);
+    const unknownFields = checked?.unknownFields ?? [];
     if (batch.unknownFields === "refuse" && unknownFields.length > 0) {
       const name = JSON.stringify(unknownFields[0]);
       throw new MycnetError("invalid_argument", `the schema has no field ${name}`);
     }
     const resultOf = (outcome: "changed" | "unchanged"): WriteResult =>
       batch.unknownFields && unknownFields.length > 0 ? { outcome, unknownFields } : outcome;
+    const accepted = checked && withCallersTransforms(type, given, checked, parsed);
     const overwrites = name === "import" && expected !== null && isTable(type.definition);
     const after = overwrites && given && accepted && record
       ? await overwrittenRecord(type, { key, given, accepted, stored: record, mask: batch.mask })

@@ -10,12 +10,26 @@ import {
 } from "../../../../core/mod.ts";
 import { unknownFieldsOf } from "../../../shared/encoding/unknown_fields.ts";
 import { retiredIn } from "../../../shared/fields/gaps.ts";
-import { withUnretiredFields } from "../../../shared/records/unknown_parts.ts";
+import { hasTransforms, parseEdited } from "../../../shared/records/stored_values.ts";
+import { parseKnown, withUnretiredFields } from "../../../shared/records/unknown_parts.ts";
 import type { PlannedWrite } from "./writer.ts";
 
 /** Returns the bytes of a state. */
 export function encodeState(state: unknown): Uint8Array {
   return copyOf(encodeShared(state, "state"));
+}
+
+/** Returns `SessionWrite.parsed`. The host reports an invalid state. */
+export async function parsedForHost(
+  definition: SessionDefinition,
+  state: Uint8Array,
+  before?: Uint8Array,
+): Promise<Uint8Array | undefined> {
+  const schema = definition.session.state;
+  if (!isTable(definition) || !hasTransforms(schema)) return undefined;
+  const basis = { stored: before && decode(before) };
+  const result = await parseKnown(schema, decode(state), (it) => parseEdited(schema, it, basis));
+  return result.issues === undefined ? encodeState(result.value) : undefined;
 }
 
 /** Returns the write for a session, or undefined if `update` leaves it as it is. */
@@ -44,7 +58,12 @@ export async function planUpdate(
   const stored = unknown?.length ? await unknownFieldsOf(schema, decode(before)) : undefined;
   const added = stored && unknown?.find((it) => !stored.includes(it));
   if (added !== undefined) return { key, reason: `the schema has no field "${added}"` };
-  return { key, stateVersion, state: after };
+  return {
+    key,
+    stateVersion,
+    state: after,
+    parsed: await parsedForHost(definition, after, before),
+  };
 }
 
 function isCopyOf(state: unknown, result: unknown): boolean {

@@ -149,7 +149,10 @@ function* withOwnValues(schema: AnySchema, parsed: unknown, values: Fields): Ste
 }
 
 /** Adds what only the caller's schema gives. A field that the host's has consumed stays out. */
-function withCallersValues({ schema, sent, parsedByCaller }: Write, parsed: unknown): unknown {
+export function withCallersValues(
+  { schema, sent, parsedByCaller }: Write,
+  parsed: unknown,
+): unknown {
   if (parsedByCaller === undefined || isDeepStrictEqual(parsedByCaller, parsed)) return parsed;
   const declared = declaredBy(schema, "input").pick(sent);
   const consumed = new Set(strippedFields(declared, parsed).map((it) => it.name));

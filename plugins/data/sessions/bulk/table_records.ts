@@ -1,4 +1,4 @@
-/** An import replaces only those fields of a table's record that its caller declares, as `put` does. */
+/** Lets the caller's schema decide what a bulk write to a table stores, as it does for `put`. */
 import { encode } from "@mycnet/protocols/codec";
 import { sessionLimits } from "../../../../core/mod.ts";
 import { decodeState } from "../../../shared/encoding/stored_state.ts";
@@ -8,7 +8,7 @@ import { fillDefaults } from "../../../shared/records/state_defaults.ts";
 import { checkLimit } from "../../shards/rows/limits.ts";
 import type { SessionType } from "../handlers/session_type.ts";
 import type { VersionedState } from "../requests/states.ts";
-import { replacedRecord } from "../tables/records.ts";
+import { replacedRecord, withCallersValues } from "../tables/records.ts";
 
 /** An imported record whose key exists. */
 export interface Overwrite {
@@ -21,7 +21,30 @@ export interface Overwrite {
   readonly mask: FieldMask | undefined;
 }
 
-/** Returns the state to store. */
+/**
+ * Returns an accepted state with the values of the transforms that only its caller has.
+ * @param parsed see `SessionWrite.parsed`.
+ */
+export function withCallersTransforms(
+  { definition }: SessionType,
+  given: VersionedState,
+  accepted: VersionedState,
+  parsed: Uint8Array | undefined,
+): VersionedState {
+  const { stateVersion } = accepted;
+  if (parsed === undefined || given.stateVersion !== stateVersion) return accepted;
+  const write = {
+    schema: definition.session.state,
+    sent: decodeState(given.state),
+    parsedByCaller: decodeState(parsed),
+  };
+  return {
+    stateVersion,
+    state: encodeRecord(withCallersValues(write, decodeState(accepted.state))),
+  };
+}
+
+/** Returns an imported state with the stored fields that its caller does not declare. */
 export async function overwrittenRecord(
   type: SessionType,
   { key, given, accepted, stored, mask }: Overwrite,
@@ -41,7 +64,11 @@ export async function overwrittenRecord(
   const declared = mask && given.stateVersion === stateVersion ? new Declared(mask) : undefined;
   const write = { schema, sent: decodeState(given.state), declared };
   const after = await runSteps(replacedRecord(write, decodeState(accepted.state), before));
-  const state = encode(after, "state");
+  return { stateVersion, state: encodeRecord(after) };
+}
+
+function encodeRecord(record: unknown): Uint8Array {
+  const state = encode(record, "state");
   checkLimit("the session's state", state.length, sessionLimits.stateBytes, "bytes");
-  return { stateVersion, state };
+  return state;
 }
