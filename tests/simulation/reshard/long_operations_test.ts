@@ -1,23 +1,13 @@
 // Operations of many requests that a switch interrupts. Each goes on, or fails with a reason.
 import assert from "node:assert/strict";
-import { adminRoutes } from "../../../core/contracts/admin.ts";
 import { replicationLog } from "../../../core/contracts/replication_log.ts";
 import { sessions } from "../../../core/contracts/sessions.ts";
 import { cursorInLayout } from "../../../plugins/shared/shards/layout.ts";
 import { scenario } from "../harness.ts";
+import { askAdmin } from "../sessions/admin.ts";
 import { once } from "../sessions/fixture.ts";
 import { alone, note } from "../sessions/history_fixture.ts";
 import { account, keysOf, World } from "./fixture.ts";
-
-/** Calls an admin route under `/api/v1/sessions/`. */
-async function askAdmin(node, method: string, group: string, path: string) {
-  const found = Promise.withResolvers();
-  await using _routes = node.with(adminRoutes, (it) => {
-    if (it.operations?.some(({ path }) => path.endsWith(`:type/${group}`))) found.resolve(it);
-  });
-  const request = new Request(`http://node/api/v1/sessions/${path}`, { method });
-  return await (await (await found.promise).fetch(request, { administers: true })).json();
-}
 
 const initial = (key: string) => ({ key, state: { balance: 0, kind: "plain" } });
 

@@ -3,6 +3,7 @@ import assert from "node:assert/strict";
 import { z } from "zod";
 import { defineSession, defineTable } from "../../../mod.ts";
 import { scenario } from "../harness.ts";
+import { askAdmin } from "../sessions/admin.ts";
 import { once, patient } from "../sessions/fixture.ts";
 import { ProgramCluster } from "../sessions/program.ts";
 
@@ -115,3 +116,15 @@ scenario(
     assert.deepEqual(await table.update("1", { b: 500 }), { a: 500, b: 50_000 });
   },
 );
+
+scenario("the import of an export transforms nothing again", once, async (sim) => {
+  const cents = z.number().transform((euros) => 100 * euros);
+  const type = defineTable("item", { shards: 1, state: z.object({ cents }) });
+  const node = (await ProgramCluster.start(sim, "a", (it) => it.host(type))).node("a");
+  await node.table(type).insert("k", { cents: 5 });
+  const exported = await askAdmin(node, "GET", "export", "item/export");
+  await node.table(type).delete("k");
+  const lines = exported.lines.map((it) => JSON.stringify(it));
+  await askAdmin(node, "POST", "import", "item/import?id=1", { lines });
+  assert.deepEqual(await node.table(type).get("k"), { cents: 500 });
+});
