@@ -23,6 +23,7 @@ import {
 } from "../mod.ts";
 import type { NodeEvent } from "./events.ts";
 import { History } from "./history.ts";
+import { isSecretFlag, isSecretKey, withoutCredentials } from "./config/redaction.ts";
 
 /** The log levels, lowest first. */
 export const levels = ["debug", "info", "warn", "error"] as const;
@@ -225,22 +226,17 @@ export function keysOverlap(a: string, b: string): boolean {
   return `${a}.`.startsWith(`${b}.`) || `${b}.`.startsWith(`${a}.`);
 }
 
-const secret =
-  /(tokens?|secrets?|pass(words?|phrase|wd)?|keys?|credentials?|authorization|headers)$/i;
-
-/** Hides a URL's user information and query, which may hold credentials. */
-function withoutCredentials(text: string): string {
-  if (!text.includes("//")) return text;
-  return text.replace(/\/\/[^/\s]+@/g, "//(hidden)@").replace(/\?\S+/g, "?(hidden)");
-}
-
 /** A configuration as JSON, without its secrets. */
 function redacted(value: unknown, key = "", depth = 0): unknown {
   if (value === undefined || value === null || typeof value === "boolean") return value;
-  if (secret.test(key)) return "(hidden)";
+  if (isSecretKey(key)) return "(hidden)";
   if (typeof value === "string") return withoutCredentials(value);
   if (typeof value === "number") return value;
-  if (depth < 8 && Array.isArray(value)) return value.map((it) => redacted(it, "", depth + 1));
+  if (depth < 8 && Array.isArray(value)) {
+    return value.map((it, at) =>
+      isSecretFlag(value[at - 1]) ? "(hidden)" : redacted(it, "", depth + 1)
+    );
+  }
   if (depth >= 8 || !isTree(value) || key === "use") return "(given by the program)";
   return Object.fromEntries(
     Object.entries(value).map(([k, it]) => [k, redacted(it, k, depth + 1)]),

@@ -56,8 +56,8 @@ export function sporeRoutes(
     }),
     typedRoute("GET", `${path}/explain`, {
       summary: "Explains which spore won for a ?subject=.",
-      handler: async ({ query }: RawQueryInput<"subject">) =>
-        (await handlers()).explain(node, query.subject ?? ""),
+      handler: async ({ query, visitor }: RawQueryInput<"subject">) =>
+        (await handlers()).explain(node, query.subject ?? "", visitor.administers),
     }),
     typedRoute("POST", `${path}/exchange`, {
       summary: "Triggers a spore exchange now.",
