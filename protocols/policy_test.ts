@@ -1,6 +1,15 @@
 import assert from "node:assert/strict";
 import type { NodeType } from "./identity.ts";
-import { type AllowRule, callRefusal, refusalOf, sendClasses, usualRules } from "./policy.ts";
+import {
+  type ActionDetails,
+  type ActionKind,
+  type AllowRule,
+  callRefusal,
+  NodePermissions,
+  refusalOf,
+  sendClasses,
+  usualRules,
+} from "./policy.ts";
 
 const node = (type: NodeType, id = "x") => ({ type, id });
 
@@ -52,4 +61,98 @@ Deno.test("a service is called by whom it names: by type, by id, and by certifie
   assert.equal(callRefusal(anybody, node, { role: "teller" }, "bank"), undefined);
   assert.match(callRefusal(anybody, node, {}, "bank")!, /"x" \(hyphae\) is not allowed to call/);
   assert.notEqual(callRefusal([], node, {}, "bank"), undefined);
+});
+
+const tags = { role: "meter" };
+
+/** Returns a function that asks about a tagged worker under one confining rule. */
+function confined(grants: AllowRule, id = "m.1") {
+  const allow = [{ tags, only: true, ...grants }];
+  const permissions = new NodePermissions({ allow }, { type: "rhizomorph", id, tags });
+  return (kind: ActionKind, name: string, details?: ActionDetails) =>
+    permissions.decide(kind, name, details).refusal === undefined;
+}
+
+Deno.test("a rule with only confines the workers and clients that may have its tags", () => {
+  const rules = { allow: [{ tags, only: true }] };
+  const isConfined = (type: "sclerotia" | "hyphae", tags?: Record<string, string>) =>
+    new NodePermissions(rules, { type, id: "x", tags }).isConfined;
+  assert.ok(isConfined("hyphae", tags));
+  assert.ok(isConfined("hyphae", undefined), "its tags are unknown");
+  assert.ok(!isConfined("hyphae", { role: "till" }));
+  assert.ok(!isConfined("sclerotia", tags));
+  assert.ok(!isConfined("hyphae", { ...tags, "mycnet.operator": "true" }));
+});
+
+Deno.test("unknown tags grant nothing", () => {
+  const rules = { allow: [{ tags, serve: ["meter"] }] };
+  const permissions = new NodePermissions(rules, { type: "hyphae", id: "x" });
+  assert.notEqual(permissions.decide("serve", "meter").refusal, undefined);
+});
+
+Deno.test("serve includes host and work, unless the node is confined", () => {
+  const node = { type: "hyphae", id: "x", tags } as const;
+  const open = new NodePermissions({ allow: [{ serve: ["emails"] }] }, node);
+  assert.deepEqual(open.decide("work", "emails"), { rule: "allow[0]" });
+  assert.deepEqual(open.decide("host", "emails"), { rule: "allow[0]" });
+  const may = confined({ serve: ["*"] });
+  assert.deepEqual([may("serve", "a"), may("host", "a"), may("work", "a")], [true, false, false]);
+});
+
+Deno.test("a call's pattern selects methods and keys, and the id is plain text", () => {
+  const may = confined({ call: ["settings/get:{id}", "log-*:{id}/*", "clock/now"] });
+  assert.ok(may("call", "settings", { method: "get", key: "m.1" }));
+  for (const key of ["mx1", "m.10", "{id}", "*", undefined]) {
+    assert.ok(!may("call", "settings", { method: "get", key }), key);
+  }
+  assert.ok(!may("call", "settings", { method: "put", key: "m.1" }));
+  assert.ok(may("call", "log-a", { method: "put", key: "m.1/a:b/c" }));
+  assert.ok(!may("call", "log-a", { method: "put", key: "m.10/a" }));
+  assert.ok(may("call", "clock", { method: "now" }));
+  assert.ok(!may("call", "clocks", { method: "now" }));
+});
+
+Deno.test("the parts of a pattern do not overlap", () => {
+  const may = confined({ lock: ["ab*ba", "x*y*y"] });
+  const names = ["aba", "abba", "xy", "xyy"];
+  assert.deepEqual(names.map((it) => may("lock", it)), [false, true, false, true]);
+});
+
+Deno.test("a dot in a topic's parameter or in an id starts no new part", () => {
+  const may = confined({ publish: ["reading.*.{id}", "log.*"] });
+  const name = "reading.{site}.{device}";
+  assert.ok(may("publish", name, { params: ["a.b", "m.1"] }));
+  assert.ok(!may("publish", name, { params: ["a.m", "1"] }));
+  assert.ok(may("publish", "log.{a}.{b}", { params: ["x", "y"] }), "a last * takes the rest");
+  assert.ok(!may("publish", "log", { params: [] }));
+  assert.ok(!may("subscribe", name, { params: ["a", "m.1"] }));
+});
+
+Deno.test("a confined node lists only the types whose keys it may all call", () => {
+  const may = confined({ read: ["sessions"], call: ["a", "b:{id}", "c/get"] });
+  const types = ["a", "b", "c", "d"];
+  assert.deepEqual(types.filter((sessionType) => may("read", "sessions", { sessionType })), ["a"]);
+});
+
+Deno.test("a grant does not lift a service's list of callers", () => {
+  const rules = { allow: [{ only: true, call: ["bank"] }], callers: { bank: [{ nodes: ["y"] }] } };
+  const permissions = new NodePermissions(rules, { type: "hyphae", id: "x", tags });
+  assert.equal(permissions.decide("call", "bank").rule, "callers.bank");
+});
+
+Deno.test("the entry that a refusal names allows the action", () => {
+  const actions: [ActionKind, string, ActionDetails][] = [
+    ["call", "settings", { method: "get", key: "m.1/a" }],
+    ["store", "a/b", { method: "write", key: "m.1" }],
+    ["publish", "reading.{device}", { params: ["m.1"] }],
+    ["send", "custom", { messageClass: "service", route: "alarm" }],
+    ["lock", "door:m.1", {}],
+  ];
+  const node = { type: "rhizomorph", id: "m.1", tags } as const;
+  for (const [kind, name, details] of actions) {
+    const { remedy } = new NodePermissions({ allow: [{ only: true }] }, node)
+      .decide(kind, name, details);
+    const grant = JSON.parse(`{${/^add (.*) to that rule$/.exec(remedy!)![1]}}`);
+    assert.ok(confined(grant)(kind, name, details), remedy);
+  }
 });

@@ -5,7 +5,7 @@
  * a TLS-verified certificate, or from the hello on links configured as insecure.
  */
 import type { NodeDescription, NodeType, Principal } from "@mycnet/protocols/identity";
-import type { Act, AllowedCaller } from "@mycnet/protocols/policy";
+import type { ActionDetails, ActionKind, Actor, AllowedCaller } from "@mycnet/protocols/policy";
 import type { Removals } from "@mycnet/protocols/removals";
 import { type Topic, topic } from "../kernel/host.ts";
 import { type Capability, capability, type Minimum, type WithOptional } from "../kernel/plugin.ts";
@@ -96,26 +96,41 @@ export const identity:
 export interface Policy {
   /** Increases whenever earlier decisions may have become invalid. */
   readonly revision: number;
+  /** Identifies the rules, if any of them confines nodes. */
+  readonly digest?: string | undefined;
+  /** True if a node has only what rules grant it. */
+  isConfined(who: Actor): boolean;
+  /** True for this node. */
+  isSelf(who: Actor): boolean;
+  /** True if a rule or a list of callers names this id, and could match such a node. */
+  isNamed(who: Actor): boolean;
   /**
    * Checks whether a node may perform an action.
-   * @param who the node, as authenticated by a handshake or a signature.
-   * @param what a message class for `send`; otherwise the name of a service, memory or view.
+   * @param who the node, as authenticated by a handshake or a signature. A link's `peer` carries
+   * its tags, and a copy of it does not.
+   * @param what see `NodePermissions.decide`.
    * @returns the reason for denial, or undefined if the action is allowed.
    */
-  refusal(who: Principal, act: Exclude<Act, "call">, what: string): string | undefined;
+  refusal(who: Actor, act: ActionKind, what: string, details?: ActionDetails): string | undefined;
+  /** Checks like `refusal`, and logs a denial. */
+  check(who: Actor, act: ActionKind, what: string, details?: ActionDetails): string | undefined;
   /** Checks like `refusal`, and logs a denial. @throws `permission_denied`. */
-  demand(who: Principal, act: Exclude<Act, "call">, what: string): void;
+  demand(who: Actor, act: ActionKind, what: string, details?: ActionDetails): void;
   /** Returns the configured callers of a local service. Undefined: its `allow` option applies. */
   callers(service: string): readonly AllowedCaller[] | undefined;
   /**
    * Counts a denial and logs it, with rate limiting.
    * @param remedy the suggested fix, if it is not a change to the policy configuration.
    */
-  refused(who: Principal, act: Act, what: string, reason: string, remedy?: string): void;
+  refused(who: Actor, act: ActionKind, what: string, reason: string, remedy?: string): void;
 }
 
 /** The capability token of {@linkcode Policy}. */
-export const policy: Capability<Policy> = capability("policy");
+export const policy:
+  & Capability<Policy>
+  & Minimum<WithOptional<Policy, "check" | "isConfined" | "isNamed" | "isSelf">> = capability(
+    "policy",
+  );
 
 /** Emitted when the policy changes. */
 export const policyChanged: Topic<Policy> = topic("policy.changed");

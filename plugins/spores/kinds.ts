@@ -8,6 +8,7 @@
  */
 import { decode } from "@mycnet/protocols/codec";
 import { isNodeId } from "@mycnet/protocols/identity";
+import type { Actor } from "@mycnet/protocols/policy";
 import type { Spore, SporeKind, SporeQuota } from "@mycnet/protocols/spore";
 import { hash, X509Certificate } from "node:crypto";
 import { z } from "zod";
@@ -86,10 +87,18 @@ function readNode({ body, tier, subject, type, trust, signed: [, , chain] }: Spo
   return entry;
 }
 
+/** Returns why the policy does not let the signer of a store's value write it. */
+export function storeWriteRefusal(policy: Policy, writer: Actor, spore: Spore): string | undefined {
+  const [, escaped = "", key] = /^([^/]*)\/(.*)$/s.exec(spore.subject) ?? [];
+  const name = escaped.replace(/%25|%2F/g, decodeURIComponent);
+  return policy.refusal(writer, "send", "spore.exchange", { messageClass: "spore" }) ??
+    policy.refusal(writer, "store", name, { method: "write", key, isLatent: true });
+}
+
 /** Defines the kinds, with this node's rules for accepting them. */
 export function sporeKinds(
   { removals }: Identity,
-  policy: Policy,
+  writeRefusal: (spore: Spore) => string | undefined,
   host: Host,
 ): ReadonlyMap<string, SporeKind> {
   return new Map(Object.entries<SporeKind>({
@@ -113,14 +122,14 @@ export function sporeKinds(
       owned: false,
       read: () => undefined, // The reader of a value supplies its schema.
       refusal(spore) {
-        const { cluster, type, origin: id, subject, body, expiresAt } = spore;
+        const { origin: id, subject, body, expiresAt } = spore;
         if (body.length === 0 && (expiresAt || Infinity) > host.wallTime() + maxDeletionMs) {
           return "it is a tombstone that would last longer than a week";
         }
         if (isPresencePage(spore) && subject.split("/")[1] !== id) {
           return "it is the presence of another node";
         }
-        return policy.refusal({ cluster, type, id }, "send", "spore");
+        return writeRefusal(spore);
       },
       quota(spore) {
         if (spore.body.length === 0) return tombstoneQuota;

@@ -47,10 +47,11 @@ import {
   textOf,
   type Verdict,
 } from "../../core/mod.ts";
+import { signerOf } from "../shared/node/actors.ts";
 import { compareWithSigner, ownNames } from "../shared/node/removed_nodes.ts";
 import { Continuity } from "./continuity.ts";
 import { FirstExchange } from "./first_exchange.ts";
-import { hasher, sporeKinds } from "./kinds.ts";
+import { hasher, sporeKinds, storeWriteRefusal } from "./kinds.ts";
 import { checkSize, deletionMs, isPresencePage } from "../shared/stores/latent_tables.ts";
 
 /** Higher sequences are implausible: at a thousand a second they would take 278 years. */
@@ -99,7 +100,7 @@ export class NodeSpores implements Spores, Disposable {
   #warnedOfDuplicate = false;
 
   constructor(dependencies: SporesDependencies) {
-    const { host, identity, policy, config } = this.#dependencies = dependencies;
+    const { host, identity, config } = this.#dependencies = dependencies;
     const { self } = identity;
     this.closed = this.#stop.adopt(new AbortController(), (it) => it.abort()).signal;
     this.trust = this.#certifiedTrust();
@@ -108,7 +109,7 @@ export class NodeSpores implements Spores, Disposable {
     this.table = new SporeTable({
       self: self.id,
       cluster: self.cluster,
-      kinds: this.#kinds = sporeKinds(identity, policy, host),
+      kinds: this.#kinds = sporeKinds(identity, (spore) => this.#writeRefusal(spore), host),
       hasher,
       config,
       verify: (signed, origin) => this.#verify(signed, origin),
@@ -188,7 +189,7 @@ export class NodeSpores implements Spores, Disposable {
     const denied = kind.owned ? undefined : kind.refusal?.(spore, value);
     if (denied !== undefined) {
       throw new MycnetError("permission_denied", `cannot write ${spore.key}: ${denied}`, {
-        remedy: 'Allow this node to send "spore" in plugins.policy.allow, on every node.',
+        remedy: "Allow it in plugins.policy.allow, on every node.",
       });
     }
     const full = this.table.roomRefusal(spore, promised);
@@ -342,8 +343,12 @@ export class NodeSpores implements Spores, Disposable {
     );
   }
 
-  #isDenied({ cluster, type, origin: id }: Spore): boolean {
-    return this.#dependencies.policy.refusal({ cluster, type, id }, "send", "spore") !== undefined;
+  #writeRefusal(spore: Spore): string | undefined {
+    return storeWriteRefusal(this.#dependencies.policy, signerOf(spore, this.table), spore);
+  }
+
+  #isDenied(spore: Spore): boolean {
+    return this.#writeRefusal(spore) !== undefined;
   }
 
   /** Adopts the values of denied writers. Bound ones end, as their writer could not delete them. */

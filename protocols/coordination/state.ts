@@ -190,6 +190,11 @@ export class CoordinationState {
     return this.#sessions.get(id);
   }
 
+  /** Returns the entries that are bound to a session. */
+  boundTo(session: number): Iterable<TableEntry> {
+    return this.#sessions.get(session)?.bound ?? [];
+  }
+
   /** Returns the entry of a key. */
   get(table: string, key: string): TableEntry | undefined {
     return this.#tables.get(table)?.get(key);

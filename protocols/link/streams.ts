@@ -150,6 +150,11 @@ export class Streams<Owner = undefined> {
     return this.#table.asked();
   }
 
+  /** Returns the owners of the in-flight exchanges that the peer opened. */
+  served(): Owner[] {
+    return this.#table.all().flatMap(({ incoming, owner }) => incoming && owner ? [owner] : []);
+  }
+
   /** True while this end is at its limit of concurrent streams. */
   get crowded(): boolean {
     return this.#table.outgoingStreams >= this.#maxStreams;

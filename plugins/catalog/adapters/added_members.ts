@@ -9,6 +9,7 @@ export const addedMembers = {
   messenger: ["pause", "resume"],
   node: ["draining", "reloading", "supervised", "drain", "restart"],
   peers: ["addresses", "literalAddress", "ids", "vitals", "dialPrivate"],
+  policy: ["check", "isConfined", "isNamed", "isSelf"],
   services: [
     "serve",
     "client",

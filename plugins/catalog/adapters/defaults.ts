@@ -23,6 +23,7 @@ import {
 } from "../../../core/mod.ts";
 import type { ExtendedContract } from "./added_members.ts";
 import { completePeers } from "./peers.ts";
+import { completePolicy } from "./policy.ts";
 import { withRanges } from "../../shared/coordination/ranges.ts";
 import { completeStore } from "./store.ts";
 
@@ -40,6 +41,7 @@ export const defaults: Readonly<Record<ExtendedContract, Completer>> = {
   messenger: (it: Provided<typeof messenger>) => withMembers<Messenger>(it, notPausable),
   node: completeNodeControl,
   peers: completePeers,
+  policy: completePolicy,
   services: completeServices,
   store: completeStore,
 };

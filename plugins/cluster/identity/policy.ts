@@ -8,6 +8,8 @@
  * "policy": { "allow": [{ "nodes": ["camera-1"], "serve": ["camera"] }] }
  * ```
  *
+ * A rule with `only` takes the defaults away from the nodes that it matches.
+ *
  * A service's allowed callers are set in its program, or here, which takes precedence:
  *
  * ```json
@@ -17,93 +19,34 @@
  * Configuration changes apply without a restart. A denial is counted, logged at a bounded rate and
  * written to the audit log (audit.ts). It never reaches a handler.
  */
-import { isNodeId, nodeTypes, type Principal } from "@mycnet/protocols/identity";
 import {
-  type Act,
+  type ActionDetails,
+  type ActionKind,
+  type Actor,
   type AllowedCaller,
   type AllowRule,
-  privateViews,
-  refusalOf,
-  sendClasses,
-  usualRules,
+  NodePermissions,
+  type PolicyRules,
 } from "@mycnet/protocols/policy";
-import { z } from "zod";
+import { hash, X509Certificate } from "node:crypto";
 import {
-  boundedInt,
   definePlugin,
   healthSources,
   type Host,
+  type Identity,
   identity,
   metricsSources,
   MycnetError,
-  nonEmptyString,
   type Plugin,
   type Policy,
   policy,
   policyChanged,
-  serviceName,
-  stringUpTo,
 } from "../../../core/mod.ts";
+import { tagsOf } from "../../shared/certificates/chain.ts";
 import { nodePathsIn } from "../../shared/storage/state_files.ts";
 import { auditLogs } from "../../shared/node/audit.ts";
 import { AuditLog } from "./audit.ts";
-
-const maxItems = 1000;
-const any = z.literal("*");
-const nodeId = z.string().refine(isNodeId, "must be 1 to 63 characters from a-z 0-9 . _ -");
-const types = z.array(z.enum(nodeTypes as ["sclerotia", "rhizomorph", "hyphae"])).min(1).optional()
-  .describe("The node types that the rule applies to. Default: all.");
-const nodes = z.array(nodeId).min(1).max(maxItems).optional()
-  .describe("The node ids that the rule applies to. Default: all.");
-
-const rule = z.lazy(() =>
-  z.strictObject({
-    types,
-    nodes,
-    send: z.array(z.union([any, z.enum(sendClasses as [typeof sendClasses[number]])])).optional()
-      .describe("Message classes that matching nodes may send to this node; * for all."),
-    serve: z.array(z.union([any, z.string().regex(serviceName)])).max(maxItems).optional()
-      .describe("Services that matching nodes may serve to this node; * for all."),
-    hold: z.array(nonEmptyString(200)).max(maxItems).optional()
-      .describe(
-        "Regions and virtual machines that matching nodes may open, back up, move and remove; * " +
-          "for all.",
-      ),
-    read: z.array(z.enum(["*", ...privateViews, "sessions"])).optional()
-      .describe(
-        "What matching nodes may read on this node: logs, config (* for both), or sessions.",
-      ),
-  })
-);
-
-const caller = z.lazy(() =>
-  z.strictObject({
-    types,
-    nodes,
-    tags: z.record(nonEmptyString(63), stringUpTo(255)).optional()
-      .describe(
-        "Tags and values that the caller's certificate must have. See `mycnet invite --tag`.",
-      ),
-    minTrust: boundedInt(0, 100).optional()
-      .describe(
-        "The caller's minimum trust level: its `trust` tag, or else 100, 50 or 10 by node type.",
-      ),
-  })
-);
-
-/** The schema of `plugins.policy`. */
-export const policyConfig = z.strictObject({
-  allow: z.array(rule).max(maxItems).default([])
-    .describe(
-      "Permissions granted to other nodes in addition to the defaults. By default, hyphae may " +
-        "not serve services.",
-    ),
-  callers: z.record(z.string().regex(serviceName), z.array(caller).max(maxItems)).default({})
-    .describe(
-      "The allowed callers of this node's services, by service name. Default: as set by the " +
-        "application.",
-    ),
-});
+import { policyConfig } from "./policy_config.ts";
 
 /** The policy plugin. It is always present. */
 const plugin: Plugin<Policy> = definePlugin({
@@ -114,21 +57,25 @@ const plugin: Plugin<Policy> = definePlugin({
   provides: policy,
   needs: { identity },
   config: policyConfig.meta({ "x-remote": [] }),
-  setup({ config, needs: { identity: { dir } }, host, own, contribute, onReconfigure }): Policy {
-    const path = dir && nodePathsIn(dir).audit;
+  setup({ config, needs: { identity }, host, own, contribute, onReconfigure }): Policy {
+    const path = identity.dir && nodePathsIn(identity.dir).audit;
     const audit = path === undefined ? undefined : own(new AuditLog(path, host));
     if (audit !== undefined) contribute(auditLogs, audit);
     const node = new NodePolicy(host, config.allow, config.callers, audit);
+    node.self = ownActor(identity);
+    own(identity.onCredentials(() => node.self = ownActor(identity)));
     onReconfigure((next) => {
       node.change(next.allow, next.callers);
       return true;
     });
+    const denials = (...kinds: ActionKind[]) =>
+      kinds.reduce((sum, it) => sum + (node.counts[it] ?? 0), 0);
     contribute(metricsSources, {
       category: "communication",
       read: () => ({
-        messages_denied: node.counts.send + node.counts.hold + node.counts.read,
-        offers_denied: node.counts.serve,
-        calls_denied: node.counts.call,
+        messages_denied: denials("send", "publish", "subscribe", "relay", "hold", "read"),
+        offers_denied: denials("serve", "host", "work"),
+        calls_denied: denials("call", "gateway", "store", "lock"),
       }),
     });
     contribute(
@@ -145,33 +92,49 @@ const plugin: Plugin<Policy> = definePlugin({
 
 export default plugin;
 
-type Callers = Readonly<Record<string, readonly AllowedCaller[]>>;
+/** This node as others see it. Its certificate is parsed only if a rule asks for tags. */
+function ownActor({ self: { id, type, metadata = {} }, credentials }: Identity): Actor {
+  let tags = credentials === undefined ? metadata : undefined;
+  return {
+    id,
+    type,
+    get tags() {
+      return tags ??= tagsOf(new X509Certificate(credentials!.certificate));
+    },
+  };
+}
+
+type Callers = NonNullable<PolicyRules["callers"]>;
 
 /** Maximum log lines per minute. Each distinct denial is logged once a minute. */
 const linesPerMinute = 20;
 
-const allowed =
+const usualRemedy =
   "Allow it in plugins.policy.allow, on this node and on every node that should accept it.";
-const remedies: Readonly<Record<Act, string>> = {
-  send: allowed,
-  serve: allowed,
+const remedies: Readonly<Partial<Record<ActionKind, string>>> = {
   hold: "Allow it with `hold` in plugins.policy.allow, on the full nodes and on every node that " +
     "has a replica.",
   read:
     "Send the request from a full node, or allow it with `read` in plugins.policy.allow on the " +
     "target node.",
-  call: "Add the caller to the service's `allow` option or to plugins.policy.callers.",
+  call: "Add the caller to the service's `allow` option or to plugins.policy.callers. A confined " +
+    "node also needs `call` in plugins.policy.allow.",
 };
 
 /** The rule-based implementation of {@linkcode Policy}. */
 export class NodePolicy implements Policy {
   revision = 0;
+  digest: string | undefined;
+  /** This node, with its tags. */
+  self: Actor | undefined;
   /** Denials since the node started, by action. */
-  readonly counts: Record<Act, number> = { send: 0, serve: 0, hold: 0, read: 0, call: 0 };
+  readonly counts: Partial<Record<ActionKind, number>> = {};
   readonly #host: Pick<Host, "now" | "log" | "emit">;
   readonly #audit: Pick<AuditLog, "note"> | undefined;
-  #rules: readonly AllowRule[];
+  #allow: readonly AllowRule[];
   #callers: Callers;
+  /** A link's peer is one object, so its rules are matched once and not for each call. */
+  #permissions = new WeakMap<Actor, NodePermissions>();
   readonly #logged = new Set<string>();
   #minute = -1;
 
@@ -186,22 +149,45 @@ export class NodePolicy implements Policy {
     audit?: Pick<AuditLog, "note">,
   ) {
     this.#host = host;
-    this.#rules = [...usualRules, ...allow];
+    this.#allow = allow;
     this.#callers = callers;
     this.#audit = audit;
+    this.digest = digestOf(allow, callers);
   }
 
-  refusal(who: Principal, act: Exclude<Act, "call">, what: string): string | undefined {
-    return refusalOf(this.#rules, who, act, what);
+  isConfined(who: Actor): boolean {
+    return this.digest !== undefined && this.#permissionsOf(who).isConfined;
   }
 
-  demand(who: Principal, act: Exclude<Act, "call">, what: string): void {
-    const reason = this.refusal(who, act, what);
+  isSelf({ id, type }: Actor): boolean {
+    return id === this.self?.id && type === this.self.type;
+  }
+
+  isNamed({ id, type, tags = {} }: Actor): boolean {
+    return [...this.#allow, ...Object.values(this.#callers).flat()].some((rule) =>
+      rule.nodes?.includes(id) && (rule.types?.includes(type) ?? true) &&
+      Object.entries(rule.tags ?? {}).every(([name, value]) => tags[name] === value)
+    );
+  }
+
+  refusal(who: Actor, act: ActionKind, what: string, details?: ActionDetails): string | undefined {
+    const { refusal, remedy } = this.#permissionsOf(who).decide(act, what, details);
+    // Resets and health reports carry only one text.
+    return remedy === undefined ? refusal : `${refusal}: ${remedy}`;
+  }
+
+  check(who: Actor, act: ActionKind, what: string, details?: ActionDetails): string | undefined {
+    const reason = this.refusal(who, act, what, details);
+    if (reason === undefined) return undefined;
+    const subject = this.isConfined(who) ? what : details?.messageClass ?? what;
+    this.refused(who, act, subject, reason, remedyFor(who, act, what));
+    return reason;
+  }
+
+  demand(who: Actor, act: ActionKind, what: string, details?: ActionDetails): void {
+    const reason = this.check(who, act, what, details);
     if (reason === undefined) return;
-    const isClientsRead = who.type === "hyphae" && act === "read" && what === "sessions";
-    const remedy = isClientsRead ? "In a script, call connect({ operator: true })." : remedies[act];
-    this.refused(who, act, what, reason, remedy);
-    throw new MycnetError("permission_denied", reason, { remedy });
+    throw new MycnetError("permission_denied", reason, { remedy: remedyFor(who, act, what) });
   }
 
   callers(service: string): readonly AllowedCaller[] | undefined {
@@ -209,13 +195,13 @@ export class NodePolicy implements Policy {
   }
 
   refused(
-    who: Principal,
-    act: Act,
+    who: Actor,
+    act: ActionKind,
     what: string,
     reason: string,
-    remedy: string = remedies[act],
+    remedy: string = remedyFor(who, act, what),
   ): void {
-    this.counts[act]++;
+    this.counts[act] = (this.counts[act] ?? 0) + 1;
     this.#audit?.note({ node: who.id, type: who.type, act, what, reason });
     const minute = Math.floor(this.#host.now() / 60_000);
     if (minute !== this.#minute) {
@@ -237,9 +223,40 @@ export class NodePolicy implements Policy {
 
   /** Replaces the rules. */
   change(allow: readonly AllowRule[], callers: Callers = {}): void {
-    this.#rules = [...usualRules, ...allow];
+    this.#allow = allow;
     this.#callers = callers;
+    this.#permissions = new WeakMap();
+    this.digest = digestOf(allow, callers);
     this.revision++;
     this.#host.emit(policyChanged, this);
   }
+
+  #permissionsOf(who: Actor): NodePermissions {
+    const actor = this.isSelf(who) ? this.self! : who;
+    let permissions = this.#permissions.get(actor);
+    if (permissions === undefined) {
+      permissions = new NodePermissions({ allow: this.#allow, callers: this.#callers }, actor);
+      this.#permissions.set(actor, permissions);
+    }
+    return permissions;
+  }
+}
+
+function remedyFor({ type }: Actor, act: ActionKind, what: string): string {
+  const isClientsRead = type === "hyphae" && act === "read" && what === "sessions";
+  if (isClientsRead) return "In a script, call connect({ operator: true }).";
+  return remedies[act] ?? usualRemedy;
+}
+
+function digestOf(allow: readonly AllowRule[], callers: Callers): string | undefined {
+  if (!allow.some((it) => it.only)) return undefined;
+  return hash("sha256", canonical({ allow, callers })).slice(0, 16);
+}
+
+/** Writes rules so that the order of keys and lists, which decides nothing, does not matter. */
+function canonical(value: unknown): string {
+  if (Array.isArray(value)) return `[${value.map(canonical).sort()}]`;
+  if (typeof value !== "object" || value === null) return JSON.stringify(value);
+  const entries = Object.entries(value).filter(([, it]) => it !== undefined);
+  return `{${entries.map(([key, it]) => `${JSON.stringify(key)}:${canonical(it)}`).sort()}}`;
 }

@@ -65,7 +65,9 @@ import {
 } from "./caller/client.ts";
 import { type AppearanceOptions, appears, CallsByName } from "./caller/calls_by_name.ts";
 import { ServiceCheck } from "./server/check.ts";
-import { Directory } from "./directory/directory.ts";
+import { PolicyDrift } from "./directory/policy_drift.ts";
+import type { DirectoryRecord } from "../../shared/calls/service_record.ts";
+import { Directory, offerKindOf } from "./directory/directory.ts";
 import type { DirectoryExchange } from "./directory/directory_exchange.ts";
 import { DirectoryGossip } from "./directory/directory_gossip.ts";
 import { RelatedCalls } from "./caller/failover.ts";
@@ -166,6 +168,8 @@ export class ServiceNode implements Services, AsyncDisposable {
   #stopping: Promise<void> | undefined;
   #loggedClash: string | undefined;
   #isPublishDue = false;
+  /** Only full nodes compare policies. */
+  readonly #drift: PolicyDrift | undefined;
 
   constructor(deps: ServiceNodeDependencies) {
     this.#deps = deps;
@@ -191,10 +195,12 @@ export class ServiceNode implements Services, AsyncDisposable {
       spores,
       self: self.id,
       addresses: peers.addresses,
+      metadata: deps.identity.credentials ? undefined : this.#ruleFields([]).metadata,
       policy,
       changed: (record, gone) => this.#recordChanged(record, gone),
     });
     this.#deployCheck = new MethodDeployCheck(directory);
+    this.#drift = this.#stop.use(this.#newPolicyDrift());
     const guardedNames = this.#guardedNames = this.#stop.use(this.#newGuardedNames());
     const routing = this.#routing = new Routing({
       host,
@@ -233,6 +239,21 @@ export class ServiceNode implements Services, AsyncDisposable {
     for (const held of spores.table.tier("latent").values()) directory.sporeChanged(held, false);
     const changed = (service: string) => this.#clusterRulesChanged(service);
     this.#clusterRules = this.#stop.use(new ClusterRules({ host, spores, self, rules, changed }));
+    this.#publishPolicy();
+  }
+
+  #newPolicyDrift(): PolicyDrift | undefined {
+    const { host, policy, identity: { self } } = this.#deps;
+    if (self.type !== "sclerotia") return undefined;
+    const isGone = (id: string) => id !== self.id && this.#gone(id);
+    return new PolicyDrift({ host, policy, directory: this.#directory, isGone });
+  }
+
+  /** Puts the digest of this node's policy in its record, for others to compare. */
+  #publishPolicy(): void {
+    const { digest } = this.#deps.policy;
+    const own: DirectoryRecord = this.#directory.own;
+    if (digest !== own.policy) this.#directory.publish({ policy: digest });
   }
 
   #followEvents(): void {
@@ -240,7 +261,11 @@ export class ServiceNode implements Services, AsyncDisposable {
     const directory = this.#directory;
     const routing = this.#routing;
     this.#stop.use(host.on(sporeChanged, ({ held, gone }) => directory.sporeChanged(held, gone)));
-    this.#stop.use(host.on(policyChanged, () => directory.reapplyPolicy()));
+    this.#stop.use(host.on(policyChanged, () => {
+      directory.reapplyPolicy();
+      this.#server.reapplyPolicy();
+      this.#publishPolicy();
+    }));
     this.#stop.use(host.on(linkUp, ({ peer }) => {
       directory.linked(peer.id, peer.generation);
       routing.linksChanged();
@@ -499,6 +524,8 @@ export class ServiceNode implements Services, AsyncDisposable {
     const denied = this.#descriptions.keys().map((name) => this.#denied(name))
       .find((it) => it !== undefined);
     if (denied !== undefined) return { status: "degraded", reason: denied };
+    const drift = this.#drift?.problem;
+    if (drift !== undefined) return { status: "degraded", reason: drift };
     const clash = this.#nameClash();
     if (clash !== undefined) return { status: "degraded", reason: clash };
     for (const name of this.#checks.keys()) {
@@ -644,7 +671,7 @@ export class ServiceNode implements Services, AsyncDisposable {
   /** Returns why nodes with this node's policy would not call a service here, if they would not. */
   #denied(name: string): string | undefined {
     const { policy, identity: { self } } = this.#deps;
-    const reason = policy.refusal(self, "serve", name);
+    const reason = policy.refusal(self, offerKindOf(this.#descriptions.get(name)!), name);
     return reason &&
       `other nodes will not call "${name}" on this node: ${reason} (plugins.policy.allow)`;
   }
@@ -760,6 +787,7 @@ export class ServiceNode implements Services, AsyncDisposable {
 
   #recordChanged(record: ServiceRecord, gone: boolean): void {
     this.#warnOfClash(record);
+    this.#drift?.recordChanged(record);
     if (this.#deployCheck.updateBrokenCalls()) this.#publishAfterChange();
     if (!gone) this.#guardedNames.recordChanged(record);
     if (record.node !== this.#deps.identity.self.id) this.#hint(record, gone);

@@ -5,6 +5,7 @@
  * is open, so a link that is replaced in good order loses and reorders nothing.
  */
 import { encode } from "@mycnet/protocols/codec";
+import type { Actor } from "@mycnet/protocols/policy";
 import {
   type BackoffConfig,
   backoffMs,
@@ -13,14 +14,22 @@ import {
   inCleanContext,
   type PeerLink,
   type Peers,
+  type Policy,
   type RateLimitedLogger,
   textOf,
   type TopicSubject,
 } from "../../../core/mod.ts";
+import { checkTopic, mayReceive } from "./access.ts";
 import type { TopicCounters } from "./counters.ts";
 import { RemoteFilters } from "./remote_filters.ts";
 import { SendQueue } from "./send_queue.ts";
-import { readFiltersResponse, sendRequest } from "./wire.ts";
+import {
+  type FiltersResponse,
+  readFiltersResponse,
+  readRefusal,
+  sendRequest,
+  topicHash,
+} from "./wire.ts";
 
 /** The most bytes and batches that are sent and not yet confirmed. */
 const window = { bytes: 1024 * 1024, batches: 64 } as const;
@@ -32,6 +41,7 @@ export const redialBackoff: BackoffConfig = { initial: 100, cap: 5000, least: 0.
 export interface FeedDependencies {
   readonly host: Host;
   readonly peers: Peers;
+  readonly policy: Policy;
   readonly log: RateLimitedLogger;
   readonly counters: TopicCounters;
   /** Returns the hashes of the topics that this node publishes. */
@@ -41,6 +51,10 @@ export interface FeedDependencies {
 /** The values for one incarnation of a subscribing node. */
 export class Feed implements Disposable {
   readonly generation: number;
+  /** The subscriber, as its latest record proves it. */
+  subscriber: Actor;
+  /** Why the policy has refused one of the filters, until the subscriber is told. */
+  refusal: string | undefined;
   readonly #node: string;
   readonly #id: string;
   readonly #dependencies: FeedDependencies;
@@ -60,8 +74,9 @@ export class Feed implements Disposable {
   #openBytes = 0;
   #failures = 0;
 
-  constructor(node: string, generation: number, dependencies: FeedDependencies) {
-    this.#node = node;
+  constructor(subscriber: Actor, generation: number, dependencies: FeedDependencies) {
+    this.subscriber = subscriber;
+    this.#node = subscriber.id;
     this.generation = generation;
     this.#id = dependencies.host.id();
     this.#dependencies = dependencies;
@@ -70,8 +85,14 @@ export class Feed implements Disposable {
 
   /** While the filters may be out of date, every value is sent, and the subscriber matches it. */
   wants(subject: TopicSubject): boolean {
-    if (this.#link === undefined || this.#refreshesDone < this.#trustedFromRefresh) return true;
-    return this.#filters.matches(subject);
+    const isOutdated = this.#link === undefined || this.#refreshesDone < this.#trustedFromRefresh;
+    if (!isOutdated && !this.#filters.matches(subject)) return false;
+    return mayReceive(this.#dependencies.policy, this.subscriber, subject);
+  }
+
+  /** Drops the values that were queued for a confined node under the previous policy. */
+  reapplyPolicy(): void {
+    if (this.#dependencies.policy.isConfined(this.subscriber)) this.#queue.loseAll();
   }
 
   push(subject: TopicSubject, value: Uint8Array): void {
@@ -191,11 +212,24 @@ export class Feed implements Disposable {
     const wanted = this.#refreshesWanted;
     const { table, version } = this.#filters;
     const request = encode({ feed: this.#id, topics: published(), table, version });
-    this.#filters.apply(readFiltersResponse(await sendRequest(link, "filters", request)));
+    const response = readFiltersResponse(await sendRequest(link, "filters", request));
+    this.#filters.apply(response);
+    this.#checkFilters(response);
     this.#link = link.usable ? link : undefined;
     this.#refreshesDone = wanted;
     this.#failures = 0;
     this.#progress.changed();
+  }
+
+  /** Reports the new filters of this node's topics that can match no allowed value. */
+  #checkFilters({ changes }: FiltersResponse): void {
+    const { policy, published } = this.#dependencies;
+    if (!policy.isConfined(this.subscriber)) return;
+    const topics = new Set(published());
+    for (const [, filter] of changes) {
+      if (filter === null || !topics.has(topicHash(filter[0] ?? ""))) continue;
+      this.refusal = checkTopic(policy, this.subscriber, "subscribe", filter) ?? this.refusal;
+    }
   }
 
   async #sendBatch(link: PeerLink): Promise<void> {
@@ -205,7 +239,11 @@ export class Feed implements Disposable {
     this.#openBatches++;
     this.#openBytes += batch.bytes;
     try {
-      await sendRequest(link, "values", body);
+      const reason = readRefusal(await sendRequest(link, "values", body));
+      if (reason !== undefined) {
+        const fields = { node: this.#node, reason };
+        this.#dependencies.log.say("warn", "A subscriber refused values.", fields, "refused");
+      }
     } catch (error) {
       this.#queue.lose(batch, lost);
       this.#fail(error);

@@ -5,10 +5,17 @@
  * dialled. It tries for as long as that node's record lists a topic that this node subscribes to.
  */
 import { encode } from "@mycnet/protocols/codec";
-import { backOff, Condition, type Host, inCleanContext, type Peers } from "../../../core/mod.ts";
+import {
+  backOff,
+  Condition,
+  type Host,
+  inCleanContext,
+  type Peers,
+  RateLimitedLogger,
+} from "../../../core/mod.ts";
 import { redialBackoff } from "./feed.ts";
 import { answerMs, type TopicDirectory } from "./topic_directory.ts";
-import { sendRequest } from "./wire.ts";
+import { readRefusal, sendRequest } from "./wire.ts";
 
 /** A publisher that has yet to confirm a change. */
 interface Notice {
@@ -24,6 +31,7 @@ interface Notice {
 /** Sends `refresh` requests, one at a time for each publisher. */
 export class Notifier implements Disposable {
   readonly #host: Host;
+  readonly #log: RateLimitedLogger;
   readonly #peers: Peers;
   readonly #directory: TopicDirectory;
   readonly #notices = new Map<string, Notice>();
@@ -32,6 +40,7 @@ export class Notifier implements Disposable {
 
   constructor(host: Host, peers: Peers, directory: TopicDirectory) {
     this.#host = host;
+    this.#log = new RateLimitedLogger(host);
     this.#peers = peers;
     this.#directory = directory;
   }
@@ -91,7 +100,11 @@ export class Notifier implements Disposable {
       try {
         const link = await this.#peers.connect(node, { signal });
         const { wanted } = notice;
-        await sendRequest(link, "refresh", encode({ topics: this.#sharedTopics(node) }));
+        const request = encode({ topics: this.#sharedTopics(node) });
+        const reason = readRefusal(await sendRequest(link, "refresh", request));
+        if (reason !== undefined) {
+          this.#log.say("warn", "A publisher refused a subscription.", { node, reason }, "refused");
+        }
         notice.confirmed = wanted;
         notice.isUnreachable = false;
         failures = 0;

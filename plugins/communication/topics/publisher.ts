@@ -95,7 +95,8 @@ export class Publisher implements Disposable {
       }
     }
     if (record !== undefined && shared.length > 0) {
-      feed ??= new Feed(node, record.generation, this.#dependencies);
+      feed ??= new Feed(record.actor, record.generation, this.#dependencies);
+      feed.subscriber = record.actor;
       this.#feeds.set(node, feed);
       for (const topic of shared) topic.feeds.add(feed);
       feed.invalidate();
@@ -110,14 +111,26 @@ export class Publisher implements Disposable {
     this.#feeds.get(link.peer.id)?.linkDown(link);
   }
 
-  /** Fetches a subscriber's filters, once its record lists the topics that it names. */
-  async refresh(node: string, topics: readonly number[]): Promise<void> {
+  reapplyPolicy(): void {
+    for (const feed of this.#feeds.values()) feed.reapplyPolicy();
+  }
+
+  /**
+   * Fetches a subscriber's filters, once its record lists the topics that it names.
+   * @returns why the policy has refused one of them, if it has.
+   */
+  async refresh(node: string, topics: readonly number[]): Promise<string | undefined> {
     const isListed = () =>
       topics.every((it) => this.#directory.nodes.get(node)?.subscribes.has(it));
     const late = new AbortController();
     using _timer = this.#dependencies.host.after(answerMs, () => late.abort());
     await this.#recordsChanged.until(isListed, late.signal).catch(() => {});
-    await this.#feeds.get(node)?.refresh();
+    const feed = this.#feeds.get(node);
+    if (feed === undefined) return undefined;
+    await feed.refresh();
+    const { refusal } = feed;
+    feed.refusal = undefined;
+    return refusal;
   }
 
   /** Sends what is queued, within a limit. */

@@ -1,5 +1,5 @@
 /** The receiving end of feeds: passes values to subscriptions, and detects gaps. */
-import { inCleanContext, type TopicSubject } from "../../../core/mod.ts";
+import { inCleanContext, type TopicFilter, type TopicSubject } from "../../../core/mod.ts";
 import type { Subscription } from "./subscription.ts";
 import type { SubscriptionTable } from "./subscription_table.ts";
 import { BatchReader, type FiltersRequest, type FiltersResponse, topicHash } from "./wire.ts";
@@ -37,14 +37,18 @@ export class Receiver {
     return this.#table.changesSince(request.table, request.version);
   }
 
-  /** Delivers a batch. @throws if it is malformed, or was overtaken on another link. */
-  handleValues(from: string, body: Uint8Array): void {
+  /**
+   * Delivers a batch. @throws if it is malformed, or was overtaken on another link.
+   * @param mayPublish false for a subject whose values are to be dropped.
+   */
+  handleValues(from: string, body: Uint8Array, mayPublish: (it: TopicFilter) => boolean): void {
     const batch = new BatchReader(body);
     const { feed: id, sequence, lost } = batch.header;
     const feed = this.#feeds.get(from);
     if (feed?.id !== id || sequence <= feed.sequence) throw new Error("the batch is out of date");
     feed.sequence = sequence;
     for (const name of lost) {
+      if (!mayPublish([name])) continue;
       for (const subscription of this.#table.ofTopic(name)) subscription.noteGap(from);
     }
     inCleanContext(() => {
@@ -55,6 +59,7 @@ export class Receiver {
         if (next !== undefined) {
           subject = next;
           matching = this.#table.matching(subject);
+          if (matching.length > 0 && !mayPublish(subject)) matching = [];
         }
         const value = batch.readPart();
         for (const it of matching) it.receive(subject, value, from);

@@ -1,4 +1,5 @@
 /** Which nodes publish and subscribe to which topics, according to their directory records. */
+import type { Actor } from "@mycnet/protocols/policy";
 import type { HeldSpore } from "@mycnet/protocols/spore";
 import {
   type Host,
@@ -10,6 +11,7 @@ import {
 } from "../../../core/mod.ts";
 import type { DirectoryRecord } from "../../shared/calls/service_record.ts";
 import { ownTopicsChanged, type RecordedTopics } from "../../shared/calls/topic_record.ts";
+import { signerOf } from "../../shared/node/actors.ts";
 
 /** How long to wait for other nodes to answer, in ms. */
 export const answerMs = 2000;
@@ -18,6 +20,8 @@ const firstRecordsMs = 5000;
 
 /** The topics of another node. */
 export interface NodeTopics {
+  /** The signer of its record. */
+  readonly actor: Actor;
   readonly generation: number;
   readonly subscribes: ReadonlySet<number>;
   readonly publishes: ReadonlySet<number>;
@@ -82,9 +86,12 @@ export class TopicDirectory implements Disposable {
     if (hadTopics || this.nodes.has(record.node)) this.#dependencies.changed(record.node);
   }
 
-  #store({ node, generation, topics }: DirectoryRecord): void {
+  #store({ node, type = "hyphae", generation, topics }: DirectoryRecord): void {
     if (topics === undefined || node === this.#dependencies.self) return;
+    const { table } = this.#dependencies.spores;
+    const signed = table.tier("latent").get(`services/${node}`)?.spore;
+    const actor = signed === undefined ? { id: node, type } : signerOf(signed, table);
     const subscribes = new Set(topics.subscribes);
-    this.nodes.set(node, { generation, subscribes, publishes: new Set(topics.publishes) });
+    this.nodes.set(node, { actor, generation, subscribes, publishes: new Set(topics.publishes) });
   }
 }

@@ -7,11 +7,15 @@ import {
   MycnetError,
   peerDown,
   peerUp,
+  policyChanged,
   RateLimitedLogger,
   textOf,
+  type TopicFilter,
   type TopicSubject,
   type TopicSubscriber,
 } from "../../../core/mod.ts";
+import { actorOf } from "../../shared/node/actors.ts";
+import { checkTopic } from "./access.ts";
 import type { TopicCounters } from "./counters.ts";
 import type { TopicsScope } from "./needs.ts";
 import { Notifier } from "./notifier.ts";
@@ -26,6 +30,7 @@ import {
   readFiltersRequest,
   readRefresh,
   topicHash,
+  writeRefusal,
 } from "./wire.ts";
 
 /** How long a topic stays in the record after its last subscription, in ms. Another may follow. */
@@ -56,7 +61,7 @@ export class TopicNode implements AsyncDisposable {
   #linger: Disposable | undefined;
 
   constructor(scope: TopicsScope, counters: TopicCounters) {
-    const { host, needs: { peers, identity, services, spores, latent } } = scope;
+    const { host, needs: { peers, identity, policy, services, spores, latent } } = scope;
     const log = new RateLimitedLogger(host);
     const self = identity.self.id;
     this.#scope = scope;
@@ -73,7 +78,7 @@ export class TopicNode implements AsyncDisposable {
     const owned = this.#owned;
     this.#directory = owned.use(directory);
     this.#publisher = owned.use(
-      new Publisher(directory, { host, peers, log, counters, published }),
+      new Publisher(directory, { host, peers, policy, log, counters, published }),
     );
     this.#notifier = owned.use(new Notifier(host, peers, directory));
     owned.use(peers.handle(frameType, {
@@ -83,6 +88,7 @@ export class TopicNode implements AsyncDisposable {
       },
     }));
     owned.use(host.on(linkDown, ({ link }) => this.#publisher.linkDown(link)));
+    owned.use(host.on(policyChanged, () => this.#publisher.reapplyPolicy()));
     owned.use(host.on(peerUp, ({ id }) => this.#notifier.linked(id)));
     owned.use(host.on(peerDown, ({ peer, left }) => {
       if (left) directory.forget(peer.id, peer.generation);
@@ -94,6 +100,7 @@ export class TopicNode implements AsyncDisposable {
   /** See `Topics.publish`. */
   publish(subject: TopicSubject, value: Uint8Array): Promise<void> | undefined {
     this.#checkRunning();
+    this.#checkOwn("publish", subject);
     const pause = this.#publisher.publish(subject, value);
     this.#counters.published++;
     let copy: Uint8Array | undefined;
@@ -107,6 +114,7 @@ export class TopicNode implements AsyncDisposable {
   /** See `Topics.subscribe`. */
   async subscribe(subscriber: TopicSubscriber): Promise<Disposable> {
     this.#checkRunning();
+    this.#checkOwn("subscribe", subscriber.filter);
     const state = this.#state;
     const { name } = subscriber.definition;
     const subscription = state.table.add(subscriber);
@@ -133,6 +141,26 @@ export class TopicNode implements AsyncDisposable {
   #checkRunning(): void {
     if (this.#state.current === this) return;
     throw new MycnetError("closed", "this node is stopping or reloading");
+  }
+
+  /** Fails at once what other nodes with this node's policy would refuse. */
+  #checkOwn(act: "publish" | "subscribe", filter: TopicFilter): void {
+    const { policy, identity } = this.#scope.needs;
+    const reason = checkTopic(policy, identity.self, act, filter);
+    if (reason !== undefined) throw new MycnetError("permission_denied", reason);
+  }
+
+  /** Delivers a batch. Returns why the policy has refused some of its values, if it has. */
+  #receive({ link }: IncomingExchange, body: Uint8Array): string | undefined {
+    const { policy } = this.#scope.needs;
+    const publisher = actorOf(link);
+    let refusal: string | undefined;
+    this.#state.receiver.handleValues(publisher.id, body, (subject) => {
+      const reason = checkTopic(policy, publisher, "publish", subject);
+      refusal ??= reason;
+      return reason === undefined;
+    });
+    return refusal;
   }
 
   #recordChanged(node: string): void {
@@ -186,10 +214,11 @@ export class TopicNode implements AsyncDisposable {
     const from = exchange.link.peer.id;
     try {
       let response = noBytes;
-      if (route === "values") receiver.handleValues(from, body);
+      if (route === "values") response = writeRefusal(this.#receive(exchange, body));
       else if (route === "close") receiver.handleClose(from, readClose(body).feed);
-      else if (route === "refresh") await this.#publisher.refresh(from, readRefresh(body).topics);
-      else if (route === "filters") {
+      else if (route === "refresh") {
+        response = writeRefusal(await this.#publisher.refresh(from, readRefresh(body).topics));
+      } else if (route === "filters") {
         response = encode(receiver.handleFilters(from, readFiltersRequest(body)));
       } else return exchange.reset("unhandled", "the request about topics is unknown");
       exchange.respond(response);

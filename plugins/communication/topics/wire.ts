@@ -1,5 +1,5 @@
 /** The requests between publishers and subscribers. protocols/link/README.md specifies them. */
-import { decode, encodeShared } from "@mycnet/protocols/codec";
+import { decode, encode, encodeShared } from "@mycnet/protocols/codec";
 import { messageTypes } from "@mycnet/protocols/frame";
 import { z } from "zod";
 import { type PeerLink, type TopicSubject, withoutCodegen } from "../../../core/mod.ts";
@@ -70,6 +70,16 @@ export const readFiltersResponse: (body: Uint8Array) => FiltersResponse = reader
 const readHeader = reader<BatchHeader>(
   z.object({ feed: id, sequence: z.int(), lost: z.array(z.string()).max(maxTopics) }),
 );
+
+/** Returns the response to `values` or `refresh`, which is empty unless the policy has refused. */
+export function writeRefusal(reason: string | undefined): Uint8Array {
+  return reason === undefined ? noBytes : encode(reason);
+}
+
+/** Reads such a response. @throws if it is malformed. */
+export function readRefusal(body: Uint8Array): string | undefined {
+  return body.length === 0 ? undefined : String(decode(body)).slice(0, 1000);
+}
 
 /** Hashes a topic's name with 32-bit FNV-1a. A collision only costs a needless link. */
 export function topicHash(name: string): number {

@@ -58,7 +58,7 @@ const plugin: Plugin<ReplicationLog> = definePlugin({
     return {
       host(definition, open) {
         if (logs.current !== undefined) return logs.current.host(definition, open);
-        policy.demand(identity.self, "serve", definition.name);
+        policy.demand(identity.self, "host", definition.name);
         let hosted: HostedLog | undefined;
         return {
           ...logs.register((it) => hosted = it.host(definition, open)),

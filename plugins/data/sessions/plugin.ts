@@ -44,7 +44,7 @@ const plugin: Plugin<Sessions> = definePlugin({
       host(definition, handlers, options) {
         if (server.current === undefined) {
           checkHandlers(definition, handlers);
-          policy.demand(identity.self, "serve", definition.name);
+          policy.demand(identity.self, "host", definition.name);
         }
         return server.register((it) =>
           it.host(definition, (handlers ?? {}) as AnyHandlers, options)

@@ -53,7 +53,7 @@ const plugin: Plugin<Workflows> = definePlugin({
           throw invalidOption("node.host", "a workflow's body must be a function");
         }
         if (server.current === undefined) {
-          needs.policy.demand(needs.identity.self, "serve", definition.name);
+          needs.policy.demand(needs.identity.self, "host", definition.name);
         }
         return server.register((it) => it.host(definition, body, options));
       },

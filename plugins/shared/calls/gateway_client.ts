@@ -28,6 +28,11 @@ export function claimsDigest(metadata: Metadata, depth: number): string | undefi
   return shortDigest(Object.fromEntries(claims));
 }
 
+/** Returns metadata without a client's name and claims. */
+export function withoutClient(metadata: Metadata): Metadata {
+  return Object.fromEntries(Object.entries(metadata).filter(([key]) => !/^client(\.|$)/.test(key)));
+}
+
 /** Returns the refusal of a repeated key whose client's claims have changed. */
 export function differentClaims(subject: string): CallError {
   const message = `this idempotencyKey was already used for ${subject} with different claims`;

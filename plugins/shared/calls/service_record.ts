@@ -32,6 +32,8 @@ export interface BrokenCall {
 export interface DirectoryRecord extends ServiceRecord {
   readonly brokenCalls?: readonly BrokenCall[] | undefined;
   readonly topics?: RecordedTopics | undefined;
+  /** See `Policy.digest`. */
+  readonly policy?: string | undefined;
 }
 
 const maxAddresses = 32;
@@ -92,6 +94,7 @@ const recordSchema = z.object({
     .transform((all) => all.filter(isFullAddress)),
   brokenCalls: z.array(brokenCall).max(maxBrokenCalls).optional().catch(undefined),
   topics: z.object({ subscribes: topicHashes, publishes: topicHashes }).optional().catch(undefined),
+  policy: stringUpTo(64).optional().catch(undefined),
   troubles: z.record(stringUpTo(63), trouble).optional().catch(undefined),
 });
 

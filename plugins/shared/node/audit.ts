@@ -1,5 +1,5 @@
 /** The slot through which plugins write to the node's audit log. */
-import type { Act } from "@mycnet/protocols/policy";
+import type { ActionKind } from "@mycnet/protocols/policy";
 import { type Slot, slot } from "../../../core/mod.ts";
 
 /** A denied action, or an access to users' data. */
@@ -7,7 +7,7 @@ export interface AuditEntry {
   /** The node's id. */
   readonly node: string;
   readonly type: string;
-  readonly act: Act | "join" | "write";
+  readonly act: ActionKind | "join" | "write";
   readonly what: string;
   readonly reason: string;
   /** Absent for a denial. */

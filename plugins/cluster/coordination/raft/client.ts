@@ -473,10 +473,14 @@ export class GroupClient implements Coordination, AsyncDisposable {
         wait.answer({ revision, entries: [entry] });
       });
     };
-    try {
-      while (reads.length > 0) await this.ask(askSome, this.#closing.signal, true);
-    } catch (error) {
-      for (const { wait } of reads) wait.fail(error);
+    while (reads.length > 0) {
+      try {
+        await this.ask(askSome, this.#closing.signal, true);
+      } catch (error) {
+        // The policy refuses only the first key of a batch.
+        const failed = reads.splice(0, codeOf(error) === "permission_denied" ? 1 : reads.length);
+        for (const { wait } of failed) wait.fail(error);
+      }
     }
   }
 

@@ -7,7 +7,6 @@
  */
 import { decode, encode } from "@mycnet/protocols/codec";
 import type { Principal } from "@mycnet/protocols/identity";
-import { callRefusal } from "@mycnet/protocols/policy";
 import { z } from "zod";
 import {
   CallError,
@@ -142,11 +141,11 @@ export class Forwarding implements Disposable {
       );
     }
     // Without certificates, the claimed origin is trusted.
-    const caller: Principal = verdict.principal ?? { cluster, id: origin, type: "sclerotia" };
+    const signer: Principal = verdict.principal ?? { cluster, id: origin, type: "sclerotia" };
+    const caller = { ...signer, tags: verdict.tags ?? {} };
     const { name } = coordinationService;
-    const allowed = policy.callers(name);
     const reason = caller.type === "sclerotia"
-      ? allowed && callRefusal(allowed, caller, verdict.tags ?? {}, name)
+      ? policy.refusal(caller, "call", name)
       : "only requests from full nodes can be forwarded";
     if (reason !== undefined) {
       policy.refused(caller, "call", name, reason);

@@ -43,6 +43,7 @@ import {
   type ShortOutcome,
   type StreamedChange,
 } from "./service.ts";
+import { TableAccess } from "./table_access.ts";
 
 /** How often the watcher of a quiet table is sent the current revision, in ms. */
 const bookmarkMs = 10_000;
@@ -68,7 +69,7 @@ const short = (it: CommandOutcome): ShortOutcome => it.held ? it.revision : it;
 export interface ServiceSetup {
   /** Returns this node's member, or undefined while it restarts. */
   readonly member: () => Member | undefined;
-  /** Authorizes writes to the records of memory regions and shards. */
+  /** Authorizes the use of stores and locks, and writes to the records of regions and shards. */
   readonly policy: Policy;
   /** Lets a node join, if it is needed. */
   readonly admit: (member: number, node: string) => boolean;
@@ -117,16 +118,21 @@ export function coordinationHandlers(
         if (refused === undefined) return revision;
         throw new CallError("overloaded", "the Raft group has reached its session limit");
       }),
-    renew: (input, { caller }) => leading((member) => renew(member, caller, input)),
+    renew: (input, { caller }) => leading((member) => renew(member, policy, caller, input)),
     close: ({ session }, { caller }) => leading((member) => close(member, caller, session)),
     commit: (input, { caller }) =>
       leading((member) => commit(member, undecided, policy, caller, input)),
     raise: ({ floor }, { caller }) => leading((member) => raise(member, caller, floor)),
-    read: (keys) => leading((member) => read(member, keys)),
+    read: (keys, { caller }) =>
+      leading((member) => read(member, keys, TableAccess.of(policy, caller))),
     async *list({ table, query = {}, prefixes }, { caller }) {
       const { revision, entries, source } = await leading(async (member) => {
         await member.fresh();
-        return { ...viewOf(member, table, query, prefixes), source: sourceOf(member) };
+        const access = TableAccess.of(policy, caller);
+        const view = access === undefined
+          ? viewOf(member, table, query, prefixes)
+          : limitedView(member, access, table, query, prefixes);
+        return { ...view, source: sourceOf(member) };
       });
       const bytes = entries.reduce((sum, it) => sum + entrySize(it), 0);
       if (!listed.take(caller.id, bytes)) {
@@ -139,8 +145,8 @@ export function coordinationHandlers(
         listed.give(caller.id, bytes);
       }
     },
-    changes: ({ tables, after, ranges = [] }, { signal }) =>
-      changes(present(), new Set(tables), indexRanges(ranges), after, signal),
+    changes: ({ tables, after, ranges = [] }, { signal, caller }) =>
+      changes(present(), new Set(tables), indexRanges(ranges), after, signal, { policy, caller }),
     status: () => statusOf(present()),
     join: ({ member, node, group }, { caller }) =>
       leading((present) => {
@@ -167,10 +173,18 @@ function isBehind({ state }: Member, seen: SeenRevision | undefined): boolean {
 
 async function renew(
   member: Member,
+  policy: Policy,
   caller: Principal,
   { session, seen }: { session: number; seen?: SeenRevision | undefined },
 ): Promise<boolean> {
+  if (!mayRenew(member, policy, caller, session)) return false;
   return await member.renew(session, caller.id) && !isBehind(member, seen);
+}
+
+/** A session with a withdrawn lock is left to expire, so that its holder stops before the next starts. */
+function mayRenew({ state }: Member, policy: Policy, caller: Principal, session: number): boolean {
+  if (state.session(session)?.owner !== caller.id) return true;
+  return TableAccess.of(policy, caller)?.mayKeep(state.boundTo(session)) ?? true;
 }
 
 async function close(member: Member, caller: Principal, session: number): Promise<null> {
@@ -199,6 +213,20 @@ function viewOf(
     : [...state.tables].filter((name) => prefixes.some((it) => name.startsWith(it)))
       .flatMap((it) => state.list(it));
   return { revision: state.revision, entries };
+}
+
+/** Returns the part of a listing that a node may see. @throws if it may see no key of the table. */
+function limitedView(
+  member: Member,
+  access: TableAccess,
+  table: string,
+  query: TableQuery,
+  prefixes: readonly string[] | undefined,
+): TableView {
+  const reason = access.checkRead(table, null);
+  if (reason !== undefined) throw new CallError("permission_denied", reason);
+  const { revision, entries } = viewOf(member, table, { ...query, limit: undefined }, prefixes);
+  return { revision, entries: entries.filter((it) => access.lists(it)).slice(0, query.limit) };
 }
 
 async function commit(
@@ -242,14 +270,19 @@ async function commit(
       throw new CallError("overloaded", `"${owner}" has too many uncommitted writes`);
     }
     try {
-      const refusals = commands.map((it) => refusal(member, policy, caller, it.transaction));
+      const access = TableAccess.of(policy, caller);
+      const reasons = access && commands.map((it) => access.checkCommit(it.transaction));
+      const refusals = commands.map((it, i) =>
+        reasons?.[i] ? "reserved" : refusal(member, policy, caller, it.transaction)
+      );
       const allowed = commands.filter((_, i) => refusals[i] === undefined);
       const outcomes = allowed.length === 0 ? [] : await member.propose(allowed, bytes);
       const { revision } = member.state;
       let next = 0;
-      return refusals.map((refused) =>
-        refused ? { revision, held: false, refused } : short(outcomes[next++])
-      );
+      return refusals.map((refused, i) => {
+        if (refused === undefined) return short(outcomes[next++]);
+        return { revision, held: false, refused, ...reasons?.[i] && { reason: reasons[i] } };
+      });
     } finally {
       undecided.give(owner, bytes);
     }
@@ -274,20 +307,12 @@ function refusal(
     if (isOfSpores && writer.type !== "sclerotia") return "reserved";
     if (table === "memory") {
       const name = key === removedMemoriesKey && then[0]?.table === table ? then[0].key : key;
-      const reason = policy.refusal(writer, "hold", name);
-      if (reason !== undefined) {
-        policy.refused(writer, "hold", name, reason);
-        return "reserved";
-      }
+      if (policy.check(writer, "hold", name) !== undefined) return "reserved";
     }
     if (table === shardsTable) {
       if (isOutdatedWrite(state, transaction)) return "reserved";
       const [name] = key.split("/");
-      const reason = policy.refusal(writer, "serve", name);
-      if (reason !== undefined) {
-        policy.refused(writer, "serve", name, reason);
-        return "reserved";
-      }
+      if (policy.check(writer, "host", name) !== undefined) return "reserved";
     }
     // Spore writers tell two histories apart themselves, and nodes need spores to find the new one.
     if (state.hasFormerHolders && value !== undefined && isLockTable(table) && !isOfSpores) {
@@ -297,9 +322,11 @@ function refusal(
   return undefined;
 }
 
+/** Reads up to the first key that the caller may not read. @throws if that is the first one. */
 async function read(
   member: Member,
   keys: readonly [table: string, key: string][],
+  access: TableAccess | undefined,
 ): Promise<ReadAnswer> {
   await member.fresh();
   const { state } = member;
@@ -307,7 +334,11 @@ async function read(
   const values: Uint8Array[] = [];
   let bytes = 0;
   for (const [table, key] of keys) {
-    const it = state.get(table, key);
+    const reason = access?.checkRead(table, key);
+    if (reason !== undefined && found.length > 0) break;
+    if (reason !== undefined) throw new CallError("permission_denied", reason);
+    const stored = state.get(table, key);
+    const it = stored && access?.sees(stored) === false ? undefined : stored;
     found.push(it === undefined ? null : [it.value.length, it.created, it.revision, it.session]);
     if (it !== undefined) values.push(it.value);
     if ((bytes += it?.value.length ?? 0) >= pieceBytes) break;
@@ -334,7 +365,19 @@ async function* changes(
   ranges: ReadonlyMap<string, RangeIndex<null>>,
   after: number,
   signal: AbortSignal,
+  { policy, caller }: { readonly policy: Policy; readonly caller: Principal },
 ): AsyncGenerator<StreamedChange, void, undefined> {
+  const access = TableAccess.of(policy, caller);
+  const { revision: policyRevision } = policy;
+  // The stream has all of a node's watches. They read their tables again, and the denied ones fail.
+  const checkPolicy = (): void => {
+    if (policy.revision === policyRevision) return;
+    if (access ?? TableAccess.of(policy, caller)) {
+      throw serviceError(coordinationService, "forgotten", {});
+    }
+  };
+  const isWanted = (entry: StreamedChange["entries"][number]): boolean =>
+    (ranges.get(entry.table)?.covers({ key: entry.key }) ?? true) && (access?.lists(entry) ?? true);
   using watcher = member.watch(tables, signal);
   let at = after;
   let told = after;
@@ -352,10 +395,12 @@ async function* changes(
     if (member.isStuck) {
       throw new CallError("unavailable", "this Raft member is waiting for its disk");
     }
+    checkPolicy();
     const missed = member.history.after(at, tables);
     if (missed === undefined) throw serviceError(coordinationService, "forgotten", {});
     for (const { revision, entries: all } of missed.changes) {
-      const entries = all.filter(({ table, key }) => ranges.get(table)?.covers({ key }) ?? true);
+      checkPolicy();
+      const entries = all.filter(isWanted);
       if (entries.length > maxChanged) throw serviceError(coordinationService, "forgotten", {});
       if (entries.length === 0 && (present < Infinity || ++skipped < maxSkipped)) continue;
       [told, skipped] = [revision, 0];

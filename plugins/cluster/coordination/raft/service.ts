@@ -71,7 +71,9 @@ function pairs<A, B>(most: number, isValid: (a: unknown, b: unknown) => boolean)
 }
 
 /** The outcome of a commit. In the common case that its conditions held, only the revision. */
-export type ShortOutcome = CommandOutcome | number;
+export type ShortOutcome = ExplainedOutcome | number;
+/** An outcome with the policy's reason, if that has refused the commit. */
+export type ExplainedOutcome = CommandOutcome & { readonly reason?: string | undefined };
 /** A {@linkcode TableEntry} without the table and key, which the caller knows. */
 export type ShortEntry = readonly [
   valueBytes: number,

@@ -1,6 +1,5 @@
 /** A node's session with the Raft group: renews its lease, and batches and numbers its commits. */
 import {
-  type CommandOutcome,
   type CommandRefusal,
   coordinationLimits,
   packTransaction,
@@ -18,7 +17,7 @@ import {
 } from "../../../../core/mod.ts";
 import { LocalLease } from "../lease.ts";
 import type { SeenHistory } from "./seen_history.ts";
-import { coordinationService, type SeenRevision } from "./service.ts";
+import { coordinationService, type ExplainedOutcome, type SeenRevision } from "./service.ts";
 import { isAwaited, Wait } from "./wait.ts";
 
 /** The session TTL, in ms: how long the locks of a dead node stay held. */
@@ -232,14 +231,14 @@ export class Session extends LocalLease {
       // alive.
       if (!isAwaited(commit)) return;
       const it = outcomes[i];
-      const { held, revision, refused }: CommandOutcome = typeof it === "number"
+      const { held, revision, refused, reason }: ExplainedOutcome = typeof it === "number"
         ? { held: true, revision: it }
         : it;
       if (refused === undefined) {
         this.#group.seen.advance(this.#groupId, revision);
         return commit.wait.answer({ held, revision, lease: this });
       }
-      const error = errorFor(refused);
+      const error = reason ? new CallError("permission_denied", reason) : errorFor(refused);
       if (error === undefined) orphans.push(commit);
       else commit.wait.fail(error);
     });

@@ -39,6 +39,8 @@ export class LinkExchange implements IncomingExchange {
   /** The monotonic time at which this side sent a unary request; -1 if latency is not measured. */
   askedMs: number;
   over = false;
+  /** What the peer has asked for, if its request is still open after its handler has returned. */
+  request: { readonly type: number; readonly route: string | undefined } | undefined;
 
   /** Only the link creates exchanges. */
   constructor(link: ExchangeLink, handlers?: ExchangeHandlers, type = 0, askedMs = -1) {

@@ -34,9 +34,11 @@ import {
   type Logger,
   MycnetError,
   type PeerLink,
+  policyChanged,
   slowdownOf,
   type Timer,
 } from "../../../../core/mod.ts";
+import { attachTags } from "../../../shared/node/actors.ts";
 import { isRuntimeExchange } from "../../../shared/network/runtime_traffic.ts";
 import { InputBudget } from "../../../shared/network/input_budget.ts";
 import type { SpreadingLink } from "../../../shared/network/spreading_link.ts";
@@ -144,6 +146,8 @@ export class Link implements ExchangeLink {
   readonly #resolveGone: () => void;
   #compression: LinkCompressor | undefined;
   #isWan = false;
+  readonly #hasCertificate: boolean;
+  #policyListener: Disposable | undefined;
   #closeTimer: Timer | undefined;
   #isGone = false;
   /** Whether the machine was dormant when the timer was last set. */
@@ -170,6 +174,7 @@ export class Link implements ExchangeLink {
     this.slot = options.slot ?? 0;
     this.#host = host;
     this.#events = setup.events;
+    this.#hasCertificate = setup.identity?.credentials !== undefined;
     this.#dormantIntervalMs = options.limits?.dormantPingIntervalMs ?? 0;
     this.heardAtMs = this.#idleSinceMs = host.now();
     this.#clock = new CachedClock(host, () => {
@@ -526,7 +531,16 @@ export class Link implements ExchangeLink {
     if (this.#compression !== undefined) this.#compression.isWan = this.#isWan;
     this.#upAt = this.#host.wallTime();
     this.upAtMs = this.#host.now();
+    attachTags(this.peer, this.#policyTags());
+    this.#policyListener = this.#host.on(policyChanged, () => this.#receiver.reapplyPolicy());
     this.#events.up(this, hello);
+  }
+
+  /** Undefined if a transport has verified the peer without showing its certificate. */
+  #policyTags(): Readonly<Record<string, string>> | undefined {
+    const { authentication } = this.connection;
+    if (authentication.kind !== "verified" || authentication.path !== undefined) return this.tags;
+    return this.#hasCertificate ? undefined : this.peer.metadata ?? {};
   }
 
   /** Applies the batching of a renegotiated profile. */
@@ -568,6 +582,7 @@ export class Link implements ExchangeLink {
     if (this.ended !== undefined) return;
     this.ended = reason;
     this.#timer[Symbol.dispose]();
+    this.#policyListener?.[Symbol.dispose]();
     this.#caughtUp?.resolve();
     this.#writeWaiters.close(`the link closed: ${reason.message}`);
     this.#events.down(this, reason);

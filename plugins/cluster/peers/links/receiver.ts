@@ -14,6 +14,7 @@ import {
 } from "../../../../core/mod.ts";
 import type { LatencyMeter } from "../../../shared/network/latency.ts";
 import { declineGossip } from "../../../shared/network/no_gossip.ts";
+import { checkFrame } from "../../../shared/node/actors.ts";
 import { isGossip } from "./background.ts";
 import { type ExchangeLink, LinkExchange } from "./exchange.ts";
 
@@ -101,7 +102,7 @@ export class Receiver implements LinkHandler<LinkExchange> {
     if (isGossip(type)) this.#link.gossipMessages++;
     try {
       const sequenced = fields.sequence !== undefined;
-      const refusal = sequenced ? undefined : this.#refusal(type);
+      const refusal = sequenced ? undefined : this.#refusal(type, fields.route);
       const handler = this.#handlers.get(sequenced ? sequencedMessages : type);
       if (refusal === undefined && handler?.message !== undefined) {
         handler.message(this.#link, fields, body, type);
@@ -127,7 +128,7 @@ export class Receiver implements LinkHandler<LinkExchange> {
     if (isGossip(type)) this.#link.gossipMessages += 2;
     const exchange = new LinkExchange(this.#link);
     exchange.stream = stream;
-    const refusal = this.#refusal(type);
+    const refusal = this.#refusal(type, fields.route);
     if (refusal !== undefined) {
       exchange.reset("permission_denied", refusal);
       return undefined;
@@ -147,6 +148,7 @@ export class Receiver implements LinkHandler<LinkExchange> {
       if (exchange.handlers === undefined) {
         throw new Error("the handler neither responded nor returned exchange handlers");
       }
+      exchange.request = { type, route: fields.route };
       return exchange;
     } catch (error) {
       this.#handlerThrew(type, error);
@@ -288,8 +290,19 @@ export class Receiver implements LinkHandler<LinkExchange> {
     this.#answers++;
   }
 
-  /** Returns why the policy denies messages of this type, or undefined if it allows them. */
-  #refusal(type: number): string | undefined {
+  /** Ends the peer's open requests that the policy no longer allows, such as tunnels and uploads. */
+  reapplyPolicy(): void {
+    for (const exchange of this.#link.streams.served()) {
+      const { over, request } = exchange;
+      const message = over || !request ? undefined : this.#refusal(request.type, request.route);
+      if (message === undefined) continue;
+      exchange.reset("permission_denied", message);
+      this.#closed(exchange, { code: "permission_denied", message, sent: true });
+    }
+  }
+
+  /** Returns why the policy denies a message, or undefined if it allows it. */
+  #refusal(type: number, route: string | undefined): string | undefined {
     const policy = this.#policy;
     if (this.#policyRevision !== policy.revision) {
       this.#policyRevision = policy.revision;
@@ -299,11 +312,11 @@ export class Receiver implements LinkHandler<LinkExchange> {
     const bit = index < maxClass ? 1 << index : 0;
     if ((this.#admitted & bit) !== 0) return undefined;
     const { peer } = this.#link;
-    const what = messageClassOf(type) ?? "unknown";
-    const reason = policy.refusal(peer, "send", what);
-    if (reason === undefined) this.#admitted |= bit;
-    else policy.refused(peer, "send", what, reason);
-    return reason;
+    const isClassAllowed = !policy.isConfined(peer) &&
+      policy.refusal(peer, "send", messageClassOf(type) ?? "unknown") === undefined;
+    if (!isClassAllowed) return checkFrame(policy, peer, type, route);
+    this.#admitted |= bit;
+    return undefined;
   }
 
   /**

@@ -11,7 +11,7 @@
  * outbox. The `Delivery` contract states the guarantees, and protocols/delivery implements them.
  */
 import { decodeNotices, lanes, Senders } from "@mycnet/protocols/delivery";
-import { messageClassOf, messageTypeName } from "@mycnet/protocols/frame";
+import { messageTypeName } from "@mycnet/protocols/frame";
 import { isNodeId } from "@mycnet/protocols/identity";
 import {
   abortedError,
@@ -43,6 +43,7 @@ import {
   type Timer,
   type WaitingMessages,
 } from "../../../../core/mod.ts";
+import { checkFrame } from "../../../shared/node/actors.ts";
 import type { BroadcastOptions } from "../../../shared/calls/guaranteed.ts";
 import type { Suspects } from "../../../shared/calls/suspects.ts";
 import { markBroadcast, sweepMarks } from "./client_broadcasts.ts";
@@ -440,13 +441,12 @@ export class NodeDelivery implements Delivery, Disposable {
   }
 
   #receive(message: ArrivedMessage): MessageVerdict {
-    const { policy, self } = this.#setup;
-    const { from, type } = message;
-    const what = messageClassOf(type) ?? "unknown";
-    const reason = from.id === self ? undefined : policy.refusal(from, "send", what);
-    if (reason === undefined) return this.#receiver?.(message) ?? "busy";
-    policy.refused(from, "send", what, reason);
-    return "refused";
+    const { policy, peers, self } = this.#setup;
+    const { from, type, fields: { route } } = message;
+    // The sender of a dead letter is read from disk, without its tags.
+    const sender = "tags" in from ? from : peers.link(from.id)?.peer ?? from;
+    const reason = from.id === self ? undefined : checkFrame(policy, sender, type, route);
+    return reason === undefined ? this.#receiver?.(message) ?? "busy" : "refused";
   }
 
   #refuse(error: MycnetError): Promise<never> {

@@ -13,6 +13,7 @@
  * because in-flight calls on a stopping node may need its other services.
  */
 import { defined, encode } from "@mycnet/protocols/codec";
+import type { Actor } from "@mycnet/protocols/policy";
 import { type HeldSpore, sporeLimits } from "@mycnet/protocols/spore";
 import {
   type Host,
@@ -26,6 +27,7 @@ import {
 import { serviceKindOf } from "./name_clash.ts";
 import type { Offer, Offers } from "./offers.ts";
 import { nodeDetails } from "../rules/node_details.ts";
+import { signerOf } from "../../../shared/node/actors.ts";
 import type { DirectoryRecord } from "../../../shared/calls/service_record.ts";
 
 /** The maximum number of denied nodes listed in an error. */
@@ -35,7 +37,7 @@ const kind = "services";
 /** The content of a node's record. */
 type RecordBody = Pick<
   DirectoryRecord,
-  "addresses" | "services" | "troubles" | "brokenCalls" | "topics"
+  "addresses" | "services" | "troubles" | "brokenCalls" | "topics" | "policy"
 >;
 
 /** The fields of a record that routing rules use. See `NodeDetails`. */
@@ -60,10 +62,17 @@ interface DirectoryDependencies {
   /** This node's id and its initial addresses. */
   readonly self: string;
   readonly addresses: readonly string[];
+  /** The metadata of a node without a certificate, which stand in for its tags from the start. */
+  readonly metadata?: RuleFields["metadata"];
   /** Decides which nodes may serve which services. */
   readonly policy: Policy;
   /** Runs after every change of a node's services or addresses. */
   readonly changed: (record: ServiceRecord, gone: boolean) => void;
+}
+
+/** Returns the permission that an offer needs. */
+export function offerKindOf({ session, workflow }: ServiceDescription): "host" | "serve" {
+  return session || workflow ? "host" : "serve";
 }
 
 /** The key of a node's record among the spores. */
@@ -81,17 +90,18 @@ export class Directory implements Offers {
   readonly #held = new Map<string, Entry>();
   readonly #serving = new Map<string, Map<string, Offer>>();
   #own: DirectoryRecord;
-  #ruleFields: RuleFields = {};
+  #ruleFields: RuleFields;
   /** Services that this node has withdrawn from its record, and that are still draining. */
   readonly #leaving = new Map<string, ServiceDescription>();
 
   /** Publishes a record without services. */
-  constructor({ host, spores, self, addresses, policy, changed }: DirectoryDependencies) {
+  constructor({ host, spores, self, addresses, metadata, policy, changed }: DirectoryDependencies) {
     this.#host = host;
     this.#spores = spores;
     this.#policy = policy;
     this.#changed = changed;
-    const body = encode({ addresses, services: [] });
+    this.#ruleFields = { metadata };
+    const body = encode(defined({ addresses, services: [], metadata }));
     this.#own = spores.publish({ kind, subject: self, body, bound: true }).value as ServiceRecord;
   }
 
@@ -126,9 +136,14 @@ export class Directory implements Offers {
   }
 
   #encode(part: Partial<RecordBody>, ruleFields: RuleFields): Uint8Array {
-    const { addresses, services, troubles, brokenCalls, topics } = { ...this.#own, ...part };
+    const { addresses, services, troubles, brokenCalls, topics, policy } = {
+      ...this.#own,
+      ...part,
+    };
     const encodeWith = (services: readonly ServiceDescription[]): Uint8Array =>
-      encode(defined({ addresses, services, troubles, brokenCalls, topics, ...ruleFields }));
+      encode(
+        defined({ addresses, services, troubles, brokenCalls, topics, policy, ...ruleFields }),
+      );
     let body = encodeWith(services);
     if (body.length > sporeLimits.bodyBytes) body = encodeWith(services.map(withExactSchemas));
     if (body.length > sporeLimits.bodyBytes) {
@@ -218,7 +233,10 @@ export class Directory implements Offers {
     for (const held of this.#held.values()) {
       const before = held.record;
       Object.assign(held, this.#judge(held.source));
-      if (held.record.services.length === before.services.length) continue;
+      const { services } = held.record;
+      const isSame = services.length === before.services.length &&
+        services.every((it, at) => it === before.services[at]);
+      if (isSame) continue;
       this.#reindex(before, held.record);
       this.#touched(held.record, false);
     }
@@ -231,6 +249,12 @@ export class Directory implements Offers {
 
   serving(service: string): readonly Offer[] {
     return [...this.#serving.get(service)?.values() ?? []];
+  }
+
+  /** Returns the signer of a node's record. */
+  signer(node: string): Actor | undefined {
+    const source = this.#source(node);
+    return source && signerOf(source.spore, this.#spores.table);
   }
 
   /** Every record of a node that has not left, this node's first. */
@@ -285,14 +309,11 @@ export class Directory implements Offers {
   /** Removes from a record the services that its owner may not serve. */
   #judge({ spore, value }: HeldSpore): Pick<Entry, "record" | "denied"> {
     const record = value as ServiceRecord;
-    const owner = { cluster: spore.cluster, type: spore.type, id: spore.origin };
-    const policy = this.#policy;
-    const denied = record.services.map(({ name }) => name)
-      .filter((name) => policy.refusal(owner, "serve", name) !== undefined);
+    const owner = signerOf(spore, this.#spores.table);
+    const denied = record.services
+      .filter((it) => this.#policy.check(owner, offerKindOf(it), it.name) !== undefined)
+      .map(({ name }) => name);
     if (denied.length === 0) return { record, denied };
-    for (const name of denied) {
-      policy.refused(owner, "serve", name, policy.refusal(owner, "serve", name)!);
-    }
     const services = record.services.filter(({ name }) => !denied.includes(name));
     return { record: { ...record, services }, denied };
   }

@@ -38,6 +38,9 @@ export type ServerExchange =
     released?(): void;
   };
 
+/** The link of a call, as far as it identifies the caller. */
+export type CallerLink = Pick<PeerLink, "peer" | "tags">;
+
 /** The part of the server that a served call uses. */
 export interface ServedCallOwner<Call = never> {
   readonly host: Host;
@@ -53,6 +56,8 @@ export interface ServedCallOwner<Call = never> {
   isGuarded(service: string): boolean;
   /** Returns why a call may not start, if the node is short of memory and the call is new work. */
   memoryRefusal(call: Call): Failure | undefined;
+  /** Returns why the policy does not let a session call's sender use a key, if it does not. */
+  keyRefusal(call: Call, key: string): string | undefined;
   /** Called when the handler has finished. `code` is set if the call failed. */
   released(call: Call, code: string | undefined): void;
 }

@@ -54,7 +54,7 @@ import { decodeBody, encodeBodyShared, responseQueueFull } from "../wire.ts";
 import { badOutput, failureOf } from "./call_failures.ts";
 import { CallStreams } from "./call_streams.ts";
 import { contextOf, middlewareCallOf } from "./handler_context.ts";
-import type { IncomingCall, ServedCallOwner, ServerExchange } from "./incoming_call.ts";
+import type { CallerLink, IncomingCall, ServedCallOwner, ServerExchange } from "./incoming_call.ts";
 import { isEndless, type ServedMethod } from "./served_method.ts";
 
 /** The retry budget for nested calls if the caller sent none. */
@@ -80,6 +80,8 @@ export class ServedCall implements IncomingHandlers, IncomingCall, IntrusiveSetM
   retriesLeft: number;
   sessions: readonly string[] | undefined;
   terms: ParentCall["terms"];
+  /** Set when the call is admitted. */
+  link: CallerLink | undefined;
   /** The session fields, once the body of a session call has been decoded. */
   sessionCall: SessionCall | undefined;
   /** True once the exchange is over. */
@@ -178,7 +180,7 @@ export class ServedCall implements IncomingHandlers, IncomingCall, IntrusiveSetM
   }
 
   dispatch(input: unknown): void {
-    const refusal = this.#owner.memoryRefusal(this);
+    const refusal = this.#keyRefusal() ?? this.#owner.memoryRefusal(this);
     const { isSession, name } = this.method;
     // A gateway's node sends the control method by itself, to have a shard moved.
     const isControl = isSession && name === controlMethod;
@@ -188,6 +190,14 @@ export class ServedCall implements IncomingHandlers, IncomingCall, IntrusiveSetM
       this.#gateway = new GatewayRequest(this, this.#owner);
       this.#gateway.start(input);
     }
+  }
+
+  /** The keys of a batch are checked one by one, when they are read. */
+  #keyRefusal(): Failure | undefined {
+    const { sessionCall } = this;
+    if (sessionCall === undefined || sessionCall.otherKeys !== undefined) return undefined;
+    const message = this.#owner.keyRefusal(this, sessionCall.key);
+    return message ? { code: "permission_denied", message, mayHaveRun: false } : undefined;
   }
 
   proceed(input: unknown, parsed?: SchemaResult<unknown>): void {
@@ -276,6 +286,14 @@ export class ServedCall implements IncomingHandlers, IncomingCall, IntrusiveSetM
     this.abort(new CallError("closed", "this node is stopping or reloading"));
   }
 
+  /** Fails the call because its caller has lost the permission for it. */
+  withdraw(message: string): void {
+    const failure: Failure = { code: "permission_denied", message, mayHaveRun: this.started };
+    if (this.started && this.#exchange.keeps) this.#exchange.part!(encodeFailure(failure));
+    else this.fail(failure);
+    this.abort(new CallError("permission_denied", message));
+  }
+
   // Methods for nested calls and the handler's context.
 
   get signal(): AbortSignal {
@@ -333,9 +351,9 @@ export class ServedCall implements IncomingHandlers, IncomingCall, IntrusiveSetM
 
   #readEach(): void {
     this.started = true;
-    readEach(this, this.#owner.chain, this.#schemas.output!).then((value) =>
-      this.#answer({ value })
-    );
+    const mayRead = (key: string) => this.#owner.keyRefusal(this, key) === undefined;
+    readEach(this, this.#owner.chain, this.#schemas.output!, mayRead)
+      .then((value) => this.#answer({ value }));
   }
 
   async #runThroughMiddleware(input: unknown, known?: SchemaResult<unknown>): Promise<void> {

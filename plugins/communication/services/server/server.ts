@@ -13,10 +13,11 @@
 import { type Rate, RateLimiter } from "@mycnet/protocols/balancing";
 import type { MessageFields, Priority } from "@mycnet/protocols/frame";
 import type { Principal } from "@mycnet/protocols/identity";
-import { type AllowedCaller, callRefusal } from "@mycnet/protocols/policy";
+import type { AllowedCaller } from "@mycnet/protocols/policy";
 import {
   admissionKey,
   type CachedClock,
+  controlMethod,
   type Deadlines,
   describeService,
   encodeFailure,
@@ -35,6 +36,7 @@ import {
   ownedBytes,
   type PeerLink,
   type Policy,
+  requestIdKey,
   serveOnStack,
   type ServeOptions,
   serveWithin,
@@ -45,10 +47,11 @@ import { IntrusiveSet } from "../../../shared/collections/intrusive_set.ts";
 import type { KeyedRequests, ResultLimits } from "../../../shared/calls/keyed.ts";
 import type { Tracing } from "../../../shared/calls/tracing.ts";
 import { mayBeLate } from "../../../shared/calls/late_request.ts";
-import { claimsDigest } from "../../../shared/calls/gateway_client.ts";
+import { claimsDigest, withoutClient } from "../../../shared/calls/gateway_client.ts";
+import { actorOf } from "../../../shared/node/actors.ts";
 import { CallCheck } from "../authorization/call_check.ts";
 import { Backlog } from "./backlog.ts";
-import type { ServedCallOwner, ServerExchange } from "./incoming_call.ts";
+import type { CallerLink, ServedCallOwner, ServerExchange } from "./incoming_call.ts";
 import { CallTurns } from "../sessions/call_turns.ts";
 import { type MemoryGuard, memoryRemedy } from "./memory_guard.ts";
 import { MethodMeter } from "./meter.ts";
@@ -108,10 +111,8 @@ class Service {
   /** The rate limiter in force, as of `limits`. */
   limiter: RateLimiter | undefined;
   limits: ServerLimits | undefined;
-  /**
-   * The allowed callers in force, as of the policy's `revision`. The policy overrides the program.
-   */
-  allowed: readonly AllowedCaller[] | undefined;
+  /** True if the policy may refuse some caller, as of its `revision`. */
+  isRestricted = false;
   revision = -1;
   leaving = false;
   /** False until its check has passed once. */
@@ -149,6 +150,12 @@ interface ServiceServerDependencies {
   /** Default: the node has no memory limit. */
   readonly memoryGuard?: MemoryGuard | undefined;
 }
+
+/** Every node needs this service to find shards, so its handlers ask the policy for each table. */
+const checkedByTable = "mycnet.coordination";
+
+type CallMetadata = NonNullable<ReturnType<typeof decodeMetadata>>;
+const emptyMetadata: CallMetadata = { metadata: noMetadata, depth: 0 };
 
 const notReady = "the service has not passed its health check on this node yet";
 
@@ -395,12 +402,12 @@ export class ServiceServer implements ServedCallOwner<ServedCall>, MessageHandle
       return this.#turns.request(exchange, fields.route) ??
         this.#refuseUnknown(exchange, fields.route);
     }
-    const caller = exchange.link.peer;
-    const denied = this.#denied(route.owner, exchange.link);
+    const caller = actorOf(exchange.link);
+    const denied = this.#denied(route, exchange.link);
     if (denied !== undefined) return this.#refuse(route, exchange, "permission_denied", denied);
     if (!route.owner.ready) return this.#refuse(route, exchange, "unavailable", notReady);
     const { id } = caller;
-    const waitMs = this.#waitMs(route.owner, caller, fields);
+    const waitMs = this.#waitMs(route.owner, exchange.link, fields);
     if (waitMs > 0) return this.#refuseForNow(route, exchange, waitMs);
     const bytes = body.length;
     const full = this.#enter(route, id, bytes, fields.priority);
@@ -411,23 +418,11 @@ export class ServiceServer implements ServedCallOwner<ServedCall>, MessageHandle
         : `${fields.route} expects uploaded items`;
       return this.#turnAway(id, bytes, route, exchange, "invalid_argument", message);
     }
-    let metadata = noMetadata;
-    let depth = 0;
-    let sessions: readonly string[] | undefined;
-    let terms: ServedCall["terms"];
-    if (fields.metadata !== undefined) {
-      const decoded = decodeMetadata(fields.metadata);
-      if (decoded === undefined) {
-        const message = "the metadata is not a map of strings";
-        return this.#turnAway(id, bytes, route, exchange, "invalid_argument", message);
-      }
-      ({ metadata, depth, sessions, terms } = decoded);
-      const { maxDepth } = this.#limits();
-      if (depth > maxDepth) {
-        const message = `${fields.route} is nested ${depth} calls deep; the limit is ${maxDepth}`;
-        return this.#turnAway(id, bytes, route, exchange, "too_deep", message);
-      }
+    const carried = this.#readMetadata(route, exchange.link, fields);
+    if ("code" in carried) {
+      return this.#turnAway(id, bytes, route, exchange, carried.code, carried.message);
     }
+    const { metadata, depth, sessions, terms } = carried;
     const { idempotencyKey: key } = fields;
     const keyed = key === undefined || route.isSession
       ? undefined
@@ -441,6 +436,7 @@ export class ServiceServer implements ServedCallOwner<ServedCall>, MessageHandle
     const call = new ServedCall(this, method, responder, caller, fields, metadata, depth, bytes);
     call.sessions = sessions;
     call.terms = terms;
+    call.link = exchange.link;
     const { owner } = route;
     owner.calls.add(call);
     const times = route.meter.enter(this.clock.now());
@@ -454,10 +450,62 @@ export class ServiceServer implements ServedCallOwner<ServedCall>, MessageHandle
     return keyed === undefined ? call : keyed.handlers(call);
   }
 
+  /** Decodes a call's metadata, or returns why the call is refused. */
+  #readMetadata(
+    { service }: Route,
+    link: CallerLink,
+    fields: MessageFields,
+  ): CallMetadata | { readonly code: ErrorCode; readonly message: string } {
+    if (fields.metadata === undefined) return emptyMetadata;
+    const decoded = decodeMetadata(fields.metadata);
+    if (decoded === undefined) {
+      return { code: "invalid_argument", message: "the metadata is not a map of strings" };
+    }
+    const { metadata, depth } = decoded;
+    const { maxDepth } = this.#limits();
+    if (depth > maxDepth) {
+      const message = `${fields.route} is nested ${depth} calls deep; the limit is ${maxDepth}`;
+      return { code: "too_deep", message };
+    }
+    if (metadata.client === undefined) return decoded;
+    const message = this.#gatewayRefusal(link, service.name);
+    if (message === undefined) return decoded;
+    // Without its user, a gateway's request would pass for a node's own, and skip `authorize`.
+    const isOfGateway = depth === 0 && (decoded.terms ?? metadata[requestIdKey]) !== undefined;
+    if (!isOfGateway) return { ...decoded, metadata: withoutClient(metadata) };
+    this.#policy.refused(link.peer, "gateway", service.name, message);
+    return { code: "permission_denied", message };
+  }
+
+  #gatewayRefusal(link: CallerLink, service: string): string | undefined {
+    if (link.peer.id === this.#self) return undefined;
+    return this.#policy.refusal(actorOf(link), "gateway", service);
+  }
+
+  /** Ends the open calls that the policy no longer allows. */
+  reapplyPolicy(): void {
+    for (const service of this.#services.values()) {
+      for (const call of [...service.calls]) {
+        if (call.over) continue;
+        const { link, method, sessionCall, metadata } = call;
+        const key = sessionCall?.otherKeys === undefined ? sessionCall?.key : undefined;
+        const namesUser = metadata.client !== undefined && call.terms !== undefined;
+        const message = this.#denied(method as Route, link!, key) ??
+          (namesUser ? this.#gatewayRefusal(link!, method.service.name) : undefined);
+        if (message !== undefined) call.withdraw(message);
+      }
+    }
+  }
+
+  keyRefusal({ method, link }: ServedCall, key: string): string | undefined {
+    if (this.#policy.digest === undefined) return undefined;
+    return this.#denied(method as Route, link!, key);
+  }
+
   /** Sends a method's schemas to a caller whose directory lacks them. */
   #describe(exchange: IncomingCall, body: Uint8Array): undefined {
     const route = this.#routes.get(tryDecode(body) as string);
-    if (route === undefined || this.#denied(route.owner, exchange.link) !== undefined) {
+    if (route === undefined || this.#denied(route, exchange.link) !== undefined) {
       exchange.respond(encodeBody(undefined));
       return;
     }
@@ -517,23 +565,29 @@ export class ServiceServer implements ServedCallOwner<ServedCall>, MessageHandle
     if (owner.leaving && owner.calls.size === 0) { for (const wake of this.#draining) wake(); }
   }
 
-  /** Returns why a link's peer may not call a service, or undefined if it may. */
-  #denied(service: Service, link: IncomingCall["link"]): string | undefined {
-    const { definition: { name }, revision, allow } = service;
+  /**
+   * Returns why a link's peer may not call a method, or undefined if it may.
+   * @param key a session's key, once the call is decoded. Until then, any allowed key will do.
+   */
+  #denied(route: Route, link: CallerLink, key?: string): string | undefined {
+    const { owner: service, service: { name } } = route;
     const policy = this.#policy;
-    if (revision !== policy.revision) {
+    const { allow } = service;
+    if (service.revision !== policy.revision) {
       service.revision = policy.revision;
-      service.allowed = policy.callers(name) ?? allow;
+      const hasRules = (policy.callers(name) ?? allow ?? policy.digest) !== undefined;
+      service.isRestricted = hasRules && name !== checkedByTable;
     }
-    const { peer: caller } = link;
-    if (service.allowed === undefined || caller.id === this.#self) return undefined;
-    const reason = callRefusal(service.allowed, caller, link.tags ?? {}, name);
-    if (reason !== undefined) policy.refused(caller, "call", name, reason);
-    return reason;
+    if (!service.isRestricted || link.peer.id === this.#self) return undefined;
+    // It ends a transaction, whose calls were checked.
+    const details = route.isSession && route.name === controlMethod
+      ? { method: null, key: null, allow }
+      : { method: route.name, key: route.isSession ? key ?? null : undefined, allow };
+    return policy.check(actorOf(link), "call", name, details);
   }
 
   /** Applies the rate limit. Returns how long the caller must wait, or 0 if it may call now. */
-  #waitMs(service: Service, caller: Principal, fields: MessageFields): number {
+  #waitMs(service: Service, link: CallerLink, fields: MessageFields): number {
     const limits = this.#limits();
     if (service.limits !== limits) {
       service.limits = limits;
@@ -541,7 +595,8 @@ export class ServiceServer implements ServedCallOwner<ServedCall>, MessageHandle
       if (rate !== service.limiter?.rate) service.limiter = rate && new RateLimiter(rate);
     }
     if (!service.limiter) return 0;
-    const key = rateKey(caller, fields);
+    const mayNameClient = this.#gatewayRefusal(link, service.definition.name) === undefined;
+    const key = mayNameClient ? rateKey(link.peer, fields) : link.peer.id;
     return key === undefined ? 0 : service.limiter.take(key, this.clock.now());
   }
 
@@ -672,13 +727,10 @@ function inputQuota(memoryLimitBytes: number): number {
 
 /**
  * Returns the rate limit key of a call: the gateway client that it names, or else the calling node.
- * A hyphae is not trusted to name a client, and a nested call only inherits the name. A recheck
- * has no key, because it is no request of the client.
+ * A nested call only inherits the name. A recheck has no key, because it is no request of the client.
  */
-function rateKey({ id, type }: Principal, { metadata }: MessageFields): string | undefined {
-  const decoded = type === "hyphae" || metadata === undefined
-    ? undefined
-    : decodeMetadata(metadata);
+function rateKey({ id }: Principal, { metadata }: MessageFields): string | undefined {
+  const decoded = metadata === undefined ? undefined : decodeMetadata(metadata);
   const client = decoded?.depth === 0 ? decoded.metadata.client : undefined;
   if (client === undefined) return id;
   return decoded!.terms?.isRecheck ? undefined : `client ${client.slice(0, 512)}`;

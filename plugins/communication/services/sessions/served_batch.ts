@@ -12,12 +12,14 @@ export function readEach(
   call: ContextSource,
   chain: MiddlewareChain,
   output: AnySchema,
+  mayRead: (key: string) => boolean,
 ): Promise<BatchResult[]> {
   const { method } = call;
   const { otherKeys, ...first } = call.sessionCall!;
   const room = { bytes: maxAnswerBytes };
   const isWrapped = chain.wraps(method.service.name);
   const read = async (key: string): Promise<BatchResult> => {
+    if (!mayRead(key)) return null;
     const context = Object.assign(contextOf(call), { sessionCall: { ...first, key, room } });
     const handle = () => method.handler(undefined, context);
     try {

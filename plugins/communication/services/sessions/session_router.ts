@@ -240,7 +240,7 @@ export class SessionRouter implements Disposable {
     const known = hosts.get(name);
     if (known?.revision === revision) return known;
     const { id, generation } = link.peer;
-    const refusal = id === self ? undefined : policy.refusal(link.peer, "serve", name);
+    const refusal = id === self ? undefined : policy.refusal(link.peer, "host", name);
     const listed = directory.serving(name)
       .find((it) => it.node === id && it.generation === generation);
     // A host that drains withdraws its offer before its shards have moved.

@@ -1,16 +1,17 @@
 /** The queues of one shard, on its primary. */
 import type { Principal } from "@mycnet/protocols/identity";
-import { callRefusal } from "@mycnet/protocols/policy";
+import type { ActionDetails } from "@mycnet/protocols/policy";
 import {
   CallError,
   type Host,
   type Peers,
   type Policy,
+  policyChanged,
   type QueueStatus,
   serviceName,
   type SessionCallContext,
 } from "../../../../core/mod.ts";
-import { queueFull } from "../requests/wire.ts";
+import { operations, queueFull } from "../requests/wire.ts";
 import {
   type EngineShard,
   isQuery,
@@ -26,14 +27,18 @@ import { requests } from "./requests.ts";
 
 const maxQueues = 500;
 const retryMs = 1000;
-/** The requests that need the permission to serve the queue's name. */
+/** The requests that need the permission to work on the queue. */
 const workerRequests: readonly string[] = ["sync", "retry", "pause", "delete", "bulk", "destroy"];
+/** The requests that wait for their answer, and may lose their permission meanwhile. */
+const heldRequests: readonly string[] = ["sync", "wait", "outcomes"];
 /** The requests that must see the jobs of every transaction that was answered before. */
 const reads: readonly string[] = ["get", "list", "status"];
 
 const remedies = {
-  call: "Add the caller to the queue's entry in plugins.policy.callers of the full nodes.",
-  serve: "Running and managing a queue's jobs needs `serve` for its name in plugins.policy.allow " +
+  call: "Add the caller to the queue's entry in plugins.policy.callers of the full nodes. A " +
+    "confined node also needs `call` in their plugins.policy.allow.",
+  host: "Allow it with `host` in plugins.policy.allow of the full nodes.",
+  work: "Running and managing a queue's jobs needs `work` for its name in plugins.policy.allow " +
     "of the full nodes. Or use `mycnet queues`.",
   read: 'Use `mycnet queues list`, or give a worker read: ["sessions"] in plugins.policy.allow.',
 };
@@ -58,17 +63,19 @@ export class QueueEngine implements ShardEngine {
   constructor(dependencies: EngineDependencies, shard: EngineShard) {
     this.#dependencies = dependencies;
     this.#shard = shard;
-    shard.signal.addEventListener(
-      "abort",
-      () => this.queues.forEach((it) => it.close(shard.signal.reason)),
-    );
+    const listener = dependencies.host.on(policyChanged, () => this.#dismissWorkers());
+    shard.signal.addEventListener("abort", () => {
+      listener[Symbol.dispose]();
+      this.queues.forEach((it) => it.close(shard.signal.reason));
+    });
     this.#openAll();
   }
 
   async call(method: string, input: unknown, context: SessionCallContext): Promise<unknown> {
     const { caller, sessionCall: { key } } = context;
     if (method === "queues") {
-      return this.statuses().filter((it) => !this.#callRefusal(caller, it.name));
+      const details = { method: "status" };
+      return this.statuses().filter((it) => !this.#refusal(caller, "call", it.name, details));
     }
     if (!Object.hasOwn(requests, method)) {
       throw new CallError("invalid_argument", `${method} needs a transaction`);
@@ -82,8 +89,14 @@ export class QueueEngine implements ShardEngine {
     if (reads.includes(method)) await this.#shard.settled();
     const answer = (): unknown =>
       requests[method as keyof typeof requests](this.#admitQueue(key), input as never, context);
-    if (!isQuery(method, input)) return await answer();
-    return await this.#shard.query(`listings of ${key}`, context, answer);
+    const { policy } = this.#dependencies;
+    const { revision } = policy;
+    const result = isQuery(method, input)
+      ? await this.#shard.query(`listings of ${key}`, context, answer)
+      : await answer();
+    const mayBeWithdrawn = policy.revision !== revision && heldRequests.includes(method);
+    if (mayBeWithdrawn) this.#authorize(caller, method, key, watcher);
+    return result;
   }
 
   prefetch(method: string, input: unknown, name: string): Promise<unknown> | undefined {
@@ -159,24 +172,38 @@ export class QueueEngine implements ShardEngine {
     if (!serviceName.test(name)) {
       throw new CallError("invalid_argument", `${JSON.stringify(name)} is no queue's name`);
     }
-    const check = (act: "call" | "serve" | "read", what: string): void => {
-      const reason = act === "call"
-        ? this.#callRefusal(caller, what)
-        : policy.refusal(caller, act, what);
+    const details = { method: operations[method] ?? method, sessionType: name };
+    const check = (act: keyof typeof remedies, what: string): void => {
+      const reason = this.#refusal(caller, act, what, details);
       if (reason === undefined) return;
       policy.refused(caller, act, what, reason);
       throw new CallError("permission_denied", reason, { remedy: remedies[act] });
     };
     if (method !== "sync") check("call", name);
-    if (workerRequests.includes(method)) check("serve", name);
+    if (workerRequests.includes(method)) check("work", name);
     if (method === "list") check("read", "sessions");
-    if (watcher !== undefined) check("serve", watcher);
+    if (watcher !== undefined) check("host", watcher);
   }
 
   /** Full nodes always may, or else the answer would depend on which of them is the primary. */
-  #callRefusal(caller: Principal, name: string): string | undefined {
-    const { policy, peers } = this.#dependencies;
-    const allowed = caller.type === "sclerotia" ? undefined : policy.callers(name);
-    return allowed && callRefusal(allowed, caller, peers.link(caller.id)?.tags ?? {}, name);
+  #refusal(
+    caller: Principal,
+    act: keyof typeof remedies,
+    what: string,
+    details?: ActionDetails,
+  ): string | undefined {
+    if (caller.type === "sclerotia") return undefined;
+    return this.#dependencies.policy.refusal(caller, act, what, details);
+  }
+
+  /** Gives the jobs of workers that have lost their permission to others. */
+  #dismissWorkers(): void {
+    for (const { name, workers } of this.queues.values()) {
+      for (const node of workers.nodes) {
+        const peer = this.#dependencies.peers.link(node)?.peer;
+        if (peer === undefined || !this.#refusal(peer, "work", name)) continue;
+        workers.lose(node, Infinity, "the policy no longer lets the worker run these jobs");
+      }
+    }
   }
 }

@@ -206,11 +206,11 @@ export class Workers {
   }
 
   /** Gives up the workers of a node whose process has ended, or only those of earlier processes. */
-  lose(node: string, before = Infinity): void {
+  lose(node: string, before = Infinity, reason = "the worker's process has ended"): void {
     for (const worker of this.#workers.values()) {
       const { ref } = worker;
       if (ref.node === node && ref.generation < before) {
-        this.#markLost(worker, "the worker's process has ended");
+        this.#markLost(worker, reason);
       }
     }
   }

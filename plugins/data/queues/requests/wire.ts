@@ -157,7 +157,7 @@ export interface Requests {
 }
 
 /** The public methods behind the requests that have another name. */
-const operations: Readonly<Record<string, string>> = {
+export const operations: Readonly<Record<string, string>> = {
   deliver: "add",
   stage: "add",
   submit: "add",

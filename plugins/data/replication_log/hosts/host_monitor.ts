@@ -324,7 +324,7 @@ export class HostMonitor implements Disposable {
 
   #takeSlowReport({ peer }: PeerLink, log: string): void {
     const { policy, reportedSlow } = this.#dependencies;
-    if (!policy.refusal(peer, "serve", logOf(log))) reportedSlow(log);
+    if (!policy.refusal(peer, "host", logOf(log))) reportedSlow(log);
   }
 
   /** Handles a ping that says the same as the last one. Returns false for any other checksum. */
@@ -351,7 +351,7 @@ export class HostMonitor implements Disposable {
     const it = this.#track(peer.id, nowMs);
     const hasChanged = it.isDown || it.release !== release || it.isDiskShort !== isDiskShort;
     const before = hasChanged ? undefined : it.logs;
-    const after = new Map(logs.filter(([name]) => !policy.refusal(peer, "serve", logOf(name))));
+    const after = new Map(logs.filter(([name]) => !policy.refusal(peer, "host", logOf(name))));
     it.heardMs = nowMs;
     it.isDown = false;
     it.release = release;

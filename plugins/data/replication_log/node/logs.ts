@@ -212,7 +212,7 @@ export class Logs implements AsyncDisposable {
     if (this.hosts(name)) {
       throw new MycnetError("duplicate_handler", `this node already hosts "${name}"`);
     }
-    policy.demand(self, "serve", name);
+    policy.demand(self, "host", name);
     if (durability === "disk" && !config.persistent) {
       host.log.info("Leaving a durable log to the nodes with persistent storage.", { log: name });
       const notReady = () => unplaced(this.#dependencies.followed.routes(name));
@@ -426,9 +426,9 @@ export class Logs implements AsyncDisposable {
     const { policy } = this.#dependencies;
     const log = this.hosted.get(route) ?? this.hosted.get(name);
     if (log === undefined && this.#inquirers.size === 0) return false;
-    const reason = policy.refusal(peer, "serve", name);
+    const reason = policy.refusal(peer, "host", name);
     if (reason !== undefined) {
-      policy.refused(peer, "serve", name, reason);
+      policy.refused(peer, "host", name, reason);
       return false;
     }
     // The entries are views of the body, whose buffer the link may reuse.

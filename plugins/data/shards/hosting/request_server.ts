@@ -2,6 +2,7 @@
 import { decodeViews, encode } from "@mycnet/protocols/codec";
 import { isAssembled } from "@mycnet/protocols/frame";
 import type { Principal } from "@mycnet/protocols/identity";
+import type { Actor } from "@mycnet/protocols/policy";
 import { z } from "zod";
 import {
   codeOf,
@@ -20,6 +21,7 @@ import {
   textOf,
 } from "../../../../core/mod.ts";
 import { hasOperatorTag } from "../../../shared/certificates/operator.ts";
+import { actorOf } from "../../../shared/node/actors.ts";
 import type { AuditSink } from "../../../shared/node/audit.ts";
 import { holdsOwnRows, type RequestRule } from "../primary/feature.ts";
 import type { QueryScheduler, RunQuery } from "../queries/query_scheduler.ts";
@@ -59,7 +61,7 @@ const requestSchema = z.lazy(() =>
 type Request = z.infer<typeof requestSchema>;
 
 /** The node that asks. */
-type Sender = Principal & { readonly isOperator?: boolean };
+type Sender = Principal & Actor & { readonly isOperator?: boolean };
 
 /** {@linkcode answer} with its dependencies. */
 export type AnswerRequest = (
@@ -76,8 +78,8 @@ export function dataHandler(answer: AnswerRequest): MessageHandler {
     request(exchange, _fields, body) {
       const closed = new AbortController();
       const owned = isAssembled(body) ? body : new Uint8Array(body);
-      const { peer: { cluster, type, id }, tags } = exchange.link;
-      const from = { cluster, type, id, isOperator: hasOperatorTag(tags) };
+      const { cluster, type, id, tags } = actorOf(exchange.link);
+      const from = { cluster, type, id, tags, isOperator: hasOperatorTag(exchange.link.tags) };
       answer(from, owned, closed.signal)
         .then(async (response) => {
           while (exchange.link.full) await exchange.link.writable(undefined, response.length);
@@ -151,9 +153,14 @@ async function resultsOf(
       query,
     );
   const context = { from: from.id, by: by ?? from.id, runQuery };
-  return await Promise.all(
+  const { revision } = dependencies.policy;
+  const results = await Promise.all(
     targets.map(async (it) => await handler(it as never, request.input as never, context)),
   );
+  // A watch waits for changes, and may lose its permission meanwhile.
+  const mayBeWithdrawn = !isOfHost && !rule.writes && dependencies.policy.revision !== revision;
+  if (mayBeWithdrawn) authorize(dependencies.policy, from, request, rule);
+  return results;
 }
 
 function inspect(dependencies: ServerDependencies, from: Sender, request: Request): HostFacts {
@@ -175,7 +182,7 @@ function isHostsCheck(
   if (shards.length > 1 || !rule.isOpenToHosts?.(input)) return false;
   if (hosting.find(type) === undefined) return false;
   const isHost = log.routes(type).hosts?.some((it) => it.node === from.id) ?? false;
-  return isHost && policy.refusal(from, "serve", type) === undefined;
+  return isHost && policy.refusal(from, "host", type) === undefined;
 }
 
 /** @throws `permission_denied`. */
@@ -186,9 +193,10 @@ function authorize(
   { access = "operate" }: RequestRule,
 ): void {
   if (from.isOperator) return;
-  if (access === "read or host" && policy.refusal(from, "read", "sessions") === undefined) return;
-  if (access === "host" || access === "read or host") return policy.demand(from, "serve", type);
-  policy.demand(from, "read", "sessions");
+  const details = { sessionType: type };
+  if (access === "read or host" && !policy.refusal(from, "read", "sessions", details)) return;
+  if (access === "host" || access === "read or host") return policy.demand(from, "host", type);
+  policy.demand(from, "read", "sessions", details);
   // Each shard has an answer of its own, so only full nodes may ask several at once.
   const isRead = access === "read" && (request === hostRequest || shards.length === 1);
   if (from.type === "sclerotia" || isRead) return;

@@ -17,7 +17,7 @@ const overdueMs = 1000;
 /** Deletes a finished run. Returns false if there is none. @throws `conflict`. */
 export function deleteRun(call: Call, receipt: Call["context"] | undefined): boolean {
   const { runs, runs: { store }, id } = call;
-  authorize(call, "serve", runs.workflow.name);
+  authorize(call, "host", runs.workflow.name);
   const run = runs.find(id);
   if (run === undefined) return false;
   if (!isFinished(run)) {
@@ -41,7 +41,7 @@ export function changePage(
   const { runs, runs: { store, workflow }, context } = call;
   const { action, state, after } = request;
   if (action === "count") authorize(call, "read", "sessions");
-  else authorize(call, "serve", workflow.name);
+  else authorize(call, "host", workflow.name);
   const wakesRuns = action === "retry" || (action === "cancel" && state !== "running");
   const isBusy = wakesRuns && hasLittleRoom(runs);
   const maxChanges = isBusy ? pageChanges.busy : pageChanges.idle;

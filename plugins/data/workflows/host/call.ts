@@ -68,12 +68,10 @@ export function labelOf({ runs, id }: RunRef): string {
 
 /** @throws `permission_denied`. */
 export function authorize(
-  { policy, context: { caller } }: Call,
-  act: "serve" | "read",
+  { policy, runs, context: { caller } }: Call,
+  act: "host" | "read",
   what: string,
 ): void {
-  const reason = policy.refusal(caller, act, what);
-  if (reason === undefined) return;
-  policy.refused(caller, act, what, reason);
-  throw new CallError("permission_denied", reason);
+  const reason = policy.check(caller, act, what, { sessionType: runs.workflow.name });
+  if (reason !== undefined) throw new CallError("permission_denied", reason);
 }

@@ -128,7 +128,7 @@ export const requests: Handlers = {
 
   cancel(call, force) {
     const { runs, id, receipt } = call;
-    if (force) authorize(call, "serve", runs.workflow.name);
+    if (force) authorize(call, "host", runs.workflow.name);
     const run = existing(call);
     if (force ? isFinished(run) : hasEnded(run)) return false;
     if (!force) checkReplayable(call, run);
@@ -149,7 +149,7 @@ export const requests: Handlers = {
   },
 
   retry(call) {
-    authorize(call, "serve", call.runs.workflow.name);
+    authorize(call, "host", call.runs.workflow.name);
     const run = existing(call);
     if (!["failed", "cancelled", "stuck", "blocked"].includes(run.state)) return false;
     if (run.hasLostSteps && run.state === "stuck") {
@@ -162,7 +162,7 @@ export const requests: Handlers = {
   },
 
   skip(call) {
-    authorize(call, "serve", call.runs.workflow.name);
+    authorize(call, "host", call.runs.workflow.name);
     const run = existing(call);
     if (run.state !== "stuck") return false;
     checkReplayable(call, run);
@@ -181,7 +181,7 @@ export const requests: Handlers = {
     }),
 
   async startChild(call, { parent, isCancelled, requestId, ...request }) {
-    authorize(call, "serve", parent.name);
+    authorize(call, "host", parent.name);
     let run = call.runs.find(call.id);
     const ending = isCancelled ? { state: "cancelled" } as const : undefined;
     if (run === undefined || wasUndone(run, parent)) {
@@ -209,7 +209,7 @@ export const requests: Handlers = {
     if (idempotencyKeyOf(run!, step) !== parent.key || parent.retries < (step.retries ?? 0)) {
       return null;
     }
-    authorize(call, "serve", step.target.name);
+    authorize(call, "host", step.target.name);
     return store.atomically(() => {
       step.reply ??= { ...outcome, at: store.time };
       store.saveStep(run!, step);
