@@ -37,6 +37,7 @@ import {
   type Peers,
   peers,
   type Plugin,
+  policy,
   requiredDuration,
   settings,
   stringUpTo,
@@ -70,6 +71,7 @@ const plugin: Plugin<Invitations> = definePlugin({
     issuer,
     databases,
     peers,
+    policy,
     states: live(memberStates),
     keys: live(gossipKeys),
     enrollers: live(enrollers),
@@ -111,6 +113,7 @@ const plugin: Plugin<Invitations> = definePlugin({
           return peers.get(id) !== undefined || memberState(needs.states, id) !== undefined ||
             await readTextIfExists(nodePaths(settings.stateDir, id).node) !== undefined;
         },
+        isNamed: (node) => needs.policy.isNamed(node),
         seeds: () => [
           ...peers.addresses.slice(0, 1),
           ...peers.list().filter((it) => it.type === "sclerotia" && it.state === "alive")

@@ -20,6 +20,7 @@ import {
   readReachRequest,
   readRequest,
 } from "@mycnet/protocols/joining";
+import type { Actor } from "@mycnet/protocols/policy";
 import { Buffer } from "node:buffer";
 import { createHash, createPublicKey, verify } from "node:crypto";
 import { connect } from "node:net";
@@ -70,6 +71,8 @@ export interface JoinServerDependencies {
   readonly enrollers: Iterable<Enroller>;
   /** Whether this node knows of a node with this id, other than the one with this key. */
   readonly isTaken: (id: string, key: string) => Promise<boolean>;
+  /** Whether the policy names this id, and so gives it rights of its own. */
+  readonly isNamed: (node: Actor) => boolean;
   /** Seed addresses for the joiner, including this node's. */
   readonly seeds: () => readonly string[];
   readonly gossipKeys: () => readonly string[] | undefined;
@@ -273,7 +276,19 @@ export class JoinServer implements Disposable {
     wanted: CertificateRequest,
     exact: boolean,
   ): Promise<Certified> {
-    const { id, replace } = wanted;
+    const { id, type, replace } = wanted;
+    const { store, isNamed } = this.#dependencies;
+    // Whoever has a shared token chooses the id. Full nodes have all rights under any id.
+    const isShared = !replace && store.terms(token)!.uses > 1 && type !== "sclerotia";
+    if (isShared && isNamed({ id, type, tags: wanted.tags })) {
+      if (!exact) {
+        return await this.#issueNew(token, key, { ...wanted, id: idBeside(id, key) }, true);
+      }
+      const message = `the policy names the node "${id}", so a shared token cannot take that id`;
+      throw new MycnetError("permission_denied", message, {
+        remedy: `Choose another id, or invite this node by name: \`mycnet invite --id ${id}\`.`,
+      });
+    }
     try {
       if (!replace && await this.#dependencies.isTaken(id, key)) {
         throw new MycnetError("already_exists", `node "${id}" already exists`);
