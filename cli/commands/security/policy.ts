@@ -1,22 +1,68 @@
 /** `mycnet policy`: evaluates the access policy of the local configuration file. */
 import type { z } from "zod";
+import { messageClassOf, messageTypeName, resolveMessageType } from "@mycnet/protocols/frame";
 import { isNodeId, isNodeType, nodeTypes } from "@mycnet/protocols/identity";
 import {
-  callRefusal,
+  type ActionDetails,
+  type ActionKind,
+  NodePermissions,
+  type PolicyRules,
   privateViews,
-  refusalOf,
   sendClasses,
-  usualRules,
 } from "@mycnet/protocols/policy";
 import { didYouMean, MycnetError } from "../../../core/mod.ts";
-import { policyConfig } from "../../../plugins/cluster/identity/policy.ts";
+import { policyConfig } from "../../../plugins/cluster/identity/policy_config.ts";
 import { type Command, defineCommand, exitCodes, tagsIn } from "../../command.ts";
 import { configOf } from "../../state_folder.ts";
 
-const acts = ["send", "serve", "hold", "read", "call"] as const;
+/** An action's name and details. */
+type Target = readonly [name: string, details?: ActionDetails];
+
+const plain = (name: string): Target => [name];
+
+/** Reads an action, written as in a rule. */
+const readers: Readonly<Record<ActionKind, (text: string) => Target>> = {
+  send: readMessage,
+  serve: plain,
+  host: plain,
+  work: plain,
+  call(text) {
+    const [, name, method, key] = /^([^/:]*)(?:\/([^:]*))?(?::(.*))?$/s.exec(text)!;
+    return [name!, { method, key }];
+  },
+  publish: plain,
+  subscribe: plain,
+  relay: plain,
+  store(text) {
+    const [, name, method, key] = /^([^:]*?)(?:\/(read|write))?(?::(.*))?$/s.exec(text)!;
+    return [name!, { method, key }];
+  },
+  lock: plain,
+  gateway: plain,
+  hold: plain,
+  read(view) {
+    if ([...privateViews, "sessions"].includes(view)) return [view];
+    throw usage(`${view}: expected ${privateViews.join(", ")}, sessions`);
+  },
+};
+const acts = Object.keys(readers);
+
+function usage(message: string): MycnetError {
+  return new MycnetError("usage", message);
+}
+
+function readMessage(name: string): Target {
+  if ((sendClasses as readonly string[]).includes(name)) return [name];
+  const resolved = resolveMessageType(name);
+  if (resolved === undefined) {
+    throw usage(`unknown message class "${name}"${didYouMean(name, sendClasses)}`);
+  }
+  const { type, route } = resolved;
+  return [messageTypeName(type), { messageClass: messageClassOf(type), route }];
+}
 
 /** Parses the policy in a `mycnet` key. @throws `config_invalid`, naming the field. */
-function readPolicy(value: unknown): z.output<typeof policyConfig> {
+function readPolicy(value: unknown): PolicyRules {
   const { plugins } = (value ?? {}) as { readonly plugins?: { readonly policy?: unknown } };
   const read = policyConfig.safeParse(plugins?.policy ?? {});
   if (read.success) return read.data;
@@ -27,20 +73,29 @@ function readPolicy(value: unknown): z.output<typeof policyConfig> {
   );
 }
 
+/** Names what has decided, and quotes it if it is a rule of the file. */
+function describeRule(rule: string, { allow }: PolicyRules): string {
+  if (rule === "defaults") return "the defaults for the node's type";
+  if (rule === "fixed") return "a limit of the node's type, which no rule lifts";
+  const at = /^allow\[(\d+)\]$/.exec(rule)?.[1];
+  return `plugins.policy.${rule}${at === undefined ? "" : `: ${JSON.stringify(allow[+at])}`}`;
+}
+
 export const policy: Command = defineCommand({
   summary: "Check whether the access policy allows a node to do something.",
   usage: [
-    "policy check <type>[/<id>] send <class>",
+    "policy check <type>[/<id>] <action> <name>",
+    "policy explain <type>[/<id>] <action> <name>",
     "policy check hyphae/camera-1 serve camera",
-    "policy check rhizomorph/elm hold orders",
-    "policy check rhizomorph/elm read logs",
-    "policy check rhizomorph call bank --tag role=teller",
+    "policy explain rhizomorph/meter-7 call settings/get:meter-7 --tag role=meter",
+    "policy explain rhizomorph/meter-7 publish reading.meter-7 --tag role=meter",
   ],
   details:
     "Evaluates plugins.policy in the configuration file, without a running node. Running nodes reload\n" +
-    "the file as soon as it changes. `send` checks a message class, `serve` a service that the named\n" +
-    "node offers to this one, and `call` a service of this node. The `allow` option of node.serve()\n" +
-    "is not considered. Exits with 1 if the action is denied.",
+    "the file as soon as it changes. `explain` also prints the rule that decides. The actions are\n" +
+    `${acts.join(", ")}.\n` +
+    "Write the name as in a rule. The `allow` option of node.serve() is not considered. Exits with 1\n" +
+    "if the action is denied.",
   maxPositionals: 4,
   options: {
     tag: {
@@ -53,34 +108,26 @@ export const policy: Command = defineCommand({
   },
   async run({ io, out, options, positionals }) {
     const [operation, who = "", act = "", what] = positionals;
-    const usage = (message: string) => new MycnetError("usage", message);
-    if (operation !== "check" || what === undefined) {
-      throw usage(
-        `expected: mycnet policy check <type>[/<id>] <${acts.join("|")}> <name>`,
-      );
+    if ((operation !== "check" && operation !== "explain") || what === undefined) {
+      throw usage(`expected: mycnet policy check <type>[/<id>] <${acts.join("|")}> <name>`);
     }
     const [type, id = "any"] = who.split("/");
     if (!isNodeType(type) || !isNodeId(id)) {
       throw usage(`${who}: expected ${nodeTypes.join(", ")}, optionally followed by /<id>`);
     }
-    const tags = tagsIn(options.tag);
-    const file = await configOf(io, options.config);
-    const { allow, callers } = readPolicy(file?.value);
-    let reason: string | undefined;
-    if (act === "call") {
-      const named = Object.hasOwn(callers, what) ? callers[what] : undefined;
-      reason = named && callRefusal(named, { cluster: "any", type, id }, tags, what);
-    } else if (act === "send" || act === "serve" || act === "hold" || act === "read") {
-      if (act === "send" && !(sendClasses as readonly string[]).includes(what)) {
-        throw usage(`unknown message class "${what}"${didYouMean(what, sendClasses)}`);
-      }
-      if (act === "read" && ![...privateViews, "sessions"].includes(what)) {
-        throw usage(`${what}: expected ${privateViews.join(", ")}, sessions`);
-      }
-      reason = refusalOf([...usualRules, ...allow], { type, id }, act, what);
-    } else throw usage(`${act}: expected ${acts.join(", ")}`);
-    if (out.json) out.value({ allowed: reason === undefined, reason });
-    else out.line(reason === undefined ? "allowed" : `refused: ${reason}`);
-    return reason === undefined ? exitCodes.ok : exitCodes.failed;
+    if (!acts.includes(act)) throw usage(`${act}: expected ${acts.join(", ")}`);
+    const kind = act as ActionKind;
+    const target = readers[kind](what);
+    const rules = readPolicy((await configOf(io, options.config))?.value);
+    const permissions = new NodePermissions(rules, { type, id, tags: tagsIn(options.tag) });
+    const { refusal: reason, remedy, rule } = permissions.decide(kind, ...target);
+    const allowed = reason === undefined;
+    const explains = operation === "explain";
+    if (out.json) out.value({ allowed, reason, remedy, ...explains && { rule } });
+    else {
+      out.line(allowed ? "allowed" : `refused: ${reason}${remedy ? `: ${remedy}` : ""}`);
+      if (explains) out.line(`decided by ${describeRule(rule, rules)}`);
+    }
+    return allowed ? exitCodes.ok : exitCodes.failed;
   },
 });

@@ -36,3 +36,28 @@ Deno.test("a policy is tried before any node takes it over", async () => {
     );
   });
 });
+
+Deno.test("explain names the rule that decides, and a refusal the entry to add", async () => {
+  await inFolder(async (folder) => {
+    const rule = { tags: { role: "meter" }, only: true, call: ["settings/get:{id}"] };
+    const mycnet = { plugins: { policy: { allow: [{ nodes: ["elm"] }, rule] } } };
+    await Deno.writeTextFile(join(folder, "deno.json"), JSON.stringify({ mycnet }));
+    const explain = async (...args: string[]) => {
+      const io = new FakeIo();
+      io.cwd = folder;
+      const { code, out } = await cli(["policy", "explain", "rhizomorph/m-7", ...args], io);
+      return `${code} ${out}`;
+    };
+    const tag = ["--tag", "role=meter"];
+    assert.match(
+      await explain("call", "settings/get:m-7", ...tag),
+      /^0 allowed\ndecided by plugins.policy.allow\[1\]: .*"only":true/,
+    );
+    assert.match(await explain("call", "settings/get:m-8", ...tag), /^1 refused/);
+    assert.match(
+      await explain("publish", "reading.m-7", ...tag),
+      /^1 refused: .* add "publish": \["reading.\{id\}"\] to that rule/,
+    );
+    assert.match(await explain("publish", "reading.m-7"), /^0 allowed\ndecided by the defaults/);
+  });
+});
