@@ -44,7 +44,7 @@ for (const transport of ["tls", "quic"]) {
     for (const id of devices) await network.putBehindNat(id);
     await using cluster = await TestCluster.create([
       ...hubs.map((id) => ({ id, type: "sclerotia" })),
-      ...devices.map((id) => ({ id, type: "rhizomorph" })),
+      ...devices.map((id) => ({ id, type: "rhizomorph", tags: { role: "meter" } })),
     ]);
     const seeds = hubs.map((id) => `${transport}://${network.address(id)}:7000`);
     const quic = transport === "quic" && {};
@@ -76,6 +76,9 @@ for (const transport of ["tls", "quic"]) {
       devices.includes(it.node)
     );
     assert.ok(ofDevices.some((it) => it.transport === transport && /^10\.78\./.test(it.address)));
+    const denials = Object.values(nodes).flatMap(logLines).filter((it) => it.plugin === "policy");
+    // The device's admin endpoint asks the other nodes for their health, which no rule grants.
+    assert.deepEqual(denials.filter((it) => it.what !== "node.views"), []);
     assert.deepEqual(ofDevices.filter((it) => it.plugin === "swim" && it.state === "dead"), []);
   });
 }
