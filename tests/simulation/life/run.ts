@@ -27,6 +27,13 @@ async function remainsOfDeparted({ cluster, departed }: Life): Promise<string[]>
   );
 }
 
+/** Only an event that loses writes may be reported as such, even for a moment. */
+function checkNoFalseAlarm({ sim }: Life, { steps }: Plan): void {
+  if (steps.flat().some((it) => events[it.event].kind === "loss")) return;
+  const alarm = sim.logs.find((it) => it.message.includes("has lost acknowledged writes"));
+  if (alarm !== undefined) sim.fail(`${alarm.node} raises a false alarm: ${alarm.message}`);
+}
+
 async function check(life: Life): Promise<void> {
   await life.load.pause();
   for (const [name, workload] of life.workloads) {
@@ -81,7 +88,10 @@ async function live(life: Life, plan: Plan): Promise<void> {
   await life.health.untilGood();
   await check(life);
   life.copySeconds = plan.copySeconds;
-  for (const step of plan.steps) await runStep(life, step);
+  for (const step of plan.steps) {
+    await runStep(life, step);
+    checkNoFalseAlarm(life, plan);
+  }
   await life.eventually("a node has left", settleMs, () => remainsOfDeparted(life));
   await life.health.untilGood();
 }
