@@ -15,6 +15,7 @@ import { benchMemory } from "./memory.ts";
 import { benchOneWay } from "./oneway.ts";
 import { benchOpenPages } from "./open_pages.ts";
 import { benchComparison } from "./comparison.ts";
+import { benchPolicy } from "./policy.ts";
 import { benchPriorities } from "./priorities.ts";
 import { benchRoutingRules } from "./routing_rules.ts";
 import { benchUnresponsiveServer } from "./unresponsive_server.ts";
@@ -166,6 +167,12 @@ Deno.test("the bench of tracing sets it, unused and in use, beside a node withou
 Deno.test("the bench of routing rules measures CPU time and a canary's share", async () => {
   const { rows } = await benchRoutingRules(tiny);
   assert.deepEqual(rows.map((it) => Number.isFinite(it.ratio ?? it.share)), Array(7).fill(true));
+});
+
+Deno.test("the bench of the policy sets confined devices beside free ones", async () => {
+  const { rows } = await benchPolicy(tiny, 3);
+  assert.deepEqual(rows.map((it) => it.policy), ["no rule", "one rule"]);
+  assert.ok(rows.every((it) => it.perSecond > 0));
 });
 
 Deno.test("processes are placed on cores where the system lets us, and the report says where", () => {

@@ -42,6 +42,7 @@ import { benchMemory } from "./memory.ts";
 import { benchOneWay } from "./oneway.ts";
 import { benchOverload } from "./overload.ts";
 import { benchComparison } from "./comparison.ts";
+import { benchPolicy } from "./policy.ts";
 import { benchPriorities } from "./priorities.ts";
 import { benchReleaseRates } from "./release_rates.ts";
 import { benchRemoval } from "./removal.ts";
@@ -103,6 +104,7 @@ if (import.meta.main) {
     benchBalancedCalls,
     benchAffinity,
     benchRoutingRules,
+    benchPolicy,
     benchUnresponsiveServer,
     benchOverload,
     benchMembership,
