@@ -17,7 +17,6 @@ import type { AllowedCaller } from "@mycnet/protocols/policy";
 import {
   admissionKey,
   type CachedClock,
-  controlMethod,
   type Deadlines,
   describeService,
   encodeFailure,
@@ -51,6 +50,7 @@ import { claimsDigest, withoutClient } from "../../../shared/calls/gateway_clien
 import { actorOf } from "../../../shared/node/actors.ts";
 import { CallCheck } from "../authorization/call_check.ts";
 import { Backlog } from "./backlog.ts";
+import { callDetails } from "./call_details.ts";
 import type { CallerLink, ServedCallOwner, ServerExchange } from "./incoming_call.ts";
 import { CallTurns } from "../sessions/call_turns.ts";
 import { type MemoryGuard, memoryRemedy } from "./memory_guard.ts";
@@ -579,11 +579,8 @@ export class ServiceServer implements ServedCallOwner<ServedCall>, MessageHandle
       service.isRestricted = hasRules && name !== checkedByTable;
     }
     if (!service.isRestricted || link.peer.id === this.#self) return undefined;
-    // It ends a transaction, whose calls were checked.
-    const details = route.isSession && route.name === controlMethod
-      ? { method: null, key: null, allow }
-      : { method: route.name, key: route.isSession ? key ?? null : undefined, allow };
-    return policy.check(actorOf(link), "call", name, details);
+    const details = callDetails(route, key);
+    return policy.check(actorOf(link), "call", name, allow ? { ...details, allow } : details);
   }
 
   /** Applies the rate limit. Returns how long the caller must wait, or 0 if it may call now. */

@@ -1,4 +1,5 @@
 /** A request about a run, and the checks that its handlers share. */
+import type { ActionDetails } from "@mycnet/protocols/policy";
 import {
   CallError,
   notOwner,
@@ -7,6 +8,7 @@ import {
   type WorkflowDefinition,
 } from "../../../../core/mod.ts";
 import type { HeldCalls } from "../../shards/engines/held_calls.ts";
+import type { RunMessage } from "../../shared/run_messages.ts";
 import { runLabel, type RunRecord } from "../state/records.ts";
 import { noSuchRun } from "../requests/wire.ts";
 import type { ShardRuns } from "./shard_runs.ts";
@@ -15,6 +17,13 @@ import type { ShardRuns } from "./shard_runs.ts";
 export interface RunRef {
   readonly runs: ShardRuns;
   readonly id: string;
+}
+
+/** A node that sends a request to a workflow, and the policy that decides on it. */
+interface Sender {
+  readonly policy: Policy;
+  readonly caller: SessionCallContext["caller"];
+  readonly workflow: string;
 }
 
 /** A request that a shard's primary is answering. */
@@ -74,4 +83,22 @@ export function authorize(
 ): void {
   const reason = policy.check(caller, act, what, { sessionType: runs.workflow.name });
   if (reason !== undefined) throw new CallError("permission_denied", reason);
+}
+
+/** Checks a confined node's method and run, which the server could not. @throws `permission_denied`. */
+export function authorizeCall({ policy, caller, workflow }: Sender, details: ActionDetails): void {
+  if (policy.isSelf(caller) || !policy.isConfined(caller)) return;
+  const reason = policy.check(caller, "call", workflow, details);
+  if (reason !== undefined) throw new CallError("permission_denied", reason);
+}
+
+/** Checks a start, a signal or both, as if each were a call of its own. @throws `permission_denied`. */
+export function authorizeMessage(sender: Sender, { id: key, start, signal }: RunMessage): void {
+  if (start !== undefined) authorizeCall(sender, { method: "start", key });
+  if (signal !== undefined) authorizeCall(sender, { method: "signal", key });
+}
+
+/** Returns the sender of a request. */
+export function senderOf({ policy, runs, context: { caller } }: Call): Sender {
+  return { policy, caller, workflow: runs.workflow.name };
 }

@@ -30,7 +30,7 @@ import { runBundling } from "../state/layouts.ts";
 import { isFinished } from "../state/records.ts";
 import { checkWholeShardKey, rowGroupOf, shardsOf } from "../state/shard_keys.ts";
 import { authorizeRuns, type AuthorizingVersion } from "./authorization.ts";
-import type { Call } from "./call.ts";
+import { authorizeMessage, type Call } from "./call.ts";
 import { Deliveries, type StageContext } from "./deliveries.ts";
 import { gatewayMethods } from "./gateway_methods.ts";
 import { repairRuns } from "./repair.ts";
@@ -195,6 +195,8 @@ export class HostedWorkflow implements WorkflowContext {
       return answerCommit(this.parts.commitTokens, input as never, context);
     }
     const message = input as RunMessage;
+    const { policy } = this.#dependencies;
+    authorizeMessage({ policy, caller: context.caller, workflow: this.name }, message);
     const { shardCount } = this;
     const shard = shardOfKey(message.id, shardCount);
     if (

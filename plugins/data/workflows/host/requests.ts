@@ -15,13 +15,22 @@ import { hashOf, idempotencyKeyOf } from "../state/values.ts";
 import { headerOf } from "../requests/views.ts";
 import { longPollMs, type Requests } from "../requests/wire.ts";
 import { changePage, deleteRun } from "./bulk.ts";
-import { authorize, type Call, existing, labelOf } from "./call.ts";
+import {
+  authorize,
+  authorizeCall,
+  authorizeMessage,
+  type Call,
+  existing,
+  labelOf,
+  senderOf,
+} from "./call.ts";
 import type { Deliveries } from "./deliveries.ts";
 import { prepareRetry, skipStuck } from "./recovery.ts";
 import type { ShardRuns } from "./shard_runs.ts";
 import { awaitReply, sendSignal } from "./signals.ts";
 import { newRun, startRun } from "./starts.ts";
-import { stepBytes } from "../state/store.ts";
+import { anyShardKey } from "../state/shard_keys.ts";
+import { noCounts, stepBytes } from "../state/store.ts";
 
 const [pageSteps, pageBytes] = [1000, 1024 * 1024];
 
@@ -80,7 +89,13 @@ export const requests: Handlers = {
 
   request: (call, request) => requests.signalOrStart(call, { ...request, wantsReply: true }),
 
-  signalOrStart: (call, request) => sendSignal(call, request, (ticket) => ({ ticket })),
+  signalOrStart(call, request) {
+    const sender = senderOf(call);
+    const key = call.id;
+    if (request.start !== undefined) authorizeCall(sender, { method: "start", key });
+    authorizeCall(sender, { method: request.wantsReply ? "request" : "signal", key });
+    return sendSignal(call, request, (ticket) => ({ ticket }));
+  },
 
   reply: (call, { ticket }) => awaitReply(call, ticket),
 
@@ -89,8 +104,9 @@ export const requests: Handlers = {
     return { status: status && decode(status) };
   },
 
-  deliver({ deliveries }, batch) {
-    deliveries.deliver(batch);
+  deliver(call, batch) {
+    for (const message of batch.messages) authorizeMessage(senderOf(call), message);
+    call.deliveries.deliver(batch);
     return null;
   },
 
@@ -224,7 +240,10 @@ export const requests: Handlers = {
     return runs.store.list(state, after, limit).map(([at, id]) => [at, headerOf(runs.find(id)!)]);
   },
 
-  status({ runs: { store: { meta } } }) {
+  status(call) {
+    if (call.id === anyShardKey) return { counts: noCounts(), versions: {}, bound: 0 };
+    authorizeCall(senderOf(call), { method: "status" });
+    const { meta } = call.runs.store;
     return { counts: { ...meta.counts }, versions: { ...meta.versions }, bound: meta.number };
   },
 };

@@ -12,7 +12,7 @@ import type { Shards } from "../../shards/contract.ts";
 import { ownQuery, QueryAdmission } from "../../shards/queries/query_admission.ts";
 import { EngineClient, requestMs } from "../../shards/requests/engine_client.ts";
 import type { RequestAnswer, RequestInput } from "../../shards/requests/type_shards.ts";
-import { defaultShards, wholeShardKeyOf } from "../state/shard_keys.ts";
+import { anyShardKey, defaultShards, wholeShardKeyOf } from "../state/shard_keys.ts";
 import { numberAt } from "./bulk_wire.ts";
 import { type Requests, type RunHeader, workflowType } from "./wire.ts";
 
@@ -78,7 +78,7 @@ export class Connection {
       return log?.routes(name).shards;
     };
     // A request waits until this node knows the shards, or says why it does not.
-    if (known() === undefined) await this.ask({ name, id: "@any" }, "status", null, options);
+    if (known() === undefined) await this.ask({ name, id: anyShardKey }, "status", null, options);
     return known() ?? defaultShards;
   }
 

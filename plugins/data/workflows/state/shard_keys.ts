@@ -11,6 +11,9 @@ import { keyInShard } from "../../../shared/shards/placement.ts";
 /** The number of shards by default. */
 export const defaultShards = 12;
 
+/** The key of a request whose caller only waits to learn the shards, and ignores the answer. */
+export const anyShardKey = "@any";
+
 /** Returns the number of shards with which a definition is hosted. */
 export function shardsOf({ workflow }: WorkflowDefinition): number {
   return workflow.shards ?? defaultShards;

@@ -95,7 +95,7 @@ export function newMeta(shard: number, shards: number): Meta {
     ...layout,
     number: shard,
     blockedAt: 0,
-    counts: Object.fromEntries(runStates.map((it) => [it, 0])) as Meta["counts"],
+    counts: noCounts(),
     versions: {},
   };
 }
@@ -406,4 +406,9 @@ export function stepBytes(step: StepRecord): number {
 
 function sizeOf({ value, error, failures }: Partial<Progress>): number {
   return (value?.length ?? 0) + errorBytes * ((error ? 1 : 0) + (failures ? 1 : 0));
+}
+
+/** Returns the counts of a shard without runs. */
+export function noCounts(): Record<RunState, number> {
+  return Object.fromEntries(runStates.map((it) => [it, 0])) as Record<RunState, number>;
 }
