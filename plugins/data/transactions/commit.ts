@@ -81,6 +81,9 @@ export class TwoPhaseCommit implements CommitProtocol {
       this.#open = { history, record, revision };
     } catch (error) {
       if (["conflict", "no_quorum", "lease_lost"].includes(codeOf(error)!)) attempt.retry(error);
+      // Once this node knows the shards' primaries, one of them decides, and no record is needed.
+      const hasOnlyShards = branches.values().every((it) => it.blocksReaders);
+      if (codeOf(error) === "permission_denied" && hasOnlyShards) attempt.retry(error);
       throw error;
     }
     for (const [name, branch] of branches) {

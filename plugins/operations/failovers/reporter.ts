@@ -5,6 +5,7 @@
  * After a change the record is read a few times at growing intervals. Nothing runs otherwise.
  */
 import {
+  codeOf,
   type Coordination,
   errorFields,
   failoverRecorded,
@@ -95,6 +96,8 @@ export class Reporter {
         await this.#visit(incident, progress);
         failures = 0;
       } catch (error) {
+        // This node is confined. The full nodes record the failure without it.
+        if (codeOf(error) === "permission_denied") break;
         progress.step = 0;
         progress.hasChanged = true;
         if (signal.aborted || ++failures < retry.times) continue;

@@ -149,7 +149,7 @@ const operations: Record<string, Operation> = {
   "get: a byte stream": ({ device, side }) =>
     device.get(bulk).send("hub", side, () => ReadableStream.from([bytes])),
   "get: the runtime's records": async ({ device, side }) => {
-    const table = side === "yes" ? "mycnet.shards" : "mycnet.transactions";
+    const table = side === "yes" ? "mycnet.shards" : "mycnet.failovers";
     return await device.get(coordination).read(table);
   },
   "store": ({ device, key }) => state(device).set(`${key}/a`, 1, { ttl: "1h" }),

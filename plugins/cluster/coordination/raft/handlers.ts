@@ -271,7 +271,8 @@ async function commit(
     }
     try {
       const access = TableAccess.of(policy, caller);
-      const reasons = access && commands.map((it) => access.checkCommit(it.transaction));
+      const reasons = access &&
+        commands.map((it) => access.checkCommit(it.transaction, member.state));
       const refusals = commands.map((it, i) =>
         reasons?.[i] ? "reserved" : refusal(member, policy, caller, it.transaction)
       );

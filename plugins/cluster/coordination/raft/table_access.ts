@@ -7,7 +7,7 @@
 import { recoveryMark, type Transaction } from "@mycnet/protocols/coordination";
 import type { ActionDetails, Actor } from "@mycnet/protocols/policy";
 import { type Policy, shardsTable, type TableWrite } from "../../../../core/mod.ts";
-import { backupsTable } from "../../../shared/backup/records.ts";
+import { backupsTable, transactionsTable } from "../../../shared/backup/records.ts";
 import { cronTable } from "../../../shared/coordination/cron_records.ts";
 import {
   decodeExpiry,
@@ -16,6 +16,7 @@ import {
 } from "../../../shared/coordination/expiry_records.ts";
 import { formatRecord } from "../../../shared/node/cluster_format.ts";
 import { keysEnabled, queuesEnabled } from "../../../shared/shards/internal_types.ts";
+import { recoveringTypes } from "./recovery_access.ts";
 import { coordinationService } from "./service.ts";
 
 type Question = readonly [act: "store" | "lock", name: string, details?: ActionDetails];
@@ -23,8 +24,15 @@ type Question = readonly [act: "store" | "lock", name: string, details?: ActionD
 /** A key of a table. Null stands for any one key, and undefined for all at once. */
 type Key = ActionDetails["key"];
 
+/** The present contents of the tables. */
+interface StoredEntries {
+  get(table: string, key: string): TableWrite | undefined;
+}
+
 /** Empty records that have the full nodes host an internal type. */
 const markers: readonly TableWrite[] = [queuesEnabled, keysEnabled];
+/** Has the random id of the store's history, which the first node that needs it creates. */
+const storeIdTable = "mycnet.transactions.store";
 /** The tables whose writes have their own checks, for all nodes. */
 const guardedTables: readonly string[] = [shardsTable, "memory"];
 /** The runtime's tables that every node may read. None has users' values. */
@@ -36,7 +44,8 @@ const sharedTables: ReadonlySet<string> = new Set([
   backupsTable,
   "spores",
   "mycnet.instance",
-  "mycnet.transactions.store",
+  transactionsTable,
+  storeIdTable,
 ]);
 
 /** What one node may do with the tables. */
@@ -87,9 +96,13 @@ export class TableAccess {
   }
 
   /** Returns why the node may not commit a transaction, and logs that. */
-  checkCommit({ if: conditions = [], then, else: other = [] }: Transaction): string | undefined {
+  checkCommit(
+    { if: conditions = [], then, else: other = [] }: Transaction,
+    stored: StoredEntries,
+  ): string | undefined {
     for (const writes of [then, other]) {
       for (const write of writes) {
+        if (this.#isOwnRecovery(write, stored)) continue;
         const question = writeQuestion(write, writes);
         const refusal = question && this.#policy.check(this.#node, ...question);
         if (refusal !== undefined) return refusal;
@@ -101,6 +114,15 @@ export class TableAccess {
       if (refusal !== undefined) return refusal;
     }
     return undefined;
+  }
+
+  /** True for a write by which a host finishes a transaction that one of its types is part of. */
+  #isOwnRecovery({ table, key, value, bound }: TableWrite, stored: StoredEntries): boolean {
+    if (bound) return false;
+    if (table === storeIdTable) return key === "id" && stored.get(table, key) === undefined;
+    if (table !== transactionsTable) return false;
+    return recoveringTypes(stored.get(table, key)?.value, value)
+      .some((type) => this.#policy.refusal(this.#node, "host", type) === undefined);
   }
 }
 
@@ -114,7 +136,7 @@ function cronJobOf(key: string): string | undefined {
   return /^(?:job|run|request:\d+):(.*)$/s.exec(key)?.[1];
 }
 
-/** Any other table counts as a store with a name of the runtime, such as `mycnet.transactions`. */
+/** Any other table counts as a store with a name of the runtime, such as `mycnet.failovers`. */
 function storeQuestion(table: string, method: "read" | "write", key: Key): Question {
   const name = table.startsWith("store/")
     ? table.slice("store/".length)
