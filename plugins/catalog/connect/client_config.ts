@@ -12,6 +12,7 @@ const keptPlugins: readonly unknown[] = [
   "quic",
   "relay",
   "peers",
+  "policy",
   "raft",
   "etcd-coordination",
   "tracing",

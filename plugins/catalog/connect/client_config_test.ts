@@ -20,3 +20,9 @@ Deno.test("a script runs the one coordination plugin of a project without defaul
     assert.ok(entries.some((it) => it.id === "sessions"));
   }
 });
+
+Deno.test("a script keeps the project's policy, so that it calls no confined device", () => {
+  const policy = { allow: [{ tags: { role: "meter" }, only: true }] };
+  const { plugins } = clientConfig({ plugins: { policy } }, "script", {});
+  assert.deepEqual(plugins?.policy, { use: "policy", config: policy });
+});

@@ -55,7 +55,12 @@ import { defaultResultLimits, KeyedRequests } from "../../shared/calls/keyed.ts"
 import { LruCache } from "../../shared/collections/lru_cache.ts";
 import type { RecordedTopics } from "../../shared/calls/topic_record.ts";
 import { Tracing } from "../../shared/calls/tracing.ts";
-import { type CallCounts, ParkingLot, type PinnedNode } from "./caller/attempts.ts";
+import {
+  type CallCounts,
+  type OpenStream,
+  ParkingLot,
+  type PinnedNode,
+} from "./caller/attempts.ts";
 import {
   Caller,
   makeClient,
@@ -168,6 +173,7 @@ export class ServiceNode implements Services, AsyncDisposable {
   #stopping: Promise<void> | undefined;
   #loggedClash: string | undefined;
   #isPublishDue = false;
+  readonly #openStreams = new Set<OpenStream>();
   /** Only full nodes compare policies. */
   readonly #drift: PolicyDrift | undefined;
 
@@ -225,6 +231,7 @@ export class ServiceNode implements Services, AsyncDisposable {
       places,
       allowance,
       related: new RelatedCalls(),
+      openStreams: this.#openStreams,
       hedges: hedgeAllowance(),
       tracing,
       chain,
@@ -237,9 +244,14 @@ export class ServiceNode implements Services, AsyncDisposable {
     this.#stop.use(peers.handle(messageTypes["service.call"], this.#server));
     this.#gossip = new DirectoryGossip({ host, peers, directory, exchange, cluster: self.cluster });
     for (const held of spores.table.tier("latent").values()) directory.sporeChanged(held, false);
-    const changed = (service: string) => this.#clusterRulesChanged(service);
-    this.#clusterRules = this.#stop.use(new ClusterRules({ host, spores, self, rules, changed }));
+    this.#clusterRules = this.#stop.use(this.#newClusterRules(rules));
     this.#publishPolicy();
+  }
+
+  #newClusterRules(rules: RouteRules): ClusterRules {
+    const { host, spores, identity: { self } } = this.#deps;
+    const changed = (service: string) => this.#clusterRulesChanged(service);
+    return new ClusterRules({ host, spores, self, rules, changed });
   }
 
   #newPolicyDrift(): PolicyDrift | undefined {
@@ -261,8 +273,9 @@ export class ServiceNode implements Services, AsyncDisposable {
     const directory = this.#directory;
     const routing = this.#routing;
     this.#stop.use(host.on(sporeChanged, ({ held, gone }) => directory.sporeChanged(held, gone)));
-    this.#stop.use(host.on(policyChanged, () => {
+    this.#stop.use(host.on(policyChanged, (policy) => {
       directory.reapplyPolicy();
+      for (const it of this.#openStreams) it.reapplyPolicy(policy);
       this.#server.reapplyPolicy();
       this.#publishPolicy();
     }));

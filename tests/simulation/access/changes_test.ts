@@ -20,6 +20,7 @@ import {
   commands,
   desks,
   deviceRule,
+  meters,
   readings,
   room,
   settings,
@@ -133,6 +134,26 @@ scenario("a withdrawn rule ends what the device has open", once, async (sim) => 
   await sim.until(() => got.jobs === 2);
 });
 
+scenario("a withdrawn service ends the streams that the device serves", once, async (sim) => {
+  const { node: hub } = await startHub(sim, policy);
+  const device = await startDevice(sim);
+  device.serve(meters.yes, {
+    yes: () => "",
+    no: () => "",
+    async *follow() {
+      for (let n = 0;; n++) yield await sim.run(100).then(() => n);
+    },
+  });
+  const reader = follow(hub.client(meters.yes).follow());
+  await sim.until(() => reader.count > 0);
+  await setPolicy(hub, { allow: [{ ...deviceRule, lock: [] }] });
+  await sim.run(1000);
+  assert.equal(reader.end, undefined);
+  await setPolicy(hub, nothingGranted);
+  await sim.run(50);
+  assert.equal(reader.end, "permission_denied");
+});
+
 scenario("a withdrawn lock passes to the next node that waits", once, async (sim) => {
   const { node: hub } = await startHub(sim, policy);
   const device = await startDevice(sim);
@@ -228,6 +249,8 @@ scenario(
     await startWith("second", reordered);
     const stale = await startWith("stale", {});
     await startWith("office", {}, "rhizomorph");
+    await startWith("till", {}, "hyphae");
+    await startWith("kiosk", policy, "hyphae");
     await start(sim, "device", {
       node: { type: "rhizomorph", metadata: deviceRule.tags },
       plugins: { raft: false, replication: false } as never,
@@ -236,9 +259,10 @@ scenario(
     await sim.run(driftMs - 60_000);
     assert.doesNotMatch(reasons(hub), /policy/);
     await sim.run(120_000);
-    assert.match(reasons(hub), /the policy of office, stale differs/);
+    assert.match(reasons(hub), /the policy of office, stale, till differs/);
     assert.match(reasons(stale), /the policy of stale differs/);
     await sim.stop("office");
+    await sim.stop("till");
     await stale.reconfigure(
       { plugins: { static: { seeds: ["hub:7000"] }, relay: {}, file: {}, policy } } as never,
     );

@@ -20,6 +20,7 @@ import {
   type Host,
   type MethodDescription,
   type ParentCall,
+  type Policy,
   type Selection,
   type SessionAddress,
   textOf,
@@ -90,9 +91,16 @@ export interface CallDependencies {
   readonly places: LruCache<PinnedNode>;
   readonly allowance: RetryAllowance;
   readonly related: RelatedCalls;
+  /** The streams and uploads in flight, which could outlast their server's permission. */
+  readonly openStreams: Set<OpenStream>;
   /** The budget for hedged calls. */
   readonly hedges: RetryAllowance;
   readonly tracing: Tracing;
+}
+
+/** A stream or an upload that a server has been sent. */
+export interface OpenStream {
+  reapplyPolicy(policy: Policy): void;
 }
 
 /** A method as the target of a client's calls. */

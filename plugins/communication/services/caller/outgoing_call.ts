@@ -40,6 +40,7 @@ import {
   type NestedCall,
   onAbort,
   type PeerLink,
+  type Policy,
   statedReason,
   textOf,
 } from "../../../../core/mod.ts";
@@ -59,6 +60,7 @@ import {
   Retries,
   wireDeadline,
 } from "./attempts.ts";
+import { actorOf } from "../../../shared/node/actors.ts";
 import { spreadCall } from "../../../shared/network/spreading_link.ts";
 import { CallReport } from "./call_report.ts";
 import { CallWaits } from "./call_waits.ts";
@@ -270,6 +272,14 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
     this.#giveUp(this.#error("closed", "this node is stopping or reloading"), "shutting_down");
   }
 
+  /** Ends an open stream or upload if its server may no longer serve it. */
+  reapplyPolicy(policy: Policy): void {
+    const server = actorOf(this.#link!);
+    if (policy.isSelf(server)) return;
+    const reason = policy.refusal(server, "serve", this.plan.target.service);
+    if (reason !== undefined) this.fail("permission_denied", reason);
+  }
+
   // Attempts.
 
   /**
@@ -375,6 +385,7 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
     }
     this.#askedAt = this.deps.clock.now();
     node.asked(target.streaming || target.uploads);
+    if (target.streaming || target.uploads) this.deps.openStreams.add(this);
     if (!target.uploads) return;
     this.#replayable = false;
     const failed = (code: "too_large" | "cancelled", error: unknown) =>
@@ -651,6 +662,7 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
     this.#waits?.cancelPause();
     this.exchange = undefined;
     const { streaming, uploads } = this.plan.target;
+    if (streaming || uploads) this.deps.openStreams.delete(this);
     this.#node!.released(streaming || uploads);
   }
 }

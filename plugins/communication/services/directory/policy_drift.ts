@@ -2,6 +2,7 @@
  * Reports nodes whose policy has long differed from the cluster's.
  *
  * Each node enforces its own policy, so one without a confining rule serves what the others refuse.
+ * Even a client does: it sends its calls and its topics' values to any node that asks for them.
  * Policies that confine nobody may differ by design, and are not compared.
  */
 import type { Host, Policy } from "../../../../core/mod.ts";
@@ -48,7 +49,7 @@ export class PolicyDrift implements Disposable {
     const more = nodes.length > maxNamed ? ` and ${nodes.length - maxNamed} more` : "";
     return `the policy of ${nodes.sort().slice(0, maxNamed).join(", ")}${more} differs from that ` +
       "of the other full nodes, so a confined node may get more there: deploy the same " +
-      "plugins.policy to all full nodes and workers";
+      "plugins.policy to all nodes, clients included";
   }
 
   [Symbol.dispose](): void {
@@ -64,9 +65,9 @@ export class PolicyDrift implements Disposable {
     this.#since = new Map(differing.map(({ node }) => [node, this.#since.get(node) ?? nowMs]));
   }
 
-  /** Only a node with the usual policy can tell which workers that confines. */
+  /** Only a node with the usual policy can tell which other nodes that confines. */
   #isCompared({ node, type }: DirectoryRecord, usual: string | undefined): boolean {
-    if (type !== "rhizomorph") return type === "sclerotia";
+    if (type === "sclerotia") return true;
     const { policy, directory } = this.#dependencies;
     return policy.digest === usual && !policy.isConfined(directory.signer(node)!);
   }
