@@ -23,6 +23,7 @@ import {
   meters,
   readings,
   room,
+  setPolicy,
   settings,
   start,
   startDevice,
@@ -42,12 +43,6 @@ function follow(items: AsyncIterable<unknown>): { count: number; end?: string | 
     for await (const _ of items) reader.count++;
   })().then(() => reader.end = "done", (error) => reader.end = codeOf(error));
   return reader;
-}
-
-function setPolicy(node: Node, policy: object): Promise<unknown> {
-  const plugins = { static: { seeds: [] }, relay: {}, file: {}, replication: {} };
-  const raft = { bootstrap: node.id === "hub" };
-  return node.reconfigure({ plugins: { ...plugins, raft, policy } } as never);
 }
 
 function logged(sim: Simulation, node: string, message: string): string[] {

@@ -133,3 +133,10 @@ export async function startHub(sim: Simulation, policy: object): Promise<Hub> {
   await node.store("prices", z.int()).set("tea", 1);
   return { node, seen };
 }
+
+/** Reloads a full node or worker with another policy. */
+export function setPolicy(node: Node, policy: object): Promise<unknown> {
+  const plugins = { static: { seeds: [] }, relay: {}, file: {}, replication: {} };
+  const raft = { bootstrap: node.id === "hub" };
+  return node.reconfigure({ plugins: { ...plugins, raft, policy } } as never);
+}

@@ -27,12 +27,13 @@ type Key = ActionDetails["key"];
 /** The present contents of the tables. */
 interface StoredEntries {
   get(table: string, key: string): TableWrite | undefined;
+  list(table: string): readonly TableWrite[];
 }
 
 /** Empty records that have the full nodes host an internal type. */
 const markers: readonly TableWrite[] = [queuesEnabled, keysEnabled];
-/** Has the random id of the store's history, which the first node that needs it creates. */
-const storeIdTable = "mycnet.transactions.store";
+/** Each has one random id, which the first node that needs it creates. */
+const idTables: readonly string[] = ["mycnet.instance", "mycnet.transactions.store"];
 /** The tables whose writes have their own checks, for all nodes. */
 const guardedTables: readonly string[] = [shardsTable, "memory"];
 /** The runtime's tables that every node may read. None has users' values. */
@@ -43,9 +44,8 @@ const sharedTables: ReadonlySet<string> = new Set([
   recoveryMark.table,
   backupsTable,
   "spores",
-  "mycnet.instance",
   transactionsTable,
-  storeIdTable,
+  ...idTables,
 ]);
 
 /** What one node may do with the tables. */
@@ -102,7 +102,7 @@ export class TableAccess {
   ): string | undefined {
     for (const writes of [then, other]) {
       for (const write of writes) {
-        if (this.#isOwnRecovery(write, stored)) continue;
+        if (createsId(write, stored) || this.#isOwnRecovery(write, stored)) continue;
         const question = writeQuestion(write, writes);
         const refusal = question && this.#policy.check(this.#node, ...question);
         if (refusal !== undefined) return refusal;
@@ -118,9 +118,7 @@ export class TableAccess {
 
   /** True for a write by which a host finishes a transaction that one of its types is part of. */
   #isOwnRecovery({ table, key, value, bound }: TableWrite, stored: StoredEntries): boolean {
-    if (bound) return false;
-    if (table === storeIdTable) return key === "id" && stored.get(table, key) === undefined;
-    if (table !== transactionsTable) return false;
+    if (bound || table !== transactionsTable) return false;
     return recoveringTypes(stored.get(table, key)?.value, value)
       .some((type) => this.#policy.refusal(this.#node, "host", type) === undefined);
   }
@@ -159,6 +157,11 @@ function writeQuestion(write: TableWrite, all: readonly TableWrite[]): Question 
   if (guardedTables.includes(table) || isMarker(write) || isOwnExpiry(write, all)) return undefined;
   const lock = table === cronTable ? cronJobOf(key) : lockOf(table);
   return lock === undefined ? storeQuestion(table, "write", key) : ["lock", lock];
+}
+
+function createsId({ table, value, bound }: TableWrite, stored: StoredEntries): boolean {
+  if (bound || value === undefined) return false;
+  return idTables.includes(table) && stored.list(table).length === 0;
 }
 
 function isMarker({ table, key, value, bound }: TableWrite): boolean {
