@@ -5,7 +5,7 @@
  * primary, the old one can commit nothing more, and no lease has to run out.
  */
 import { EntryLog } from "./entries.ts";
-import type { ShardAck, ShardAppend, ShardReject } from "./messages.ts";
+import type { ShardAck, ShardAppend, ShardCommit, ShardReject } from "./messages.ts";
 import type { CopyWrite } from "./storage.ts";
 
 const unchanged = new Uint8Array(0);
@@ -153,6 +153,11 @@ export class ShardCopy {
     this.#round = Math.max(this.#round, append.round);
     // An append with new entries is answered once they are on disk.
     this.#owesAck ||= entries.length === 0 || this.#matched <= this.#durable;
+  }
+
+  /** Handles the primary's notice of its commit position. */
+  handleCommit({ epoch, commit }: ShardCommit): void {
+    if (epoch === this.#epoch) this.commitTo(Math.min(commit, this.#matched));
   }
 
   /** True if this copy has accepted an append of an epoch, and knows no later one. */

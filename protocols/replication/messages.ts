@@ -3,7 +3,7 @@
  * host batch holds the batches of several logs.
  *
  * A batch is a version byte followed by messages. Each is a kind byte and its numbers,
- * then the entries of an `append` or the chunk of a `snapshot`.
+ * then the entries of an `append`, the chunk of a `snapshot` or the versions of a `vouched`.
  *
  * A host batch has another version byte. Each log's name and batch follow, both with their lengths.
  */
@@ -146,6 +146,46 @@ export interface ShardConfirmation {
   readonly leaseMs: number;
 }
 
+/** Tells a backup that reads its copy how far the log is committed. It gets no answer. */
+export interface ShardCommit {
+  /** The kind of message. */
+  readonly kind: "commit";
+  /** The shard's number. */
+  readonly shard: number;
+  /** The primary's epoch. */
+  readonly epoch: number;
+  /** The primary's last committed sequence number. */
+  readonly commit: number;
+}
+
+/** Asks a host to vouch for the records of a range of shards. See read_leases.ts. */
+export interface LeaseQuestion {
+  /** The kind of message. */
+  readonly kind: "vouch";
+  /** The number of the first shard. */
+  readonly shard: number;
+  /** The number of shards. */
+  readonly count: number;
+  /** Identifies the process that asks. */
+  readonly asker: number;
+  /** Its round counter. */
+  readonly round: number;
+  /** The length of the lease that it wants, in ms. 0 also says that it uses no earlier lease. */
+  readonly leaseMs: number;
+  /** 1 if it reads its backups, and so wants each {@linkcode ShardCommit} at once; otherwise 0. */
+  readonly wantsCommits: number;
+}
+
+/** The answer to a {@linkcode LeaseQuestion}. */
+export interface LeaseAnswer extends Pick<LeaseQuestion, "shard" | "asker" | "round"> {
+  /** The kind of message. */
+  readonly kind: "vouched";
+  /** The length of the lease that is granted, in ms, or 0. */
+  readonly leaseMs: number;
+  /** For each shard: the version of the record for which the host vouches, or 0. */
+  readonly versions: readonly number[];
+}
+
 /** Any message about a shard. */
 export type ShardMessage =
   | ShardAppend
@@ -155,7 +195,10 @@ export type ShardMessage =
   | ShardLoaded
   | ShardInquiry
   | ShardReport
-  | ShardConfirmation;
+  | ShardConfirmation
+  | ShardCommit
+  | LeaseQuestion
+  | LeaseAnswer;
 
 /** The messages about the shards of one log. */
 export interface LogMessages {
@@ -181,6 +224,10 @@ const kinds = [
   "report",
   "confirm",
   "confirmed",
+  // From format 8 on.
+  "commit",
+  "vouch",
+  "vouched",
 ] as const;
 
 type RareMessage = Exclude<ShardMessage, ShardAppend | ShardAck | ShardConfirmation>;
@@ -192,12 +239,16 @@ const numberFields = {
   loaded: ["shard", "copy", "step"],
   inquiry: ["shard"],
   report: ["shard", "copy", "last", "lastEpoch", "version", "recovery"],
+  commit: ["shard", "epoch", "commit"],
+  vouch: ["shard", "count", "asker", "round", "leaseMs", "wantsCommits"],
+  vouched: ["shard", "asker", "round", "leaseMs"],
 } as const;
 
 /** Returns an upper bound of a message's encoded size, in bytes. */
 export function shardMessageBytes(message: ShardMessage): number {
   let bytes = 80;
   if (message.kind === "snapshot") return bytes + message.chunk.length;
+  if (message.kind === "vouched") return bytes + 8 * message.versions.length;
   if (message.kind === "append") { for (const it of message.entries) bytes += it.length + 12; }
   return bytes;
 }
@@ -249,9 +300,13 @@ function writeBatch(writer: ByteWriter, messages: readonly ShardMessage[]): void
     writer.byte(kinds.indexOf(message.kind));
     if (message.kind === "append") writeAppend(writer, message);
     else if (message.kind === "ack") writeAck(writer, message);
-    else if ("leaseMs" in message) writeConfirmation(writer, message);
+    else if (isConfirmation(message)) writeConfirmation(writer, message);
     else writeByFields(writer, message);
   }
+}
+
+function isConfirmation(message: ShardMessage): message is ShardConfirmation {
+  return message.kind === "confirm" || message.kind === "confirmed";
 }
 
 // Each entry takes an append and an ack. Spelling out their fields is several times faster.
@@ -315,14 +370,26 @@ function writeByFields(writer: ByteWriter, message: RareMessage): void {
   const numbers = message as unknown as Record<string, number>;
   for (const name of numberFields[message.kind]) writer.number(numbers[name]);
   if (message.kind === "snapshot") writer.length(message.chunk.length).bytes(message.chunk);
+  if (message.kind !== "vouched") return;
+  writer.number(message.versions.length);
+  for (const version of message.versions) writer.number(version);
 }
 
 function readByFields(reader: ByteReader, kind: RareMessage["kind"]): RareMessage {
   const message: Record<string, unknown> = { kind };
   for (const name of numberFields[kind]) message[name] = reader.number(name);
   if (kind === "snapshot") message.chunk = reader.bytes(reader.length("chunk"), "chunk");
+  if (kind === "vouched") message.versions = readVersions(reader);
   // `numberFields` lists every other field of this kind.
   return message as unknown as RareMessage;
+}
+
+function readVersions(reader: ByteReader): number[] {
+  const versions: number[] = [];
+  for (let left = reader.number("versions"); left > 0; left--) {
+    versions.push(reader.number("version"));
+  }
+  return versions;
 }
 
 /**

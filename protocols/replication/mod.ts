@@ -14,5 +14,6 @@ export * from "./keys.ts";
 export * from "./messages.ts";
 export * from "./placement.ts";
 export * from "./primary.ts";
+export * from "./read_leases.ts";
 export * from "./storage.ts";
 export * from "./verification.ts";

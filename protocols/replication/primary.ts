@@ -8,7 +8,13 @@
  * A learner that lags may slow the commits: see pace.ts.
  */
 import type { ShardCopy } from "./copy.ts";
-import type { ShardAck, ShardAppend, ShardConfirmation, ShardReject } from "./messages.ts";
+import type {
+  ShardAck,
+  ShardAppend,
+  ShardCommit,
+  ShardConfirmation,
+  ShardReject,
+} from "./messages.ts";
 import { CatchUpPace } from "./pace.ts";
 import type { ShardMember } from "./placement.ts";
 
@@ -45,6 +51,8 @@ class Follower implements FollowerProgress {
   sent = 0;
   windowStart = 0;
   sentCommit = 0;
+  /** The commit position in the latest notice, which may be lost. */
+  noticedCommit = 0;
   sentRound = 0;
   ackedRound = 0;
   /** The highest round that it has confirmed without an append, and the highest with a lease. */
@@ -74,6 +82,11 @@ export class ShardLeader {
   readonly epoch: number;
   /** The sequence number of the empty entry that starts this term. */
   readonly start: number;
+  /**
+   * The last entry that the primary may apply, during a hold. Backups learn of no later commit, or
+   * their reads would show what the primary's do not.
+   */
+  heldAt: number | undefined;
   readonly #copy: ShardCopy;
   readonly #followers = new Map<string, Follower>();
   #backups: readonly ShardMember[] = [];
@@ -104,6 +117,16 @@ export class ShardLeader {
   /** The highest round that every counted copy has confirmed. */
   get confirmed(): number {
     return this.#confirmed;
+  }
+
+  /** True if the members are enough to commit anything. */
+  get mayCommit(): boolean {
+    return this.#backups.length + 1 >= this.#minCopies && this.#isAccepted;
+  }
+
+  /** The commit position that backups are told. */
+  get shownCommit(): number {
+    return Math.min(this.#copy.commit, this.heldAt ?? Infinity);
   }
 
   /** The nodes that are sent entries. */
@@ -227,7 +250,7 @@ export class ShardLeader {
   isLeased(round: number): boolean {
     const hasGranted = (it: ShardMember): boolean =>
       (this.#followerOf(it)?.leasedRound ?? 0) >= round;
-    return this.#mayCommit && this.#backups.every(hasGranted) && this.#joining.every(hasGranted);
+    return this.mayCommit && this.#backups.every(hasGranted) && this.#joining.every(hasGranted);
   }
 
   /**
@@ -258,7 +281,7 @@ export class ShardLeader {
         }
       }
       it.sent += entries.length;
-      it.sentCommit = commit;
+      it.sentCommit = this.shownCommit;
       const round = it.sentRound = this.#round;
       send(it.node, {
         kind: "append",
@@ -266,13 +289,36 @@ export class ShardLeader {
         epoch: this.epoch,
         lineage,
         round,
-        commit,
+        commit: it.sentCommit,
         previous,
         previousEpoch,
         epochs,
         entries,
       });
     }
+  }
+
+  /** True if `takeCommits` has a notice. */
+  hasUnsentCommit(isReading: (node: string) => boolean): boolean {
+    return this.#backups.some((it) => this.#lacksCommit(it) && isReading(it.node));
+  }
+
+  /** Passes a notice to `send` for each backup that reads its copy, and lacks the commit position. */
+  takeCommits(
+    isReading: (node: string) => boolean,
+    send: (node: string, notice: ShardCommit) => void,
+  ): void {
+    const commit = this.shownCommit;
+    for (const member of this.#backups) {
+      if (!this.#lacksCommit(member) || !isReading(member.node)) continue;
+      this.#followerOf(member)!.noticedCommit = commit;
+      send(member.node, { kind: "commit", shard: this.#copy.shard, epoch: this.epoch, commit });
+    }
+  }
+
+  #lacksCommit(member: ShardMember): boolean {
+    const it = this.#followerOf(member);
+    return it !== undefined && Math.max(it.sentCommit, it.noticedCommit) < this.shownCommit;
   }
 
   /** Handles an acknowledgement. Returns true if a learner has caught up. */
@@ -364,7 +410,7 @@ export class ShardLeader {
       if (it.matched >= it.sent && it.ackedRound >= it.sentRound) {
         it.idleTicks = 0;
         // A dropped backup becomes a learner with its next acknowledgement, so ask for one.
-        if ((isIdle && it.sentCommit < commit) || !this.#isCounted(it)) this.nextRound();
+        if ((isIdle && it.sentCommit < this.shownCommit) || !this.#isCounted(it)) this.nextRound();
       } else {
         const isLagging = it.matched > 0 && it.matched < commit;
         it.idleTicks++;
@@ -375,7 +421,7 @@ export class ShardLeader {
 
   /** Advances the copy's commit position and the confirmed round. */
   advance(): void {
-    if (!this.#mayCommit) return;
+    if (!this.mayCommit) return;
     let matched = this.#copy.durable;
     let round = this.#round;
     for (const members of [this.#backups, this.#joining]) {
@@ -404,10 +450,6 @@ export class ShardLeader {
     if (reject.previous > reject.commit) return false;
     const hasAcknowledged = it.copy === reject.copy && it.matched >= this.start;
     return hasAcknowledged || log.epochAt(reject.last) === reject.lastEpoch;
-  }
-
-  get #mayCommit(): boolean {
-    return this.#backups.length + 1 >= this.#minCopies && this.#isAccepted;
   }
 
   /** Has appends confirm a round for reads that is still open. */
