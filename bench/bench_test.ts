@@ -8,7 +8,7 @@ import { benchBalancerOverhead } from "./balancer_overhead.ts";
 import { coresOf, onCore, placed } from "./lib/cores.ts";
 import { type BenchOptions, defaultOptions, parseOptions, transports } from "./lib/options.ts";
 import { documentOf, renderDocument, renderReport, type Report } from "./lib/report.ts";
-import { alternate, median, ratioOfMedians } from "./lib/rounds.ts";
+import { alternate, median, orderOfRound, ratioOfMedians } from "./lib/rounds.ts";
 import { benchDiscovery } from "./discovery.ts";
 import { benchHandshakes } from "./handshakes.ts";
 import { benchMemory } from "./memory.ts";
@@ -212,6 +212,15 @@ Deno.test("sides take turns, and every round begins with another one", async () 
   const results = await alternate(2, { ours: side("ours"), bare: side("bare") });
   assert.deepEqual(order, ["ours", "bare", "bare", "ours"]);
   assert.deepEqual(results, { ours: [1, 4], bare: [2, 3] });
+});
+
+Deno.test("each side follows each other side equally often", () => {
+  for (const sides of [3, 4, 5]) {
+    const orders = Array.from({ length: 2 * sides }, (_, round) => orderOfRound(round, sides));
+    const pairs = orders.flatMap((it) => it.slice(1).map((side, at) => `${it[at]} ${side}`));
+    const counts = Array.from(Map.groupBy(pairs, String).values(), (it) => it.length);
+    assert.deepEqual(counts, Array(sides * (sides - 1)).fill(2));
+  }
 });
 
 Deno.test("medians are the middle, and a ratio is that of two medians", () => {

@@ -1,7 +1,7 @@
 /**
  * Draws the charts of docs/measured.md from the output of benchmarks.
  *
- *     deno run -A bench/mixed.ts --rounds 3 --json | deno run -A bench/charts.ts
+ *     deno run -A bench/mixed.ts --json | deno run -A bench/charts.ts
  *     deno run -A bench/failover.ts --json | deno run -A bench/charts.ts
  */
 import { lineChart, type Point, ticksUpTo } from "./lib/line_chart.ts";
@@ -12,8 +12,8 @@ function latencyChart({ rows }: Report): string {
     rows.filter((it) => it.workload === "B")
       .map((it) => ({ x: Number(it[side]), y: Number(it[`${side} ms`]), label: `${it.callers}` }));
   const lines = {
-    "mycnet, default": lineOf("default"),
-    "mycnet, read leases": lineOf("tuned"),
+    "mycnet, from a client": lineOf("client"),
+    "mycnet, in a host": lineOf("host"),
     "PostgreSQL": lineOf("PostgreSQL"),
   };
   const most = Math.max(...Object.values(lines).flat().map((it) => it.x));
@@ -21,7 +21,7 @@ function latencyChart({ rows }: Report): string {
     { title: "operations per second, 95% reads; the numbers are callers", ticks: ticksUpTo(most) },
     {
       title: "median latency (ms)",
-      ticks: [0.03, 0.1, 0.3, 1, 3, 10, 30, 100],
+      ticks: [0.001, 0.01, 0.1, 1, 10, 100],
       isLogarithmic: true,
     },
     lines,

@@ -167,8 +167,9 @@ export async function startOurs(
   stack: AsyncDisposableStack,
   program: URL = new URL("./programs/coordination.ts", import.meta.url),
   settings: object = {},
+  fullNodes: number = places.length,
 ): Promise<Group<Program> & { startWorker(): Promise<Program> }> {
-  const voters = freePorts(3).map((port, i) => ({
+  const voters = freePorts(fullNodes).map((port, i) => ({
     id: `voter-${i}`,
     address: `127.0.0.1:${port}`,
   }));
@@ -180,7 +181,7 @@ export async function startOurs(
     return stack.use(await Program.start(program, argument, [collectFlag]));
   };
   const start = (place: number) => node(voters[place].id);
-  const running = await Promise.all(places.map(start));
+  const running = await Promise.all(voters.map((_, place) => start(place)));
   const client = await node("client");
   await client.ask("settled");
   return { client, voters: running, folder: stateDir, start, startWorker: () => node("worker") };

@@ -2,16 +2,17 @@
  * An ordinary application's load, after YCSB, beside PostgreSQL and the previous release.
  *
  *     deno run -A bench/mixed.ts [--seconds 3] [--rounds 10] [--size 1000000] [--json]
- *     deno run -A bench/mixed.ts --shards 2,4,8   # only pages: a session type, then such tables
+ *     deno run -A bench/mixed.ts --hosts 6        # six hosts, of which none has every shard
+ *     deno run -A bench/mixed.ts --shards 2,4,8   # only pages from a client, by number of shards
  *
- * There are a twentieth of `--size` records with ten fields of 100 bytes, chosen by a Zipfian
- * distribution. Workload A is half updates of one field, B has 5% updates, C only reads, and a page
- * is 20 records of one owner. Each cluster has three host processes, mutual TLS and three copies.
- * PostgreSQL has one synchronous standby and no TLS. "Tuned" is with read leases and partitions.
- * "Table" has the same records in a table with default settings, and answers only pages.
+ * A table with default settings has a twentieth of `--size` records with ten fields of 100 bytes,
+ * chosen by a Zipfian distribution. Workload A is half updates of one field, B has 5% updates, C only
+ * reads, and a page is 20 records of one owner. The callers are in a client process, or in one of the
+ * hosts. Each cluster has three host processes, mutual TLS and three copies. PostgreSQL has one
+ * synchronous standby and no TLS.
  *
- * The floor of a read is a plain call with the same answer, which the last rows measure.
- * mixed_counts.ts counts what each operation adds to that. Latencies are medians.
+ * Each turn starts with unmeasured load, so that caches and leases are warm. mixed_counts.ts counts the
+ * work of each operation. Latencies are medians.
  */
 import { pathToFileURL } from "node:url";
 import { freePorts } from "../tests/harness/ports.ts";
@@ -22,22 +23,18 @@ import type { Round } from "./lib/load.ts";
 import type { BenchOptions } from "./lib/options.ts";
 import { Program } from "./lib/program.ts";
 import type { Report } from "./lib/report.ts";
-import { alternate, median, ratioOfMedians } from "./lib/rounds.ts";
+import { alternate, median } from "./lib/rounds.ts";
 import { runBenches } from "./lib/run.ts";
 import { startPeer } from "./sessions.ts";
 
-const programPath = "bench/programs/mixed.ts";
-const tableProgram = new URL("./programs/mixed_table.ts", import.meta.url);
-const callersOf = {
-  A: [1, 16, 256],
-  B: [1, 4, 16, 64, 256],
-  C: [1, 16, 256],
-  page: [1, 16],
-  plain: [1, 16, 256],
-};
+const programPath = "bench/programs/mixed_table.ts";
+const callersOf = { A: [1, 16, 256], B: [1, 4, 16, 64, 256], C: [1, 16, 256], page: [1, 16] };
 const warmUp = { inFlight: 64, ms: 2000 };
+/** The unmeasured start of each turn, in ms. */
+const leadInMs = 100;
 
-type Clients = Record<"tuned" | "default" | "previous" | "table" | "postgres", Program | undefined>;
+type Side = "client" | "host" | "previous" | "postgres";
+type Callers = Partial<Record<Side, Program>>;
 type Row = Report["rows"][number];
 
 async function startPostgres(
@@ -55,125 +52,112 @@ async function fill(client: Program | undefined): Promise<void> {
   for (let isFull = client === undefined; !isFull;) isFull = await client!.ask<boolean>("fill");
 }
 
-async function startClients(
+/** Starts a cluster from the checkout at `root`, and fills its table. */
+async function startTable(
   stack: AsyncDisposableStack,
-  records: number,
-  options: BenchOptions,
-): Promise<Clients> {
-  const previousRoot = `${stack.use(await tempFolder()).path}/`;
-  await unpackInto(previousRoot, previousRelease);
-  for (const path of [programPath, "bench/programs/mixed_load.ts", "bench/lib/work_counter.ts"]) {
-    await Deno.copyFile(rootPath + path, previousRoot + path);
-  }
-  const start = async (root: string, isTuned: boolean): Promise<Program> =>
-    (await startOurs(stack, pathToFileURL(root + programPath), { records, isTuned })).client;
-  return {
-    postgres: await startPostgres(stack, records, options),
-    table: (await startOurs(stack, tableProgram, { records })).client,
-    tuned: await start(rootPath, true),
-    default: await start(rootPath, false),
-    previous: await start(previousRoot, false),
-  };
+  root: string,
+  settings: { records: number; shards?: number },
+  hosts?: number,
+): Promise<Pick<Callers, "client" | "host">> {
+  const program = pathToFileURL(root + programPath);
+  const { client, voters } = await startOurs(stack, program, settings, hosts);
+  await fill(client);
+  return { client, host: voters[0] };
 }
 
-function roundsOf(
-  clients: Partial<Clients>,
+async function unpackPrevious(stack: AsyncDisposableStack): Promise<string> {
+  const root = `${stack.use(await tempFolder()).path}/`;
+  await unpackInto(root, previousRelease);
+  for (const path of [programPath, "bench/programs/mixed_load.ts"]) {
+    await Deno.copyFile(rootPath + path, root + path);
+  }
+  return root;
+}
+
+/** Returns each side's median rate and latency. */
+async function measure(
+  callers: Callers,
   what: string,
   rounds: number,
   load: typeof warmUp,
-): Promise<Record<keyof Clients, (Round | undefined)[]>> {
-  const side =
-    (client: Program | undefined, what: string) => async (): Promise<Round | undefined> =>
-      await client?.ask<Round>("load", { what, ...load });
-  return alternate(rounds, {
-    tuned: side(clients.tuned, what),
-    default: side(clients.default, what),
-    previous: side(clients.previous, what),
-    table: side(what === "page" ? clients.table : undefined, what),
-    postgres: side(clients.postgres, what === "plain" ? "C" : what),
-  });
+): Promise<Partial<Record<Side, { perSecond: number; ms: number }>>> {
+  const turnOf = (caller: Program) => async (): Promise<Round> => {
+    await caller.ask("load", { what, ...load, ms: leadInMs });
+    return await caller.ask<Round>("load", { what, ...load });
+  };
+  const present = Object.entries(callers).filter(([, caller]) => caller !== undefined);
+  const turns = Object.fromEntries(present.map(([side, caller]) => [side, turnOf(caller)]));
+  const found = Object.entries(await alternate(rounds, turns));
+  return Object.fromEntries(found.map(([side, rounds]) => [side, {
+    perSecond: median(rounds.map((it) => it.perSecond)),
+    ms: median(rounds.map((it) => it.p50Us)) / 1000,
+  }]));
 }
 
-/** Measures the pages of a session type and of tables, one cluster at a time, beside PostgreSQL. */
+function reportOf(what: string, rows: Row[]): Report {
+  const columns = Object.keys(rows[0]).map((key) => ({ key, title: key }));
+  return { bench: "mixed", what, columns, rows };
+}
+
+/** Measures the pages of tables, one cluster at a time, beside PostgreSQL. */
 async function benchPages(options: BenchOptions, shardCounts: readonly number[]): Promise<Report> {
   const { seconds, rounds, size } = options;
   const records = Math.round(size / 20);
   await using stack = new AsyncDisposableStack();
   const postgres = await startPostgres(stack, records, options);
   await fill(postgres);
-  const subjects = [
-    { type: "session type", program: pathToFileURL(rootPath + programPath), shards: 32 },
-    ...shardCounts.map((shards) => ({ type: "table", program: tableProgram, shards })),
-  ];
   const rows: Row[] = [];
-  for (const { type, program, shards } of subjects) {
+  for (const shards of shardCounts) {
     await using cluster = new AsyncDisposableStack();
-    const { client } = await startOurs(cluster, program, { records, shards });
-    await fill(client);
-    const clients = { default: client, postgres };
-    await roundsOf(clients, "page", Math.ceil(rounds / 2), warmUp);
+    const { client } = await startTable(cluster, rootPath, { records, shards });
+    await measure({ client, postgres }, "page", Math.ceil(rounds / 2), warmUp);
     for (const callers of callersOf.page) {
       const load = { inFlight: callers, ms: 1000 * seconds / rounds };
-      const found = await roundsOf(clients, "page", rounds, load);
-      const ours = median(found.default.map((it) => it!.perSecond));
-      const theirs = median(found.postgres.map((it) => it?.perSecond ?? NaN));
-      rows.push({ type, shards, callers, ours, "PostgreSQL": theirs, "to it": ours / theirs });
+      const found = await measure({ client, postgres }, "page", rounds, load);
+      const ours = found.client!.perSecond;
+      const theirs = found.postgres?.perSecond ?? NaN;
+      rows.push({ shards, callers, ours, "PostgreSQL": theirs, "to it": ours / theirs });
     }
   }
-  return {
-    bench: "mixed",
-    what: `pages per second on ${records} records, without leases or partitions`,
-    columns: Object.keys(rows[0]).map((key) => ({ key, title: key })),
-    rows,
-  };
+  return reportOf(`pages per second on ${records} records`, rows);
 }
 
 /** Measures all sides in turns. */
 export async function benchMixed(options: BenchOptions): Promise<Report> {
   if (options.shards) return await benchPages(options, options.shards);
-  const { seconds, rounds, size } = options;
+  const { seconds, rounds, size, hosts } = options;
   const records = Math.round(size / 20);
   await using stack = new AsyncDisposableStack();
-  const clients = await startClients(stack, records, options);
-  for (const client of Object.values(clients)) await fill(client);
+  const postgres = await startPostgres(stack, records, options);
+  await fill(postgres);
+  const previous = await startTable(stack, await unpackPrevious(stack), { records }, hosts);
+  const current = await startTable(stack, rootPath, { records }, hosts);
+  const sides = { ...current, previous: previous.client, postgres };
   const rows: Row[] = [];
   for (const [workload, counts] of Object.entries(callersOf)) {
     // The first also outlasts the flushes and merges of the fill.
-    await roundsOf(clients, workload, rows.length === 0 ? 8 : 3, warmUp);
+    await measure(sides, workload, rows.length === 0 ? 4 : 2, warmUp);
     for (const callers of counts) {
-      const found = await roundsOf(clients, workload, rounds, {
-        inFlight: callers,
-        ms: 1000 * seconds / rounds,
-      });
-      const rates = (side: keyof Clients): number[] =>
-        found[side].map((it) => it?.perSecond ?? NaN);
-      const latencyMs = (side: keyof Clients): number =>
-        median(found[side].map((it) => it?.p50Us ?? NaN)) / 1000;
+      const load = { inFlight: callers, ms: 1000 * seconds / rounds };
+      const found = await measure(sides, workload, rounds, load);
+      const rateOf = (side: Side): number => found[side]?.perSecond ?? NaN;
       rows.push({
         workload,
         callers,
-        "tuned": median(rates("tuned")),
-        "default": median(rates("default")),
-        "PostgreSQL": median(rates("postgres")),
-        "tuned to it": ratioOfMedians(rates("tuned"), rates("postgres")),
-        "default to it": ratioOfMedians(rates("default"), rates("postgres")),
-        "default to previous": ratioOfMedians(rates("default"), rates("previous")),
-        "tuned ms": latencyMs("tuned"),
-        "default ms": latencyMs("default"),
-        "PostgreSQL ms": latencyMs("postgres"),
-        "table": workload === "page" ? median(rates("table")) : undefined,
-        "table to it": workload === "page"
-          ? ratioOfMedians(rates("table"), rates("postgres"))
-          : undefined,
+        "client": rateOf("client"),
+        "host": rateOf("host"),
+        "PostgreSQL": rateOf("postgres"),
+        "client to it": rateOf("client") / rateOf("postgres"),
+        "host to it": rateOf("host") / rateOf("postgres"),
+        "client to previous": rateOf("client") / rateOf("previous"),
+        "client ms": found.client!.ms,
+        "host ms": found.host!.ms,
+        "PostgreSQL ms": found.postgres?.ms,
       });
     }
   }
-  return {
-    bench: "mixed",
-    what: `operations per second on ${records} records; the previous release is ${previousRelease}`,
-    columns: Object.keys(rows[0]).map((key) => ({ key, title: key })),
-    rows,
-  };
+  const what = `operations per second on ${records} records and ${hosts} hosts`;
+  return reportOf(`${what}; the previous release is ${previousRelease}`, rows);
 }
 
 if (import.meta.main) await runBenches([benchMixed]);

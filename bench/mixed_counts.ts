@@ -1,10 +1,9 @@
 /**
- * The work of one operation of bench/mixed.ts, on the client and on all three hosts together.
+ * The work of one operation of bench/mixed.ts on a session type, on the client and on all three hosts.
  *
  *     deno run -A bench/mixed_counts.ts [--seconds 3] [--json]
  *
- * "Tuned" is with read leases and partitions. Counts include background work, such as leases
- * and merges. A plain call shows what any request costs. Beyond that, a read must decode the state
+ * Counts include background work, such as leases and merges. A plain call shows what any request costs. Beyond that, a read must decode the state
  * for its handler, and encode it to check that it is unchanged. An update must send two messages for
  * each backup, and each copy must flush its journal.
  */
@@ -26,13 +25,12 @@ function perOperation(processes: readonly WorkCounts[], operations: number): Wor
 
 /** @param workloads the name of each row, and its workload. */
 async function count(
-  isTuned: boolean,
   workloads: Record<string, string>,
   seconds: number,
 ): Promise<Row[]> {
   await using stack = new AsyncDisposableStack();
   const program = new URL("./programs/mixed.ts", import.meta.url);
-  const argument = { records: 1000, isTuned, isCounted: true };
+  const argument = { records: 1000, isCounted: true };
   const { client, voters } = await startOurs(stack, program, argument);
   await client.ask("fill");
   const takeCounts = (): Promise<WorkCounts[]> =>
@@ -53,14 +51,8 @@ async function count(
 
 /** Counts each kind of operation with one caller and with several. */
 export async function benchMixedCounts({ seconds }: BenchOptions): Promise<Report> {
-  const rows = [
-    ...await count(
-      false,
-      { "plain call": "plain", read: "C", page: "page", update: "update" },
-      seconds,
-    ),
-    ...await count(true, { "tuned read": "C", "tuned page": "page" }, seconds),
-  ];
+  const workloads = { "plain call": "plain", read: "C", page: "page", update: "update" };
+  const rows = await count(workloads, seconds);
   return {
     bench: "mixed_counts",
     what: "the work of one operation",

@@ -79,6 +79,8 @@ export interface BenchOptions {
   readonly articles: number;
   /** Measure only tables, with each of these numbers of shards. Default: the whole bench. */
   readonly shards?: readonly number[];
+  /** How many hosts a table has. Default 3. */
+  readonly hosts: number;
   /** Start hosts without the heap and allocator flags for their limit. Default false. */
   readonly noFlags: boolean;
   /** Print JSON instead of a table. Default false. */
@@ -110,6 +112,7 @@ export const defaultOptions: BenchOptions = {
   limit: 384,
   size: 1_000_000,
   articles: 20_000,
+  hosts: 3,
   noFlags: false,
   json: false,
 };
@@ -139,6 +142,7 @@ const flags = {
   size: { type: "string" },
   articles: { type: "string" },
   shards: { type: "string" },
+  hosts: { type: "string" },
   "no-flags": { type: "boolean" },
   json: { type: "boolean" },
 } as const;
@@ -183,6 +187,7 @@ export function parseOptions(args: readonly string[]): BenchOptions {
     ...(values.size !== undefined && { size: number("size", values.size, 1000, 100_000_000) }),
     ...(articles !== undefined && { articles: number("articles", articles, 1000, 10_000_000) }),
     ...(shards !== undefined && { shards: numbers("shards", shards, 1, 1024) }),
+    ...(values.hosts !== undefined && { hosts: number("hosts", values.hosts, 3, 32) }),
     ...(values["no-flags"] && { noFlags: true }),
     ...(values["start-only"] && { startOnly: true }),
     ...(values["fast-detection"] && { fastDetection: true }),

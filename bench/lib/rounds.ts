@@ -22,7 +22,20 @@ export function ratioOfMedians(ours: readonly number[], theirs: readonly number[
   return median(ours) / median(theirs);
 }
 
-/** Runs every side once a round; each round begins with another one. */
+/**
+ * Returns the order of the sides in a round. A side may suffer from the flushes and collections of the
+ * one before it, so each follows each other equally often, as in a Williams design.
+ */
+export function orderOfRound(round: number, sides: number): number[] {
+  const order = Array.from({ length: sides }, (_, turn) => {
+    const offset = turn % 2 === 1 ? (turn + 1) / 2 : sides - turn / 2;
+    return (round + offset) % sides;
+  });
+  const isMirrored = sides % 2 === 1 && Math.floor(round / sides) % 2 === 1;
+  return isMirrored ? order.reverse() : order;
+}
+
+/** Runs every side once a round, in changing order. */
 export async function alternate<K extends string, T>(
   rounds: number,
   sides: Readonly<Record<K, () => Promise<T>>>,
@@ -31,8 +44,8 @@ export async function alternate<K extends string, T>(
   const results = {} as Record<K, T[]>;
   for (const name of names) results[name] = [];
   for (let round = 0; round < rounds; round++) {
-    for (let i = 0; i < names.length; i++) {
-      const name = names[(round + i) % names.length];
+    for (const side of orderOfRound(round, names.length)) {
+      const name = names[side];
       results[name].push(await sides[name]());
     }
   }

@@ -1,4 +1,4 @@
-/** A host or the client of bench/mixed.ts. Unless it is tuned, the previous release can run it. */
+/** A host or the client of the workloads of bench/mixed.ts, with its records in a session type. */
 import { z } from "zod";
 import { defineService, defineSession, type Node } from "../../mod.ts";
 import { cpuUs } from "../lib/cpu.ts";
@@ -14,14 +14,11 @@ import {
 } from "./mixed_load.ts";
 import { settled, startNode } from "./sessions.ts";
 
-const { records, isTuned, isCounted } = programArgument<
-  { records: number; isTuned: boolean; isCounted?: boolean }
->();
+const { records, isCounted } = programArgument<{ records: number; isCounted?: boolean }>();
 const counts = isCounted && await countWork();
 const state = z.object({ owner: z.int(), at: z.int(), fields: z.array(z.string()) });
 const record = defineSession("record", {
   version: 1,
-  ...isTuned && { partitioned: true },
   state,
   methods: {
     put: { input: state, output: z.void() },
@@ -54,8 +51,7 @@ function clientCommands(node: Node): Commands {
     set: (id, field, text) => session(id).set({ field, text }),
     read: (id) => session(id).read(),
     async page(owner) {
-      const all = node.sessions(record);
-      const query = (isTuned ? all.partition(`${owner}`) : all).index("byOwner", { owner });
+      const query = node.sessions(record).index("byOwner", { owner });
       return (await query.page({ order: "desc", limit: pageSize })).items;
     },
   };
@@ -68,7 +64,6 @@ function clientCommands(node: Node): Commands {
 
 await using node = await startNode({
   policy: { allow: [{ nodes: ["client"], read: ["sessions"] }] },
-  ...isTuned && { "replication-log": { readLeases: true } },
 });
 const isHost = node.self.type === "sclerotia";
 if (isHost) host(node);
