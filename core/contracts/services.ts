@@ -38,6 +38,8 @@ export interface MethodDescription {
   readonly streamItem?: JsonSchema;
   /** True for a session's method that is declared `readOnly`. */
   readonly readOnly?: boolean;
+  /** True if such a method may run on any in-sync copy. */
+  readonly anyCopy?: boolean;
   /** For a method that every table has: the layout of the records that it takes and returns. */
   readonly stateVersion?: number;
   /**

@@ -57,6 +57,11 @@ export type SessionMethods = Readonly<
       /** The method reads the last committed state, and does not wait for the key's other calls. */
       readonly readOnly?: boolean;
       /**
+       * Lets a `readOnly` method run on any in-sync copy of its session, such as the caller's own.
+       * It still sees every change that was answered before the call.
+       */
+      readonly anyCopy?: boolean;
+      /**
        * Whether the handler changes anything outside its session, such as by sending an email.
        * With `false`, it does not wait until the key's earlier changes are committed, so calls to
        * one key are pipelined. Default: true for an `async` handler, false for a synchronous one.

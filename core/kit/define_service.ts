@@ -226,7 +226,7 @@ export function isSessionType(definition: ServiceDefinition): boolean {
  */
 export function describeMethod(
   name: string,
-  method: MethodDefinition & Pick<MethodDescription, "readOnly" | "stateVersion">,
+  method: MethodDefinition & Pick<MethodDescription, "readOnly" | "anyCopy" | "stateVersion">,
   isSession: boolean,
   isCompared = true,
 ): MethodDescription {
@@ -256,6 +256,7 @@ export function describeMethod(
     ...(uploadItem && { uploadItem }),
     ...(streamItem && { streamItem }),
     ...(isSession && method.readOnly && { readOnly: true }),
+    ...(isSession && method.anyCopy && { anyCopy: true }),
     ...(isSession && method.stateVersion &&
       { stateVersion: method.stateVersion, wholeRecords: true }),
     ...(Object.keys(approximate).length > 0 && { approximate }),

@@ -42,6 +42,7 @@ const partRules: OptionRules<AnyParts> = {
 const sessionMethodRules: OptionRules<StreamMethod & Omit<SessionMethods[string], "output">> = {
   ...methodRules,
   readOnly: { ...option.delegated, toleratesMisspelling: true },
+  anyCopy: { ...option.delegated, toleratesMisspelling: true },
   outsideEffects: { ...option.delegated, toleratesMisspelling: true },
 };
 
@@ -112,7 +113,10 @@ export function defineSessionAs<
       ? "has a name that sessions reserve; choose another"
       : "stream" in declared || "upload" in declared
       ? "cannot stream; declare `events` on the session and call `subscribe` instead"
+      : declared.anyCopy && !declared.readOnly
+      ? "has anyCopy, which needs readOnly: true, since only the primary takes changes"
       : booleanProblem("readOnly", declared.readOnly) ??
+        booleanProblem("anyCopy", declared.anyCopy) ??
         booleanProblem("outsideEffects", declared.outsideEffects);
     if (problem) throw new MycnetError("invalid_argument", `${name}/${method} ${problem}`);
   }

@@ -86,7 +86,7 @@ function standardMethods(state: AnySchema): Record<TableMethodName, SessionMetho
     (options) => describeChanges(describe("input", options)),
   );
   return {
-    get: { input: nothing, output: stored, readOnly: true },
+    get: { input: nothing, output: stored, readOnly: true, anyCopy: true },
     insert: { input: state, output: nothing, outsideEffects: false },
     put: { input: state, output: nothing, outsideEffects: false },
     update: { input: changes, output: stored, outsideEffects: false },

@@ -139,6 +139,13 @@ export interface SessionAdmission {
   isNewWork(method: string, call: SessionCall): boolean;
   /** True if an earlier attempt of the call has stored its result. */
   hasResult?(method: string, call: SessionCall): Promise<boolean>;
+  /** Returns the id of the node that leads a key's shard, if that is known. */
+  ownerOf?(key: string): string | undefined;
+  /**
+   * Answers a table's `get` from this node's copy, with the whole record in the host's layout.
+   * Returns undefined if that would have to wait, or needs the primary.
+   */
+  getAtOnce?(key: string): { readonly record: unknown } | undefined;
 }
 
 /** The key of the {@linkcode SessionAdmission} among the handlers that `services.serve` gets. */

@@ -182,13 +182,12 @@ export class ServiceNode implements Services, AsyncDisposable {
     const { host, peers, policy, balancers, settings, tracing = new Tracing() } = deps;
     const { spores, exchange, identity: { self } } = deps;
     const deadlines = this.#deadlines = new Deadlines(host);
-    const chain = this.#chain;
     const clock = new CachedClock(host, () => this.#server.turnOver());
     const memory = this.#memory = deps.memory ?? new ServiceMemory(() => host.now());
     const { keys, places, allowance } = memory;
     const rules = this.#rules = new RouteRules(settings, memory.routes, memory.clusterRules);
     places.limits = () => settings().results;
-    const base = { host, clock, deadlines, chain, limits: settings, keys, tracing };
+    const base = { host, clock, deadlines, chain: this.#chain, limits: settings, keys, tracing };
     this.#server = new ServiceServer({
       ...base,
       policy,
@@ -226,6 +225,7 @@ export class ServiceNode implements Services, AsyncDisposable {
       hostFields: new HostFields(directory, (it) => this.#deployCheck.addCalled(it)),
       counts: this.#calls,
       sessions: this.#sessions,
+      server: this.#server,
       guardedNames,
       parking: this.#parking,
       places,
@@ -234,7 +234,7 @@ export class ServiceNode implements Services, AsyncDisposable {
       openStreams: this.#openStreams,
       hedges: hedgeAllowance(),
       tracing,
-      chain,
+      chain: this.#chain,
       self,
       balancers,
       rules,

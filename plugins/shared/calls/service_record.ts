@@ -56,6 +56,7 @@ const method = z.object({
   uploadItem: jsonSchema,
   streamItem: jsonSchema,
   readOnly: flag,
+  anyCopy: flag,
   stateVersion: count.optional().catch(undefined),
   wholeRecords: flag,
   approximate: z.object({

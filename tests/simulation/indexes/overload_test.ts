@@ -19,21 +19,24 @@ scenario(
   "queries of all hosts keep their rate, and another node gets its answers",
   once,
   async (sim) => {
-    const { on, ada } = await start(sim, "abc", 6);
-    // Each takes two steps on each host, so 20 fit into a second.
-    using _steps = slowSteps(25);
+    const { items, on, ada } = await start(sim, "abc", 6);
+    items.hosts.push(await items.add("d", "sclerotia", false));
+    await sim.run(5000);
+    const stepsOf = { count: 6, page: 2, list: 6 };
     const kinds = {
       count: (at: number) => ada(at).count(impatient),
       page: (at: number) => ada(at).page(impatient),
       list: (at: number) => Array.fromAsync(on(at).list(impatient)),
     };
     for (const [kind, query] of Object.entries(kinds)) {
-      const flooding = offer(sim, 60, 5, (at) => query(at % 2));
+      // One host answers a query, and 20 fit into its second.
+      using _steps = slowSteps(Math.floor(50 / stepsOf[kind]));
+      const flooding = offer(sim, 180, 5, (at) => query(at % 3));
       await sim.run(2000);
-      assert.deepEqual(await offer(sim, 2, 3, () => query(2)), { answered: 6 }, kind);
+      assert.deepEqual(await offer(sim, 2, 3, () => query(3)), { answered: 6 }, kind);
       const flood = await flooding;
       const seen = `${kind}: ${JSON.stringify(flood)}`;
-      assert.ok(flood.answered >= 0.8 * 100 && flood.overloaded >= 0.8 * 200, seen);
+      assert.ok(flood.answered >= 0.8 * 300 && flood.overloaded >= 0.8 * 600, seen);
     }
   },
 );
@@ -47,7 +50,7 @@ scenario("a count stops at its deadline, or when its caller aborts", once, async
     steps.count = 0;
     await assert.rejects(ada(0).count(options));
     await sim.run(2000);
-    assert.equal(steps.count, 4);
+    assert.equal(steps.count, 2);
   }
 });
 

@@ -1,7 +1,7 @@
 // What a page costs, and what it finds if sessions or shards change between its rounds.
 import assert from "node:assert/strict";
 import { anyOf } from "../../../mod.ts";
-import { indexHandlers } from "../../../plugins/data/sessions/indexes/server.ts";
+import { copyQueries, indexHandlers } from "../../../plugins/data/sessions/indexes/server.ts";
 import { ShardCopy } from "../../../plugins/data/shards/store/copy/shard_copy.ts";
 import { RowCursor } from "../../../plugins/data/shards/store/lsm/block.ts";
 import { Random } from "../../../simulator/random.ts";
@@ -64,17 +64,16 @@ scenario("a page takes few messages and states, and a count decodes nothing", on
   const feed = items.index("byOwner", { owner: anyOf(owners) });
   const list = { order: "desc", limit: 20, count: true };
   await all.count();
-  // One round is a request to each other host, and a confirmation for each pair of hosts.
-  const round = 2 * 2 + 6 * 2;
+  // A host reads its own copies. At most, it renews its leases with the two others.
+  const round = 2 * 2;
   const cases = [
-    [() => all.count(), { messages: round, bytes: 3000, states: 0, decodedKeys: 0 }],
-    [() => all.page(list), { messages: round, bytes: 35_000, states: 39, decodedKeys: 100 }],
-    [() => all.page({ ...list, fields: ["rank"] }), { bytes: 5000 }],
-    [() => feed.page(list), { messages: round, bytes: 50_000, states: 39 }],
-    [() => all.page({ ...list, offset: 40 }), { messages: round + 4, states: 20 }],
+    [() => all.count(), { messages: round, bytes: 1000, states: 0, decodedKeys: 0 }],
+    [() => all.page(list), { messages: round, bytes: 1000, states: 20, decodedKeys: 100 }],
+    [() => feed.page(list), { messages: round, bytes: 1000, states: 20 }],
+    [() => all.page({ ...list, offset: 40 }), { messages: round, states: 20 }],
     [
       () => all.page({ ...list, offset: 1980 }),
-      { messages: round + 8, bytes: 30_000, states: 20, decodedKeys: 400 },
+      { messages: round, bytes: 1000, states: 20, decodedKeys: 400 },
     ],
   ];
   for (const [query, limits] of cases) {
@@ -91,7 +90,9 @@ scenario(
   "large states are fetched in a second round, also without an offset",
   once,
   async (sim) => {
-    const items = await Items.start(sim, "abc", item({ newest }, { shards: 6 }));
+    // No host has all shards, so each one sends its share.
+    const plugins = { "replication-log": { copies: 1 } };
+    const items = await Items.start(sim, "abc", item({ newest }, { shards: 6 }), plugins);
     await fill(items, 60, (rank) => ({ rank, body: "x".repeat(10_000) }));
     const page = () => items.index("newest", {}).page({ limit: 10 });
     const first = await page();
@@ -112,9 +113,10 @@ scenario("a page is whole after a change or a move between its rounds", once, as
   const query = items.index("byOwner", { owner: anyOf(["o0", "o1"]) });
   const pageAfter = async (change: () => Promise<unknown>) => {
     let changing;
-    using _hold = wrap(indexHandlers, "fetchEntries", async (answer) => {
+    using _hold = wrap(copyQueries, "positions", async (answer) => {
+      const positions = await answer();
       await (changing ??= change());
-      return await answer();
+      return positions;
     });
     return await query.page({ ...patient, offset: 10, limit: 3 });
   };

@@ -8,7 +8,7 @@ import { allWorkloads, type EventName, eventsOf, type WorkloadName } from "./nam
 import { type Arguments, standardLives } from "./standard_lives.ts";
 
 /** The ways in which a cluster can differ from three full nodes with default settings. */
-const allTraits = ["workerHosts", "readLeases", "natWorker"] as const;
+const allTraits = ["workerHosts", "noLeases", "natWorker"] as const;
 
 /** An event, and for a fault or an outage the moment at which it strikes. */
 export interface Occurrence {

@@ -15,7 +15,7 @@ const rareChecks = [
   { path: ["plugins", "peers", "paths", "checkInterval"], value: "500ms" },
   { path: ["plugins", "peers", "healthCheck", "activeInterval"], value: "500ms" },
 ];
-const readLeases = { path: ["plugins", "replication-log", "readLeases"], value: true };
+const noLeases = { path: ["plugins", "replication-log", "readLeases"], value: false };
 
 /** A node that has left leaves nothing behind. */
 async function remainsOfDeparted({ cluster, departed }: Life): Promise<string[]> {
@@ -76,7 +76,7 @@ async function runStep(life: Life, step: readonly Occurrence[]): Promise<void> {
 async function live(life: Life, plan: Plan): Promise<void> {
   if (plan.copySeconds > 0) life.cluster.slowDown();
   if (plan.seed % 4 !== 0) life.cluster.changes.push(...rareChecks);
-  if (plan.traits.includes("readLeases")) life.cluster.changes.push(readLeases);
+  if (plan.traits.includes("noLeases")) life.cluster.changes.push(noLeases);
   for (const name of plan.workloads) life.workloads.set(name, workloads[name](life));
   for (let count = 0; count < 3; count++) await life.cluster.addHost();
   if (plan.traits.includes("workerHosts")) {

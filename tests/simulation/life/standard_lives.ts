@@ -38,8 +38,8 @@ function faultLives(): Arguments[] {
 export function standardLives(): Arguments[] {
   return [
     repeated("crash@commit"),
-    repeated("powerCut@answer"),
-    repeated("firewall@commit", "readLeases"),
+    repeated("powerCut@answer", "noLeases"),
+    repeated("firewall@commit"),
     ...faultLives(),
     { events: "deadHost+deploy", workloads: "register,primaryStore,regions" },
     { events: "deploy,leave+crash", traits: "workerHosts" },

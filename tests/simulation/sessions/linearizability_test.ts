@@ -43,6 +43,7 @@ const parts = {
   methods: {
     read: { input: z.void(), output: z.int() },
     peek: { input: z.void(), output: z.int(), readOnly: true },
+    peekCopy: { input: z.void(), output: z.int(), readOnly: true, anyCopy: true },
     increment: { input: z.int(), output: z.int() },
     swap: { input: z.object({ id: z.int(), from: z.int() }), output: z.int() },
     changes: { input: z.void(), output: changes },
@@ -73,7 +74,7 @@ class Registers {
   static async start(
     sim: Simulation,
     durability: Durability,
-    readLeases = false,
+    readLeases = true,
   ): Promise<Registers> {
     const world = new Registers(sim, durability, readLeases);
     for (const name of "abc") await world.addHost(name);
@@ -97,6 +98,7 @@ class Registers {
           create: (key) => ({ key, value: 0, changes: [] }),
           read: (_, { state }) => state.value,
           peek: (_, { state }) => state.value,
+          peekCopy: (_, { state }) => state.value,
           increment(id, { state }) {
             state.changes.push([id, ++state.value]);
             return state.value;
@@ -151,9 +153,9 @@ class Registers {
     }
   }
 
-  /** Reads with the key's lock, without it, or by a query. */
+  /** Reads with the key's lock, without it, on any copy, or by a query. */
   async #read(node: Node, key: string, timeout: number): Promise<number> {
-    const way = this.sim.random.pick(["read", "peek", "query"] as const);
+    const way = this.sim.random.pick(["read", "peek", "peekCopy", "query"] as const);
     if (way !== "query") return await node.session(register, key)[way](undefined, { timeout });
     const found = await node.sessions(register).index("byKey", { key }).first({ timeout });
     return found?.state.value ?? 0;
@@ -246,7 +248,7 @@ async function injectFault(world: Registers, host: SimNode<Node>): Promise<void>
 async function randomFaults(
   sim: Simulation,
   durability: Durability,
-  readLeases = false,
+  readLeases = true,
 ): Promise<void> {
   const { random } = sim;
   const world = await Registers.start(sim, durability, readLeases);
@@ -306,10 +308,10 @@ for (const durability of ["disk", "memory"] as const) {
   });
 }
 
-scenario("reads and queries under leases are linearizable under random faults", {
+scenario("reads and queries without leases are linearizable under random faults", {
   ...once,
   seeds: 2,
-}, (sim) => randomFaults(sim, "disk", true));
+}, (sim) => randomFaults(sim, "disk", false));
 
 Deno.test("the check catches a primary that answers before its backups have the change", async () => {
   const original = Object.getOwnPropertyDescriptor(Term.prototype, "committed")!;

@@ -27,6 +27,8 @@ export class LogWorld {
   readonly logs = new Map();
   /** The values of each node's copies. */
   readonly values = new Map<string, number[][]>();
+  /** Each node's `LocalCopy` of each shard. */
+  readonly copies = new Map();
   /** Each node's checkpoints, which survive crashes. */
   readonly stored = new Map<string, { sequence: number; values: number[] }[]>();
   readonly acknowledged: Set<number>[];
@@ -71,6 +73,7 @@ export class LogWorld {
       const definition = { name: "numbers", shards: this.shards, ...this.options.definition };
       node.with(replicationLog, (it) => {
         this.values.set(name, []);
+        this.copies.set(name, []);
         const log = it.host(definition, (shard) => this.#state(name, shard));
         this.logs.set(name, log);
         return log;
@@ -84,6 +87,7 @@ export class LogWorld {
     const values = this.values.get(name)![shard] = [...stored[shard]?.values ?? []];
     return {
       sequence: stored[shard]?.sequence ?? 0,
+      connect: (copy: unknown) => void (this.copies.get(name)[shard] = copy),
       apply: (entry: Uint8Array, sequence: number) => {
         const [value] = decode(entry);
         if (this.applied[shard].getOrInsert(sequence, value) !== value) {
@@ -131,6 +135,20 @@ export class LogWorld {
     if (!new Set(values).isSupersetOf(new Set(before))) {
       this.sim.fail(`${name} answered a stale read of shard ${shard}`);
     }
+  }
+
+  /** Like `read`, on any copy. Returns false if the copy declines. */
+  async readCopy(shard: number, name: string) {
+    const before = [...this.acknowledged[shard]];
+    const values = this.values.get(name)![shard];
+    const copy = this.copies.get(name)[shard];
+    if (copy === undefined) return false;
+    const { id } = copy;
+    if (!await copy.confirm() || copy.id !== id) return false;
+    if (!new Set(values).isSupersetOf(new Set(before))) {
+      this.sim.fail(`${name} answered a stale read of its copy of shard ${shard}`);
+    }
+    return true;
   }
 
   appendToAll() {

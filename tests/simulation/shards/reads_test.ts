@@ -1,7 +1,6 @@
 // Reads are confirmed without disks, or covered by leases. Neither may be stale.
 import assert from "node:assert/strict";
-import { leaseMs, ReadLease } from "../../../plugins/data/replication_log/shard/lease.ts";
-import { Shard } from "../../../plugins/data/replication_log/shard/shard.ts";
+import { readLeaseMs, ReadLeases } from "@mycnet/protocols/replication";
 import { simulate, type Simulation } from "../../../simulation.ts";
 import { scenario } from "../harness.ts";
 import { LogWorld } from "./fixture.ts";
@@ -20,13 +19,14 @@ async function timeOf(sim: Simulation, work: () => Promise<unknown>) {
   return sim.now - since;
 }
 
-/** Reads and writes on every node that takes itself for the primary. */
+/** Reads every copy, and reads and writes on every node that takes itself for the primary. */
 async function underLoad(world: LogWorld, ms: number) {
   for (const end = world.sim.now + ms; world.sim.now < end;) {
     for (const name of world.primaries(0)) {
       world.read(0, name).catch(() => {});
       world.append(0, name).catch(() => {});
     }
+    for (const name of world.hosts) void world.readCopy(0, name);
     await world.sim.run(10);
   }
 }
@@ -34,7 +34,7 @@ async function underLoad(world: LogWorld, ms: number) {
 /** Cuts the primary off just after it has got a lease. */
 async function isolatePrimary(world: LogWorld) {
   const [primary] = world.primaries(0);
-  await world.sim.run(leaseMs);
+  await world.sim.run(readLeaseMs);
   await world.read(0, primary);
   const others = Object.keys(world.nodes).filter((it) => it !== primary);
   return world.sim.partition([primary], others);
@@ -68,11 +68,34 @@ scenario("reads keep their lease alive, and it ends without them", once, async (
     await sim.run(20);
     assert.equal(await readMs(), 0);
   }
-  await sim.run(leaseMs);
+  await sim.run(1500);
+  assert.equal(await readMs(), 0);
+  await sim.run(3000);
   assert.ok(await readMs() > 0);
   // After a suspension, only the wall clock has advanced.
-  sim.clock(primary).step(leaseMs);
+  sim.clock(primary).step(readLeaseMs);
   assert.ok(await readMs() > 0);
+});
+
+scenario("a backup reads its copy without leases too, after one round", once, async (sim) => {
+  const world = await start(sim, false, 1500);
+  const backup = world.hosts.find((it) => it !== world.primaries(0)[0])!;
+  for (let count = 0; count < 3; count++) {
+    await world.append(0);
+    const readMs = await timeOf(sim, async () => assert.ok(await world.readCopy(0, backup)));
+    assert.ok(readMs >= 1 && readMs < 3, `${readMs} ms`);
+  }
+});
+
+scenario("a backup that is cut off and dropped answers no stale read", once, async (sim) => {
+  const world = await start(sim, true);
+  const backup = world.hosts.find((it) => it !== world.primaries(0)[0])!;
+  sim.clock(backup).drift(-190_000);
+  assert.ok(await world.readCopy(0, backup));
+  using _cut = sim.partition([backup], [..."vabc"].filter((it) => it !== backup));
+  await underLoad(world, 1500);
+  assert.ok(world.acknowledged[0].size > 0);
+  assert.equal(await world.readCopy(0, backup), false);
 });
 
 scenario("a backup takes over only after the lease of a slow clock", once, takeover);
@@ -80,7 +103,7 @@ scenario("a backup takes over only after the lease of a slow clock", once, takeo
 scenario("leases delay a failover by at most their length", once, async (sim) => {
   const world = await start(sim, true);
   using _cut = await isolatePrimary(world);
-  await sim.run(leaseMs + 30);
+  await sim.run(readLeaseMs + 30);
   assert.equal(world.primaries(0).length, 2);
 });
 
@@ -119,24 +142,25 @@ scenario("leased reads stay current under faults and moves", { ...once, seeds: 3
   await world.assertIntact();
 });
 
-const { check } = ReadLease.prototype;
-const everGranted = new WeakSet();
+const { beginRead } = ReadLeases.prototype;
+const everLeased = new WeakSet();
 const plantedFaults = {
-  "a lease that lasts too long": [ReadLease.prototype, "check", function (this: ReadLease) {
-    if (check.call(this) !== "none") everGranted.add(this);
-    return everGranted.has(this) ? "valid" : "none";
+  "a lease that lasts too long": ["beginRead", function (this: ReadLeases, ...args) {
+    const read = beginRead.apply(this, args);
+    if (read?.round === 0) everLeased.add(this);
+    return read && everLeased.has(this) ? { ...read, round: 0 } : read;
   }],
-  "a backup that breaks its promise": [Shard.prototype, "promiseNotToLead", () => {}],
+  "a host that breaks its promise": ["grantedMs", () => 0],
 } as const;
 
-for (const [fault, [target, method, planted]] of Object.entries(plantedFaults)) {
+for (const [fault, [method, planted]] of Object.entries(plantedFaults)) {
   Deno.test(`the check catches ${fault}`, async () => {
-    const original = Reflect.get(target, method);
-    Reflect.set(target, method, planted);
+    const original = Reflect.get(ReadLeases.prototype, method);
+    Reflect.set(ReadLeases.prototype, method, planted);
     try {
       await assert.rejects(simulate({ ...once, seed: 1 }, takeover), /stale read/);
     } finally {
-      Reflect.set(target, method, original);
+      Reflect.set(ReadLeases.prototype, method, original);
     }
   });
 }

@@ -138,7 +138,7 @@ scenario("the idempotency key of an update belongs to one record", once, async (
   }
 });
 
-scenario("getMany takes one request for each host, and outlasts a crash", once, async (sim) => {
+scenario("getMany takes one request, and outlasts a crash", once, async (sim) => {
   const { cluster, table } = await start(sim, "abc");
   const keys = Array.from({ length: 300 }, (_, at) => `${at}`);
   const expected = keys.map((name, at) => at % 3 === 0 ? undefined : { name, likes: 0 });
@@ -146,7 +146,7 @@ scenario("getMany takes one request for each host, and outlasts a crash", once, 
   {
     using requests = recordRequests();
     assert.deepEqual(await table.getMany([...keys, "1"]), [...expected, expected[1]]);
-    assert.equal(requests.routes.length, new Set(cluster.owners("user")).size);
+    assert.equal(requests.routes.length, 1);
   }
   assert.deepEqual(await table.getMany([]), []);
   await assert.rejects(table.getMany("12"), /a list of keys/);

@@ -182,6 +182,8 @@ export interface CallPlan {
    */
   readonly related: string | undefined;
   readonly takeOver: TakeOver | undefined;
+  /** True for a session's read that a backup has declined. */
+  readonly needsPrimary?: boolean;
 }
 
 /**

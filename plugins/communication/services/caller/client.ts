@@ -49,7 +49,7 @@ import { routingTarget } from "../routing/ranking.ts";
 import { RouteProbe } from "../routing/route_probe.ts";
 import type { RouteRules } from "../routing/route_rules.ts";
 import { isRuntimeService } from "../runtime_services.ts";
-import type { SessionCallDependencies } from "../sessions/outgoing_session_call.ts";
+import { type DirectGetDependencies, getDirectly } from "../sessions/direct_get.ts";
 import { readInBatch } from "../sessions/read_batch.ts";
 import { resumeAfterReload, Subscription, UnarySessionCall } from "../sessions/session_calls.ts";
 import { sessionTarget } from "../sessions/session_target.ts";
@@ -148,7 +148,7 @@ export interface ClientDefaults {
   readonly isValidated?: true;
 }
 
-interface CallerDependencies extends SessionCallDependencies {
+interface CallerDependencies extends DirectGetDependencies {
   readonly chain: MiddlewareChain;
   readonly self: Principal;
   readonly balancers: LiveList<Balancer>;
@@ -260,10 +260,12 @@ export class Caller {
   }
 
   #beginInSession(plan: CallPlan, args: CallArguments): Promise<unknown> {
+    const table = plan.target.session?.table;
+    const local = getDirectly(this.#deps, plan, args);
+    if (local !== undefined) return Promise.resolve(table!.resultOf(args, local.record));
     const result = args.session!.batch === undefined
       ? new UnarySessionCall(this.#deps, plan, args).result
       : readInBatch(this.#deps, plan, args);
-    const table = plan.target.session?.table;
     return table?.returnsRecord ? result.then((it) => table.resultOf(args, it)) : result;
   }
 

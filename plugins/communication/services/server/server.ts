@@ -41,6 +41,7 @@ import {
   serveWithin,
   type ServiceDefinition,
   type SessionAdmission,
+  stateVersionOf,
 } from "../../../../core/mod.ts";
 import { IntrusiveSet } from "../../../shared/collections/intrusive_set.ts";
 import type { KeyedRequests, ResultLimits } from "../../../shared/calls/keyed.ts";
@@ -53,6 +54,7 @@ import { Backlog } from "./backlog.ts";
 import { callDetails } from "./call_details.ts";
 import type { CallerLink, ServedCallOwner, ServerExchange } from "./incoming_call.ts";
 import { CallTurns } from "../sessions/call_turns.ts";
+import type { CallerVersions } from "../sessions/direct_get.ts";
 import { type MemoryGuard, memoryRemedy } from "./memory_guard.ts";
 import { MethodMeter } from "./meter.ts";
 import type { MiddlewareChain } from "../middleware.ts";
@@ -281,6 +283,36 @@ export class ServiceServer implements ServedCallOwner<ServedCall>, MessageHandle
     return { code: "overloaded", message, mayHaveRun: false, details, remedy: memoryRemedy };
   }
 
+  /** See `DirectGetDependencies`. */
+  getAtOnce(
+    name: string,
+    key: string,
+    caller: CallerVersions,
+    link: Pick<CallerLink, "peer" | "tags">,
+  ): { record: unknown } | undefined {
+    const route = this.#routes.get(name);
+    if (route === undefined) return undefined;
+    const { owner, service, definition, admission, meter } = route;
+    const hasCallersCode = service.version >= caller.version &&
+      stateVersionOf(definition) === caller.stateVersion;
+    const hasRate = (owner.rate ?? this.#limits().rates.get(service.name)) !== undefined;
+    if (!hasCallersCode || hasRate || !owner.ready) return undefined;
+    if (this.#denied(route, link, key) !== undefined) return undefined;
+    const times = meter.enter(this.clock.now());
+    const sinceMs = times > 0 ? this.host.now() : 0;
+    let found: { record: unknown } | undefined;
+    try {
+      found = admission?.getAtOnce?.(key);
+    } catch {
+      // The call that follows reports the error.
+    }
+    if (found === undefined) return void meter.forget();
+    meter.leave(undefined);
+    if (times > 0) meter.time(sinceMs, this.host.now(), times);
+    this.counts.served++;
+    return found;
+  }
+
   /** Returns the statistics of each method. */
   statistics(): MethodStatistics[] {
     const nowMs = this.host.now();
@@ -498,7 +530,6 @@ export class ServiceServer implements ServedCallOwner<ServedCall>, MessageHandle
   }
 
   keyRefusal({ method, link }: ServedCall, key: string): string | undefined {
-    if (this.#policy.digest === undefined) return undefined;
     return this.#denied(method as Route, link!, key);
   }
 
@@ -569,7 +600,7 @@ export class ServiceServer implements ServedCallOwner<ServedCall>, MessageHandle
    * Returns why a link's peer may not call a method, or undefined if it may.
    * @param key a session's key, once the call is decoded. Until then, any allowed key will do.
    */
-  #denied(route: Route, link: CallerLink, key?: string): string | undefined {
+  #denied(route: Route, link: Pick<CallerLink, "peer" | "tags">, key?: string): string | undefined {
     const { owner: service, service: { name } } = route;
     const policy = this.#policy;
     const { allow } = service;
@@ -578,9 +609,16 @@ export class ServiceServer implements ServedCallOwner<ServedCall>, MessageHandle
       const hasRules = (policy.callers(name) ?? allow ?? policy.digest) !== undefined;
       service.isRestricted = hasRules && name !== checkedByTable;
     }
-    if (!service.isRestricted || link.peer.id === this.#self) return undefined;
+    if (!service.isRestricted || this.#isOwnCall(route, link, key)) return undefined;
     const details = callDetails(route, key);
     return policy.check(actorOf(link), "call", name, allow ? { ...details, allow } : details);
+  }
+
+  /** A node may always call itself. But its backup answers for the owner, whose rules apply. */
+  #isOwnCall({ admission }: Route, { peer }: Pick<CallerLink, "peer">, key?: string): boolean {
+    if (peer.id !== this.#self) return false;
+    const owner = key === undefined ? undefined : admission?.ownerOf?.(key);
+    return owner === undefined || owner === this.#self;
   }
 
   /** Applies the rate limit. Returns how long the caller must wait, or 0 if it may call now. */

@@ -5,6 +5,8 @@
  * So a call is retried whether or not it may have run, and without a retry budget or a circuit
  * breaker. It moves as soon as the shard has another owner, even if the old one has not answered.
  *
+ * A read that any copy can answer goes to the nearest one first, and to the owner if that fails.
+ *
  * The handler itself may be what kills the owners. So a call counts its losses (call_losses.ts), is
  * kept apart from other suspects after the second (suspect_turns.ts), and fails after the fourth.
  */
@@ -33,6 +35,7 @@ import {
   textOf,
 } from "../../../../core/mod.ts";
 import { type Isolation, isolationOf, lossLimits } from "../../../shared/calls/suspects.ts";
+import { readableCopies } from "../../../shared/shards/local_reads.ts";
 import { placementKey } from "../../../shared/shards/placement.ts";
 import type { GuardedNames } from "../authorization/guarded_names.ts";
 import {
@@ -61,6 +64,8 @@ const restartEmptyMs = 2000;
 const moveRequestMs = 1000;
 /** The details of the error of a call that is given up after too many losses. */
 const processLost = Object.freeze({ reason: "process_lost" });
+/** A backup that refuses a read for one of these reasons leaves it to the owner. */
+const backupFailures: readonly ErrorCode[] = ["unavailable", "overloaded", "not_found"];
 /** A request to move a shard has no result: the call that waits watches the placement. */
 const ignoreAnswer: ExchangeHandlers = {
   response() {},
@@ -97,6 +102,8 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
   #node: string | undefined;
   /** The directory's information on that node at the time. */
   #host: KnownHost | undefined;
+  /** Only a call's first attempt may go to a backup. */
+  #backup: "untried" | "asked" | "passed" = "untried";
   #attempts = 0;
   #pauses = 0;
   #mayHaveRun = false;
@@ -221,7 +228,7 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
     const owner = shard === undefined ? undefined : routes!.owner(shard);
     const isLost = shard !== undefined && routes!.isLost(shard);
     if (this.exchange !== undefined) {
-      if (shard === undefined || (owner === this.#node && !isLost)) return;
+      if (shard === undefined || (this.#isOnRightNode(shard) && !isLost)) return;
       this.#abandonAttempt(`the shard has moved away from ${this.#node}`);
       if (this.over) return;
     }
@@ -237,6 +244,8 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
       this.#problem = "the shard has no owner";
       return;
     }
+    if (this.#backup === "untried" && this.#askBackup(shard!)) return;
+    this.#backup = "passed";
     const { sessions } = this.deps;
     const { service, streaming } = this.plan.target;
     const link = sessions.link(owner, streaming);
@@ -250,6 +259,32 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
     const isolation = isolationOf(losses?.nodes.length);
     if (isolation === undefined || this.#takeTurn(link, isolation)) this.#attempt(link, host);
     else this.#wait("it waits for other calls that were interrupted by the same crashes");
+  }
+
+  #isOnRightNode(shard: number): boolean {
+    const routes = this.#type.routes!;
+    if (this.#backup === "asked") return readableCopies(routes, shard).includes(this.#node!);
+    return routes.owner(shard) === this.#node;
+  }
+
+  /** Sends a read to a backup that is nearer than the owner, if that has the caller's code. */
+  #askBackup(shard: number): boolean {
+    const { target, needsPrimary } = this.plan;
+    const { anyCopy, version } = target.session!;
+    if (!anyCopy || needsPrimary || this.args.session!.transaction !== undefined) return false;
+    const { sessions, hostFields } = this.deps;
+    const link = sessions.nearerBackup(this.#type.routes!, shard);
+    if (link === undefined || link.full) return false;
+    const host = sessions.hostOn(link, target.service);
+    if (!host.isListed || host.refusal !== undefined || host.offer!.version < version) return false;
+    if (this.#wouldGoUnchecked(link, host.offer)) return false;
+    if (hostFields.differences(link, target) !== undefined) return false;
+    const body = this.body();
+    if (body === undefined) return false;
+    this.#host = host;
+    this.#backup = "asked";
+    this.#send(link, body);
+    return true;
   }
 
   /** True if the call runs a handler that could end its process. */
@@ -492,8 +527,8 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
       trace: this.#report?.trace,
     };
     this.#pause?.cancel();
-    if (this.#node !== undefined && this.#node !== link.peer.id) {
-      this.#report?.moved(this.#node, link.peer.id);
+    if (this.#attempts > 0 && this.#node !== link.peer.id) {
+      this.#report?.moved(this.#node!, link.peer.id);
     }
     this.#node = link.peer.id;
     this.#attempts++;
@@ -572,6 +607,10 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
   silent(): void {
     const { exchange } = this;
     if (this.over || exchange === undefined) return;
+    if (this.#backup === "asked") {
+      this.#abandonAttempt(`${this.#node} is not responding`);
+      return this.review();
+    }
     this.#wait(`${this.#node} is not responding`, () => {
       if (this.exchange !== exchange || exchange.link.usable) return;
       const other = this.deps.sessions.link(this.#node!, this.streaming);
@@ -600,6 +639,8 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
     const isAsked = !mayHaveRun && Object(details).needsFields === true;
     if (isAsked) this.describeFields();
     if (isAsked || (this.#isAhead && !mayHaveRun && !hadTurn)) return this.#awaitTurn();
+    const isDeclined = isNotOwner(details) || (!mayHaveRun && backupFailures.includes(code));
+    if (isDeclined && this.#backup === "asked") return this.#awaitTurn();
     // A node that wakes from a pause sheds its backlog, and is probably not the owner any more.
     const wasShed = code === "overloaded" && !mayHaveRun && this.streaming;
     const hasMoved = code === "unavailable" && (!mayHaveRun || isNotOwner(details));
@@ -607,7 +648,7 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
     this.#attemptFailed(failure, hasMoved || wasShed || lacksMethod);
   }
 
-  /** The owner wants the call again, in its turn or with its fields. That counts as no retry. */
+  /** The call is sent again: in its turn, with its fields, or to the owner. That counts as no retry. */
   #awaitTurn(): void {
     this.exchange = undefined;
     this.#attempts--;

@@ -1,11 +1,13 @@
 /**
- * Sends the reads of a table's `getMany` as one call for each host.
+ * Sends the reads of a table's `getMany` as one call for each host. The first round asks as few hosts
+ * as it can, since any in-sync copy answers, and later rounds ask the primaries.
  *
  * The host answers only the keys that it can read at once. One of the others is then read by a call of
  * its own, so redirects, refusals and errors need nothing new. That call waits for a failover or for
  * the routes, and the rest follow it in batches again.
  */
 import { codeOf, storedKeyOf } from "../../../../core/mod.ts";
+import { readableCopies } from "../../../shared/shards/local_reads.ts";
 import type { CallArguments, CallPlan } from "../caller/attempts.ts";
 import type { SessionCallDependencies } from "./outgoing_session_call.ts";
 import { UnarySessionCall } from "./session_calls.ts";
@@ -44,10 +46,20 @@ export function readInBatch(
 
 function sendAll(deps: SessionCallDependencies, reads: readonly Read[], round: number): void {
   const { routes } = deps.sessions.type(reads[0].plan.target.service);
+  const asked: string[] = [];
+  // The call of a group goes where its first key leads it.
+  const hostOf = (shard: number, { needsPrimary }: CallPlan): string | undefined => {
+    if (needsPrimary) return routes!.owner(shard);
+    const shared = readableCopies(routes!, shard).find((it) => asked.includes(it));
+    if (shared !== undefined) return shared;
+    const node = deps.sessions.nearerBackup(routes!, shard)?.peer.id ?? routes!.owner(shard);
+    if (node !== undefined && !asked.includes(node)) asked.push(node);
+    return node;
+  };
   const groupOf = ({ plan, args }: Read): string | undefined => {
     const { key } = args.session!;
     const shard = storedKeyOf(key) === key ? routes?.shardOf(key) : undefined;
-    const owner = shard === undefined ? undefined : routes!.owner(shard);
+    const owner = shard === undefined ? undefined : hostOf(shard, plan);
     // Middleware may have given each read other metadata.
     return owner && `${owner} ${JSON.stringify(plan.plainMetadata)}`;
   };
@@ -84,7 +96,7 @@ async function sendTogether(
   for (const [at, read] of reads.entries()) {
     const result = results[at];
     if (result) read.resolve(result[0]);
-    else unanswered.push(read);
+    else unanswered.push({ ...read, plan: { ...read.plan, needsPrimary: true } });
   }
   if (unanswered.length === 0) return;
   await sendAfterFirst(deps, withTimeLeft(deps, unanswered, sinceMs), round);

@@ -15,6 +15,7 @@ import {
   withoutCallContext,
 } from "../../../../core/mod.ts";
 import { IntrusiveSet } from "../../../shared/collections/intrusive_set.ts";
+import { nearestHost, readableCopies } from "../../../shared/shards/local_reads.ts";
 import { LossTracker } from "./call_losses.ts";
 import { CallNumbers } from "./call_numbers.ts";
 import type { Offer, Offers } from "../directory/offers.ts";
@@ -229,6 +230,18 @@ export class SessionRouter implements Disposable {
       for (const type of this.#types.values()) type.review();
     });
     return dial.problem;
+  }
+
+  /** This node's link to itself. */
+  get ownLink(): PeerLink | undefined {
+    return this.#deps.peers.link(this.#deps.self);
+  }
+
+  /** Returns the link to a shard's nearest in-sync copy, unless that is the primary. */
+  nearerBackup(routes: LogRoutes, shard: number): PeerLink | undefined {
+    const { peers, self } = this.#deps;
+    const node = nearestHost(readableCopies(routes, shard), self, peers);
+    return node === undefined || node === routes.owner(shard) ? undefined : peers.link(node);
   }
 
   /** Returns what is known of a link's peer as a host of a type. */

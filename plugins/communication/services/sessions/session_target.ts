@@ -22,6 +22,8 @@ export interface SessionTarget {
   readonly labelCall?: CallLabel | undefined;
   readonly mayStartEmpty: boolean;
   readonly readOnly: boolean;
+  /** True if a backup may answer. */
+  readonly anyCopy: boolean;
   /** False for the runtime's own requests, such as long polls, which only witness crashes. */
   readonly runsUserCode: boolean;
   /** The version that the call is written for. An older host gets it only if it can answer. */
@@ -46,6 +48,7 @@ export function sessionTarget(definition: ServiceDefinition, name: string): Sess
     labelCall: name === controlMethod ? undefined : labelCall,
     mayStartEmpty: session?.ifLost === "empty",
     readOnly: methods[name].readOnly === true,
+    anyCopy: methods[name].anyCopy === true,
     runsUserCode: "workflowMethods" in definition
       ? ["start", "execute", "signal", "request", "signalOrStart"].includes(name)
       : name !== controlMethod && !definition.name.startsWith("mycnet."),
@@ -83,6 +86,7 @@ export function namedSessionTarget(
     // The directory does not say what a type does when its state is lost.
     mayStartEmpty: true,
     readOnly: offers.every((it) => it.description.readOnly),
+    anyCopy: offers.every((it) => it.description.anyCopy),
     runsUserCode: true,
     version: Math.max(newest.version, minVersion),
     minVersion,

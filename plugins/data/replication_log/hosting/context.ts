@@ -10,7 +10,7 @@ import type { OwnState } from "../hosts/own_status.ts";
 import type { CompleteDefinition, PlacementContext } from "../placement/context.ts";
 import type { ShardPlacer } from "../placement/placer.ts";
 import type { LogRecords } from "../records/records.ts";
-import type { Flusher } from "../replication/flusher.ts";
+import type { Flusher } from "../flow_control/flusher.ts";
 import type { LogStorage } from "../replication/replicator.ts";
 import type { LogConfig } from "../settings/config.ts";
 

@@ -1,6 +1,7 @@
 /** A log on a node that hosts it. It joins the parts in hosting/, and reports their state. */
 import {
   answersShardProbe,
+  isRunning,
   type ShardConfirmation,
   type ShardMessage,
 } from "@mycnet/protocols/replication";
@@ -13,6 +14,7 @@ import {
   type ShardPrimary,
 } from "../../../../core/mod.ts";
 import { layoutId } from "../../../shared/shards/layout.ts";
+import { localReadsFormat } from "../../../shared/shards/local_reads.ts";
 import { generationName } from "../../../shared/shards/log_generation.ts";
 import type { OwnState } from "../hosts/own_status.ts";
 import type { CompleteDefinition } from "../placement/context.ts";
@@ -99,7 +101,11 @@ export class LogHost implements HostedLog, LogContext {
       budgets: dependencies.budgets,
       canSend,
       windows: dependencies.windows,
-      usesLeases: () => dependencies.config.readLeases,
+      usesLegacyLeases: () => dependencies.config.readLeases === true,
+      readsLocally: () => records.format >= localReadsFormat && !this.signal.aborted,
+      trustsClock: () => dependencies.config.readLeases !== false,
+      isStaying: () => this.announced === "up",
+      canAsk: (node) => canSend(node) && isRunning(hosts.stateOf(node, host.now())),
       planLater,
       diskShortage: (shard) => diskShortage(this, hosts, shard),
       isDiskShort: (node) => isDiskShort(this, node),
@@ -284,6 +290,7 @@ export class LogHost implements HostedLog, LogContext {
     const { state } = this;
     if (state === this.announced) return;
     this.announced = state;
+    this.replicator.reads.reviewLeases();
     this.dependencies.monitor.announce();
   }
 

@@ -57,7 +57,7 @@ import { HostMonitor } from "../hosts/host_monitor.ts";
 import { SharedJournal } from "../journal/shared_journal.ts";
 import type { CompleteDefinition } from "../placement/context.ts";
 import { unplaced } from "../records/status.ts";
-import { Flusher } from "../replication/flusher.ts";
+import { Flusher } from "../flow_control/flusher.ts";
 import type { LogStorage } from "../replication/replicator.ts";
 import type { FollowedLogs } from "../routing/followed_logs.ts";
 import type { LogConfig } from "../settings/config.ts";

@@ -220,7 +220,7 @@ export class ShardPlacer {
       stored!.version === shard.record?.version;
     if (shard.leader !== undefined) this.#tend(view, shard.leader, waited);
     const change = isSettled
-      ? this.#plan(view, shard.record!, waited, isTick)
+      ? this.#plan(view, shard.record!, waited, isTick) ?? this.#renewRecord(shard.record!)
       : this.recovery.plan(view, waited, isTick) ?? this.#markCopy(view);
     this.isAnswering = isSettled && this.#isAnswering(view, shard.record!);
     if (!this.canHandOver) this.moveWait.reset();
@@ -310,13 +310,27 @@ export class ShardPlacer {
       if (best !== own) {
         return () => this.#write(record, { epoch: record.epoch + 1, members: ledBy(best, record) });
       }
-      const leasedMs = record.handover === record.epoch ? 0 : shard.promisedMs;
+      const leasedMs = this.#leasedMs(record);
       if (leasedMs > 0) return () => this.#pause(leasedMs);
       shard.lead(record, this.#previous);
       this.#previous = undefined;
       this.#tend(view, shard.leader!, waited);
     }
     return this.#planAsPrimary(view, record, shard.leader!, waited);
+  }
+
+  /** Returns for how much longer a host may read without hearing of a term that starts now, in ms. */
+  #leasedMs({ members, handover, epoch }: ShardRecord): number {
+    const { host, replicator } = this.#context;
+    const grantedMs = replicator.reads.leases.grantedMs(this.shard.number, members, host.now());
+    return Math.max(grantedMs, handover === epoch ? 0 : this.shard.promisedMs);
+  }
+
+  /** After a change of members that has failed, only a new record lets this node vouch again. */
+  #renewRecord(record: ShardRecord) {
+    const { leases } = this.#context.replicator.reads;
+    if (!leases.isChanging(this.shard.number)) return undefined;
+    return () => this.#write(record, { unverified: record.unverified });
   }
 
   /** Tells the others whether this node still has the copy that the record names. */
@@ -439,7 +453,7 @@ export class ShardPlacer {
   async #handOver(record: ShardRecord, successor: ShardMember): Promise<boolean> {
     const { shard } = this;
     try {
-      shard.term?.lease.end();
+      shard.term?.legacyReads.lease.end();
       await this.finishWork();
       const members = ledBy(successor, record);
       const epoch = record.epoch + 1;
@@ -454,10 +468,30 @@ export class ShardPlacer {
     return true;
   }
 
+  /** True if the store has no later record, as far as this node knows. */
+  #isLatest({ version }: ShardRecord): boolean {
+    const { records } = this.#context;
+    const stored = records.get(this.shard.number);
+    return stored?.version === version && !records.isUnconfirmed(stored);
+  }
+
+  /** Returns for how long a change of the members must wait for read leases, in ms. */
+  #beginChange({ members }: Partial<ShardRecord>): number {
+    const { host, replicator } = this.#context;
+    const { number, record } = this.shard;
+    if (members === undefined || record === undefined) return 0;
+    return replicator.reads.leases.beginChange(number, members, host.now());
+  }
+
   async #write(record: ShardRecord, change: Partial<ShardRecord>): Promise<boolean> {
     const { records, signal } = this.#context;
-    const stored = records.get(this.shard.number);
-    if (stored?.version !== record.version || records.isUnconfirmed(stored)) return false;
+    // A timer may fire early.
+    while (this.#isLatest(record)) {
+      const leasedMs = this.#beginChange(change);
+      if (leasedMs === 0) break;
+      await this.#pause(leasedMs);
+    }
+    if (!this.#isLatest(record)) return false;
     const next = {
       ...record,
       unverified: undefined,

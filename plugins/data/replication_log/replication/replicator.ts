@@ -21,6 +21,7 @@ import {
   textOf,
 } from "../../../../core/mod.ts";
 import { generationName } from "../../../shared/shards/log_generation.ts";
+import type { ReadableState } from "../../../shared/shards/local_reads.ts";
 import type { EntryBudgets } from "../flow_control/entry_budget.ts";
 import type { CopyWindows } from "../flow_control/window.ts";
 import type { Channel } from "../hosts/channel.ts";
@@ -28,15 +29,16 @@ import { journalName } from "../journal/files.ts";
 import { convertOwnJournal } from "../journal/legacy/own_journal.ts";
 import { type DiskContents, LogDisk } from "../journal/log_disk.ts";
 import type { SharedJournal } from "../journal/shared_journal.ts";
-import { Shard, type ShardOwner } from "../shard/shard.ts";
-import { checkpointAll } from "./checkpoint.ts";
-import type { CommitSampler } from "./commit_sampler.ts";
 import {
   answerConfirmation,
   type ConfirmationDependencies,
   Confirmations,
-} from "./confirmations.ts";
-import type { Flushable, Flusher } from "./flusher.ts";
+} from "../reads/legacy/confirmations.ts";
+import { LocalReads, type ReadSettings } from "../reads/local_reads.ts";
+import { Shard, type ShardOwner } from "../shard/shard.ts";
+import { checkpointAll } from "./checkpoint.ts";
+import type { CommitSampler } from "./commit_sampler.ts";
+import type { Flushable, Flusher } from "../flow_control/flusher.ts";
 import { Snapshots } from "./snapshots.ts";
 
 /**
@@ -54,7 +56,8 @@ export interface LogStorage {
 /** The dependencies of {@linkcode Replicator}. */
 export interface ReplicatorDependencies
   extends
-    Pick<ConfirmationDependencies, "usesLeases">,
+    ReadSettings,
+    Pick<ConfirmationDependencies, "usesLegacyLeases">,
     Pick<ShardOwner, "diskShortage" | "isDiskShort"> {
   readonly host: Host;
   readonly self: string;
@@ -85,6 +88,7 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
   readonly windows: CopyWindows;
   readonly shards: readonly Shard[];
   readonly snapshots: Snapshots;
+  readonly reads: LocalReads;
   readonly #dependencies: ReplicatorDependencies;
   readonly #confirmations: Confirmations;
   readonly #log: RateLimitedLogger;
@@ -131,10 +135,13 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
     this.#ticksLeft = this.shards.map(() => 0);
     this.#isDirty = this.shards.map(() => false);
     this.snapshots = new Snapshots(this);
+    const queue = (node: string, messages: readonly ShardMessage[]): void =>
+      dependencies.channel.queueBatch(node, this.#route, messages);
+    this.reads = new LocalReads({ ...dependencies, shards: this.shards, queue });
     this.#confirmations = new Confirmations({
       ...dependencies,
       owner: this,
-      queue: (node, messages) => dependencies.channel.queueBatch(node, this.#route, messages),
+      queue,
       advance: (shard) => this.#advance(shard),
     });
   }
@@ -164,6 +171,7 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
     this.#route = generationName(this.name, generation);
     await this.#openDisk(generation, isResharded);
     for (const shard of this.shards) shard.recall();
+    if (this.shards.some((it) => it.copy.id !== 0)) this.reads.leases.recall(this.host.now());
   }
 
   /** Connects each shard to its state, after {@linkcode open}. After a failure, call it again. */
@@ -221,13 +229,20 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
     this.#markDirty(shard);
   }
 
-  confirmLater(shard: Shard): void {
-    this.#wake(shard);
-    this.#confirmations.askSoon(shard);
+  confirmPrimary(shard: Shard): Promise<void> | undefined {
+    if (!this.#dependencies.readsLocally()) {
+      this.#wake(shard);
+      return this.#confirmations.confirm(shard);
+    }
+    const term = shard.term!;
+    // A commit confirms the term too, also while the members change.
+    const orCommit = (isCurrent: boolean) => isCurrent ? undefined : term.committed();
+    const confirming = this.reads.confirm(shard);
+    return confirming instanceof Promise ? confirming.then(orCommit) : orCommit(confirming);
   }
 
-  useLease(shard: Shard): boolean {
-    return this.#confirmations.useLease(shard);
+  hasWaitingReads(shard: Shard): boolean {
+    return this.reads.isAwaited(shard) || !shard.term!.legacyReads.waiters.isEmpty;
   }
 
   /** Answers a primary's questions in the channel's next flush. */
@@ -256,6 +271,8 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
   /** Handles a message from another host. */
   receive(node: string, shard: Shard, message: ShardMessage): void {
     if (this.#isStopped) return;
+    if (message.kind === "vouch") return this.reads.handleQuestion(node, message);
+    if (message.kind === "vouched") return this.reads.handleAnswer(node, message);
     this.#wake(shard);
     switch (message.kind) {
       case "append": {
@@ -271,6 +288,9 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
         this.#advance(shard);
         if (shard.leader?.hasAppends) break;
         return;
+      case "commit":
+        shard.copy.handleCommit(message);
+        return this.#advance(shard);
       case "confirmed":
         shard.leader?.handleConfirmed(node, message);
         return this.#advance(shard);
@@ -378,8 +398,18 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
     });
   }
 
-  #attach(shard: Shard, state: ShardState): void {
+  #attach(shard: Shard, state: ReadableState): void {
     shard.attach(state);
+    state.connect?.({
+      shard: shard.number,
+      get id() {
+        return shard.copy.id;
+      },
+      get lineage() {
+        return shard.copy.lineage;
+      },
+      confirm: (matters) => this.reads.confirm(shard, matters),
+    });
     const isDamaged = this.#disk?.damage !== undefined;
     // Entries that the only member has stored are committed, although it has not noted that yet.
     if (isDamaged && shard.record?.members.length === 1) shard.copy.commitTo(shard.copy.log.last);
@@ -465,8 +495,9 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
     try {
       shard.advance();
     } catch (error) {
-      this.#fail(`the state of shard ${shard.number} threw`, error);
+      return this.#fail(`the state of shard ${shard.number} threw`, error);
     }
+    this.reads.handleProgress(shard);
   }
 
   #handleReject(shard: Shard, node: string, reject: ShardReject): void {
@@ -526,6 +557,7 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
   #stop(reason: string): void {
     this.#isStopped = true;
     this.#stopped.abort(new MycnetError("closed", reason));
+    this.reads[Symbol.dispose]();
     for (const shard of this.shards) {
       shard.resign(reason);
       shard.releaseBudgets();

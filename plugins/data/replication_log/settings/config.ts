@@ -8,7 +8,7 @@ export interface LogConfig {
   readonly minCopies: number;
   readonly minDatacenters: number;
   readonly persistent: boolean;
-  readonly readLeases: boolean;
+  readonly readLeases?: boolean | undefined;
   readonly failureTimeout: number;
   readonly replaceAfter: number;
 }
@@ -29,9 +29,9 @@ export const config: z.ZodType<LogConfig> = z.strictObject({
     "Set to false on a node whose state folder does not outlive it. It then holds no copies of " +
       "durable logs and sessions, even if its program hosts them. Read when hosting starts.",
   ),
-  readLeases: z.boolean().default(false).describe(
-    "Lets a primary answer reads for up to 160 ms without asking its backups. A machine whose " +
-      "clocks stop can then answer with stale data.",
+  readLeases: z.boolean().optional().describe(
+    "Lets a host answer reads for up to 160 ms without asking the other copies. A machine whose " +
+      "clocks stop can then answer with stale data. Default: true once release 8 is finalized.",
   ),
   failureTimeout: duration("1.5s", { minMs: 100 })
     .describe("How long a host may be silent before its shards fail over."),

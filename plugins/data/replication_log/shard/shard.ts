@@ -18,7 +18,8 @@ import {
 import { CatchUp } from "../flow_control/catch_up.ts";
 import type { CopyWindows } from "../flow_control/window.ts";
 import { BudgetShare, type EntryBudgets } from "../flow_control/entry_budget.ts";
-import { leaseMs, ReadLease } from "./lease.ts";
+import { leaseMs } from "../legacy/lease.ts";
+import { TermReads } from "../legacy/term_reads.ts";
 import { decodeRecord, encodeRecord } from "../records/records.ts";
 import { Term } from "./term.ts";
 
@@ -32,10 +33,10 @@ export interface ShardOwner {
   readonly windows: CopyWindows;
   /** Schedules a flush of the shard. */
   flushLater(shard: Shard): void;
-  /** Schedules a round that confirms the shard's reads. */
-  confirmLater(shard: Shard): void;
-  /** See `Confirmations.useLease`. */
-  useLease(shard: Shard): boolean;
+  /** See `ShardPrimary.confirmed`. */
+  confirmPrimary(shard: Shard): Promise<void> | undefined;
+  /** True while reads of the shard wait for its other copies. */
+  hasWaitingReads(shard: Shard): boolean;
   /** Schedules a placement step for the shard. */
   planLater(shard: Shard): void;
   /** See `ShardPrimary.requestNewerHost`. */
@@ -179,7 +180,7 @@ export class Shard {
     return this.leader?.pacedBy;
   }
 
-  /** For how much longer another primary may hold a read lease, in ms. */
+  /** For how much longer another primary may hold a read lease of format 7, in ms. */
   get promisedMs(): number {
     return Math.max(0, this.#promisedUntilMs - this.#owner.host.now());
   }
@@ -266,12 +267,13 @@ export class Shard {
         this.#owner.flushLater(this);
         this.#handleWork();
       },
-      lease: new ReadLease(this.#owner.host, leader),
-      useLease: () => this.#owner.useLease(this),
-      confirmLater: () => {
-        this.#owner.confirmLater(this);
-        this.#handleWork();
+      legacyReads: new TermReads(this.#owner.host, leader),
+      confirm: () => {
+        const confirming = this.#owner.confirmPrimary(this);
+        if (confirming !== undefined) this.#handleWork();
+        return confirming;
       },
+      hasWaitingReads: () => this.#owner.hasWaitingReads(this),
       diskShortage: () => this.#owner.diskShortage(this),
       requestNewerHost: () => this.#owner.requestNewerHost(this),
     });
@@ -301,7 +303,7 @@ export class Shard {
     leader?.advance();
     // A new shard applies nothing yet, so that its first backups have no checkpoint to store.
     const isNew = leader?.start === 1 && !this.mayLead;
-    const last = isNew ? 0 : Math.min(copy.applicable, this.#term?.heldAt ?? Infinity);
+    const last = isNew ? 0 : Math.min(copy.applicable, leader?.heldAt ?? Infinity);
     const wasBacklogged = this.isBacklogged;
     const delay = this.#applyUpTo(last);
     if (delay !== undefined && delay !== this.#delay) delay.then(this.#resume, this.#resume);

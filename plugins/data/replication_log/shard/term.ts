@@ -1,8 +1,8 @@
 /** One term of this node as a shard's primary, as the shard's state sees it. */
 import type { ShardCopy, ShardLeader } from "@mycnet/protocols/replication";
 import { bindMethods, logLimits, MycnetError, type ShardPrimary } from "../../../../core/mod.ts";
-import type { ReadLease } from "./lease.ts";
-import { RoundWaiters } from "./round_waiters.ts";
+import type { TermReads } from "../legacy/term_reads.ts";
+import { RoundWaiters } from "../flow_control/round_waiters.ts";
 
 /** The most that may be reserved in one entry, in bytes. */
 const maxReservedBytes = 1024 * 1024;
@@ -20,11 +20,11 @@ export interface TermDependencies {
   refusal(): MycnetError | undefined;
   /** Schedules a flush. */
   changed(): void;
-  readonly lease: ReadLease;
-  /** See `Confirmations.useLease`. */
-  useLease(): boolean;
-  /** Schedules a round for reads. */
-  confirmLater(): void;
+  readonly legacyReads: TermReads;
+  /** Implements `confirmed` while the term lasts. */
+  confirm(): Promise<void> | undefined;
+  /** True while reads wait for the backups. */
+  hasWaitingReads(): boolean;
   requestNewerHost(): boolean;
   diskShortage(): string | undefined;
 }
@@ -40,15 +40,12 @@ export class Term implements ShardPrimary {
   readonly lineage: number;
   readonly previous: ShardPrimary["previous"];
   readonly signal: AbortSignal;
-  readonly lease: ReadLease;
-  /** The last entry that may be applied, during a hold. */
-  heldAt: number | undefined;
+  readonly legacyReads: TermReads;
   /** True once a planned move waits for the last commit. A later one might be rejected. */
   isEnding = false;
   readonly #dependencies: TermDependencies;
   readonly #ended = new AbortController();
   readonly #commits = new RoundWaiters();
-  readonly #reads = new RoundWaiters();
   #encode: ((sequence: number) => Uint8Array) | undefined;
   #reservedBytes = 0;
   #error: MycnetError | undefined;
@@ -59,14 +56,14 @@ export class Term implements ShardPrimary {
     this.epoch = dependencies.leader.epoch + (dependencies.epochOffset ?? 0);
     this.lineage = dependencies.copy.lineage;
     this.previous = dependencies.previous;
-    this.lease = dependencies.lease;
+    this.legacyReads = dependencies.legacyReads;
     this.signal = this.#ended.signal;
   }
 
   /** True if nothing waits for the backups. */
   get isIdle(): boolean {
-    const { copy } = this.#dependencies;
-    const isAwaited = !this.#commits.isEmpty || !this.#reads.isEmpty;
+    const { copy, hasWaitingReads } = this.#dependencies;
+    const isAwaited = !this.#commits.isEmpty || hasWaitingReads();
     return !isAwaited && this.#encode === undefined && copy.commit === copy.log.last;
   }
 
@@ -116,18 +113,15 @@ export class Term implements ShardPrimary {
 
   confirmed(): Promise<void> | undefined {
     if (this.#error !== undefined) return Promise.reject(this.#error);
-    if (this.#dependencies.useLease()) return undefined;
-    const { unsealed } = this.#reads;
-    if (unsealed !== undefined) return unsealed;
-    this.#dependencies.confirmLater();
-    return this.#reads.open();
+    return this.#dependencies.confirm();
   }
 
   hold(): Disposable {
+    const { copy, leader } = this.#dependencies;
     this.appendReserved();
-    this.heldAt = this.#dependencies.copy.log.last;
+    leader.heldAt = copy.log.last;
     const release = (): void => {
-      this.heldAt = undefined;
+      leader.heldAt = undefined;
       this.#dependencies.changed();
     };
     return { [Symbol.dispose]: release };
@@ -147,15 +141,10 @@ export class Term implements ShardPrimary {
     if (this.#commits.unsealed !== undefined) this.#commits.seal(copy.log.last, leader.nextRound());
   }
 
-  /** Has this turn's reads wait for a round. */
-  sealReads(round: number): void {
-    this.#reads.seal(0, round);
-  }
-
   /** Resolves the batches that are applied and confirmed. */
   settle(applied: number): void {
     const { confirmed } = this.#dependencies.leader;
-    this.#reads.settle(applied, confirmed);
+    this.legacyReads.waiters.settle(applied, confirmed);
     this.#commits.settle(applied, confirmed);
   }
 
@@ -167,7 +156,7 @@ export class Term implements ShardPrimary {
     });
     this.#encode = undefined;
     this.#ended.abort(error);
-    this.#reads.rejectAll(error);
+    this.legacyReads.waiters.rejectAll(error);
     this.#commits.rejectAll(error);
   }
 

@@ -67,6 +67,8 @@ export interface SessionMethod extends Work {
   readonly timeout: number | string | undefined;
   /** As declared. See {@linkcode hasOutsideEffects}. */
   readonly outsideEffects: boolean | undefined;
+  /** True if it may run on a backup. */
+  readonly anyCopy: boolean;
   /** True for a method that every table has. */
   readonly isStandard: boolean;
   readonly handler: (input: unknown, draft: Draft) => unknown;
@@ -182,6 +184,7 @@ export class SessionType implements ShardType {
         timeout,
         readOnly,
         outsideEffects,
+        anyCopy: declaration.anyCopy === true,
         isStandard,
         handler,
       };
@@ -294,10 +297,15 @@ export class SessionType implements ShardType {
 
   /** Returns the write that defers a session's expiry after a read, if one is due. */
   touchOf(key: string, record: SessionRecord | undefined, time: number): Row[] {
-    // A session from before `expireAfter` has no time yet.
-    const counts = record !== undefined && (this.#expireFrom === "lastCall" || record.usedAt === 0);
-    const isDue = counts && time - record.usedAt >= this.#expireMs * touchFraction;
+    const isDue = record !== undefined && this.isTouchDue(record, time);
     return isDue ? [this.write(key, { ...record, usedAt: time })] : [];
+  }
+
+  /** True if a read has to defer a session's expiry. */
+  isTouchDue({ usedAt }: SessionRecord, time?: number): boolean {
+    // A session from before `expireAfter` has no time yet.
+    if (!this.expires || (this.#expireFrom !== "lastCall" && usedAt !== 0)) return false;
+    return (time ?? this.host.wallTime()) - usedAt >= this.#expireMs * touchFraction;
   }
 
   /** Returns the write that stores a record. A memtable copies its value, so a slab will do. */

@@ -12,7 +12,7 @@ import {
   rowsOfKind,
   rowsOfSameIndex,
 } from "./rows.ts";
-import type { ShardIndexes } from "./shard_indexes.ts";
+import { entriesOfRow, type ShardIndexes } from "./shard_indexes.ts";
 
 /** What one step of the work on an index reads or writes. */
 export const stepLimits: StepLimits = { rows: 256, bytes: 256 * 1024 };
@@ -31,7 +31,7 @@ export function backfillSome(indexes: ShardIndexes, index: ShardIndex): Backfill
   const terms: string[] = [];
   const addSession = ({ key, value }: LiveRow): number => {
     const firstRow = rows.length;
-    const entries = indexes.entriesOfRow(index, value);
+    const entries = entriesOfRow(index, value);
     const found = indexes.addFound(index, sessionOfRow(key)!, entries, rows);
     if (index.spec.unique) terms.push(...found.filter(isExclusive));
     return rows.slice(firstRow).reduce((bytes, it) => bytes + it.key.length, value.length);

@@ -6,7 +6,7 @@
  * are built again under new ids.
  */
 import { decode, encode } from "@mycnet/protocols/codec";
-import type { Row } from "@mycnet/protocols/sessions";
+import type { ReadRow, Row } from "@mycnet/protocols/sessions";
 import { indexLimits, MycnetError } from "../../../../core/mod.ts";
 import { checkFormat, formatVersions } from "../../../shared/storage/formats.ts";
 import type { SessionType } from "../handlers/session_type.ts";
@@ -262,6 +262,19 @@ export class Catalog {
     this.#stored = stored;
     this.active = this.isVoid ? [] : stored.indexes.filter((it) => !it.isDropping);
   }
+}
+
+/** Returns the indexes that some committed rows maintain, except those in their legacy form. */
+export function committedIndexes(read: ReadRow, lineage: number): ShardIndex[] {
+  const value = read(catalogRow);
+  if (value === undefined) return [];
+  const stored = decode(value) as CatalogOf<StoredIndex>;
+  checkFormat("session indexes", "a shard", stored.version);
+  if (stored.lineage !== lineage) return [];
+  return stored.indexes.flatMap((it) => {
+    if (it.isDropping || it.projections === undefined) return [];
+    return { ...it, projections: it.projections.map(fromStoredProjection) };
+  });
 }
 
 /** Returns the highest state version that a shard's part of an index has heard of. */

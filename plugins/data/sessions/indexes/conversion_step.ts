@@ -8,7 +8,7 @@ import { type Entries, entriesOf, haveSamePlaces } from "./entries.ts";
 import { placesIn } from "./projected_entries.ts";
 import { needsConversion, type Projection } from "./projections.ts";
 import { type ProjectionMark, projectionMark, writeOf } from "./rows.ts";
-import { haveSameState, type ShardIndexes } from "./shard_indexes.ts";
+import { entriesOfRow, haveSameState, type ShardIndexes } from "./shard_indexes.ts";
 
 /** The longest reason that is stored for a failure. */
 const maxReasonLength = 500;
@@ -38,7 +38,7 @@ export class ConversionStep {
     const { type, term } = this.#indexes;
     const { key } = given;
     const value = term.peek(recordRow(key));
-    const stored = this.#indexes.entriesOfRow(this.#index, value);
+    const stored = entriesOfRow(this.#index, value);
     if (!needsConversion(this.#projection, stored)) return;
     const changed = this.#markOf("changed", key);
     const failed = this.#markOf("failed", key);

@@ -107,7 +107,7 @@ export function scanAfter(scan: Scan, position: string): Scan {
 
 /** True if an entry that an earlier step has found is still there. */
 export function isPresent({ part, term, position }: Omit<Entry, "order">): boolean {
-  const value = part.primary.term.copy.peek(part.groups[term] + position);
+  const value = part.copy.peek(part.groups[term] + position);
   return value !== undefined && isVisible(value, part.within);
 }
 
@@ -123,7 +123,7 @@ async function countRows(scan: Scan, step: QueryStep): Promise<number> {
   while (true) {
     const { rows, last } = await step(() => {
       checkUnchanged(part);
-      return part.primary.term.copy.countSome(rowsIn(part.groups[0], rest.range));
+      return part.copy.countSome(rowsIn(part.groups[0], rest.range));
     });
     total += rows;
     if (last === undefined) return total;
@@ -157,7 +157,7 @@ async function walk<T extends Positioned>(
 /** Yields the same object for each entry, which decodes the position when that is read. */
 function undecodedEntries({ part, range, isBackward }: Scan): Iterable<Positioned> {
   const entry = new UndecodedEntry();
-  return part.primary.term.copy.scanKeys(rowsIn(part.groups[0], range), isBackward).map((row) => {
+  return part.copy.scanKeys(rowsIn(part.groups[0], range), isBackward).map((row) => {
     entry.row = row;
     return entry;
   });
@@ -172,14 +172,14 @@ class UndecodedEntry {
 }
 
 function prefetchScan({ part, range, isBackward }: Scan): Promise<unknown> | undefined {
-  const { copy } = part.primary.term;
+  const { copy } = part;
   return allPending(part.groups, (it) => copy.prefetchGroup(rowsIn(it, range), isBackward));
 }
 
 function prefetchRest(scan: Scan): Promise<unknown> | undefined {
-  const { part: { groups, primary }, range, isBackward } = scan;
+  const { part: { groups, copy }, range, isBackward } = scan;
   if (isBackward || groups.length > 1) return prefetchScan(scan);
-  return primary.term.copy.prefetchRange(groups[0] + range[0], stepEntries);
+  return copy.prefetchRange(groups[0] + range[0], stepEntries);
 }
 
 function rowsIn(group: string, [after, before]: PositionRange): RowRange {
@@ -187,7 +187,7 @@ function rowsIn(group: string, [after, before]: PositionRange): RowRange {
 }
 
 function visibleRows({ part, range, isBackward }: Scan, group: string): Iterator<EntryRow> {
-  const { copy } = part.primary.term;
+  const { copy } = part;
   const rows = rowsIn(group, range);
   if (part.index.lastProjection === undefined) return copy.scanKeys(rows, isBackward);
   const decoded = isBackward ? copy.scanBackward(rows) : copy.scan(rows);

@@ -5,7 +5,7 @@ import type { OpenShards } from "../../shards/requests/type_shards.ts";
 import type { IndexedPrimary } from "./primary_indexes.ts";
 import type { IndexHosts } from "./requests.ts";
 import { catalogRow } from "./rows.ts";
-import { indexHandlers, indexWrites } from "./server.ts";
+import { copyQueries, indexHandlers, indexWrites } from "./server.ts";
 import { TypeIndexes } from "./type_indexes.ts";
 
 const queried: RequestRule = { access: "read", reads: "queried an index" };
@@ -25,6 +25,7 @@ export function indexesFeature(
       return new TypeIndexes(type, context, (options) => open(type.name, options));
     },
     hostHandlers: indexHandlers,
+    copyHandlers: copyQueries,
     rules: {
       ...Object.fromEntries(Object.keys(indexWrites).map((it) => [it, betweenHosts])),
       page: queried,

@@ -5,7 +5,7 @@
  * 2. The hosts send the positions that follow, which tells the entries of the page.
  * 3. The hosts of those entries send their sessions.
  *
- * Only the first round asks the backups to confirm, unless a shard moves.
+ * On primaries, only the first round is confirmed, unless a shard moves.
  */
 import { indexLimits } from "../../../../core/mod.ts";
 import { isBelow } from "../../shards/rows/row_order.ts";
@@ -101,7 +101,7 @@ class OffsetQuery {
 
   async #askSamples(stride: number, entries: number): Promise<ShardSamples[]> {
     const input = { ...this.#round, stride, limit: Math.ceil(entries / stride) };
-    const answers = await this.#hosts.askHosts(this.#shards, "samples", () => input);
+    const answers = await this.#hosts.readHosts(this.#shards, "samples", () => input);
     this.#total ??= totalOf(answers);
     this.#confirmed = answers.flatMap((it) => it.result.confirmed);
     return answers.flatMap((it) => it.result.samples);
@@ -146,7 +146,7 @@ class OffsetQuery {
     isEven: boolean,
   ): Promise<Run<number>> {
     const round = this.#round;
-    const answers = await this.#hosts.askHosts(this.#shards, "positions", (own) => {
+    const answers = await this.#hosts.readHosts(this.#shards, "positions", (own) => {
       const share = isEven ? likelyShare(wanted, own.length / this.#shards.length) : wanted;
       const starts = [...this.#starts].filter(([shard]) => own.includes(shard));
       return { ...round, range, starts, limit: Math.min(share, indexLimits.pageItems) };
@@ -164,7 +164,7 @@ class OffsetQuery {
       [this.#hosts.shardOf(sessionIn(position)), position, terms[term]] as const
     );
     const round = { ...this.#round, terms: undefined };
-    const answers = await this.#hosts.askHosts(
+    const answers = await this.#hosts.readHosts(
       [...new Set(entries.map(([shard]) => shard))],
       "fetchEntries",
       (own) => ({ ...round, entries: entries.filter(([shard]) => own.includes(shard)) }),

@@ -32,6 +32,7 @@ export class PageReader {
 /** In one round, each host sends more than its part of the page. */
 function wastesMuch(hosts: IndexHosts, limit: number, stateBytes: number): boolean {
   if (stateBytes * limit * hosts.count < roundBytes) return false;
+  if (hosts.areOnOneHost(hosts.all)) return false;
   let sent = 0;
   for (const own of Map.groupBy(hosts.all, (it) => hosts.ownerOf(it)).values()) {
     sent += likelyShare(limit, own.length / hosts.count);

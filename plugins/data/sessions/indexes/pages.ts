@@ -18,6 +18,8 @@ import {
 
 /** The most that the states of a live query's page may take, in MiB. */
 const maxLiveMiB = 32;
+/** To look for a unique value in so many shards of one host costs less than to ask for its claim. */
+const maxProbedShards = 8;
 
 /** The first sessions of all shards. */
 export interface MergedPage {
@@ -31,7 +33,7 @@ export interface MergedPage {
 /** Counts the sessions of a query. */
 export async function queryCount(hosts: IndexHosts, input: EntriesInput): Promise<number> {
   if (input.terms?.length === 0) return 0;
-  const answers = await hosts.askHosts(hosts.shardsOf(input.partition), "count", () => input);
+  const answers = await hosts.readHosts(hosts.shardsOf(input.partition), "count", () => input);
   return answers.reduce((sum, it) => sum + it.result, 0);
 }
 
@@ -54,6 +56,8 @@ export async function queryPage(
   if (!isLookUp || !isExclusive(term) || partition !== undefined) {
     return await readShards(hosts, hosts.shardsOf(partition), input);
   }
+  const near = hosts.count <= maxProbedShards && await hosts.readCopies(hosts.all, "page", input);
+  if (near) return mergePages([near.result], input);
   const home = homeOf(hosts, term);
   const level = { stateVersion, defaulted, unchangedSince };
   const [claimants] = await askAboutTerms(
@@ -105,7 +109,7 @@ async function readShards(
   input: PageInput,
 ): Promise<MergedPage> {
   const limitFor = (own: readonly number[]) => likelyShare(input.limit, own.length / shards.length);
-  const shares = await hosts.askHosts(
+  const shares = await hosts.readHosts(
     shards,
     "page",
     (own) => ({ ...input, limit: limitFor(own) }),
@@ -115,7 +119,7 @@ async function readShards(
     shares.some(({ shards, result }) => result.hasMore && result.items.length === limitFor(shards));
   const total = input.counted && totalOf(shares);
   if (!isCutByShare) return { ...page, total };
-  const answers = await hosts.askHosts(shards, "page", () => ({ ...input, counted: undefined }));
+  const answers = await hosts.readHosts(shards, "page", () => ({ ...input, counted: undefined }));
   return { ...mergePages(answers.map((it) => it.result), input), total };
 }
 

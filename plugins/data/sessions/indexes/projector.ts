@@ -26,7 +26,7 @@ import {
 } from "./projections.ts";
 import type { OpenHosts } from "./requests.ts";
 import { projectionMark, projectionMarks, sessionIn } from "./rows.ts";
-import type { ShardIndexes } from "./shard_indexes.ts";
+import { entriesOfRow, type ShardIndexes } from "./shard_indexes.ts";
 import { covers, levelIn } from "./spec.ts";
 
 /** A pass takes so many steps before the shard's other work gets its turn. */
@@ -238,7 +238,7 @@ export class Projector {
     return records.flatMap(({ key, value }) => {
       const { stateVersion, state } = viewRecord(value);
       const isBehind = stateVersion < projection.stateVersion ||
-        needsConversion(projection, this.#indexes.entriesOfRow(index, value));
+        needsConversion(projection, entriesOfRow(index, value));
       return isBehind ? { key: sessionOfRow(key)!, stateVersion, state: state.slice() } : [];
     });
   }

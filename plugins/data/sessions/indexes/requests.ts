@@ -203,14 +203,18 @@ export interface CheckStep {
   readonly next: string | undefined;
 }
 
-/** The requests that need the permission to read sessions, by name. */
-export interface IndexReads {
+/** The requests that any in-sync copy can answer, by name. */
+export interface IndexQueries {
   page(input: PageInput): HostPage;
   count(input: EntriesInput): number;
   samples(input: SamplesInput): HostSamples;
   positions(input: PositionsInput): HostPositions;
   /** Returns null if one of the entries is gone. */
   fetchEntries(input: FetchInput): HostPage | null;
+}
+
+/** The requests that need the permission to read sessions, by name. */
+export interface IndexReads extends IndexQueries {
   /** Names no shard. Returns the ids of the watches to read again, or null for an unknown feed. */
   changes(input: ChangesInput): number[] | Notices | null;
   /** Registers watches of one feed, and returns the ids of those to read again. */

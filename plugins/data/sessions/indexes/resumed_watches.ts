@@ -6,6 +6,7 @@ import { digestOf } from "./pages.ts";
 import type { IndexedPrimary } from "./primary_indexes.ts";
 import type { ResumedWatch } from "./requests.ts";
 import { readPage } from "./shard_pages.ts";
+import { onPrimaries } from "./shard_queries.ts";
 
 /** Returns the ids of the watches whose pages differ from these shards. */
 export async function findChanged(
@@ -31,7 +32,8 @@ async function isUnchanged(
   step: QueryStep,
 ): Promise<boolean> {
   const { last, isBackward, count, digest } = watch;
-  const { items, hasMore } = await readPage(primaries, { ...watch, limit: count + 1 }, step);
+  const open = onPrimaries(primaries);
+  const { items, hasMore } = await readPage(open, { ...watch, limit: count + 1 }, step);
   if (digestOf(items.slice(0, count).map((it) => it[1])) !== digest) return false;
   if (items.length === count) return !hasMore;
   if (last === null) return false;

@@ -1,18 +1,25 @@
-/** Answers the requests about indexes, on the host that leads their shards. */
+/** Answers the requests about indexes, on the hosts of their shards. */
 import { z } from "zod";
 import { indexLimits, MycnetError, parseCompiled } from "../../../../core/mod.ts";
 import type { Eventual } from "../../../shared/records/eventual.ts";
-import type { HostTarget, ShardHandlers } from "../../shards/primary/feature.ts";
+import type {
+  CopiesTarget,
+  HostTarget,
+  RequestContext,
+  ShardHandlers,
+} from "../../shards/primary/feature.ts";
 import { checkServing } from "../../shards/primary/primary.ts";
-import type { QueryStep, RunQuery } from "../../shards/queries/query_scheduler.ts";
+import type { QueryStep } from "../../shards/queries/query_scheduler.ts";
 import { recordRows } from "../../shards/rows/row_order.ts";
 import { changeClaims, claimantsOf, claimsCover } from "./claims.ts";
 import { partId, roundOf } from "./coordinator.ts";
+import { onCopies } from "./copy_queries.ts";
 import { maxFields } from "./fields.ts";
 import type { IndexedPrimary } from "./primary_indexes.ts";
 import { afterStart, projectionAt } from "./projections.ts";
 import {
   type Holding,
+  type IndexQueries,
   type IndexReads,
   type IndexRequests,
   type IndexResult,
@@ -24,7 +31,7 @@ import {
 import { findChanged } from "./resumed_watches.ts";
 import { checkSome } from "./shard_check.ts";
 import { countEntries, fetchEntries, readPage, readPositions, readSamples } from "./shard_pages.ts";
-import { indexFor, indexOn } from "./shard_queries.ts";
+import { indexFor, indexOn, onPrimaries, type OpenQuery } from "./shard_queries.ts";
 import { statusOf } from "./shard_status.ts";
 import { labelOf } from "./spec.ts";
 import type { TypeIndexes } from "./type_indexes.ts";
@@ -52,46 +59,52 @@ const resumeSchema = z.lazy(() => {
   return z.object({ watches: z.array(watch).min(1).max(resumedWatches) });
 });
 
-/** Returns the handler of one round of a page with an offset. */
-function roundHandler<Input extends ScanInput, Result>(
-  read: (primaries: readonly IndexedPrimary[], input: Input, step: QueryStep) => Promise<Result>,
-) {
-  return (
-    { hosted, primaries }: HostTarget<IndexedPrimary, TypeIndexes>,
-    input: Input,
-    { runQuery }: { readonly runQuery: RunQuery },
-  ): Promise<Result> => {
+/** Returns the handlers of the queries that any in-sync copy can answer. */
+function queryHandlers<Target extends { readonly hosted: TypeIndexes }>(
+  openOn: (target: Target) => OpenQuery,
+): ShardHandlers<Target, IndexQueries> {
+  const handlerOf = <Input extends ScanInput, Result>(
+    read: (open: OpenQuery, input: Input, step: QueryStep) => Promise<Result>,
+  ) =>
+  (target: Target, input: Input, { runQuery }: RequestContext): Promise<Result> => {
     parseCompiled(pageSchema, input);
-    const kind = `queries of ${labelOf(hosted.type.name, input)}`;
-    return runQuery(kind, (step) => read(primaries, input, step));
+    const kind = `queries of ${labelOf(target.hosted.type.name, input)}`;
+    return runQuery(kind, (step) => read(openOn(target), input, step));
+  };
+  return {
+    page: handlerOf(readPage),
+    samples: handlerOf(readSamples),
+    positions: handlerOf(readPositions),
+    fetchEntries: handlerOf(fetchEntries),
+    count(target, input, { runQuery }) {
+      parseCompiled(entriesSchema, input);
+      const kind = `counts of ${labelOf(target.hosted.type.name, input)}`;
+      return runQuery(kind, (step) => countEntries(openOn(target), input, step));
+    },
   };
 }
 
+/** The handlers for copies that need not be primaries. */
+export const copyQueries: ShardHandlers<CopiesTarget<TypeIndexes>, IndexQueries> = queryHandlers(
+  ({ hosted, copies }) => onCopies(hosted.type, copies),
+);
+
 /** The handlers of the requests that only read. */
 const indexReads: Handlers<IndexReads> = {
+  ...queryHandlers((it: HostTarget<IndexedPrimary, TypeIndexes>) => onPrimaries(it.primaries)),
+
+  // Only a primary knows of changes in time to tell a watch.
   async page({ hosted, primaries }, input, { from, runQuery }) {
     parseCompiled(pageSchema, input);
     return await runQuery(`queries of ${labelOf(hosted.type.name, input)}`, async (step) => {
       const watched = input.watch && hosted.watchers.register(from, input);
-      const page = await readPage(primaries, input, step);
+      const page = await readPage(onPrimaries(primaries), input, step);
       if (watched === undefined) return page;
       const isFull = page.hasMore && page.items.length === input.limit;
       if (isFull) watched.narrow(page.items.at(-1)![0]);
       return { ...page, instance: watched.instance };
     });
   },
-
-  count({ hosted, primaries }, input, { runQuery }) {
-    parseCompiled(entriesSchema, input);
-    return runQuery(
-      `counts of ${labelOf(hosted.type.name, input)}`,
-      (step) => countEntries(primaries, input, step),
-    );
-  },
-
-  samples: roundHandler(readSamples),
-  positions: roundHandler(readPositions),
-  fetchEntries: roundHandler(fetchEntries),
 
   changes: ({ hosted }, input, { from }) => hosted.watchers.poll(from, input),
 

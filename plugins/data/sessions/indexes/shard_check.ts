@@ -13,6 +13,7 @@ import { newestProjection } from "./projections.ts";
 import { askAboutTerms, type CheckStep, homeOf, type IndexHosts } from "./requests.ts";
 import { rowsOfKind, sessionIn, termRow } from "./rows.ts";
 import { indexOn } from "./shard_queries.ts";
+import { entriesOfRow } from "./shard_indexes.ts";
 import { labelOf } from "./spec.ts";
 
 type Fault = CheckStep["faults"][number];
@@ -62,7 +63,7 @@ async function checkSessions(
   const claimed: { key: string; term: string }[] = [];
   for (const row of rows) {
     const key = sessionOfRow(row.key)!;
-    const entries = primary.indexes.own.entriesOfRow(index, row.value);
+    const entries = entriesOfRow(index, row.value);
     const isStored = ([row, value]: [string, Uint8Array]) =>
       sameBytes(primary.term.peek(row) ?? new Uint8Array(), value);
     const conversions = primary.indexes.own.conversionsOf(index, key, entries);
@@ -127,7 +128,7 @@ function checkEntries(
 ): Fault[] {
   return rows.flatMap((row) => {
     const key = sessionIn(row.key);
-    const entries = indexes.own.entriesOfRow(index, term.peek(recordRow(key)));
+    const entries = entriesOfRow(index, term.peek(recordRow(key)));
     const conversions = indexes.own.conversionsOf(index, key, entries);
     if (rowsOfEntries(index, key, { stored: entries, conversions }).has(row.key)) return [];
     return { key, reason: "the index has an entry that this session does not have" };

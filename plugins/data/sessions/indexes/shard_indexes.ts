@@ -29,6 +29,7 @@ import {
   termsOf,
 } from "./projected_entries.ts";
 import { isBehind, needsConversion, type Projection, projectionAt } from "./projections.ts";
+import { hasDiverged, readNewestVersion } from "./state_versions.ts";
 import {
   addEntryWrites,
   addMarkWrites,
@@ -156,26 +157,14 @@ export class ShardIndexes {
     return entries;
   }
 
-  /** Returns the entries of a record's row in one index. */
-  entriesOfRow(index: ShardIndex, value: Uint8Array | undefined): Entries {
-    if (value === undefined) return noEntries;
-    const record = viewRecord(value);
-    return entriesOf(index.spec, decodeOrNothing(record.state), record.stateVersion);
-  }
-
-  /** Returns the highest state version that a session has had since an index was created. */
+  /** See `readNewestVersion`. */
   newestVersion(index: ShardIndex): number {
-    const value = this.term.read(versionRow(index));
-    return value === undefined ? 1 : decode(value) as number;
+    return readNewestVersion(this.term.read, index);
   }
 
-  /** True if newer code has stored sessions under values that a version's code does not ask for. */
+  /** See `hasDiverged`. */
   hasDivergedFrom(index: ShardIndex, stateVersion: number): boolean {
-    const newest = this.newestVersion(index);
-    if (newest <= stateVersion) return false;
-    // Code that does not declare the index may have renamed its fields.
-    if (newest > index.spec.stateVersion) return true;
-    return index.convertedAt?.some((it) => it > stateVersion && it <= newest) ?? false;
+    return hasDiverged(index, this.newestVersion(index), stateVersion);
   }
 
   #raiseVersion(index: ShardIndex, version: number, rows: Row[]): void {
@@ -407,6 +396,13 @@ export class ShardIndexes {
       found.push({ signature: spec.signature, term, position: positionOf(entries, key) });
     }
   }
+}
+
+/** Returns the entries of a record's row in one index. */
+export function entriesOfRow(index: ShardIndex, value: Uint8Array | undefined): Entries {
+  if (value === undefined) return noEntries;
+  const record = viewRecord(value);
+  return entriesOf(index.spec, decodeOrNothing(record.state), record.stateVersion);
 }
 
 /** True if two records have the same state, or neither exists. */

@@ -1,4 +1,4 @@
-/** Answers queries from the committed entries of the shards that this host leads. */
+/** Answers queries from the committed entries of some of this host's shards. */
 import { recordRow, viewRecord } from "@mycnet/protocols/sessions";
 import { MycnetError } from "../../../../core/mod.ts";
 import type { QueryStep } from "../../shards/queries/query_scheduler.ts";
@@ -18,9 +18,7 @@ import {
   walkScan,
 } from "./entry_scans.ts";
 import { cutState } from "./fields.ts";
-import type { IndexedPrimary } from "./primary_indexes.ts";
 import type {
-  Confirmed,
   EntriesInput,
   FetchInput,
   HostPage,
@@ -33,7 +31,7 @@ import type {
   ShardSamples,
 } from "./requests.ts";
 import { sessionIn } from "./rows.ts";
-import { allPending, checkUnchanged, type Part, partOf, untilCurrent } from "./shard_queries.ts";
+import { allPending, checkUnchanged, type OpenQuery, type Part } from "./shard_queries.ts";
 import { labelOf } from "./spec.ts";
 
 /** A host's page ends with the session that takes its states beyond this size, in bytes. */
@@ -53,44 +51,44 @@ interface FirstEntries {
 
 /** Returns the first sessions of some shards. */
 export async function readPage(
-  primaries: readonly IndexedPrimary[],
+  open: OpenQuery,
   input: PageInput,
   step: QueryStep,
 ): Promise<HostPage> {
-  const parts = primaries.map((it) => partOf(it, input));
+  const { parts, untilCurrent } = open(input);
   const scans = scansOf(parts, input);
   const page = input.terms === undefined
-    ? await pageOfTerm(scans, input, step)
-    : await pageOfTerms(scans, input, step);
+    ? await pageOfTerm(scans, untilCurrent(), input, step)
+    : await pageOfTerms(scans, untilCurrent(), input, step);
   if (input.counted === undefined || page.total !== undefined) return page;
   return { ...page, total: await countIn(parts, input.counted, step) };
 }
 
 /** Counts the entries of some shards. */
 export async function countEntries(
-  primaries: readonly IndexedPrimary[],
+  open: OpenQuery,
   input: EntriesInput,
   step: QueryStep,
 ): Promise<number> {
-  const parts = primaries.map((it) => partOf(it, input));
+  const { parts, untilCurrent } = open(input);
   const scans = scansOf(parts, { range: input.range, isBackward: false });
-  await Promise.all([prefetchScans(scans, step), untilCurrent(parts, input)]);
+  await Promise.all([prefetchScans(scans, step), untilCurrent()]);
   return await countScans(scans, step);
 }
 
 /** Returns the positions of the first entries of some shards. */
 export async function readPositions(
-  primaries: readonly IndexedPrimary[],
+  open: OpenQuery,
   input: PositionsInput,
   step: QueryStep,
 ): Promise<HostPositions> {
-  const parts = primaries.map((it) => partOf(it, input));
+  const { parts, untilCurrent, confirmed } = open(input);
   const starts = new Map(input.starts);
   const scans = scansOf(parts, input).map((scan) => {
-    const start = starts.get(shardOf(scan.part));
+    const start = starts.get(scan.part.shard);
     return start === undefined ? scan : scanAfter(scan, start);
   });
-  await Promise.all([prefetchScans(scans, step), untilCurrent(parts, input)]);
+  await Promise.all([prefetchScans(scans, step), untilCurrent()]);
   const first = input.terms === undefined
     ? await step(() => mergeFirst(scans, input.limit))
     : await collectFirst(scans, input, step);
@@ -98,22 +96,21 @@ export async function readPositions(
     items: first.entries.map((it) => [it.position, it.term]),
     hasMore: first.hasMore,
     total: first.total ?? (input.counted && await countIn(parts, input.counted, step)),
-    confirmed: epochsOf(parts),
+    confirmed,
   };
 }
 
 /** Returns every `stride`-th position of each shard. */
 export async function readSamples(
-  primaries: readonly IndexedPrimary[],
+  open: OpenQuery,
   input: SamplesInput,
   step: QueryStep,
 ): Promise<HostSamples> {
-  const parts = primaries.map((it) => partOf(it, input));
+  const { parts, untilCurrent, confirmed } = open(input);
   const scans = scansOf(parts, input);
-  await Promise.all([prefetchScans(scans, step), untilCurrent(parts, input)]);
+  await Promise.all([prefetchScans(scans, step), untilCurrent()]);
   const samples: ShardSamples[] = [];
   for (const scan of scans) samples.push(await sampleScan(scan, input, step));
-  const confirmed = epochsOf(parts);
   if (input.counted === undefined) return { samples, confirmed };
   let total = 0;
   for (const [at, { count }] of samples.entries()) {
@@ -125,17 +122,17 @@ export async function readSamples(
 
 /** Returns the sessions of some entries, or null if one of those is gone. */
 export async function fetchEntries(
-  primaries: readonly IndexedPrimary[],
+  open: OpenQuery,
   input: FetchInput,
   step: QueryStep,
 ): Promise<HostPage | null> {
   const terms = [...new Set(input.entries.map((it) => it[2]))];
-  const query = { ...input, terms };
-  const parts = new Map(primaries.map((it) => [it.term.primary.shard, partOf(it, query)]));
+  const query = open({ ...input, terms });
+  const parts = new Map(query.parts.map((it) => [it.shard, it]));
   const entries = input.entries.map(([shard, position, term]) => (
     { part: parts.get(shard)!, position, term: terms.indexOf(term) }
   ));
-  await Promise.all([prefetchSessions(entries), untilCurrent([...parts.values()], query)]);
+  await Promise.all([prefetchSessions(entries), query.untilCurrent()]);
   return await step(() => {
     for (const part of parts.values()) checkUnchanged(part);
     return entries.every(isPresent) ? pageOf(entries, false, input) : null;
@@ -145,6 +142,7 @@ export async function fetchEntries(
 /** The disk is read while the backups confirm, and again only if a shard has changed meanwhile. */
 async function pageOfTerm(
   scans: readonly Scan[],
+  current: Promise<unknown> | undefined,
   input: PageInput,
   step: QueryStep,
 ): Promise<HostPage> {
@@ -157,7 +155,7 @@ async function pageOfTerm(
     await prefetchSessions(early.first.entries);
     return early;
   };
-  const [, early] = await Promise.all([untilCurrent(parts, input), readEarly()]);
+  const [, early] = await Promise.all([current, readEarly()]);
   return await step(() => {
     parts.forEach(checkUnchanged);
     const isCurrent = parts.every((it, at) => appliedOf(it) === early.applied[at]);
@@ -169,11 +167,12 @@ async function pageOfTerm(
 /** Many terms take long to read, so they are read again only if an entry of the page is gone. */
 async function pageOfTerms(
   scans: readonly Scan[],
+  current: Promise<unknown> | undefined,
   input: PageInput,
   step: QueryStep,
 ): Promise<HostPage> {
   const parts = scans.map((it) => it.part);
-  await Promise.all([untilCurrent(parts, input), prefetchScans(scans, step)]);
+  await Promise.all([current, prefetchScans(scans, step)]);
   const applied = new Map(parts.map((it) => [it, appliedOf(it)]));
   const first = await collectFirst(scans, input, step);
   await prefetchSessions(first.entries);
@@ -223,7 +222,7 @@ async function sampleScan(
   { stride, limit }: SamplesInput,
   step: QueryStep,
 ): Promise<ShardSamples> {
-  const shard = shardOf(scan.part);
+  const { shard } = scan.part;
   const positions: string[] = [];
   let count = 0;
   await walkPositions(scan, step, (entry) => {
@@ -258,22 +257,14 @@ function scansOf(parts: readonly Part[], { range, isBackward }: Omit<Scan, "part
   return parts.map((part) => ({ part, range, isBackward }));
 }
 
-function shardOf(part: Part): number {
-  return part.primary.term.primary.shard;
-}
-
 function appliedOf(part: Part): number {
-  return part.primary.term.copy.applied;
-}
-
-function epochsOf(parts: readonly Part[]): Confirmed {
-  return parts.map((it) => [shardOf(it), it.primary.term.primary.epoch]);
+  return part.copy.applied;
 }
 
 function prefetchSessions(entries: readonly Place[]): Promise<unknown> | undefined {
   return allPending(
     entries.slice(0, maxPrefetched),
-    (it) => it.part.primary.term.copy.prefetch(recordRow(sessionIn(it.position))),
+    (it) => it.part.copy.prefetch(recordRow(sessionIn(it.position))),
   );
 }
 
@@ -290,10 +281,10 @@ function pageOf(entries: readonly Place[], hasMore: boolean, input: PageInput): 
 }
 
 function listedSession({ part, position }: Place, input: PageInput): ListedSession {
-  const { type, term } = part.primary;
+  const { type, copy } = part;
   const { name, fields } = input;
   const key = sessionIn(position);
-  const value = term.copy.peek(recordRow(key));
+  const value = copy.peek(recordRow(key));
   if (value === undefined) {
     const message = `${labelOf(type.name, { name })} has an entry without a session`;
     throw new MycnetError("corrupted", message, {

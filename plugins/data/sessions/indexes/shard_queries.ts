@@ -3,12 +3,16 @@ import { sessionOfRow } from "@mycnet/protocols/sessions";
 import { MycnetError, raceTimeout } from "../../../../core/mod.ts";
 import { needsNewerCode } from "../requests/state_conversion.ts";
 import { checkReadable } from "../../shards/primary/primary.ts";
+import type { ShardCopy } from "../../shards/store/mod.ts";
+import type { SessionType } from "../handlers/session_type.ts";
 import type { ShardIndex } from "./catalog.ts";
+import type { Entries } from "./entries.ts";
 import type { IndexedPrimary } from "./primary_indexes.ts";
 import { answering, maxProjections, needsConversion, type Projection } from "./projections.ts";
 import { obstacleTo } from "./readiness.ts";
-import { type EntriesInput, type PageInput, termsOf } from "./requests.ts";
+import { type Confirmed, type EntriesInput, type PageInput, termsOf } from "./requests.ts";
 import { affectsReadiness, termRow, termWithin } from "./rows.ts";
+import { entriesOfRow } from "./shard_indexes.ts";
 import { asStored, labelOf, levelIn, type StateLevel } from "./spec.ts";
 
 /** How long one request waits for a prepared transaction, in ms. Its sender asks again. */
@@ -16,11 +20,55 @@ const outcomesMs = 5000;
 
 /** One shard's part of a query. */
 export interface Part {
-  readonly primary: IndexedPrimary;
+  readonly type: SessionType;
+  readonly shard: number;
+  readonly copy: ShardCopy;
   readonly index: ShardIndex;
   /** For each term of the query, the start of its entries' rows. */
   readonly groups: readonly string[];
   readonly within: Projection | "stored";
+  /** Returns the index as it is now. @throws `unavailable` if the shard may no longer be read. */
+  currentIndex(): ShardIndex;
+}
+
+/** A part on the shard's primary. */
+export interface LedPart extends Part {
+  readonly primary: IndexedPrimary;
+}
+
+/** The input of a query, as far as it decides when a shard can answer. */
+export type QueryInput = EntriesInput & Pick<PageInput, "isProbe" | "watch" | "confirmed">;
+
+/** Opens a query on the shards that a request names. @throws as {@linkcode partOf}. */
+export type OpenQuery = (input: QueryInput) => {
+  readonly parts: readonly Part[];
+  /** See {@linkcode untilCurrent}. */
+  untilCurrent(): Promise<unknown> | undefined;
+  /** What spares the query's later rounds a confirmation. */
+  readonly confirmed: Confirmed;
+};
+
+/** Returns what opens a query on some primaries. */
+export function onPrimaries(primaries: readonly IndexedPrimary[]): OpenQuery {
+  return (input) => {
+    const parts = primaries.map((it) => partOf(it, input));
+    return {
+      parts,
+      untilCurrent: () => untilCurrent(parts, input),
+      confirmed: primaries.map(({ term: { primary } }) => [primary.shard, primary.epoch]),
+    };
+  };
+}
+
+/** Returns `Part.groups`. */
+export function groupsOf(index: ShardIndex, input: EntriesInput): string[] {
+  return termsOf(input).map((it) => termRow(index, "entry", termWithin(input.partition, it)));
+}
+
+/** True if a query for some terms may find a session with these entries. */
+export function mayHaveTerm({ within }: Part, entries: Entries, terms: readonly string[]): boolean {
+  return entries.terms.some((it) => terms.includes(it)) ||
+    (within !== "stored" && needsConversion(within, entries));
 }
 
 /** Returns a shard's part of an index that is maintained. @throws `unavailable`. */
@@ -51,24 +99,27 @@ export function indexFor(
 }
 
 /** @throws `unavailable` while the answer could be partial; `conflict` if waiting cannot help. */
-export function partOf(
-  primary: IndexedPrimary,
-  input: EntriesInput & Pick<PageInput, "isProbe">,
-): Part {
-  const { type } = primary;
+export function partOf(primary: IndexedPrimary, input: QueryInput): LedPart {
+  const { type, term } = primary;
   const index = indexFor(primary, input.signature, input);
   if (input.partition !== undefined && !index.isPartitioned) {
     throw lacksPartitions(type.name, index);
   }
   const obstacle = obstacleTo(primary, index, input);
   if (obstacle === undefined || (obstacle.needsNewerCaller && input.isProbe)) {
-    const groups = termsOf(input).map((it) =>
-      termRow(index, "entry", termWithin(input.partition, it))
-    );
     // An operator has no code, and finds what the host's own would.
     const isOperator = input.stateVersion === asStored.stateVersion;
     const level = isOperator ? levelIn(type.definition, index.spec) : input;
-    return { primary, index, groups, within: answering(index, level) ?? "stored" };
+    return {
+      primary,
+      type,
+      shard: term.primary.shard,
+      copy: term.copy,
+      index,
+      groups: groupsOf(index, input),
+      within: answering(index, level) ?? "stored",
+      currentIndex: () => indexOn(primary, input.signature),
+    };
   }
   const { code = "unavailable", reason, remedy, needsNewerCaller } = obstacle;
   if (needsNewerCaller) {
@@ -81,8 +132,8 @@ export function partOf(
 
 /** Returns a promise if the committed rows may lack a change of the term that was answered before. */
 export function untilCurrent(
-  parts: readonly Part[],
-  input: EntriesInput & Pick<PageInput, "watch" | "confirmed">,
+  parts: readonly LedPart[],
+  input: QueryInput,
 ): Promise<unknown> | undefined {
   const confirm = () => allPending(parts, (it) => untilConfirmed(it, input));
   const convert = () => allPending(parts, untilConverted)?.then(confirm) ?? confirm();
@@ -105,7 +156,7 @@ export function allPending<T>(
   return waits.length > 1 ? Promise.all(waits) : waits[0];
 }
 
-function untilConverted({ primary, index, within }: Part): Promise<unknown> | undefined {
+function untilConverted({ primary, index, within }: LedPart): Promise<unknown> | undefined {
   return within === "stored" ? undefined : primary.indexes.builder.projector.catchUp(index, within);
 }
 
@@ -116,7 +167,7 @@ function untilConverted({ primary, index, within }: Part): Promise<unknown> | un
  * - An index looks ready as soon as that is appended.
  */
 function untilConfirmed(
-  { primary: { term, participant } }: Part,
+  { primary: { term, participant } }: LedPart,
   { watch, confirmed }: Pick<PageInput, "watch" | "confirmed">,
 ): Promise<unknown> | undefined {
   const needsCommit = participant.outcomes.isFinishing ||
@@ -130,30 +181,27 @@ function untilConfirmed(
 
 /** Waits for the outcomes of the prepared transactions that change sessions with some terms. */
 function untilDecided(
-  { primary, index, within }: Part,
+  part: LedPart,
   terms: readonly string[],
 ): Promise<unknown> | undefined {
-  const { participant, indexes: { own } } = primary;
+  const { participant, term } = part.primary;
   const outcomes: Promise<void>[] = [];
-  const mayHaveTerm = (value: Uint8Array | undefined): boolean => {
-    const entries = own.entriesOfRow(index, value);
-    return entries.terms.some((it) => terms.includes(it)) ||
-      (within !== "stored" && needsConversion(within, entries));
-  };
+  const matches = (value: Uint8Array | undefined): boolean =>
+    mayHaveTerm(part, entriesOfRow(part.index, value), terms);
   for (const work of participant.staged()) {
     for (const row of work.isPrepared ? work.rows : []) {
       const key = sessionOfRow(row.key);
       const outcome = key === undefined ? undefined : participant.outcomes.of(key);
       if (outcome === undefined) continue;
-      if (mayHaveTerm(row.value) || mayHaveTerm(own.term.peek(row.key))) outcomes.push(outcome);
+      if (matches(row.value) || matches(term.peek(row.key))) outcomes.push(outcome);
     }
   }
   return outcomes.length > 0 ? Promise.all(outcomes) : undefined;
 }
 
 /** @throws `unavailable` if a shard has moved, or its entries no longer count. */
-export function checkUnchanged({ primary, index, within }: Part): void {
-  const { id, projections } = indexOn(primary, index.spec.signature);
+export function checkUnchanged({ index, within, currentIndex }: Part): void {
+  const { id, projections } = currentIndex();
   const isKept = within === "stored" ||
     projections.some((it) => it.id === within.id && it.phase !== "filling");
   if (id === index.id && isKept) return;

@@ -25,7 +25,7 @@ import {
   type Stamp,
 } from "./requests.ts";
 import { entryRows, sessionIn } from "./rows.ts";
-import type { ShardIndexes } from "./shard_indexes.ts";
+import { entriesOfRow, type ShardIndexes } from "./shard_indexes.ts";
 import { asStored, covers, type IndexSpec } from "./spec.ts";
 
 /** A term that a session wants. */
@@ -213,7 +213,7 @@ export class UniqueTerms {
         const key = sessionOfRow(row.key);
         if (key === undefined) continue;
         const entries = this.#stagedEntries.getOrInsertComputed(row, () => new Map())
-          .getOrInsertComputed(index.id, () => this.#indexes.entriesOfRow(index, row.value));
+          .getOrInsertComputed(index.id, () => entriesOfRow(index, row.value));
         found.push({ work, key, hasTerm: entries.terms.includes(term) });
       }
     }

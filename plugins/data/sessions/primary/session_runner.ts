@@ -2,6 +2,7 @@
 import { idempotencyRow, type SessionRecord } from "@mycnet/protocols/sessions";
 import { inCleanContext, type SessionCall, type SessionCallContext } from "../../../../core/mod.ts";
 import { Calls } from "../calls/calls.ts";
+import { getAtOnce, readCopy } from "../calls/copy_reads.ts";
 import { repairEvents } from "../calls/event_repair.ts";
 import { Reads } from "../calls/reads.ts";
 import type { SessionMethod, SessionType } from "../handlers/session_type.ts";
@@ -42,6 +43,11 @@ export function sessionCode(
       const method = type.methods.get(name);
       return method !== undefined && (!method.readOnly || transaction !== undefined);
     },
+    readCopy(reader, name, input, context) {
+      const method = type.methods.get(name);
+      return method?.anyCopy ? readCopy(type, reader, { method, input, context }) : undefined;
+    },
+    getAtOnce: (reader, key) => getAtOnce(type, reader, key),
     start: (primary) => new SessionRunner(primary, dependencies),
   };
 }

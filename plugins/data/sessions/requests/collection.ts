@@ -92,7 +92,7 @@ export function collectionOf(
 async function countPartition(shards: TypeShards, partition: string): Promise<number> {
   let total = 0;
   await forEachConcurrently(shards.shardsOf(partition), concurrentShards, async (shard) => {
-    const count = await shards.ask(shard, "countPartition", { partition });
+    const count = await shards.read(shard, "countPartition", { partition });
     total += count;
   });
   return total;

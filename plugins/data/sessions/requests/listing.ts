@@ -60,7 +60,7 @@ export async function* listSessions(
   const fetch = async (from: TypeShards, cursor: Cursor): Promise<void> => {
     const limit = Math.min(maxPageSessions, firstLimit * 4 ** cursor.pages);
     const input = { ...query, after: cursor.after!, limit, maxBytes, isFirst: !cursor.pages++ };
-    const { sessions, next } = await from.ask(cursor.shard, "list", input);
+    const { sessions, next } = await from.read(cursor.shard, "list", input);
     for (const session of sessions) cursor.unread.push({ order: keyOrder(session[0]), session });
     cursor.after = next;
     cursor.refillAt = sessions.length >> 1;
@@ -92,7 +92,12 @@ export async function* listSessions(
 
 /** Adds up the totals of all shards. */
 export async function totalOf(shards: TypeShards, of: "sessions" | "bytes"): Promise<number> {
-  return (await shards.askAll("total", { of })).reduce((sum, it) => sum + it);
+  let total = 0;
+  await forEachConcurrently(shards.all, concurrentShards, async (shard) => {
+    const part = await shards.read(shard, "total", { of });
+    total += part;
+  });
+  return total;
 }
 
 /** Returns the query of `SessionCollection.list`. */

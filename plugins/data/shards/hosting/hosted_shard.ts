@@ -1,10 +1,12 @@
 /** One shard of a type, as the replication log sees it. */
-import type { Deadlines, PendingMove, ShardPrimary, ShardState } from "../../../../core/mod.ts";
+import type { Deadlines, PendingMove, ShardPrimary } from "../../../../core/mod.ts";
 import type { ShardLayout } from "../../../shared/shards/layout.ts";
+import type { LocalCopy, ReadableState } from "../../../shared/shards/local_reads.ts";
 import { Outbox } from "../outbox/outbox.ts";
 import type { OutboxReceiver } from "../outbox/receiver.ts";
 import type { HostedFeature, ShardFeature } from "../primary/feature.ts";
 import type { Primary, PrimaryBase, TypeCode } from "../primary/primary.ts";
+import { CopyReader } from "../reads/copy_reader.ts";
 import { ShardRepair } from "../repair/shard_repair.ts";
 import { CutRows, type ShardCopy } from "../store/mod.ts";
 import { Subscriptions } from "../term/subscriptions.ts";
@@ -36,10 +38,12 @@ export interface LedShard extends Primary {
 }
 
 /** A copy of a shard, which is a backup unless it has a `primary`. */
-export class HostedShard implements ShardState {
+export class HostedShard implements ReadableState {
   readonly sequence: number;
   readonly copy: ShardCopy;
   primary: LedShard | undefined;
+  /** Undefined unless the log lets its copies be read. */
+  reader: CopyReader | undefined;
   readonly #dependencies: ShardDependencies;
   readonly #layout: ShardLayout | undefined;
   #ledSinceMs = 0;
@@ -49,6 +53,10 @@ export class HostedShard implements ShardState {
     this.#dependencies = dependencies;
     this.copy = copy;
     this.sequence = copy.applied;
+  }
+
+  connect(local: LocalCopy): void {
+    this.reader = new CopyReader(local.shard, this.copy, local, this.#layout);
   }
 
   apply(entry: Uint8Array, sequence: number): void {

@@ -31,6 +31,7 @@ import {
 import { type Placement, placementKey, placementOf } from "../../../shared/shards/placement.ts";
 import type { HostedFeature, ShardFeature } from "../primary/feature.ts";
 import type { Primary, TypeCode } from "../primary/primary.ts";
+import type { CopyReader } from "../reads/copy_reader.ts";
 import type { HostFacts } from "../requests/requests.ts";
 import type { ShardDatabases, StoredType } from "../store/mod.ts";
 import { restoreProblem } from "../term/restore_state.ts";
@@ -210,6 +211,13 @@ export class HostedType implements StoredType, AsyncDisposable {
     throw this.#notPrimary(`that node is not the primary of shard ${shard}`);
   }
 
+  /** Like {@linkcode primaryAt}, for a read that any in-sync copy can answer. */
+  readerAt(shard: number, layout: number): CopyReader {
+    const reader = layout === this.#layout ? this.#shards[shard]?.reader : undefined;
+    if (reader === undefined) throw notOwner(`that node has no copy of shard ${shard}`, false);
+    return reader;
+  }
+
   #notPrimary(message: string): CallError {
     const problem = this.#hosted.hostingProblem?.();
     return notOwner(problem === undefined ? message : `${message}, because ${problem}`, false);
@@ -272,6 +280,11 @@ export class HostedType implements StoredType, AsyncDisposable {
       mayRunAhead: (method, call) =>
         this.#findPrimary(call.key)?.runner.mayRunAhead?.(method, call) ?? false,
       isNewWork: (method, call) => this.#isNewWork(method, call),
+      ownerOf: (key) => {
+        const shard = this.#shardOf(key);
+        return shard === undefined ? undefined : this.#routes.owner(shard);
+      },
+      getAtOnce: (key) => this.#getAtOnce(key),
       hasResult: async (method, call) =>
         await this.#primaryOf(call.key).runner.hasResult?.(method, call) ?? false,
     };
@@ -321,12 +334,35 @@ export class HostedType implements StoredType, AsyncDisposable {
           : "Break the cycle, or make the call from a timer or with detached().",
       });
     }
+    const fromBackup = isRead ? this.#readBackup(method, input, context) : undefined;
+    if (fromBackup !== undefined) return fromBackup;
     const { term, runner, participant } = this.#primaryFor(context.sessionCall);
     // The term in which the call was admitted may have ended while middleware ran.
     if (!term.isInOrder(context.sessionCall)) throw outOfTurn();
     this.#hotKeys.count(key, this.#clock.now());
     if (transaction === undefined) return runner.call(method, input, context);
     return participant.call(runner, method, input, context);
+  }
+
+  #readBackup(
+    method: string,
+    input: unknown,
+    context: SessionCallContext,
+  ): Promise<unknown> | undefined {
+    const { key, version = 1 } = context.sessionCall;
+    const shard = this.#findShard(key);
+    if (shard?.reader === undefined || shard.primary?.term.isOpen) return undefined;
+    if (version > this.type.definition.version) return undefined;
+    const reading = this.#code.readCopy?.(shard.reader, method, input, context);
+    if (reading !== undefined) this.#hotKeys.count(key, this.#clock.now());
+    return reading;
+  }
+
+  #getAtOnce(key: string): { readonly record: unknown } | undefined {
+    const reader = this.#findShard(key)?.reader;
+    const found = reader && this.#code.getAtOnce?.(reader, key);
+    if (found !== undefined) this.#hotKeys.count(key, this.#clock.now());
+    return found;
   }
 
   /** A caller that did not know this host's version learns it from the directory, and retries. */
@@ -355,8 +391,16 @@ export class HostedType implements StoredType, AsyncDisposable {
   }
 
   #findPrimary(key: string): Primary | undefined {
-    const shard = this.#routes.shardOf(placementKey(this.#placement, key));
-    const primary = shard === undefined ? undefined : this.#shards[shard]?.primary;
+    const primary = this.#findShard(key)?.primary;
     return primary?.term.isOpen ? primary : undefined;
+  }
+
+  #findShard(key: string): HostedShard | undefined {
+    const shard = this.#shardOf(key);
+    return shard === undefined ? undefined : this.#shards[shard];
+  }
+
+  #shardOf(key: string): number | undefined {
+    return this.#routes.shardOf(placementKey(this.#placement, key));
   }
 }

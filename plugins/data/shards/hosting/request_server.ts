@@ -23,8 +23,9 @@ import {
 import { hasOperatorTag } from "../../../shared/certificates/operator.ts";
 import { actorOf } from "../../../shared/node/actors.ts";
 import type { AuditSink } from "../../../shared/node/audit.ts";
-import { holdsOwnRows, type RequestRule } from "../primary/feature.ts";
+import { holdsOwnRows, type RequestRule, type ShardFeature } from "../primary/feature.ts";
 import type { QueryScheduler, RunQuery } from "../queries/query_scheduler.ts";
+import { ConfirmedCopy } from "../reads/copy_reader.ts";
 import type { HostFacts } from "../requests/requests.ts";
 import { hostRequest, inspectRequest } from "../requests/wire.ts";
 import type { FeatureRegistry } from "./feature_registry.ts";
@@ -52,6 +53,7 @@ const requestSchema = z.lazy(() =>
     request: z.string().max(100),
     operation: z.string().max(100).default("status"),
     input: z.record(z.string(), z.unknown()).nullable(),
+    anyCopy: z.boolean().default(false),
     by: z.string().max(255).optional(),
     // An inspection of a host has none.
     timeoutMs: z.number().min(0).default(15_000),
@@ -121,12 +123,13 @@ async function resultsOf(
   signal: AbortSignal,
 ): Promise<unknown[]> {
   const request = parseCompiled(requestSchema, decodeViews(body));
-  const { type, shards, by, timeoutMs, client } = request;
+  const { type, by, timeoutMs, client } = request;
   if (request.request === inspectRequest) return [inspect(dependencies, from, request)];
   const isForHost = request.request === hostRequest;
   const name = isForHost ? request.operation : request.request;
   const feature = dependencies.hosting.features.ownerOf(name);
-  const handlers = isForHost ? feature?.hostHandlers : feature?.handlers;
+  const ofPrimaries = isForHost ? feature?.hostHandlers : feature?.handlers;
+  const handlers = request.anyCopy ? feature?.copyHandlers : ofPrimaries;
   const handler = handlers && Object.hasOwn(handlers, name) ? handlers[name] : undefined;
   if (feature === undefined || handler === undefined) {
     throw unknownRequest(dependencies, type, name);
@@ -136,13 +139,11 @@ async function resultsOf(
   const isOfHost = isHostsCheck(dependencies, from, request, rule);
   if (!isOfHost) authorize(dependencies.policy, from, request, rule);
   const hostedType = findHosted(dependencies, type);
-  const primaries = shards.map((it) =>
-    hostedType.primaryAt(it, request.layout).featureParts.get(feature)
-  );
+  const targets = request.anyCopy
+    ? [await copiesTarget(hostedType, feature, request)]
+    : primaryTargets(hostedType, feature, request);
   if (!isOfHost) audit(dependencies.audits, from, request, rule);
-  const hosted = hostedType.features.get(feature);
-  const targets = isForHost ? [{ hosted, primaries }] : primaries;
-  if (hosted === undefined) {
+  if (!hostedType.features.has(feature)) {
     if (rule.otherwise === undefined) throw holdsOwnRows(type);
     return targets.map(() => rule.otherwise!(type));
   }
@@ -161,6 +162,25 @@ async function resultsOf(
   const mayBeWithdrawn = !isOfHost && !rule.writes && dependencies.policy.revision !== revision;
   if (mayBeWithdrawn) authorize(dependencies.policy, from, request, rule);
   return results;
+}
+
+function primaryTargets(type: HostedType, feature: ShardFeature, request: Request): unknown[] {
+  const { shards, layout } = request;
+  const primaries = shards.map((it) => type.primaryAt(it, layout).featureParts.get(feature));
+  if (request.request !== hostRequest) return primaries;
+  return [{ hosted: type.features.get(feature), primaries }];
+}
+
+async function copiesTarget(
+  type: HostedType,
+  feature: ShardFeature,
+  { shards, layout, request }: Request,
+): Promise<unknown> {
+  if (request !== hostRequest && shards.length !== 1) {
+    throw new MycnetError("invalid_argument", `shards: "${request}" reads one copy`);
+  }
+  const copies = await ConfirmedCopy.all(shards.map((it) => type.readerAt(it, layout)));
+  return { type: type.type, hosted: type.features.get(feature), copies };
 }
 
 function inspect(dependencies: ServerDependencies, from: Sender, request: Request): HostFacts {

@@ -1,6 +1,7 @@
 /** The contract of a feature that registers with the shards of a node. The README has an example. */
 import { MycnetError } from "../../../../core/mod.ts";
 import type { RunQuery } from "../queries/query_scheduler.ts";
+import type { ConfirmedCopy } from "../reads/copy_reader.ts";
 import type { HostFacts } from "../requests/requests.ts";
 import type { RequestAnswer, RequestInput } from "../requests/type_shards.ts";
 import type { ShardCopy } from "../store/mod.ts";
@@ -53,6 +54,14 @@ export interface HostTarget<Part, Hosted> {
   readonly primaries: readonly Part[];
 }
 
+/** What a handler gets that answers from copies, which need not be primaries. */
+export interface CopiesTarget<Hosted> {
+  readonly type: ShardType;
+  readonly hosted: Hosted;
+  /** One, unless the request is for the host. */
+  readonly copies: readonly ConfirmedCopy[];
+}
+
 /** The shards of one type on this node. */
 export interface TypeContext<Part> {
   readonly type: ShardType;
@@ -96,6 +105,8 @@ export interface ShardFeature<
   readonly handlers?: Readonly<Record<string, Handler<Part>>>;
   /** By request. See `HostAsker`. */
   readonly hostHandlers?: Readonly<Record<string, Handler<HostTarget<Part, Hosted>>>>;
+  /** For those of these requests that any in-sync copy can answer. */
+  readonly copyHandlers?: Readonly<Record<string, Handler<CopiesTarget<Hosted>>>>;
   readonly rules?: Readonly<Record<string, RequestRule>>;
 }
 

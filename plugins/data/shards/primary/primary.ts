@@ -9,6 +9,7 @@ import {
 } from "../../../../core/mod.ts";
 import type { SessionImage } from "../../../shared/backup/blocks.ts";
 import type { Outbox } from "../outbox/outbox.ts";
+import type { CopyReader } from "../reads/copy_reader.ts";
 import type { DamagedRows, RepairSteps } from "../repair/damaged_rows.ts";
 import type { ShardRepair } from "../repair/shard_repair.ts";
 import type { CutRows } from "../store/mod.ts";
@@ -74,6 +75,15 @@ export interface TypeCode<Type extends ShardType = ShardType> {
   isPipelined?(method: string, call: SessionCall): boolean;
   /** True if a call adds work, and so is refused for lack of memory. */
   addsWork(method: string, call: SessionCall): boolean;
+  /** Runs a read-only call on a backup. Returns undefined if its method needs the primary. */
+  readCopy?(
+    reader: CopyReader,
+    method: string,
+    input: unknown,
+    context: SessionCallContext,
+  ): Promise<unknown> | undefined;
+  /** See `SessionAdmission.getAtOnce`. */
+  getAtOnce?(reader: CopyReader, key: string): { readonly record: unknown } | undefined;
   /** Called when this node becomes a shard's primary. Work starts with `TermPart.resume`. */
   start(primary: PrimaryBase<Type>): CallRunner;
 }

@@ -1,13 +1,20 @@
 /** Lists, counts and shows the committed sessions of a shard, without caching them. */
-import { recordRow, sessionOfRow, viewRecord } from "@mycnet/protocols/sessions";
+import {
+  recordRow,
+  sessionOfRow,
+  type SessionRecord,
+  viewRecord,
+} from "@mycnet/protocols/sessions";
 import { z } from "zod";
-import type { ShardHandlers } from "../primary/feature.ts";
+import type { CopiesTarget, ShardHandlers } from "../primary/feature.ts";
 import { checkReadable, type Primary, untilCurrent } from "../primary/primary.ts";
+import type { QueryStep } from "../queries/query_scheduler.ts";
 import type { ListedSession, Page, PageQuery, RecordReads } from "../requests/requests.ts";
 import { keyOrder, rowPrefix } from "../rows/row_keys.ts";
 import { byOrder, type LiveRow, recordRows, sortable } from "../rows/row_order.ts";
 import { isParked } from "../rows/stored_timers.ts";
 import type { ShardCopy } from "../store/mod.ts";
+import type { ShardType } from "../term/shard_type.ts";
 import { imageOf } from "./images.ts";
 
 /** About how long the database takes for one part of a total, in ms. */
@@ -21,58 +28,87 @@ const pageSchema = z.lazy(() =>
   z.object({ limit: z.int().min(1).max(4096), maxBytes: z.int().max(1024 * 1024) })
 );
 
+/** The committed records of a shard, on its primary or on any in-sync copy. */
+interface RecordSource {
+  readonly type: ShardType;
+  readonly copy: ShardCopy;
+  /**
+   * Waits until the rows have every change that was answered before.
+   * @param isFirst false for a later page, which need not wait for prepared transactions again.
+   */
+  untilCurrent(isFirst: boolean): Promise<void> | undefined;
+  /** Call this in each turn that reads rows. @throws if they may no longer be read. */
+  check(): void;
+  migrate(key: string, record: SessionRecord): Promise<SessionRecord>;
+}
+
+function primarySource(primary: Primary): RecordSource {
+  const { type, term, runner } = primary;
+  return {
+    type,
+    copy: term.copy,
+    untilCurrent: (isFirst) => isFirst ? untilCurrent(primary) : term.confirmRead(),
+    check: () => checkReadable(primary),
+    migrate: (key, record) => runner.migrate!(key, record),
+  };
+}
+
+function copySource({ type, copies: [confirmed] }: CopiesTarget<unknown>): RecordSource {
+  const { reader } = confirmed;
+  return {
+    type,
+    copy: reader.copy,
+    untilCurrent(isFirst): undefined {
+      confirmed.check();
+      if (isFirst && reader.prepared.length > 0) throw reader.decline();
+    },
+    check: () => confirmed.check(),
+    migrate: () => Promise.reject(reader.decline()),
+  };
+}
+
+/** Returns the handlers of the requests that any source can answer. */
+function scanHandlers<Target>(
+  sourceOf: (target: Target) => RecordSource,
+): ShardHandlers<Target, Pick<RecordReads, "total" | "countPartition" | "list">> {
+  return {
+    total(target, { of }, { runQuery }) {
+      const source = sourceOf(target);
+      return runQuery(`totals of ${source.type.name}`, (step) => total(source, of, step));
+    },
+
+    countPartition(target, { partition }, { runQuery }) {
+      const source = sourceOf(target);
+      const kind = `counts of a partition of ${source.type.name}`;
+      return runQuery(kind, (step) => countPartition(source, partition, step));
+    },
+
+    list(target, query, { runQuery }) {
+      pageSchema.parse(query);
+      const source = sourceOf(target);
+      return runQuery(`listings of ${source.type.name}`, async (step) => {
+        await source.copy.prefetchRange(rowPrefix(query.after || query.prefix), query.limit);
+        await source.untilCurrent(query.isFirst);
+        return await step(() => listPage(source, query));
+      });
+    },
+  };
+}
+
+/** The requests that any in-sync copy answers. */
+export const copyReads: ReturnType<typeof scanHandlers<CopiesTarget<unknown>>> = scanHandlers(
+  copySource,
+);
+
 /** The requests that only read. */
 export const recordReads: ShardHandlers<Primary, RecordReads> = {
+  ...scanHandlers(primarySource),
+
   hasEngine: ({ type, term }) => term.answer(type.hasEngine),
 
   async isEmpty({ term, runner }) {
     await term.answer(null);
     return runner.isEmpty?.() ?? term.copy.scan(recordRows).next().done === true;
-  },
-
-  total: (primary, { of }, { runQuery }) =>
-    runQuery(`totals of ${primary.type.name}`, async (step) => {
-      const { copy } = primary.term;
-      await untilCurrent(primary);
-      const parts = of === "bytes"
-        ? copy.totals("size", ["", "~"])
-        : copy.totals("count", recordRows);
-      let total = 0;
-      for await (const part of parts) {
-        total += part;
-        await step(() => checkReadable(primary), totalPartMs);
-      }
-      return total;
-    }),
-
-  // It scans, because `total` first stores a checkpoint of the whole shard.
-  countPartition: (primary, { partition }, { runQuery }) =>
-    runQuery(`counts of a partition of ${primary.type.name}`, async (step) => {
-      const { copy } = primary.term;
-      await untilCurrent(primary);
-      const before = rowPrefix(`${partition}0`); // The character after the slash.
-      let total = 0;
-      for (let after = rowPrefix(`${partition}/`);;) {
-        await copy.prefetchRange(after, countedRows);
-        const keys = await step(() => {
-          checkReadable(primary);
-          return copy.scan([after, before]).take(countedRows).map((it) => it.key)
-            .toArray();
-        });
-        total += keys.length;
-        if (keys.length < countedRows) return total;
-        after = keys.at(-1)!;
-      }
-    }),
-
-  list(primary, query, { runQuery }) {
-    pageSchema.parse(query);
-    return runQuery(`listings of ${primary.type.name}`, async (step) => {
-      await primary.term.copy.prefetchRange(rowPrefix(query.after || query.prefix), query.limit);
-      // Later pages need no confirmation: a later term has all that the first page's term had.
-      if (query.isFirst) await untilCurrent(primary);
-      return await step(() => listPage(primary, query));
-    });
   },
 
   async get(primary, { key }) {
@@ -82,11 +118,50 @@ export const recordReads: ShardHandlers<Primary, RecordReads> = {
   },
 };
 
-async function listPage(primary: Primary, query: PageQuery): Promise<Page> {
-  const { type, term, runner } = primary;
+async function total(
+  source: RecordSource,
+  of: "sessions" | "bytes",
+  step: QueryStep,
+): Promise<number> {
+  const { copy } = source;
+  await source.untilCurrent(true);
+  const parts = of === "bytes" ? copy.totals("size", ["", "~"]) : copy.totals("count", recordRows);
+  let total = 0;
+  for await (const part of parts) {
+    total += part;
+    await step(source.check, totalPartMs);
+  }
+  source.check();
+  return total;
+}
+
+/** It scans, because `total` first stores a checkpoint of the whole shard. */
+async function countPartition(
+  source: RecordSource,
+  partition: string,
+  step: QueryStep,
+): Promise<number> {
+  const { copy } = source;
+  await source.untilCurrent(true);
+  const before = rowPrefix(`${partition}0`); // The character after the slash.
+  let total = 0;
+  for (let after = rowPrefix(`${partition}/`);;) {
+    await copy.prefetchRange(after, countedRows);
+    const keys = await step(() => {
+      source.check();
+      return copy.scan([after, before]).take(countedRows).map((it) => it.key).toArray();
+    });
+    total += keys.length;
+    if (keys.length < countedRows) return total;
+    after = keys.at(-1)!;
+  }
+}
+
+async function listPage(source: RecordSource, query: PageQuery): Promise<Page> {
+  const { type, copy } = source;
   const { stateVersion: hosted = 1 } = type.definition.session;
-  checkReadable(primary);
-  const { rows, hasMore } = recordsAfter(term.copy, query);
+  source.check();
+  const { rows, hasMore } = recordsAfter(copy, query);
   const time = type.host.wallTime();
   const migrates = query.states === "migrated" && (query.stateVersion ?? hosted) === hosted;
   const sessions: ListedSession[] = [];
@@ -99,7 +174,7 @@ async function listPage(primary: Primary, query: PageQuery): Promise<Page> {
     const key = sessionOfRow(row.key)!;
     const timers = shown.map((it) => [it[0], it[1], it[2], it[4], isParked(it)] as const);
     const { stateVersion, state } = migrates && record.stateVersion < hosted
-      ? await runner.migrate!(key, record)
+      ? await source.migrate(key, record)
       : record;
     const bytes = record.state.length;
     const changedAt = record.changedAt ?? 0;

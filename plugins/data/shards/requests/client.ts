@@ -27,6 +27,7 @@ import {
 } from "../../../../core/mod.ts";
 import { isReplaced, layoutId, layoutsOf, resharded } from "../../../shared/shards/layout.ts";
 import { lossesOf } from "../../../shared/shards/lineage.ts";
+import { nearestHost, readableCopies } from "../../../shared/shards/local_reads.ts";
 import { shardIn } from "../../../shared/shards/placement.ts";
 import type { AnyHostOptions, HostAnswer, OpenAnyShards, ShardsOptions } from "./type_shards.ts";
 import { type DataRequest, type DataResponse, hostRequest, inspectRequest } from "./wire.ts";
@@ -108,7 +109,17 @@ async function findLayout(log: ReplicationLog, type: string): Promise<Layout> {
 }
 
 /** A request without its address. */
-type Request = Pick<DataRequest, "request" | "operation" | "input">;
+type Request = Pick<DataRequest, "request" | "operation" | "input" | "anyCopy">;
+
+/** Returns the request for the shards of one host. */
+type RequestFor = (shards: readonly number[], node: string) => Request;
+
+function hostRequests(
+  operation: string,
+  inputFor: (shards: readonly number[], node: string) => unknown,
+): RequestFor {
+  return (shards, node) => ({ request: hostRequest, operation, input: inputFor(shards, node) });
+}
 
 /** Implements `TypeShards`, `ShardAsker` and `HostAsker`. */
 class ShardClient {
@@ -170,6 +181,11 @@ class ShardClient {
     return answer.result;
   }
 
+  async read(shard: number, request: string, input: unknown): Promise<unknown> {
+    const [answer] = await this.#read([shard], () => ({ request, input }));
+    return answer.result;
+  }
+
   async askAll(request: string, input: unknown): Promise<unknown[]> {
     const results: unknown[] = [];
     await forEachConcurrently(this.all, concurrentShards, async (shard) => {
@@ -194,10 +210,27 @@ class ShardClient {
     operation: string,
     inputFor: (shards: readonly number[], node: string) => unknown,
   ): Promise<HostAnswer<unknown>[]> {
-    const requestFor = (shards: readonly number[], node: string): Request => {
-      return { request: hostRequest, operation, input: inputFor(shards, node) };
-    };
-    return this.#askOwners(shards, requestFor, false);
+    return this.#askOwners(shards, hostRequests(operation, inputFor), false);
+  }
+
+  readHosts(
+    shards: readonly number[],
+    operation: string,
+    inputFor: (shards: readonly number[], node: string) => unknown,
+  ): Promise<HostAnswer<unknown>[]> {
+    return this.#read(shards, hostRequests(operation, inputFor));
+  }
+
+  readCopies(
+    shards: readonly number[],
+    operation: string,
+    input: unknown,
+  ): Promise<HostAnswer<unknown> | undefined> {
+    return this.#askCopies(shards, hostRequests(operation, () => input));
+  }
+
+  areOnOneHost(shards: readonly number[]): boolean {
+    return this.#hostWithAll(shards) !== undefined;
   }
 
   async askNode(node: string, operation: string, input: unknown): Promise<unknown> {
@@ -231,15 +264,58 @@ class ShardClient {
     }
   }
 
+  /** Returns the nearest host that has an in-sync copy of each shard. */
+  #hostWithAll(shards: readonly number[]): string | undefined {
+    const { host, identity: { self }, peers } = this.#dependencies;
+    if (shards.length === 0 || this.ownerOf(shards[0]) === undefined) return undefined;
+    const [first, ...others] = shards.map((it) => readableCopies(this.#routes, it));
+    const hosts = first.filter((node) => others.every((it) => it.includes(node)));
+    if (hosts.includes(self.id)) return self.id;
+    // Primaries spread the reads of single shards, and chance spreads the others.
+    const start = others.length === 0 ? 0 : Math.floor(host.random() * hosts.length);
+    return nearestHost([...hosts.slice(start), ...hosts.slice(0, start)], self.id, peers);
+  }
+
+  /** Asks one host for its copies. If that fails, the primaries answer, or say what is wrong. */
+  async #read(shards: readonly number[], requestFor: RequestFor): Promise<HostAnswer<unknown>[]> {
+    const sinceMs = this.#dependencies.host.now();
+    const answer = await this.#askCopies(shards, requestFor);
+    return answer ? [answer] : await this.#askOwners(shards, requestFor, false, sinceMs);
+  }
+
+  async #askCopies(
+    shards: readonly number[],
+    requestFor: RequestFor,
+  ): Promise<HostAnswer<unknown> | undefined> {
+    const node = this.#hostWithAll(shards);
+    if (node === undefined) return undefined;
+    const { host, identity: { self } } = this.#dependencies;
+    if (node !== self.id && shards.every((it) => this.ownerOf(it) === node)) return undefined;
+    const { timeoutMs = defaultTimeoutMs, query } = this.#options;
+    const untilMs = host.now() + timeoutMs;
+    try {
+      const request = { ...requestFor(shards, node), anyCopy: true };
+      const [result] = await this.#send(node, shards, request, Math.min(attemptMs, timeoutMs));
+      return { node, shards, result };
+    } catch (error) {
+      // Asking all primaries instead would only add to the load.
+      if (codeOf(error) === "overloaded" && query !== undefined) throw error;
+      this.#checkWanted();
+      if (host.now() >= untilMs) throw this.#unanswered(shards, timeoutMs, error);
+      return undefined;
+    }
+  }
+
   /** Asks the owner of each shard, and asks again for the shards of a host that has failed. */
   async #askOwners(
     shards: readonly number[],
-    requestFor: (shards: readonly number[], node: string) => Request,
+    requestFor: RequestFor,
     isBulk: boolean,
+    sinceMs: number = this.#dependencies.host.now(),
   ): Promise<HostAnswer<unknown>[]> {
     const { host, signal } = this.#dependencies;
     const { timeoutMs = isBulk ? bulkMs : defaultTimeoutMs } = this.#options;
-    const untilMs = host.now() + timeoutMs;
+    const untilMs = sinceMs + timeoutMs;
     const answers: HostAnswer<unknown>[] = [];
     const ask = async (node: string | undefined, shards: readonly number[], failures: number) => {
       try {
@@ -285,8 +361,12 @@ class ShardClient {
     const end = (why: string): void => ended.abort(new Error(why));
     using _deadline = this.#dependencies.deadlines.add(timeoutMs, () => end("it did not respond"));
     using _caller = signal && onAbort(signal, () => end("aborted"));
+    const hasShard = (shard: number): boolean =>
+      request.anyCopy
+        ? readableCopies(this.#routes, shard).includes(owner)
+        : this.ownerOf(shard) === owner;
     using _watch = this.#routes.onChange(() => {
-      if (shards.some((it) => this.ownerOf(it) !== owner)) end("the shard has moved");
+      if (!shards.every(hasShard)) end("the shard has moved");
     });
     const client = query?.client?.slice(0, 512);
     const address = { type: this.type, shards, ...this.layout !== 0 && { layout: this.layout } };

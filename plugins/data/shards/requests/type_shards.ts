@@ -19,6 +19,12 @@ export interface ShardAsker<Requests> {
     request: R,
     input: RequestInput<Requests[R]>,
   ): Promise<RequestAnswer<Requests[R]>>;
+  /** Like `ask`, for a read that any in-sync copy can answer. It tries the nearest first. */
+  read<R extends keyof Requests>(
+    shard: number,
+    request: R,
+    input: RequestInput<Requests[R]>,
+  ): Promise<RequestAnswer<Requests[R]>>;
   /** Like `ask`, for every shard. */
   askAll<R extends keyof Requests>(
     request: R,
@@ -51,6 +57,23 @@ export interface HostAsker<Requests> {
     request: R,
     inputFor: (shards: readonly number[], node: string) => RequestInput<Requests[R]>,
   ): Promise<HostAnswer<RequestAnswer<Requests[R]>>[]>;
+  /**
+   * Like `askHosts`, for a read that any in-sync copy can answer. It first tries the nearest host
+   * that has all the shards.
+   */
+  readHosts<R extends keyof Requests>(
+    shards: readonly number[],
+    request: R,
+    inputFor: (shards: readonly number[], node: string) => RequestInput<Requests[R]>,
+  ): Promise<HostAnswer<RequestAnswer<Requests[R]>>[]>;
+  /** The first step of `readHosts`. Returns undefined if the primaries have to answer. */
+  readCopies<R extends keyof Requests>(
+    shards: readonly number[],
+    request: R,
+    input: RequestInput<Requests[R]>,
+  ): Promise<HostAnswer<RequestAnswer<Requests[R]>> | undefined>;
+  /** True if `readHosts` would try one host for these shards now. */
+  areOnOneHost(shards: readonly number[]): boolean;
   /** Asks one host, once. The request names no shard. */
   askNode<R extends keyof Requests>(
     node: string,

@@ -7,6 +7,6 @@ export { type CopySource, ShardDatabases, type StoredType } from "./databases.ts
 export * from "./repair/loss_rows.ts";
 export { encodeBulk, encodeReceipts, isBulkEntry } from "./replication/bulk_entry.ts";
 export { ChangeBatch, entryBytesOf, type PendingChange } from "./replication/change_batch.ts";
-export { encodeWithDifferences } from "./replication/differences.ts";
-export type { ShardCopy } from "./copy/shard_copy.ts";
+export { encodeWithDifferences, hasDifferences } from "./replication/differences.ts";
+export type { RowWatch, ShardCopy } from "./copy/shard_copy.ts";
 export { WriteHooks } from "./copy/write_hooks.ts";

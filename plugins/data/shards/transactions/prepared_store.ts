@@ -6,7 +6,7 @@
  * holds the ids of the latest commits that Raft has decided, as evidence after a restore.
  */
 import { decode, encode } from "@mycnet/protocols/codec";
-import { eventFloorRow, type Receipt, type Row } from "@mycnet/protocols/sessions";
+import { eventFloorRow, type ReadRow, type Receipt, type Row } from "@mycnet/protocols/sessions";
 import { hasDecider } from "@mycnet/protocols/transactions";
 import type { Host } from "../../../../core/mod.ts";
 import { checkFormat, formatVersions } from "../../../shared/storage/formats.ts";
@@ -222,6 +222,17 @@ function encodeWork(
   const fields = [id, xid, coordinator, keys, stored, notices];
   if (cause !== undefined) return encode([...fields, others, cause]);
   return encode(others === undefined ? fields : [...fields, others]);
+}
+
+/** Returns the work that is prepared and undecided, by some rows. @throws `format_too_new`. */
+export function readPreparedWork(read: ReadRow): PreparedWork[] {
+  const header = read(headerRow);
+  if (header === undefined) return [];
+  const [version, slots] = decode(header) as number[];
+  checkFormat("prepared sessions", "a shard", version);
+  const values = Array.from({ length: slots }, (_, slot) => read(slotRow(slot)));
+  const stored = values.filter((it) => it !== undefined).map(decodeWork);
+  return stored.filter((it) => it.others === undefined);
 }
 
 /** Decodes the row of a slot. */

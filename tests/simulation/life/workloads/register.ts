@@ -12,6 +12,7 @@ const roll = defineSession("roll", {
   methods: {
     append: { input: z.string(), output: z.void() },
     read: { input: z.void(), output: ids, readOnly: true },
+    readCopy: { input: z.void(), output: ids, readOnly: true, anyCopy: true },
   },
 });
 
@@ -19,7 +20,8 @@ export function register(life: Life): Workload {
   const ledger = life.ledgers.open("restore");
   const rollOf = (node: Node) => node.session(roll, "only");
   const read = async (node: Node) => {
-    const shown = await ledger.read(`a read through ${node.id}`, () => rollOf(node).read());
+    const method = life.sim.random.pick(["read", "readCopy"] as const);
+    const shown = await ledger.read(`${method} through ${node.id}`, () => rollOf(node)[method]());
     // What one read has shown, all later ones must show.
     for (const id of shown) if (!ledger.writes.has(id)) ledger.acknowledge(id);
   };
@@ -30,6 +32,7 @@ export function register(life: Life): Workload {
         create: () => [],
         append: (id, { state }) => void state.push(id),
         read: (_, { state }) => state,
+        readCopy: (_, { state }) => state,
       });
     },
     async request(node, id) {

@@ -24,6 +24,16 @@ async function editsOf(node: Node): Promise<string[]> {
   return found.flatMap((it) => it?.edits ?? []);
 }
 
+async function editsOfGets(node: Node): Promise<string[]> {
+  const found = await Promise.all(sharedKeys.map((it) => node.table(note).get(it)));
+  return found.flatMap((it) => it?.edits ?? []);
+}
+
+async function editsOfPage(node: Node): Promise<string[]> {
+  const { items } = await node.table(note).index("byTopic", { topic: anyOf(sharedKeys) }).page();
+  return items.flatMap((it) => it.state.edits);
+}
+
 async function edit(node: Node, key: string, id: string): Promise<void> {
   await node.table(note).insert(key, { topic: key }).catch((error) => {
     if (codeOf(error) !== "conflict") throw error;
@@ -34,6 +44,10 @@ async function edit(node: Node, key: string, id: string): Promise<void> {
 export function tables(life: Life): Workload {
   const edits = life.ledgers.open("restore");
   const deleted = life.ledgers.open("restore");
+  const readOnAnyCopy = async (node: Node) => {
+    const read = life.sim.random.pick([editsOf, editsOfGets, editsOfPage]);
+    await edits.read(`${read.name} through ${node.id}`, () => read(node));
+  };
   return {
     host: (node, release) => void node.host(noteOf(release)),
     async request(node, id) {
@@ -41,6 +55,7 @@ export function tables(life: Life): Workload {
       const notes = node.table(note);
       await edit(node, life.sim.random.pick(sharedKeys), id);
       edits.acknowledge(id);
+      life.load.everywhere(`the read after ${id}`, readOnAnyCopy);
       await edits.read("getMany", () => editsOf(node));
 
       await notes.insert(id, { topic: id });

@@ -50,6 +50,13 @@ export interface DueRows {
   readonly next: number;
 }
 
+/** Tells when to read some rows again. */
+export interface RowWatch {
+  /** Set when one of them may have changed. Its reader clears it. */
+  hasChanged: boolean;
+  readonly matches: (key: string) => boolean;
+}
+
 /** One copy of a shard. */
 export class ShardCopy implements Disposable {
   receipts: ReceiptTable = new ReceiptTable();
@@ -84,6 +91,7 @@ export class ShardCopy implements Disposable {
   #storedIsStale: boolean;
   #storedSequence = 0;
   readonly #snapshots = new Set<Snapshot>();
+  readonly #watches: RowWatch[] = [];
   #flushes = 0;
   #flushStartedMs = 0;
   #lastFlush: Promise<unknown> = Promise.resolve();
@@ -235,6 +243,13 @@ export class ShardCopy implements Disposable {
     return this.#scanGroup(range, isBackward);
   }
 
+  /** Watches some rows for as long as the copy is open. Each write pays for a call of `matches`. */
+  watchRows(matches: (key: string) => boolean): RowWatch {
+    const watch = { hasChanged: true, matches };
+    this.#watches.push(watch);
+    return watch;
+  }
+
   /** Counts the first rows of a range within one group. */
   countSome(range: RowRange): PartialCount {
     return this.#counted.count(groupOfRange(range)!, range);
@@ -292,8 +307,7 @@ export class ShardCopy implements Disposable {
       return this.apply({ time: 0, rows: [...rowsOf(block)] }, sequence);
     }
     this.#dirty.addBlock(block);
-    this.#deleted.clear();
-    this.#counted.clear();
+    this.#forgetDerived();
     this.#replayBytes += block.length;
     this.applied = sequence;
     this.#changed?.();
@@ -391,8 +405,7 @@ export class ShardCopy implements Disposable {
       this.#budget.expanded.release(this);
       this.applied = 0;
       this.#cached.clear();
-      this.#deleted.clear();
-      this.#counted.clear();
+      this.#forgetDerived();
       this.receipts = new ReceiptTable();
       this.#storedIsStale = true;
       return this.#flush();
@@ -489,7 +502,15 @@ export class ShardCopy implements Disposable {
     }
   }
 
+  /** Call this when rows change without `#put`. */
+  #forgetDerived(): void {
+    this.#deleted.clear();
+    this.#counted.clear();
+    for (const watch of this.#watches) watch.hasChanged = true;
+  }
+
   #put(row: Row): void {
+    for (const watch of this.#watches) watch.hasChanged ||= watch.matches(row.key);
     if (row.value !== undefined) this.#deleted.noteLiveRow(row.key);
     this.#counted.noteChange(row.key);
     if (this.#snapshots.size > 0) this.#snapshots.forEach((it) => it.add(row));

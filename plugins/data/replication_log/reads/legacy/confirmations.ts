@@ -1,12 +1,13 @@
 /**
- * Confirms reads: asks the other copies whether this node is still the primary, and answers them.
+ * Confirms reads in a cluster of format 7: asks the other copies of each shard whether this node is
+ * still the primary, and answers them. From format 8 on, `reads/` takes its place.
  *
  * Neither side waits for a disk, and all questions of a turn to one host share a message.
  */
 import type { ShardConfirmation, ShardMessage } from "@mycnet/protocols/replication";
-import type { Flushable, Flusher } from "./flusher.ts";
-import type { Shard, ShardOwner } from "../shard/shard.ts";
-import { leaseMs } from "../shard/lease.ts";
+import type { Flushable, Flusher } from "../../flow_control/flusher.ts";
+import type { Shard, ShardOwner } from "../../shard/shard.ts";
+import { leaseMs } from "../../legacy/lease.ts";
 
 /** The dependencies of {@linkcode Confirmations}. */
 export interface ConfirmationDependencies {
@@ -14,7 +15,7 @@ export interface ConfirmationDependencies {
   readonly flusher: Flusher;
   /** True if a node can be asked now. */
   readonly canSend: (node: string) => boolean;
-  readonly usesLeases: () => boolean;
+  readonly usesLegacyLeases: () => boolean;
   /** Adds messages to the channel's next flush. */
   queue(node: string, messages: readonly ShardMessage[]): void;
   advance(shard: Shard): void;
@@ -32,27 +33,36 @@ export class Confirmations implements Flushable {
     this.#dependencies = dependencies;
   }
 
+  /** See `ShardPrimary.confirmed`. */
+  confirm(shard: Shard): Promise<void> | undefined {
+    if (this.#useLease(shard)) return undefined;
+    const { waiters } = shard.term!.legacyReads;
+    if (waiters.unsealed !== undefined) return waiters.unsealed;
+    this.#askSoon(shard);
+    return waiters.open();
+  }
+
   /** Starts a round of a shard at the end of this turn. */
-  askSoon(shard: Shard): void {
+  #askSoon(shard: Shard): void {
     this.#due.add(shard);
     this.#dependencies.flusher.flushSoon(this);
   }
 
   /** Returns true if a lease covers a read that has just ended, and renews the lease in time. */
-  useLease(shard: Shard): boolean {
-    const state = shard.term!.lease.check();
-    if (state === "none" || !this.#dependencies.usesLeases()) return false;
+  #useLease(shard: Shard): boolean {
+    const state = shard.term!.legacyReads.lease.check();
+    if (state === "none" || !this.#dependencies.usesLegacyLeases()) return false;
     this.#leased.add(shard);
     if (state === "expiring") {
-      for (const it of this.#leased) this.askSoon(it);
+      for (const it of this.#leased) this.#askSoon(it);
       this.#leased = new Set();
     }
     return true;
   }
 
   collect(): void {
-    const { owner, canSend, usesLeases, queue } = this.#dependencies;
-    const wantedMs = usesLeases() ? leaseMs : 0;
+    const { owner, canSend, usesLegacyLeases, queue } = this.#dependencies;
+    const wantedMs = usesLegacyLeases() ? leaseMs : 0;
     const questions = new Map<string, ShardConfirmation[] | undefined>();
     const newList = (node: string): ShardConfirmation[] | undefined =>
       canSend(node) ? [] : undefined;
@@ -67,8 +77,8 @@ export class Confirmations implements Flushable {
       const { leader, term } = shard;
       if (leader === undefined || term === undefined) continue;
       const round = leader.nextReadRound(wantedMs, send);
-      term.sealReads(round);
-      if (wantedMs > 0) term.lease.request(round);
+      term.legacyReads.waiters.seal(0, round);
+      if (wantedMs > 0) term.legacyReads.lease.request(round);
       if (leader.hasAppends) owner.flushLater(shard);
     }
     for (const [node, list] of questions) if (list !== undefined) queue(node, list);

@@ -1,0 +1,202 @@
+/**
+ * Confirms the reads of one log's copies on this host, and vouches for the other hosts' copies.
+ *
+ * `ReadLeases` has the rules. This class sends its messages, which wait for no disk, and renews the
+ * leases while there are reads. A log that nobody reads sends nothing.
+ */
+import {
+  type LeaseAnswer,
+  type LeaseQuestion,
+  type LeaseTime,
+  readLeaseMs,
+  ReadLeases,
+  type ShardMessage,
+} from "@mycnet/protocols/replication";
+import { type Host, type Timer, withoutCallContext } from "../../../../core/mod.ts";
+import type { EntryFilter } from "../../../shared/shards/local_reads.ts";
+import type { Flushable, Flusher } from "../flow_control/flusher.ts";
+import { randomId, type Shard } from "../shard/shard.ts";
+import { ReadPacer } from "./pacer.ts";
+import { WaitingReads } from "./waiting_reads.ts";
+
+const renewMs = readLeaseMs / 2;
+/** Leases are renewed for so long after a read, so that sparse reads find them valid, in ms. */
+const lingerMs = 2000;
+
+/** What the reads of a log depend on. */
+export interface ReadSettings {
+  /** False while this host may not read its copies: see `localReadsFormat`. */
+  readsLocally(): boolean;
+  /** False if no read may depend on this host's clock. */
+  trustsClock(): boolean;
+  /** True unless this host is about to give its copies up. */
+  isStaying(): boolean;
+  /** True if a host can be expected to answer now. */
+  canAsk(node: string): boolean;
+}
+
+/** The dependencies of {@linkcode LocalReads}. */
+export interface LocalReadDependencies extends ReadSettings {
+  readonly host: Host;
+  readonly self: string;
+  readonly shards: readonly Shard[];
+  readonly flusher: Flusher;
+  /** Adds messages to the channel's next flush. */
+  queue(node: string, messages: readonly ShardMessage[]): void;
+}
+
+/** The local reads of one log. */
+export class LocalReads implements Flushable, Disposable {
+  readonly leases: ReadLeases;
+  readonly #dependencies: LocalReadDependencies;
+  readonly #pacer: ReadPacer;
+  readonly #waiting: WaitingReads;
+  /** Until when each host that reads its backups is told of commits at once. */
+  readonly #readers = new Map<string, number>();
+  /** The shards whose commit position those hosts may lack. */
+  readonly #committed = new Set<Shard>();
+  #isRoundDue = false;
+  #renewal: Timer | undefined;
+  #lastReadMs = -Infinity;
+  #lastBackupReadMs = -Infinity;
+  /** Until when the primaries tell this host of their commits at once. */
+  #getsCommitsUntilMs = -Infinity;
+  #isStopped = false;
+
+  constructor(dependencies: LocalReadDependencies) {
+    const { host, self, shards } = dependencies;
+    this.#dependencies = dependencies;
+    this.leases = new ReadLeases(self, randomId(host), shards);
+    this.#pacer = new ReadPacer(host);
+    this.#waiting = new WaitingReads({
+      host,
+      outcomeOf: (read) => this.leases.outcomeOf(read, this.#time()),
+      appliedOf: (shard) => shards[shard].applied,
+    });
+  }
+
+  /** See `LocalCopy.confirm`. */
+  confirm(shard: Shard, matters?: EntryFilter): boolean | Promise<boolean> {
+    if (this.#isStopped || !this.#dependencies.readsLocally()) return false;
+    const time = this.#time();
+    const read = this.leases.beginRead(shard.number, time, matters);
+    if (read === undefined) return false;
+    this.#noteRead(shard, time.nowMs);
+    if (read.round === 0 && read.sequence <= shard.applied) {
+      return this.#pacer.admit(time.nowMs)?.then(() => true) ?? true;
+    }
+    if (read.round > 0 && !this.#canAskMembers(shard)) return false;
+    if (read.round > 0 || time.nowMs >= this.#getsCommitsUntilMs) this.#askSoon();
+    return this.#waiting.add(read, time.nowMs);
+  }
+
+  /** True while reads of a shard wait. */
+  isAwaited(shard: Shard): boolean {
+    return this.#waiting.has(shard.number);
+  }
+
+  /** Call this when a shard has applied entries, or has another record. */
+  handleProgress(shard: Shard): void {
+    this.#waiting.settle(shard.number);
+    if (this.#readers.size === 0 || !shard.leader?.hasUnsentCommit(this.#isReading)) return;
+    this.#committed.add(shard);
+    this.#dependencies.flusher.flushSoon(this);
+  }
+
+  /** Answers another host in the channel's next flush. */
+  handleQuestion(node: string, question: LeaseQuestion): void {
+    if (this.#isStopped) return;
+    const { host, shards, trustsClock, queue } = this.#dependencies;
+    const nowMs = host.now();
+    queue(node, [this.leases.answer(node, question, nowMs, trustsClock())]);
+    if (question.wantsCommits === 0) return;
+    this.#readers.set(node, nowMs + readLeaseMs);
+    for (const shard of shards) this.handleProgress(shard);
+  }
+
+  handleAnswer(node: string, answer: LeaseAnswer): void {
+    this.leases.handleAnswer(node, answer);
+    this.#waiting.settleAll();
+  }
+
+  /** Call this when `isStaying` has changed. Returning the leases spares their grantors a wait. */
+  reviewLeases(): void {
+    if (this.#renewal !== undefined) this.#askSoon();
+  }
+
+  collect(): void {
+    if (this.#isStopped) return;
+    if (this.#isRoundDue) this.#startRound();
+    const { host, queue } = this.#dependencies;
+    const nowMs = host.now();
+    for (const [node, untilMs] of this.#readers) if (nowMs >= untilMs) this.#readers.delete(node);
+    for (const { leader } of this.#committed) {
+      leader?.takeCommits(this.#isReading, (node, notice) => queue(node, [notice]));
+    }
+    this.#committed.clear();
+  }
+
+  apply(): void {}
+
+  [Symbol.dispose](): void {
+    this.#isStopped = true;
+    this.#renewal?.[Symbol.dispose]();
+    this.#waiting[Symbol.dispose]();
+  }
+
+  readonly #isReading = (node: string): boolean => this.#readers.has(node);
+
+  get #usesLeases(): boolean {
+    return this.#dependencies.trustsClock() && this.#dependencies.isStaying();
+  }
+
+  #time(): LeaseTime {
+    const { host } = this.#dependencies;
+    return { nowMs: host.now(), wallMs: host.wallTime() };
+  }
+
+  #noteRead(shard: Shard, nowMs: number): void {
+    this.#lastReadMs = nowMs;
+    if (shard.leader === undefined) this.#lastBackupReadMs = nowMs;
+    const hasOthers = shard.record!.members.length > 1;
+    if (this.#renewal === undefined && hasOthers && this.#usesLeases) this.#renewLater(nowMs);
+  }
+
+  #canAskMembers({ record }: Shard): boolean {
+    const { self, canAsk } = this.#dependencies;
+    return record!.members.every(({ node }) => node === self || canAsk(node));
+  }
+
+  #askSoon(): void {
+    this.#isRoundDue = true;
+    this.#dependencies.flusher.flushSoon(this);
+  }
+
+  /** All logs renew at the same moments, so that their questions share a message. */
+  #renewLater(nowMs: number): void {
+    const { host } = this.#dependencies;
+    // A timer may fire a little early.
+    const nextMs = renewMs * Math.ceil((nowMs + 2) / renewMs);
+    const renew = (): void => this.#renew();
+    this.#renewal = withoutCallContext(() => host.after(Math.ceil(nextMs - nowMs), renew));
+  }
+
+  #renew(): void {
+    const nowMs = this.#dependencies.host.now();
+    this.#renewal = undefined;
+    if (nowMs - this.#lastReadMs >= lingerMs) return;
+    this.#askSoon();
+    if (this.#usesLeases) this.#renewLater(nowMs);
+  }
+
+  #startRound(): void {
+    const { canAsk, queue } = this.#dependencies;
+    const time = this.#time();
+    const leaseMs = this.#usesLeases ? readLeaseMs : 0;
+    const wantsCommits = time.nowMs - this.#lastBackupReadMs < lingerMs;
+    this.#isRoundDue = false;
+    if (wantsCommits) this.#getsCommitsUntilMs = time.nowMs + readLeaseMs;
+    const questions = this.leases.nextRound(this.#waiting.shards, leaseMs, time, wantsCommits);
+    for (const [node, question] of questions) if (canAsk(node)) queue(node, [question]);
+  }
+}

@@ -1,0 +1,81 @@
+/**
+ * Runs a table's `get`, and the methods that are declared `anyCopy`, on any in-sync copy.
+ *
+ * Besides what `CopyReader` declines, the primary gets each read that leads to a write or needs other
+ * code: one that defers an expiry, and one of a record with another state version.
+ */
+import { recordRow, type SessionRecord, viewRecord } from "@mycnet/protocols/sessions";
+import { runInBox, type SessionCallContext } from "../../../../core/mod.ts";
+import { decodeState } from "../../../shared/encoding/stored_state.ts";
+import type { CopyReader } from "../../shards/reads/copy_reader.ts";
+import { Effects } from "../handlers/draft.ts";
+import { HandlerRun } from "../handlers/handler_run.ts";
+import type { SessionMethod, SessionType } from "../handlers/session_type.ts";
+
+/** A key's record, which is undefined if the key has none. */
+interface Found {
+  readonly record: SessionRecord | undefined;
+}
+
+/** See `SessionAdmission.getAtOnce`. */
+export function getAtOnce(
+  type: SessionType,
+  reader: CopyReader,
+  key: string,
+): { readonly record: unknown } | undefined {
+  const row = recordRow(key);
+  if (reader.confirm(row) !== true || reader.copy.prefetch(row) !== undefined) return undefined;
+  const found = findRecord(type, reader, reader.id, key);
+  if (found === undefined) return undefined;
+  const { record } = found;
+  const isLive = record !== undefined && !type.hasExpired(record);
+  return { record: isLive ? decodeState(record.state) : undefined };
+}
+
+/** Runs a read-only call on a backup. @throws as `CopyReader.decline`, or what its handler throws. */
+export async function readCopy(
+  type: SessionType,
+  reader: CopyReader,
+  call: { method: SessionMethod; input: unknown; context: SessionCallContext },
+): Promise<unknown> {
+  const { method, input, context } = call;
+  const { key, chain, isKeyMarked, stateVersion = type.stateVersion } = context.sessionCall;
+  if (isKeyMarked || stateVersion !== type.stateVersion) throw reader.decline();
+  const { id } = reader;
+  const confirming = reader.confirm(recordRow(key));
+  if (confirming === false) throw reader.decline();
+  await reader.copy.prefetch(recordRow(key));
+  const found = await confirming ? findRecord(type, reader, id, key) : undefined;
+  if (found === undefined) throw reader.decline();
+
+  const { record } = found;
+  const effects = new Effects(record?.timers ?? []);
+  const invocation = { key, method, input, call: context, record, effects };
+  const run = new HandlerRun(type.host, context, context.ambient, chain);
+  try {
+    return (await runInBox(run.box, () => type.run(invocation, run))).result;
+  } finally {
+    run.finish();
+  }
+}
+
+/** Returns undefined if the primary has to answer. */
+function findRecord(
+  type: SessionType,
+  reader: CopyReader,
+  id: number,
+  key: string,
+): Found | undefined {
+  const row = recordRow(key);
+  let stored: Uint8Array | undefined;
+  try {
+    if (!reader.canRead(id, row)) return undefined;
+    stored = reader.copy.get(row);
+  } catch {
+    return undefined; // The store reports its damage, and the primary's copy may be whole.
+  }
+  if (stored === undefined) return { record: undefined };
+  const record = viewRecord(stored);
+  if (record.stateVersion !== type.stateVersion) return undefined;
+  return type.isTouchDue(record) ? undefined : { record };
+}

@@ -1,0 +1,124 @@
+/**
+ * Opens a query on in-sync copies, which need not be primaries.
+ *
+ * A copy declines wherever a primary would wait or act: while the index is built, while a changed
+ * session has to be converted, and while a prepared transaction may change the result.
+ */
+import { sessionOfRow } from "@mycnet/protocols/sessions";
+import type { ConfirmedCopy, CopyReader } from "../../shards/reads/copy_reader.ts";
+import type { RowWatch } from "../../shards/store/mod.ts";
+import type { SessionType } from "../handlers/session_type.ts";
+import { committedIndexes, type ShardIndex } from "./catalog.ts";
+import { entriesOfRow } from "./shard_indexes.ts";
+import { answering, type Projection } from "./projections.ts";
+import { hasDiverged, readNewestVersion } from "./state_versions.ts";
+import { type EntriesInput, termsOf } from "./requests.ts";
+import { affectsReadiness, projectionMarks, rowsOfKind } from "./rows.ts";
+import { groupsOf, mayHaveTerm, type OpenQuery, type Part } from "./shard_queries.ts";
+import { asStored } from "./spec.ts";
+
+/** What the rows of a copy say of one of its indexes. */
+interface IndexStatus {
+  readonly index: ShardIndex;
+  /** True if every session has its entries. */
+  readonly isWhole: boolean;
+  readonly newestVersion: number;
+  /** The projections that have sessions to convert again. */
+  readonly outdated: readonly Projection[];
+}
+
+/** The indexes of one copy. They are read again when a row that affects them has changed. */
+class CopyIndexes {
+  readonly #reader: CopyReader;
+  readonly #watch: RowWatch;
+  #id = 0;
+  #statuses = new Map<string, IndexStatus | undefined>();
+
+  constructor(reader: CopyReader) {
+    this.#reader = reader;
+    this.#watch = reader.copy.watchRows(affectsReadiness);
+  }
+
+  find(signature: string): IndexStatus | undefined {
+    if (this.#watch.hasChanged || this.#id !== this.#reader.id) {
+      this.#watch.hasChanged = false;
+      this.#id = this.#reader.id;
+      this.#statuses = new Map();
+    }
+    const status = this.#statuses.get(signature) ?? this.#read(signature);
+    // Any node may name a signature, so those of no index are not kept.
+    if (status !== undefined) this.#statuses.set(signature, status);
+    return status;
+  }
+
+  #read(signature: string): IndexStatus | undefined {
+    const { copy, lineage } = this.#reader;
+    const read = (key: string): Uint8Array | undefined => copy.get(key);
+    const index = committedIndexes(read, lineage).find((it) => it.spec.signature === signature);
+    if (index === undefined) return undefined;
+    const hasProblem = copy.scan(rowsOfKind(index, "problem")).some(() => true);
+    const isOutdated = ({ id }: Projection): boolean =>
+      copy.scan(projectionMarks(index, "changed", id)).some(() => true);
+    return {
+      index,
+      isWhole: index.filled !== undefined && !hasProblem,
+      newestVersion: readNewestVersion(read, index),
+      outdated: index.projections.filter(isOutdated),
+    };
+  }
+}
+
+const indexesOfCopies = new WeakMap<CopyReader, CopyIndexes>();
+
+/** Returns what opens a query on some copies. */
+export function onCopies(type: SessionType, copies: readonly ConfirmedCopy[]): OpenQuery {
+  return (input) => ({
+    parts: copies.map((it) => partOfCopy(type, it, input)),
+    untilCurrent: () => undefined,
+    confirmed: [],
+  });
+}
+
+function partOfCopy(type: SessionType, confirmed: ConfirmedCopy, input: EntriesInput): Part {
+  const { reader } = confirmed;
+  const indexes = indexesOfCopies.getOrInsertComputed(reader, () => new CopyIndexes(reader));
+  confirmed.check();
+  const status = indexes.find(input.signature);
+  const within = status && entriesFor(status, input);
+  if (status === undefined || within === undefined) throw reader.decline();
+  const { index } = status;
+  const part: Part = {
+    type,
+    shard: reader.shard,
+    copy: reader.copy,
+    index,
+    groups: groupsOf(index, input),
+    within,
+    currentIndex() {
+      confirmed.check();
+      const current = indexes.find(input.signature)?.index;
+      if (current === undefined) throw reader.decline();
+      return current;
+    },
+  };
+  if (isChangedByPrepared(reader, part, termsOf(input))) throw reader.decline();
+  return part;
+}
+
+/** Returns the entries that give a whole answer, if there are such. */
+function entriesFor(status: IndexStatus, input: EntriesInput): Part["within"] | undefined {
+  const { index, isWhole, newestVersion, outdated } = status;
+  if (!isWhole || input.stateVersion === asStored.stateVersion) return undefined;
+  if (input.partition !== undefined && !index.isPartitioned) return undefined;
+  if (hasDiverged(index, newestVersion, input.stateVersion)) return undefined;
+  const within = answering(index, input);
+  return outdated.some((it) => it === within) ? undefined : within;
+}
+
+function isChangedByPrepared(reader: CopyReader, part: Part, terms: readonly string[]): boolean {
+  const matches = (value: Uint8Array | undefined): boolean =>
+    mayHaveTerm(part, entriesOfRow(part.index, value), terms);
+  return reader.prepared.flatMap((it) => it.rows)
+    .filter((row) => sessionOfRow(row.key) !== undefined)
+    .some((row) => matches(row.value) || matches(reader.copy.peek(row.key)));
+}

@@ -1,0 +1,149 @@
+/**
+ * Reads the committed rows of this node's copy of a shard, whether it is the primary or a backup.
+ *
+ * A copy only answers what needs no decision. For the rest it _declines_, and the caller asks the
+ * primary: a restore, a resharding, a repair, or a record that a prepared transaction changes.
+ */
+import { decodeChange } from "@mycnet/protocols/sessions";
+import { type CallError, notOwner } from "../../../../core/mod.ts";
+import type { ShardLayout } from "../../../shared/shards/layout.ts";
+import { followsLoss } from "../../../shared/shards/lineage.ts";
+import type { EntryFilter, LocalCopy } from "../../../shared/shards/local_reads.ts";
+import {
+  hasDifferences,
+  isBulkEntry,
+  readRepairState,
+  type RowWatch,
+  type ShardCopy,
+} from "../store/mod.ts";
+import { readRestoreState } from "../term/restore_state.ts";
+import { type PreparedWork, readPreparedWork } from "../transactions/prepared_store.ts";
+
+/** A read of one row looks through so many bytes of entries, and waits for the rest. */
+const maxInspectedBytes = 32 * 1024;
+
+/** What the runtime's own rows say of a copy. */
+interface Status {
+  /** See `LocalCopy.id`. */
+  readonly id: number;
+  readonly isServing: boolean;
+  readonly prepared: readonly PreparedWork[];
+  /** The rows that the prepared transactions change. */
+  readonly preparedRows: ReadonlySet<string>;
+}
+
+/** The reader of one copy. */
+export class CopyReader {
+  readonly shard: number;
+  readonly copy: ShardCopy;
+  readonly #local: LocalCopy;
+  readonly #layout: ShardLayout | undefined;
+  #watch: RowWatch | undefined;
+  #status: Status | undefined;
+
+  constructor(shard: number, copy: ShardCopy, local: LocalCopy, layout: ShardLayout | undefined) {
+    this.shard = shard;
+    this.copy = copy;
+    this.#local = local;
+    this.#layout = layout;
+  }
+
+  /** See `LocalCopy.id`. */
+  get id(): number {
+    return this.#local.id;
+  }
+
+  get lineage(): number {
+    return this.#local.lineage;
+  }
+
+  /** The transactions that are prepared here. They may have been answered already. */
+  get prepared(): readonly PreparedWork[] {
+    return this.#currentStatus().prepared;
+  }
+
+  /** See `LocalCopy.confirm`. @param row set if no other row is read. */
+  confirm(row?: string): boolean | Promise<boolean> {
+    return this.#local.confirm(row === undefined ? undefined : entriesAbout(row));
+  }
+
+  /**
+   * Call this after `confirm`, in each turn that reads rows. It merges the applied entries into them.
+   * @param id the copy's `id` before `confirm`.
+   * @returns false if the copy declines.
+   */
+  canRead(id: number, row?: string): boolean {
+    if (id !== this.#local.id) return false;
+    const { isServing, preparedRows } = this.#currentStatus();
+    return isServing && (row === undefined || !preparedRows.has(row));
+  }
+
+  /** Returns the error that sends the caller to the primary. */
+  decline(): CallError {
+    return notOwner(`this node's copy of shard ${this.shard} cannot answer this read`, false);
+  }
+
+  #currentStatus(): Status {
+    this.copy.catchUp();
+    this.#watch ??= this.copy.watchRows(isRuntimeRow);
+    if (this.#watch.hasChanged || this.#status?.id !== this.#local.id) {
+      this.#status = this.#readStatus();
+      this.#watch.hasChanged = false;
+    }
+    return this.#status;
+  }
+
+  #readStatus(): Status {
+    const { id, lineage } = this.#local;
+    const read = (key: string): Uint8Array | undefined => this.copy.get(key);
+    const repair = followsLoss(lineage) ? readRepairState(read) : undefined;
+    const isWhole = !followsLoss(lineage) || (repair?.lineage === lineage && repair.isDone);
+    const isServing = isWhole && readRestoreState(read, this.#layout).phase === "open";
+    const prepared = isServing ? readPreparedWork(read) : [];
+    const preparedRows = new Set(prepared.flatMap((it) => it.rows).map((it) => it.key));
+    return { id, isServing, prepared, preparedRows };
+  }
+}
+
+/** A copy whose rows had every answered change when a request began. */
+export class ConfirmedCopy {
+  readonly reader: CopyReader;
+  readonly #id: number;
+
+  private constructor(reader: CopyReader) {
+    this.reader = reader;
+    this.#id = reader.id;
+  }
+
+  /** Confirms some copies for one request. @throws if one of them declines. */
+  static async all(readers: readonly CopyReader[]): Promise<ConfirmedCopy[]> {
+    const copies = readers.map((it) => new ConfirmedCopy(it));
+    const confirming = readers.map((it) => it.confirm());
+    for (const [at, isCurrent] of confirming.entries()) {
+      if (isCurrent !== true && !await isCurrent) throw readers[at].decline();
+    }
+    for (const copy of copies) copy.check();
+    return copies;
+  }
+
+  /** Call this in each turn that reads rows. @throws if the copy declines. */
+  check(): void {
+    if (!this.reader.canRead(this.#id)) throw this.reader.decline();
+  }
+}
+
+/** True for the rows of a repair, a restore and prepared transactions. */
+function isRuntimeRow(key: string): boolean {
+  return key[0] === "l" || key[0] === "m" || key[0] === "t";
+}
+
+function entriesAbout(row: string): EntryFilter {
+  let inspectedBytes = 0;
+  return (entry) => {
+    if (entry.length === 0) return false;
+    inspectedBytes += entry.length;
+    if (inspectedBytes > maxInspectedBytes) return true;
+    if (isBulkEntry(entry) || hasDifferences(entry)) return true;
+    return decodeChange(entry).rows.some(({ key }) => key === row || isRuntimeRow(key));
+  };
+}

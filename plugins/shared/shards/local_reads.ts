@@ -1,0 +1,61 @@
+/** Reading a shard from any in-sync copy. The built-in replication log offers it. It is not public. */
+import type { LogRoutes, Peers, ShardState } from "../../../core/mod.ts";
+import type { LayoutRoutes } from "./layout.ts";
+
+/** The first format in which every host vouches for the others, and answers from its copies. */
+export const localReadsFormat = 8;
+
+/** A copy counts as nearer than the primary if it saves this much of the round trip, in ms. */
+const nearerMs = 2;
+
+/** Returns false for a log entry that cannot change the result of a read. */
+export type EntryFilter = (entry: Uint8Array) => boolean;
+
+/** This node's copy of a shard, as the log sees it. */
+export interface LocalCopy {
+  readonly shard: number;
+  /** Changes when the state is deleted. A confirmed read holds only while this stays the same. */
+  readonly id: number;
+  /** See `ShardPrimary.lineage`. */
+  readonly lineage: number;
+  /**
+   * Call this before a read. After true, the state has every change that was answered before the
+   * call. After false, ask the primary. A promise never rejects.
+   */
+  confirm(matters?: EntryFilter): boolean | Promise<boolean>;
+}
+
+/** A state that answers reads on backups too. */
+export interface ReadableState extends ShardState {
+  /** Called once, before the first entry is applied. */
+  connect?(copy: LocalCopy): void;
+}
+
+/** Returns the nodes whose copies may answer the reads of a shard, the primary first. */
+export function readableCopies(routes: LogRoutes, shard: number): readonly string[] {
+  if ((routes.format ?? 0) < localReadsFormat) return [];
+  return (routes as Partial<LayoutRoutes>).copiesOf?.(shard) ?? [];
+}
+
+/**
+ * Returns the nearest of some hosts: this node, or else one with a link that responds.
+ * @param hosts among those that are about equally near, the first is chosen.
+ */
+export function nearestHost(
+  hosts: readonly string[],
+  self: string,
+  peers: Pick<Peers, "link">,
+): string | undefined {
+  if (hosts.includes(self)) return self;
+  let nearest: string | undefined;
+  let nearestMs = Infinity;
+  for (const node of hosts) {
+    const link = peers.link(node);
+    if (!link?.usable) continue;
+    const { roundTripMs = 0 } = link.info;
+    if (2 * roundTripMs + nearerMs >= nearestMs) continue;
+    nearest = node;
+    nearestMs = roundTripMs;
+  }
+  return nearest;
+}
