@@ -11,7 +11,14 @@ import { z } from "zod";
 import { type AnySchema, isPlain, parseValue, type SchemaResult } from "../../../core/mod.ts";
 import { andThen, type Eventual, runSteps, settled, type Steps } from "./eventual.ts";
 import { refused, repairOutput, type Rerun } from "./transformed_objects.ts";
-import { definitionOf, isZodSchema, partsOf, withParts, type ZodSchema } from "./zod_structure.ts";
+import {
+  definitionOf,
+  isZodSchema,
+  keySchemaOf,
+  partsOf,
+  withParts,
+  type ZodSchema,
+} from "./zod_structure.ts";
 
 type Payload = z.core.ParsePayload;
 type Check = z.core.$ZodCheck<never>;
@@ -38,6 +45,8 @@ interface Pass extends z.core.ParseContextInternal {
 const maxSearchedSchemas = 2000;
 const unsafeMessage = "the schema's transform would convert a stored value again; " +
   "transform this field by itself, or replace the whole record";
+const oneWayMessage = "the schema's transform does not accept its own output; " +
+  "give it a whole new input, or transform each field by itself";
 const transforming = new WeakMap<object, boolean>();
 const guardedSchemas = new WeakMap<ZodSchema, ZodSchema>();
 /** The source texts of zod's own string conversions, which may run twice. */
@@ -139,9 +148,24 @@ function guard(schema: ZodSchema, parents: ReadonlyMap<ZodSchema, () => ZodSchem
   // The guard of a pipe also stands for the function in it.
   const isOwnFunction = (part: ZodSchema): boolean =>
     definitionOf(schema).type === "pipe" && definitionOf(part).type === "transform";
-  const inner = withParts(schema, (it) => isOwnFunction(it) ? it : guard(it, chain));
+  const inner = withParts(schema, (part, isKey) => {
+    if (isOwnFunction(part) || !mayTransform(part)) return part;
+    return isKey ? guardOfKeys(guard(part, chain)) : guard(part, chain);
+  });
   const guarded = isTransform(schema) ? new Guard(inner).schema : inner;
   return guarded;
+}
+
+/** A record skips the value of a key that has an issue, so the first pass must report none. */
+function guardOfKeys(guarded: ZodSchema): ZodSchema {
+  const keys = z.core.clone(guarded, guarded._zod.def);
+  keys._zod.run = (payload, pass) => {
+    const { value } = payload;
+    const result = guarded._zod.run(payload, pass);
+    if ((pass as Pass).mode !== "collect") return result;
+    return andThen(result, () => ({ value, issues: [] }));
+  };
+  return keys;
 }
 
 /** The values that a stored state has at one transform. */
@@ -195,7 +219,9 @@ class Guard {
     // A record from which an update only removes fields equals what is left of the stored one.
     const hasInput = pass.unchanged !== pass.basis?.stored &&
       stored?.objects.includes(pass.unchanged);
-    const isStored = value !== undefined &&
+    // A transform that allows a missing input supplies its value. Any other has given undefined.
+    const isMissing = value === undefined && this.#transform._zod.optin !== undefined;
+    const isStored = !isMissing &&
       (pass.mode !== "edit" || (!hasInput && stored?.has(value)));
     if (isStored && !isProbed && (yield* this.#isOutput(value, pass))) {
       if (this.#storedForm === undefined) return payload;
@@ -204,8 +230,14 @@ class Guard {
     }
     const result = yield* settled(this.#transform._zod.run(payload, pass));
     const before = pass.mode === "edit" ? stored?.closestTo(value) : undefined;
-    if (result.issues.length > 0 || before === undefined || isStored) return result;
-    const repaired = yield* repairOutput(this.#rerunOf(value, result.value, before, pass));
+    if (before === undefined || isStored) return result;
+    const rerun = this.#rerunOf(value, result.value, before, pass);
+    if (result.issues.length > 0) {
+      const isOneWay = (yield* settled(rerun.runOnStored(rerun.stored))) === refused;
+      if (isOneWay) result.issues.push({ code: "custom", message: oneWayMessage, input: value });
+      return result;
+    }
+    const repaired = yield* repairOutput(rerun);
     if ("value" in repaired) return { ...result, value: repaired.value };
     const path = [...repaired.unsafePath];
     return { value, issues: [{ code: "custom", message: unsafeMessage, input: value, path }] };
@@ -266,7 +298,7 @@ function kindOf(value: unknown): string {
 
 function isTransform(schema: ZodSchema): boolean {
   const { type, checks = [] } = definitionOf(schema);
-  return type === "pipe" || type === "transform" || checks.some(isOverwrite);
+  return type === "pipe" || type === "transform" || type === "success" || checks.some(isOverwrite);
 }
 
 function isOverwrite({ _zod: { def } }: Check): boolean {
@@ -282,6 +314,7 @@ function isOverwrite({ _zod: { def } }: Check): boolean {
 function storedFormOf(schema: ZodSchema): ZodSchema | undefined {
   const definition = definitionOf(schema);
   if (definition.type === "transform") return undefined;
+  if (definition.type === "success") return z.boolean();
   if (definition.type === "pipe") {
     return definitionOf(definition.out).type === "transform" ? undefined : definition.out;
   }
@@ -302,6 +335,8 @@ function contains(root: ZodSchema, test: (schema: ZodSchema) => boolean): boolea
     if (test(schema)) return true;
     if (schemas.size > maxSearchedSchemas) break;
     for (const part of partsOf(schema)) schemas.add(part);
+    const keys = keySchemaOf(schema);
+    if (keys !== undefined) schemas.add(keys);
   }
   return false;
 }

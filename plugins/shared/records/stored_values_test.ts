@@ -25,6 +25,10 @@ Deno.test("a stored value skips its transform wherever the schema has that", asy
   const lazy = z.lazy(() => z.union([cents, z.array(lazy)]));
   const cases = [
     [z.map(z.string(), cents), new Map([["a", 1]])],
+    [z.map(cents, cents), new Map([[1, 2]])],
+    [z.record(z.string().transform(hashed), cents), { token: 1 }],
+    [z.string().transform((it) => it || undefined), ""],
+    [z.success(z.string()), "a"],
     [z.set(cents), new Set([1])],
     [z.tuple([cents], cents), [1, 2]],
     [z.union([z.string().transform(Number), z.object({ cents })]), { cents: 1 }],
@@ -80,6 +84,27 @@ Deno.test("a transform of a whole object derives fields, and converts none again
     const { stored, value } = await edit(schema, input, (it) => ({ ...it, name: "B" }));
     assert.deepEqual(value, { ...stored, name: "B", slug: "b", change: stored.change + 1 });
   }
+});
+
+Deno.test("a field keeps its value if the transform has consumed the input for it", async () => {
+  for (const none of [undefined, null, ""]) {
+    const schema = z.object({ name: z.string(), password: z.string().optional() })
+      .transform(({ password, name }) => ({ name, hash: password ? hashed(password) : none }));
+    const input = { name: "a", password: "moss" };
+    const { stored, value } = await edit(schema, input, (it) => ({ ...it, name: "b" }));
+    assert.deepEqual(value, { ...stored, name: "b" });
+    const changed = await edit(schema, input, (it) => ({ ...it, password: "fern" }));
+    assert.match(changed.value.hash, /:fern$/);
+  }
+});
+
+Deno.test("a change is refused with a remedy if the transform refuses its own output", async () => {
+  const schema = z.object({ name: z.string(), at: z.string() })
+    .transform((it) => ({ ...it, at: new Date(it.at) }));
+  const input = { name: "a", at: "2027-05-01" };
+  const { issues } = await edit(schema, input, (it) => ({ ...it, name: "b" }));
+  assert.deepEqual(issues[0].path, ["at"]);
+  assert.match(issues[1].message, /does not accept its own output/);
 });
 
 Deno.test("a change is refused by name if a stored value would be converted again", async () => {

@@ -48,10 +48,13 @@ export function* repairOutput(rerun: Rerun): Steps<Repaired> {
     const probed = yield* settled(rerun.runUnchecked(withValue(stored, path, untouchable())));
     if (probed === refused) converted.push(path);
   }
-  // Fields that are only overwritten, such as the time of the last change, do no harm.
-  if (converted.length === 0) return { value: output };
-  const repeated = yield* settled(rerun.repeat());
   let value = output;
+  // A stored value lacks the inputs that the transform has consumed, such as the password of a hash.
+  const emptied = unstable.filter((it) => isEmpty(at(output, it)) && isEmpty(at(again, it)));
+  for (const path of emptied) value = withValue(value, path, at(stored, path));
+  // Fields that are only overwritten, such as the time of the last change, do no harm.
+  if (converted.length === 0) return { value };
+  const repeated = yield* settled(rerun.repeat());
   for (const path of unstable) {
     const isRandom = !isDeepStrictEqual(at(output, path), at(repeated, path));
     if (!isRandom && !isDeepStrictEqual(at(output, path), at(again, path))) {
@@ -90,6 +93,10 @@ function untouchable(): object {
   const { proxy, revoke } = Proxy.revocable({}, {});
   revoke();
   return proxy;
+}
+
+function isEmpty(value: unknown): boolean {
+  return value === undefined || value === null || value === "";
 }
 
 function at(value: unknown, path: Path): unknown {

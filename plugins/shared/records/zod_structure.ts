@@ -16,6 +16,7 @@ const partNames: readonly string[] = [
   "items",
   "rest",
   "element",
+  "keyType",
   "valueType",
   "options",
   "left",
@@ -73,6 +74,12 @@ export function partsOf(schema: ZodSchema): readonly ZodSchema[] {
   }
 }
 
+/** Returns the schema of a map's or a record's keys, which `partsOf` leaves out. */
+export function keySchemaOf(schema: ZodSchema): ZodSchema | undefined {
+  const definition = definitionOf(schema);
+  return "keyType" in definition ? definition.keyType : undefined;
+}
+
 /** True if a field at any depth may have a default. */
 export function containsDefault(root: ZodSchema): boolean {
   const schemas = new Set([root]);
@@ -114,7 +121,10 @@ function fixedKeysOf(keyType: z.core.$ZodRecordKey): string[] {
 }
 
 /** Returns a copy of a schema with other parts. Those that may be recursive are made on demand. */
-export function withParts(schema: ZodSchema, map: (part: ZodSchema) => ZodSchema): ZodSchema {
+export function withParts(
+  schema: ZodSchema,
+  map: (part: ZodSchema, isKey?: boolean) => ZodSchema,
+): ZodSchema {
   const definition = definitionOf(schema);
   if (definition.type === "lazy") {
     return z.lazy(() => map(partsOf(schema)[0])).check(
@@ -124,7 +134,8 @@ export function withParts(schema: ZodSchema, map: (part: ZodSchema) => ZodSchema
   const parts: Record<string, unknown> = {};
   for (const name of partNames) {
     const part: ZodSchema | ZodSchema[] | undefined = Reflect.get(definition, name);
-    if (part) parts[name] = Array.isArray(part) ? part.map(map) : map(part);
+    if (Array.isArray(part)) parts[name] = part.map((it) => map(it));
+    else if (part) parts[name] = map(part, name === "keyType");
   }
   if (definition.type === "object") {
     const shape = {};

@@ -33,6 +33,15 @@ scenario("a transform runs once for each value that is written", once, async (si
   assert.equal((await table.update("1", { price: 200 })).price, 20_000);
 });
 
+scenario("a record whose transform has given undefined can be changed", once, async (sim) => {
+  const fields = { note: z.string().transform((it) => it || undefined), name: z.string() };
+  const { table } = await start(sim, z.object(fields).refine((it) => it.name !== it.note));
+  await table.insert("1", { note: "", name: "a" });
+  assert.equal((await table.update("1", { name: "b" })).name, "b");
+  assert.equal((await table.update("1", (it) => ({ ...it, name: "c" }))).name, "c");
+  assert.equal((await table.update("1", { note: "moss" })).note, "moss");
+});
+
 scenario("a record that its schema would not accept is read and changed", once, async (sim) => {
   const fields = { size: z.string().transform(Number), name: z.string() };
   const { table, deploy } = await start(sim, z.object({ ...fields, color: z.string() }));
@@ -127,4 +136,40 @@ scenario("the import of an export transforms nothing again", once, async (sim) =
   const lines = exported.lines.map((it) => JSON.stringify(it));
   await askAdmin(node, "POST", "import", "item/import?id=1", { lines });
   assert.deepEqual(await node.table(type).get("k"), { cents: 500 });
+});
+
+/** Hosts the older schema, and returns a client with the newer one. */
+async function onOlderHost(sim, older, newer) {
+  const hosted = defineTable("item", { state: older, shards: 1 });
+  const cluster = await ProgramCluster.start(sim, "a", (it) => it.host(hosted));
+  return cluster.node("a").table(defineTable("item", { state: newer, shards: 1 }));
+}
+
+scenario("an older host stores the update of a variant's new field", once, async (sim) => {
+  const card = z.object({ kind: z.literal("card"), name: z.string() });
+  const cash = z.object({ kind: z.literal("cash") });
+  const pin = z.string().transform((it) => `#${it}`).optional();
+  const table = await onOlderHost(
+    sim,
+    z.discriminatedUnion("kind", [cash, card]),
+    z.discriminatedUnion("kind", [cash, card.extend({ pin })]),
+  );
+  await table.insert("1", { kind: "card", name: "a", pin: "1" });
+  assert.equal((await table.update("1", { pin: "2" })).pin, "#2");
+  assert.equal((await table.update("1", () => ({ pin: "3" }))).pin, "#3");
+  assert.deepEqual(await table.update("1", { pin: null }), { kind: "card", name: "a" });
+});
+
+scenario("an older host refuses a new field that only the caller can parse", once, async (sim) => {
+  const withSlug = (it) => ({ ...it, slug: it.name.toLowerCase() });
+  const older = z.object({ name: z.string(), inner: z.object({}) });
+  const pin = z.string().optional();
+  const newer = older.extend({ pin, inner: z.object({ pin }) });
+  const table = await onOlderHost(sim, older.transform(withSlug), newer.transform(withSlug));
+  const record = { name: "A", pin: "1", inner: { pin: "1" } };
+  await table.insert("1", record);
+  for (const changes of [{ pin: "2" }, { inner: { pin: "2" } }]) {
+    await assert.rejects(table.update("1", changes), { code: "unavailable", message: /pin/ });
+  }
+  assert.deepEqual(await table.update("1", { name: "B" }), { ...record, name: "B", slug: "b" });
 });

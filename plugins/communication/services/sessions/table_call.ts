@@ -6,6 +6,7 @@
  * call with the fields that it declares, and with the input as its own schema parses it.
  */
 import { isDeepStrictEqual } from "node:util";
+import { z } from "zod";
 import {
   type AnySchema,
   editOf,
@@ -24,6 +25,7 @@ import { maskOf } from "../../../shared/records/field_mask.ts";
 import { fingerprintOf } from "../../../shared/records/fingerprint.ts";
 import { parseEdited } from "../../../shared/records/stored_values.ts";
 import { parseKnown, recordDigest, visibleRecord } from "../../../shared/records/unknown_parts.ts";
+import { definitionOf, isZodSchema } from "../../../shared/records/zod_structure.ts";
 
 /** What is needed of a call's arguments. */
 interface TableCall {
@@ -71,13 +73,13 @@ export class TableMethod {
     return visibleRecord(this.#schema, record, edit !== undefined);
   }
 
-  /** Only an object's fields can be parsed without the record. The host's schema parses the others. */
+  /** Changes that cannot be parsed without the record are left to the host's schema. */
   #describeUpdate(caller: TableCaller, input: unknown, edit?: RecordEdit): Eventual<TableCaller> {
     if (!isPlain(input)) throw inputError([{ message: "expected an object" }]);
     const changes = withRemovals(this.#schema, givenFields(input));
     for (const name of edit?.removed ?? []) changes[name] = undefined;
     const values = givenFields(changes);
-    const schema = schemaOfFields(this.#schema, changes);
+    const schema = schemaOfChanges(this.#schema, changes);
     if (schema === undefined) return caller;
     const removed = Object.keys(changes).filter((name) => changes[name] === undefined);
     const parse = (it: unknown): Eventual<SchemaResult<unknown>> =>
@@ -86,6 +88,22 @@ export class TableMethod {
       return withParsed({ ...caller, removed }, input, parsed);
     });
   }
+}
+
+/** Returns the schema of some fields, if it is the same for any record that may have them. */
+function schemaOfChanges(state: AnySchema, changes: object): AnySchema | undefined {
+  if (!isZodSchema(state)) return undefined;
+  const definition = definitionOf(state);
+  if (definition.type !== "union") return schemaOfFields(state, changes);
+  const names = Object.keys(changes);
+  const options = definition.options;
+  if (!options.every((it) => it instanceof z.core.$ZodObject)) return undefined;
+  const [first, ...others] = options.filter(({ _zod: { def } }) =>
+    def.catchall !== undefined || names.every((it) => Object.hasOwn(def.shape, it))
+  );
+  const isShared = (name: string): boolean =>
+    others.every((it) => it._zod.def.shape[name] === first._zod.def.shape[name]);
+  return first && names.every(isShared) ? schemaOfFields(first, changes) : undefined;
 }
 
 function withParsed(

@@ -8,6 +8,7 @@ import { isDeepStrictEqual } from "node:util";
 import { decode, encode } from "@mycnet/protocols/codec";
 import {
   type AnySchema,
+  CallError,
   givenFields,
   hasRecordRules,
   inputError,
@@ -79,7 +80,8 @@ export function* replacedRecord(write: Write, parsed: unknown, stored: unknown):
 export function* changedRecord(write: Write, stored: Fields, isEdit: boolean): Steps<unknown> {
   const { schema } = write;
   const changes = write.sent as Fields;
-  const whole = givenFields({ ...stored, ...changes });
+  const whole = withChanges(stored, changes);
+  checkParsable(write, whole);
   const parsed = yield* parseChanged(schema, stored, changes, isEdit);
   if (!isPlain(parsed)) return parsed;
   const known = yield* settled(knownPart(schema, stored));
@@ -110,6 +112,29 @@ export function* recordOf(result: Eventual<SchemaResult<unknown>>): Steps<unknow
   throw inputError(parsed.issues, "the record");
 }
 
+/** @throws `unavailable` if neither the caller nor the host has parsed a changed field. */
+function checkParsable({ schema, sent, declared, parsedByCaller }: Write, whole: Fields): void {
+  if (declared === undefined || parsedByCaller !== undefined) return;
+  const ofCaller = declared.pick(whole) as Fields;
+  const ofHost = declaredBy(schema, "input").pick(ofCaller) as Fields;
+  for (const name of Object.keys(givenFields(sent))) {
+    const known = Object.hasOwn(ofHost, name) ? { [name]: ofHost[name] } : {};
+    const [lacking] = strippedFields({ [name]: ofCaller[name] }, known);
+    if (lacking === undefined) continue;
+    const message =
+      `the host's schema lacks the field "${lacking.name}", and the caller's cannot ` +
+      "parse it without the whole record";
+    throw new CallError("unavailable", message, { remedy: "Finish the deploy, or use put." });
+  }
+}
+
+/** A change to undefined removes its field. A stored undefined stays, as a transform may give it. */
+function withChanges(stored: Fields, changes: Fields): Fields {
+  const isKept = ([name, value]: [string, unknown]): boolean =>
+    value !== undefined || !Object.hasOwn(changes, name);
+  return Object.fromEntries(Object.entries({ ...stored, ...changes }).filter(isKept));
+}
+
 /** Returns the changed record as the host's schema parses it. @throws `invalid_argument`. */
 function* parseChanged(
   schema: AnySchema,
@@ -118,7 +143,7 @@ function* parseChanged(
   isEdit: boolean,
 ): Steps<unknown> {
   const values = givenFields(changes);
-  const whole = givenFields({ ...stored, ...changes });
+  const whole = withChanges(stored, changes);
   const basis = { stored, inputFields: isEdit ? undefined : Object.keys(changes) };
   const parse = (schema: AnySchema, record: unknown): Eventual<SchemaResult<unknown>> =>
     parseKnown(schema, record, (it) => parseEdited(schema, it, basis));
