@@ -139,7 +139,8 @@ function fitsEnums(variant: Variant, fields: ReadonlyMap<string, unknown>): bool
   });
 }
 
-function shapeOf(schema: AnySchema, side: "input" | "output"): Shape {
+/** Returns the fields of a schema, as far as its JSON Schema shows them. */
+export function shapeOf(schema: AnySchema, side: "input" | "output"): Shape {
   const read = (): Shape => Shape.of(approximateSchema(schema, side, notJson));
   return shapes[side].getOrInsertComputed(schema, read);
 }

@@ -1,10 +1,12 @@
 /**
- * The fields that a zod schema declares at any depth, as plain data that a caller can send to a host.
+ * The fields that a schema declares at any depth, as plain data that a caller can send to a host.
  *
  * A mask says nothing about types. So it also applies to a record that the schema would refuse.
  */
 import { z } from "zod";
 import { type AnySchema, isPlain } from "../../../core/mod.ts";
+import { shapeOf } from "../fields/record_fields.ts";
+import { Shape, type Variant } from "../fields/shape.ts";
 import { definitionOf, isZodSchema, partsOf, type ZodSchema } from "./zod_structure.ts";
 
 /** One part of a schema. Numbers are positions in the mask, so that it can be recursive. */
@@ -111,20 +113,13 @@ export function maskSchema(): z.ZodType<FieldMask> {
   })).max(maxParts);
 }
 
-/** Returns the mask of what a schema takes or gives. That of another library allows anything. */
+/** Returns the mask of what a schema takes or gives. Another library's needs its JSON Schema. */
 export function maskOf(schema: AnySchema, side: "input" | "output"): FieldMask {
   return masks[side].getOrInsertComputed(schema, () => {
-    const open = { fields: {}, rest: anything, items: [anything] };
-    if (!isZodSchema(schema)) return [open, { allOf: [anything] }];
-    const positions = new Map<ZodSchema, number>([[schema, 1]]);
-    const positionOf = (part: ZodSchema): number =>
-      positions.get(part) ??
-        (positions.size + 1 < maxParts
-          ? positions.getOrInsert(part, positions.size + 1)
-          : anything);
-    const mask: MaskPart[] = [open];
-    for (const part of positions.keys()) mask.push(describe(part, side, positionOf));
-    return mask;
+    if (!isZodSchema(schema)) {
+      return maskFrom<Shape | Variant>(shapeOf(schema, side), describeShape);
+    }
+    return maskFrom<ZodSchema>(schema, (part, positionOf) => describe(part, side, positionOf));
   });
 }
 
@@ -134,6 +129,34 @@ export function mapItems(list: unknown, map: (item: unknown, at: number) => unkn
   if (list instanceof Set) return new Set([...list].map(map));
   if (!(list instanceof Map)) return list;
   return new Map([...list].map(([key, item], at) => [key, map(item, at)]));
+}
+
+function maskFrom<Part>(
+  root: Part,
+  describePart: (part: Part, positionOf: (part: Part) => number) => MaskPart,
+): FieldMask {
+  const positions = new Map<Part, number>([[root, 1]]);
+  const positionOf = (part: Part): number =>
+    positions.get(part) ??
+      (positions.size + 1 < maxParts ? positions.getOrInsert(part, positions.size + 1) : anything);
+  const mask: MaskPart[] = [{ fields: {}, rest: anything, items: [anything] }];
+  for (const part of positions.keys()) mask.push(describePart(part, positionOf));
+  return mask;
+}
+
+function describeShape(
+  part: Shape | Variant,
+  positionOf: (part: Shape | Variant) => number,
+): MaskPart {
+  if (part instanceof Shape) {
+    const { variants } = part;
+    return variants.length === 0 ? { allOf: [anything] } : { anyOf: variants.map(positionOf) };
+  }
+  const rest = part.rest && positionOf(part.rest);
+  if (part.isList) return { items: [rest ?? anything] };
+  const fields = [...part.fields].map(([name, it]) => [name, positionOf(it)]);
+  const tags = [...part.tags].map(([name, it]) => [name, [it]]);
+  return { fields: Object.fromEntries(fields), tags: Object.fromEntries(tags), rest };
 }
 
 function describe(

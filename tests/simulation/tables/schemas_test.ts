@@ -173,3 +173,35 @@ scenario("an older host refuses a new field that only the caller can parse", onc
   }
   assert.deepEqual(await table.update("1", { name: "B" }), { ...record, name: "B", slug: "b" });
 });
+
+/** Returns a schema as another library would offer it. */
+function foreign(schema) {
+  const { validate, jsonSchema } = schema["~standard"];
+  return { "~standard": { version: 1, vendor: "other", validate, jsonSchema } };
+}
+
+for (const hosted of ["older", "newer"]) {
+  scenario(`another library's schemas lose no field on the ${hosted} host`, once, async (sim) => {
+    const typeWith = (added) => {
+      const part = z.object({ id: z.int(), ...added });
+      const state = foreign(part.extend({ inner: part.nullable(), items: z.array(part) }));
+      return defineTable("item", { state, shards: 1 });
+    };
+    const types = { older: typeWith({}), newer: typeWith({ credits: z.int().default(0) }) };
+    const cluster = await ProgramCluster.start(sim, "a", (it) => it.host(types[hosted]));
+    const older = cluster.node("a").table(types.older);
+    const newer = cluster.node("a").table(types.newer);
+    const recordOf = (part) => ({ ...part, inner: part, items: [part] });
+    const whole = recordOf({ id: 1, credits: 50 });
+    await newer.insert("1", whole);
+    assert.deepEqual(await older.get("1"), recordOf({ id: 1 }));
+    await older.put("1", { ...recordOf({ id: 1 }), id: 2 });
+    assert.deepEqual(await newer.get("1"), { ...whole, id: 2 });
+    await older.update("1", { inner: { id: 3 } });
+    const changed = { ...whole, id: 4, inner: { id: 3, credits: 50 } };
+    assert.deepEqual(await newer.update("1", { id: 4 }), changed);
+    const spending = newer.update("1", { credits: 40 });
+    if (hosted === "newer") assert.equal((await spending).credits, 40);
+    else await assert.rejects(spending, { code: "unavailable", message: /credits/ });
+  });
+}
