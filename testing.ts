@@ -60,10 +60,18 @@ import { formatIssues } from "./core/kit/parsing.ts";
 import { checkStates } from "./plugins/data/sessions/backup_check.ts";
 import { checkRuns } from "./plugins/data/workflows/check/check.ts";
 import { catalog } from "./plugins/catalog/mod.ts";
+import { compareFailovers, type FailoverCheck } from "./plugins/conformance/engine.ts";
 import { MemoryNetwork } from "./plugins/transports/memory.ts";
 
 export * from "@mycnet/protocols/linearizability";
-export type { BackupSource, SessionCode, SessionFinding, WorkflowCode, WorkflowFinding };
+export type {
+  BackupSource,
+  FailoverCheck,
+  SessionCode,
+  SessionFinding,
+  WorkflowCode,
+  WorkflowFinding,
+};
 export { balancerConformance } from "./plugins/conformance/balancer.ts";
 export {
   discoveryConformance,
@@ -232,6 +240,18 @@ export function checkSessions(
   code: readonly SessionCode[],
 ): AsyncIterableIterator<SessionFinding> {
   return checkStates(createHost(), backup, code);
+}
+
+/**
+ * Checks that a WebAssembly engine can be replicated. It makes the calls on one instance, then again
+ * with a failover to a new instance after every call, and compares the results.
+ * @throws `conflict`, naming the first call that differs; the error of `open`; `invalid_argument`.
+ */
+export async function checkFailover<Call>(check: FailoverCheck<Call>): Promise<void> {
+  await using cluster = await createTestCluster(2, {
+    node: () => ({ plugins: { replication: { maxRegionBytes: Number.MAX_SAFE_INTEGER } } }),
+  });
+  await compareFailovers(cluster.nodes, check);
 }
 
 /** A node's Raft settings; undefined if it switches Raft off or loads a plugin by that id. */

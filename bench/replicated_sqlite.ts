@@ -61,9 +61,14 @@ export async function benchReplicatedSqlite(options: BenchOptions): Promise<Repo
       { key: "rows", title: "rows of 1 KiB" },
       { key: "rate", title: "updates/s" },
       { key: "ratio", title: "to unreplicated" },
+      { key: "toReplicated", title: "to replicated" },
       { key: "serverUs", title: "server's CPU µs/update" },
     ],
-    rows: results.map((it) => ({ ...it, ratio: it.rate / results[0].rate })),
+    rows: results.map((it) => ({
+      ...it,
+      ratio: it.rate / results[0].rate,
+      toReplicated: it.rate / results[1].rate,
+    })),
   };
 }
 

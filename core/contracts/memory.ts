@@ -318,6 +318,13 @@ export interface HostRegionOptions extends Omit<RegionOptions, "bytes" | "wait" 
    */
   readonly version?: string | undefined;
   /**
+   * The bytes of the module's `.wasm` file. The heap keeps their fingerprint, and code with other
+   * bytes is refused, even if its `version` is the same.
+   */
+  readonly module?: Uint8Array | undefined;
+  /** The fingerprints of other builds whose heaps this `module` may run. Health shows them. */
+  readonly compatibleWith?: readonly string[] | undefined;
+  /**
    * Lets the region outlive a graceful stop of all nodes. A stopping node then writes the copy that
    * it cannot hand over to its state folder. Default false.
    */
@@ -341,6 +348,14 @@ export interface AttachOptions {
   readonly grow?: (() => unknown) | undefined;
 }
 
+/** Options of `region.run`. */
+export interface RegionRunOptions {
+  /** Lets the call use the last eighth of `bytes`, so that a full heap can still delete or export. */
+  readonly useReserve?: boolean | undefined;
+  /** Discards the call's writes, so that they may exceed `bytes`. The module then restarts. */
+  readonly discard?: boolean | undefined;
+}
+
 /** The region that the callback of `node.hostRegion` gets. */
 export interface PrimaryRegion extends Region {
   /**
@@ -350,6 +365,18 @@ export interface PrimaryRegion extends Region {
    * {@linkcode Region.commit}, but after `overloaded` or `timeout` the function has not run.
    */
   update<T>(change: () => T): Promise<T>;
+  /**
+   * Like {@linkcode update}, but keeps the function's writes if it throws. Use it for a module, which
+   * handles its own errors. After a trap or `too_large`, the writes are discarded, and the callback
+   * runs again.
+   * @throws as {@linkcode update}; `closed`, without any effect, if another call has trapped.
+   */
+  run<T>(call: () => T, options?: RegionRunOptions): Promise<T>;
+  /**
+   * True if the contents come from `loadRegion`, and have had no commit since. Reseed random
+   * generators then, or they repeat what they gave out after the save.
+   */
+  readonly wasLoaded: boolean;
   /**
    * Replicates the memory of a new WebAssembly instance. It needs the option `version`.
    * @returns true if the memory was overwritten with the last commit, and false for a new region.

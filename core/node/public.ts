@@ -115,6 +115,7 @@ export type {
   RegionCallback,
   RegionCommit,
   RegionOptions,
+  RegionRunOptions,
   SavedRegion,
   SaveRegionOptions,
   SharedRegion,

@@ -94,8 +94,8 @@ export class WrittenPages implements Disposable {
     this.#owned = owned.move();
   }
 
-  /** The pages that were written since the last reset, ascending. */
-  take(mode: ScanMode = "reset"): number[] {
+  /** The pages that were written since the last reset, ascending, from `firstPage` on. */
+  take(mode: ScanMode = "reset", firstPage = 0): number[] {
     if (this.#owned.disposed) throw new Error("the pages are no longer tracked");
     const pages: number[] = [];
     const ranges = this.#ranges;
@@ -105,7 +105,7 @@ export class WrittenPages implements Disposable {
       ...[
         96n,
         scanFlags[mode],
-        this.#start,
+        this.#start + BigInt(firstPage * pageBytes),
         this.#end,
         0n,
         addressOf(ranges),

@@ -32,7 +32,13 @@ const requestSchema = z.discriminatedUnion("do", [
    */
   z.object({ do: z.literal("later"), name, version: z.number(), recovery: z.number() }),
   /** Asks the node to hand over an idle memory. The response is a {@linkcode Prospect}. */
-  z.object({ do: z.literal("want"), name, waits: z.boolean() }),
+  z.object({
+    do: z.literal("want"),
+    name,
+    waits: z.boolean(),
+    /** The heaps that the sender can run. Any other is refused with a {@linkcode Refusal}. */
+    fingerprints: z.array(id).max(32).optional(),
+  }),
   /** Asks the primary to replace the sender's replica. The response is a {@linkcode Replacement}. */
   z.object({ do: z.literal("replace"), name, id }),
   /** Tells the backup to take over. The response says whether it did. */
@@ -99,6 +105,10 @@ export type ControlRequest = z.infer<typeof requestSchema>;
  * Whether the requester will get a memory. `absent` means that the asked node is not its primary.
  */
 export type Prospect = "coming" | "busy" | "absent";
+/** The response to `want` for a heap that the requester cannot run. */
+export interface Refusal {
+  readonly fingerprint: string;
+}
 /** Sends a control request. Rejects like `Messenger.request`. */
 export type Ask = (node: string, question: ControlRequest, signal: AbortSignal) => Promise<unknown>;
 

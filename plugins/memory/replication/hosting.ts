@@ -31,6 +31,7 @@ import {
   validateStrictly,
 } from "../../../core/mod.ts";
 import { endingMs } from "../../shared/coordination/ending.ts";
+import { fingerprintsOf } from "./heap_layout.ts";
 import type { OpenRegion } from "./region.ts";
 import type { Regions } from "./regions.ts";
 import { rolesChanged } from "./records.ts";
@@ -39,11 +40,17 @@ import { rolesChanged } from "./records.ts";
 const pauses = { initial: 500, cap: 5000, least: 0.5 };
 /** An attempt that lasts this long without an error ends a series of failures, in ms. */
 const recoveredMs = 10_000;
+/** So many traps within so many ms degrade health. */
+const repeatedTraps = { count: 3, withinMs: 60_000 };
+/** The part of a region from which health warns of a growing heap. */
+const warningUsage = 0.75;
 
 const rules: OptionRules<HostRegionOptions> = {
   bytes: option.delegated,
   commitEvery: option.delegated,
   version: option.string,
+  module: option.delegated,
+  compatibleWith: { expected: "an array of fingerprints", accepts: Array.isArray },
   backup: option.string,
   requireBackup: option.boolean,
   saveOnStop: option.boolean,
@@ -71,6 +78,11 @@ export class RegionHosts implements AsyncDisposable {
     return [...this.#standbys.values()].flatMap((it) => it.problem ?? []).slice(0, 3);
   }
 
+  /** The problems that a deploy cures, so they must not stop one. */
+  warnings(): string[] {
+    return [...this.#standbys.values()].flatMap((it) => it.warning ?? []).slice(0, 3);
+  }
+
   /** True if every node that gets this code would fail to host one of its regions. */
   get blocksDeploy(): boolean {
     return this.#standbys.values().some((it) => it.blocksDeploy);
@@ -94,6 +106,7 @@ export class RegionHosts implements AsyncDisposable {
     const options = { ...given, saveOnStop, bytes: bytesOf(given.bytes), wait: Infinity };
     const regions = this.#regions;
     const { spec } = regions.check(name, options);
+    const fingerprints = fingerprintsOf(given);
     if (this.#standbys.has(name)) {
       throw new MycnetError("duplicate_handler", `this node already hosts region "${name}"`);
     }
@@ -102,9 +115,9 @@ export class RegionHosts implements AsyncDisposable {
       name,
       run,
       stopping: this.#stopping,
-      open(signal) {
+      open(signal, undidHeap) {
         regions.checkRoomToOpen(spec);
-        return regions.open(name, { ...options, signal });
+        return regions.open(name, { ...options, fingerprints, undidHeap, signal });
       },
       withdrawn: () => void this.#standbys.delete(name),
     });
@@ -130,7 +143,7 @@ interface StandbySetup {
   readonly name: string;
   readonly run: RegionCallback<PrimaryRegion>;
   readonly stopping: AbortSignal;
-  open(signal: AbortSignal): Promise<OpenRegion>;
+  open(signal: AbortSignal, undidHeap: () => void): Promise<OpenRegion>;
   withdrawn(): void;
 }
 
@@ -147,6 +160,9 @@ class Standby implements HostedRegion {
   #isRefused = false;
   /** The number of callbacks that still run long after their region has closed. */
   #overdue = 0;
+  /** The latest traps, oldest first. */
+  #traps: { readonly atMs: number; readonly text: string }[] = [];
+  #hasAdvisedRun = false;
 
   constructor(setup: StandbySetup) {
     this.#setup = setup;
@@ -163,8 +179,39 @@ class Standby implements HostedRegion {
   }
 
   get problem(): string | undefined {
-    if (this.#overdue === 0) return this.#region?.mistake ?? this.#failure;
+    if (this.#overdue === 0) return this.#region?.mistake ?? this.#failure ?? this.#trapProblem;
     return `the callback of region "${this.#setup.name}" ignores its signal`;
+  }
+
+  get warning(): string | undefined {
+    const usage = this.#region?.heapUsage ?? 0;
+    if (usage < warningUsage) return undefined;
+    return `the heap of region "${this.#setup.name}" has reached ${Math.floor(100 * usage)}% of ` +
+      "its `bytes`; deploy a larger value";
+  }
+
+  get #trapProblem(): string | undefined {
+    const { host, name } = this.#setup;
+    const recent = this.#traps.filter((it) => host.now() - it.atMs < repeatedTraps.withinMs);
+    if (recent.length < repeatedTraps.count) return undefined;
+    return `the module of region "${name}" keeps trapping (${recent.at(-1)!.text}); find the ` +
+      "call in the log, and check that this build wrote the heap";
+  }
+
+  #noteTrap(trap: unknown): void {
+    if (trap === undefined) return;
+    const latest = { atMs: this.#setup.host.now(), text: textOf(trap) };
+    this.#traps = [...this.#traps, latest].slice(-repeatedTraps.count);
+  }
+
+  #adviseRun(): void {
+    if (this.#hasAdvisedRun) return;
+    this.#hasAdvisedRun = true;
+    this.#setup.host.log.warn("region.update has undone a call into a module.", {
+      memory: this.#setup.name,
+      remedy: "Use region.run. An undo rewinds the module's random generator, and invalidates " +
+        "the handles that JavaScript got during the call.",
+    });
   }
 
   [Symbol.asyncDispose](): Promise<void> {
@@ -186,7 +233,7 @@ class Standby implements HostedRegion {
       let isLost = false;
       try {
         using _recovery = host.after(recoveredMs, () => this.#forgetFailures());
-        await using region = await open(signal);
+        await using region = await open(signal, () => this.#adviseRun());
         if (!signal.aborted) await this.#serve(region);
       } catch (error) {
         if (signal.aborted) return;
@@ -202,6 +249,7 @@ class Standby implements HostedRegion {
           ...remedy !== undefined && { remedy },
         });
       } finally {
+        this.#noteTrap(this.#region?.trap);
         this.#region = undefined;
       }
       await this.#pause(isLost, signal);

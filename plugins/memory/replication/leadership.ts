@@ -6,6 +6,10 @@
  * feed therefore blocks all output until the record is changed, or shows that this node is no
  * longer the primary.
  *
+ * One backup stays in the record after its feed has ended: that of a region with `saveOnStop`, if its
+ * node is stopping. Its file can then resume until the region answers without it, which the region
+ * announces with `dropSavedBackup`.
+ *
  * A node becomes the backup in four steps: it prepares a replica, is filled, acknowledges one later
  * checkpoint, and is written into the record. The previous backup stays until then. A replica that
  * needs more than its bytes to take over also rehearses that, before the last step.
@@ -124,6 +128,7 @@ export class Leadership implements Primary {
   #replacing: Promise<void> | undefined;
   #replacementProblem: string | undefined;
   #isAloneByPlan = false;
+  #forgettingLoad: Promise<void> | undefined;
   #isRecruiting = false;
   #isLeaving = false;
   #isGrowing = false;
@@ -323,6 +328,7 @@ export class Leadership implements Primary {
       await this.#state.until(() => !this.#isRecruiting, this.signal);
       await this.#released;
       await this.#growBackup(bytes);
+      await this.dropSavedBackup();
       await enlargeReplica();
       await this.#write((record) => record.bytes < bytes ? { ...record, bytes } : undefined);
       this.signal.throwIfAborted();
@@ -356,6 +362,25 @@ export class Leadership implements Primary {
 
   async setSaveOnStop(saveOnStop: boolean): Promise<void> {
     await this.#write((it) => it.saveOnStop === saveOnStop ? undefined : { ...it, saveOnStop });
+    this.signal.throwIfAborted();
+  }
+
+  /** Records that a program has committed since the region was loaded. Never rejects. */
+  forgetLoad(): Promise<void> {
+    return this.#forgettingLoad ??= this.#write((it) =>
+      it.isLoaded ? { ...it, isLoaded: undefined } : undefined
+    );
+  }
+
+  /**
+   * Removes a stopped backup from the record. Call it before any output that no backup has seen.
+   * @throws the reason of {@linkcode signal}, as when that backup has resumed first.
+   */
+  async dropSavedBackup(): Promise<void> {
+    const isStopped = ({ backup }: MemoryRecord) =>
+      backup !== undefined && !this.#feeds.values().some((it) => it.id === backup.id);
+    if (!isStopped(this.#record)) return;
+    await this.#write((it) => isStopped(it) ? withBackup(it, this.#id, undefined) : undefined);
     this.signal.throwIfAborted();
   }
 
@@ -490,7 +515,9 @@ export class Leadership implements Primary {
   }
 
   async #drop(feed: Feed): Promise<void> {
-    if (feed.mayBeNamed) {
+    const { kind, saveOnStop } = this.#record;
+    const isSaving = kind === "region" && saveOnStop && this.#isDeparting(feed);
+    if (feed.mayBeNamed && !(isSaving && this.#backup === feed)) {
       await this.#write((record) =>
         record.backup?.id === feed.id ? withBackup(record, this.#id, undefined) : undefined
       );

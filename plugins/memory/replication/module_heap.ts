@@ -16,12 +16,16 @@ import { TrackedBytes, type TrackingSetting } from "./tracked_bytes.ts";
 export const wasmPageBytes = 65_536;
 /** How often a program's `grow` is called before it counts as having no effect. */
 const maxGrowCalls = 65_536;
+/** The part of a heap that `region.run` leaves free, so that a full one can still delete. */
+const reserveShare = 1 / 8;
 const zeros = new Uint8Array(pageBytes);
 
 interface HeapSetup extends AttachOptions {
   readonly spec: MemorySpec;
   readonly image: RegionImage;
   readonly tracking: TrackingSetting;
+  /** The module's fingerprint, for a heap that has none yet. */
+  readonly fingerprint: string | undefined;
 }
 
 /** Keeps a module's memory and a region's image equal, also when the memory grows. */
@@ -34,6 +38,9 @@ export class ModuleHeap implements Disposable {
   readonly #capacity: number;
   #tracked: TrackedBytes | undefined;
   #recordedBytes: number;
+  #recordedFingerprint: string | undefined;
+  /** The end of the highest page in use. Allocators leave freed bytes as they are, so it never falls. */
+  #usedBytes = 0;
   #wasGrownDirectly = false;
 
   /** Fills the memory from the image, if that has a heap. @throws `invalid_argument`. */
@@ -41,11 +48,30 @@ export class ModuleHeap implements Disposable {
     this.#memory = memory;
     this.#setup = setup;
     this.#capacity = setup.spec.bytes - heapOffset;
-    this.#recordedBytes = headerOf(setup.image.bytes)?.bytes ?? 0;
+    const header = headerOf(setup.image.bytes);
+    this.#recordedBytes = header?.bytes ?? 0;
+    this.#recordedFingerprint = header?.fingerprint;
     this.isRestored = this.#recordedBytes > 0;
     if (!this.isRestored) return;
     this.#growTo(this.#recordedBytes);
     this.undoWrites();
+    this.#noteUse(pagesBetween(0, this.#recordedBytes));
+  }
+
+  /** The part of the region that the heap has reached, from 0 to 1. */
+  get usage(): number {
+    return this.#usedBytes / this.#capacity;
+  }
+
+  /** Searches only the memory's end, so it is cheap. @throws `too_large` if that was written. */
+  checkRoom(useReserve: boolean): void {
+    const reserveBytes = Math.floor(this.#capacity * reserveShare / pageBytes) * pageBytes;
+    const limit = Math.max(this.#usedBytes, this.#capacity - (useReserve ? 0 : reserveBytes));
+    if (this.bytes <= limit) return;
+    const tracked = this.#tracked?.bytes.length === this.bytes ? this.#tracked : undefined;
+    const pages = tracked?.peekFrom(limit / pageBytes) ?? pagesBetween(limit, this.bytes);
+    const bytes = new Uint8Array(this.#memory.buffer);
+    if (pages.some((page) => !isZero(bytes, page))) throw this.#tooLarge(limit);
   }
 
   /** The memory's size. */
@@ -60,10 +86,11 @@ export class ModuleHeap implements Disposable {
     const pages = written.filter((page) => page * pageBytes < this.#capacity);
     if (written.slice(pages.length).some((page) => !isZero(tracked.bytes, page))) {
       this.#stopTracking(); // So that the pages are found again.
-      throw this.#tooLarge();
+      throw this.#tooLarge(this.#capacity);
     }
     tracked.keep(pages);
-    this.#recordSize();
+    this.#noteUse(pages);
+    this.#recordHeader();
     return pages.length;
   }
 
@@ -100,12 +127,21 @@ export class ModuleHeap implements Disposable {
     this.#tracked = undefined;
   }
 
-  #recordSize(): void {
+  /** @param pages ascending. */
+  #noteUse(pages: readonly number[]): void {
+    const { bytes } = this.#tracked!;
+    const last = pages.findLast((it) => it * pageBytes < this.#usedBytes || !isZero(bytes, it));
+    if (last !== undefined) this.#usedBytes = Math.max(this.#usedBytes, (last + 1) * pageBytes);
+  }
+
+  #recordHeader(): void {
     const { image, spec } = this.#setup;
     const bytes = Math.min(this.bytes, this.#capacity);
-    if (bytes === this.#recordedBytes) return;
-    image.write([0], encodeHeader({ bytes, version: spec.details! }), headerPage);
+    const fingerprint = this.#recordedFingerprint ?? this.#setup.fingerprint;
+    if (bytes === this.#recordedBytes && fingerprint === this.#recordedFingerprint) return;
+    image.write([0], encodeHeader({ bytes, version: spec.details!, fingerprint }), headerPage);
     this.#recordedBytes = bytes;
+    this.#recordedFingerprint = fingerprint;
   }
 
   #growTo(bytes: number): void {
@@ -120,11 +156,18 @@ export class ModuleHeap implements Disposable {
     });
   }
 
-  #tooLarge(): CallError {
-    const message = `the module has written beyond the ${this.#capacity} bytes of region ` +
+  #tooLarge(limit: number): CallError {
+    const message = `the module has written beyond the ${limit} bytes that it may use of region ` +
       `"${this.#setup.spec.name}"`;
-    return new CallError("too_large", message, { remedy: "Deploy a larger `bytes`." });
+    const remedy = limit < this.#capacity
+      ? "Deploy a larger `bytes`, or delete data in a `region.run` with `useReserve`."
+      : "Deploy a larger `bytes`.";
+    return new CallError("too_large", message, { remedy });
   }
+}
+
+function pagesBetween(start: number, end: number): number[] {
+  return Array.from({ length: (end - start) / pageBytes }, (_, at) => start / pageBytes + at);
 }
 
 function isZero(bytes: Uint8Array, page: number): boolean {

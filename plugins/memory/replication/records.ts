@@ -45,6 +45,7 @@ const specSchema = z.object({
   bytes: z.int(size).positive(size).multipleOf(pageBytes, size).max(2 ** 32 * pageBytes),
   details: z.instanceof(Uint8Array).refine((it) => it.length <= 65_536, "exceed 64 KiB").optional(),
   saveOnStop: z.boolean().optional(),
+  isLoaded: z.boolean().optional(),
 });
 const replica = z.object({ node: z.string(), id: z.string() });
 /** See {@linkcode MemoryRecord}. */
@@ -62,11 +63,17 @@ function recordOf({ value }: { value: Uint8Array }): MemoryRecord | undefined {
   return tryDecodeAs(recordSchema, value);
 }
 
+/** A specification as it is recorded. */
+export interface RecordedSpec extends MemorySpec {
+  /** True from the load of a region's file until the program's next commit. */
+  readonly isLoaded?: boolean | undefined;
+}
+
 /** A memory's specification and roles, as committed to the store. */
-export type MemoryRecord = MemorySpec & MemoryRoles & { readonly version: number };
+export type MemoryRecord = RecordedSpec & MemoryRoles & { readonly version: number };
 
 /** Validates a spec and strips other fields. @throws `invalid_argument`, naming the field. */
-export function checkSpec(spec: MemorySpec): MemorySpec {
+export function checkSpec(spec: RecordedSpec): RecordedSpec {
   const { data, error } = specSchema.safeParse(spec);
   if (error === undefined) return data;
   const [{ path, message }] = error.issues;

@@ -147,7 +147,8 @@ export class RegionFiles {
     const image = failing.use(this.#regions.blank(spec));
     await reader.readBlocks(header, image.bytes, onProgress);
     const details = headerOf(image.bytes)?.version;
-    const primary = await this.#install({ ...spec, details }, image, overwrite, signal);
+    const loaded = { ...spec, details, isLoaded: true };
+    const primary = await this.#install(loaded, image, overwrite, signal);
     failing.move();
     this.#audit(name, "loaded the region", token);
     await primary.backed();

@@ -21,8 +21,8 @@ import {
 } from "../../../core/mod.ts";
 import type { ReplicationDependencies } from "./dependencies.ts";
 import type { ReplicaManager } from "./replica_manager.ts";
-import type { ControlRequest, Prospect } from "./control_messages.ts";
-import { checkVersion, withHeap } from "./heap_layout.ts";
+import type { ControlRequest, Prospect, Refusal } from "./control_messages.ts";
+import { checkVersion, foreignFingerprint, otherBuild, withHeap } from "./heap_layout.ts";
 import { RegionImage } from "./image.ts";
 import type { Leadership } from "./leadership.ts";
 import type { LocalReplica } from "./local_replica.ts";
@@ -59,6 +59,9 @@ export interface Claim {
 /** A request for a region. Only `node.hostRegion` gives these options. */
 interface OpenOptions extends RegionOptions {
   readonly version?: string | undefined;
+  /** See `fingerprintsOf`. */
+  readonly fingerprints?: readonly string[];
+  readonly undidHeap?: () => void;
   /** By default, the region keeps its setting. */
   readonly saveOnStop?: boolean | undefined;
 }
@@ -97,6 +100,10 @@ export class Regions {
       prepare: (spec) => this.blank(spec),
       checkRoom: (spec) => this.#checkRoom(spec),
       isRequested: (name) => !this.#isSealed && this.#claims.get(name)?.isStandby === false,
+      refuse({ fingerprints = [] }, local) {
+        const fingerprint = foreignFingerprint(local.replica.bytes, fingerprints);
+        return fingerprint === undefined ? undefined : { fingerprint };
+      },
       answer: (from, question, local) => this.#answer(from, question, local),
     });
     replicas.resume(kind, (name, bytes) => this.#image(name, bytes));
@@ -148,7 +155,8 @@ export class Regions {
       const { host } = this.#dependencies;
       const { tracking } = this.#config;
       const setup = { ...held, host, name, tracking, everyMs, requireBackup, closed };
-      claim.region = await OpenRegion.of(setup);
+      const { fingerprints: [fingerprint] = [], undidHeap = () => {} } = options;
+      claim.region = await OpenRegion.of({ ...setup, fingerprint, undidHeap });
       return claim.region;
     } catch (error) {
       closed();
@@ -192,7 +200,7 @@ export class Regions {
   }
 
   /** Waits until this node is the primary. */
-  async #acquire(spec: MemorySpec, options: RegionOptions) {
+  async #acquire(spec: MemorySpec, options: OpenOptions) {
     const { host } = this.#dependencies;
     const { wait = 0, signal } = options;
     const untilMs = host.now() + (wait === Infinity ? wait : parseDuration(wait, "wait"));
@@ -203,7 +211,7 @@ export class Regions {
       }
       const local = this.#replicas.replicaOf(spec.name);
       const held = local && this.#held(local);
-      if (held !== undefined) checkVersion(spec, held.primary.record);
+      if (held !== undefined) checkBuild(spec, options, held);
       if (held !== undefined && suits(held.primary.record, spec)) return held;
       const news = new AbortController();
       using round = new DisposableStack();
@@ -284,7 +292,7 @@ export class Regions {
   }
 
   /** Creates the region, or requests it from its primary. @throws if no handover has started. */
-  async #ask(spec: MemorySpec, options: RegionOptions, waits: boolean, signal: AbortSignal) {
+  async #ask(spec: MemorySpec, options: OpenOptions, waits: boolean, signal: AbortSignal) {
     const { name } = spec;
     const found = await this.#dependencies.records.read(name, signal);
     if (found.record === undefined) return await this.#create(spec, options);
@@ -304,10 +312,13 @@ export class Regions {
           "lost, remove them with `mycnet remove`.",
       });
     if (node === this.#dependencies.self.id) throw unavailable("its backup has not taken over yet");
-    const prospect = await this.#dependencies.ask(node, { do: "want", name, waits }, signal)
+    const fingerprints = [...options.fingerprints ?? []];
+    const request = { do: "want", name, waits, fingerprints } as const;
+    const prospect = await this.#dependencies.ask(node, request, signal)
       .catch((error) => {
         throw codeOf(error) === "permission_denied" ? error : unavailable(textOf(error));
-      }) as Prospect;
+      }) as Prospect | Refusal;
+    if (typeof prospect === "object") throw otherBuild(name, prospect.fingerprint, fingerprints);
     if (prospect === "absent") throw unavailable("it is not the primary");
     if (prospect === "busy") {
       throw new MycnetError("lock_held", `region "${name}" is open on "${node}"`, {
@@ -369,6 +380,13 @@ export class Regions {
     const openBytes = this.#claims.values().reduce((sum, it) => sum + (it.region?.size ?? 0), 0);
     return this.#config.memoryLimitBytes() - reserveBytes - sizeOf([...this.#images]) - openBytes;
   }
+}
+
+/** @throws `invalid_argument` unless the program's code can run what the region holds. */
+function checkBuild(spec: MemorySpec, { fingerprints = [] }: OpenOptions, held: Held): void {
+  checkVersion(spec, held.primary.record);
+  const found = foreignFingerprint(held.image.bytes, fingerprints);
+  if (found !== undefined) throw otherBuild(spec.name, found, fingerprints);
 }
 
 function suits(record: MemorySpec, { bytes, saveOnStop }: MemorySpec): boolean {

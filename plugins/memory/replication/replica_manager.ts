@@ -12,7 +12,7 @@ import {
 import { LocalReplica, type RetainedReplica } from "./local_replica.ts";
 import type { ReplicationDependencies } from "./dependencies.ts";
 import type { Leadership } from "./leadership.ts";
-import { type ControlRequest, statusSchema } from "./control_messages.ts";
+import { type ControlRequest, type Refusal, statusSchema } from "./control_messages.ts";
 import { checkSpec, type MemoryRecord, rolesChanged, type StoredRecord } from "./records.ts";
 import type { Revival, Suspension } from "./suspension.ts";
 
@@ -29,6 +29,8 @@ export interface MemoryKind {
   checkRoom?(spec: MemorySpec): void;
   /** True if this node's program needs the memory here, even while the node departs. */
   isRequested?(name: string): boolean;
+  /** Returns why another node's program may not have the memory, if so. */
+  refuse?(question: ControlRequest & { do: "want" }, local: LocalReplica): Refusal | undefined;
   /** Answers the control messages that only this kind knows. */
   answer?(from: string, question: ControlRequest, local: LocalReplica): unknown;
 }
@@ -233,10 +235,12 @@ export class ReplicaManager implements AsyncDisposable {
   async list(): Promise<MemoryStatus[]> {
     const { ask, records } = this.#dependencies;
     const all = (await records.all()).sort((a, b) => a.name < b.name ? -1 : 1);
-    return await Promise.all(all.map(async ({ primary, backup, ...rest }) => {
+    return await Promise.all(all.map(async ({ primary, backup, isLoaded: _, ...rest }) => {
       const status = await ask(primary.node, { do: "status", name: rest.name }, this.#stop.signal)
         .then((it) => statusSchema.parse(it)).catch(() => undefined);
-      return { ...rest, primary: primary.node, backup: backup?.node, status };
+      // The record may name a backup that has stopped, and has only its file.
+      const isAlone = status !== undefined && status.channel === undefined;
+      return { ...rest, primary: primary.node, backup: isAlone ? undefined : backup?.node, status };
     }));
   }
 
@@ -268,8 +272,11 @@ export class ReplicaManager implements AsyncDisposable {
           (known.version > question.version ||
             this.#dependencies.records.recovery < question.recovery);
       }
-      case "want":
-        return await local?.wantedBy(from, question.waits) ?? "absent";
+      case "want": {
+        if (local?.leadership === undefined) return "absent";
+        const refusal = this.#kinds.get(local.spec.kind)?.refuse?.(question, local);
+        return refusal ?? await local.wantedBy(from, question.waits);
+      }
       case "replace":
         return await local?.replace(from, question.id) ?? {};
       case "take":

@@ -84,7 +84,9 @@ export class Snapshots {
       if (host.now() - snapshot.readAtMs >= idleMs) resources.dispose();
     }));
     // A file is output too: it must not hold a commit that the next primary could lack.
-    return { bytes, checkpoint: await image.unsent.send() };
+    const checkpoint = await image.unsent.send();
+    await primary.dropSavedBackup();
+    return { bytes, checkpoint };
   }
 
   #keep(snapshot: Snapshot, pages: readonly number[]): void {

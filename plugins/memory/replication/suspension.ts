@@ -194,10 +194,18 @@ export class Suspension implements AsyncDisposable {
     if (record?.backup !== undefined && this.has(record.backup.id)) {
       await host.sleep(primaryGraceMs, signal);
       record = await read();
+      // A running primary takes this node as its backup again, or drops it from the record.
+      const isBackup = record?.backup !== undefined && this.has(record.backup.id);
+      if (isBackup && await this.#hasRunningPrimary(record!, signal)) return;
     }
     if (record === undefined) return await this.#remove(saved);
     if (!names(record, idsOf(saved))) await this.#retire(saved, record, replicas);
     else if (saved.phase !== "damaged") await replicas.revive(this.#revivalOf(saved, record));
+  }
+
+  async #hasRunningPrimary({ name, primary }: MemoryRecord, signal: AbortSignal): Promise<boolean> {
+    const asked = this.#dependencies.ask(primary.node, { do: "status", name }, signal);
+    return await asked.then((status) => status !== null, () => false);
   }
 
   /** Removes an outdated file, or offers it to the operator if nothing newer is left. */

@@ -33,6 +33,11 @@ export class TrackedBytes implements Disposable {
     return this.#written?.take(mode) ?? this.compare();
   }
 
+  /** Returns the written pages from one on, and leaves them to be taken. Undefined without the kernel. */
+  peekFrom(page: number): number[] | undefined {
+    return this.#written?.take("peek", page);
+  }
+
   /** Returns the pages that differ from the image, also from before tracking began. */
   compare(): number[] {
     return changedPages(this.bytes, this.#original);

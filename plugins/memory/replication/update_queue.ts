@@ -6,8 +6,17 @@
  */
 import { currentContext, inContext } from "../../../core/mod.ts";
 
-/** An update's function. */
-export type Change = () => unknown;
+/** A function that waits for its turn, and what becomes of its writes. */
+export interface Change {
+  readonly call: () => unknown;
+  /**
+   * - `update`: they are undone if it throws.
+   * - `run`: they are kept if it throws.
+   * - `reserve`: the same, and they may reach into the heap's reserve.
+   * - `discard`: they are never kept.
+   */
+  readonly kind: "update" | "run" | "reserve" | "discard";
+}
 
 /** Runs functions synchronously, and resolves with their outcomes once those may be revealed. */
 type RunBatch = (changes: readonly Change[]) => Promise<PromiseSettledResult<unknown>[]>;
@@ -26,7 +35,7 @@ export class UpdateQueue {
     this.#runBatch = runBatch;
   }
 
-  async add<T>(change: () => T): Promise<T> {
+  async add<T>(kind: Change["kind"], call: () => T): Promise<T> {
     if (this.#batch === undefined) {
       this.#batch = { changes: [], outcomes: Promise.withResolvers() };
       queueMicrotask(() => this.flush());
@@ -34,7 +43,7 @@ export class UpdateQueue {
     const { changes, outcomes } = this.#batch;
     const position = changes.length;
     const context = currentContext();
-    changes.push(() => inContext(context, change));
+    changes.push({ kind, call: () => inContext(context, call) });
     const outcome = (await outcomes.promise)[position];
     if (outcome.status === "rejected") throw outcome.reason;
     return outcome.value as T;

@@ -1,6 +1,7 @@
 /** The admin routes, health report and metrics of replicated memories. */
 import { z } from "zod";
 import type { HealthReport, MetricFamily, PrimaryStatus } from "../../../core/mod.ts";
+import type { RegionHosts } from "./hosting.ts";
 import type { Leadership } from "./leadership.ts";
 import type { ReplicaManager } from "./replica_manager.ts";
 import { fileRoutes } from "./file_routes.ts";
@@ -41,14 +42,16 @@ export function memoryHealth(
   replicas: ReplicaManager,
   { undecided }: Records,
   problems: readonly string[],
-  { blocksDeploy }: { readonly blocksDeploy: boolean },
+  hosts: Pick<RegionHosts, "blocksDeploy" | "warnings">,
 ): HealthReport {
   const reasons = replicas.led().filter(([, it]) => !it.hasRequiredBackup).slice(0, 3)
     .map(([name, it]) => `"${name}" has no backup (${it.status().problem ?? "none assigned yet"})`);
   for (const [name, why] of undecided.entries().take(3)) reasons.push(`"${name}" waits: ${why}`);
   reasons.push(...problems);
-  if (reasons.length === 0) return { status: "healthy" };
-  return { status: "degraded", reason: reasons.join("; "), ...blocksDeploy && { blocksDeploy } };
+  const reason = [...reasons, ...hosts.warnings()].join("; ");
+  if (reason === "") return { status: "healthy" };
+  if (reasons.length === 0) return { status: "degraded", reason, allowsDeploy: true };
+  return { status: "degraded", reason, ...hosts.blocksDeploy && { blocksDeploy: true } };
 }
 
 /** The metrics of lost memories, and of those of which this node is the primary. */

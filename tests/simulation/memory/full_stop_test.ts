@@ -50,6 +50,39 @@ scenario("a region outlives stops and starts in any order", once, async (sim) =>
   for (const name of "xy") assert.deepEqual(await filesOn(site, name), []);
 });
 
+for (const requireBackup of [true, false]) {
+  const title = requireBackup
+    ? "the holder that stopped first resumes, if the other has answered nothing alone"
+    : "the holder that stopped first does not resume, if the other has answered alone";
+  scenario(title, once, async (sim) => {
+    const site = await Site.start(sim, "xy");
+    await count(site);
+    await site.stop("y");
+    const { a, x } = site.nodes;
+    assert.equal(await site.holders(), "x");
+    x.value.hostRegion("orders", { ...options, requireBackup }, async (region) => {
+      await region.update(() => region.bytes[0]++);
+    });
+    await sim.run(3000);
+    await site.stop("x");
+    await sim.restart("y");
+    await sim.run(15_000);
+    const [{ primary }] = await a.value.get(replication).list();
+    assert.equal(primary, requireBackup ? "y" : "x");
+  });
+}
+
+scenario("a saved backup does not depose its running primary", once, async (sim) => {
+  const site = await Site.start(sim, "xy");
+  await count(site);
+  await site.stop("y");
+  await sim.run(60_000);
+  await sim.restart("y");
+  await sim.run(20_000);
+  assert.equal(await site.holders(), "xy");
+  assert.deepEqual(await filesOn(site, "y"), []);
+});
+
 scenario("a region that a stop has lost names saveOnStop as a remedy", once, async (sim) => {
   const site = await Site.start(sim, "x");
   await count(site, { saveOnStop: false });

@@ -1,6 +1,7 @@
 // Updates of a region, the registrations of its callback, and a module's own memory.
 import assert from "node:assert/strict";
 import { z } from "zod";
+import { replication, withoutCallContext } from "../../../core/mod.ts";
 import { defineService, writeRegion } from "../../../mod.ts";
 import { scenario } from "../harness.ts";
 import { bytes, Site } from "./site.ts";
@@ -35,6 +36,10 @@ function fail(error = new Error("a bug")) {
   throw error;
 }
 
+function trap() {
+  throw new WebAssembly.RuntimeError("unreachable");
+}
+
 scenario("an update that throws is undone, and no other write is", once, async (sim) => {
   const site = await Site.start(sim, "xy");
   const terms = await host(site, "xy");
@@ -57,6 +62,139 @@ scenario("an update that throws is undone, and no other write is", once, async (
   sim.crash("x");
   await sim.until(() => terms.length === 2, 20_000);
   assert.deepEqual([...terms[0].region.bytes.filter(Boolean)], [1, 2, 3]);
+});
+
+scenario("run keeps the writes of a throw, and update does not undo them", once, async (sim) => {
+  const site = await Site.start(sim, "xy");
+  const terms = await host(site, "xy", { version: "1" });
+  const { region: { run, update }, heap } = terms[0];
+  const outcomes = await Promise.allSettled([
+    run(() => (heap()[0] = 1) && fail()),
+    update(() => heap().fill(9) && fail()),
+    run(() => heap()[1] = 2),
+    update(() => fail()),
+    run(async () => await heap().fill(9)),
+  ]);
+  assert.deepEqual(outcomes.map((it) => it.value), [undefined, undefined, 2, undefined, undefined]);
+  assert.equal(sim.logs.filter((it) => /Use region.run/.test(it.fields.remedy)).length, 1);
+  sim.crash("x");
+  await sim.until(() => terms.length === 2, 20_000);
+  assert.deepEqual([...terms[0].heap().filter(Boolean)], [1, 2]);
+});
+
+scenario("a trap discards its batch, and repeated ones degrade health", once, async (sim) => {
+  const site = await Site.start(sim, "x");
+  const terms = await host(site, "x", { version: "1" });
+  const reasons = () => site.nodes.x.value.health().reasons.join();
+  for (let traps = 0; traps < 3; traps++) {
+    assert.doesNotMatch(reasons(), /keeps trapping/);
+    const [term] = terms;
+    const count = () => term.heap()[0]++;
+    await term.region.run(count);
+    const outcomes = await Promise.allSettled(
+      [count, trap, count].map((it) => term.region.run(it)),
+    );
+    assert.deepEqual(outcomes.map((it) => it.reason.code), ["closed", undefined, "closed"]);
+    await sim.until(() => terms[0] !== term, 2000);
+    assert.equal(terms[0].heap()[0], traps + 1);
+  }
+  assert.match(reasons(), /keeps trapping \(.*unreachable/);
+  await sim.run(60_000);
+  assert.doesNotMatch(reasons(), /keeps trapping/);
+});
+
+for (const before of ["nothing", "a commit", "a nested call"]) {
+  scenario(`a handler that meets a trap after ${before}`, once, async (sim) => {
+    const site = await Site.start(sim, "x");
+    const terms = await host(site, "x", { version: "1" });
+    const { a, x } = site.nodes;
+    const other = defineService("other", { version: 1, methods: where.methods });
+    x.value.serve(other, { ask: () => "" });
+    let starts = 0;
+    x.value.serve(where, {
+      async ask() {
+        const { region } = terms[0];
+        if (before === "a commit") await region.commit();
+        if (before === "a nested call") await x.value.client(other).ask(null);
+        if (starts++ === 0) withoutCallContext(() => region.run(trap)).catch(() => {});
+        return await region.run(() => "x");
+      },
+    });
+    await sim.run(1000);
+    const answer = await a.value.client(where).ask(null).catch((it) => it.mayHaveRun);
+    assert.deepEqual([answer, starts > 1], before === "nothing" ? ["x", true] : [true, false]);
+  });
+}
+
+scenario("a full heap warns, and still has room to delete and export", once, async (sim) => {
+  const site = await Site.start(sim, "xy");
+  const terms = await host(site, "x", { version: "1" });
+  const write = (share, options?) => {
+    const { region, memory, heap } = terms[0];
+    return region.run(() => {
+      memory.grow((2 * bytes - heap().length) / 65_536);
+      return heap()[Math.floor(share * bytes)] = 7;
+    }, options);
+  };
+  const restarted = async (work) => {
+    const [term] = terms;
+    await work;
+    await sim.until(() => terms[0] !== term, 2000);
+  };
+  const report = () => site.nodes.x.value.health().reports.replication;
+  await write(0.7);
+  assert.equal(report().status, "healthy");
+  await write(0.8);
+  assert.match(report().reason, /has reached 80%/);
+  assert.ok(report().allowsDeploy);
+  await restarted(Promise.all([
+    assert.rejects(write(0.5), { code: "closed" }),
+    assert.rejects(write(0.9), { code: "too_large", remedy: /useReserve/ }),
+  ]));
+  assert.match(report().reason, /has reached 80%/);
+  await write(0.95, { useReserve: true });
+  await write(0.9);
+  await restarted(write(1.5, { discard: true }).then((it) => assert.equal(it, 7)));
+  await restarted(assert.rejects(write(1.5, { useReserve: true }), { code: "too_large" }));
+  assert.equal(terms[0].heap().filter(Boolean).length, 4);
+});
+
+scenario("a heap is refused by another build, also from a file", once, async (sim) => {
+  const site = await Site.start(sim, "xyz");
+  const build = (byte) => ({ version: "1", module: Uint8Array.of(byte) });
+  const [{ region }] = await host(site, "x", build(1));
+  await region.run(() => region.bytes[0] = 7);
+  const newer = await host(site, "y", build(2));
+  const reasons = () => site.nodes.y.value.health().reasons.join();
+  const [, fingerprint] = /export the data.*compatibleWith: \["(\w+)"/.exec(reasons());
+  assert.ok((await site.operator.report("y")).blocksDeploy);
+  assert.equal(await region.run(() => region.bytes[0]), 7);
+  const file = await site.save("a");
+  await site.stop("x");
+  await site.load("y", file, { overwrite: true });
+  await sim.run(15_000);
+  assert.deepEqual(newer, []);
+  const [trusting] = await host(site, "z", { ...build(2), compatibleWith: [fingerprint] });
+  assert.equal(trusting.region.bytes[0], 7);
+});
+
+scenario("a load is known until a commit, and an early file has its version", once, async (sim) => {
+  const site = await Site.start(sim, "xy");
+  const terms = await host(site, "xy", { version: "1" });
+  const wasLoadedAfter = async (event) => {
+    const [term] = terms;
+    await event();
+    await sim.until(() => terms[0] !== term && terms[0].region.backup !== undefined, 20_000);
+    return terms[0].region.wasLoaded;
+  };
+  const failOver = () => site.nodes.a.value.get(replication).failOver("orders");
+  assert.equal(terms[0].region.wasLoaded, false);
+  const file = await site.save("a");
+  assert.equal(await wasLoadedAfter(() => site.load("y", file, { overwrite: true })), true);
+  assert.equal(await wasLoadedAfter(failOver), true);
+  await terms[0].region.run(() => {});
+  await sim.run(1000);
+  assert.equal(await wasLoadedAfter(failOver), false);
 });
 
 scenario("a read or an error waits for the writes that it has seen", once, async (sim) => {

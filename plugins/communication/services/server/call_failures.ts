@@ -4,6 +4,7 @@ import {
   type Failure,
   formatIssues,
   type LogFields,
+  NeverRunError,
   parseValue,
   type SchemaIssue,
   type SchemaResult,
@@ -47,6 +48,9 @@ function declaredFailure(
 export function undeclaredFailure(call: IncomingCall, error: unknown): Failure {
   const inChain = call.sessionCall !== undefined || call.sessions !== undefined;
   const line = "Service handler failed.";
+  if (error instanceof NeverRunError && !call.hasMadeCalls) {
+    return { code: "unavailable", message: "the service is restarting", mayHaveRun: false };
+  }
   const failure = meantForCaller(error, call.started, inChain);
   if (failure === undefined) return internalFailure(call, line, errorFields(error));
   if (hidesCause(failure)) call.log.warn(line, { caller: call.caller.id, ...errorFields(error) });

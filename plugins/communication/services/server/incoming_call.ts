@@ -71,6 +71,8 @@ export interface IncomingCall extends ParentCall {
   readonly over: boolean;
   /** True once the handler has been called. */
   readonly started: boolean;
+  /** True once the handler has made a nested call. */
+  readonly hasMadeCalls: boolean;
   readonly hasFreedSlot: boolean;
   sessionCall: SessionCall | undefined;
   /** Admits a decoded call, and has a gateway's request authorized. */

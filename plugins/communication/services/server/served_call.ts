@@ -334,6 +334,10 @@ export class ServedCall implements IncomingHandlers, IncomingCall, IntrusiveSetM
     return this.method.streaming;
   }
 
+  get hasMadeCalls(): boolean {
+    return this.#nested !== undefined;
+  }
+
   adopt(nested: NestedCall): void {
     if (this.#aborted !== undefined) nested.cancel();
     else (this.#nested ??= new Set()).add(nested);

@@ -13,6 +13,8 @@ const tickets = defineService("tickets", {
   },
 });
 
+const soldAnyway = new Error("a failure after the sale");
+
 /** Each release of the application asks for a larger region. */
 function host(life: Life, node: Node, release: number): void {
   const options = {
@@ -33,9 +35,16 @@ function host(life: Life, node: Node, release: number): void {
           append(id);
           throw new Error("a failed first attempt");
         });
-        await Promise.all([assert.rejects(undone), region.update(() => append(id))]);
+        const discarded = region.run(() => append(id), { discard: true });
+        const kept = region.run(() => {
+          append(id);
+          throw soldAnyway;
+        }).catch((error) => {
+          if (error !== soldAnyway) throw error;
+        });
+        await Promise.all([assert.rejects(undone), discarded, kept]);
       },
-      sold: () => region.update(read),
+      sold: () => region.run(read),
     });
   });
 }

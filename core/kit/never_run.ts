@@ -1,0 +1,11 @@
+import { MycnetError } from "../kernel/errors.ts";
+
+/**
+ * The error of a handler's only request, if that has had no effect because its target is restarting.
+ * A server reports the whole call as never run, so that its caller sends it again.
+ */
+export class NeverRunError extends MycnetError {
+  constructor(message: string) {
+    super("closed", message, { remedy: "The call has had no effect. Make it again." });
+  }
+}
