@@ -1,5 +1,6 @@
 /** Finds the nodes that can be a memory's backup. */
 import { codeOf, type MemorySpec, type PeerInfo, textOf } from "../../../core/mod.ts";
+import { linkedActor } from "../../shared/node/actors.ts";
 import type { ReplicationDependencies } from "./dependencies.ts";
 
 /** How many candidates are asked concurrently. */
@@ -107,7 +108,8 @@ export class BackupSearch {
     const { peers, policy, needsRemoteBackup } = this.#dependencies;
     const datacenter = peers.get(successor)?.datacenter;
     return this.others()
-      .filter((it) => it.id !== successor && !policy.refusal(it, "hold", this.#spec().name))
+      .filter((it) => it.id !== successor)
+      .filter((it) => !policy.refusal(linkedActor(peers, it), "hold", this.#spec().name))
       .filter((it) => !needsRemoteBackup?.() || it.datacenter !== datacenter)
       .map((it) => it.id);
   }

@@ -17,6 +17,7 @@ import {
   type NodeControl,
   textOf,
 } from "../../../core/mod.ts";
+import { linkedActor } from "../../shared/node/actors.ts";
 import { type CopyProgress, replacementSchema } from "./control_messages.ts";
 import type { ReplicationDependencies } from "./dependencies.ts";
 import type { Leadership } from "./leadership.ts";
@@ -138,7 +139,8 @@ export class Evacuation implements Disposable {
     if (this.#replicas.neighbours(memory).length >= 2) return undefined;
     const { peers, policy } = this.#dependencies;
     const able = peers.list().filter((it) =>
-      it.type !== "hyphae" && it.state !== "left" && !policy.refusal(it, "hold", memory)
+      it.type !== "hyphae" && it.state !== "left" &&
+      !policy.refusal(linkedActor(peers, it), "hold", memory)
     );
     if (able.length < 2) return { name, redundancy: "none" };
     if (able.filter((it) => it.state === "alive").length >= 2) return undefined;

@@ -5,7 +5,7 @@ import type { Principal } from "@mycnet/protocols/identity";
 import type { Actor } from "@mycnet/protocols/policy";
 import type { Spore } from "@mycnet/protocols/spore";
 import { hash, X509Certificate } from "node:crypto";
-import type { PeerLink, Policy, Spores } from "../../../core/mod.ts";
+import type { PeerLink, Peers, Policy, Spores } from "../../../core/mod.ts";
 import { tagsOf } from "../certificates/chain.ts";
 import { LruCache } from "../collections/lru_cache.ts";
 
@@ -28,6 +28,12 @@ export function actorOf({ peer, tags }: Pick<PeerLink, "peer" | "tags">): Princi
   const actor = Object.isExtensible(peer) ? peer : { ...peer };
   attachTags(actor, tags);
   return actor;
+}
+
+/** Returns a listed node with the tags of its link, which the list lacks. */
+export function linkedActor(peers: Pick<Peers, "link">, node: Actor): Actor {
+  const link = peers.link(node.id);
+  return link === undefined ? node : actorOf(link);
 }
 
 /**

@@ -1,7 +1,7 @@
 // What a rule grants works in every form, and through failures.
 import assert from "node:assert/strict";
 import { z } from "zod";
-import { coordination, peers } from "../../../core/mod.ts";
+import { coordination, type Host, maintenance, peers } from "../../../core/mod.ts";
 import {
   defineService,
   defineSession,
@@ -9,6 +9,7 @@ import {
   defineWorkflow,
   type Node,
 } from "../../../mod.ts";
+import { clusterInstanceId } from "../../../plugins/data/sessions/history/cluster_instance.ts";
 import type { Simulation } from "../../../simulation.ts";
 import { scenario } from "../harness.ts";
 import { deviceRule, settings, start, startDevice, startHub } from "./site.ts";
@@ -155,4 +156,34 @@ scenario("a device does not keep trying to report a failover", once, async (sim)
   await Promise.all(reads);
   await sim.run(90_000);
   assert.equal(hub.metrics().communication.calls_denied, 1);
+});
+
+scenario(
+  "the first mirror creates the cluster's id, and no device changes it",
+  once,
+  async (sim) => {
+    await startHub(sim, confinedTo({}));
+    const engine = (await startDevice(sim)).get(coordination);
+    const host = { id: () => "first" } as Host;
+    assert.equal(await clusterInstanceId(host, engine, new AbortController().signal), "first");
+    await assert.rejects(
+      engine.commit({ then: [{ table: "mycnet.instance", key: "first" }] }),
+      denied,
+    );
+  },
+);
+
+scenario("a region moves to the workers that a tag lets hold it", once, async (sim) => {
+  const tags = { role: "keeper" };
+  const policy = { allow: [{ tags, hold: ["*"] }] };
+  const { node: hub } = await startHub(sim, policy);
+  const options = { node: { type: "rhizomorph", metadata: tags }, plugins: { policy } } as const;
+  const first = await start(sim, "first", options as never);
+  await start(sim, "second", options as never);
+  await sim.run(3000);
+  await first.memory("board", { bytes: 65_536, backup: "hub" });
+  await sim.run(3000);
+  const operator = hub.get(maintenance) as never as { leave(id: string, force: boolean): unknown };
+  await operator.leave("first", false);
+  await first.closed;
 });
