@@ -58,7 +58,9 @@ const passingCodes: readonly ErrorCode[] = [
  * failure alive, so a cached outage would last for as long as its caller retries.
  */
 function freesKey(failure: { readonly code: string; readonly mayHaveRun: boolean }): boolean {
-  if (!failure.mayHaveRun) return true;
+  if (!failure.mayHaveRun || failure.code === "deadline_exceeded") return true;
+  // A handler that got no answer from another system may have had its effect there.
+  if (hasTrait(failure, "silent")) return false;
   return hasTrait(failure, "transient", "interrupted", ...passingCodes);
 }
 
