@@ -49,7 +49,9 @@ export interface VmStatus {
   readonly name: string;
   /** The guest's memory size, excluding its disk. */
   readonly memoryBytes: number;
-  /** The node that runs it. */
+  /** Set if it waits for {@linkcode VirtualMachines.start}: after a stop, or the loss of its memory. */
+  readonly inactive?: "stopped" | "lost";
+  /** The node that runs it, or has a stopped one's disk. Empty if that node is not known yet. */
   readonly primary: string;
   /** The node that would take over. */
   readonly backup: string | undefined;
@@ -73,10 +75,11 @@ export interface ConsoleOutput {
 export interface VirtualMachines {
   /**
    * Starts a VM on this node. Its backup is synchronised while it runs.
-   * @throws `invalid_argument`, `already_exists`, `overloaded` (no room), `unavailable` (no QEMU).
+   * @throws `invalid_argument`, `already_exists` (also for a stopped or lost one, unless the image
+   * is its disk), `overloaded` (no room), `unavailable` (no QEMU).
    */
   run(options: VmOptions): Promise<void>;
-  /** Lists all VMs, sorted by name. */
+  /** Lists all VMs, including stopped ones, sorted by name. */
   list(): Promise<readonly VmStatus[]>;
   /** Returns the status of one VM. */
   status(name: string): Promise<VmStatus>;
@@ -87,8 +90,8 @@ export interface VirtualMachines {
   /** Forces the backup to resume from the last checkpoint. @throws `unavailable`. */
   failOver(name: string): Promise<void>;
   /**
-   * Presses the VM's power button, and removes it once it is off. Its disk and settings stay.
-   * @param force removes the VM immediately.
+   * Presses the VM's power button, and ends it once it is off. Its name, disk and settings stay.
+   * @param force ends the VM immediately.
    * @throws `timeout` if it still runs after a minute.
    */
   stop(name: string, force?: boolean): Promise<void>;

@@ -22,3 +22,26 @@ guestTest("a guest of the previous release migrates to this one, and back", asyn
     assert.deepEqual([primary, guest!.state], [to, "running"]);
   }
 });
+
+guestTest(
+  "guests that the previous release has stopped get a record, one after another",
+  async () => {
+    await using release = await Runtime.of(previousRelease);
+    await using lab = await Lab.start({ root: release.path });
+    const image = `${lab.folder}/blank.raw`;
+    await Deno.writeFile(image, new Uint8Array(2 ** 20));
+    for (const memory of ["16M", "32M"]) {
+      await lab.does("run", "web", `--image=${image}`, `--memory=${memory}`);
+      await lab.does("stop", "web", "--force");
+    }
+    const ids = ["a", "b", "c"];
+    await Promise.all(ids.map((id) => lab.take(id).child.stop()));
+    await Promise.all(ids.map((id) => lab.start(id, Runtime.current.path)));
+    await lab.agreed();
+    const listed = async () => JSON.parse(await lab.does("list", "--json")).vms[0];
+    await waitFor("the later guest", listed, (it) => it?.memoryBytes === 32 * 2 ** 20);
+    await lab.does("remove", "web", "--yes");
+    await lab.does("start", "web");
+    assert.equal((await listed()).memoryBytes, 16 * 2 ** 20);
+  },
+);

@@ -162,7 +162,7 @@ async function remove({ client, out, name, options: { yes } }: Context): Promise
   }
   await client.call("POST /api/v1/vms/:name/remove", { params: { name }, limitMs: copyTimeoutMs });
   if (out.json) out.value({ name });
-  else out.line(printable(`Deleted the disks of ${name} on the nodes that are running.`));
+  else out.line(printable(`Removed ${name} and its disks.`));
   return exitCodes.ok;
 }
 
@@ -264,17 +264,22 @@ function show(out: Output, status: VmStatus): number {
         `lag ${Math.round(it.lagMs)} ms, ${formatBytes(it.channel?.wireBytes ?? 0)} sent`,
       guest?.disk && `Disk: ${guest.disk}`,
       it?.problem && `It has no backup: ${it.problem}`,
-      ...guest?.notes ?? [`${status.primary} does not respond, or no longer runs this VM.`],
+      ...guest?.notes ?? [explainAbsence(status)],
     ];
     for (const line of lines) if (line) out.line(printable(line));
   }
   return guest?.state === "running" ? exitCodes.ok : exitCodes.failed;
 }
 
+function explainAbsence({ name, primary, inactive }: VmStatus): string {
+  if (inactive !== undefined) return `\`mycnet vm start ${name}\` boots it from its disk.`;
+  return `${primary} does not respond, or no longer runs this VM.`;
+}
+
 function table(out: Output, vms: readonly VmStatus[]): void {
   const rows = vms.map((it): Cell[] => [
     it.name,
-    [it.guest?.state === "running" ? "green" : "red", it.guest?.state ?? "unknown"],
+    [it.guest?.state === "running" ? "green" : "red", it.guest?.state ?? it.inactive ?? "unknown"],
     `${it.memoryBytes / 2 ** 20}M`,
     it.primary,
     it.backup ?? ["yellow", syncProgressOf(it) ?? "none"],

@@ -12,7 +12,7 @@
  * - rehearsal.ts proves that a backup can load its guest.
  * - hardware.ts defines a machine's hardware, and image.ts validates its disk image.
  * - memory.ts holds the replicated state, with console.ts, disk.ts and watch.ts.
- * - disk_file.ts keeps complete disks, among which newest_disk.ts chooses.
+ * - disk_file.ts keeps complete disks, and stop_records.ts says where a stopped guest's is.
  * - qemu.ts runs QEMU, with monitor.ts, pipe.ts and tap.ts.
  * - linux.ts makes system calls, and routes.ts has the admin routes.
  */
@@ -20,12 +20,18 @@ import { dirname, join } from "node:path";
 import { z } from "zod";
 import {
   adminRoutes,
+  backOff,
+  coordination,
   definePlugin,
+  errorFields,
   healthSources,
+  holders,
+  type Host,
   liveConfig,
   messenger,
   metricsSources,
   MycnetError,
+  nodeRemoval,
   peers,
   type Plugin,
   policy,
@@ -44,13 +50,17 @@ import { LocalMachines } from "./vm/local_machines.ts";
 import { fromJson, kind, orderName, orderSchema, toJson } from "./vm/orders.ts";
 import { socketsPrefix } from "./vm/qemu.ts";
 import { vmRoutes } from "./vm/routes.ts";
+import { StopRecords } from "./vm/stop_records.ts";
+
+/** The pauses between searches for disks without a record. */
+const adoptions = { initial: 1000, cap: 60_000, least: 0.5 };
 
 /** The virtual machine plugin. */
 const plugin: Plugin<VirtualMachines> = definePlugin({
   name: "vm",
   summary: "Runs virtual machines that fail over to a backup node when their node dies.",
   provides: virtualMachines,
-  needs: { settings, policy, peers, replication, messenger },
+  needs: { settings, policy, peers, replication, messenger, coordination, nodeRemoval },
   config: z.strictObject({
     qemu: z.string().min(1).default("qemu-system-x86_64").describe("The QEMU executable."),
     accelerator: z.enum(["kvm", "tcg"]).optional()
@@ -98,9 +108,19 @@ const plugin: Plugin<VirtualMachines> = definePlugin({
     own({
       [Symbol.asyncDispose]: () => scope.closing.aborted ? Promise.resolve() : machines.evacuate(),
     });
-    const commands = new VmCommands(machines, replication, messenger, () => {
-      const others = scope.needs.peers.list().filter((it) => it.type !== "hyphae");
+    const stops = new StopRecords(scope.needs.coordination);
+    const commands = new VmCommands(machines, replication, stops, messenger, () => {
+      const others = scope.needs.peers.list().filter((it) =>
+        it.type !== "hyphae" && !scope.needs.nodeRemoval.plan(it.id).isRemoved
+      );
       return [settings.id, ...others.map((it) => it.id)];
+    });
+    void keepAdopting(host, commands, signal);
+    contribute(holders, {
+      holdings: () => [],
+      async handOver({ operation }) {
+        if (operation === "leave") await commands.checkCanLeave(settings.id);
+      },
     });
     contribute(healthSources, () => machines.health());
     contribute(reloadGuards, { holds: () => machines.isEmpty ? undefined : "virtual machines" });
@@ -114,6 +134,16 @@ const plugin: Plugin<VirtualMachines> = definePlugin({
   },
 });
 export default plugin;
+
+/** Repeats, because a node of release 7 can stop a guest at any time. */
+async function keepAdopting(host: Host, commands: VmCommands, signal: AbortSignal): Promise<void> {
+  for (let round = 0; !signal.aborted; round++) {
+    await commands.adoptDisks().catch((error) => {
+      host.log.debug("Cannot record the stopped guests yet.", errorFields(error));
+    });
+    await backOff(host, adoptions, round, signal);
+  }
+}
 
 /** Removes the files that a killed process left in a folder. */
 async function sweep(folder: string, isLeft: (name: string) => boolean): Promise<void> {

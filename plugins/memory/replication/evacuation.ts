@@ -324,7 +324,7 @@ export class Evacuation implements Disposable {
 }
 
 function nowhereToGo({ spec: { kind, name } }: LocalReplica, reason: string): string {
-  const command = kind === "vm" ? "vm stop" : "memory remove";
+  const command = kind === "vm" ? `vm stop ${name}\` and \`mycnet vm remove` : "memory remove";
   return `${kind} "${name}" has no node to move to (${reason}). Start another node that can ` +
     `hold it, run \`mycnet ${command} ${name}\`, or use --force`;
 }

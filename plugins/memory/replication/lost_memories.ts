@@ -13,7 +13,7 @@ import type { ReplicaManager } from "./replica_manager.ts";
 const checkMs = 5000;
 const remedies = new Map([
   ["region", lostRegionRemedy],
-  ["vm", "Boot it with `mycnet vm start`, or run `mycnet memory remove`."],
+  ["vm", "Boot it with `mycnet vm start`, or run `mycnet vm stop --force`."],
 ]);
 const otherRemedy = "Start it again, or run `mycnet memory remove`.";
 

@@ -43,6 +43,7 @@ export const formatVersions = {
   "cluster backup": 1,
   "saved region": 1,
   "disk label": 1,
+  "guest record": 1,
   "workflow runs": 2,
 } as const;
 

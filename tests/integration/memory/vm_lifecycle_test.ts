@@ -71,6 +71,12 @@ guestTest("a guest outlives changes of its hosts", async (t) => {
   });
   await step(t, "it starts after a stop, until its disks are removed", async () => {
     await lab.does("stop", "web", "--force");
+    const { inactive, primary } = JSON.parse(await lab.does("list", "--json")).vms[0];
+    assert.equal(inactive, "stopped");
+    const again = await lab.vm("run", "web", `--image=${folder.path}/guest.raw`, "--memory=16M");
+    assert.match(again.err, /already exists.*vm start web/s);
+    const left = await lab.mycnet("leave", primary);
+    assert.match(left.err, /has the disk of virtual machine "web"/);
     await lab.does("start", "web");
     assert.equal(await boots(lab), 3);
     assert.equal(await macAddress(lab), mac);
@@ -78,5 +84,6 @@ guestTest("a guest outlives changes of its hosts", async (t) => {
     await lab.does("stop", "web", "--force");
     await lab.does("remove", "web", "--yes");
     assert.match((await lab.vm("start", "web", "--force")).err, /no reachable node has a disk/);
+    assert.deepEqual(JSON.parse(await lab.does("list", "--json")).vms, []);
   });
 });

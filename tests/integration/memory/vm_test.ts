@@ -78,7 +78,7 @@ guestTest("a guest lives its life on nodes without privileges", async (t) => {
     "it shuts down when asked, and starts again from the disk that it left",
     async () => {
       ({ disk } = JSON.parse(await lab.does("stop", "web", "--json")));
-      assert.match(await lab.does("list"), /no virtual machine/);
+      assert.match(await lab.does("list"), /web +stopped/);
       await Deno.truncate(disk, 192 << 20);
       await start(disk);
       await lab.booted();

@@ -28,6 +28,7 @@ import {
   type TableView,
 } from "../../../../core/mod.ts";
 import { backupsTable } from "../../../shared/backup/records.ts";
+import { guestsTable } from "../../../shared/coordination/guests_table.ts";
 import { formatRecord } from "../../../shared/node/cluster_format.ts";
 import { isOutdatedWrite } from "./format.ts";
 import { type Member, NotLeading } from "./member.ts";
@@ -306,7 +307,7 @@ function refusal(
     if (isOfOperators && writer.type !== "sclerotia") return "reserved";
     const isOfSpores = table === "spores" || table.startsWith("election/spores.");
     if (isOfSpores && writer.type !== "sclerotia") return "reserved";
-    if (table === "memory") {
+    if (table === "memory" || table === guestsTable) {
       const name = key === removedMemoriesKey && then[0]?.table === table ? then[0].key : key;
       if (policy.check(writer, "hold", name) !== undefined) return "reserved";
     }

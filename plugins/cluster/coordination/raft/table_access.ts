@@ -14,6 +14,7 @@ import {
   expiryKey,
   expiryTable,
 } from "../../../shared/coordination/expiry_records.ts";
+import { guestsTable } from "../../../shared/coordination/guests_table.ts";
 import { formatRecord } from "../../../shared/node/cluster_format.ts";
 import { keysEnabled, queuesEnabled } from "../../../shared/shards/internal_types.ts";
 import { recoveringTypes } from "./recovery_access.ts";
@@ -35,7 +36,7 @@ const markers: readonly TableWrite[] = [queuesEnabled, keysEnabled];
 /** Each has one random id, which the first node that needs it creates. */
 const idTables: readonly string[] = ["mycnet.instance", "mycnet.transactions.store"];
 /** The tables whose writes have their own checks, for all nodes. */
-const guardedTables: readonly string[] = [shardsTable, "memory"];
+const guardedTables: readonly string[] = [shardsTable, "memory", guestsTable];
 /** The runtime's tables that every node may read. None has users' values. */
 const sharedTables: ReadonlySet<string> = new Set([
   ...guardedTables,

@@ -133,8 +133,8 @@ export function guestIdOf(name: string, path: string): string | undefined {
   return match?.[1] === name ? match[2] : undefined;
 }
 
-/** Lists this node's disks of all guests that have had a name. */
-export async function labelsOf(environment: VmEnvironment, name: string): Promise<DiskLabel[]> {
+/** Lists this node's disks of all guests that have had a name. Default: of any name. */
+export async function labelsOf(environment: VmEnvironment, name?: string): Promise<DiskLabel[]> {
   const labels: DiskLabel[] = [];
   for (const path of (await filesOf(environment, name)).filter((it) => it.endsWith(".json"))) {
     try {
@@ -160,16 +160,21 @@ export async function markStopped(environment: VmEnvironment, label: DiskLabel):
   await disk.keep({ ...label, role: "stopped" });
 }
 
-/** Deletes this node's disks and labels of a name. Returns false if it has none. */
-export async function removeDisks(environment: VmEnvironment, name: string): Promise<boolean> {
-  const paths = await filesOf(environment, name);
+/** Deletes this node's disks and labels of a name, except those with a spared id. */
+export async function removeDisks(
+  environment: VmEnvironment,
+  name: string,
+  spared: readonly string[] = [],
+): Promise<boolean> {
+  const all = await filesOf(environment, name);
+  const paths = all.filter((it) => !spared.includes(guestIdOf(name, it)!));
   for (const path of paths) await Deno.remove(path);
   return paths.length > 0;
 }
 
-async function filesOf({ folder }: VmEnvironment, name: string): Promise<string[]> {
+async function filesOf({ folder }: VmEnvironment, name: string | undefined): Promise<string[]> {
   const paths = (await entriesIn(folder)).map((it) => join(folder, it.name));
-  return paths.filter((it) => guestIdOf(name, it) !== undefined);
+  return name === undefined ? paths : paths.filter((it) => guestIdOf(name, it) !== undefined);
 }
 
 async function writeLabel(environment: VmEnvironment, label: DiskLabel): Promise<void> {

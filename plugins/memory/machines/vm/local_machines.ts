@@ -63,6 +63,16 @@ export class LocalMachines implements AsyncDisposable {
     return this.#here.size === 0 && this.#preparing.size === 0;
   }
 
+  /** Lists this node's complete disks. */
+  disks(): Promise<DiskLabel[]> {
+    return labelsOf(this.#environment);
+  }
+
+  /** True while this node is a guest's primary or backup. */
+  holds(name: string): boolean {
+    return this.#here.values().some((it) => it.hardware.name === name);
+  }
+
   async run(given: VmOptions): Promise<void> {
     const options = checked(optionsSchema, given);
     const image = options.image === undefined
@@ -106,7 +116,7 @@ export class LocalMachines implements AsyncDisposable {
         return await labelsOf(environment, name);
       case "remove-disks":
         await this.#untilGone(name);
-        return await removeDisks(environment, name);
+        return await removeDisks(environment, name, order.spared);
       case "mark-stopped":
         await this.#untilGone(name);
         return await markStopped(environment, await this.#labelOf(name, order.id));

@@ -16,7 +16,9 @@ export const orderSchema = z.discriminatedUnion("do", [
   z.object({ name, do: z.literal("console"), offset: z.int().min(0) }),
   z.object({ name, do: z.literal("migrate"), to: z.string().optional() }),
   // For a node that may have its disks.
-  z.object({ name, do: z.enum(["list-disks", "remove-disks"]) }),
+  z.object({ name, do: z.literal("list-disks") }),
+  // The `spared` ids are of other guests that have had the name.
+  z.object({ name, do: z.literal("remove-disks"), spared: z.array(z.string()).optional() }),
   z.object({ name, do: z.enum(["mark-stopped", "boot"]), id: z.string() }),
 ]);
 /** A command for another node. */

@@ -52,7 +52,7 @@ export function vmRoutes(vms: Required<VirtualMachines>) {
       handler: ({ params }) => vms.failOver(params.name).then(done),
     }),
     typedRoute("POST", `${path}/:name/stop`, {
-      summary: "Shuts down and removes a virtual machine.",
+      summary: "Shuts down a virtual machine, and keeps its disk.",
       body: forcing,
       handler: ({ params, body }) => vms.stop(params.name, body.force).then(done),
     }),
