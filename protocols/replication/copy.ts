@@ -276,11 +276,13 @@ export class ShardCopy {
     };
   }
 
-  /** True if the primary writes over committed entries: its disk was restored from a backup. */
+  /** True if the primary's log differs from the committed entries, as after a start from an old disk. */
   #isAhead({ previous, previousEpoch, epochs }: ShardAppend): boolean {
     if (previous > this.#commit) return false;
     const overlap = Math.min(epochs.length, this.#commit - previous);
-    return (epochs[overlap - 1] ?? previousEpoch) > this.log.epochAt(this.#commit)!;
+    const theirs = epochs[overlap - 1] ?? previousEpoch;
+    const own = this.log.epochAt(this.#commit)!;
+    return previous + overlap === this.#commit ? theirs !== own : theirs > own;
   }
 
   #truncate(last: number): void {

@@ -174,6 +174,20 @@ Deno.test("a backup refuses a primary that was restored from an older backup", (
   assert.deepEqual(outcomes, ["behind"]);
 });
 
+Deno.test("a copy refuses a primary that has an earlier epoch at its commit position", () => {
+  const copy = new ShardCopy(0);
+  copy.replace(2, 1, 10, 5);
+  const append = { kind: "append", shard: 0, epoch: 6, lineage: 1, round: 1, commit: 11 };
+  const from = (previous, previousEpoch, epochs) => {
+    const entries = epochs.map(() => Uint8Array.of(1));
+    return copy.handleAppend({ ...append, previous, previousEpoch, epochs, entries })?.kind;
+  };
+  assert.equal(from(10, 4, [6]), "reject");
+  assert.equal(from(8, 4, [4, 4, 6]), "reject");
+  assert.equal(from(8, 4, [4]), undefined);
+  assert.equal(from(8, 4, [4, 5, 6]), undefined);
+});
+
 for (const release of [7, 8]) {
   Deno.test(`a primary ignores release ${release}'s refusal of its own earlier epoch`, () => {
     const [own, backup] = [1, 2].map((id) => {

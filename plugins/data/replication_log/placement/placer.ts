@@ -38,6 +38,8 @@ import { ShardVerifier } from "./verifier.ts";
 const takeoverStaggerMs = 500;
 /** The same while any log's records are changing: the first backup's write may be in a queue. */
 const busyStaggerMs = 3000;
+/** The fewest epochs that are skipped, and the range of the random number that is added. */
+const skippedEpochs = { least: 16, range: 256 };
 /** How long a shard's first backup waits for the others, so that one write adds all, in ms. */
 const gatherMs = 2000;
 /** How long work in progress may delay a planned move, in ms. */
@@ -301,7 +303,9 @@ export class ShardPlacer {
     if (shard.leader === undefined) {
       if (this.#isBusy) return undefined;
       const used = Math.max(copy.epoch, shard.seenEpoch);
-      if (record.epoch <= used) return () => this.#write(record, { epoch: used + 1 });
+      if (record.epoch <= used) {
+        return () => this.#write(record, { epoch: this.#epochAfter(used, view, record) });
+      }
       const best = this.verifier.choose(record, isTick);
       if (best === undefined) {
         const isOverdue = waited("verify") >= refuseAfterMs && !record.unverified;
@@ -363,8 +367,21 @@ export class ShardPlacer {
     const members = this.shard.copy.isVerified
       ? nextShardMembers(view, record, own, others, [])
       : ledBy(own, record);
-    const epoch = Math.max(record.epoch, this.shard.copy.epoch) + 1;
-    return () => this.#write(record, { epoch, members });
+    const used = Math.max(record.epoch, this.shard.copy.epoch);
+    return () => this.#write(record, { epoch: this.#epochAfter(used, view, record), members });
+  }
+
+  /**
+   * Returns the epoch for this node's next term. After a restart, this copy and the record may both
+   * come from an old disk, and an absent member may know the epochs that they have forgotten. If one
+   * were used again, two different logs would seem to match. So it then skips some at random.
+   */
+  #epochAfter(used: number, view: PlacementView, { members }: ShardRecord): number {
+    const isAbsent = ({ node }: ShardMember): boolean =>
+      node !== view.self && view.stateOf(node) !== "up";
+    if (this.shard.copy.isVerified || !members.some(isAbsent)) return used + 1;
+    return used + skippedEpochs.least +
+      Math.floor(this.#context.host.random() * skippedEpochs.range);
   }
 
   /** Gives a running primary its learners and limits. This needs no write. */
