@@ -1,8 +1,8 @@
 /**
  * The persistent state of a simulated machine: its disk, and the store plugin on it.
  *
- * The disk survives crashes and restarts. Operations take virtual time and run one at a time. After
- * a crash:
+ * The disk survives crashes and restarts. Operations run one at a time, and take virtual time that
+ * grows with the bytes that they make durable. After a crash:
  *
  * - A random prefix of the unsynced appended bytes survives, so readers see torn records.
  * - A file replacement that was in flight has happened completely or not at all.
@@ -28,6 +28,10 @@ import type { Loop, Scheduler } from "./scheduler.ts";
 /** How long operations take, in ms. */
 const quickMs = 0.05;
 const durableMs = 2;
+/** Replacing a file syncs a temporary one, renames it, and syncs the folder. */
+const replaceMs = 3 * durableMs;
+/** The speed of durable writes: 100 MB/s. */
+const bytesPerMs = 100_000;
 /** The capacity of a disk. */
 export const maxDiskBytes: number = 256 * 1024 * 1024;
 /** The maximum number of queued operations. */
@@ -74,6 +78,10 @@ class Files {
 
   sizeOf(name: string): number {
     return this.#files.get(name)?.bytes.length ?? 0;
+  }
+
+  unsyncedBytes(name: string): number {
+    return this.sizeOf(name) - (this.#files.get(name)?.synced ?? 0);
   }
 
   replace(name: string, bytes: Uint8Array): void {
@@ -338,7 +346,8 @@ class SimStore implements Store {
         // The disk was full.
       }
     };
-    await this.#named(`write ${copy.length} as`, name, { takesMs: durableMs, run, torn });
+    const takesMs = replaceMs + copy.length / bytesPerMs;
+    await this.#named(`write ${copy.length} as`, name, { takesMs, run, torn });
   }
 
   async append(name: string, bytes: Uint8Array): Promise<void> {
@@ -348,7 +357,8 @@ class SimStore implements Store {
   }
 
   async sync(name: string): Promise<void> {
-    await this.#named("sync", name, { takesMs: durableMs, run: () => this.#files.sync(name) });
+    const takesMs = durableMs + this.#files.unsyncedBytes(name) / bytesPerMs;
+    await this.#named("sync", name, { takesMs, run: () => this.#files.sync(name) });
   }
 
   async remove(name: string): Promise<void> {
@@ -384,7 +394,7 @@ class SimStore implements Store {
         }
         try {
           await this.#named(`write ${bytes.length} at ${offset} of`, name, {
-            takesMs: durableMs,
+            takesMs: durableMs + bytes.length / bytesPerMs,
             run: () => {
               if (ended !== undefined) throw ended;
               this.#files.overwrite(name, offset, bytes, true);

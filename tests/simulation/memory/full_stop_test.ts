@@ -5,6 +5,7 @@ import { Buffer } from "node:buffer";
 import { replication } from "../../../core/contracts/memory.ts";
 import { store } from "../../../core/contracts/store.ts";
 import type { Region } from "../../../mod.ts";
+import { simulatedNode } from "../../../simulation.ts";
 import { scenario } from "../harness.ts";
 import { Site } from "./site.ts";
 
@@ -71,6 +72,34 @@ for (const requireBackup of [true, false]) {
     assert.equal(primary, requireBackup ? "y" : "x");
   });
 }
+
+scenario("two of three voters resume a region whose save takes long", once, async (sim) => {
+  const plugins = {
+    "raft": true,
+    "replication": { tracking: "comparison" },
+    "memory-exchange": { maxConnectionsPerNode: 1, compression: "never" },
+    "static": { seeds: ["a:7000", "b:7000", "c:7000"] },
+  };
+  const machines = {};
+  for (const name of "abc") machines[name] = await sim.node(name, simulatedNode({ plugins }));
+  await sim.run(15_000);
+  let terms = 0;
+  const large = { bytes: "16Mi", requireBackup: true, saveOnStop: true };
+  const host = (name) =>
+    machines[name].value.hostRegion("orders", large, async (region) => {
+      await region.update(() => region.bytes[0] || region.bytes.fill(7));
+      terms++;
+    });
+  for (const name of "abc") host(name);
+  await sim.run(10_000);
+  for (const name of "abc") await sim.stop(name);
+  const before = terms;
+  for (const name of "ab") {
+    await sim.restart(name);
+    host(name);
+  }
+  await sim.until(() => terms > before, 40_000);
+});
 
 scenario("a saved backup does not depose its running primary", once, async (sim) => {
   const site = await Site.start(sim, "xy");
