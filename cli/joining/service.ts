@@ -1,6 +1,8 @@
 /** The systemd unit of a node (systemd.service(5)). */
 import { MycnetError } from "../../core/mod.ts";
 import { credentialName } from "../../plugins/shared/storage/sealing.ts";
+import { stopSecondsOf } from "../manifest/drain.ts";
+import { pluginConfig } from "../manifest/gateway.ts";
 
 /** The settings of a unit. */
 export interface ServiceOptions {
@@ -11,24 +13,31 @@ export interface ServiceOptions {
   readonly folder: string;
   /** The absolute path of the folder that the node may write. */
   readonly stateDir: string;
+  /** The other folders that its plugins write, absolute; true if they may write anywhere. */
+  readonly writable: readonly string[] | true;
   /** The uid that a system unit runs as; undefined for a user unit. */
   readonly user: number | undefined;
   /** The file with the key that encrypts the state folder, absolute; undefined if none is named. */
   readonly keyFile: string | undefined;
   /** Deno's module cache; undefined for a compiled executable. */
   readonly cache: string | undefined;
-  /** The value of `mycnet.plugins`. */
-  readonly plugins: Readonly<Record<string, unknown>>;
+  /** The value of the configuration's `mycnet` key. */
+  readonly project: unknown;
 }
 
-const noDevices = ["PrivateDevices=yes", "CapabilityBoundingSet="];
+/**
+ * Without capabilities, root can neither enter a user's private folder nor listen on port 443. The
+ * read-only mounts hold all the same.
+ */
+const rootCapabilities = ["CAP_DAC_OVERRIDE", "CAP_NET_BIND_SERVICE"];
+/** How long a node may take to write replicated memory to disk, in seconds. */
+const saveSeconds = 12 * 60;
 /** What guests need for KVM and for tap devices. */
 const guestDevices = [
   "DevicePolicy=closed",
   "DeviceAllow=/dev/kvm rw",
   "DeviceAllow=/dev/net/tun rw",
   "SupplementaryGroups=kvm",
-  "CapabilityBoundingSet=CAP_NET_ADMIN",
   "AmbientCapabilities=CAP_NET_ADMIN",
 ];
 
@@ -36,20 +45,8 @@ const guestDevices = [
  * Returns the text of a unit. A system unit is confined to opening sockets and writing its folders.
  */
 export function serviceUnit(options: ServiceOptions): string {
-  const { id, folder, stateDir, user, keyFile, cache, plugins } = options;
-  const command = plugins.vm ? withGuestPermissions(options.command) : options.command;
-  const confined = [
-    `User=${user}`,
-    "ProtectSystem=strict",
-    "ProtectHome=read-only",
-    // The "-" lets the unit start if the cache folder does not exist yet.
-    `ReadWritePaths=${quoted(stateDir)}${cache === undefined ? "" : ` ${quoted(`-${cache}`)}`}`,
-    "PrivateTmp=yes",
-    ...plugins.vm ? guestDevices : noDevices,
-    "ProtectKernelTunables=yes",
-    "ProtectControlGroups=yes",
-    "RestrictSUIDSGID=yes",
-  ];
+  const { id, folder, user, keyFile, cache, project } = options;
+  const command = hasGuests(project) ? withGuestPermissions(options.command) : options.command;
   return `[Unit]
 Description=mycnet node ${id}
 After=network-online.target
@@ -61,22 +58,59 @@ ExecStart=${command.map((it) => quoted(it).replaceAll("$", "$$$$")).join(" ")}
 WorkingDirectory=${escaped(folder)}
 Environment=DENO_NO_UPDATE_CHECK=1${cache === undefined ? "" : ` ${quoted(`DENO_DIR=${cache}`)}`}
 # It leaves its cluster upon SIGTERM: links drain, then it exits with 0.
-${stopSettings(plugins).join("\n")}
+${stopSettings(project).join("\n")}
 Restart=on-failure
 RestartSec=2
 LimitNOFILE=65536
 ${keyFile === undefined ? "" : `LoadCredential=${credentialName}:${escaped(keyFile)}\n`}UMask=0077
 NoNewPrivileges=yes
-${user === undefined ? "" : `${confined.join("\n")}\n`}
+${user === undefined ? "" : `${confinement(options).join("\n")}\n`}
 [Install]
 WantedBy=${user === undefined ? "default.target" : "multi-user.target"}
 `;
 }
 
-function stopSettings({ vm, replication }: ServiceOptions["plugins"]): string[] {
-  if (!vm && !replication) return ["TimeoutStopSec=30"];
-  const timeout = ["# It may first write replicated memory to disk.", "TimeoutStopSec=12min"];
-  return vm ? [...timeout, "# SIGTERM must not reach QEMU.", "KillMode=mixed"] : timeout;
+function hasGuests(project: unknown): boolean {
+  return pluginConfig(project, "vm") !== undefined;
+}
+
+/** Returns the settings that only a system unit can have. */
+function confinement(options: ServiceOptions): string[] {
+  const { command, folder, stateDir, writable, user, cache, project } = options;
+  const others = [...writable === true ? [] : writable, ...cache === undefined ? [] : [cache]];
+  // The "-" lets the unit start if a folder does not exist.
+  const paths = [stateDir, ...others.map((it) => `-${it}`)];
+  const usesTmp = [...command, folder, stateDir, ...others].some((it) =>
+    /^(file:\/\/)?(\/var)?\/tmp(\/|$)/.test(it)
+  );
+  const capabilities = [
+    ...user === 0 ? rootCapabilities : [],
+    ...hasGuests(project) ? ["CAP_NET_ADMIN"] : [],
+  ];
+  return [
+    `User=${user}`,
+    ...writable === true
+      ? ["ProtectSystem=full"]
+      : ["ProtectSystem=strict", "ProtectHome=read-only"],
+    `ReadWritePaths=${paths.map(quoted).join(" ")}`,
+    ...usesTmp ? [] : ["PrivateTmp=yes"],
+    ...hasGuests(project) ? guestDevices : ["PrivateDevices=yes"],
+    `CapabilityBoundingSet=${capabilities.join(" ")}`,
+    "ProtectKernelTunables=yes",
+    "ProtectControlGroups=yes",
+    "RestrictSUIDSGID=yes",
+  ];
+}
+
+function stopSettings(project: unknown): string[] {
+  const seconds = stopSecondsOf(project);
+  const hasMemory = hasGuests(project) || pluginConfig(project, "replication") !== undefined;
+  if (!hasMemory) return [`TimeoutStopSec=${seconds}`];
+  return [
+    "# It may first write replicated memory to disk.",
+    `TimeoutStopSec=${seconds + saveSeconds}`,
+    ...hasGuests(project) ? ["# SIGTERM must not reach QEMU.", "KillMode=mixed"] : [],
+  ];
 }
 
 /** Adds what the vm plugin needs to a `deno run` that lists its permissions. */

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { serviceUnit } from "./service.ts";
 
-const unitWith = (plugins: Record<string, unknown>) =>
+const unitWith = (plugins: Record<string, unknown>, more = {}) =>
   serviceUnit({
     id: "a",
     command: ["/bin/deno", "run", "--allow-net", "mod.ts"],
@@ -10,7 +10,9 @@ const unitWith = (plugins: Record<string, unknown>) =>
     user: 1000,
     keyFile: undefined,
     cache: undefined,
-    plugins,
+    writable: [],
+    project: { plugins },
+    ...more,
   });
 
 Deno.test("a unit allows guests their devices only if the vm plugin is on", () => {
@@ -30,6 +32,20 @@ Deno.test("a unit allows guests their devices only if the vm plugin is on", () =
 });
 
 Deno.test("a unit gives a node the time to save its memories", () => {
-  assert.match(unitWith({}), /TimeoutStopSec=30\n/);
-  for (const it of ["vm", "replication"]) assert.match(unitWith({ [it]: {} }), /StopSec=12min/);
+  assert.match(unitWith({}), /TimeoutStopSec=40\n/);
+  for (const it of ["vm", "replication"]) assert.match(unitWith({ [it]: {} }), /StopSec=760/);
+});
+
+Deno.test("a unit waits for the project's drain timeouts", () => {
+  assert.match(unitWith({ services: { drainTimeout: "60s" } }), /TimeoutStopSec=95\n/);
+  assert.match(unitWith({ "http-gateway": { drainTimeout: "20s" } }), /TimeoutStopSec=60\n/);
+});
+
+Deno.test("a unit reaches the project's folders, and keeps the other hardening", () => {
+  const unit = unitWith({}, { writable: ["/var/backups/shop"] });
+  assert.match(unit, /ReadWritePaths="\/srv\/state" "-\/var\/backups\/shop"\n/);
+  for (const it of [/System=strict/, /PrivateTmp=yes/, /BoundingSet=\n/]) assert.match(unit, it);
+  assert.doesNotMatch(unitWith({}, { writable: ["/var/tmp/shop"] }), /PrivateTmp/);
+  assert.doesNotMatch(unitWith({}, { writable: true }), /=strict|ProtectHome/);
+  assert.match(unitWith({}, { user: 0 }), /BoundingSet=CAP_DAC_OVERRIDE CAP_NET_BIND_SERVICE\n/);
 });

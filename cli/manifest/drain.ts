@@ -11,5 +11,10 @@ export function stopSecondsOf(project: unknown): number {
     const { drainTimeout = "5s" } = pluginConfig(project, name) ?? {};
     return parseDuration(drainTimeout as string | number, `plugins.${name}.drainTimeout`);
   });
+  // The time to exit has room for this gateway's default.
+  const { drainTimeout = 0 } = pluginConfig(project, "http-gateway") ?? {};
+  drainsMs.push(
+    parseDuration(drainTimeout as string | number, "plugins.http-gateway.drainTimeout"),
+  );
   return Math.ceil(drainsMs.reduce((sum, it) => sum + it) / 1000) + 10;
 }

@@ -12,10 +12,10 @@ import {
   backoffMs,
   discovery,
   formatHostPort,
-  isRecord,
   MycnetError,
   parseDuration,
   parseHostPort,
+  type Permissions,
   textOf,
   unquote,
 } from "../../../core/mod.ts";
@@ -43,6 +43,7 @@ import {
 } from "../../joining/port_reservation.ts";
 import { hasStateKey, keyPathVariable } from "../../../plugins/shared/storage/sealing.ts";
 import { serviceUnit } from "../../joining/service.ts";
+import { writableFolders } from "../../joining/writable_folders.ts";
 import { moduleSpecifier, refuseSecondApp } from "../../module.ts";
 import { withOwnClone } from "../../new/link.ts";
 import { printable } from "../../output.ts";
@@ -266,7 +267,7 @@ async function writeService(
   file: EditableConfig,
   stateDir: string,
   keyFile: string | undefined,
-  { io }: Context,
+  { io, runtime }: Context,
 ): Promise<{ readonly name: string; readonly path: string; readonly own: boolean }> {
   const isRoot = Deno.uid() === 0;
   const config = io.env("XDG_CONFIG_HOME") ?? joinPath(io.env("HOME") ?? "/", ".config");
@@ -275,14 +276,21 @@ async function writeService(
   const name = `mycnet-${id}`;
   const path = joinPath(folder, `${name}.service`);
   const home = io.env("XDG_CACHE_HOME") ?? joinPath(io.env("HOME") ?? "/", ".cache");
+  const user = isRoot ? (await Deno.stat(stateDir)).uid ?? 0 : undefined;
+  let writable: readonly string[] | true = [];
+  if (user !== undefined) {
+    const { write = [] } = await runtime.permissions(file.path) as Permissions;
+    writable = write === true || await writableFolders(write, stateDir, user);
+  }
   const text = serviceUnit({
     id,
     command,
     folder: dirname(file.path),
     stateDir,
     keyFile,
-    plugins: isRecord(file.value) && isRecord(file.value.plugins) ? file.value.plugins : {},
-    user: isRoot ? (await Deno.stat(stateDir)).uid ?? 0 : undefined,
+    project: file.value,
+    writable,
+    user,
     cache: Deno.build.standalone ? undefined : io.env("DENO_DIR") ?? joinPath(home, "deno"),
   });
   await Deno.mkdir(folder, { recursive: true });
@@ -355,6 +363,11 @@ async function run(context: Context): Promise<number> {
   out.line("Next:");
   if (service === undefined) out.line(`  mycnet ${command.join(" ")}`);
   else out.line(`  systemctl ${service.own ? "--user " : ""}enable --now ${service.name}`);
+  if (service?.own) {
+    out.line(
+      "  loginctl enable-linger   # or the node stops at your logout, and does not start at boot",
+    );
+  }
   return exitCodes.ok;
 }
 
