@@ -59,6 +59,7 @@ export class PostgresServer implements AsyncDisposable {
   /** The number of the data folder in use. The standby has the next one. */
   #generation = 0;
   #child: Child | undefined;
+  #isHotStandby = false;
 
   private constructor(folder: TempFolder) {
     this.#folder = folder;
@@ -93,6 +94,16 @@ export class PostgresServer implements AsyncDisposable {
     );
   }
 
+  /** Starts a hot standby at another port, which streams from this server until `pg_promote()`. */
+  async startHotStandby(): Promise<PostgresServer> {
+    const standby = new PostgresServer(await unprivilegedFolder());
+    const options = ["-d", this.url("postgres"), "-D", "0", "-c", "fast", "-R", "--no-sync"];
+    await complete(`${programs}/pg_basebackup`, options, standby.#folder.path);
+    standby.#isHotStandby = true;
+    await standby.restart();
+    return standby;
+  }
+
   /** Crashes the server, and puts the standby at its address. @param promotes starts a timeline. */
   async failOver(promotes = true): Promise<void> {
     const folder = `${this.#folder.path}/${++this.#generation}`;
@@ -111,12 +122,12 @@ export class PostgresServer implements AsyncDisposable {
       unix_socket_directories: "",
       max_prepared_transactions: maxPrepared,
       fsync: "off",
-      hot_standby: "off",
+      hot_standby: this.#isHotStandby ? "on" : "off",
       restore_command: "false",
     }).flatMap(([name, value]) => ["-c", `${name}=${value}`]);
     const args = ["-D", `${this.#generation}`, ...settings];
     const child = this.#child = runUnprivileged(`${programs}/postgres`, args, path);
-    await child.line("readiness", (line) => /ready to accept conn/.test(line) || undefined);
+    await child.line("readiness", (line) => /ready to accept/.test(line) || undefined);
   }
 
   async [Symbol.asyncDispose](): Promise<void> {

@@ -41,7 +41,8 @@ export interface Connection {
   /** Runs a ROLLBACK, a statement that needs to be outside a transaction block, and a BEGIN. */
   queryOutside(text: string): Promise<void>;
   /**
-   * Rolls back and returns the connection to its pool. Never throws, and is safe to repeat.
+   * Rolls back and returns the connection to its pool, unless it has turned out to be read-only.
+   * Never throws, and is safe to repeat.
    * @returns false if it had to drop the connection, where a statement may still be running.
    */
   close(): Promise<boolean>;
@@ -59,6 +60,22 @@ export interface Pool {
 export const closeGraceMs = 100;
 /** How long the participant waits for a statement of its own, including its connection, in ms. */
 export const responseMs = 15_000;
+
+/**
+ * Ends the session if it can only read. During a failover a pool may connect to a standby, or to a
+ * primary that is being demoted, and would use that connection for ever. The server has to end it:
+ * `postgres` cannot drop one connection, and a pooler would keep its own.
+ */
+export const endIfReadOnlySql = "SELECT pg_terminate_backend(pg_backend_pid()) " +
+  "WHERE current_setting('transaction_read_only') = 'on'";
+
+/** The SQLSTATE codes with which a standby refuses writes, serializable mode and WAL functions. */
+const readOnlyCodes: readonly unknown[] = ["25006", "0A000", "55000"];
+
+/** True if an error may come from a connection that can only read. Each code has other causes too. */
+export function suggestsReadOnly(error: unknown): boolean {
+  return readOnlyCodes.includes(Object(error).code);
+}
 
 /** Returns the result of `work`. @throws `timeout` after {@linkcode responseMs}. */
 export function inTime<T>(host: Host, work: Promise<T>): Promise<T> {

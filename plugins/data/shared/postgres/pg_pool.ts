@@ -3,12 +3,14 @@ import { type Host, MycnetError, orAborted, raceTimeout } from "../../../../core
 import {
   closeGraceMs,
   type Connection,
+  endIfReadOnlySql,
   inTime,
   type PgPool,
   type Pool,
   responseMs,
   type Result,
   settles,
+  suggestsReadOnly,
 } from "./connections.ts";
 
 /** The maximum number of waits for a connection. The driver cannot withdraw an abandoned one. */
@@ -56,6 +58,11 @@ export function pgPool(pool: PgPool, host: Host): Pool {
         const result = resultOf(await inTime(host, client.query(text)));
         isClean = true;
         return result;
+      } catch (error) {
+        if (suggestsReadOnly(error)) {
+          await settles(host, responseMs, client.query(endIfReadOnlySql));
+        }
+        throw error;
       } finally {
         release(client, isClean);
       }
@@ -95,11 +102,18 @@ function resultOf(result: unknown, at = -1): Result {
 function connectionOf(client: Client, host: Host): Connection {
   let last: Promise<unknown> = Promise.resolve();
   let closed: Promise<boolean> | undefined;
+  let mayBeReadOnly = false;
+  const noteError = (error: unknown): never => {
+    mayBeReadOnly ||= suggestsReadOnly(error);
+    throw error;
+  };
   const send = <T>(work: () => Promise<T>): Promise<T> => {
     if (closed !== undefined) throw new MycnetError("closed", "the connection was released");
-    return last = work();
+    return last = work().catch(noteError);
   };
-  const rollBack = () => client.query("ROLLBACK").then(() => true, () => false);
+  const rollBack = () =>
+    client.query(mayBeReadOnly ? `ROLLBACK; ${endIfReadOnlySql}` : "ROLLBACK")
+      .then(() => true, () => false);
   const close = async () => {
     const isClean = await settles(host, closeGraceMs, last) &&
       await raceTimeout(host, responseMs, rollBack(), () => false);

@@ -3,12 +3,14 @@ import { type Host, MycnetError, orAborted } from "../../../../core/mod.ts";
 import {
   closeGraceMs,
   type Connection,
+  endIfReadOnlySql,
   inTime,
   type Pool,
   type PostgresJsClient,
   responseMs,
   type Result,
   settles,
+  suggestsReadOnly,
 } from "./connections.ts";
 
 /** A query, or a wait for a connection. The driver drops a connection that ignores a cancel. */
@@ -27,7 +29,13 @@ export function postgresJsPool(sql: PostgresJsClient, host: Host): Pool {
         void cancel(request);
         throw error;
       });
-      return resultOf(await request);
+      try {
+        return resultOf(await request);
+      } catch (error) {
+        // The driver picks the connection, so it may take several failures to end them all.
+        if (suggestsReadOnly(error)) await settles(host, responseMs, sql.unsafe(endIfReadOnlySql));
+        throw error;
+      }
     },
     begin: (signal) => begin(sql, host, signal),
   };
@@ -56,6 +64,7 @@ async function begin(sql: PostgresJsClient, host: Host, signal: AbortSignal): Pr
   const running = new Set<Request>();
   let lost: { error: unknown } | undefined;
   let closed: Promise<boolean> | undefined;
+  let mayBeReadOnly = false;
   closing.promise.catch(() => {});
   // The driver rolls back when the callback rejects.
   const transaction = sql.begin((it) => (opened.resolve(it as Scoped), closing.promise));
@@ -75,6 +84,7 @@ async function begin(sql: PostgresJsClient, host: Host, signal: AbortSignal): Pr
     try {
       return resultOf(await request);
     } catch (error) {
+      mayBeReadOnly ||= suggestsReadOnly(error);
       // The driver reports a lost connection after the statement's error.
       await host.sleep(0);
       throw error;
@@ -92,6 +102,10 @@ async function begin(sql: PostgresJsClient, host: Host, signal: AbortSignal): Pr
     if (!await settles(host, closeGraceMs, Promise.allSettled(running))) {
       // A cancel request that arrived after the release could hit the connection's next user.
       await settles(host, responseMs, Promise.all([...running].map(cancel)));
+    }
+    if (lost === undefined && mayBeReadOnly) {
+      await settles(host, responseMs, scoped.unsafe(`ROLLBACK; BEGIN; ${endIfReadOnlySql}`));
+      await host.sleep(0);
     }
     if (lost === undefined) closing.reject(released);
     return await settles(host, responseMs, ended) && lost?.error === released;

@@ -67,8 +67,10 @@ export function postgresParticipant(
     commit: (xid) => finish(database, "COMMIT", xid),
     abort: (xid) => finish(database, "ROLLBACK", xid),
     async listPrepared() {
+      // A standby would list nothing, as if all work had ended. It refuses the first statement.
       const { rows } = await pool.query(
-        "SELECT gid FROM pg_prepared_xacts WHERE database = current_database()",
+        "SET TRANSACTION READ WRITE; " +
+          "SELECT gid FROM pg_prepared_xacts WHERE database = current_database()",
       );
       return rows.map((it) => `${Object.values(it)[0]}`);
     },

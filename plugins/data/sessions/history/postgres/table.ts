@@ -26,8 +26,15 @@ const sweepMs = 30 * 60_000;
 /**
  * The server ends a wait for a user's lock, which would outlive a dropped connection, and frees the
  * locks of a writer that has frozen. A deferred constraint has to fail at the row that violates it.
+ *
+ * The mirror's time limit replaces the database's, under which a long sweep would fail at every
+ * attempt. `transaction_timeout` exists from PostgreSQL 17 on.
  */
-const settings = `SET LOCAL lock_timeout = '20s';
+const settingsSql = (limitMs: number): string =>
+  `SET LOCAL statement_timeout = ${limitMs};
+  SELECT set_config('transaction_timeout', '0', true)
+  WHERE current_setting('transaction_timeout', true) IS NOT NULL;
+  SET LOCAL lock_timeout = '20s';
   SET LOCAL idle_in_transaction_session_timeout = '30s';
   SET CONSTRAINTS ALL IMMEDIATE`;
 
@@ -160,7 +167,7 @@ export class MirrorTable {
     const cluster = await context.clusterId();
     const connection = await this.#pool.begin(late.signal);
     const run = async (): Promise<void> => {
-      await connection.query(settings);
+      await connection.query(settingsSql(limitMs));
       if (!this.#isCreated) await this.#create(connection);
       this.#isCreated = false; // A failure may mean that a table is gone.
       const progress = await this.#lock(connection, context, cluster);
