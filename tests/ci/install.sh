@@ -86,6 +86,12 @@ unpack_etcd_35() {
   unpack_from trixie etcd-server && ln -sf "$tools/trixie/usr/bin/etcd" "$tools/bin/etcd-3.5"
 }
 
+# A few tests also run against the newest etcd that conda-forge has.
+install_conda_etcd() {
+  [ -x "$tools/bin/etcd-conda" ] && return 0
+  conda_install etcd etcd && ln -sf "$tools/conda/etcd/bin/etcd" "$tools/bin/etcd-conda"
+}
+
 # Debian's package would create and start a system cluster. The tests start servers of their own.
 install_postgres() {
   compgen -G '/usr/lib/postgresql/*/bin/postgres' >/dev/null && return 0
@@ -149,7 +155,7 @@ failed=0
 for step in install_packages "unpack prometheus prometheus promtool" "unpack etcd-server etcd" \
   "unpack nginx nginx" unpack_etcd_35 install_consul install_postgres "conda_program actionlint" \
   install_old_deno "unpack_with_libraries haproxy" "unpack_with_libraries pgbouncer" \
-  install_kubernetes "conda_program docker-compose" install_seaweedfs; do
+  install_kubernetes "conda_program docker-compose" install_seaweedfs install_conda_etcd; do
   $step || { echo "\"$step\" failed: the tests that need it cannot run." >&2 && failed=1; }
 done
 exit "$failed"

@@ -43,9 +43,18 @@ export function etcdVersions(): readonly EtcdVersion[] {
 }
 let versions: readonly EtcdVersion[] | undefined;
 
+/** The newest etcd of conda-forge, whichever that is. */
+export function condaEtcd(): EtcdVersion {
+  return { ...findVersion("3", "etcd-conda", "run tests/ci/install.sh"), name: "of conda-forge" };
+}
+
 /** Defines one test for each version. A missing version fails under `MYCNET_REQUIRE_SERVERS`. */
-export function etcdTest(behaviour: string, body: (version: EtcdVersion) => Promise<void>): void {
-  for (const version of etcdVersions()) {
+export function etcdTest(
+  behaviour: string,
+  body: (version: EtcdVersion) => Promise<void>,
+  tested: readonly EtcdVersion[] = etcdVersions(),
+): void {
+  for (const version of tested) {
     const subject = { name: `etcd ${version.name}:`, missing: version.missing };
     serverTest(subject, behaviour, () => body(version));
   }

@@ -121,6 +121,28 @@ interface Setup {
   readonly ttlMs: number;
 }
 
+type Write = Transaction["then"][number];
+
+/** etcd's default `--max-txn-ops`, less one for the guard's transaction around them. */
+const maxFlatWrites = 127;
+const writesPerGroup = 64;
+
+/**
+ * Returns the operations of a branch. etcd limits the length of each list, plus those of the lists
+ * around it, so many writes go into nested transactions. They still commit at one revision. The
+ * first write of each table stays outside, since etcd 3.4 checks no roles in nested transactions.
+ */
+function operationsOf(writes: readonly Write[], operationOf: (write: Write) => object): object[] {
+  if (writes.length <= maxFlatWrites) return writes.map(operationOf);
+  const byTable = [...Map.groupBy(writes, (it) => it.table).values()];
+  const operations = byTable.map(([first]) => operationOf(first));
+  const others = byTable.flatMap((it) => it.slice(1)).map(operationOf);
+  while (others.length > 0) {
+    operations.push({ request_txn: { success: others.splice(0, writesPerGroup) } });
+  }
+  return operations;
+}
+
 /** An etcd lease with its guard key. */
 class EtcdLease extends LocalLease {
   /** The last known revision of the guard key, or 0 if the key does not exist yet. */
@@ -165,17 +187,16 @@ class EtcdCoordination implements Coordination, AsyncDisposable {
     const { if: compared = [], then, else: other = [] } = transaction;
     return await this.#within(options, async (signal) => {
       const lease = await orAborted(this.#currentLease(), signal);
-      const operations = (writes: Transaction["then"]) =>
-        writes.map(({ table, key, value, bound }) => {
-          const name = toEtcd(this.#tables.keyOf(table, key));
-          if (value === undefined) return { request_delete_range: { key: name } };
-          const put = { key: name, value: value.toBase64(), ...bound && { lease: lease.id } };
-          return { request_put: put };
-        });
+      const operationOf = ({ table, key, value, bound }: Write): object => {
+        const name = toEtcd(this.#tables.keyOf(table, key));
+        if (value === undefined) return { request_delete_range: { key: name } };
+        const put = { key: name, value: value.toBase64(), ...bound && { lease: lease.id } };
+        return { request_put: put };
+      };
       const request = {
         compare: await Promise.all(compared.map((it) => this.#comparisonOf(it, signal))),
-        success: operations(then),
-        failure: operations(other),
+        success: operationsOf(then, operationOf),
+        failure: operationsOf(other, operationOf),
       };
       await this.#finalizeIfNew(signal);
       await this.#fenceUnanswered(lease, signal);

@@ -71,8 +71,8 @@ etcdTest(
 etcdTest("a transaction above etcd's limits fails with the name of the limit", async (version) => {
   await using server = await EtcdServer.start({ version, flags: ["--max-request-bytes=100000"] });
   await using started = await start(server.endpoint);
-  const many = Array.from({ length: 129 }, (_, i) => put(`${i}`));
-  await assert.rejects(started.value.commit({ then: many }), {
+  const many = Array.from({ length: 129 }, (_, i) => ({ table, key: `${i}`, revision: 0 }));
+  await assert.rejects(started.value.commit({ if: many, then: [put("x")] }), {
     code: "too_large",
     message: /--max-txn-ops/,
   });
@@ -201,3 +201,22 @@ etcdTest("watches whose changes were compacted get a new view", async (version) 
   isCut = false;
   assert.deepEqual(await next(), watches.map(() => "view"));
 });
+
+etcdTest(
+  "more writes than --max-txn-ops commit at one revision, or not at all",
+  async (version) => {
+    await using server = await EtcdServer.start({ version });
+    await using started = await start(server.endpoint);
+    const engine = started.value;
+    for (const [count, bound] of [[127, true], [128, true], [256, false]] as const) {
+      const then = Array.from({ length: count }, (_, i) => ({ ...put(`${i}`), bound }));
+      const before = await engine.read(table);
+      const refused = await engine.commit({ if: [{ table, key: "0", revision: 999 }], then });
+      assert.equal(refused.held, false);
+      assert.deepEqual((await engine.read(table)).entries, before.entries);
+      const { revision } = await engine.commit({ then });
+      const { entries } = await engine.read(table);
+      assert.deepEqual(entries.map((it) => it.revision), Array(count).fill(revision));
+    }
+  },
+);

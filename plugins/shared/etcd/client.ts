@@ -23,7 +23,14 @@ import {
   privatePaths,
   type Scope,
 } from "../../../core/mod.ts";
-import { EtcdError, etcdErrorIn, isRevisionGone, needsLogin } from "./errors.ts";
+import {
+  EtcdError,
+  etcdErrorIn,
+  isAuthDisabled,
+  isFromLearner,
+  isRevisionGone,
+  needsLogin,
+} from "./errors.ts";
 import {
   HttpClient,
   httpPermissions,
@@ -98,6 +105,10 @@ const timeoutMs = 5000;
 const probeMs = 2000;
 /** A silent watch may be a dead connection, so it is restarted after this time, in ms. */
 const renewMs = 60_000;
+/** How long a watch stays open for events in flight, after its range was found unchanged, in ms. */
+const lingerMs = 2000;
+/** Stands for the token while etcd's authentication is off. */
+const noToken = "";
 /** The timeout for revoking a lease, in ms. An unrevoked lease expires by itself. */
 const revokeMs = 2000;
 /** Page sizes in keys, and the size in bytes that pages are adjusted to. */
@@ -118,7 +129,12 @@ export interface EtcdSetup {
 /** One key, or the keys from `key` up to but excluding `range_end`, in base64. */
 export interface EtcdRange {
   readonly key: string;
-  readonly range_end?: string;
+  readonly range_end?: string | undefined;
+}
+
+/** The keys to watch, and the first revision of interest. */
+export interface WatchRequest extends EtcdRange {
+  readonly start_revision: string;
 }
 
 /** A part of a range. */
@@ -156,6 +172,8 @@ export class EtcdClient {
   #at: number;
   #login: Login | undefined;
   #token: string | undefined;
+  /** How often a member has failed a request. */
+  #failures = 0;
 
   /** Sends no request. */
   constructor(setup: EtcdSetup) {
@@ -191,7 +209,9 @@ export class EtcdClient {
           return this.#call(method, body, signal, ms);
         });
       } catch (error) {
-        const goesOn = isWrite ? neverConnected(error) : isMemberFailure(error);
+        const goesOn = isWrite
+          ? neverConnected(error) || isFromLearner(error)
+          : isMemberFailure(error);
         if (others === 0 || signal.aborted || !goesOn) throw error;
       }
     }
@@ -244,9 +264,10 @@ export class EtcdClient {
 
   /**
    * Yields the responses of etcd's `watch` for about a minute. Large responses arrive in parts,
-   * but the events of one revision always stay together.
+   * but the events of one revision always stay together. The last response may have no events and a
+   * `progress`: a revision up to which the range has not changed, and from which to go on.
    */
-  async *watch(request: object, signal: AbortSignal): AsyncGenerator<Answer> {
+  async *watch(request: WatchRequest, signal: AbortSignal): AsyncGenerator<Answer> {
     try {
       yield* this.#watch(request, signal);
     } catch (error) {
@@ -256,11 +277,25 @@ export class EtcdClient {
     }
   }
 
-  async *#watch(request: object, signal: AbortSignal): AsyncGenerator<Answer> {
+  async *#watch(request: WatchRequest, signal: AbortSignal): AsyncGenerator<Answer> {
     const { host, http } = this.#setup;
     const over = new AbortController();
-    using _timer = host.after(renewMs * (1 - host.random() / 4), () => over.abort());
     const ended = AbortSignal.any([signal, over.signal]);
+    const failures = this.#failures;
+    const { key, range_end, start_revision } = request;
+    let delivered = Number(start_revision) - 1;
+    let progress: number | undefined;
+    const renew = async (): Promise<void> => {
+      const unchanged = await this.#unchangedUntil({ key, range_end }, delivered, ended);
+      if (unchanged === undefined) return;
+      await host.sleep(lingerMs, ended);
+      // After a failure the connection may be dead, and have missed a key that came and went.
+      if (failures === this.#failures) progress = unchanged;
+    };
+    using _timer = host.after(renewMs * (1 - host.random() / 4), () => {
+      // Without progress, the next watch starts after the last event.
+      void renew().catch(() => {}).finally(() => over.abort());
+    });
     const { endpoint } = this;
     this.#watches.add(over);
     try {
@@ -279,7 +314,13 @@ export class EtcdClient {
       for await (const line of lines) {
         const { result } = this.#checked(endpoint, line, headers);
         if (result.canceled) {
-          const refusal = new EtcdError(endpoint, 2, String(result.cancel_reason));
+          const reason = String(result.cancel_reason);
+          // That is all that etcd 3.4 may say about a token that is missing or stale.
+          const refusal = new EtcdError(
+            endpoint,
+            /permission denied/.test(reason) ? 16 : 2,
+            reason,
+          );
           if (needsLogin(refusal)) this.#refused(refusal, headers);
         }
         const events: Answer[] = held.concat(result.events ?? []);
@@ -293,16 +334,39 @@ export class EtcdClient {
             `a revision changes more than ${maxRevisionEvents} keys`,
           );
         }
+        if (events.length > 0) delivered = Number(events.at(-1).kv.mod_revision);
         yield { ...result, events };
       }
     } catch (error) {
-      if (over.signal.aborted && !signal.aborted) return;
-      this.#failed(endpoint, error, signal);
+      if (!over.signal.aborted || signal.aborted) this.#failed(endpoint, error, signal);
+      if (progress !== undefined && progress > delivered) yield { events: [], progress };
+      return;
     } finally {
       this.#watches.delete(over);
       over.abort(); // A signal made of several is kept until one of them aborts.
     }
     throw new MycnetError("link_lost", `etcd at ${endpoint} ended the watch`);
+  }
+
+  /**
+   * Returns the store's revision if a range is as it was at the revision `since`.
+   *
+   * For a watch that starts in the past, etcd reads the history of all keys from there on. Its own
+   * progress notifications come only every 10 minutes, and the gateway cannot ask for one later.
+   */
+  async #unchangedUntil(
+    range: EtcdRange,
+    since: number,
+    signal: AbortSignal,
+  ): Promise<number | undefined> {
+    const counting = { ...range, revision: `${since}`, count_only: true };
+    const { header, count = "0" } = await this.call("kv/range", counting, signal);
+    // The next request reads the whole range, which pays only if that history is longer.
+    if (revisionOf(header) - since <= Number(count)) return undefined;
+    const changed = { ...range, min_mod_revision: `${since + 1}`, limit: "1", keys_only: true };
+    const now = await this.call("kv/range", changed, signal);
+    const isSame = !now.kvs?.length && Number(now.count ?? 0) === Number(count);
+    return isSame ? revisionOf(now.header) : undefined;
   }
 
   /**
@@ -379,12 +443,12 @@ export class EtcdClient {
     while (this.#token === undefined) {
       const login = this.#login ??= { token: this.#logIn(user, signal), signal };
       try {
-        return { authorization: await orAborted(login.token, signal) };
+        return headersOf(await orAborted(login.token, signal));
       } catch (error) {
         if (signal.aborted || error !== login.signal.reason) throw error;
       }
     }
-    return { authorization: this.#token };
+    return headersOf(this.#token);
   }
 
   async #logIn(user: NonNullable<EtcdSetup["user"]>, signal: AbortSignal): Promise<string> {
@@ -392,6 +456,9 @@ export class EtcdClient {
       const login = { name: user.name, password: await user.password() };
       const { token } = await this.#call("auth/authenticate", login, signal);
       return this.#token = String(token);
+    } catch (error) {
+      if (!isAuthDisabled(error)) throw error;
+      return this.#token = noToken;
     } finally {
       this.#login = undefined;
     }
@@ -403,7 +470,7 @@ export class EtcdClient {
   }
 
   /** Throws the error, after dropping the token that was sent if it is no longer valid. */
-  #refused(error: EtcdError, { authorization }: Record<string, string>): never {
+  #refused(error: EtcdError, { authorization = noToken }: Record<string, string>): never {
     if (needsLogin(error) && authorization === this.#token) this.#token = undefined;
     throw error;
   }
@@ -411,6 +478,7 @@ export class EtcdClient {
   /** Fails over to the next member if the current member caused the error, and rethrows it. */
   #failed(endpoint: string, error: unknown, signal: AbortSignal): never {
     if (signal.aborted || !isMemberFailure(error) || endpoint !== this.endpoint) throw error;
+    this.#failures++;
     this.#at++;
     if (endpoint !== this.endpoint) { for (const watch of this.#watches) watch.abort(); }
     throw error;
@@ -419,7 +487,12 @@ export class EtcdClient {
 
 /** True if an error is specific to one member, so that another might succeed. */
 const isMemberFailure = (error: unknown) =>
-  error instanceof EtcdError ? error.status === 14 : codeOf(error) !== "too_large";
+  error instanceof EtcdError
+    ? error.status === 14 || isFromLearner(error)
+    : codeOf(error) !== "too_large";
+
+const headersOf = (token: string): Record<string, string> =>
+  token === noToken ? {} : { authorization: token };
 
 const lost = (endpoint: string) =>
   new MycnetError("link_lost", `etcd at ${endpoint} ended the lease`);
@@ -431,7 +504,7 @@ export const fromEtcd = (text: unknown): string =>
   new TextDecoder().decode(Uint8Array.fromBase64(String(text ?? "")));
 
 /** Returns the range of all keys with a prefix. Its last byte must not be the highest possible. */
-export function etcdPrefix(prefix: string): Required<EtcdRange> {
+export function etcdPrefix(prefix: string): { key: string; range_end: string } {
   const end = new TextEncoder().encode(prefix);
   end[end.length - 1]!++;
   return { key: toEtcd(prefix), range_end: end.toBase64() };
@@ -469,7 +542,7 @@ export class EtcdMirror {
       told();
       const request = { ...this.#range, start_revision: `${this.#revision! + 1}` };
       for await (
-        const { events, canceled, ...more } of this.#client.watch(request, signal)
+        const { events, canceled, progress, ...more } of this.#client.watch(request, signal)
       ) {
         if (canceled) {
           this.#revision = undefined;
@@ -477,6 +550,7 @@ export class EtcdMirror {
           const why = more.cancel_reason ?? "the watch was cancelled";
           throw new MycnetError("link_lost", `etcd at ${this.#client.endpoint} returned: ${why}`);
         }
+        if (progress !== undefined) this.#revision = progress;
         if (events.length === 0) continue;
         for (const { type, kv } of events) {
           const entry = entryOf(kv);

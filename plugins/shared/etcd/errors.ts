@@ -5,7 +5,9 @@ const noSpace = /database space exceeded/;
 const commonName = /CommonName of client sending a request against gateway/;
 /** The answer of Go's HTTP server where no handler has the path. */
 const noGateway = /^404 page not found/;
-const staleLogin = /invalid auth token|revision of auth store is old/;
+const staleLogin = /invalid auth token|revision of auth store is old|user name is empty/;
+/** Its gRPC status is 14 up to etcd 3.5, and 9 from 3.6 on. */
+const learner = /rpc not supported for learner/i;
 
 /** Refusals with a known cause. etcd uses one gRPC status for several, so the message decides. */
 const causes: readonly (readonly [RegExp, ErrorCode, string])[] = [
@@ -87,7 +89,7 @@ export function etcdErrorIn(endpoint: string, answer: unknown): EtcdError | unde
 /** Whether etcd has finished with the request, so that it cannot be applied later. */
 export function isFinal(error: unknown): boolean {
   return error instanceof EtcdError &&
-    (error.code !== "unavailable" || [3, 5, 11].includes(error.status));
+    (error.code !== "unavailable" || isFromLearner(error) || [3, 5, 11].includes(error.status));
 }
 
 /** Whether etcd's database has reached its quota. */
@@ -100,7 +102,17 @@ export function isRevisionGone(error: unknown): boolean {
   return error instanceof EtcdError && error.status === 11;
 }
 
-/** Whether the token has expired, or predates a change of users or roles. */
+/** Whether the member is a learner, which refuses a request without looking at it. */
+export function isFromLearner(error: unknown): boolean {
+  return error instanceof EtcdError && learner.test(error.message);
+}
+
+/** Whether a login was refused because etcd needs none. */
+export function isAuthDisabled(error: unknown): boolean {
+  return error instanceof EtcdError && /authentication is not enabled/.test(error.message);
+}
+
+/** Whether the token is missing, has expired, or predates a change of users or roles. */
 export function needsLogin(error: unknown): boolean {
   return error instanceof EtcdError && (error.status === 16 || staleLogin.test(error.message));
 }

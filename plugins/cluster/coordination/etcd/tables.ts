@@ -77,7 +77,8 @@ export class EtcdTables {
 
   /**
    * Yields the changes in a range from a revision on, for as long as one etcd watch lasts.
-   * Ends with `"missed"` if etcd cancels the watch, as it does after a compaction.
+   * Ends with `"missed"` if etcd cancels the watch, as it does after a compaction. A change without
+   * entries says that there were no others up to its revision.
    */
   async *changes(
     table: string,
@@ -86,8 +87,9 @@ export class EtcdTables {
     signal: AbortSignal,
   ): AsyncGenerator<TableChange | "missed"> {
     const request = { ...this.#rangeOf(table, range), start_revision: `${from}` };
-    for await (const { events, canceled } of this.#client.watch(request, signal)) {
+    for await (const { events, canceled, progress } of this.#client.watch(request, signal)) {
       if (canceled) return yield "missed";
+      if (progress !== undefined) yield { revision: progress, entries: [] };
       const changes = new Map<number, TableChange["entries"][number][]>();
       for (const { type, kv } of events) {
         const entry = this.#entryOf(table, kv);

@@ -218,7 +218,7 @@ export class EtcdWatches {
           if (change === "missed") return;
           if (change.revision <= after) continue;
           failures = 0;
-          yield change;
+          if (change.entries.length > 0) yield change;
           after = change.revision;
         }
         failures = 0;
