@@ -136,7 +136,7 @@ export interface Tracer {
   /**
    * Starts a span. A `client` span is a child of the active span, or else of `parent`. Other kinds
    * are always children of `parent`. A span without a parent starts a new trace.
-   * @returns undefined if the trace is not sampled; `parent` is then propagated unchanged.
+   * @returns undefined to record no span; `parent` is then propagated unchanged.
    */
   begin(work: TracedWork, parent: TraceContext | undefined): Span | undefined;
   /** Runs `work` with no active span, e.g. in a socket callback that inherited one. */

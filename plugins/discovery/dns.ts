@@ -3,8 +3,8 @@
  *
  * A name that starts with `_` is resolved to SRV records, which give hosts and ports (RFC 2782).
  * Any other name is resolved to addresses, and all nodes use one port. Kubernetes headless Services
- * support both. A name is resolved again when its TTL expires. Nodes do not register; the zone's
- * operator maintains the records.
+ * support both. A name is resolved again when its TTL expires, and within 30 s. Nodes do not
+ * register; the zone's operator maintains the records.
  *
  * SRV targets are resolved here instead of being dialled by name, because the system resolver may
  * not know a name that the configured server knows.
@@ -30,8 +30,11 @@ import { type Entry, NodeSource } from "./node_source.ts";
 import { ask, parseResolvConf, searchDomains, type SystemResolver } from "./dns/resolver.ts";
 
 const resolvConf = "/etc/resolv.conf";
-/** Maximum time between queries. Longer TTLs are capped. */
-const maxMs = 3_600_000;
+/**
+ * Longer TTLs are capped, so that with jitter a query is at most 30 s after the last. A node that
+ * has lost all its links has no other way to learn new addresses, and Docker always answers 600 s.
+ */
+const maxMs = 27_000;
 /** Maximum SRV targets resolved, and how many are resolved concurrently. */
 const maxHosts = 1000;
 const atOnce = 16;
@@ -58,7 +61,9 @@ const config = z.strictObject({
   servers: z.array(server).max(8).optional()
     .describe(`The name servers to query. Default: those in ${resolvConf}.`),
   minInterval: duration("5s", { minMs: 100 })
-    .describe("Minimum time between DNS queries. The name is resolved again when its TTL expires."),
+    .describe(
+      "Minimum time between DNS queries. Otherwise the name is resolved again when its TTL expires, or after 30 s.",
+    ),
 });
 type Config = z.output<typeof config>;
 

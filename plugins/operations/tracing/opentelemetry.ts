@@ -9,8 +9,8 @@
  * The trace context is sent in a field of the frame, not in metadata. `tracestate` is not
  * propagated, which W3C Trace Context 3.3 allows.
  *
- * Sampling is decided where a trace starts (OTEL_TRACES_SAMPLER, or the SDK's sampler). A node
- * propagates an unsampled trace without creating spans.
+ * The process's sampler decides about every span (OTEL_TRACES_SAMPLER, or the SDK's sampler), also
+ * under a parent that was not sampled.
  */
 import type { Attributes, Context, Span as ApiSpan, SpanContext } from "@opentelemetry/api";
 import {
@@ -48,10 +48,6 @@ const inactive: Tracer = {
   apart: (work) => work(),
   current: () => undefined,
 };
-
-function sampled({ traceFlags }: Pick<SpanContext, "traceFlags">): boolean {
-  return (traceFlags & 1) === 1;
-}
 
 function toTraceContext({ traceId, spanId, traceFlags }: SpanContext): TraceContext | undefined {
   return traceContextOf(traceId, spanId, traceFlags);
@@ -123,13 +119,11 @@ function tracerOf(api: Api, node: string): Tracer {
     begin(work, parent) {
       const { kind, service, method, destination = method } = work;
       const under = parentOf(kind, parent);
-      const above = trace.getSpanContext(under);
-      if (above !== undefined && !sampled(above)) return undefined;
       const name = kind === "consumer" ? `process ${destination}` : `${service}/${method}`;
-      const span = tracer.startSpan(name, { kind: kinds[kind] }, under);
-      const made = new OtelSpan(api, span, under, parent, kind !== "consumer");
-      made.set(attributesOf(work, node, conventions));
-      return made;
+      // A sampler sees only the attributes that a span starts with.
+      const attributes = attributesOf(work, node, conventions);
+      const span = tracer.startSpan(name, { kind: kinds[kind], attributes }, under);
+      return new OtelSpan(api, span, under, parent, kind !== "consumer");
     },
     apart: (work) => context.with(ROOT_CONTEXT, work),
     current() {
@@ -152,8 +146,8 @@ class OtelSpan implements Span {
   readonly #span: ApiSpan;
   readonly #parentContext: Context;
   readonly context: TraceContext;
-  /** Attributes and events are skipped for an unsampled span. */
-  readonly #sampled: boolean;
+  /** A sampler may have a span recorded without marking it as sampled. */
+  readonly #isRecording: boolean;
   readonly #isRpc: boolean;
   #ended = false;
 
@@ -168,17 +162,16 @@ class OtelSpan implements Span {
     this.#isRpc = isRpc;
     this.#span = span;
     this.#parentContext = under;
-    const context = span.spanContext();
-    this.context = toTraceContext(context) ?? parent ?? emptyContext;
-    this.#sampled = sampled(context);
+    this.context = toTraceContext(span.spanContext()) ?? parent ?? emptyContext;
+    this.#isRecording = span.isRecording();
   }
 
   event(name: string, fields?: Attributes): void {
-    if (this.#sampled && !this.#ended) this.#span.addEvent(name, fields);
+    if (this.#isRecording && !this.#ended) this.#span.addEvent(name, fields);
   }
 
   set(fields: Attributes): void {
-    if (this.#sampled && !this.#ended) this.#span.setAttributes(fields);
+    if (this.#isRecording && !this.#ended) this.#span.setAttributes(fields);
   }
 
   run(work: () => void): void {
@@ -189,10 +182,10 @@ class OtelSpan implements Span {
   end(failure?: { readonly code: string; readonly message: string }): void {
     if (this.#ended) return;
     this.#ended = true;
-    if (this.#isRpc && this.#sampled) {
+    if (this.#isRpc && this.#isRecording) {
       this.#span.setAttribute("rpc.status_code", failure?.code ?? "ok");
     }
-    if (failure !== undefined && this.#sampled) {
+    if (failure !== undefined && this.#isRecording) {
       const { code, message } = failure;
       this.#span.setAttribute("error.type", code);
       this.#span.recordException({ name: code, message });

@@ -27,6 +27,7 @@ class Registered implements Disposable {
   constructor() {
     const span: Partial<ApiSpan> = {
       spanContext: () => this.spanContext,
+      isRecording: () => this.spanContext.traceFlags === 1,
       addEvent: (name, fields) => (this.said.push(["event", name, fields]), span as ApiSpan),
       setAttributes: (it: Attributes) => (this.said.push(["attributes", it]), span as ApiSpan),
       setAttribute: (key, value) => (this.said.push([key, value]), span as ApiSpan),
@@ -37,7 +38,9 @@ class Registered implements Disposable {
     const tracer: Partial<ApiTracer> = {
       startSpan: (name, options = {}, context: Context = ROOT_CONTEXT) => {
         const parent = trace.getSpanContext(context);
-        this.started.push({ name, options, parent: parent?.spanId });
+        const { attributes, ...others } = options;
+        this.started.push({ name, options: others, parent: parent?.spanId });
+        this.said.push(["attributes", attributes]);
         return span as ApiSpan;
       },
     };
@@ -123,15 +126,15 @@ Deno.test("where the tracer gives no ids, the trace that came in goes on", async
   assert.ok(ran);
 });
 
-Deno.test("of a trace that was not sampled no span is made, and one that begins so is not described", async () => {
+Deno.test("the sampler decides, also under a parent that was not sampled", async () => {
   using registered = new Registered();
   await using started = await startPlugin(plugin, { needs });
   const unsampled = { ...remote, flags: 0 };
-  assert.equal(started.value.begin({ ...call, kind: "server" }, unsampled), undefined);
-  assert.equal(started.value.begin(call, unsampled), undefined);
-  assert.deepEqual(registered.started, []);
+  assert.equal(started.value.begin({ ...call, kind: "server" }, unsampled)!.context.flags, 1);
+  assert.equal(started.value.begin(call, unsampled)!.context.flags, 1);
   registered.spanContext = { ...ids, traceFlags: 0 };
   const root = started.value.begin(call, undefined)!;
+  registered.said.length = 0;
   assert.equal(root.context.flags, 0, "the other end is told");
   root.event("attempt failed");
   root.end({ code: "unavailable", message: "" });
