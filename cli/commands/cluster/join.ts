@@ -362,13 +362,16 @@ async function run(context: Context): Promise<number> {
   }
   out.line("Next:");
   if (service === undefined) out.line(`  mycnet ${command.join(" ")}`);
-  else out.line(`  systemctl ${service.own ? "--user " : ""}enable --now ${service.name}`);
-  if (service?.own) {
-    out.line(
-      "  loginctl enable-linger   # or the node stops at your logout, and does not start at boot",
-    );
-  }
+  else for (const it of commandsToStart(service)) out.line(`  ${it}`);
   return exitCodes.ok;
+}
+
+function commandsToStart({ name, own }: { name: string; own: boolean }): string[] {
+  if (!own) return [`systemctl enable --now ${name}`];
+  return [
+    `systemctl --user enable --now ${name}`,
+    "loginctl enable-linger   # or the node stops at your logout, and does not start at boot",
+  ];
 }
 
 /** Converts a setting to options of `mycnet node`. */
