@@ -1,6 +1,7 @@
 /** Matches the columns of a table with the fields of a state, and makes a session of each row. */
 import { didYouMean, MycnetError, printableJson, textOf } from "../../../core/mod.ts";
 import { fromJsonValue, toJsonValue } from "../../../plugins/shared/http/json_values.ts";
+import { wrappedText } from "./import_mongo.ts";
 import { checkNotRounded, checkSafeInteger, type Conventions } from "./import_scalars.ts";
 import type { Shape } from "./import_shapes.ts";
 import { badValue, readCell, readJsonValue } from "./import_values.ts";
@@ -41,7 +42,7 @@ function findName(wanted: string, names: readonly string[]): string | undefined 
 
 /** True if one of the names is that of the keys' column. */
 export function hasKeyColumn({ keyColumn }: RowRules, names: readonly string[]): boolean {
-  return findName(keyColumn, names) !== undefined;
+  return names.some((it) => folded(it) === folded(keyColumn));
 }
 
 /**
@@ -75,7 +76,7 @@ export class Columns {
       const found = names.slice(0, 20).map((it) => printableJson(it.slice(0, 40))).join(", ");
       throw new Error(
         `there is no column ${printableJson(rules.keyColumn)} among ${found}; ` +
-          "name the keys' column with --key, and remove any title above the header",
+          "name the keys' column with --key",
       );
     }
     this.#rules = rules;
@@ -105,9 +106,14 @@ export class Columns {
     }
   }
 
+  /** Returns what each column may hold; undefined for one that is not stored. */
+  get shapes(): (Shape | undefined)[] {
+    const { shape } = this.#rules;
+    return this.#columns.map(({ field }) => field === undefined ? undefined : shape.field(field));
+  }
+
   /** Returns the line for a row of CSV. @throws with the column of a bad cell. */
-  lineOfCells(cells: readonly (string | null)[]): string {
-    const { conventions } = this.#rules;
+  lineOfCells(cells: readonly (string | null)[], conventions: Conventions): string {
     const named = this.#columns.findLastIndex((it) => it.name !== "") + 1;
     const stray = cells.findIndex((it, at) => it && !this.#columns[at]?.name);
     if (cells.length < named) {
@@ -137,7 +143,9 @@ export class Columns {
     let key = "";
     for (const [at, { name, field, isRequired }] of this.#columns.entries()) {
       try {
-        if (at === this.#keyAt) key = keyOf(fromJsonValue(row[at], "JSON", 2));
+        if (at === this.#keyAt) {
+          key = keyOf(wrappedText(row[at]) ?? fromJsonValue(row[at], "JSON", 2));
+        }
         const value = field === undefined
           ? undefined
           : read(row[at], shape.field(field), isRequired);

@@ -2,22 +2,17 @@
 import { Buffer, isUtf8 } from "node:buffer";
 import { MycnetError, type TextLine, textOf } from "../../../core/mod.ts";
 import { checkNamedColumns, Columns, hasKeyColumn, type RowRules } from "./import_columns.ts";
+import { type Dialect, dialectOf, type TableOptions, unescapeCell } from "./import_dialect.ts";
+import { encodingHint } from "./import_encodings.ts";
+import { withEvidence } from "./import_evidence.ts";
 
 /** The parser gets bytes as Latin-1, so that a cell which is not UTF-8 fails alone. */
 type Cells = (string | null)[];
 type Row = { readonly number: number } & ({ readonly cells: Cells } | { readonly problem: string });
 
-/** How a file is written. */
-interface Dialect {
-  readonly delimiter: string;
-  readonly hasCrlf: boolean;
-  /** True if a space follows each delimiter of the header. */
-  readonly isPadded: boolean;
-  /** True if its first line names the delimiter, as in `sep=;`. */
-  readonly hasHint: boolean;
-}
-
-const delimiters = [",", ";", "\t", "|"];
+/** The rows in so many bytes show a file's conventions, before the first row is read. */
+const sampleBytes = 4 * 1024 * 1024;
+const lineBreak = /\r\n?|\n/g;
 const syntaxProblems: Readonly<Record<string, string>> = {
   CSV_QUOTE_NOT_CLOSED: "a quote is never closed",
   CSV_MAX_RECORD_SIZE: "the row is too long, or a quote is never closed",
@@ -32,84 +27,124 @@ const strayQuote = "it has a stray quote; put the cell in quotes, and double tho
 export async function* csvLines(
   chunks: AsyncIterable<Uint8Array>,
   head: string,
-  given: RowRules,
+  rules: RowRules,
+  options: TableOptions,
   maxRowBytes: number,
 ): AsyncGenerator<TextLine> {
-  const dialect = dialectOf(head);
-  const mayGroupWithPoint = dialect.delimiter === ";" || dialect.delimiter === "\t";
-  const conventions = { ...given.conventions, mayGroupWithPoint };
-  let columns: Columns | undefined;
-  for await (const row of rowsOf(chunks, dialect, maxRowBytes)) {
-    const { number } = row;
+  const dialect = dialectOf(head, rules, options);
+  const rows = decoded(rowsOf(chunks, dialect, maxRowBytes), dialect);
+  try {
+    const columns = columnsOf((await rows.next()).value, rules);
+    const { sample, isWhole } = await takeSample(rows);
+    const given = {
+      ...rules.conventions,
+      decimal: rules.conventions.decimal ?? (dialect.format === "postgres" ? "." : undefined),
+      mayGroupWithPoint: dialect.delimiter === ";" || dialect.delimiter === "\t",
+    };
+    const conventions = withEvidence(given, {
+      rows: sample.filter((it) => "cells" in it).map((it) => it.cells),
+      shapes: columns.shapes,
+      isWhole,
+    });
+    const lineOf = (row: Row): TextLine => {
+      if ("problem" in row) return row;
+      try {
+        return { number: row.number, text: columns.lineOfCells(row.cells, conventions) };
+      } catch (error) {
+        return { number: row.number, problem: textOf(error) };
+      }
+    };
+    for (const row of sample.splice(0)) yield lineOf(row);
+    for await (const row of rows) yield lineOf(row);
+  } finally {
+    await rows.return(undefined);
+  }
+}
+
+async function takeSample(rows: AsyncIterator<Row>): Promise<{ sample: Row[]; isWhole: boolean }> {
+  const sample: Row[] = [];
+  for (let bytes = 0; bytes < sampleBytes;) {
+    const { done, value: row } = await rows.next();
+    if (done) return { sample, isWhole: true };
+    sample.push(row);
+    bytes += ("cells" in row ? row.cells.join() : row.problem).length + 1;
+  }
+  return { sample, isWhole: false };
+}
+
+function columnsOf(header: Row | undefined, rules: RowRules): Columns {
+  if (header === undefined) {
+    throw new MycnetError("invalid_argument", "the file has only empty rows");
+  }
+  try {
+    if ("problem" in header) throw new Error(header.problem);
+    const names = header.cells.map((it) => it?.trim() ?? "");
+    // A line without the keys' column is no header, which is the more useful error.
+    if (hasKeyColumn(rules, names)) checkNamedColumns(rules, names);
+    return new Columns(names, rules);
+  } catch (error) {
+    throw new MycnetError("invalid_argument", `line ${header.number}: ${textOf(error)}`);
+  }
+}
+
+/** Yields the rows that are not empty, with their cells as text. */
+async function* decoded(rows: AsyncIterable<Row>, dialect: Dialect): AsyncGenerator<Row> {
+  for await (const row of rows) {
+    if ("problem" in row) {
+      yield row;
+      continue;
+    }
+    const { number, cells } = row;
+    const isEndMarker = cells.length === 1 && cells[0] === "\\.";
+    if (isEndMarker || cells.every((it) => !it?.trim())) continue;
     try {
-      if ("problem" in row) throw new Error(row.problem);
-      if (row.cells.every((it) => !it?.trim()) || (dialect.hasHint && number === 1)) continue;
-      const cells = row.cells.map((it, at) => it && decodeCell(it, at, dialect));
-      if (columns !== undefined) yield { number, text: columns.lineOfCells(cells) };
-      else columns = columnsOf(cells, { ...given, conventions });
+      yield { number, cells: cells.map((it, at) => it && decodeCell(it, at, dialect)) };
     } catch (error) {
-      if (columns !== undefined) yield { number, problem: textOf(error) };
-      else throw new MycnetError("invalid_argument", `line ${number}: ${textOf(error)}`);
+      yield { number, problem: textOf(error) };
     }
   }
 }
 
-function columnsOf(header: Cells, rules: RowRules): Columns {
-  const names = header.map((it) => it?.trim() ?? "");
-  // A line without the keys' column is no header, which is the more useful error.
-  if (hasKeyColumn(rules, names)) checkNamedColumns(rules, names);
-  return new Columns(names, rules);
-}
-
-/** The delimiter is the most frequent one in the header. */
-function dialectOf(head: string): Dialect {
-  const unquoted = head.replace(/"[^"]*"/g, "x");
-  const hasCrlf = /\r\n?|\n/.exec(unquoted)?.[0] === "\r\n";
-  const hint = /^sep=([,;\t|])[\r\n]/.exec(head)?.[1];
-  const header = unquoted.split(/[\r\n]/).find((it) => /[^\s,;|]/.test(it)) ?? "";
-  const countOf = (delimiter: string): number => header.split(delimiter).length;
-  const [mostFrequent] = delimiters.toSorted((a, b) => countOf(b) - countOf(a));
-  const delimiter = hint ?? mostFrequent;
-  const isPadded = countOf(delimiter) > 1 && countOf(`${delimiter} `) === countOf(delimiter);
-  return {
-    delimiter,
-    hasCrlf,
-    isPadded: isPadded && delimiter !== "\t",
-    hasHint: hint !== undefined,
-  };
-}
-
-function decodeCell(cell: string, at: number, { hasCrlf }: Dialect): string {
-  // What converts a file's line endings converts those within its cells too.
-  const text = hasCrlf ? cell.replaceAll("\r\n", "\n") : cell;
-  if (!/[\x80-\xff]/.test(text)) return text;
-  const bytes = Buffer.from(text, "latin1");
-  if (isUtf8(bytes)) return bytes.toString();
-  throw new Error(`column ${at + 1} is not valid text; save the file as UTF-8`);
+function decodeCell(cell: string, at: number, dialect: Dialect): string {
+  try {
+    // What converts a file's line endings converts those within its cells too.
+    const text = unescapeCell(dialect.hasCrlf ? cell.replaceAll("\r\n", "\n") : cell, dialect);
+    if (!/[\x80-\xff]/.test(text)) return text;
+    const bytes = Buffer.from(text, "latin1");
+    if (isUtf8(bytes)) return bytes.toString();
+    throw new Error(`is not valid UTF-8; ${encodingHint}`);
+  } catch (error) {
+    throw new Error(`column ${at + 1} ${textOf(error)}`);
+  }
 }
 
 /** A syntax error is the last row, since nobody can tell where the next one starts. */
 async function* rowsOf(
   chunks: AsyncIterable<Uint8Array>,
-  { delimiter, isPadded }: Dialect,
+  { delimiter, isPadded, preamble, format, nullText, mayHaveEscapes }: Dialect,
   maxRowBytes: number,
 ): AsyncGenerator<Row> {
   const { parse } = await import("csv-parse");
   const rows: Row[] = [];
-  let number = 1;
+  let number = 1 + (preamble.match(lineBreak)?.length ?? 0);
+  const isCopy = format === "postgres";
+  const nulls = isCopy ? ["\\N"] : [""];
+  if (nullText !== undefined) nulls.push(Buffer.from(nullText).toString("latin1"));
   const parser = parse({
     delimiter,
     encoding: "latin1",
     record_delimiter: ["\r\n", "\n", "\r"],
+    quote: isCopy ? false : '"',
     ltrim: isPadded,
     relax_column_count: true,
     max_record_size: maxRowBytes,
-    cast: (cell, { quoting }) => cell === "" && !quoting ? null : cell,
+    cast: (cell, { quoting }) =>
+      (quoting ? cell === "" && nullText === "" : nulls.includes(cell)) ? null : cell,
     // The parser's own stream drops the rows that it still holds at an error.
     on_record(cells: Cells) {
       rows.push({ number, cells });
       number++;
-      for (const cell of cells) number += cell?.match(/\r\n?|\n/g)?.length ?? 0;
+      for (const cell of cells) number += cell?.match(lineBreak)?.length ?? 0;
       return null;
     },
   });
@@ -117,8 +152,10 @@ async function* rowsOf(
   const feed = (chunk?: Uint8Array): Promise<unknown> =>
     new Promise((resolve) => chunk ? parser.write(chunk, resolve) : parser.end(resolve));
   let error: unknown;
+  let unwanted = preamble.length;
   for await (const chunk of chunks) {
-    error = await feed(chunk);
+    error = await feed(chunk.subarray(unwanted));
+    unwanted = Math.max(0, unwanted - chunk.length);
     yield* rows.splice(0);
     if (error) break;
   }
@@ -127,5 +164,9 @@ async function* rowsOf(
   if (!error) return;
   const { code, index } = error as { code: string; index: number };
   const problem = syntaxProblems[code] ?? strayQuote;
-  yield { number, problem: `column ${index + 1}: ${problem}. The rest of the file was not read` };
+  const hint = mayHaveEscapes ? " (a file of PostgreSQL's COPY needs --format postgres)" : "";
+  yield {
+    number,
+    problem: `column ${index + 1}: ${problem}${hint}. The rest of the file was not read`,
+  };
 }

@@ -1,17 +1,12 @@
 /** Reads JSON as the lines of an import: exports, rows with a key column, and `backup export`. */
-import { Buffer } from "node:buffer";
-import {
-  decodeText,
-  isPlain,
-  MycnetError,
-  printableJson,
-  type TextLine,
-  textOf,
-} from "../../../core/mod.ts";
+import { Buffer, isUtf8 } from "node:buffer";
+import { isPlain, MycnetError, printableJson, type TextLine, textOf } from "../../../core/mod.ts";
 import type { SessionJson, TimerJson } from "../../../plugins/shared/backup/json.ts";
 import { fromJsonValue, parseJson, toJsonValue } from "../../../plugins/shared/http/json_values.ts";
 import { checkNamedColumns, Columns, type RowRules } from "./import_columns.ts";
+import { encodingHint } from "./import_encodings.ts";
 import { parseExactly } from "./import_integers.ts";
+import { explainSyntax } from "./import_json_syntax.ts";
 
 /** The rows of a file nearly always share a few sets of names. */
 const maxRememberedColumns = 256;
@@ -25,6 +20,14 @@ const never = "9999-12-31T00:00:00.000Z";
 /** TypeScript does not declare it yet. */
 const rawJson = (JSON as JSON & { rawJSON(text: string): unknown }).rawJSON;
 
+function parseExplaining(text: string, parse: (text: string) => unknown): unknown {
+  try {
+    return parse(text);
+  } catch (error) {
+    throw new Error(explainSyntax(text, textOf(error)));
+  }
+}
+
 /** Converts the text of each line. One for which `convert` returns nothing is left out. */
 async function* converted(
   lines: AsyncIterable<TextLine>,
@@ -35,7 +38,7 @@ async function* converted(
     const { number } = line;
     try {
       if ("problem" in line) throw new Error(line.problem);
-      const json = parse(line.text);
+      const json = parseExplaining(line.text, parse);
       if (!isPlain(json)) throw new Error("expected a JSON object");
       const text = convert(json);
       if (text !== undefined) yield { number, text };
@@ -183,10 +186,14 @@ export async function* arrayItems(
     }
     pieces.push(chunk);
   }
-  const text = decodeText(Buffer.concat(pieces), "the JSON array", { code: "invalid_argument" });
+  const whole = Buffer.concat(pieces);
+  if (!isUtf8(whole)) {
+    throw new MycnetError("invalid_argument", `the JSON array is not valid UTF-8; ${encodingHint}`);
+  }
+  const text = whole.toString();
   let items: unknown[];
   try {
-    items = parseExactly(text) as unknown[];
+    items = parseExplaining(text, parseExactly) as unknown[];
   } catch (error) {
     throw new MycnetError("invalid_argument", `the JSON array cannot be read: ${textOf(error)}`);
   }

@@ -1,20 +1,26 @@
 /** Reads numbers, truth values, times and bytes as PostgreSQL and spreadsheets write them. */
 import { textOf } from "../../../core/mod.ts";
+import type { Calendar, DateOrder } from "./import_calendar.ts";
+import { UnclearValue } from "./import_errors.ts";
 
 /** What a file does not say about its own text. */
 export interface Conventions {
   /** The decimal separator, if the user has named it. */
   readonly decimal?: "." | "," | undefined;
-  /** True for a file with semicolons or tabs, whose spreadsheet may group thousands with a point. */
+  /** The decimal separator that the file's other numbers show. */
+  readonly shownDecimal?: "." | "," | undefined;
+  /** True if the file gives a reason to doubt that a point is a decimal point. */
   readonly mayGroupWithPoint?: boolean | undefined;
+  readonly calendar: Calendar;
+  /** The order that the file's other dates show. */
+  readonly dateOrder?: DateOrder | undefined;
   /** True for a text within JSON, to which `decimal` does not apply. */
   readonly isInJson?: boolean | undefined;
   /** The zone of times without an offset. */
   readonly timeZone?: string | undefined;
 }
 
-/** Thrown for text that looks like a value, but has no single exact reading. */
-export class UnclearValue extends Error {}
+type NumberConventions = Omit<Conventions, "calendar">;
 
 const withPoint = /^[+-]?(?:(?:\d+|[1-9]\d{0,2}(?:,\d{3})+)(?:\.\d*)?|\.\d+)(?:e[+-]?\d+)?$/i;
 const withComma = /^[+-]?(?:\d+|[1-9]\d{0,2}(?:\.\d{3})+)(?:,\d+)?(?:e[+-]?\d+)?$/i;
@@ -22,22 +28,47 @@ const groupingSpace = /(?<=^[+-]?\d{1,3}(?:\s\d{3})*)\s(?=\d{3}(?!\d))/g;
 /** How a spreadsheet shows a long number, after rounding it. */
 const roundedInteger = /^-?\d(?:[.,]\d+)?E\+\d\d$/;
 const isoTime = /^\d{4}-\d\d-\d\d(?<time>[T ]\d\d:\d\d[\d:.]*(?<offset> ?(?:Z|[+-][\d:]+))?)?$/i;
-const truths = new Map([
-  ...["t", "true", "y", "yes", "1"].map((it) => [it, true] as const),
-  ...["f", "false", "n", "no", "0"].map((it) => [it, false] as const),
-]);
+/** True and false, as PostgreSQL writes them, and Excel in its European languages. */
+const truthPairs = [
+  ...["t f", "true false", "y n", "yes no", "1 0", "wahr falsch", "vrai faux", "vero falso"],
+  ...["verdadero falso", "verdadeiro falso", "waar onwaar", "sant falskt", "sand falsk"],
+  ...["sann usann", "tosi epätosi", "prawda fałsz", "pravda nepravda", "igaz hamis", "истина ложь"],
+];
+const truths = new Map(
+  truthPairs.flatMap((pair) => pair.split(" ").map((it, at) => [it, at === 0] as const)),
+);
 
-/** Returns a number's text with a decimal point and without grouping. */
-function plainNumber(written: string, conventions: Conventions): string | undefined {
-  const { decimal, mayGroupWithPoint, isInJson } = conventions;
+/** Returns a number's text with a decimal point and without grouping, for each decimal mark. */
+function readingsOf(written: string): Record<"." | ",", string | undefined> {
   const text = written.replace("\u2212", "-").replace(groupingSpace, "");
-  const byPoint = withPoint.test(text) ? text.replaceAll(",", "") : undefined;
+  return {
+    ".": withPoint.test(text) ? text.replaceAll(",", "") : undefined,
+    ",": withComma.test(text) ? text.replaceAll(".", "").replace(",", ".") : undefined,
+  };
+}
+
+/** Returns the decimal mark of a number that can be read with only one. */
+export function decimalMarkOf(text: string): "." | "," | undefined {
+  const { ".": byPoint, ",": byComma } = readingsOf(text);
+  if (byComma === undefined) return byPoint === undefined ? undefined : ".";
+  return byPoint === undefined ? "," : undefined;
+}
+
+function plainNumber(text: string, conventions: NumberConventions): string | undefined {
+  const { decimal, shownDecimal, mayGroupWithPoint, isInJson } = conventions;
+  const readings = readingsOf(text);
+  const { ".": byPoint, ",": byComma } = readings;
   if (isInJson && byPoint !== undefined && text.includes(",")) {
     throw new UnclearValue("has a comma; in JSON, write a number without grouping");
   }
-  if (decimal === "." || isInJson) return byPoint;
-  const byComma = withComma.test(text) ? text.replaceAll(".", "").replace(",", ".") : undefined;
-  if (decimal === ",") return byComma;
+  if (isInJson) return byPoint;
+  if (decimal !== undefined) return readings[decimal];
+  if (shownDecimal !== undefined && (byPoint ?? byComma) !== undefined) {
+    if (readings[shownDecimal] !== undefined) return readings[shownDecimal];
+    throw new UnclearValue(
+      `does not have the decimal mark "${shownDecimal}" of earlier rows; check those, and set --decimal`,
+    );
+  }
   if (byPoint === undefined || byComma === undefined) return byPoint ?? byComma;
   if (byPoint === byComma || !(mayGroupWithPoint || text.includes(","))) return byPoint;
   throw new UnclearValue(`may be ${byPoint} or ${byComma}; set --decimal to "." or ","`);
@@ -60,7 +91,7 @@ export function checkSafeInteger(value: number): void {
 }
 
 /** Returns undefined if the text is no number. */
-export function readNumber(text: string, conventions: Conventions): number | undefined {
+export function readNumber(text: string, conventions: NumberConventions): number | undefined {
   if (/^-?\d{1,15}$/.test(text)) return Number(text);
   const plain = plainNumber(text, conventions);
   if (plain === undefined) return undefined;
@@ -84,8 +115,15 @@ export function readBoolean(text: string): boolean | undefined {
   return truths.get(text.toLowerCase());
 }
 
-/** Returns undefined if the text is not in ISO 8601. A day alone starts in UTC by default. */
-export function readDate(text: string, { timeZone }: Conventions): Date | undefined {
+/** Returns a date, with its time if it has one, in ISO 8601. Undefined if the text is no date. */
+export function isoTextOf(text: string, { calendar, dateOrder }: Conventions): string | undefined {
+  return isoTime.test(text) ? text : calendar.toIso(text, dateOrder);
+}
+
+/** Returns undefined if the text is no date. A day alone starts in UTC by default. */
+export function readDate(written: string, conventions: Conventions): Date | undefined {
+  const { timeZone } = conventions;
+  const text = isoTextOf(written, conventions) ?? "";
   const match = isoTime.exec(text);
   if (match === null) return undefined;
   const { time, offset } = match.groups!;

@@ -8,9 +8,12 @@ import {
   type TextLine,
 } from "../../../core/mod.ts";
 import { magic } from "../../../plugins/shared/backup/file.ts";
+import { Calendar } from "./import_calendar.ts";
 import type { RowRules } from "./import_columns.ts";
 import { csvLines } from "./import_csv.ts";
+import { transcoded, withEncodingHints } from "./import_encodings.ts";
 import { arrayItems, backupLines, exportLines, rowLines } from "./import_json.ts";
+import { joinDocuments } from "./import_json_syntax.ts";
 import type { Conventions } from "./import_scalars.ts";
 import { Shape } from "./import_shapes.ts";
 
@@ -43,6 +46,26 @@ export const sourceOptions = {
     value: "MARK",
     description: 'With import: the decimal separator in CSV, "." or ",".',
   },
+  "date-format": {
+    type: "string",
+    value: "FORMAT",
+    description: "With import: how days are written, such as d.m.yyyy or m/d/yy.",
+  },
+  "encoding": {
+    type: "string",
+    value: "NAME",
+    description: "With import: the file's encoding, such as windows-1252.",
+  },
+  "format": {
+    type: "string",
+    value: "FORMAT",
+    description: "With import: csv, or postgres for the text format of COPY.",
+  },
+  "null": {
+    type: "string",
+    value: "TEXT",
+    description: "With import: the cell that stands for null in CSV, such as NULL.",
+  },
   "source-type": {
     type: "string",
     value: "TYPE",
@@ -57,6 +80,10 @@ export interface SourceOptions {
   readonly "skip"?: readonly string[] | undefined;
   readonly "time-zone"?: string | undefined;
   readonly "decimal"?: string | undefined;
+  readonly "date-format"?: string | undefined;
+  readonly "encoding"?: string | undefined;
+  readonly "format"?: string | undefined;
+  readonly "null"?: string | undefined;
   readonly "source-type"?: string | undefined;
 }
 
@@ -81,14 +108,27 @@ export interface ImportSource {
 export const maxLineBytes = 12 * 1024 * 1024;
 const maxArrayBytes = 64 * 1024 * 1024;
 /** How much of a file is read to recognize its form. */
-const headBytes = 64 * 1024;
+const headBytes = 1024 * 1024;
 const byteOrderMark = Buffer.from("\ufeff");
+const rowOptions = ["key", "rename", "skip", "time-zone", "date-format"];
 
 /** @throws `usage` for an option that is wrong, or does not apply to the file's form. */
 export async function openSource(input: ImportInput): Promise<ImportSource> {
   const { options } = input;
-  const { head, chunks } = await peek(asUtf8(input.chunks));
+  const { encoding, format } = options;
+  if (format !== undefined && format !== "csv" && format !== "postgres") {
+    throw new MycnetError("usage", `--format: expected csv or postgres, not "${format}"`);
+  }
+  const { head, chunks } = await peek(
+    encoding === undefined ? asUtf8(input.chunks) : transcoded(input.chunks, encoding),
+  );
   const start = head.trimStart();
+  if (start === "" && head.length < headBytes) {
+    const name = input.file === "-" ? "standard input" : input.file;
+    throw new MycnetError("invalid_argument", `${name} is empty`, {
+      remedy: "Check the program that has written it.",
+    });
+  }
   const isJson = /^(\{|\[\s*[{\]])/.test(start) || /\.(nd)?jsonl?$/i.test(input.file);
   if (start.startsWith("PK\x03\x04")) {
     throw new MycnetError("usage", `${input.file} is a workbook or a ZIP archive`, {
@@ -100,18 +140,18 @@ export async function openSource(input: ImportInput): Promise<ImportSource> {
       remedy: `Run \`mycnet backup export FILE | mycnet sessions import ${input.type} -\`.`,
     });
   }
-  if (!isJson && (options.key !== undefined || /\.[ct]sv$/i.test(input.file))) {
-    checkOptions(options, "CSV", ["key", "rename", "skip", "time-zone", "decimal"]);
-    const lines = csvLines(chunks, head, await rulesOf(input), maxLineBytes);
+  if (!isJson && ((options.key ?? format) !== undefined || /\.[ct]sv$/i.test(input.file))) {
+    checkOptions(options, "CSV", [...rowOptions, "decimal", "format", "null"]);
+    const table = { format, nullText: options.null } as const;
+    const lines = csvLines(chunks, head, await rulesOf(input, "key"), table, maxLineBytes);
     return { lines, unit: "line", unknownFields: "refuse" };
   }
   const unit = isJson && start.startsWith("[") ? "item" : "line";
-  const lines = unit === "item"
-    ? arrayItems(chunks, maxArrayBytes)
-    : readLines(chunks, maxLineBytes);
-  if (options.key !== undefined) {
-    checkOptions(options, "JSON", ["key", "rename", "skip", "time-zone"]);
-    return { lines: rowLines(lines, await rulesOf(input)), unit, unknownFields: "refuse" };
+  const lines = unit === "item" ? arrayItems(chunks, maxArrayBytes) : objectLines(chunks, start);
+  const isOfMongo = /^[[\s]*\{\s*"_id"\s*:/.test(start);
+  if (options.key !== undefined || isOfMongo) {
+    checkOptions(options, "JSON", rowOptions);
+    return { lines: rowLines(lines, await rulesOf(input, "_id")), unit, unknownFields: "refuse" };
   }
   if (/^[[\s]*\{\s*"kind"\s*:\s*"(header|session)"/.test(start) || options["source-type"]) {
     checkOptions(options, "`backup export`", ["source-type", "skip"]);
@@ -121,6 +161,12 @@ export async function openSource(input: ImportInput): Promise<ImportSource> {
   }
   checkOptions(options, "an export; rows of CSV or JSON need --key", []);
   return { lines: exportLines(lines), unit, unknownFields: unit === "item" ? "refuse" : "report" };
+}
+
+function objectLines(chunks: AsyncIterable<Uint8Array>, start: string): AsyncIterable<TextLine> {
+  const lines = withEncodingHints(readLines(chunks, maxLineBytes));
+  const isPretty = /^\{[ \t]*\r?\n\s*"/.test(start);
+  return isPretty ? joinDocuments(lines, maxLineBytes) : lines;
 }
 
 /** Returns the start of a text as Latin-1, and all of it, without a byte order mark. */
@@ -151,14 +197,17 @@ async function peek(
 
 function checkOptions(options: SourceOptions, form: string, allowed: readonly string[]): void {
   for (const name of Object.keys(sourceOptions) as (keyof SourceOptions)[]) {
-    if (!options[name]?.length || allowed.includes(name)) continue;
+    if (!options[name]?.length || name === "encoding" || allowed.includes(name)) continue;
     throw new MycnetError("usage", `--${name}: does not apply to ${form}`);
   }
 }
 
-async function rulesOf({ type, options, readSchema }: ImportInput): Promise<RowRules> {
-  const { key: keyColumn = "key", skip: skipped = [], rename = [] } = options;
-  const conventions = conventionsOf(options);
+async function rulesOf(
+  { type, options, readSchema }: ImportInput,
+  defaultKey: string,
+): Promise<RowRules> {
+  const { key: keyColumn = defaultKey, skip: skipped = [], rename = [] } = options;
+  const conventions = await conventionsOf(options);
   const renamed = rename.map((it) => {
     const [, column, field] = /^(.+)=(.+)$/s.exec(it) ?? [];
     if (field !== undefined) return [column, field] as const;
@@ -174,7 +223,8 @@ async function rulesOf({ type, options, readSchema }: ImportInput): Promise<RowR
   });
 }
 
-function conventionsOf({ decimal, "time-zone": timeZone }: SourceOptions): Conventions {
+async function conventionsOf(options: SourceOptions): Promise<Conventions> {
+  const { decimal, "time-zone": timeZone } = options;
   if (decimal !== undefined && decimal !== "." && decimal !== ",") {
     throw new MycnetError("usage", `--decimal: expected "." or ",", not "${decimal}"`);
   }
@@ -184,5 +234,5 @@ function conventionsOf({ decimal, "time-zone": timeZone }: SourceOptions): Conve
     const expected = "expected a zone such as UTC or Europe/Berlin";
     throw new MycnetError("usage", `--time-zone: ${expected}, not "${timeZone}"`);
   }
-  return { decimal, timeZone };
+  return { decimal, timeZone, calendar: await Calendar.load(options["date-format"]) };
 }

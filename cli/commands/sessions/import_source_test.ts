@@ -107,6 +107,8 @@ Deno.test("a table of PostgreSQL gives the same sessions however it is saved", a
     emptyRows: csv([[], header, header.map(() => ""), ...rows, []]),
     emptyColumn: csv(table.map((it) => [...it, ""])),
     upperCase: csv([header.map((it) => it.toUpperCase().replace("_", " ")), ...rows]),
+    title: `Users, as of 5" ago\n\n${csv(table, ";")}`,
+    paddedTitle: csv([header.map((_, at) => at === 0 ? "Users" : ""), ...table]),
     noLastNewline: csv().trimEnd(),
   };
   for (const [name, text] of Object.entries(forms)) {
@@ -124,6 +126,20 @@ Deno.test("a cell is read by its field's schema", async () => {
     [z.number(), "1.234", 1.234, {}, ","],
     [z.number(), "1e-07", 1e-7],
     [z.boolean(), "TRUE", true],
+    [z.boolean(), "WAHR", true],
+    [z.boolean(), "FAUX", false],
+    [z.date(), "31.12.2026", new Date("2026-12-31")],
+    [z.date(), "2026/12/31", new Date("2026-12-31")],
+    [z.date(), "Dec 1, 2026", new Date("2026-12-01")],
+    [z.date(), "12/31/2026 1:30 PM", new Date("2026-12-31T13:30Z"), { "time-zone": "UTC" }],
+    [z.date(), "31.12.2026 9:30:01 +01:00", new Date("2026-12-31T08:30:01Z")],
+    [z.date(), "01/02/26", new Date("2026-02-01"), { "date-format": "DD/MM/YY" }],
+    [z.string().nullable(), '""', null, { null: "" }],
+    [z.iso.date(), "31.12.2026", "2026-12-31"],
+    [z.string().nullable(), "\\N", null, { null: "\\N" }],
+    [z.string(), "\\N", "\\N", { format: "csv" }],
+    [z.string(), "C:\\Users\\new", "C:\\Users\\new", {}, "\t"],
+    [z.string(), "a\\nb", "a\nb", { format: "postgres" }, "\t"],
     [z.string(), "", ""],
     [z.string().optional(), "", undefined],
     [z.int().nullable(), '""', null],
@@ -149,7 +165,9 @@ Deno.test("a cell without one exact reading is refused by line and column", asyn
     [z.number(), "9007199254740993", /more digits/],
     [z.number(), "", /is empty/],
     [z.bigint(), "1.23457E+15", /rounded/],
-    [z.date(), "01/02/2026", /not a date/],
+    [z.date(), "01/02/2026", /may be 2026-02-01 or 2026-01-02; set --date-format/],
+    [z.date(), "31.12.26", /no century.*--date-format/],
+    [z.date(), "31.02.2026", /not a date/],
     [z.date(), "2026-02-30", /not one moment/],
     [z.date(), "2026-01-31 09:30:00", /--time-zone/],
     [z.date(), "2026-10-25 02:30", /not one moment/, { "time-zone": "Europe/Berlin" }],
@@ -169,7 +187,7 @@ Deno.test("bad rows are named by their lines, and a stray quote ends the file", 
   const rows = await read(Buffer.from(text, "latin1"), { schema: z.object({ v: z.string() }) });
   assert.match(
     rows.map((it) => it.key ?? it).join("\n"),
-    /^a\nline 4: .*1 cells.*\nline 5: column 3.*\nline 6: .*key is empty\nline 7: .*UTF-8\ne\nline 9: column 2: .*not read$/,
+    /^a\nline 4: .*1 cells.*\nline 5: column 3.*\nline 6: .*key is empty\nline 7: .*--encoding windows-1252\ne\nline 9: column 2: .*not read$/,
   );
   const [unclosed] = await read('key,v\na,"1\n', { schema: z.object({ v: z.string() }) });
   assert.match(unclosed, /^line 2: .*never closed/);
@@ -281,4 +299,98 @@ Deno.test("a file that needs another command line says which", async () => {
   }
   const withBadStart = await read('{"id": 1}\n{"key": "k", "state": 1}', { file: "-" });
   assert.equal(withBadStart.length, 2);
+});
+
+/** Returns the values of a column, or their problems. */
+async function readColumn(field, cells, delimiter = ",") {
+  const text = csv([["key", "v"], ...cells.map((it, at) => [at, it])], delimiter);
+  const rows = await read(text, { schema: z.object({ v: field }) });
+  return rows.map((it) => typeof it === "string" ? it : it.state.v);
+}
+
+Deno.test("a file has one decimal mark and one date order, wherever they show", async () => {
+  assert.deepEqual(await readColumn(z.number(), ["2.000", '"1.234,50"']), [2000, 1234.5]);
+  assert.deepEqual(await readColumn(z.number(), ["2.000", "1.5"], ";"), [2, 1.5]);
+  const [unclear, ...clear] = await readColumn(z.number(), ["2.000", "1.5", '"1,5"']);
+  assert.match(unclear, /--decimal/);
+  assert.deepEqual(clear, [1.5, 1.5]);
+  const days = (...cells) => readColumn(z.iso.date(), cells);
+  assert.deepEqual(await days("01/02/2026", "13/02/2026"), ["2026-02-01", "2026-02-13"]);
+  assert.deepEqual(await days("01/02/2026", "02/13/2026"), ["2026-01-02", "2026-02-13"]);
+  assert.match((await days("01/02/2026", "02/13/2026", "13/02/2026"))[0], /--date-format/);
+});
+
+Deno.test("a mark that shows only after the sample makes no earlier number wrong", async () => {
+  const filler = "x".repeat(5 * 1024 * 1024);
+  const text = `key,v,note\na,2.000,${filler}\nb,"1.234,50",\n`;
+  const schema = describeState(z.object({ v: z.number() }));
+  const { lines } = await openSource({
+    type: "user",
+    file: "users.csv",
+    chunks: ReadableStream.from([Buffer.from(text)]),
+    options: { skip: ["note"] },
+    readSchema: () => Promise.resolve({ stateVersion: 1, schema }),
+  });
+  const [first, second] = await Array.fromAsync(lines);
+  assert.match(first.problem, /--decimal/);
+  assert.match(second.text, /1234\.5/);
+});
+
+Deno.test("the text format of COPY is read, and an escape is never stored unasked", async () => {
+  const field = z.string().nullable();
+  const cells = [String.raw`a\nb\\N`, '"q', "", "\\N"];
+  assert.deepEqual(await readColumn(field, cells, "\t"), ["a\nb\\N", '"q', "", null]);
+  assert.match((await readColumn(field, ["a\\nb"], "\t"))[0], /column 2 .*--format/);
+  assert.match((await readColumn(field, ["\\N"]))[0], /column 2 .*--null/);
+});
+
+Deno.test("--encoding reads what is not UTF-8, and each form of file names it", async () => {
+  const options = { schema: z.object({ v: z.string() }), key: "id", file: "-" };
+  const row = '{"id": 1, "v": "\xe9\x80"}';
+  for (const text of ["id,v\n1,\xe9\x80", row, `[${row}]`]) {
+    const bytes = Buffer.from(text, "latin1");
+    assert.match(await read(bytes, options).then(String, String), /--encoding windows-1252/);
+    const [{ state }] = await read(bytes, { ...options, encoding: "windows-1252" });
+    assert.deepEqual(state, { v: "é€" });
+  }
+});
+
+Deno.test("the output of mongoexport is read, also with --pretty and --jsonArray", async () => {
+  const schema = z.object({
+    owner: z.string(),
+    price: z.number(),
+    big: z.bigint(),
+    at: z.array(z.date()),
+    photo: z.instanceof(Uint8Array),
+  });
+  const row = {
+    _id: { $oid: "65f0" },
+    owner: { $oid: "}" },
+    price: { $numberDecimal: "1.250" },
+    big: { $numberLong: "9007199254740993" },
+    at: [{ $date: "2026-01-31T00:00:00Z" }, { $date: { $numberLong: "-1000" } }],
+    photo: { $binary: { base64: "AQ==", subType: "00" } },
+  };
+  const at = [new Date("2026-01-31"), new Date(-1000)];
+  const state = { owner: "}", price: 1.25, big: 9007199254740993n, at, photo: Uint8Array.of(1) };
+  const session = { key: "65f0", stateVersion: 1, state };
+  const twice = (indent) => `${JSON.stringify(row, null, indent)}\n`.repeat(2);
+  for (const text of [twice(), twice("\t"), JSON.stringify([row, row])]) {
+    assert.deepEqual(await read(text, { schema, file: "-" }), [session, session]);
+  }
+  const [, cut] = await read(twice("\t").slice(0, -2), { schema, file: "-" });
+  assert.match(cut, /never closed/);
+});
+
+Deno.test("an empty file is an error, and bad JSON is explained", async () => {
+  for (const text of ["", "\ufeff \n", ",,\n"]) await assert.rejects(read(text), /empty/);
+  const causes = {
+    '{"id": NaN}': /column 8, at "NaN}": JSON has no NaN/,
+    '{"id": ObjectId("1")}': /mongoexport/,
+    "{'id': 1}": /double quotes/,
+    '{"id": 1},': /comma/,
+  };
+  for (const [text, cause] of Object.entries(causes)) {
+    assert.match((await read(text, { key: "id", file: "-" }))[0], cause);
+  }
 });

@@ -1,11 +1,13 @@
 /** Turns a cell of CSV, or a value of plain JSON, into what the state's schema takes in its place. */
 import { isPlain, printableJson, textOf } from "../../../core/mod.ts";
 import { fromJsonValue } from "../../../plugins/shared/http/json_values.ts";
+import { UnclearValue } from "./import_errors.ts";
 import { fitIntegers, parseExactly } from "./import_integers.ts";
 import {
   checkNotRounded,
   checkSafeInteger,
   type Conventions,
+  isoTextOf,
   readBigint,
   readBoolean,
   readBytes,
@@ -13,8 +15,8 @@ import {
   readNumber,
   readTextArray,
   type TextArray,
-  UnclearValue,
 } from "./import_scalars.ts";
+import { fromExtendedJson } from "./import_mongo.ts";
 import type { Alternative, Shape } from "./import_shapes.ts";
 
 /** Database drivers write exact numbers as text too. */
@@ -26,7 +28,7 @@ const expectations: Readonly<Record<string, string>> = {
   integer: "a whole number",
   bigint: "a whole number",
   boolean: "true or false",
-  date: "a date such as 2026-01-31 or 2026-01-31T09:30:00Z",
+  date: "a date such as 2026-01-31 or 2026-01-31T09:30:00Z (--date-format names another form)",
   bytes: "bytes such as \\x00ff",
   array: 'a list such as ["a","b"] or {a,b}',
   set: 'a list such as ["a","b"] or {a,b}',
@@ -120,6 +122,7 @@ function readScalar(
   if (type === "string") {
     const choices = "const" in schema ? [schema.const] : schema.enum as unknown[] | undefined;
     if (choices !== undefined) return choices.includes(text) ? text : undefined;
+    if (schema.format === "date") return isoTextOf(text, conventions) ?? text;
     const needsIso = schema.format === "date-time" && !isAcceptedTime(text, schema.pattern);
     return (needsIso ? readDate(text, conventions)?.toISOString() : undefined) ?? text;
   }
@@ -147,7 +150,8 @@ export function readJsonValue(
   shape: Shape,
   conventions: Conventions,
 ): unknown {
-  return adaptJson(fromJsonValue(fitIntegers(json, shape), name, 2), shape, conventions);
+  const fitted = fitIntegers(fromExtendedJson(json, shape), shape);
+  return adaptJson(fromJsonValue(fitted, name, 2), shape, conventions);
 }
 
 /** Gives JSON the dates, bigints, bytes and sets that the schema wants. It changes `value`. */

@@ -1,0 +1,116 @@
+/** Recognizes how a table is written: where its header is, its delimiter, and its escapes. */
+import { Buffer } from "node:buffer";
+import { hasKeyColumn, type RowRules } from "./import_columns.ts";
+
+/** What the user has said about a table's syntax. */
+export interface TableOptions {
+  /** `postgres` is the text format of `COPY`, which has backslash escapes and no quotes. */
+  readonly format: "csv" | "postgres" | undefined;
+  /** The text of a cell that stands for null. */
+  readonly nullText: string | undefined;
+}
+
+/** How a file is written. */
+export interface Dialect extends TableOptions {
+  readonly delimiter: string;
+  readonly hasCrlf: boolean;
+  /** True if a space follows each delimiter of the header. */
+  readonly isPadded: boolean;
+  /** What precedes the header, such as a title or `sep=;`. */
+  readonly preamble: string;
+  /** True if nothing shows whether a backslash starts an escape. */
+  readonly mayHaveEscapes: boolean;
+}
+
+const delimiters = [",", ";", "\t", "|"];
+/** The header is searched for in so many rows, and so many bytes. */
+const maxTitleRows = 50;
+const maxSearchedBytes = 64 * 1024;
+/** A row with its line ending. It goes on through the line breaks of a quoted cell. */
+const rawRow = /(?:(?<=^|[,;\t|] ?)(?:"[^"]*")+|[^\r\n])*(?:\r\n?|\n|$)/gm;
+const copyNull = /(?<=^|\t)\\N(?=\t|$)/gm;
+/** The escapes that `COPY TO` writes, and its end marker. */
+const copyEscape = /\\[\\bfnrtv]|^\\\.$/gm;
+const escapedCharacters: Readonly<Record<string, string>> = {
+  b: "\b",
+  f: "\f",
+  n: "\n",
+  r: "\r",
+  t: "\t",
+  v: "\v",
+};
+
+/** @param head the start of the file, as Latin-1. */
+export function dialectOf(head: string, rules: RowRules, options: TableOptions): Dialect {
+  const start = head.slice(0, maxSearchedBytes);
+  const rows = start.matchAll(rawRow).take(maxTitleRows).map(([it]) => it).toArray();
+  const hint = /^sep=([,;\t|])[\r\n]/.exec(head)?.[1];
+  const headerAt = findHeader(rows, hint, rules);
+  const header = rows[headerAt].replace(/"[^"]*"/g, "x");
+  const delimiter = hint ?? delimiterOf(header);
+  const countOf = (text: string): number => header.split(text).length - 1;
+  const isPadded = countOf(delimiter) > 0 && countOf(`${delimiter} `) === countOf(delimiter);
+  // The head may end within an escape.
+  const mayBeCopy = options.format === undefined && delimiter === "\t" &&
+    !rows[headerAt].includes('"') && !hasOtherBackslash(head.replace(/\\$/, ""));
+  const isCopy = mayBeCopy && options.nullText === undefined && head.search(copyNull) >= 0;
+  return {
+    format: isCopy ? "postgres" : options.format,
+    nullText: options.nullText,
+    delimiter,
+    hasCrlf: header.endsWith("\r\n"),
+    isPadded: isPadded && delimiter !== "\t",
+    preamble: rows.slice(0, headerAt).join(""),
+    mayHaveEscapes: mayBeCopy && !isCopy,
+  };
+}
+
+/** The header is the first row that has the keys' column, if the rows above it are narrower. */
+function findHeader(rows: readonly string[], hint: string | undefined, rules: RowRules): number {
+  const cells = rows.map((row) =>
+    Buffer.from(row, "latin1").toString().split(hint ?? delimiterOf(row))
+      .map((it) => it.replaceAll('"', "").trim()).filter((it) => it !== "")
+  );
+  const headerAt = cells.findIndex((names, at) =>
+    hasKeyColumn(rules, names) && (names.length > 1 || cells.every((it) => it.length <= 1)) &&
+    rows.slice(0, at).every((it) => isTitle(it, hint ?? delimiterOf(rows[at]), names.length))
+  );
+  if (headerAt >= 0) return headerAt;
+  const firstAt = cells.findIndex((it, at) => it.length > 0 && (hint === undefined || at > 0));
+  return Math.max(firstAt, hint === undefined ? 0 : 1);
+}
+
+function isTitle(row: string, delimiter: string, headerWidth: number): boolean {
+  const cells = row.replace(/"[^"]*"/g, "x").split(delimiter).filter((it) => it.trim() !== "");
+  return cells.length < Math.max(2, headerWidth);
+}
+
+/** The delimiter is the most frequent one outside quotes. */
+function delimiterOf(row: string): string {
+  const unquoted = row.replace(/"[^"]*"/g, "x");
+  const countOf = (delimiter: string): number => unquoted.split(delimiter).length;
+  return delimiters.toSorted((a, b) => countOf(b) - countOf(a))[0];
+}
+
+function hasOtherBackslash(text: string): boolean {
+  return text.replace(copyNull, "").replace(copyEscape, "").includes("\\");
+}
+
+/** Resolves the escapes of a cell. @throws if it is not clear whether it has any. */
+export function unescapeCell(cell: string, { format, nullText, mayHaveEscapes }: Dialect): string {
+  if (format === "csv" || !cell.includes("\\")) return cell;
+  if (format === "postgres") return cell.replace(/\\([0-7]{1,3}|x[\da-f]{1,2}|.)/gis, unescaped);
+  if (mayHaveEscapes && !hasOtherBackslash(cell)) {
+    throw new Error("may have an escape of PostgreSQL's COPY; set --format to postgres or csv");
+  }
+  if (cell === "\\N" && nullText === undefined) {
+    throw new Error("is \\N; set --null '\\N' to read that as null, or --format csv to keep it");
+  }
+  return cell;
+}
+
+function unescaped(_escape: string, code: string): string {
+  if (/^[0-7]/.test(code)) return String.fromCharCode(parseInt(code, 8) & 0xff);
+  if (code.length > 1) return String.fromCharCode(parseInt(code.slice(1), 16));
+  return escapedCharacters[code] ?? code;
+}

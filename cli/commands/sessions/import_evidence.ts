@@ -1,0 +1,45 @@
+/** Learns a file's decimal mark and date order from the cells that have only one reading. */
+import type { DateOrder } from "./import_calendar.ts";
+import { type Conventions, decimalMarkOf } from "./import_scalars.ts";
+import type { Shape } from "./import_shapes.ts";
+
+/** Such as `1.234,50`. Only that shows a mark in a text column, where `1.10` may be a version. */
+const hasBothMarks = /\d\.\d{3},\d|\d,\d{3}\.\d/;
+
+/** The first rows of a file. */
+export interface Sample {
+  readonly rows: readonly (readonly (string | null)[])[];
+  /** What each column may hold. */
+  readonly shapes: readonly (Shape | undefined)[];
+  /** True if the file has no other rows. */
+  readonly isWhole: boolean;
+}
+
+/** Adds what a sample shows. Where it contradicts itself, each cell has to be clear alone. */
+export function withEvidence(given: Conventions, { rows, shapes, isWhole }: Sample): Conventions {
+  const marks = new Set<"." | "," | undefined>();
+  const orders = new Set<DateOrder | undefined>();
+  for (const [at, shape] of shapes.entries()) {
+    const isNumber = shape?.allows("number", "integer", "bigint") && !shape.allows("string");
+    const isDate = shape?.alternatives.some(({ type, schema: { format } }) =>
+      type === "date" || format === "date" || format === "date-time"
+    );
+    for (const cells of rows) {
+      const text = cells[at]?.trim() ?? "";
+      if (isNumber || hasBothMarks.test(text)) marks.add(decimalMarkOf(text));
+      if (isDate) orders.add(given.calendar.orderOf(text));
+    }
+  }
+  marks.delete(undefined);
+  orders.delete(undefined);
+  return {
+    ...given,
+    shownDecimal: onlyOne(marks),
+    mayGroupWithPoint: given.mayGroupWithPoint || marks.has(",") || !isWhole,
+    dateOrder: onlyOne(orders),
+  };
+}
+
+function onlyOne<T>(values: ReadonlySet<T>): T | undefined {
+  return values.size === 1 ? [...values][0] : undefined;
+}
