@@ -40,7 +40,11 @@ export function steps(entryPoints: readonly string[]): Step[] {
     { name: "lint", args: ["lint"] },
     { name: "types", args: ["task", "check"] },
     { name: "documentation", args: ["doc", "--lint", ...entryPoints] },
-    { name: "publish", args: ["publish", "--dry-run", "--allow-dirty"] },
+    // In the root folder, `deno publish` takes the root package alone.
+    ...["protocols/deno.json", "client/deno.json", "deno.json"].map((config) => ({
+      name: `publish ${config}`,
+      args: ["publish", "--dry-run", "--allow-dirty", "--config", config],
+    })),
     { name: "test", args: ["task", "test"] },
   ];
 }

@@ -22,7 +22,7 @@ import {
   withSettings,
   writeConfig,
 } from "../../config_edit.ts";
-import { withOwnClone } from "../../new/link.ts";
+import { withOwnRuntime } from "../../new/link.ts";
 import { startOptions } from "../../port_offset.ts";
 import { declaredNode, stateDirOf } from "../../state_folder.ts";
 
@@ -245,7 +245,7 @@ async function run(context: CommandContext<typeof specs>): Promise<number> {
   const elsewhere = stateDir === usualDir ? undefined : relative(folder, stateDir);
   const settings = settingsFor(result, file.value, elsewhere);
   const before = file.text ?? "";
-  const after = withSettings(withOwnClone(before, file.path, runtime.invocation), settings);
+  const after = withSettings(withOwnRuntime(before, file.path, runtime.invocation), settings);
   if (after !== before) await writeConfig(file.path, after);
 
   if (out.json) {

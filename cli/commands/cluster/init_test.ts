@@ -22,7 +22,11 @@ Deno.test("init makes a cluster, keys for their owner alone, and a deno.json tha
       /\nUpdated deno\.json\. Next:\n {2}mycnet node\nGossip uses the node's port plus 946\. .*keyring\.\n$/,
     );
     const text = await Deno.readTextFile(join(folder, "deno.json"));
-    assert.deepEqual(JSON.parse(text), { mycnet: { node: { id: "web-1" } } });
+    const { mycnet, links, imports } = JSON.parse(text);
+    assert.deepEqual(mycnet, { node: { id: "web-1" } });
+    // Run as a clone's mod.ts, it gives the project the imports for its first test.
+    assert.ok(Deno.statSync(`${folder}/${links[0]}/testing.ts`).isFile);
+    assert.deepEqual(Object.keys(imports), ["@mycnet/client", "@mycnet/runtime", "zod"]);
     const token = join(folder, ".mycnet/nodes/web-1/admin.token");
     assert.ok(isToken((await Deno.readTextFile(token)).trim()), "what admin takes for a token");
     assert.equal((await Deno.stat(token)).mode! & 0o777, 0o600);
@@ -97,7 +101,7 @@ Deno.test("several nodes are issued at once, by a list or a count", async () => 
       ["a sclerotia", "b rhizomorph", "c sclerotia"],
     );
     const text = await Deno.readTextFile(join(folder, "deno.json"));
-    assert.deepEqual(JSON.parse(text), { mycnet: { node: {} } });
+    assert.deepEqual(JSON.parse(text).mycnet, { node: {} });
     const count = await init(folder, "--nodes", "2", "--type", "hyphae");
     assert.match(count.out, /node-1 +hyphae[^]*node-2 +hyphae/);
     assert.match(count.out, /mycnet node --id node-1 --port-offset 3 --seed \S+:7000\n/);

@@ -45,7 +45,7 @@ import { hasStateKey, keyPathVariable } from "../../../plugins/shared/storage/se
 import { serviceUnit } from "../../joining/service.ts";
 import { writableFolders } from "../../joining/writable_folders.ts";
 import { moduleSpecifier, refuseSecondApp } from "../../module.ts";
-import { withOwnClone } from "../../new/link.ts";
+import { withOwnRuntime } from "../../new/link.ts";
 import { printable } from "../../output.ts";
 import { declaredNode, stateDirOf } from "../../state_folder.ts";
 
@@ -239,7 +239,7 @@ async function writeSettings(
   ];
   const before = file.text ?? "";
   const after = withSettings(
-    withOwnClone(before, file.path, runtime.invocation),
+    withOwnRuntime(before, file.path, runtime.invocation),
     all.map(([path, value]) => ({ path: path.split("."), value })),
   );
   if (after !== before) await writeConfig(file.path, after);

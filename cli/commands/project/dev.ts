@@ -17,7 +17,7 @@ import { editableConfig, withSettings, writeConfig } from "../../config_edit.ts"
 import { envFileOptions, envFilePaths, withEnvFiles } from "../../env_files.ts";
 import { inspectOptions } from "../../inspector.ts";
 import { moduleSpecifier } from "../../module.ts";
-import { withOwnClone } from "../../new/link.ts";
+import { withOwnRuntime } from "../../new/link.ts";
 import { type NodeToStart, startOptions } from "../../port_offset.ts";
 import { configOf, declaredNode, stateDirOf } from "../../state_folder.ts";
 import { StopRequests } from "../../stop_requests.ts";
@@ -59,7 +59,7 @@ interface DevCluster {
 async function initialize({ io, runtime, options }: Context): Promise<DevCluster> {
   const editable = await editableConfig(io, options.config);
   if (editable.value === undefined) {
-    const text = withOwnClone(editable.text ?? "", editable.path, runtime.invocation);
+    const text = withOwnRuntime(editable.text ?? "", editable.path, runtime.invocation);
     await writeConfig(editable.path, withSettings(text, [{ path: ["node"], value: {} }]));
   }
   const file = await configOf(io, options.config) ?? editable;

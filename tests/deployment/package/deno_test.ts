@@ -26,7 +26,7 @@ Deno.test("with a clone, the project decides imports however the node is started
     await configure(folder, { word: { use: "./word.ts" } });
   };
   await Deno.mkdir(project);
-  await shell.run(["mycnet", "init", "--id", "a"], project);
+  await shell.run(["deno", "run", "-A", "../mycnet/mod.ts", "init", "--id", "a"], project);
   await addApp(project);
   await Deno.copyFile(join(project, "deno.json"), join(project, "other.json"));
 
