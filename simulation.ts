@@ -31,12 +31,14 @@
  * @module
  */
 import type { NodeOptions } from "./core/node/config/options.ts";
+// @ts-types="./core/node/opaque.d.ts"
 import { createNodeWith } from "./core/node/create_node.ts";
 import type { Node } from "./core/node/node.ts";
 import type { BuiltInStart } from "./simulator/node.ts";
 import { bindNode } from "./simulator/process.ts";
 import { compareCrashes, type SimulateWorkflowOptions } from "./simulator/workflows/compare.ts";
 import type { WorkflowScript } from "./simulator/workflows/trial.ts";
+// @ts-types="./core/node/opaque.d.ts"
 import { catalog } from "./plugins/catalog/mod.ts";
 import { loadLazyModules } from "./plugins/shared/node/lazy_module.ts";
 

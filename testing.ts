@@ -42,6 +42,7 @@ import {
   validateStrictly,
 } from "./core/kit/options.ts";
 import type { NodeOptions } from "./core/node/config/options.ts";
+// @ts-types="./core/node/opaque.d.ts"
 import { createNodeWith } from "./core/node/create_node.ts";
 import type { Node } from "./core/node/node.ts";
 import { isRecord } from "./core/kernel/plugins_config.ts";
@@ -57,8 +58,11 @@ import {
 import { inProcessGateway } from "./plugins/communication/gateways/in_process.ts";
 import { config as gatewayConfig } from "./plugins/communication/gateways/public/config.ts";
 import { formatIssues } from "./core/kit/parsing.ts";
+// @ts-types="./plugins/catalog/opaque.d.ts"
 import { checkStates } from "./plugins/data/sessions/backup_check.ts";
+// @ts-types="./plugins/catalog/opaque.d.ts"
 import { checkRuns } from "./plugins/data/workflows/check/check.ts";
+// @ts-types="./core/node/opaque.d.ts"
 import { catalog } from "./plugins/catalog/mod.ts";
 import { compareFailovers, type FailoverCheck } from "./plugins/conformance/engine.ts";
 import { MemoryNetwork } from "./plugins/transports/memory.ts";

@@ -11,8 +11,10 @@ import {
   type Plugin,
   type PluginsConfig,
 } from "../../core/mod.ts";
+// @ts-types="../../core/node/opaque.d.ts"
 import { createNodeWith } from "../../core/node/create_node.ts";
 import type { Node } from "../../core/node/node.ts";
+// @ts-types="../../core/node/opaque.d.ts"
 import { catalog } from "../catalog/mod.ts";
 import { Random } from "../../simulator/random.ts";
 
