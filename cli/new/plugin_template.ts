@@ -89,9 +89,9 @@ export function pluginFiles(
     unstable: ["net", "no-legacy-abort"],
     exclude: ["dist"],
     fmt: { lineWidth: 100 },
-    test: { sanitizeOps: true, sanitizeResources: true },
+    test: { permissions: { all: true }, sanitizeOps: true, sanitizeResources: true },
   };
-  const test = "deno test --allow-all";
+  const test = "deno test -P";
   const common = {
     "plugin_test.ts": `import { ${suite} } from "@mycnet/runtime/testing";\n` +
       'import plugin from "./plugin.ts";\n\n' +

@@ -29,12 +29,13 @@ export function projectFiles(name: string, dependency: Dependency): Record<strin
   const config = {
     unstable: ["net", "no-legacy-abort"],
     exclude: ["dist"],
+    test: { permissions: { all: true } },
     mycnet: { plugins: { "public-gateway": gateway } },
   };
   const tasks = (mycnet: string, compileFlags: string) => ({
     dev: `${mycnet} init --if-missing && ${mycnet} node --watch --env-file-if-exists=.env app.ts`,
     cluster: `${mycnet} dev --watch --env-file-if-exists=.env app.ts`,
-    test: "deno test",
+    test: "deno test -P",
     compile: `deno compile --allow-all ${compileFlags} --output dist/${name} main.ts`,
   });
   if ("link" in dependency) {

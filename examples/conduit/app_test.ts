@@ -1,6 +1,6 @@
 // Conduit's API on three nodes in one process.
 //
-//   deno test examples/conduit/app_test.ts
+//   deno test -P examples/conduit/app_test.ts
 import type { IndexQuery } from "@mycnet/runtime";
 import { createTestCluster } from "@mycnet/runtime/testing";
 import assert from "node:assert/strict";

@@ -1,6 +1,6 @@
 // Tests a service on real nodes in one process, without sockets or keys.
 //
-//   deno test examples/testing/cluster_test.ts
+//   deno test -P examples/testing/cluster_test.ts
 //
 // It needs no permissions and runs in real time. To control time, message loss and crashes,
 // see simulation_test.ts.

@@ -1,7 +1,7 @@
 // Tests a service in the deterministic simulator, with virtual time and seeded fault injection.
 // A failing run reports its seed, and that seed reproduces the failure.
 //
-//   deno test examples/testing/simulation_test.ts
+//   deno test -P examples/testing/simulation_test.ts
 //
 // Each script runs twice per seed, and both runs must match byte for byte.
 import { simulate, simulatedNode } from "@mycnet/runtime/simulation";

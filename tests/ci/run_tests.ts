@@ -164,7 +164,7 @@ async function runAndCount(job: Job, slot: number): Promise<void> {
 }
 
 // Downloads and transpiles once. A file that does not load is reported by its own job.
-const cacheArgs = ["test", "--no-run", "--no-check", "--quiet", ...files];
+const cacheArgs = ["test", "--allow-all", "--no-run", "--no-check", "--quiet", ...files];
 await new Deno.Command(Deno.execPath(), { args: cacheArgs, cwd: root }).spawn().status;
 
 /** The state folder of a node without `stateDir`. Once it exists, all such nodes share its lock. */
