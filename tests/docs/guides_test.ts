@@ -17,25 +17,40 @@ const read = (path: string) => Deno.readTextFileSync(rootPath + path);
 const block = (text: string, language: string): string =>
   text.split(`\`\`\`${language}\n`)[1].split("```")[0];
 
-clusterTest("the README's deno.json starts a node with the plugins that it names", async () => {
-  await using folder = await tempFolder();
-  const text = block(read("README.md"), "jsonc");
-  await Deno.writeTextFile(`${folder.path}/deno.json`, text);
-  // Only the addresses are replaced, so that the node neither dials nor takes a fixed port.
-  const anyPort = { bindAddress: "127.0.0.1:0" };
-  const overlay = { mycnet: { node: anyPort, plugins: { admin: anyPort, static: { seeds: [] } } } };
-  await Deno.writeTextFile(`${folder.path}/overlay.json`, JSON.stringify(overlay));
-  const options = { cwd: folder.path, env: { MYCNET_CONFIG_OVERLAY: "overlay.json" } };
+clusterTest(
+  "the README's plugin passes its test, and runs with the README's deno.json",
+  async () => {
+    await using folder = await tempFolder();
+    await using created = startMycnet(["new", "shop"], { cwd: folder.path });
+    assert.equal((await created.ended()).code, 0, created.stderr.join("\n"));
+    const cwd = `${folder.path}/shop`;
+    const readme = read("README.md");
+    await Deno.writeTextFile(`${cwd}/least_busy.ts`, block(readme, "ts"));
+    await Deno.writeTextFile(`${cwd}/least_busy_test.ts`, block(readme, "ts ignore"));
+    const text = `{${block(readme, "jsonc")}}`;
+    const project = JSON.parse(await Deno.readTextFile(`${cwd}/deno.json`));
+    await Deno.writeTextFile(
+      `${cwd}/deno.json`,
+      JSON.stringify({ ...project, ...parseJsonc(text) }),
+    );
+    await using tests = startDeno(["task", "test", "--no-check"], { cwd });
+    assert.equal((await tests.ended()).code, 0, tests.stdout.join("\n"));
 
-  await using init = startMycnet(["init"], options);
-  assert.equal((await init.ended()).code, 0, init.stderr.join("\n"));
-  await using node = startMycnet(nodeArguments, options);
-  const { plugins } = await node.event<{ plugins: { id: string }[] }>("started");
-  const running = plugins.map(({ id }) => id);
-  const named = Object.keys(parseJsonc(text).mycnet.plugins);
-  assert.deepEqual(named.filter((id) => !running.includes(id)), []);
-  assert.equal((await node.stop()).code, 0, node.stderr.join("\n"));
-});
+    // Only the addresses are replaced, so that the node takes no fixed port.
+    const anyPort = { bindAddress: "127.0.0.1:0" };
+    const overlay = { mycnet: { node: anyPort, plugins: { admin: anyPort } } };
+    await Deno.writeTextFile(`${cwd}/overlay.json`, JSON.stringify(overlay));
+    const options = { cwd, env: { MYCNET_CONFIG_OVERLAY: "overlay.json" } };
+    await using init = startMycnet(["init"], options);
+    assert.equal((await init.ended()).code, 0, init.stderr.join("\n"));
+    await using node = startDeno(["run", "-A", "@mycnet/runtime", ...nodeArguments], options);
+    const { plugins } = await node.event<{ plugins: { id: string }[] }>("started");
+    const running = plugins.map(({ id }) => id);
+    const named = Object.keys(parseJsonc(text).mycnet.plugins);
+    assert.deepEqual(named.filter((id) => !running.includes(id)), []);
+    assert.equal((await node.stop()).code, 0, node.stderr.join("\n"));
+  },
+);
 
 clusterTest("the installation page leads from an empty folder to an answered call", async () => {
   const installation = read("docs/installation.md");

@@ -70,8 +70,8 @@ Deno.test("with a clone, the project decides imports however the node is started
   await t.step("a new project passes its checks, and joins through a systemd unit", async () => {
     const second = at("second");
     await shell.run(["mycnet", "new", "second"], temp.path);
-    // `deno check` covers the test's types too.
-    for (const check of ["task test --no-check", "fmt --check", "lint", "check"]) {
+    // `deno check` covers the test's types too. tests/docs/guides_test.ts runs the test.
+    for (const check of ["fmt --check", "lint", "check"]) {
       await shell.run(["deno", ...check.split(" ")], second);
     }
     await addApp(second);
