@@ -227,7 +227,7 @@ export class PeerTable implements Disposable {
     else if (state === "alive" && peer.pick() === undefined && link.state === "up") {
       peer.state = "suspect";
     }
-    this.#refresh(peer, `link ${link.id} is ${link.health}`);
+    this.#refresh(peer, `its ${link.connection.transport} link is ${link.health}`);
     this.#emitHealth(peer);
     this.#settle(peer);
   }

@@ -106,8 +106,11 @@ browserTest(
       for (const text of texts) await page.locator("main", { hasText: text }).waitFor();
       if (!path.includes("tab=")) await inspect(page, path.split(/\W/)[0]);
     }
-    await page.locator("tr", { hasText: "node failed" }).locator("a.mono").first().click();
-    await shows(page, "node failed", "tr:has([aria-current])");
+    assert.equal(await page.locator("tr", { hasText: "node failed" }).count(), 1);
+    assert.doesNotMatch(await page.locator("main").innerText(), /link-\d|node suspected/);
+    assert.equal(await page.locator("tr", { hasText: /node joined\s*reed/ }).count(), 1);
+    await page.locator("tr", { hasText: "node started" }).locator("a.mono").first().click();
+    await shows(page, "node started", "tr:has([aria-current])");
 
     await go(page, "services/orders");
     await page.getByLabel("item").fill("teas");

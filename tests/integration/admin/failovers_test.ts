@@ -111,7 +111,7 @@ browserTest("the dashboard shows sessions and a failover", async (browser) => {
   await inspect(page, "sessions");
 
   await go(page, "timeline?q=failover");
-  const entry = page.getByRole("row").filter({ has: page.getByText("failover", { exact: true }) });
+  const entry = page.getByRole("row").filter({ has: page.getByText(/^(node failed|failover)$/) });
   await entry.filter({ hasText: "sessions: " }).getByRole("link").first().click();
   await shows(page, "Failover of x");
   await shows(page, /cart\/\d/);

@@ -8,6 +8,7 @@ import { logs } from "./logs.js";
 import { map } from "./map.js";
 import { node } from "./node.js";
 import { overview } from "./overview.js";
+import { plugins, pluginsOf } from "./plugins.js";
 import { queues } from "./queues.js";
 import { services } from "./services.js";
 import { sessions } from "./sessions.js";
@@ -36,12 +37,31 @@ const pages = new Map([
   ["queues", ["Queues", queues, "M3 5h16M3 11h16M3 17h9"]],
   ["workflows", ["Workflows", workflows, "M3 3h6v6H3zM13 13h6v6h-6zM6 9v7h7"]],
   ["spores", ["Spores and memory", spores, "M11 3l9 4-9 4-9-4zM2 11l9 4 9-4M2 15l9 4 9-4"]],
+  ["plugins", ["Plugins", plugins, "M8 2v5M14 2v5M5 7h12v3a6 6 0 0 1-12 0zM11 16v4"]],
   ["timeline", ["Timeline", timeline, "M11 2a9 9 0 1 0 .1 0M11 6v5l4 2"]],
   ["logs", ["Logs", logs, "M4 2h14v18H4zM8 7h6M8 11h6M8 15h4"]],
   ["api", ["API", api, "M7 6l-5 5 5 5M15 6l5 5-5 5"]],
 ]);
+/** The pages that show a plugin's data, each with the capabilities of which it needs one. */
+const pageNeeds = new Map([
+  ["services", ["services"]],
+  ["coordination", ["coordination"]],
+  ["stores", ["mycnet.stores"]],
+  ["sessions", ["mycnet.replication_log"]],
+  ["queues", ["mycnet.queues"]],
+  ["workflows", ["mycnet.workflows"]],
+  ["spores", ["spores", "replication"]],
+]);
 const root = document.documentElement;
 const logo = () => h(".brand", h("img", { src: "/dashboard/icon.svg", alt: "" }), "mycnet");
+
+/** The pages without those whose plugin the connected node is known to lack. */
+function offeredPages() {
+  const running = state.cluster && pluginsOf(state.cluster.seenFrom);
+  if (!Array.isArray(running)) return [...pages];
+  const provided = new Set(running.map((it) => it?.provides));
+  return [...pages].filter(([path]) => pageNeeds.get(path)?.some((it) => provided.has(it)) ?? true);
+}
 
 function switchTheme() {
   const system = matchMedia("(prefers-color-scheme: dark)").matches ? "dark" : "light";
@@ -56,7 +76,7 @@ function switchTheme() {
 function side(current, session) {
   const { cluster, isLive } = state;
   const red = cluster?.nodes.filter(({ health }) => health === "unhealthy").length ?? 0;
-  const links = [...pages].map(([path, [title, , d]]) =>
+  const links = offeredPages().map(([path, [title, , d]]) =>
     h(
       "a",
       { href: `#/${path}`, "aria-current": path === current ? "page" : undefined },
@@ -151,7 +171,7 @@ addEventListener("keydown", (event) => {
   const { key, target, ctrlKey, metaKey, altKey } = event;
   const isTyping = target instanceof Element && target.closest("input, textarea, select, dialog");
   if (ctrlKey || metaKey || altKey || isTyping) return;
-  const path = [...pages.keys()][Number(key) - 1];
+  const path = offeredPages()[Number(key) - 1]?.[0];
   if (path !== undefined) location.hash = `/${path}`;
   if (key !== "/") return;
   event.preventDefault();

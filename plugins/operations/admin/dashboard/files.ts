@@ -16,9 +16,11 @@ import icon from "./icon.svg" with { type: "text" };
 import index from "./index.html" with { type: "text" };
 import logs from "./logs.js" with { type: "text" };
 import map from "./map.js" with { type: "text" };
+import moments from "./moments.js" with { type: "text" };
 import node from "./node.js" with { type: "text" };
 import overview from "./overview.js" with { type: "text" };
 import paths from "./paths.js" with { type: "text" };
+import plugins from "./plugins.js" with { type: "text" };
 import series from "./series.js" with { type: "text" };
 import queues from "./queues.js" with { type: "text" };
 import services from "./services.js" with { type: "text" };
@@ -48,9 +50,11 @@ export const files: ReadonlyMap<string, string> = new Map(Object.entries({
   "index.html": index,
   "logs.js": logs,
   "map.js": map,
+  "moments.js": moments,
   "node.js": node,
   "overview.js": overview,
   "paths.js": paths,
+  "plugins.js": plugins,
   "series.js": series,
   "queues.js": queues,
   "services.js": services,

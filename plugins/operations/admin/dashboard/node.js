@@ -4,6 +4,7 @@
 import { actionButtons } from "./actions.js";
 import { chart, loadHistory, units } from "./chart.js";
 import { logTable } from "./logs.js";
+import { kindOf, reasonOf } from "./plugins.js";
 import { methodsOf } from "./series.js";
 import { figureColumns } from "./services.js";
 import { clusterNow, view } from "./state.js";
@@ -109,8 +110,8 @@ function plugins({ id }) {
     loaded(view("plugins", id), ({ plugins }) =>
       table(plugins, {
         Instance: (it) => it.id,
-        Provides: (it) => it.provides,
-        Why: ({ reason }) => reason?.by === undefined ? reason?.kind : `needed by ${reason.by}`,
+        Kind: kindOf,
+        Why: reasonOf,
         Health: ({ id }) =>
           reports[id] &&
           h("span.list", badge(reports[id].status), h("span.wrap", reports[id].reason)),

@@ -4,7 +4,9 @@
  */
 // @ts-check
 /** @import { ClusterEvent } from "./types.ts" */
+/** @import { Moment } from "./moments.js" */
 import { failoverAddress, failovers, movedText } from "./failovers.js";
+import { momentsOf } from "./moments.js";
 import { state } from "./state.js";
 import {
   badge,
@@ -45,44 +47,13 @@ function detailOf(event) {
   return `${event.reason ?? ""} ${pairs(Object.fromEntries(rest))}`.trim();
 }
 
-/**
- * @typedef {object} Moment An event, merged across the nodes that saw it.
- * @property {number} at
- * @property {string} type
- * @property {string} node
- * @property {string} detail
- * @property {unknown} [record] The id of a failover.
- * @property {Set<string>} witnesses
- */
-
 /** @type {WeakMap<ClusterEvent[], Moment[]>} */
 const merged = new WeakMap();
 
-/** Returns the merged events, newest first. Equal events within two seconds are merged into one. */
+/** Returns the merged events, newest first. */
 function moments() {
-  const known = merged.get(state.events);
-  if (known !== undefined) return known;
-  /** @type {Moment[]} */
-  const all = [];
-  /** @type {Map<string, Moment>} */
-  const last = new Map();
-  for (const event of state.events.toSorted((a, b) => a.at - b.at)) {
-    const { at, type, seenBy, node = seenBy } = event;
-    const detail = detailOf(event);
-    // A failure after a recovery must not merge with the failure before the recovery.
-    const record = type === "failover" ? event.record : undefined;
-    const key = `${type.split("_")[0]} ${node} ${record}`;
-    const before = last.get(key);
-    // A failover is announced again whenever its record grows.
-    if (before !== undefined && record !== undefined) before.detail = detail;
-    else if (before?.type !== type || before.detail !== detail || at - before.at >= 2000) {
-      const moment = { at, type, node, detail, record, witnesses: new Set() };
-      last.set(key, moment);
-      all.push(moment);
-    }
-    last.get(key)?.witnesses.add(seenBy);
-  }
-  merged.set(state.events, all.reverse());
+  const all = merged.get(state.events) ?? momentsOf(state.events, detailOf);
+  merged.set(state.events, all);
   return all;
 }
 
@@ -116,7 +87,7 @@ export function timeline() {
   const at = Number(chosen("at"));
   const all = found(
     moments().filter(kinds[chosen("kind")] ?? Boolean),
-    (it) => `${titleOf(it)} ${it.node} ${it.detail}`,
+    (it) => `${titleOf(it)} ${it.node} ${it.detail} ${it.record ? "failover" : ""}`,
   );
   const index = all.findIndex((it) => it.at <= at);
   const rows = table(all.slice(Math.max(0, index - 5)), {
