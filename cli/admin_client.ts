@@ -18,6 +18,7 @@ import {
   type Host,
   MycnetError,
   onAbort,
+  partsOf,
   statedReason,
   textOf,
   unquote,
@@ -269,6 +270,14 @@ async function responseError(response: Response, url: string): Promise<MycnetErr
   const document: unknown = await response.json().catch(() => undefined);
   const error = errorOf(document, `${url} answered with status ${status}`);
   if (statedReason(error) === "no_route") {
+    const { plugin } = Object(document);
+    if (typeof plugin === "string") {
+      const message = `this command needs the plugin "${plugin}", which the node does not run`;
+      return new MycnetError("not_found", message, {
+        details: { reason: "no_route", plugin },
+        remedy: error.remedy,
+      });
+    }
     return new MycnetError("not_found", error.message, {
       details: { reason: "no_route" },
       remedy: "The node runs an older release, or the plugin for this command is disabled on it.",
@@ -286,7 +295,8 @@ async function responseError(response: Response, url: string): Promise<MycnetErr
 /** A rejection handler that explains the 404 of a node that lacks a feature's routes. */
 export function explainMissingRoute(feature: string): (error: unknown) => never {
   return (error) => {
-    if (statedReason(error) !== "no_route") throw error;
+    const namesPlugin = partsOf(partsOf(error, "details").details, "plugin").plugin !== undefined;
+    if (statedReason(error) !== "no_route" || namesPlugin) throw error;
     const message = `this node does not support \`${feature}\`: it runs an older release, ` +
       "or has no coordination plugin";
     throw new MycnetError("not_found", message, {

@@ -391,7 +391,7 @@ export {
   problemsOf,
 } from "./kit/parsing.ts";
 export { clusterEvents, RateLimitedLogger } from "./kit/rate_limited_logger.ts";
-export { NeverRunError } from "./kit/never_run.ts";
+export { CannotFenceError, NeverRunError } from "./kit/never_run.ts";
 export { pauseWriters } from "./kit/region_gate.ts";
 export { rejectionEventsFired } from "./kit/rejection_events.ts";
 export {

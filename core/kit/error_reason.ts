@@ -15,6 +15,7 @@ const reasons = [
   "not_hosted",
   "awaits_newer_host",
   "resharded",
+  "cannot_fence",
 ] as const;
 
 /** The value of an error's `details.reason`. */

@@ -1,4 +1,5 @@
 import { MycnetError } from "../kernel/errors.ts";
+import { CallError } from "./failure.ts";
 
 /**
  * The error of a handler's only request, if that has had no effect because its target is restarting.
@@ -7,5 +8,13 @@ import { MycnetError } from "../kernel/errors.ts";
 export class NeverRunError extends MycnetError {
   constructor(message: string) {
     super("closed", message, { remedy: "The call has had no effect. Make it again." });
+  }
+}
+
+/** The refusal of fenced work by a node without the locks plugin, before any handler runs. */
+export class CannotFenceError extends CallError {
+  constructor(remedy: string) {
+    const details = { reason: "cannot_fence" };
+    super("unavailable", "this node cannot check a fencing token", { remedy, details });
   }
 }

@@ -11,6 +11,7 @@ import {
   type Bulk,
   bulk,
   CallError,
+  CannotFenceError,
   type Capability,
   capability,
   type ClientOptions,
@@ -199,9 +200,7 @@ export class Program {
       admit(fields) {
         const [provider] = kernel.live(locks);
         if (provider !== undefined) return provider.admit(fields);
-        throw new CallError("unavailable", "this node cannot check a fencing token", {
-          remedy: lacks(locks.id).remedy,
-        });
+        throw new CannotFenceError(lacks(locks.id).remedy);
       },
     };
   }

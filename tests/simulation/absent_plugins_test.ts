@@ -1,7 +1,7 @@
 // What happens on and beside a node that lacks a plugin which most nodes run.
 import assert from "node:assert/strict";
 import { z } from "zod";
-import { defineService } from "../../mod.ts";
+import { defineQueue, defineService } from "../../mod.ts";
 import { simulatedNode } from "../../simulation.ts";
 import { scenario } from "./harness.ts";
 
@@ -64,4 +64,35 @@ scenario("Raft without a store is degraded until other nodes form a group", once
   await start(sim, "voter", "sclerotia", ["diskless"], { plugins: { raft: true } });
   await sim.run(15_000);
   assert.deepEqual(value.health().reasons, []);
+});
+
+scenario("a fenced call that a server cannot check goes to another", once, async (sim) => {
+  const { value: caller } = await start(sim, "a", "sclerotia", [], { plugins: { raft: true } });
+  const minimal = { defaults: false, plugins: { services: {} } };
+  const small = await start(sim, "small", "rhizomorph", ["a"], minimal);
+  small.value.serve(echo, { echo: () => -1 });
+  await sim.run(8000);
+  const { fence } = await caller.lock("payroll");
+  await assert.rejects(caller.client(echo).echo(1, fence), {
+    code: "unavailable",
+    mayHaveRun: false,
+    attempts: 1,
+    remedy: /"mycnet.locks"/,
+  });
+  const usual = await start(sim, "b", "rhizomorph", ["a"], { plugins: { raft: true } });
+  usual.value.serve(echo, { echo: (it) => it });
+  await sim.run(3000);
+  for (let call = 0; call < 20; call++) {
+    assert.equal(await caller.client(echo).echo(call, fence), call);
+    await sim.run(500);
+  }
+});
+
+scenario("a queue without a host names the plugin", once, async (sim) => {
+  const plugins = { "raft": true, "mycnet.queues": false, "mycnet.workflows": false };
+  await start(sim, "a", "sclerotia", [], { plugins: { ...plugins, "mycnet.backups": false } });
+  const worker = await start(sim, "w", "rhizomorph", ["a"], { plugins: { raft: true } });
+  await sim.run(8000);
+  const mail = defineQueue("mail", { version: 1, input: z.int() });
+  await assert.rejects(worker.value.queue(mail).add(1), /must run the plugin "mycnet.queues"/);
 });

@@ -73,10 +73,10 @@ export class Access {
       const shown = tokenDigest(bearerToken(headers) ?? "");
       const key = this.#keys.find(({ digest }) => timingSafeEqual(digest, shown));
       if (key !== undefined) return key;
-      throw new MycnetError("unauthenticated", "the token is not valid for this node");
+      throw lacksToken("the token is not valid for this node");
     }
     const cookie = headers.get("cookie")?.split(/; */).find((it) => it.startsWith(this.#cookie));
-    if (cookie === undefined) throw new MycnetError("unauthenticated", "the request has no token");
+    if (cookie === undefined) throw lacksToken("the request has no token");
     checkOrigin({ headers, method });
     const [name, scope, until] = cookie.slice(this.#cookie.length).split(".");
     const key = this.#keys.find((it) => it.name === name);
@@ -147,6 +147,14 @@ export class Access {
     const text = `${this.#cookie}${name}.${scope}.${until}`;
     return `${text}.${createHmac("sha256", digest).update(text).digest("base64url")}`;
   }
+}
+
+/** Anyone can get this answer, so it names the file without the node's real path. */
+function lacksToken(message: string): MycnetError {
+  const remedy = 'Send "Authorization: Bearer <token>". The token is in ' +
+    ".mycnet/nodes/<id>/admin.token on the node's machine, unless node.stateDir or " +
+    "plugins.admin names another place. For a browser, run `mycnet dashboard`.";
+  return new MycnetError("unauthenticated", message, { remedy });
 }
 
 function signedOut(message: string): MycnetError {

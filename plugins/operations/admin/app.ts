@@ -24,13 +24,13 @@ import {
   type NodeControl,
 } from "../../../core/mod.ts";
 import { isReady } from "../../shared/node/readiness.ts";
+import { unservedPath } from "./absent_routes.ts";
 import type { Access, Grant } from "./access.ts";
 import { isMountable, isServed, isUnder } from "./mounts.ts";
 import { Misses } from "./misses.ts";
 import { bytesOf, limitBody, maxBodyBytes, requestError } from "../../shared/http/body.ts";
 import {
   isInternal,
-  noRoute,
   notAllowed,
   problem,
   problemOf,
@@ -97,7 +97,7 @@ function build(
   app.notFound((context) => {
     const { pathname } = new URL(context.req.url);
     if (!isOpen(control)) return notReady();
-    return context.get("misses")?.response() ?? noRoute(pathname);
+    return context.get("misses")?.response() ?? unservedPath(pathname, control);
   });
 
   app.get("/livez", () => new Response(null, { status: 200 }));

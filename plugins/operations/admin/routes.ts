@@ -9,6 +9,7 @@ import {
   type Peers,
   type Services,
 } from "../../../core/mod.ts";
+import { addPluginRemedy } from "../../shared/node/missing_plugin.ts";
 import { json, problem, problemResponse } from "../../shared/http/problem.ts";
 import { describedCall } from "./described_call.ts";
 import {
@@ -57,16 +58,18 @@ const dropBody: z.ZodType<{ readonly node: string }> = z.lazy(() =>
 );
 
 /** @throws `unavailable` if the component is not running. */
-function running<T>(component: T | undefined, name: string): T {
+function running<T>(component: T | undefined, name: string, plugin?: string): T {
   if (component !== undefined) return component;
-  throw new MycnetError("unavailable", `this node's ${name} is not running`);
+  throw new MycnetError("unavailable", `this node's ${name} is not running`, {
+    remedy: plugin && `${addPluginRemedy(plugin)} If the node is reloading, try again.`,
+  });
 }
 
 const requirePeers = (view: EndpointView): Peers => running(view.peers(), "network layer");
 const requireServices = (view: EndpointView): Services =>
-  running(view.services(), "service directory");
+  running(view.services(), "service directory", "services");
 const requireDelivery = (view: EndpointView): Delivery =>
-  running(view.delivery(), "message delivery");
+  running(view.delivery(), "message delivery", "delivery");
 
 /** The routes for pending guaranteed messages and dead letters. */
 function outboxRoutes(view: EndpointView) {

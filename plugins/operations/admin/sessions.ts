@@ -67,9 +67,10 @@ export async function clusterSessions(host: Host, views: Views): Promise<Cluster
   const { logs } = shardsSchema.parse(
     await views.read(seenFrom, "shards").catch((cause) => {
       if (codeOf(cause) !== "not_found") throw cause;
-      throw new MycnetError("plugin_missing", `"${seenFrom}" does not run the replication log`, {
+      const message = `"${seenFrom}" does not run the plugin "replication-log"`;
+      throw new MycnetError("plugin_missing", message, {
         cause,
-        remedy: "Ask a node that runs a coordination plugin.",
+        remedy: 'Ask a node that runs it, or add "sessions": {} to mycnet.plugins.',
       });
     }),
   );

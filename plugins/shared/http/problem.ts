@@ -30,6 +30,8 @@ export interface Problem {
   readonly code: ErrorCode;
   /** Tells apart some problems that share a code, e.g. `no_route` for `not_found`. */
   readonly reason?: string;
+  /** With `no_route`: the plugin that would serve the path, if the node does not run it. */
+  readonly plugin?: string;
   /** How to fix the problem. */
   readonly remedy: string;
   /** The invalid fields, if the input was at fault. */
@@ -76,6 +78,7 @@ const statuses: Readonly<Partial<Record<ErrorCode, number>>> = {
   aborted: 499, // The client went away: nobody reads this, but logs and proxies count it.
   cancelled: 499,
   unhandled: 501,
+  plugin_missing: 501,
   refused: 502,
   unreachable: 503,
   no_connections_established: 503,
@@ -208,11 +211,12 @@ export function problemResponse(value: Problem, headers?: HeadersInit): Response
 }
 
 /** The response to a path that no route matches. Older command lines match its message. */
-export function noRoute(path: string): Response {
+export function noRoute(path: string, absent?: Pick<Problem, "plugin" | "remedy">): Response {
   return problemResponse({
     ...problem("not_found", `nothing is served at ${path}`),
     reason: "no_route",
     remedy: "Check the path. /openapi.json lists the routes that this node serves.",
+    ...absent,
   });
 }
 

@@ -6,6 +6,8 @@ import { MycnetError, type TableWrite } from "../../../core/mod.ts";
 
 /** A type that full nodes host once its marker exists. */
 export interface InternalType {
+  /** The plugin that hosts it. */
+  readonly plugin: string;
   readonly marker: TableWrite;
   /** What users call its contents, and a group of them. */
   readonly nouns?: { readonly items: string; readonly group: string };
@@ -30,12 +32,14 @@ export const queuesEnabled = { table: "mycnet.queues", key: "enabled" } as const
 /** All internal types, by name. */
 export const internalTypes: ReadonlyMap<string, InternalType> = new Map<string, InternalType>([
   [keyTypeName, {
+    plugin: "transactions",
     marker: keysEnabled,
     isReceiver: false,
     restoreWarning: "The idempotency keys of transactions since the backup are forgotten, so a " +
       "repeat takes effect again.",
   }],
   [queuesTypeName, {
+    plugin: "mycnet.queues",
     marker: queuesEnabled,
     nouns: { items: "jobs", group: "queue" },
     isReceiver: true,
@@ -43,6 +47,13 @@ export const internalTypes: ReadonlyMap<string, InternalType> = new Map<string, 
       "Jobs that have run since the backup run again, and those added since are gone.",
   }],
 ]);
+
+/** Says how a type gets a host. */
+export function howToHost(type: string): string {
+  const plugin = internalTypes.get(type)?.plugin;
+  if (plugin === undefined) return "call node.host() on a full node";
+  return `a full node must run the plugin "${plugin}"`;
+}
 
 /** Returns the error for an attempt to replace one row of an engine. */
 export function rowsAreLinked(type: string): MycnetError {

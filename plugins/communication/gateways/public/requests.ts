@@ -1,5 +1,6 @@
 /** Answers the public gateway's requests, and counts the responses by status. */
 import {
+  codeOf,
   errorFields,
   type Host,
   type NodeControl,
@@ -85,7 +86,9 @@ export class Requests {
   };
 
   #refusal(error: unknown, requestId: string): Response {
-    const problem = isInternal(error) ? problemOf(undefined) : problemOf(error);
+    // The node's configuration is no business of a client that is not yet authenticated.
+    const isHidden = isInternal(error) || codeOf(error) === "plugin_missing";
+    const problem = problemOf(isHidden ? undefined : error);
     if (problem.status === 500) {
       this.#log.say("error", "Authentication failed", { requestId, ...errorFields(error) });
     }

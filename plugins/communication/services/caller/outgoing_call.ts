@@ -10,6 +10,7 @@
  * - If the node has read a state that needs newer code, an idempotent call tries all others, free of
  *   that budget.
  * - If a field would be lost on the node, nothing is sent, and the call tries each other node once.
+ * - The same holds for a node that cannot check the call's fencing token.
  * - If the link was lost and the call has an idempotency key, it is retried on the same incarnation
  *   of the same node, which knows whether it ran. Later calls with that key go there too
  *   ({@linkcode PinnedNode}).
@@ -75,10 +76,15 @@ import { decodeBody } from "../wire.ts";
 
 const callType = messageTypes["service.call"];
 
-/** True if a node works, but its version of the program cannot answer the call. */
+/** True if the node has run nothing, because it lacks the plugin that checks fencing tokens. */
+function isFenceRefusal(failure: AttemptFailure): boolean {
+  return statedReason(failure) === "cannot_fence" && !failure.mayHaveRun;
+}
+
+/** True if a node works, but its version of the program or its plugins cannot answer the call. */
 function needsOtherCode(failure: AttemptFailure): boolean {
   const reason = statedReason(failure);
-  return reason === "newer_state" || reason === "incompatible_field";
+  return reason === "newer_state" || reason === "incompatible_field" || isFenceRefusal(failure);
 }
 
 /** An outgoing call, attempted on nodes until one responds or attempts or time run out. */
@@ -461,7 +467,7 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
     if (failure.code === "not_found" && !failure.mayHaveRun) {
       return this.#candidates.hasOtherThan(this.#node!.id, false);
     }
-    if (!failure.sent && needsOtherCode(failure)) {
+    if (isFenceRefusal(failure) || (!failure.sent && needsOtherCode(failure))) {
       // A node that has failed for another reason may understand the call in the next round.
       return this.#hasOtherFailure || this.#candidates.hasOtherThan(this.#node!.id, false);
     }

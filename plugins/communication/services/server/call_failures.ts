@@ -1,5 +1,6 @@
 /** Turns what a handler throws or returns wrongly into the failure that its caller sees. */
 import {
+  CannotFenceError,
   errorFields,
   type Failure,
   formatIssues,
@@ -51,7 +52,9 @@ export function undeclaredFailure(call: IncomingCall, error: unknown): Failure {
   if (error instanceof NeverRunError && !call.hasMadeCalls) {
     return { code: "unavailable", message: "the service is restarting", mayHaveRun: false };
   }
-  const failure = meantForCaller(error, call.started, inChain);
+  // The fencing check comes before the handler, but middleware may have called others by then.
+  const isRefusal = error instanceof CannotFenceError && !call.hasMadeCalls;
+  const failure = meantForCaller(error, call.started && !isRefusal, inChain);
   if (failure === undefined) return internalFailure(call, line, errorFields(error));
   if (hidesCause(failure)) call.log.warn(line, { caller: call.caller.id, ...errorFields(error) });
   return failure;

@@ -1,6 +1,7 @@
 /** Describes shards from their records, for errors, health reports and `mycnet sessions`. */
 import type { ShardHost, ShardRecord } from "@mycnet/protocols/replication";
 import type { CopyStatus, LogRoutes } from "../../../../core/mod.ts";
+import { howToHost } from "../../../shared/shards/internal_types.ts";
 
 /** The part of a log's records that descriptions need. */
 export interface RecordView {
@@ -75,7 +76,7 @@ export function describeShard(
   const record = shard === undefined ? undefined : view.get(shard);
   if (record === undefined) {
     return view.hosts.length === 0
-      ? `no node hosts "${name}"; call node.host() on a full node`
+      ? `no node hosts "${name}"; ${howToHost(name)}`
       : `the shards of "${name}" have not been created yet`;
   }
   const problem = shardProblem(view, shard!);
