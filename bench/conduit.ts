@@ -5,7 +5,7 @@
  *
  * There are 1,000 users, and an article has about 2 kB. Each request is signed in, and asks for 20
  * articles and their total. One caller sends them over HTTP, to each node in turn. The nodes use
- * mutual TLS, three copies and no read leases. PostgreSQL has no standby and no TLS. The run fails
+ * mutual TLS and three copies. PostgreSQL has no standby and no TLS. The run fails
  * unless both sides give the same answers.
  *
  * Messages and kB are what the nodes send to each other. CPU time is that of all processes of a

@@ -1,7 +1,6 @@
 /** Merges a group's stored rows with its unwritten ones, and decodes neither keys nor values. */
 import type { Row } from "@mycnet/protocols/sessions";
-import { encodeUtf8 } from "@mycnet/protocols/utf8";
-import { RowCursor } from "../lsm/block.ts";
+import { keyBytes, RowCursor } from "../lsm/block.ts";
 import { sortable } from "../../rows/row_order.ts";
 
 /** A row or a tombstone. A cursor is valid only until the scan moves on. */
@@ -22,7 +21,7 @@ export function* newestRows(
   let write = writes.next().value;
   let encodedKey: Uint8Array | undefined;
   const compareWithWrite = (row: ScannedRow, key: string): number => {
-    if (row instanceof RowCursor) return row.compareKey(encodedKey ??= encodeUtf8(key));
+    if (row instanceof RowCursor) return row.compareKey(encodedKey ??= keyBytes(key));
     if (row.key === key) return 0;
     return sortable(row.key) < sortable(key) ? -1 : 1;
   };

@@ -8,8 +8,9 @@
  */
 import { crc32 } from "node:zlib";
 import { hashText } from "@mycnet/protocols/balancing";
-import { decodeUtf8, encodeUtf8, utf8Length, writeUtf8 } from "@mycnet/protocols/utf8";
+import { decodeUtf8, utf8Length, writeUtf8 } from "@mycnet/protocols/utf8";
 import type { Row } from "@mycnet/protocols/sessions";
+import { allocate } from "../../../../../core/mod.ts";
 import type { StoredRow } from "../database/checksums.ts";
 
 const headerBytes = 15;
@@ -26,9 +27,16 @@ export interface SearchKey {
   readonly hash: number;
 }
 
+/** Encodes a key for one search. It is in a slab, since a buffer would cost more than the search. */
+export function keyBytes(key: string): Uint8Array {
+  const bytes = allocate(utf8Length(key));
+  writeUtf8(bytes, 0, key);
+  return bytes;
+}
+
 /** Prepares a key for lookups. */
 export function searchKey(key: string): SearchKey {
-  return { bytes: encodeUtf8(key), hash: hashText(key) };
+  return { bytes: keyBytes(key), hash: hashText(key) };
 }
 
 /**

@@ -1,6 +1,5 @@
 /** Reads several sorted runs as one. */
-import { encodeUtf8 } from "@mycnet/protocols/utf8";
-import type { RowCursor } from "./block.ts";
+import { keyBytes, type RowCursor } from "./block.ts";
 import type { Sstable } from "./sstable.ts";
 
 /** Sorted rows, such as an SSTable. A newer run has a higher id. */
@@ -21,7 +20,7 @@ export class MergeCursor {
   /** Starts after a key. @param isBackward true if the runs' cursors walk backward. */
   constructor(runs: readonly SortedRun[], after: string, isBackward = false) {
     this.#compare = isBackward ? compareBackward : compare;
-    const key = encodeUtf8(after);
+    const key = keyBytes(after);
     for (const run of runs) {
       const cursor = run.seek(key);
       if (cursor !== undefined) this.#sources.push({ cursor, id: run.id });

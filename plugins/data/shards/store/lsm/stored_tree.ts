@@ -1,10 +1,9 @@
 /** A shard's tree in the database. Its user runs one asynchronous method at a time, besides `tryPage`. */
 import type { SqlBatch, SqlValue } from "../../../../../core/mod.ts";
-import { encodeUtf8 } from "@mycnet/protocols/utf8";
 import type { StoredRow, StoredWrite } from "../database/checksums.ts";
 import type { ShardName } from "../database/shard_sql.ts";
 import { type RowRange, type RowTotal, sortable } from "../../rows/row_order.ts";
-import type { RowCursor } from "./block.ts";
+import { keyBytes, type RowCursor } from "./block.ts";
 import { type BlockStore, deleteBlocks, insertBlocks } from "./block_store.ts";
 import { digestOf, Manifest } from "./manifest.ts";
 import { MergeCursor, type SortedRun } from "./merge_cursor.ts";
@@ -108,7 +107,7 @@ export class StoredTree {
 
   /** Counts the first rows of a range, or their bytes. Returns undefined at its end. */
   async total(of: "count" | "size", [after, before]: RowRange): Promise<RowTotal | undefined> {
-    const end = encodeUtf8(before);
+    const end = keyBytes(before);
     let total = 0;
     const last = await this.#visit(after, (row) => {
       if (row.compareKey(end) < 0) {
@@ -279,7 +278,7 @@ function* rowsForward(tree: LsmTree, range: RowRange): Generator<RowCursor> {
   for (let at = tree.partitionAt(after); at <= last; at++) {
     const runs = tree.sstablesIn(at, range);
     if (runs.length === 0) continue;
-    const end = encodeUtf8(before);
+    const end = keyBytes(before);
     const rows = new MergeCursor(runs, after);
     for (let row = rows.next(); row !== undefined; row = rows.next()) {
       if (row.compareKey(end) >= 0) return;
@@ -296,7 +295,7 @@ function* rowsBackward(tree: LsmTree, range: RowRange): Generator<RowCursor> {
     const runs = tree.sstablesIn(at, range)
       .map((it): SortedRun => ({ id: it.id, seek: (key) => it.seekBefore(key) }));
     if (runs.length === 0) continue;
-    const end = encodeUtf8(after);
+    const end = keyBytes(after);
     const rows = new MergeCursor(runs, before, true);
     for (let row = rows.next(); row !== undefined; row = rows.next()) {
       if (row.compareKey(end) <= 0) return;

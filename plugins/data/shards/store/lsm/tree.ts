@@ -3,7 +3,6 @@
  * reads on them. A flush or a merge makes a new version.
  */
 import { hashText } from "@mycnet/protocols/balancing";
-import { encodeUtf8 } from "@mycnet/protocols/utf8";
 import type { StoredRow } from "../database/checksums.ts";
 import {
   byOrder,
@@ -12,7 +11,7 @@ import {
   type RowRange,
   sortable,
 } from "../../rows/row_order.ts";
-import { searchKey } from "./block.ts";
+import { keyBytes, searchKey } from "./block.ts";
 import { type DueRow, dueRows } from "./due_rows.ts";
 import { Partition } from "./partition.ts";
 import type { Sstable, TakeFound } from "./sstable.ts";
@@ -104,7 +103,7 @@ export class LsmTree {
 
   /** Brings about so many rows after a key into the cache, in the background. */
   async prefetch(after: string, rows: number): Promise<void> {
-    const key = encodeUtf8(after);
+    const key = keyBytes(after);
     const first = this.partitionAt(after);
     // The rows may reach into the next partition.
     for (const { sstables, bytes } of this.partitions.slice(first, first + 2)) {
@@ -139,7 +138,7 @@ export class LsmTree {
     const start = range[isBackward ? 1 : 0];
     const sstables = this.sstablesIn(this.partitionAt(start), range);
     if (sstables.length === 0) return undefined;
-    const key = encodeUtf8(start);
+    const key = keyBytes(start);
     const reads = sstables.flatMap((it) => it.prefetchAt(key) ?? []);
     return reads.length === 0 ? undefined : Promise.all(reads);
   }
