@@ -77,7 +77,11 @@ function findHeader(rows: readonly string[], hint: string | undefined, rules: Ro
   );
   if (headerAt >= 0) return headerAt;
   const firstAt = cells.findIndex((it, at) => it.length > 0 && (hint === undefined || at > 0));
-  return Math.max(firstAt, hint === undefined ? 0 : 1);
+  const fallbackAt = Math.max(firstAt, hint === undefined ? 0 : 1);
+  const first = cells[fallbackAt] ?? [];
+  if (first.length > 1 || hasKeyColumn(rules, first)) return fallbackAt;
+  // The import will fail, and should list the header's names instead of a title.
+  return Math.max(fallbackAt, cells.findIndex((it) => it.length > 1));
 }
 
 function isTitle(row: string, delimiter: string, headerWidth: number): boolean {

@@ -93,7 +93,9 @@ export async function* rowLines(
 ): AsyncGenerator<TextLine> {
   const known = new Map<string, Columns>();
   const seen = new Set<string>();
+  const nested = rules.skipped.filter((it) => it.includes("."));
   yield* converted(lines, parseExactly, (json) => {
+    for (const path of nested) if (deleteNested(json, path.split("."))) seen.add(path);
     const names = Object.keys(json);
     if (seen.size < maxRememberedNames) names.forEach((it) => seen.add(it));
     if (names.includes("")) throw new Error("a column has no name");
@@ -105,6 +107,14 @@ export async function* rowLines(
     return columns.lineOfValues(Object.values(json));
   });
   if (seen.size > 0 && seen.size < maxRememberedNames) checkNamedColumns(rules, [...seen]);
+}
+
+/** Deletes the field at a path, in each item of the lists on the way. Returns whether it had one. */
+function deleteNested(json: unknown, path: readonly string[]): boolean {
+  if (Array.isArray(json)) return json.map((it) => deleteNested(it, path)).includes(true);
+  const [name, ...rest] = path;
+  if (!isPlain(json) || !Object.hasOwn(json, name)) return false;
+  return rest.length === 0 ? delete json[name] : deleteNested(json[name], rest);
 }
 
 /**

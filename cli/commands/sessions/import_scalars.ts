@@ -28,11 +28,12 @@ const groupingSpace = /(?<=^[+-]?\d{1,3}(?:\s\d{3})*)\s(?=\d{3}(?!\d))/g;
 /** How a spreadsheet shows a long number, after rounding it. */
 const roundedInteger = /^-?\d(?:[.,]\d+)?E\+\d\d$/;
 const isoTime = /^\d{4}-\d\d-\d\d(?<time>[T ]\d\d:\d\d[\d:.]*(?<offset> ?(?:Z|[+-][\d:]+))?)?$/i;
-/** True and false, as PostgreSQL writes them, and Excel in its European languages. */
+/** True and false, as PostgreSQL writes them, Excel in its European languages, and people. */
 const truthPairs = [
   ...["t f", "true false", "y n", "yes no", "1 0", "wahr falsch", "vrai faux", "vero falso"],
   ...["verdadero falso", "verdadeiro falso", "waar onwaar", "sant falskt", "sand falsk"],
   ...["sann usann", "tosi epätosi", "prawda fałsz", "pravda nepravda", "igaz hamis", "истина ложь"],
+  ...["ja nein", "oui non"],
 ];
 const truths = new Map(
   truthPairs.flatMap((pair) => pair.split(" ").map((it, at) => [it, at === 0] as const)),

@@ -34,7 +34,7 @@ export const sourceOptions = {
     type: "string",
     multiple: true,
     value: "COLUMN",
-    description: "With import: leave a column out.",
+    description: "With import: leave a column out, or in JSON a nested field such as items._id.",
   },
   "time-zone": {
     type: "string",

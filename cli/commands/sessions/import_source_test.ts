@@ -394,3 +394,24 @@ Deno.test("an empty file is an error, and bad JSON is explained", async () => {
     assert.match((await read(text, { key: "id", file: "-" }))[0], cause);
   }
 });
+
+Deno.test("a missing key column is reported with the header's names, not the title's", async () => {
+  const text = "Kundenliste;;\r\n;;\r\nNr.;Name;Ort\r\n1;Ada;Ulm\r\n";
+  await assert.rejects(read(text, {}), /line 3: there is no column "key" among "Nr.", "Name"/);
+});
+
+Deno.test("yes and no are read in German and French", async () => {
+  const cells = ["Ja", "nein", "oui", "NON"];
+  const values = await Promise.all(cells.map((it) => readCell(z.boolean(), it)));
+  assert.deepEqual(values, [true, false, true, false]);
+});
+
+Deno.test("--skip leaves out a nested field of JSON rows, in every item of a list", async () => {
+  const schema = z.object({ items: z.array(z.object({ sku: z.string() })) });
+  const items = [{ sku: "a", _id: { $oid: "01" } }, { sku: "b" }, { sku: "c", _id: 2 }];
+  const text = `${JSON.stringify({ _id: { $oid: "ff" }, items })}\n`;
+  const options = { schema, file: "orders.json" };
+  const [{ state }] = await read(text, { ...options, skip: ["items._id"] });
+  assert.deepEqual(state, { items: [{ sku: "a" }, { sku: "b" }, { sku: "c" }] });
+  await assert.rejects(read(text, { ...options, skip: ["items.typo"] }), /--skip: .*"items.typo"/);
+});

@@ -44,6 +44,12 @@ export const bulkFeature: ShardFeature<SessionPrimary> = {
   rules: { writeSessions: { writes: "changed sessions in bulk", hasDryRun: true } },
 };
 
+function unknownFieldProblem(name: string, state: unknown): string {
+  const problem = `the schema has no field ${JSON.stringify(name)}`;
+  if (Object.hasOwn(Object(state), name)) return problem;
+  return `${problem} within another field; declare it, or for rows of JSON use --skip PARENT.${name}`;
+}
+
 async function apply(
   primary: SessionPrimary,
   batch: WriteBatch,
@@ -70,8 +76,7 @@ async function apply(
     const checked = given && await checkState(primary, key, given, options);
     const unknownFields = checked?.unknownFields ?? [];
     if (batch.unknownFields === "refuse" && unknownFields.length > 0) {
-      const name = JSON.stringify(unknownFields[0]);
-      throw new MycnetError("invalid_argument", `the schema has no field ${name}`);
+      throw new MycnetError("invalid_argument", unknownFieldProblem(unknownFields[0], state));
     }
     const resultOf = (outcome: "changed" | "unchanged"): WriteResult =>
       batch.unknownFields && unknownFields.length > 0 ? { outcome, unknownFields } : outcome;
