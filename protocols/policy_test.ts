@@ -156,3 +156,15 @@ Deno.test("the entry that a refusal names allows the action", () => {
     assert.ok(confined(grant)(kind, name, details), remedy);
   }
 });
+
+Deno.test("a call that is refused before its key is known is not advised to get all keys", () => {
+  const node = { type: "rhizomorph", id: "m-1", tags } as const;
+  const { remedy } = new NodePermissions({ allow: [{ only: true }] }, node)
+    .decide("call", "settings", { method: "put", key: null });
+  assert.match(remedy!, /^add "call": \["settings\/put:\{id\}"\] to that rule/);
+});
+
+Deno.test("a client that queries is told how a script can", () => {
+  const permissions = new NodePermissions({ allow: [] }, node("hyphae"));
+  assert.match(permissions.decide("read", "sessions").remedy!, /operator: true/);
+});

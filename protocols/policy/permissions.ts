@@ -100,7 +100,9 @@ export class NodePermissions {
     }
     if (type === "hyphae" && (kind === "hold" || kind === "read")) {
       const refusal = `"${id}" is a hyphae, and no rule can allow a client to ${kind} "${name}"`;
-      return { refusal, rule: "fixed" };
+      if (kind !== "read" || name !== "sessions") return { refusal, rule: "fixed" };
+      const remedy = "query in a service, or in a script use connect({ operator: true })";
+      return { refusal, remedy, rule: "fixed" };
     }
     return undefined;
   }
@@ -185,10 +187,14 @@ export class NodePermissions {
       };
     }
     const pattern = patternFor(kind, name, details).slice(0, maxShown);
+    // A method may be refused before its key is known. An entry without one would grant all keys.
+    const lacksKey = kind === "call" && details.key === null;
+    const entry = withPlaceholder(pattern, id) + (lacksKey ? ":{id}" : "");
+    const scope = lacksKey ? "; an entry without a key covers all keys" : "";
     return {
       refusal: `"${id}" is confined by plugins.policy.${rule}, and may not ${verbs[kind]} ` +
         JSON.stringify(pattern),
-      remedy: `add "${kind}": [${JSON.stringify(withPlaceholder(pattern, id))}] to that rule`,
+      remedy: `add "${kind}": [${JSON.stringify(entry)}] to that rule${scope}`,
       rule,
     };
   }

@@ -30,8 +30,8 @@ const readers: Readonly<Record<ActionKind, (text: string) => Target>> = {
     const [, name, method, key] = /^([^/:]*)(?:\/([^:]*))?(?::(.*))?$/s.exec(text)!;
     return [name!, { method, key }];
   },
-  publish: plain,
-  subscribe: plain,
+  publish: readTopic,
+  subscribe: readTopic,
   relay: plain,
   store(text) {
     const [, name, method, key] = /^([^:]*?)(?:\/(read|write))?(?::(.*))?$/s.exec(text)!;
@@ -49,6 +49,11 @@ const acts = Object.keys(readers);
 
 function usage(message: string): MycnetError {
   return new MycnetError("usage", message);
+}
+
+function readTopic(name: string): Target {
+  if (!name.includes("{")) return [name];
+  throw usage(`${name}: put each parameter's value in its place, as in reading.meter-7`);
 }
 
 function readMessage(name: string): Target {

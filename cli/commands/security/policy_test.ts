@@ -58,6 +58,7 @@ Deno.test("explain names the rule that decides, and a refusal the entry to add",
       await explain("publish", "reading.m-7", ...tag),
       /^1 refused: .* add "publish": \["reading.\{id\}"\] to that rule/,
     );
+    assert.match(await explain("publish", "reading.{device}", ...tag), /^2 /);
     assert.match(await explain("publish", "reading.m-7"), /^0 allowed\ndecided by the defaults/);
   });
 });
