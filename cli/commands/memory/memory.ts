@@ -123,7 +123,8 @@ export const memory: Command = defineCommand({
     }
     if (operation === "remove" && !yes) {
       throw new MycnetError("usage", "confirmation required; nothing was changed", {
-        remedy: `The contents of "${name}" would be deleted permanently. To proceed, add --yes.`,
+        remedy: `The contents of "${name}" would be deleted permanently. A node that still ` +
+          "hosts it would create it again, empty. To proceed, add --yes.",
       });
     }
     if (operation === "failover" || operation === "remove") {
