@@ -181,6 +181,10 @@ export const coordination: Command = defineCommand({
     if (named !== undefined) return await restore(client, out, named);
     const recovered = await client.call("POST /api/v1/coordination/state/recover", untilSettled);
     announceNewGroup(out, recovered.formerMembers);
+    out.note(
+      "This recovers no sessions, tables, queues or workflows. If a host has started from an old " +
+        "folder, they may lack writes made since that copy: check them.",
+    );
     if (out.json) out.value(recovered);
     return exitCodes.ok;
   },
