@@ -5,8 +5,12 @@
  * (receiver.ts). A handler's exception is logged and answered with a reset. Queued output is
  * written once per event loop turn (writer.ts).
  *
- * A link ends in two steps. It is *down* once the machine is closed: all exchanges have been
- * notified, and nothing can be sent. It is *gone* once the connection is closed too.
+ * Callers must learn at once that a link has ended, but its last bytes, such as a goodbye, still
+ * have to reach the peer. So a link ends in two steps; see {@linkcode Phase}.
+ *
+ * Two conditions come and go while it is open, and the machine decides both:
+ * - *Dormant*: it carries no application traffic, so it pings rarely and lets its timer run late.
+ * - *Stale*: it has been silent, so what arrives may be old news; see `catchingUp`.
  *
  * Queued output is bounded. Senders wait above the high-water mark. If they do not wait and the
  * peer does not read, the machine closes the link at `maxOutputBytes`.
@@ -46,12 +50,21 @@ import { isBackground, isGossip } from "./background.ts";
 import { type CompressionCounters, compressionOf, type LinkCompressor } from "./compression.ts";
 import { type ExchangeLink, kept, LinkExchange, translate } from "./exchange.ts";
 import { offeredCapabilities, signerOf } from "./features.ts";
+import { IdleTimer } from "./idle_timer.ts";
 import { Intake } from "./intake.ts";
 import { type Batch, LinkWriter, WriteWaiters } from "./writer.ts";
 import { privateSlot, Receiver, type ReceiverSetup } from "./receiver.ts";
 
 /** The part of a link's exchanges that the application may use. The rest is kept for the runtime. */
 const applicationShare = 63 / 64;
+
+/**
+ * How far a link has ended. It passes through these in order.
+ * - `open`: the machine runs. `Link.state` says whether it is opening, up or draining.
+ * - `down`: the machine is closed and all exchanges know it. Only queued output is still written.
+ * - `gone`: the connection is closed too.
+ */
+type Phase = "open" | "down" | "gone";
 
 /** The lifecycle events of a link. None of these callbacks may throw. */
 export interface LinkEvents {
@@ -132,6 +145,7 @@ export class Link implements ExchangeLink {
   spread: SpreadingLink["spread"];
   /** The longest gap between two reads since the link was last up to date. */
   #silenceMs = 0;
+  /** Exists while someone waits for a stale link to be up to date. */
   #caughtUp: PromiseWithResolvers<void> | undefined;
   readonly streams: ExchangeLink["streams"];
 
@@ -149,19 +163,20 @@ export class Link implements ExchangeLink {
   readonly #hasCertificate: boolean;
   #policyListener: Disposable | undefined;
   #closeTimer: Timer | undefined;
-  #isGone = false;
+  #phase: Phase = "open";
   /** Whether the machine was dormant when the timer was last set. */
   #isDormant = false;
   readonly #dormantIntervalMs: number;
   /** See {@linkcode Link.withNextPong}. */
   #deferredSend: (() => void) | undefined;
+  /** When `heard` was last emitted. */
   #heardReportedMs = -Infinity;
-  #upAt = 0;
+  /** Like `upAtMs`, by the wall clock. */
+  #upAtWallMs = 0;
   /** The delivery notices sent. They keep a link in use while a slow handler has its messages. */
   #acksSent = 0;
-  #idleCount = 0;
-  #idleSinceMs: number;
-  #lastUse: { readonly count: number; readonly atMs: number } | undefined;
+  readonly #sinceMessage: IdleTimer;
+  readonly #sinceUse: IdleTimer;
   /** A cached clock is precise enough: the machine uses this time only to detect traffic. */
   readonly #clock: CachedClock;
 
@@ -176,11 +191,13 @@ export class Link implements ExchangeLink {
     this.#events = setup.events;
     this.#hasCertificate = setup.identity?.credentials !== undefined;
     this.#dormantIntervalMs = options.limits?.dormantPingIntervalMs ?? 0;
-    this.heardAtMs = this.#idleSinceMs = host.now();
+    this.heardAtMs = host.now();
+    this.#sinceMessage = new IdleTimer(this.heardAtMs, 0);
+    this.#sinceUse = new IdleTimer(this.heardAtMs);
     this.#clock = new CachedClock(host, () => {
       // Requests may have brought the next health check forward. Once per turn is often enough to
       // check.
-      if (this.ended === undefined) this.#timer.by(this.#machine.nextTimerMs);
+      if (this.#phase === "open") this.#timer.by(this.#machine.nextTimerMs);
     });
     const { promise, resolve } = Promise.withResolvers<void>();
     this.gone = promise;
@@ -231,7 +248,7 @@ export class Link implements ExchangeLink {
   static start(setup: LinkSetup): Link {
     const link = new Link(setup);
     link.#intake.open();
-    link.#acted();
+    link.#scheduleOutputAndTimer();
     return link;
   }
 
@@ -310,7 +327,7 @@ export class Link implements ExchangeLink {
       roundTripMs: this.roundTripMs,
       profile,
       ...(compression && { compression }),
-      since: this.#upAt,
+      since: this.#upAtWallMs,
       bytesSent,
       bytesReceived,
       messagesSent,
@@ -391,12 +408,12 @@ export class Link implements ExchangeLink {
    * @param limited Passed to the machine. It can add a time limit to a drain that has none.
    */
   goodbye(code: GoodbyeCode, message: string, limited?: boolean): Promise<void> {
-    if (this.ended === undefined) {
+    if (this.#phase === "open") {
       this.goodbyeSaid ??= { code, by: "us" };
       const wasUp = this.#machine.state === "up";
       this.#machine.goodbye(code, message, this.#host.now(), limited);
       if (wasUp) this.#events.draining(this, code, message, "us");
-      this.#acted();
+      this.#scheduleOutputAndTimer();
     }
     return this.gone;
   }
@@ -404,12 +421,12 @@ export class Link implements ExchangeLink {
   /** Checks a dormant link at once, because its peer is in doubt. */
   wake(): void {
     this.#machine.wake(this.#host.now());
-    this.#acted();
+    this.#scheduleOutputAndTimer();
   }
 
   /** Closes the link at once, without writing anything more. Resolves when the link is gone. */
   destroy(message: string): Promise<void> {
-    if (!this.#isGone) {
+    if (this.#phase !== "gone") {
       this.#writer.stop();
       this.#intake.drop();
       this.#machine.handleTransportClosed(message, this.#host.now());
@@ -426,21 +443,15 @@ export class Link implements ExchangeLink {
     const { streams, outputBytes, inputBytes, counters } = this.#machine;
     const { messagesSent, messagesReceived } = counters;
     const count = messagesSent + messagesReceived + this.#acksSent;
-    const now = this.#host.now();
-    if (count !== this.#idleCount || streams.size + outputBytes + inputBytes > 0) {
-      this.#idleCount = count;
-      this.#idleSinceMs = now;
-    }
-    return now - this.#idleSinceMs;
+    const isBusy = streams.size + outputBytes + inputBytes > 0;
+    return this.#sinceMessage.poll(count, isBusy, this.#host.now());
   }
 
   /** Like {@linkcode Link.idleMs}, but spore gossip does not count as a message. */
   unusedMs(): number {
     const { streams, counters: { messagesSent, messagesReceived } } = this.#machine;
     const count = messagesSent + messagesReceived + this.#acksSent - this.gossipMessages;
-    const now = this.#host.now();
-    if (count !== this.#lastUse?.count || streams.size > 0) this.#lastUse = { count, atMs: now };
-    return now - this.#lastUse.atMs;
+    return this.#sinceUse.poll(count, streams.size > 0, this.#host.now());
   }
 
   // Input.
@@ -451,7 +462,7 @@ export class Link implements ExchangeLink {
   #read(bytes: Uint8Array, nowMs: number): number {
     const gapMs = nowMs - this.heardAtMs;
     // On a dormant link, the first read after a partition may bring only a ping.
-    const isBehind = this.#machine.stale || this.#isDormant && gapMs < heardEveryMs;
+    const isBehind = this.#machine.stale || (this.#isDormant && gapMs < heardEveryMs);
     this.#silenceMs = Math.max(gapMs, isBehind ? this.#silenceMs : 0);
     this.heardAtMs = nowMs;
     this.#writer.heard();
@@ -477,7 +488,7 @@ export class Link implements ExchangeLink {
     const send = this.#deferredSend;
     this.#deferredSend = undefined;
     send?.();
-    this.#acted();
+    this.#scheduleOutputAndTimer();
     return read;
   }
 
@@ -486,8 +497,8 @@ export class Link implements ExchangeLink {
     this.#machine.handleTransportClosed(error?.message, this.#host.now());
     this.#timer[Symbol.dispose]();
     this.#closeTimer?.[Symbol.dispose]();
-    if (this.#isGone) return;
-    this.#isGone = true;
+    if (this.#phase === "gone") return;
+    this.#phase = "gone";
     this.#events.gone(this);
     this.#resolveGone();
   }
@@ -495,20 +506,16 @@ export class Link implements ExchangeLink {
   #tick(): void {
     if (this.#intake.waits) this.#machine.handleWaiting();
     this.#machine.handleTimer(this.#host.now());
-    this.#acted();
+    this.#scheduleOutputAndTimer();
   }
 
-  /** Schedules a write and resets the timer. Call it after any operation on the machine. */
-  #acted(): void {
-    if (this.#isGone) return;
-    if (this.ended === undefined) {
-      if (this.#machine.outputBytes > 0) this.#writer.schedule();
-      this.#isDormant = this.#machine.dormant;
-      const isUnused = this.#isDormant && this.#machine.streams.size === 0;
-      this.#timer.by(this.#machine.nextTimerMs, isUnused ? backgroundSlackMs : 0);
-    } else {
-      this.#timer[Symbol.dispose]();
-    }
+  /** Call it after any operation on the machine, which may have queued output or moved its timer. */
+  #scheduleOutputAndTimer(): void {
+    if (this.#phase !== "open") return;
+    if (this.#machine.outputBytes > 0) this.#writer.schedule();
+    this.#isDormant = this.#machine.dormant;
+    const isUnused = this.#isDormant && this.#machine.streams.size === 0;
+    this.#timer.by(this.#machine.nextTimerMs, isUnused ? backgroundSlackMs : 0);
   }
 
   // Methods for the link's exchanges and receiver.
@@ -519,7 +526,7 @@ export class Link implements ExchangeLink {
   }
 
   wrote(): boolean {
-    if (this.#isDormant) this.#acted();
+    if (this.#isDormant) this.#scheduleOutputAndTimer();
     this.#writer.schedule();
     return !this.streams.full;
   }
@@ -529,7 +536,7 @@ export class Link implements ExchangeLink {
     if (this.direction === "accepted") this.slot = hello.slot;
     this.#isWan = this.#machine.profile?.wanted.name === "wan" && this.slot !== privateSlot;
     if (this.#compression !== undefined) this.#compression.isWan = this.#isWan;
-    this.#upAt = this.#host.wallTime();
+    this.#upAtWallMs = this.#host.wallTime();
     this.upAtMs = this.#host.now();
     attachTags(this.peer, this.#policyTags());
     this.#policyListener = this.#host.on(policyChanged, () => this.#receiver.reapplyPolicy());
@@ -581,6 +588,7 @@ export class Link implements ExchangeLink {
   down(reason: LinkCloseReason): void {
     if (this.ended !== undefined) return;
     this.ended = reason;
+    if (this.#phase === "open") this.#phase = "down";
     this.#timer[Symbol.dispose]();
     this.#policyListener?.[Symbol.dispose]();
     this.#caughtUp?.resolve();

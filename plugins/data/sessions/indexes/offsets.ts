@@ -14,9 +14,9 @@ import {
   likelyShare,
   type MergedPage,
   mergePages,
-  mergeRuns,
+  mergeSorted,
   queryPage,
-  type Run,
+  type SortedPrefix,
   totalOf,
 } from "./pages.ts";
 import {
@@ -86,7 +86,7 @@ class OffsetQuery {
     const limit = Math.floor((offset - (length - 1) * (stride - 1)) / stride);
     if (limit <= 0) return true;
     const merge = (samples: readonly ShardSamples[]) =>
-      mergeRuns(samples.map(runOf), { isBackward: this.#input.isBackward, limit });
+      mergeSorted(samples.map(prefixOf), { isBackward: this.#input.isBackward, limit });
     let samples = await this.#askSamples(stride, likelyShare(offset, 1 / length));
     let skipped = merge(samples);
     if (skipped.hasMore && skipped.items.length < limit) {
@@ -108,10 +108,10 @@ class OffsetQuery {
   }
 
   /** Skips the rest of the offset, and returns the entries of the page. */
-  async #findEntries(): Promise<Run<number>> {
+  async #findEntries(): Promise<SortedPrefix<number>> {
     const { limit, isBackward } = this.#input;
     // By key, since a session may move in the order between two rounds.
-    const found = new Map<string, Run<number>["items"][number]>();
+    const found = new Map<string, SortedPrefix<number>["items"][number]>();
     let { range } = this.#input;
     for (let isFirst = true;; isFirst = false) {
       const wanted = this.#offset + limit - found.size;
@@ -144,7 +144,7 @@ class OffsetQuery {
     range: PageInput["range"],
     wanted: number,
     isEven: boolean,
-  ): Promise<Run<number>> {
+  ): Promise<SortedPrefix<number>> {
     const round = this.#round;
     const answers = await this.#hosts.readHosts(this.#shards, "positions", (own) => {
       const share = isEven ? likelyShare(wanted, own.length / this.#shards.length) : wanted;
@@ -153,11 +153,11 @@ class OffsetQuery {
     });
     this.#total ??= totalOf(answers);
     this.#confirmed = answers.flatMap((it) => it.result.confirmed);
-    return mergeRuns(answers.map((it) => it.result), { ...this.#input, limit: wanted });
+    return mergeSorted(answers.map((it) => it.result), { ...this.#input, limit: wanted });
   }
 
   /** Returns the sessions of some entries, unless one of them no longer matches at its position. */
-  async #fetch({ items, hasMore }: Run<number>): Promise<MergedPage | undefined> {
+  async #fetch({ items, hasMore }: SortedPrefix<number>): Promise<MergedPage | undefined> {
     if (items.length === 0) return { sessions: [], next: undefined };
     const terms = termsOf(this.#input);
     const entries = items.map(([position, term]) =>
@@ -184,6 +184,6 @@ class OffsetQuery {
   }
 }
 
-function runOf({ shard, positions, count }: ShardSamples): Run<number> {
+function prefixOf({ shard, positions, count }: ShardSamples): SortedPrefix<number> {
   return { items: positions.map((it) => [it, shard]), hasMore: count === undefined };
 }

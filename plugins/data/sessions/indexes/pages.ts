@@ -1,4 +1,15 @@
-/** Reads a page from all hosts of a type, and merges their answers. */
+/**
+ * Reads one page of an index query.
+ *
+ * Each shard indexes only its own sessions, so the first 20 of a query may be on any host. The caller
+ * therefore asks every host for a sorted list, and merges the lists. Two things keep that cheap:
+ * - A host is asked only for as many sessions as it is likely to contribute ({@linkcode likelyShare}).
+ * - A look-up in a unique index first asks which shards have the value ({@linkcode lookUpUnique}).
+ *
+ * A *term* is an encoded value of the indexed fields. A *position* is an entry's place in the order
+ * of the index, and serves as the cursor. A *claim* records, on the shard that a unique term hashes
+ * to, which shard has a session with that term.
+ */
 import { createHash } from "node:crypto";
 import { mebibyte, MycnetError } from "../../../../core/mod.ts";
 import type { ListedSession } from "../../shards/requests/requests.ts";
@@ -18,10 +29,10 @@ import {
 
 /** The most that the states of a live query's page may take, in MiB. */
 const maxLiveMiB = 32;
-/** To look for a unique value in so many shards of one host costs less than to ask for its claim. */
-const maxProbedShards = 8;
+/** Up to this many shards, searching all on one host is cheaper than asking for a term's claim. */
+const maxShardsToSearch = 8;
 
-/** The first sessions of all shards. */
+/** A page of sessions, merged from all shards. */
 export interface MergedPage {
   readonly sessions: readonly ListedSession[];
   /** The position of the last session, if others follow. */
@@ -49,31 +60,39 @@ export async function queryPage(
   input: PageInput,
   isUnique: boolean,
 ): Promise<MergedPage> {
-  const { signature, term, partition, stateVersion, defaulted, unchangedSince } = input;
-  const { terms, counted } = input;
+  const { term, terms, partition, counted } = input;
   if (terms?.length === 0) return { sessions: [], next: undefined, total: counted && 0 };
-  const isLookUp = isUnique && terms === undefined && counted === undefined;
-  if (!isLookUp || !isExclusive(term) || partition !== undefined) {
-    return await readShards(hosts, hosts.shardsOf(partition), input);
+  const hasOneMatchAtMost = isUnique && terms === undefined && isExclusive(term);
+  if (hasOneMatchAtMost && counted === undefined && partition === undefined) {
+    return await lookUpUnique(hosts, input);
   }
-  const near = hosts.count <= maxProbedShards && await hosts.readCopies(hosts.all, "page", input);
-  if (near) return mergePages([near.result], input);
-  const home = homeOf(hosts, term);
+  return await readShards(hosts, hosts.shardsOf(partition), input);
+}
+
+/** Finds the session that has a unique term, and asks as few shards as it can. */
+async function lookUpUnique(hosts: IndexHosts, input: PageInput): Promise<MergedPage> {
+  if (hosts.count <= maxShardsToSearch) {
+    const fromOneHost = await hosts.readCopies(hosts.all, "page", input);
+    if (fromOneHost) return mergePages([fromOneHost.result], input);
+  }
+  const { signature, term, stateVersion, defaulted, unchangedSince } = input;
   const level = { stateVersion, defaulted, unchangedSince };
-  const [claimants] = await askAboutTerms(
+  const [claimingShards] = await askAboutTerms(
     hosts,
     "claimants",
-    [home],
+    [homeOf(hosts, term)],
     (terms) => ({ signature, terms, level, losses: hosts.losses }),
   );
-  if (claimants === "none") return { sessions: [], next: undefined };
-  const page = await readShards(hosts, claimants ?? [], { ...input, isProbe: true });
-  // The value may have moved meanwhile, or a conversion may have given it to a session unclaimed.
-  return page.sessions.length > 0 ? page : await readShards(hosts, hosts.all, input);
+  if (claimingShards === "none") return { sessions: [], next: undefined };
+  const page = await readShards(hosts, claimingShards ?? [], { ...input, isProbe: true });
+  if (page.sessions.length > 0) return page;
+  // The term may have moved meanwhile, or a migration may have given it to a session unclaimed.
+  return await readShards(hosts, hosts.all, input);
 }
 
 /**
- * Reads on where its size has cut a page short, because a live query has no cursor.
+ * Completes a page up to its limit. A host ends its answer early when that grows too large. Other
+ * callers then follow the cursor, but a live query has none and must show the whole page.
  * @throws `too_large`.
  */
 export async function fillPage(
@@ -83,7 +102,8 @@ export async function fillPage(
 ): Promise<MergedPage> {
   let { sessions, next } = first;
   while (next !== undefined && sessions.length < input.limit) {
-    if (sessions.reduce((sum, [, bytes]) => sum + bytes, 0) > maxLiveMiB * mebibyte) {
+    const pageBytes = sessions.reduce((sum, [, bytes]) => sum + bytes, 0);
+    if (pageBytes > maxLiveMiB * mebibyte) {
       const message = `a live query of "${input.name}" has more than ${maxLiveMiB} MiB of states`;
       throw new MycnetError("too_large", message, { remedy: "Lower its limit." });
     }
@@ -109,16 +129,17 @@ async function readShards(
   input: PageInput,
 ): Promise<MergedPage> {
   const limitFor = (own: readonly number[]) => likelyShare(input.limit, own.length / shards.length);
-  const shares = await hosts.readHosts(
+  const first = await hosts.readHosts(
     shards,
     "page",
     (own) => ({ ...input, limit: limitFor(own) }),
   );
-  const page = mergePages(shares.map((it) => it.result), input);
-  const isCutByShare = page.sessions.length < input.limit &&
-    shares.some(({ shards, result }) => result.hasMore && result.items.length === limitFor(shards));
-  const total = input.counted && totalOf(shares);
-  if (!isCutByShare) return { ...page, total };
+  const page = mergePages(first.map((it) => it.result), input);
+  const total = input.counted && totalOf(first);
+  const usedUpShare = ({ shards, result }: HostAnswer<HostPage>) =>
+    result.hasMore && result.items.length === limitFor(shards);
+  const askedTooFew = page.sessions.length < input.limit && first.some(usedUpShare);
+  if (!askedTooFew) return { ...page, total };
   const answers = await hosts.readHosts(shards, "page", () => ({ ...input, counted: undefined }));
   return { ...mergePages(answers.map((it) => it.result), input), total };
 }
@@ -142,36 +163,40 @@ export function digestOf(sessions: readonly ListedSession[]): string {
   return hash.digest("base64");
 }
 
-/** Merges the pages of hosts. A page that its size has cut short ends the merged one too. */
+/** Merges the pages of hosts; see {@linkcode mergeSorted}. */
 export function mergePages(
   pages: readonly HostPage[],
   input: Pick<PageInput, "isBackward" | "limit">,
 ): MergedPage {
-  const { items, hasMore } = mergeRuns(pages, input);
+  const { items, hasMore } = mergeSorted(pages, input);
   return { sessions: items.map((it) => it[1]), next: hasMore ? items.at(-1)?.[0] : undefined };
 }
 
-/** The first items of an ordered list, each with its position. */
-export interface Run<T> {
+/** The start of a sorted list. `hasMore` is true if the list goes on after these items. */
+export interface SortedPrefix<T> {
   readonly items: readonly (readonly [position: string, value: T])[];
   readonly hasMore: boolean;
 }
 
-/** Merges runs up to a limit, or to the end of one that has more. */
-export function mergeRuns<T>(
-  runs: readonly Run<T>[],
+/**
+ * Merges sorted lists, up to `limit` items. It stops early when it has used up a list that has more,
+ * because that list's next item is unknown, and might come before those of the others.
+ */
+export function mergeSorted<T>(
+  lists: readonly SortedPrefix<T>[],
   { isBackward, limit }: Pick<PageInput, "isBackward" | "limit">,
-): Run<T> {
-  const heads = runs.filter((it) => it.items.length > 0)
-    .map((run) => ({ run, at: 0, order: sortable(run.items[0][0]) }));
-  const items: Run<T>["items"][number][] = [];
-  while (heads.length > 0 && items.length < limit) {
-    const head = heads.reduce((a, b) => a.order < b.order === isBackward ? b : a);
-    items.push(head.run.items[head.at]);
-    head.at++;
-    if (head.at < head.run.items.length) head.order = sortable(head.run.items[head.at][0]);
-    else if (head.run.hasMore) break;
-    else heads.splice(heads.indexOf(head), 1);
+): SortedPrefix<T> {
+  const cursors = lists.filter((it) => it.items.length > 0)
+    .map((list) => ({ list, at: 0, sortKey: sortable(list.items[0][0]) }));
+  const items: SortedPrefix<T>["items"][number][] = [];
+  while (cursors.length > 0 && items.length < limit) {
+    const next = cursors.reduce((a, b) => (a.sortKey < b.sortKey) === isBackward ? b : a);
+    const { list } = next;
+    items.push(list.items[next.at]);
+    next.at++;
+    if (next.at < list.items.length) next.sortKey = sortable(list.items[next.at][0]);
+    else if (list.hasMore) break;
+    else cursors.splice(cursors.indexOf(next), 1);
   }
-  return { items, hasMore: heads.length > 0 };
+  return { items, hasMore: cursors.length > 0 };
 }
