@@ -188,7 +188,7 @@ export class ServiceNode implements Services, AsyncDisposable {
     const rules = this.#rules = new RouteRules(settings, memory.routes, memory.clusterRules);
     places.limits = () => settings().results;
     const base = { host, clock, deadlines, chain: this.#chain, limits: settings, keys, tracing };
-    this.#server = new ServiceServer({
+    const server = this.#server = new ServiceServer({
       ...base,
       policy,
       self: self.id,
@@ -215,7 +215,7 @@ export class ServiceNode implements Services, AsyncDisposable {
       rules,
       left: (id) => this.#stateOf(id) === "left",
     });
-    this.#sessions = new SessionRouter({ host, peers, policy, directory, self: self.id });
+    this.#sessions = new SessionRouter({ host, peers, policy, directory, self: self.id, server });
     const caller = this.#caller = new Caller({
       host,
       clock,
@@ -225,7 +225,7 @@ export class ServiceNode implements Services, AsyncDisposable {
       hostFields: new HostFields(directory, (it) => this.#deployCheck.addCalled(it)),
       counts: this.#calls,
       sessions: this.#sessions,
-      server: this.#server,
+      server,
       guardedNames,
       parking: this.#parking,
       places,

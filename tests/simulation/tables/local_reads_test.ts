@@ -189,3 +189,34 @@ scenario("the reads of a dead host delay writes by no more than a lease", once, 
   const [idleMs, readingMs] = [await timeOfFailover(false), await timeOfFailover(true)];
   assert.ok(readingMs <= idleMs + 200, `${readingMs} ms against ${idleMs} ms`);
 });
+
+scenario("reads of the nearest copy do not use up one host's rate", once, async (sim) => {
+  const rate = { perSecond: 10, burst: 10 };
+  const cluster = await ProgramCluster.start(
+    sim,
+    "abcd",
+    (it) => it.host(users, {}, { rate }),
+    "abc",
+  );
+  for (const far of "bc") sim.link("d", far, { delay: { kind: "constant", ms: 10 } });
+  await sim.run(60_000);
+  const owned = [..."abc"].map((it) => cluster.keyOn("user", it));
+  for (const name of "ad") {
+    const table = cluster.node(name).table(users);
+    // Each owner gets half of its rate.
+    for (let round = 0; round < 30; round++) {
+      await Promise.all([...owned.map((it) => table.get(it)), sim.run(200)]);
+    }
+  }
+});
+
+scenario("a local get takes the keys that its owner takes", once, async (sim) => {
+  const { cluster, table } = await start(sim, undefined, "abcd");
+  await readAll(table);
+  const outcomeOf = (table, key) => table.get(key).catch((error) => error.code);
+  for (
+    const key of ["", "x".repeat(5000), "x".repeat(100_000), "\ud800", `\ufeff${"x".repeat(5000)}`]
+  ) {
+    assert.equal(await outcomeOf(table, key), await outcomeOf(cluster.node("d").table(users), key));
+  }
+});

@@ -283,6 +283,11 @@ export class ServiceServer implements ServedCallOwner<ServedCall>, MessageHandle
     return { code: "overloaded", message, mayHaveRun: false, details, remedy: memoryRemedy };
   }
 
+  /** True if the calls of a service have a rate limit on this node. */
+  hasRate(name: string): boolean {
+    return (this.#services.get(name)?.rate ?? this.#limits().rates.get(name)) !== undefined;
+  }
+
   /** See `DirectGetDependencies`. */
   getAtOnce(
     name: string,
@@ -295,8 +300,7 @@ export class ServiceServer implements ServedCallOwner<ServedCall>, MessageHandle
     const { owner, service, definition, admission, meter } = route;
     const hasCallersCode = service.version >= caller.version &&
       stateVersionOf(definition) === caller.stateVersion;
-    const hasRate = (owner.rate ?? this.#limits().rates.get(service.name)) !== undefined;
-    if (!hasCallersCode || hasRate || !owner.ready) return undefined;
+    if (!hasCallersCode || this.hasRate(service.name) || !owner.ready) return undefined;
     if (this.#denied(route, link, key) !== undefined) return undefined;
     const times = meter.enter(this.clock.now());
     const sinceMs = times > 0 ? this.host.now() : 0;

@@ -65,7 +65,12 @@ const moveRequestMs = 1000;
 /** The details of the error of a call that is given up after too many losses. */
 const processLost = Object.freeze({ reason: "process_lost" });
 /** A backup that refuses a read for one of these reasons leaves it to the owner. */
-const backupFailures: readonly ErrorCode[] = ["unavailable", "overloaded", "not_found"];
+const backupFailures: readonly ErrorCode[] = [
+  "unavailable",
+  "overloaded",
+  "rate_limited",
+  "not_found",
+];
 /** A request to move a shard has no result: the call that waits watches the placement. */
 const ignoreAnswer: ExchangeHandlers = {
   response() {},
@@ -273,7 +278,7 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
     const { anyCopy, version } = target.session!;
     if (!anyCopy || needsPrimary || this.args.session!.transaction !== undefined) return false;
     const { sessions, hostFields } = this.deps;
-    const link = sessions.nearerBackup(this.#type.routes!, shard);
+    const link = sessions.nearerBackup(this.#type, shard);
     if (link === undefined || link.full) return false;
     const host = sessions.hostOn(link, target.service);
     if (!host.isListed || host.refusal !== undefined || host.offer!.version < version) return false;
@@ -640,7 +645,10 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
     if (isAsked) this.describeFields();
     if (isAsked || (this.#isAhead && !mayHaveRun && !hadTurn)) return this.#awaitTurn();
     const isDeclined = isNotOwner(details) || (!mayHaveRun && backupFailures.includes(code));
-    if (isDeclined && this.#backup === "asked") return this.#awaitTurn();
+    if (isDeclined && this.#backup === "asked") {
+      this.#type.isRateLimited ||= code === "rate_limited";
+      return this.#awaitTurn();
+    }
     // A node that wakes from a pause sheds its backlog, and is probably not the owner any more.
     const wasShed = code === "overloaded" && !mayHaveRun && this.streaming;
     const hasMoved = code === "unavailable" && (!mayHaveRun || isNotOwner(details));

@@ -45,14 +45,15 @@ export function readInBatch(
 }
 
 function sendAll(deps: SessionCallDependencies, reads: readonly Read[], round: number): void {
-  const { routes } = deps.sessions.type(reads[0].plan.target.service);
+  const type = deps.sessions.type(reads[0].plan.target.service);
+  const { routes } = type;
   const asked: string[] = [];
   // The call of a group goes where its first key leads it.
   const hostOf = (shard: number, { needsPrimary }: CallPlan): string | undefined => {
     if (needsPrimary) return routes!.owner(shard);
     const shared = readableCopies(routes!, shard).find((it) => asked.includes(it));
     if (shared !== undefined) return shared;
-    const node = deps.sessions.nearerBackup(routes!, shard)?.peer.id ?? routes!.owner(shard);
+    const node = deps.sessions.nearerBackup(type, shard)?.peer.id ?? routes!.owner(shard);
     if (node !== undefined && !asked.includes(node)) asked.push(node);
     return node;
   };

@@ -47,6 +47,8 @@ export class SessionType {
   readonly name: string;
   /** Undefined while no replication log runs. */
   routes: LogRoutes | undefined;
+  /** True once a backup has refused a read because of its rate limit. */
+  isRateLimited = false;
   /** The calls whose turn has come. */
   readonly active = new IntrusiveSet<RoutedCall>();
   /** Reads are numbered apart: they store no result, and some are long polls. */
@@ -148,6 +150,7 @@ interface SessionRouterDependencies {
   readonly directory: Offers;
   /** The id of this node. */
   readonly self: string;
+  readonly server: { hasRate(name: string): boolean };
 }
 
 /** A dial that is in flight, or that failed. */
@@ -237,9 +240,13 @@ export class SessionRouter implements Disposable {
     return this.#deps.peers.link(this.#deps.self);
   }
 
-  /** Returns the link to a shard's nearest in-sync copy, unless that is the primary. */
-  nearerBackup(routes: LogRoutes, shard: number): PeerLink | undefined {
-    const { peers, self } = this.#deps;
+  /**
+   * Returns the link to a shard's nearest in-sync copy, unless that is the primary. A rate limit is for
+   * each host, so the reads of a type that has one stay spread over the owners.
+   */
+  nearerBackup({ name, routes, isRateLimited }: SessionType, shard: number): PeerLink | undefined {
+    const { peers, self, server } = this.#deps;
+    if (routes === undefined || isRateLimited || server.hasRate(name)) return undefined;
     const node = nearestHost(readableCopies(routes, shard), self, peers);
     return node === undefined || node === routes.owner(shard) ? undefined : peers.link(node);
   }
