@@ -1,8 +1,8 @@
 /**
  * Runs a table's `get`, and the methods that are declared `anyCopy`, on any in-sync copy.
  *
- * Besides what `CopyReader` declines, the primary gets each read that leads to a write or needs other
- * code: one that defers an expiry, and one of a record with another state version.
+ * Besides what `CopyReader` declines, the primary gets each read that needs its clock or other code:
+ * one that ends or defers a record's life, and one of a record with another state version.
  */
 import { recordRow, type SessionRecord, viewRecord } from "@mycnet/protocols/sessions";
 import { runInBox, type SessionCallContext } from "../../../../core/mod.ts";
@@ -27,9 +27,7 @@ export function getAtOnce(
   if (reader.confirm(row) !== true || reader.copy.prefetch(row) !== undefined) return undefined;
   const found = findRecord(type, reader, reader.id, key);
   if (found === undefined) return undefined;
-  const { record } = found;
-  const isLive = record !== undefined && !type.hasExpired(record);
-  return { record: isLive ? decodeState(record.state) : undefined };
+  return { record: found.record && decodeState(found.record.state) };
 }
 
 /** Runs a read-only call on a backup. @throws as `CopyReader.decline`, or what its handler throws. */
@@ -77,5 +75,5 @@ function findRecord(
   if (stored === undefined) return { record: undefined };
   const record = viewRecord(stored);
   if (record.stateVersion !== type.stateVersion) return undefined;
-  return type.isTouchDue(record) ? undefined : { record };
+  return type.needsOwnersClock(record) ? undefined : { record };
 }

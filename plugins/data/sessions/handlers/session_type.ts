@@ -297,15 +297,25 @@ export class SessionType implements ShardType {
 
   /** Returns the write that defers a session's expiry after a read, if one is due. */
   touchOf(key: string, record: SessionRecord | undefined, time: number): Row[] {
-    const isDue = record !== undefined && this.isTouchDue(record, time);
+    const isDue = record !== undefined && this.#isTouchDue(record, time);
     return isDue ? [this.write(key, { ...record, usedAt: time })] : [];
   }
 
+  /**
+   * True if only the owner can tell whether a read finds a session, or defers its expiry. A backup's
+   * clock may be ahead of the owner's, or so far behind that it would never find a touch due.
+   */
+  needsOwnersClock(record: SessionRecord): boolean {
+    if (!this.expires) return false;
+    const time = this.host.wallTime();
+    return time < record.usedAt || this.#isTouchDue(record, time) || this.hasExpired(record);
+  }
+
   /** True if a read has to defer a session's expiry. */
-  isTouchDue({ usedAt }: SessionRecord, time?: number): boolean {
+  #isTouchDue({ usedAt }: SessionRecord, time: number): boolean {
     // A session from before `expireAfter` has no time yet.
     if (!this.expires || (this.#expireFrom !== "lastCall" && usedAt !== 0)) return false;
-    return (time ?? this.host.wallTime()) - usedAt >= this.#expireMs * touchFraction;
+    return time - usedAt >= this.#expireMs * touchFraction;
   }
 
   /** Returns the write that stores a record. A memtable copies its value, so a slab will do. */

@@ -6,7 +6,6 @@
  */
 import { sessionOfRow } from "@mycnet/protocols/sessions";
 import type { ConfirmedCopy, CopyReader } from "../../shards/reads/copy_reader.ts";
-import type { RowWatch } from "../../shards/store/mod.ts";
 import type { SessionType } from "../handlers/session_type.ts";
 import { committedIndexes, type ShardIndex } from "./catalog.ts";
 import { entriesOfRow } from "./shard_indexes.ts";
@@ -30,24 +29,18 @@ interface IndexStatus {
 /** The indexes of one copy. They are read again when a row that affects them has changed. */
 class CopyIndexes {
   readonly #reader: CopyReader;
-  readonly #watch: RowWatch;
-  #id = 0;
-  #statuses = new Map<string, IndexStatus | undefined>();
+  readonly #statuses: () => Map<string, IndexStatus>;
 
   constructor(reader: CopyReader) {
     this.#reader = reader;
-    this.#watch = reader.copy.watchRows(affectsReadiness);
+    this.#statuses = reader.derived(affectsReadiness, () => new Map());
   }
 
   find(signature: string): IndexStatus | undefined {
-    if (this.#watch.hasChanged || this.#id !== this.#reader.id) {
-      this.#watch.hasChanged = false;
-      this.#id = this.#reader.id;
-      this.#statuses = new Map();
-    }
-    const status = this.#statuses.get(signature) ?? this.#read(signature);
+    const statuses = this.#statuses();
+    const status = statuses.get(signature) ?? this.#read(signature);
     // Any node may name a signature, so those of no index are not kept.
-    if (status !== undefined) this.#statuses.set(signature, status);
+    if (status !== undefined) statuses.set(signature, status);
     return status;
   }
 

@@ -9,13 +9,7 @@ import { type CallError, notOwner } from "../../../../core/mod.ts";
 import type { ShardLayout } from "../../../shared/shards/layout.ts";
 import { followsLoss } from "../../../shared/shards/lineage.ts";
 import type { EntryFilter, LocalCopy } from "../../../shared/shards/local_reads.ts";
-import {
-  hasDifferences,
-  isBulkEntry,
-  readRepairState,
-  type RowWatch,
-  type ShardCopy,
-} from "../store/mod.ts";
+import { hasDifferences, isBulkEntry, readRepairState, type ShardCopy } from "../store/mod.ts";
 import { readRestoreState } from "../term/restore_state.ts";
 import { type PreparedWork, readPreparedWork } from "../transactions/prepared_store.ts";
 
@@ -24,8 +18,6 @@ const maxInspectedBytes = 32 * 1024;
 
 /** What the runtime's own rows say of a copy. */
 interface Status {
-  /** See `LocalCopy.id`. */
-  readonly id: number;
   readonly isServing: boolean;
   readonly prepared: readonly PreparedWork[];
   /** The rows that the prepared transactions change. */
@@ -38,8 +30,7 @@ export class CopyReader {
   readonly copy: ShardCopy;
   readonly #local: LocalCopy;
   readonly #layout: ShardLayout | undefined;
-  #watch: RowWatch | undefined;
-  #status: Status | undefined;
+  #status: (() => Status) | undefined;
 
   constructor(shard: number, copy: ShardCopy, local: LocalCopy, layout: ShardLayout | undefined) {
     this.shard = shard;
@@ -78,6 +69,23 @@ export class CopyReader {
     return isServing && (row === undefined || !preparedRows.has(row));
   }
 
+  /**
+   * Returns a function that gives what `read` derives from some rows. It reads them again when one has
+   * changed, or the copy has another id or history: an accepted loss may change nothing else.
+   */
+  derived<T>(isSource: (row: string) => boolean, read: () => T): () => T {
+    const watch = this.copy.watchRows(isSource);
+    let known: { id: number; lineage: number; value: T } | undefined;
+    return () => {
+      const { id, lineage } = this.#local;
+      if (watch.hasChanged || known?.id !== id || known.lineage !== lineage) {
+        known = { id, lineage, value: read() };
+        watch.hasChanged = false;
+      }
+      return known.value;
+    };
+  }
+
   /** Returns the error that sends the caller to the primary. */
   decline(): CallError {
     return notOwner(`this node's copy of shard ${this.shard} cannot answer this read`, false);
@@ -85,23 +93,19 @@ export class CopyReader {
 
   #currentStatus(): Status {
     this.copy.catchUp();
-    this.#watch ??= this.copy.watchRows(isRuntimeRow);
-    if (this.#watch.hasChanged || this.#status?.id !== this.#local.id) {
-      this.#status = this.#readStatus();
-      this.#watch.hasChanged = false;
-    }
-    return this.#status;
+    this.#status ??= this.derived(isRuntimeRow, () => this.#readStatus());
+    return this.#status();
   }
 
   #readStatus(): Status {
-    const { id, lineage } = this.#local;
+    const { lineage } = this.#local;
     const read = (key: string): Uint8Array | undefined => this.copy.get(key);
     const repair = followsLoss(lineage) ? readRepairState(read) : undefined;
     const isWhole = !followsLoss(lineage) || (repair?.lineage === lineage && repair.isDone);
     const isServing = isWhole && readRestoreState(read, this.#layout).phase === "open";
     const prepared = isServing ? readPreparedWork(read) : [];
     const preparedRows = new Set(prepared.flatMap((it) => it.rows).map((it) => it.key));
-    return { id, isServing, prepared, preparedRows };
+    return { isServing, prepared, preparedRows };
   }
 }
 

@@ -8,5 +8,5 @@ export * from "./repair/loss_rows.ts";
 export { encodeBulk, encodeReceipts, isBulkEntry } from "./replication/bulk_entry.ts";
 export { ChangeBatch, entryBytesOf, type PendingChange } from "./replication/change_batch.ts";
 export { encodeWithDifferences, hasDifferences } from "./replication/differences.ts";
-export type { RowWatch, ShardCopy } from "./copy/shard_copy.ts";
+export type { ShardCopy } from "./copy/shard_copy.ts";
 export { WriteHooks } from "./copy/write_hooks.ts";
