@@ -1,6 +1,6 @@
 /** A partitioned type. Each partition's index must agree with its listing. */
 import { z } from "zod";
-import { defineSession } from "../../../../mod.ts";
+import { defineSession, type Node } from "../../../../mod.ts";
 import type { Life } from "../life.ts";
 import type { Workload } from "../workload.ts";
 
@@ -16,6 +16,12 @@ const tenants = ["acme", "bolt", "core"];
 
 export function partitions(life: Life): Workload {
   const ledger = life.ledgers.open("restore");
+  const find = async (node: Node, tenant: string, id: string, beganMs: number) => {
+    const written = node.sessions(note).partition(tenant).index("written", { isWritten: true });
+    const { items } = await written.page({ limit: 1000 });
+    const isFound = items.some((it) => it.key === `${tenant}/${id}`);
+    if (!isFound) life.wrongAnswer(`the index of ${tenant} on ${node.id} lacks ${id}`, beganMs);
+  };
   return {
     host(node) {
       node.host(note, {
@@ -28,10 +34,8 @@ export function partitions(life: Life): Workload {
       const tenant = life.sim.random.pick(tenants);
       await node.session(note, `${tenant}/${id}`).write();
       ledger.acknowledge(id);
-      const written = node.sessions(note).partition(tenant).index("written", { isWritten: true });
-      const { items } = await written.page({ limit: 1000 });
-      const isFound = items.some((it) => it.key === `${tenant}/${id}`);
-      if (!isFound) life.wrongAnswer(`the index of ${tenant} lacks ${id}`, beganMs);
+      life.load.everywhere(`the read after ${id}`, (it) => find(it, tenant, id, beganMs));
+      await find(node, tenant, id, beganMs);
     },
     async check(node) {
       const ids: string[] = [];

@@ -34,6 +34,11 @@ async function editsOfPage(node: Node): Promise<string[]> {
   return items.flatMap((it) => it.state.edits);
 }
 
+async function editsOfListing(node: Node): Promise<string[]> {
+  const items = await Array.fromAsync(node.table(note).list());
+  return items.filter((it) => sharedKeys.includes(it.key)).flatMap((it) => it.state.edits);
+}
+
 async function edit(node: Node, key: string, id: string): Promise<void> {
   await node.table(note).insert(key, { topic: key }).catch((error) => {
     if (codeOf(error) !== "conflict") throw error;
@@ -45,7 +50,7 @@ export function tables(life: Life): Workload {
   const edits = life.ledgers.open("restore");
   const deleted = life.ledgers.open("restore");
   const readOnAnyCopy = async (node: Node) => {
-    const read = life.sim.random.pick([editsOf, editsOfGets, editsOfPage]);
+    const read = life.sim.random.pick([editsOf, editsOfGets, editsOfPage, editsOfListing]);
     await edits.read(`${read.name} through ${node.id}`, () => read(node));
   };
   return {
