@@ -36,6 +36,21 @@ scenario("reads on a backup whose clock is behind defer an expiry", once, async 
   }
 });
 
+scenario("reads on a backup whose code has no expiry defer it", once, async (sim) => {
+  const parts = { state: z.object({}), shards: 3 };
+  const older = defineTable("token", parts);
+  const newer = defineTable("token", { ...parts, expireAfter: "10s" });
+  const program = (node) => node.host(node.id === "b" ? newer : older);
+  const cluster = await ProgramCluster.start(sim, "abc", program);
+  const key = cluster.keyOn("token", "b");
+  const table = cluster.node("a").table(older);
+  await table.insert(key, {});
+  for (let second = 0; second < 15; second++) {
+    assert.deepEqual(await table.get(key), {}, `after ${second} s`);
+    await sim.run(1000);
+  }
+});
+
 scenario("a slow read on a backup outlasts the backup's stop", once, async (sim) => {
   const slow = { input: z.int(), output: z.string(), readOnly: true, anyCopy: true };
   const type = defineSession("report", {
@@ -100,6 +115,22 @@ for (const [command, run] of Object.entries(commands)) {
     await load.finish();
   });
 }
+
+scenario("a host that is cut off with a lease misses no drop", once, async (sim) => {
+  const cluster = await ProgramCluster.start(sim, "abc", hostTally);
+  const table = cluster.node("a").table(tally);
+  await table.put("k", { group: "all", count: 1 });
+  await table.get("k");
+  {
+    using _cut = sim.partition(["a"], ["b", "c"]);
+    await Promise.all([..."bc"].map((it) => cluster.hosted.get(it)![Symbol.asyncDispose]()));
+    await cluster.node("b").get(replicationLog).drop("tally");
+    await assert.rejects(table.get("k", { timeout: "3s" }));
+    for (const name of "bc") hostTally(cluster.node(name));
+    assert.equal(await cluster.node("b").table(tally).get("k", patient), undefined);
+  }
+  assert.equal(await table.get("k", patient), undefined);
+});
 
 scenario("no copy answers an older layout during a deploy with migrate", once, async (sim) => {
   const state = tallyParts.state.extend({ label: z.string() });

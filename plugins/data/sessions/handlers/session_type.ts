@@ -306,7 +306,8 @@ export class SessionType implements ShardType {
    * clock may be ahead of the owner's, or so far behind that it would never find a touch due.
    */
   needsOwnersClock(record: SessionRecord): boolean {
-    if (!this.expires) return false;
+    // During a deploy, the owner may have an expiry that this code lacks.
+    if (!this.expires) return record.usedAt !== 0;
     const time = this.host.wallTime();
     return time < record.usedAt || this.#isTouchDue(record, time) || this.hasExpired(record);
   }
