@@ -28,6 +28,7 @@ import {
   etcdErrorIn,
   isAuthDisabled,
   isFromLearner,
+  isPastDeadline,
   isRevisionGone,
   needsLogin,
 } from "./errors.ts";
@@ -105,7 +106,7 @@ const timeoutMs = 5000;
 const probeMs = 2000;
 /** A silent watch may be a dead connection, so it is restarted after this time, in ms. */
 const renewMs = 60_000;
-/** How long a watch stays open for events in flight, after its range was found unchanged, in ms. */
+/** How long a watch waits for etcd to end it, before its connection counts as dead, in ms. */
 const lingerMs = 2000;
 /** Stands for the token while etcd's authentication is off. */
 const noToken = "";
@@ -124,6 +125,8 @@ export interface EtcdSetup {
   readonly endpoints: readonly string[];
   /** The user, if etcd requires authentication. `password` is called at each login. */
   readonly user?: { readonly name: string; password(): Promise<string> } | undefined;
+  /** How long a watch lasts at most, in ms. Default one minute. */
+  readonly watchMs?: number | undefined;
 }
 
 /** One key, or the keys from `key` up to but excluding `range_end`, in base64. */
@@ -172,8 +175,6 @@ export class EtcdClient {
   #at: number;
   #login: Login | undefined;
   #token: string | undefined;
-  /** How often a member has failed a request. */
-  #failures = 0;
 
   /** Sends no request. */
   constructor(setup: EtcdSetup) {
@@ -281,21 +282,19 @@ export class EtcdClient {
     const { host, http } = this.#setup;
     const over = new AbortController();
     const ended = AbortSignal.any([signal, over.signal]);
-    const failures = this.#failures;
     const { key, range_end, start_revision } = request;
     let delivered = Number(start_revision) - 1;
+    // etcd itself ends the watch. That end shows that the connection has lost no earlier event.
+    const lifeMs = Math.round((this.#setup.watchMs ?? renewMs) * (1 - host.random() / 4));
+    using _dead = host.after(lifeMs + lingerMs, () => over.abort());
     let progress: number | undefined;
-    const renew = async (): Promise<void> => {
+    const findProgress = async (): Promise<void> => {
       const unchanged = await this.#unchangedUntil({ key, range_end }, delivered, ended);
-      if (unchanged === undefined) return;
-      await host.sleep(lingerMs, ended);
-      // After a failure the connection may be dead, and have missed a key that came and went.
-      if (failures === this.#failures) progress = unchanged;
+      await host.sleep(lifeMs / 60, ended); // For the events in flight.
+      progress = unchanged;
     };
-    using _timer = host.after(renewMs * (1 - host.random() / 4), () => {
-      // Without progress, the next watch starts after the last event.
-      void renew().catch(() => {}).finally(() => over.abort());
-    });
+    // Without progress, the next watch starts after the last event.
+    using _check = host.after(lifeMs * 0.9, () => void findProgress().catch(() => {}));
     const { endpoint } = this;
     this.#watches.add(over);
     try {
@@ -304,7 +303,7 @@ export class EtcdClient {
         url: `${endpoint}/v3/watch`,
         method: "POST",
         // A member without a leader sees no changes, so make it fail the watch.
-        headers: { ...headers, "grpc-metadata-hasleader": "true" },
+        headers: { ...headers, "grpc-metadata-hasleader": "true", "grpc-timeout": `${lifeMs}m` },
         body: { create_request: { ...request, fragment: true } },
         timeoutMs,
         signal: ended,
@@ -312,6 +311,10 @@ export class EtcdClient {
       /** Events of a revision that the next fragment may continue. */
       let held: Answer[] = [];
       for await (const line of lines) {
+        if (isPastDeadline(etcdErrorIn(endpoint, line))) {
+          if (progress !== undefined && progress > delivered) yield { events: [], progress };
+          return;
+        }
         const { result } = this.#checked(endpoint, line, headers);
         if (result.canceled) {
           const reason = String(result.cancel_reason);
@@ -338,9 +341,8 @@ export class EtcdClient {
         yield { ...result, events };
       }
     } catch (error) {
-      if (!over.signal.aborted || signal.aborted) this.#failed(endpoint, error, signal);
-      if (progress !== undefined && progress > delivered) yield { events: [], progress };
-      return;
+      if (over.signal.aborted && !signal.aborted) return;
+      this.#failed(endpoint, error, signal);
     } finally {
       this.#watches.delete(over);
       over.abort(); // A signal made of several is kept until one of them aborts.
@@ -478,7 +480,6 @@ export class EtcdClient {
   /** Fails over to the next member if the current member caused the error, and rethrows it. */
   #failed(endpoint: string, error: unknown, signal: AbortSignal): never {
     if (signal.aborted || !isMemberFailure(error) || endpoint !== this.endpoint) throw error;
-    this.#failures++;
     this.#at++;
     if (endpoint !== this.endpoint) { for (const watch of this.#watches) watch.abort(); }
     throw error;

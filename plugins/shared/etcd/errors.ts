@@ -107,6 +107,12 @@ export function isFromLearner(error: unknown): boolean {
   return error instanceof EtcdError && learner.test(error.message);
 }
 
+/** Whether etcd has ended a request at its `grpc-timeout`. */
+export function isPastDeadline(error: unknown): boolean {
+  return error instanceof EtcdError &&
+    (error.status === 4 || /context deadline exceeded/.test(error.message));
+}
+
 /** Whether a login was refused because etcd needs none. */
 export function isAuthDisabled(error: unknown): boolean {
   return error instanceof EtcdError && /authentication is not enabled/.test(error.message);

@@ -11,11 +11,11 @@ const { signal } = new AbortController();
 const put = { key: toEtcd("/a/1"), value: toEtcd("x") };
 const watched = { ...etcdPrefix("/a/"), start_revision: "2" };
 
-/** Without chance, a client begins with its first endpoint. Only its own timers are hurried. */
-async function open(endpoints: string[], user?: EtcdSetup["user"], haste = 1) {
-  const host = { ...createHost({ log: () => {} }), ...hastyHost(haste), random: () => 0 };
+/** Without chance, a client begins with its first endpoint. */
+async function open(endpoints: string[], user?: EtcdSetup["user"], watchMs?: number) {
+  const host = { ...createHost({ log: () => {} }), ...hastyHost(1), random: () => 0 };
   const http = await HttpClient.open(createHost(), {}, "/");
-  const client = new EtcdClient({ host, http, endpoints, user });
+  const client = new EtcdClient({ host, http, endpoints, user, watchMs });
   return Object.assign(client, { [Symbol.dispose]: () => http[Symbol.dispose]() });
 }
 
@@ -59,7 +59,7 @@ etcdTest("a learner is skipped, also by a write", async (version) => {
 
 etcdTest("an idle watch ends with the revision from which to go on", async (version) => {
   await using server = await EtcdServer.start({ version });
-  using client = await open([server.endpoint], undefined, 60);
+  using client = await open([server.endpoint], undefined, 1500);
   await server.put("/a/1", "x");
   for (let at = 0; at < 5; at++) await server.put("/other", "x");
   const responses = await Array.fromAsync(client.watch(watched, signal));
@@ -74,10 +74,33 @@ etcdTest("a watch that has missed a change reports no progress", async (version)
   for (const method of ["kv/put", "kv/deleterange"]) {
     const { header } = await server.call(method, { key: put.key });
     for (let at = 0; at < 5; at++) await server.put("/other", "x");
-    using client = await open([server.endpoint], undefined, 60);
+    using client = await open([server.endpoint], undefined, 1500);
     // The filters withhold all events, as a dead connection does.
     const deaf = { ...watched, start_revision: header.revision, filters: ["NOPUT", "NODELETE"] };
     const responses = await Array.fromAsync(client.watch(deaf, signal));
     assert.deepEqual(responses.filter((it) => it.progress || it.events.length > 0), []);
   }
+}, versions.slice(0, 1));
+
+etcdTest("a watch whose connection has died unnoticed reports no progress", async (version) => {
+  await using server = await EtcdServer.start({ version });
+  await server.put("/a/1", "x");
+  await server.call("kv/deleterange", { key: put.key });
+  for (let at = 0; at < 5; at++) await server.put("/other", "x");
+  // Like a NAT that has forgotten one connection, it passes on everything but the watch.
+  await using proxy = Deno.serve(
+    { hostname: "127.0.0.1", port: 0, onListen() {} },
+    async (request) => {
+      const { pathname } = new URL(request.url);
+      const body = await request.text();
+      if (pathname !== "/v3/watch") {
+        return fetch(server.endpoint + pathname, { method: "POST", body });
+      }
+      const created = new TextEncoder().encode('{"result":{"created":true}}\n');
+      return new Response(new ReadableStream({ start: (it) => it.enqueue(created) }));
+    },
+  );
+  using client = await open([`http://127.0.0.1:${proxy.addr.port}`], undefined, 1500);
+  const responses = await Array.fromAsync(client.watch(watched, signal));
+  assert.deepEqual(responses.filter((it) => it.progress), []);
 }, versions.slice(0, 1));
