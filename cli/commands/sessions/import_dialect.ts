@@ -31,6 +31,8 @@ const rawRow = /(?:(?<=^|[,;\t|] ?)(?:"[^"]*")+|[^\r\n])*(?:\r\n?|\n|$)/gm;
 const copyNull = /(?<=^|\t)\\N(?=\t|$)/gm;
 /** The escapes that `COPY TO` writes, and its end marker. */
 const copyEscape = /\\[\\bfnrtv]|^\\\.$/gm;
+/** The start of a Windows path, whose backslash `COPY` would double, or CSV's doubled quote. */
+const unlikeCopy = /(?<=^|\t)(?:[C-H]:\\[a-z]|"[^"\t\r\n]+"")/m;
 const escapedCharacters: Readonly<Record<string, string>> = {
   b: "\b",
   f: "\f",
@@ -61,7 +63,7 @@ export function dialectOf(head: string, rules: RowRules, options: TableOptions):
     hasCrlf: header.endsWith("\r\n"),
     isPadded: isPadded && delimiter !== "\t",
     preamble: rows.slice(0, headerAt).join(""),
-    mayHaveEscapes: mayBeCopy && !isCopy,
+    mayHaveEscapes: mayBeCopy && !isCopy && !unlikeCopy.test(head),
   };
 }
 

@@ -5,6 +5,8 @@ import type { Shape } from "./import_shapes.ts";
 
 /** Such as `1.234,50`. Only that shows a mark in a text column, where `1.10` may be a version. */
 const hasBothMarks = /\d\.\d{3},\d|\d,\d{3}\.\d/;
+/** So many numbers with three decimals each, and no other, are no grouped thousands. */
+const minFixedPointCells = 100;
 
 /** The first rows of a file. */
 export interface Sample {
@@ -18,26 +20,34 @@ export interface Sample {
 /** Adds what a sample shows. Where it contradicts itself, each cell has to be clear alone. */
 export function withEvidence(given: Conventions, { rows, shapes, isWhole }: Sample): Conventions {
   const marks = new Set<"." | "," | undefined>();
+  let hasFixedPointColumn = false;
   const orders = new Set<DateOrder | undefined>();
   for (const [at, shape] of shapes.entries()) {
     const isNumber = shape?.allows("number", "integer", "bigint") && !shape.allows("string");
     const isDate = shape?.alternatives.some(({ type, schema: { format } }) =>
       type === "date" || format === "date" || format === "date-time"
     );
-    for (const cells of rows) {
-      const text = cells[at]?.trim() ?? "";
+    const texts = rows.map((cells) => cells[at]?.trim() ?? "").filter((it) => it !== "");
+    if (isNumber && isFixedPoint(texts)) hasFixedPointColumn = true;
+    for (const text of texts) {
       if (isNumber || hasBothMarks.test(text)) marks.add(decimalMarkOf(text));
       if (isDate) orders.add(given.calendar.orderOf(text));
     }
   }
   marks.delete(undefined);
   orders.delete(undefined);
+  const isUndecided = !isWhole && !given.mayGroupWithPoint && marks.size === 0;
+  if (isUndecided && hasFixedPointColumn) marks.add(".");
   return {
     ...given,
     shownDecimal: onlyOne(marks),
     mayGroupWithPoint: given.mayGroupWithPoint || marks.has(",") || !isWhole,
     dateOrder: onlyOne(orders),
   };
+}
+
+function isFixedPoint(texts: readonly string[]): boolean {
+  return texts.length >= minFixedPointCells && texts.every((it) => /^[+-]?\d+\.\d{3}$/.test(it));
 }
 
 function onlyOne<T>(values: ReadonlySet<T>): T | undefined {

@@ -123,7 +123,9 @@ export async function openSource(input: ImportInput): Promise<ImportSource> {
     encoding === undefined ? asUtf8(input.chunks) : transcoded(input.chunks, encoding),
   );
   const start = head.trimStart();
-  if (start === "" && head.length < headBytes) {
+  // The export of a type without sessions is empty too.
+  const mayBePipedExport = input.file === "-" && (options.key ?? format) === undefined;
+  if (start === "" && head.length < headBytes && !mayBePipedExport) {
     const name = input.file === "-" ? "standard input" : input.file;
     throw new MycnetError("invalid_argument", `${name} is empty`, {
       remedy: "Check the program that has written it.",

@@ -415,3 +415,31 @@ Deno.test("--skip leaves out a nested field of JSON rows, in every item of a lis
   assert.deepEqual(state, { items: [{ sku: "a" }, { sku: "b" }, { sku: "c" }] });
   await assert.rejects(read(text, { ...options, skip: ["items.typo"] }), /--skip: .*"items.typo"/);
 });
+
+Deno.test("an export without sessions can be piped into an import", async () => {
+  assert.deepEqual(await read("", { file: "-" }), []);
+  await assert.rejects(read("", { file: "-", key: "id" }), /standard input is empty/);
+});
+
+Deno.test("a table with tabs keeps its backslashes if COPY cannot have written it", async () => {
+  const texts = (...cells) => readColumn(z.string(), cells, "\t");
+  const paths = [String.raw`C:\temp\new`, String.raw`CORP\tom`];
+  assert.deepEqual(await texts(...paths), paths);
+  assert.deepEqual(await texts(String.raw`"{""a"": ""b\nc""}"`), [String.raw`{"a": "b\nc"}`]);
+  assert.deepEqual(await texts(String.raw`C:\\temp`, "\\N").then(([it]) => it), "C:\\temp");
+});
+
+Deno.test("a long table whose numbers all have three decimals needs no option", async () => {
+  const rows = `a,1.799,${"x".repeat(40_000)}\n`.repeat(110);
+  const schema = describeState(z.object({ v: z.number() }));
+  const { lines } = await openSource({
+    type: "user",
+    file: "prices.csv",
+    chunks: ReadableStream.from([Buffer.from(`key,v,note\n${rows}b,"1.234,50",\n`)]),
+    options: { skip: ["note"] },
+    readSchema: () => Promise.resolve({ stateVersion: 1, schema }),
+  });
+  const all = await Array.fromAsync(lines);
+  assert.match(all.pop().problem, /of earlier rows; check those/);
+  assert.ok(all.every((it) => it.text?.includes("1.799")));
+});
