@@ -253,7 +253,9 @@ export class OpenRegion implements PrimaryRegion {
     } catch (error) {
       const wasBehindRestart = this.#isRestarting && error === this.closed.reason;
       const isOnlyUse = served === undefined || uses.get(served) === 1;
-      throw wasBehindRestart && isOnlyUse ? new NeverRunError(textOf(error)) : error;
+      // A handler that uses `update` may have done something before it that must not be repeated.
+      const isRepeatable = wasBehindRestart && isOnlyUse && kind !== "update";
+      throw isRepeatable ? new NeverRunError(textOf(error)) : error;
     }
   }
 

@@ -103,8 +103,15 @@ scenario("a trap discards its batch, and repeated ones degrade health", once, as
   assert.doesNotMatch(reasons(), /keeps trapping/);
 });
 
-for (const before of ["nothing", "a commit", "a nested call"]) {
-  scenario(`a handler that meets a trap after ${before}`, once, async (sim) => {
+for (
+  const [method, before] of [
+    ["run", "nothing"],
+    ["run", "a commit"],
+    ["run", "a nested call"],
+    ["update", "nothing"],
+  ]
+) {
+  scenario(`a handler whose ${method} meets a trap after ${before}`, once, async (sim) => {
     const site = await Site.start(sim, "x");
     const terms = await host(site, "x", { version: "1" });
     const { a, x } = site.nodes;
@@ -117,12 +124,13 @@ for (const before of ["nothing", "a commit", "a nested call"]) {
         if (before === "a commit") await region.commit();
         if (before === "a nested call") await x.value.client(other).ask(null);
         if (starts++ === 0) withoutCallContext(() => region.run(trap)).catch(() => {});
-        return await region.run(() => "x");
+        return await region[method](() => "x");
       },
     });
     await sim.run(1000);
     const answer = await a.value.client(where).ask(null).catch((it) => it.mayHaveRun);
-    assert.deepEqual([answer, starts > 1], before === "nothing" ? ["x", true] : [true, false]);
+    const isRepeated = method === "run" && before === "nothing";
+    assert.deepEqual([answer, starts > 1], isRepeated ? ["x", true] : [true, false]);
   });
 }
 
