@@ -41,6 +41,21 @@ function announce({ id, type, certified }: RemovalPlan, isAll: boolean, out: Out
   );
 }
 
+/** Warns of the guests that would boot from a disk on the node. A ban is never refused for them. */
+async function warnOfGuests(client: AdminClient, id: string, out: Output): Promise<void> {
+  // The connected node may lack the vm plugin, or a quorum.
+  const listed = await client.call("GET /api/v1/vms").catch(() => undefined);
+  for (const { name, inactive, primary, backup } of listed?.vms ?? []) {
+    if (inactive === undefined || ![primary, backup].includes(id)) continue;
+    const guest = printable(name);
+    out.note(
+      `"${printable(id)}" has the disk of virtual machine "${guest}", which is ${inactive}. ` +
+        `Without that node, \`mycnet vm start ${guest}\` may need --force, and then boots ` +
+        "from an older disk.",
+    );
+  }
+}
+
 export const remove: Command = defineCommand({
   summary: "Ban a node from the cluster permanently.",
   usage: ["remove", "remove <node>", "remove <node> --yes"],
@@ -76,6 +91,7 @@ export const remove: Command = defineCommand({
       else if (plan.isRemoved) out.note(`"${printable(id)}" has already been removed.`);
       else announce(plan, certified, out);
       if (plan.isRemoved) return exitCodes.ok;
+      if (!out.json) await warnOfGuests(client, id, out);
       throw new MycnetError("usage", "confirmation required; nothing was changed", {
         remedy: "To proceed, add --yes.",
       });
@@ -86,6 +102,7 @@ export const remove: Command = defineCommand({
     if (out.json) out.value(done);
     else {
       out.note(`${done.told.length + 1} nodes have banned "${id}".`);
+      await warnOfGuests(client, id, out);
       if (done.silent.length > 0) {
         out.note(
           "These nodes did not respond, and will ban it when they reconnect: " +

@@ -77,6 +77,8 @@ guestTest("a guest outlives changes of its hosts", async (t) => {
     assert.match(again.err, /already exists.*vm start web/s);
     const left = await lab.mycnet("leave", primary);
     assert.match(left.err, /has the disk of virtual machine "web"/);
+    const removal = await lab.mycnet("remove", primary);
+    assert.match(removal.err, /has the disk of virtual machine "web"/);
     await lab.does("start", "web");
     assert.equal(await boots(lab), 3);
     assert.equal(await macAddress(lab), mac);
