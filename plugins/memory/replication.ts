@@ -123,9 +123,10 @@ const plugin: Plugin<Replication> = definePlugin({
       police();
       return true;
     });
-    own(
-      peers.handle(messageTypes["memory.control"], controlHandler(replicas.answer.bind(replicas))),
+    const handler = controlHandler((asker, question) =>
+      question.do === "hosts" ? hosts.isHosting(question.name) : replicas.answer(asker, question)
     );
+    own(peers.handle(messageTypes["memory.control"], handler));
     own(host.on(policyChanged, police));
     contribute(adminRoutes, memoryRoutes(replicas, lost, files));
     const problems = () => [lost, hosts, suspension].flatMap((it) => it.problems());

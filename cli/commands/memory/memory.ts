@@ -82,7 +82,7 @@ export const memory: Command = defineCommand({
     "memory failover <name>",
     "memory save <name> <file>",
     "memory load <name> <file> [--overwrite]",
-    "memory remove <name> --yes",
+    "memory remove <name> --yes [--force]",
   ],
   details:
     "`show` adds the network paths to the backup. `failover` promotes the backup, as if the primary\n" +
@@ -93,10 +93,12 @@ export const memory: Command = defineCommand({
   options: {
     ...adminOptions,
     yes: { type: "boolean", short: "y", description: "Confirm the removal." },
+    force: { type: "boolean", description: "Remove a hosted region, which starts again empty." },
     overwrite: { type: "boolean", description: "Let `load` replace a region that is not lost." },
   },
   async run(context) {
-    const { out, options: { yes, overwrite }, positionals: [operation, name, file] } = context;
+    const { out, options: { yes, force, overwrite }, positionals: [operation, name, file] } =
+      context;
     checkUsage(context.positionals);
     const client = await AdminClient.open(context);
     const { memories } = await list(client);
@@ -123,12 +125,14 @@ export const memory: Command = defineCommand({
     }
     if (operation === "remove" && !yes) {
       throw new MycnetError("usage", "confirmation required; nothing was changed", {
-        remedy: `The contents of "${name}" would be deleted permanently. A node that still ` +
-          "hosts it would create it again, empty. To proceed, add --yes.",
+        remedy: `The contents of "${name}" would be deleted permanently. To proceed, add --yes.`,
       });
     }
-    if (operation === "failover" || operation === "remove") {
-      await client.call(`POST /api/v1/memory/${operation}`, { body: { name } });
+    if (operation === "failover") {
+      await client.call("POST /api/v1/memory/failover", { body: { name } });
+    }
+    if (operation === "remove") {
+      await client.call("POST /api/v1/memory/remove", { body: force ? { name, force } : { name } });
     }
     if (out.json) out.value(operation === "show" ? found : { name });
     else if (operation === "show") showOne(out, found);

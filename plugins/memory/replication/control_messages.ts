@@ -51,6 +51,8 @@ const requestSchema = z.discriminatedUnion("do", [
   z.object({ do: z.literal("read"), name, id, offset: z.int() }),
   /** Ends a snapshot. */
   z.object({ do: z.literal("release"), name, id }),
+  /** Asks whether the node's program hosts the region, and would create it again after a removal. */
+  z.object({ do: z.literal("hosts"), name }),
   /** Answered by a `PrimaryStatus`, or null. */
   z.object({ do: z.literal("status"), name }),
 ]);

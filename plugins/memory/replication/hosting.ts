@@ -74,6 +74,11 @@ export class RegionHosts implements AsyncDisposable {
     return this.#standbys.size > 0;
   }
 
+  /** True if the program hosts a region. One that fails to, as with another version, does not count. */
+  isHosting(name: string): boolean {
+    return this.#standbys.get(name)?.isWorking ?? false;
+  }
+
   problems(): string[] {
     return [...this.#standbys.values()].flatMap((it) => it.problem ?? []).slice(0, 3);
   }
@@ -172,6 +177,10 @@ class Standby implements HostedRegion {
 
   get isPrimary(): boolean {
     return this.#region?.closed.aborted === false;
+  }
+
+  get isWorking(): boolean {
+    return this.isPrimary || this.#failure === undefined;
   }
 
   get blocksDeploy(): boolean {

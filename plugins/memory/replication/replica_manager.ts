@@ -232,6 +232,23 @@ export class ReplicaManager implements AsyncDisposable {
     await this.#replicas.get(name)?.verify();
   }
 
+  /** @throws `conflict` if a program would replace an intact region by an empty one after its removal. */
+  async checkUnhosted(name: string): Promise<void> {
+    const { ask, self } = this.#dependencies;
+    const { record } = await this.find(name);
+    const nodes = [...new Set([self.id, record.primary.node, ...this.neighbours(name)])];
+    const isHost = (node: string) =>
+      ask(node, { do: "hosts", name }, this.#stop.signal).catch(() => false);
+    const answers = await Promise.all(nodes.map(isHost));
+    const hosts = nodes.filter((_, at) => answers[at] === true).sort();
+    if (hosts.length === 0 || await this.probe(record) !== "held") return;
+    const message = `region "${name}" is still hosted by ${hosts.join(", ")}; nothing was changed`;
+    throw new MycnetError("conflict", message, {
+      remedy:
+        "Deploy code without its hostRegion first. With --force, the hosts start it again, empty.",
+    });
+  }
+
   async list(): Promise<MemoryStatus[]> {
     const { ask, records } = this.#dependencies;
     const all = (await records.all()).sort((a, b) => a.name < b.name ? -1 : 1);

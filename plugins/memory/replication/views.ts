@@ -29,9 +29,13 @@ export function memoryRoutes(replicas: ReplicaManager, lost: LostMemories, files
       handler: ({ body }) => replicas.failOver(body.name).then(() => ({})),
     }),
     typedRoute("POST", `${path}/remove`, {
-      summary: "Removes a memory.",
-      body: named,
-      handler: ({ body }) => replicas.remove(body.name).then(() => ({})),
+      summary: "Removes a memory. A region that a node still hosts needs `force`.",
+      body: named.extend({ force: z.boolean().optional() }),
+      async handler({ body: { name, force } }) {
+        if (!force) await replicas.checkUnhosted(name);
+        await replicas.remove(name);
+        return {};
+      },
     }),
     ...fileRoutes(files),
   ], { unboundedBodies: true });

@@ -70,6 +70,11 @@ for (const requireBackup of [true, false]) {
     await sim.run(15_000);
     const [{ primary }] = await a.value.get(replication).list();
     assert.equal(primary, requireBackup ? "y" : "x");
+    if (requireBackup) return;
+    assert.match(a.value.health().reasons.join(), /"x" held it; start a holder .* or remove it/);
+    await a.value.cluster.remove("x");
+    const offersFile = () => /memory load orders/.test(site.nodes.y.value.health().reasons.join());
+    await sim.until(offersFile, 60_000);
   });
 }
 

@@ -9,6 +9,7 @@ import { messenger } from "../../../core/contracts/messenger.ts";
 import { peers } from "../../../core/contracts/peers.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import type { Node } from "../../../mod.ts";
+import { guestsTable } from "../../../plugins/shared/coordination/guests_table.ts";
 import { type SimNode, simulatedNode, type Simulation } from "../../../simulation.ts";
 import { scenario } from "../harness.ts";
 import { restartPlugins } from "../../harness/reload.ts";
@@ -54,8 +55,11 @@ async function holds(node: SimNode<Node>, value: number) {
   assert.deepEqual([...new Set(region.bytes)], [value]);
 }
 
-async function state({ value }: SimNode<Node>, below = "", init: RequestInit = {}) {
-  const path = "/api/v1/coordination/state";
+function state(node: SimNode<Node>, below = "", init: RequestInit = {}) {
+  return request(node, "/api/v1/coordination/state", below, init);
+}
+
+async function request({ value }: SimNode<Node>, path: string, below: string, init: RequestInit) {
   let routes: AdminRoutes;
   await using _found = value.with(adminRoutes as never, (it: AdminRoutes) => {
     if (it.path === path) routes = it;
@@ -363,6 +367,10 @@ scenario("a rhizomorph has only the regions that the policy gives it", once, asy
   await x.value.get(replication).remove("own");
   await assert.rejects(open(x), denied);
   await assert.rejects(x.value.get(replication).remove("orders"), denied);
+  const recordGuest = (key: string) =>
+    x.value.get(coordination).commit({ then: [{ table: guestsTable, key, value: encode(1) }] });
+  await recordGuest("own");
+  await assert.rejects(recordGuest("orders"), denied);
   const take = encode({ do: "take", name: "orders" });
   await assert.rejects(x.value.get(messenger).request("a", "memory.control", take), denied);
   await allow("orders");
@@ -406,3 +414,24 @@ for (const left of "ab") {
     await written(nodes[left], 2);
   });
 }
+
+scenario("a region is removed only once no node hosts it, or by force", once, async (sim) => {
+  const { x, y } = await site(sim, "xy");
+  const remove = async (force?: boolean) => {
+    const body = JSON.stringify({ name: "orders", force });
+    const init = { method: "POST", body, headers: { "content-type": "application/json" } };
+    return await request(y, "/api/v1/memory", "/remove", init).then((it) => it.json(), String);
+  };
+  let terms = 0;
+  const hosted = x.value.hostRegion("orders", { bytes }, () => void terms++);
+  await sim.until(() => terms === 1, 10_000);
+  y.value.hostRegion("orders", { bytes, version: "other" }, () => {});
+  await sim.run(3000);
+  assert.match(await remove(), /still hosted by x;/);
+  assert.equal(terms, 1);
+  await hosted[Symbol.asyncDispose]();
+  assert.deepEqual(await remove(), {});
+  await sim.run(10_000);
+  assert.match(await remove(), /still hosted by y;/);
+  assert.deepEqual(await remove(true), {});
+});
