@@ -21,8 +21,10 @@ export function upgrades(name: string) {
       /** Stops serving `sql`, and returns the number of pages. */
       seal: { input: z.null(), output: z.int(), idempotent: true },
       export: { input: range, output: z.array(z.base64()), idempotent: true },
-      /** Serves `sql` again, after an import that has failed. */
-      unseal: { input: z.null(), output: z.void() },
+      /** Records that the next database has every page, and may serve from now on. */
+      retire: { input: z.null(), output: z.void(), idempotent: true },
+      /** Serves `sql` again, after an import that has failed. A retired database needs "force". */
+      unseal: { input: z.literal("force").nullable(), output: z.void() },
     },
   });
 }
@@ -42,7 +44,7 @@ const bytes = 256 * 2 ** 20;
 /** The rest of the region is for SQLite's rollback journal and its other needs. */
 const databaseBytes = 0.78 * bytes;
 const chunkPages = 64;
-const phases = { open: 0, sealed: 1, importing: 2 };
+const phases = { open: 0, sealed: 1, importing: 2, retired: 3 };
 
 export function hostDatabase(node: Node, build: Build): void {
   const { name, version, load, wasm } = build;
@@ -90,6 +92,7 @@ function serveDatabase(
       const pages = (await old.export({ first, count })).map((it) => Uint8Array.fromBase64(it));
       await region.run(() => engine.importPages(first, pages));
     }
+    await old.retire(null); // Fails if it was unsealed meanwhile, so two never serve at once.
     return total;
   }
 
@@ -112,21 +115,29 @@ function serveDatabase(
       }
     },
     async seal() {
-      expectPhase("open", "sealed");
+      expectPhase("open", "sealed", "retired");
       await stopServing();
       return await region.run(() => {
-        phase[0] = phases.sealed;
+        if (phase[0] === phases.open) phase[0] = phases.sealed;
         return engine.pageCount;
       });
     },
     export: ({ first, count }) =>
       region.run(() => {
-        expectPhase("sealed");
+        expectPhase("sealed", "retired");
         return engine.exportPages(first, count).map((it) => it.toBase64());
       }, { useReserve: true }),
-    async unseal() {
-      expectPhase("open", "sealed");
-      await region.run(() => phase[0] = phases.open);
+    retire: () =>
+      region.run(() => {
+        expectPhase("sealed", "retired");
+        phase[0] = phases.retired;
+      }),
+    async unseal(force) {
+      await region.run(() => {
+        if (force === null) expectPhase("open", "sealed");
+        else expectPhase("open", "sealed", "retired");
+        phase[0] = phases.open;
+      });
       serveIfOpen();
     },
   });

@@ -82,6 +82,7 @@ Deno.test("SQLite moves to another region with every acknowledged row", async ()
   const checks = ["select count(*) from t", "pragma integrity_check", "pragma user_version"];
   assert.deepEqual((await Promise.all(checks.map(run))).flat(2), [rows, "ok", 7]);
   await assert.rejects(node.client(upgrades("db-2")).import(null), { code: "conflict" });
+  await assert.rejects(node.client(upgrades("db")).unseal(null, patient), { code: "conflict" });
 });
 
 const quickJsOptions = { bytes: "64Mi", version: "quickjs-0.32" };
