@@ -16,6 +16,7 @@ import {
   parseDuration,
   parseHostPort,
   type Permissions,
+  readText,
   textOf,
   unquote,
 } from "../../../core/mod.ts";
@@ -260,7 +261,16 @@ function keyOfService({ io }: Context): string | undefined {
   );
 }
 
-/** Writes the systemd unit and returns its name and path. */
+interface WrittenUnit {
+  readonly name: string;
+  readonly path: string;
+  /** True for a user's unit. */
+  readonly own: boolean;
+  /** True if it has replaced a unit with other settings, which may be running. */
+  readonly isChanged: boolean;
+}
+
+/** Writes the systemd unit. */
 async function writeService(
   id: string,
   command: readonly string[],
@@ -268,7 +278,7 @@ async function writeService(
   stateDir: string,
   keyFile: string | undefined,
   { io, runtime }: Context,
-): Promise<{ readonly name: string; readonly path: string; readonly own: boolean }> {
+): Promise<WrittenUnit> {
   const isRoot = Deno.uid() === 0;
   const config = io.env("XDG_CONFIG_HOME") ?? joinPath(io.env("HOME") ?? "/", ".config");
   const usual = isRoot ? "/etc/systemd/system" : joinPath(config, "systemd/user");
@@ -294,8 +304,9 @@ async function writeService(
     cache: Deno.build.standalone ? undefined : io.env("DENO_DIR") ?? joinPath(home, "deno"),
   });
   await Deno.mkdir(folder, { recursive: true });
+  const previous = await readText(path).catch(() => text);
   await Deno.writeTextFile(path, text);
-  return { name, path, own: !isRoot };
+  return { name, path, own: !isRoot, isChanged: previous !== text };
 }
 
 async function run(context: Context): Promise<number> {
@@ -366,12 +377,12 @@ async function run(context: Context): Promise<number> {
   return exitCodes.ok;
 }
 
-function commandsToStart({ name, own }: { name: string; own: boolean }): string[] {
-  if (!own) return [`systemctl enable --now ${name}`];
-  return [
-    `systemctl --user enable --now ${name}`,
-    "loginctl enable-linger   # or the node stops at your logout, and does not start at boot",
-  ];
+function commandsToStart({ name, own, isChanged }: WrittenUnit): string[] {
+  const systemctl = own ? "systemctl --user" : "systemctl";
+  const reload = [`${systemctl} daemon-reload`, `${systemctl} try-restart ${name}`];
+  const linger =
+    "loginctl enable-linger   # or the node stops at your logout, and does not start at boot";
+  return [...isChanged ? reload : [], `${systemctl} enable --now ${name}`, ...own ? [linger] : []];
 }
 
 /** Converts a setting to options of `mycnet node`. */

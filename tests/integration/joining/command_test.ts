@@ -71,6 +71,9 @@ clusterTest("join declares the node, writes its unit, and does no more the next 
   const second = await cli(line, io, new Runtime());
   assert.deepEqual(JSON.parse(second.out), { ...again, joined: false });
   assert.equal(await Deno.readTextFile(said.service), unit);
+  await Deno.writeTextFile(said.service, "# An outdated unit.\n");
+  const renewed = await cli(line.slice(0, -1), io, new Runtime());
+  assert.match(renewed.out, /daemon-reload\n.*try-restart mycnet-b\n/);
   // A token in quotes is the same token, in the environment and on the command line.
   io.variables.MYCNET_JOIN_TOKEN = `"${token}"`;
   for (const quoted of [line, line.toSpliced(1, 0, `'${token}'`)]) {
