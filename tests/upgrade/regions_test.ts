@@ -38,3 +38,36 @@ Deno.test("a region's primary departs beside an older successor or spare", async
     }
   }
 });
+
+Deno.test("a heap with a fingerprint outlives stops beside an older holder", async (t) => {
+  await using release = await Runtime.of(previousRelease);
+  const { simulatedNode } = await import(`file://${release.path}simulation.ts`);
+  for (const [older, stopped] of [["y", "y"], ["y", "yx"], ["x", "yx"]]) {
+    await t.step(`older code on ${older}, and stops of ${stopped}`, async () => {
+      await simulate({ seed: 1, runs: 1 }, async (sim) => {
+        const site = await Site.start(sim, "xy", {}, { [older]: simulatedNode });
+        const counts: number[] = [];
+        const countOn = async (name: string) => {
+          const build = name === older ? {} : { module: Uint8Array.of(1) };
+          const options = { bytes: "128Ki", version: "1", saveOnStop: true, requireBackup: true };
+          const before = counts.length;
+          const { value } = site.nodes[name];
+          await using _hosted = value.hostRegion("orders", { ...options, ...build }, async (it) => {
+            const memory = new WebAssembly.Memory({ initial: 1 });
+            it.attach(memory);
+            counts.push(await it.update(() => ++new Uint8Array(memory.buffer)[0]));
+          });
+          await sim.until(() => counts.length > before, 60_000);
+        };
+        await countOn("x");
+        for (const name of stopped) await site.stop(name);
+        for (const name of stopped) {
+          await sim.restart(name);
+          await sim.run(10_000);
+        }
+        for (const name of "yx") await countOn(name);
+        assert.deepEqual(counts, [1, 2, 3]);
+      });
+    });
+  }
+});
