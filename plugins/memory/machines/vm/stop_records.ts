@@ -5,7 +5,7 @@
  * `mycnet memory remove` end a guest without a stop record, so the labels of its disks can correct one.
  */
 import { z } from "zod";
-import type { Coordination } from "../../../../core/mod.ts";
+import { codeOf, type Coordination } from "../../../../core/mod.ts";
 import { guestsTable as table } from "../../../shared/coordination/guests_table.ts";
 import { checkFormat, formatVersions } from "../../../shared/storage/formats.ts";
 import { type DiskLabel, diskRoles } from "./disk_file.ts";
@@ -63,18 +63,25 @@ export class StopRecords {
     await this.#engine.commit({
       if: [{ table, key: name, revision: entry?.revision ?? 0 }],
       then: [{ table, key: name, value: encodeRecord(corrected) }],
-    });
+    }).catch(ignoreDenial);
     return corrected;
   }
 
   async put(record: StopRecord): Promise<void> {
     const key = record.hardware.name;
-    await this.#engine.commit({ then: [{ table, key, value: encodeRecord(record) }] });
+    await this.#engine.commit({ then: [{ table, key, value: encodeRecord(record) }] })
+      .catch(ignoreDenial);
   }
 
   async delete(key: string): Promise<void> {
-    await this.#engine.commit({ then: [{ table, key, value: undefined }] });
+    const { entries } = await this.#engine.read(table, { key });
+    if (entries.length > 0) await this.#engine.commit({ then: [{ table, key, value: undefined }] });
   }
+}
+
+/** A worker's role in etcd may predate this table. Its guests are then known by their disks. */
+function ignoreDenial(error: unknown): void {
+  if (codeOf(error) !== "permission_denied") throw error;
 }
 
 function encodeRecord(record: StopRecord): Uint8Array {

@@ -1,5 +1,6 @@
 import assert from "node:assert/strict";
-import { newestFirst, supersedes } from "./stop_records.ts";
+import { MycnetError } from "../../../../core/mod.ts";
+import { newestFirst, StopRecords, supersedes } from "./stop_records.ts";
 
 const disk = (epoch: number, role: string, checkpoint = 0) => ({ epoch, role, checkpoint });
 
@@ -15,4 +16,18 @@ Deno.test("only a later disk, or the stopped one of an unknown node, corrects a 
   assert.ok(!supersedes(disk(2, "backup"), { epoch: 2 }));
   assert.ok(!supersedes(disk(1, "stopped"), { epoch: 2 }));
   assert.ok(!supersedes(disk(2, "stopped"), { epoch: 2, node: "a" }));
+});
+
+Deno.test("a node that may not write the records goes by the disks", async () => {
+  const records = new StopRecords({
+    read: () => Promise.resolve({ entries: [] }),
+    commit: () => Promise.reject(new MycnetError("permission_denied", "etcd's role lacks it")),
+  });
+  const stopped = { hardware: { name: "web" }, epoch: 2, node: "a" };
+  await records.put(stopped);
+  assert.deepEqual(
+    await records.reconcile("web", [{ ...disk(2, "stopped"), ...stopped }]),
+    stopped,
+  );
+  await records.delete("web");
 });
