@@ -234,9 +234,10 @@ export class SerfMachine {
       case "recovered":
         return this.#members.handleSuspicion(event.member, false, nowMs);
       case "failed":
-        return this.#members.handleGone(event.member, false, nowMs);
       case "left":
-        return this.#members.handleGone(event.member, true, nowMs);
+        this.#members.handleGone(event.member, event.type === "left", nowMs);
+        if (this.#members.present <= 1) this.#leave.endIntent();
+        return;
       case "conflict":
         return this.#handleConflict(event.member, event.other);
       case "synced":
@@ -546,9 +547,12 @@ export class GracefulLeave {
     this.#lingerMs = this.#c.config.leavePropagateMs;
     this.#untilMs = this.#c.nowMs + this.#c.config.broadcastTimeoutMs;
     // The callback runs while the queue is being drained, so the next step is left to the timer.
-    this.#c.broadcast("intents", intent, () => {
-      if (this.#step === "intent") this.#untilMs = this.#c.nowMs;
-    });
+    this.#c.broadcast("intents", intent, () => this.endIntent());
+  }
+
+  /** Stops waiting for the intent's broadcast, which is complete or has no one left to reach. */
+  endIntent(): void {
+    if (this.#step === "intent") this.#untilMs = this.#c.nowMs;
   }
 
   /** Records that SWIM's leave message has been sent. */

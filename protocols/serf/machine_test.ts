@@ -261,6 +261,20 @@ Deno.test("leaving ends although nobody takes rumours, and at once when nobody i
   assert.equal(alone.serf.status, "left");
 });
 
+Deno.test("a leave stops waiting for its broadcast once the last other member is gone", () => {
+  for (const gone of [{ type: "left" }, { type: "failed", by: "self" }] as const) {
+    const bench = new Bench({}, [a]);
+    bench.serf.leave(0);
+    bench.pass(100);
+    bench.hear({ ...gone, member: a });
+    bench.pass(0);
+    assert.equal(bench.swim.left, 1);
+    bench.hear({ type: "leave_sent" });
+    bench.pass(serfDefaults.leavePropagateMs);
+    assert.equal(bench.serf.status, "left");
+  }
+});
+
 Deno.test("forcing a failed member to leave is told to all, and beats what is known of it", () => {
   const bench = new Bench({}, [a]);
   bench.receive(intent("join", "a", 40));
@@ -395,7 +409,7 @@ Deno.test("a prune is repeated for a node that missed it, unless the member is b
   for (const bench of [told, missed]) bench.hear({ type: "failed", member: a, by: "b" });
   told.receive(intent("leave", "a", 5, true));
   while (told.rumours().length > 0); // All are lost.
-  const stale = missed.serf.delegate.localState!(false, 0);
+  const stale = missed.serf.delegate.localState!(false);
   told.serf.delegate.mergeRemoteState!(stale, false, 0);
   for (const rumour of told.rumours()) missed.receive(rumour);
   assert.equal(missed.serf.member("a"), undefined);

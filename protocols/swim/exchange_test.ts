@@ -27,6 +27,15 @@ Deno.test("who is alone has left at once", () => {
   assert.deepEqual(bench.told, ["leave_sent"]);
 });
 
+Deno.test("a leave is complete once the last other member has left too", () => {
+  const bench = new Bench({ pushPullIntervalMs: 0 });
+  bench.meet("b");
+  bench.machine.leave(bench.nowMs);
+  bench.hear(verdict("dead", "b", "b", 1));
+  assert.equal(bench.machine.status, "left");
+  assert.ok(bench.told.includes("leave_sent"));
+});
+
 Deno.test("new metadata raises the incarnation and is spread; more than 512 bytes are refused", () => {
   const bench = new Bench();
   bench.meet("b");

@@ -411,7 +411,8 @@ export class SwimMachine {
   /** Computes the next timer. Called at the end of every entry point. */
   #reschedule(): void {
     const c = this.#c;
-    if (this.#leaveSent && c.status === "leaving") {
+    // With no other members left, the broadcast would never complete.
+    if (c.status === "leaving" && (this.#leaveSent || c.table.live === 0)) {
       // Reported here, because the broadcast completes while a packet is being assembled.
       c.status = "left";
       c.emit({ type: "leave_sent" });
