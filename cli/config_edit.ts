@@ -32,6 +32,8 @@ async function loadIfExists(path: string): Promise<EditableConfig | undefined> {
     if (error instanceof MycnetError) throw error;
     throw new MycnetError("config_unreadable", `${path}: ${textOf(error)}`, {
       cause: error,
+      ...error instanceof Deno.errors.NotCapable &&
+        { remedy: "Run the command with `deno run --allow-all`." },
     });
   }
 }

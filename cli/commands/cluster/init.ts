@@ -192,7 +192,7 @@ async function printNextSteps(
   result: InitResult,
   file: EditableConfig,
   stateDir: string,
-  { io, out, options }: CommandContext<typeof specs>,
+  { io, out, options, runtime }: CommandContext<typeof specs>,
 ): Promise<void> {
   const config = options.config === undefined ? "" : ` --config ${displayPath(file.path, io.cwd)}`;
   const made = result.nodes.filter(({ created }) => created);
@@ -201,9 +201,11 @@ async function printNextSteps(
   const isAlone = result.nodes.length === 1 && (file.value === undefined || all === 1);
   const usual = declaredNode(file.value).id ?? (isAlone ? result.nodes[0].id : undefined);
   const over = new Map(startOptions(made, earlier, file.value).map((it, at) => [made[at].id, it]));
+  const hasApp = await Deno.stat(resolve(io.cwd, "app.ts")).then(() => true, () => false);
+  const app = hasApp && runtime.app === undefined ? " app.ts" : "";
   for (const { id } of result.nodes.slice(0, 10)) {
     const options = [...(id === usual ? [] : ["--id", id]), ...over.get(id) ?? []];
-    out.line(["  mycnet node" + config, ...options].join(" "));
+    out.line(["  mycnet node" + app + config, ...options].join(" "));
   }
   if (result.nodes.some(({ type }) => type !== "hyphae")) {
     const key = displayPath(result.gossipKeyringPath, io.cwd);

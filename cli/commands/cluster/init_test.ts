@@ -77,6 +77,13 @@ Deno.test("a deno.json that declares nodes already is shared, and no id is writt
   });
 });
 
+Deno.test("the commands that init suggests run the folder's application", async () => {
+  await inFolder(async (folder) => {
+    await Deno.writeTextFile(join(folder, "app.ts"), "export default () => {};");
+    assert.match((await init(folder, "--nodes", "a,b")).out, /\n {2}mycnet node app\.ts --id b /);
+  });
+});
+
 Deno.test("init makes the very node and cluster that the configuration declares", async () => {
   await inFolder(async (folder) => {
     const node = { cluster: "blue", id: "web", type: "rhizomorph" };

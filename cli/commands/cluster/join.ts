@@ -101,9 +101,11 @@ function parseArguments(
   const kept = unquote(io.env("MYCNET_JOIN_TOKEN") ?? "") || undefined;
   const isGiven = kept === undefined || unquote(positionals[0] ?? "").startsWith("mycnet_");
   const [text, module] = isGiven ? positionals : [kept, ...positionals];
-  if (text === undefined) {
+  if (text === undefined || /\.[cm]?[jt]sx?$/.test(text)) {
     throw new MycnetError("usage", "join: pass the token that `mycnet invite` printed", {
-      remedy: "Run `mycnet invite` on a full node of the cluster, then `mycnet join <token>` here.",
+      remedy:
+        "Run `mycnet invite` on a full node of the cluster, then `mycnet join <token>` here. " +
+        "A machine that has already joined needs a token too, which may be used or expired.",
     });
   }
   try {
@@ -396,7 +398,10 @@ function asOption([path, value]: JoinOutcome["settings"][number]): readonly stri
 
 export const join: Command = defineCommand({
   summary: "Join this machine to a cluster with a join token.",
-  usage: ["join <token> [module] [options]", "join [module] --service --json"],
+  usage: [
+    "join <token> [module] [options]",
+    "join [module] --service --json   # with the token in MYCNET_JOIN_TOKEN",
+  ],
   details:
     "Pass the token from `mycnet invite` as an argument or in MYCNET_JOIN_TOKEN. It is sent only to a\n" +
     "verified full node of its cluster. After a failure, run the same command again: the token is\n" +

@@ -39,6 +39,7 @@ export function parseJsonc(text: string, path: string): unknown {
     throw new MycnetError(
       "config_unreadable",
       `${path}:${position(text, offset)}: ${words(printParseErrorCode(error))}`,
+      { remedy: "Correct the JSON at that line and column. Comments are allowed." },
     );
   }
   const prototype = prototypeKey(text);

@@ -167,7 +167,12 @@ function routesOf(page: Page, check: TokenCheck): AdminRoutes {
     }],
     fetch(request, { name }) {
       if (name !== undefined) return page(request);
-      if (check === undefined) throw new MycnetError("unauthenticated", "missing or invalid token");
+      if (check === undefined) {
+        throw new MycnetError("unauthenticated", "missing or invalid token", {
+          remedy: 'Send "Authorization: Bearer <token>" with an admin token, or give the scraper ' +
+            "a token of its own with plugins.prometheus.tokenPath.",
+        });
+      }
       check(request);
       return page(request);
     },

@@ -148,7 +148,9 @@ Deno.test("the page wants admin's token, or the scraper's, which opens nothing e
 Deno.test("without a token of its own the page is behind admin's, and only to be read", async () => {
   await using fixture = new AdminFixture();
   const app = await fixture.runPure([{ id: "prometheus", plugin: prometheus }]);
-  assert.equal((await app.fetch(new Request("http://localhost/metrics"))).status, 401);
+  const refused = await app.fetch(new Request("http://localhost/metrics"));
+  assert.equal(refused.status, 401);
+  assert.match((await refused.json()).remedy, /Authorization: Bearer.*prometheus\.tokenPath/);
   const posted = await ask(app, "/metrics", post({}));
   assert.equal(posted.status, 405);
   assert.equal(posted.headers.get("allow"), "GET, HEAD");

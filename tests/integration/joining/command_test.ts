@@ -35,6 +35,12 @@ async function machine(folder: string, port: number): Promise<FakeIo> {
   return io;
 }
 
+Deno.test("join with a module but no token asks for the token", async () => {
+  const { code, err } = await cli(["join", "app.ts", "--service"], new FakeIo(), new Runtime());
+  assert.equal(code, exitCodes.usage);
+  assert.match(err, /pass the token[^]*already joined needs a token too/);
+});
+
 clusterTest("join declares the node, writes its unit, and does no more the next time", async () => {
   await using cluster = await testAuthority(["a"]);
   await using a = await startIssuer(cluster, "a");
