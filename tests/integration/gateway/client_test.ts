@@ -87,8 +87,18 @@ Deno.test("after a lost answer an idempotent call is made again, and no other", 
 
 Deno.test("a call that was refused for the moment is made again when the gateway says", async () => {
   await using it = await openShop({ rate: { perSecond: 1 } });
-  const { buy } = client<typeof shop>(it.url, { token, attempts: 2 });
+  const statuses: number[] = [];
+  const { buy } = client<typeof shop>(it.url, {
+    token,
+    attempts: 2, // So a retry that comes too early fails the call.
+    async fetch(url, init) {
+      const response = await fetch(url, init);
+      if (init?.method === "POST") statuses.push(response.status);
+      return response;
+    },
+  });
   assert.deepEqual((await Promise.all([buy(1), buy(1)])).sort(), [1, 2]);
+  assert.deepEqual(statuses.sort(), [200, 200, 429]);
 });
 
 Deno.test("a stream that breaks off fails, wherever its bytes were cut", async () => {

@@ -1,11 +1,15 @@
 /** What an adversary may try against machines that join, and against those that let them in. */
-import { encodeJoin, joinProtocol, maxGuesses } from "@mycnet/protocols/joining";
+import { encodeJoin, joinProtocol, maxGuesses, readAnswer } from "@mycnet/protocols/joining";
 import assert from "node:assert/strict";
 import { connect, createServer, type Server, type Socket } from "node:net";
 import { connect as connectTls, createServer as createTlsServer, type TLSSocket } from "node:tls";
+import { dialToJoin } from "../../../cli/start.ts";
 import { invitations, nodeRemoval } from "../../../core/contracts/identity.ts";
 import { createHost } from "../../../core/kernel/real_host.ts";
 import { maxJoiners } from "../../../plugins/cluster/identity/invitations/join_server.ts";
+import { JoinConversation } from "../../../plugins/cluster/identity/join_conversation.ts";
+import { parsePem } from "../../../plugins/shared/certificates/credentials.ts";
+import { patienceMs } from "../../harness/wait.ts";
 import { testAuthority } from "../../harness/test_ca.ts";
 import { clusterTest } from "../../harness/leaks.ts";
 import { invite, Machine, redirected, startIssuer } from "./fixture.ts";
@@ -53,7 +57,7 @@ clusterTest("a man in the middle who answers himself is told nothing", async () 
   await new Machine("b").join(read); // And the token still counts.
 });
 
-clusterTest("what a man in the middle records and plays again lets nobody in", async () => {
+clusterTest("a man in the middle who relays a join does not see its secret", async () => {
   await using cluster = await testAuthority(["a"]);
   await using a = await startIssuer(cluster, "a");
   const { read } = await invite(a, { uses: 5 });
@@ -74,15 +78,39 @@ clusterTest("what a man in the middle records and plays again lets nobody in", a
   await new Machine("b").join(redirected(read, man.port));
   assert.equal(recorded.length, 2);
   const secret = read.secret.toHex();
-  for (const said of recorded) {
-    assert(!said.map((it) => it.toHex()).join("").includes(secret));
-    const again = connect(port, "127.0.0.1");
-    await new Promise<void>((resolve) => {
-      again.on("error", () => {}).on("close", () => resolve()).resume();
-      for (const bytes of said) again.write(bytes);
-    });
-  }
-  assert.deepEqual(a.get(invitations).list()[0]!.joined.map(({ id }) => id), ["b"]);
+  for (const said of recorded) assert(!said.map((it) => it.toHex()).join("").includes(secret));
+});
+
+// TLS rejects replayed ciphertext by itself, so this replays the request inside a new connection.
+clusterTest("a join request that is played again is refused", async () => {
+  await using cluster = await testAuthority(["a"]);
+  await using a = await startIssuer(cluster, "a");
+  const { read } = await invite(a, { uses: 5 });
+  const host = createHost();
+  const { signal } = new AbortController();
+  const target = { host, address: read.addresses[0]!, signal, timeoutMs: patienceMs };
+  const { authorities } = await cluster.credentials("a");
+  const dial = () => dialToJoin({ ...target, authorities });
+
+  using first = new JoinConversation(await dial(), target);
+  const send = first.send.bind(first);
+  const recorded: Uint8Array[] = [];
+  first.send = (frame) => {
+    recorded.push(frame.slice());
+    return send(frame);
+  };
+  await first.request({
+    roots: parsePem(authorities, "the authorities"),
+    privateKey: new Machine("b").privateKey,
+    fields: { token: read.id, secret: read.secret, type: read.type, id: "b", exact: true },
+  });
+
+  using second = new JoinConversation(await dial(), target);
+  await second.receive();
+  await second.send(recorded[0]!);
+  const answer = readAnswer(await second.receive());
+  assert("refused" in answer, "the replayed request was granted");
+  assert.match(answer.message, /not signed with the key/);
 });
 
 clusterTest(

@@ -200,6 +200,9 @@ scenario("a call that cannot check its unique value says so", once, async (sim) 
     keys.map((email) => outcomeOf(items.session(email).set({ email }, { timeout: "3s" }))),
   );
   assert.deepEqual(outcomes.filter((it) => !/^ok|^unavailable.*byEmail/.test(it)), []);
+  // The crashed host has the claims of some values, and the others have the rest.
+  assert.ok(outcomes.some((it) => it.startsWith("unavailable")), "no call was refused");
+  assert.ok(outcomes.includes("ok"), "every call was refused");
 });
 
 scenario("a cancelled call stops waiting for its unique value", once, async (sim) => {
