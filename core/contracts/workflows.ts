@@ -285,8 +285,14 @@ export interface RunInfo extends RunSummary {
 export interface RunClient<D extends WorkflowDefinition = WorkflowDefinition> {
   /** The run's id. */
   readonly id: string;
-  /** Starts the run durably. If the id is taken, nothing changes and `duplicate` is true. */
-  start(input: WorkflowInput<D>): Promise<RunClient<D> & { readonly duplicate: boolean }>;
+  /**
+   * Starts the run durably. If the id is taken, nothing changes and `duplicate` is true.
+   * `timeout` and `signal` limit the request, and not the run.
+   */
+  start(
+    input: WorkflowInput<D>,
+    options?: { readonly timeout?: number | string; readonly signal?: AbortSignal },
+  ): Promise<RunClient<D> & { readonly duplicate: boolean }>;
   /**
    * Waits until the run has finished, by default without a time limit.
    * @throws `run_failed`; `run_stuck`; `cancelled`; `not_found`; `deadline_exceeded`; `aborted`.

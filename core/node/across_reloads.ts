@@ -80,8 +80,8 @@ export function programRun<P>(
 ): RunClient {
   const client: RunClient = shortLived<RunClient>({
     id,
-    async start(input) {
-      const { duplicate } = await current.use((it) => of(it).start(input));
+    async start(input, options) {
+      const { duplicate } = await current.use((it) => of(it).start(input, options));
       return { ...client, duplicate };
     },
     result: (options) => current.wait(options, (it, options) => of(it).result(options)),

@@ -49,11 +49,16 @@ export function runClient(
   const run = { name, id };
   const client: RunClient = shortLived<RunClient>({
     id,
-    async start(input) {
-      const { duplicate } = await outlastMove(
-        connection.host.id(),
-        (options) => connection.ask(run, "start", { input, version }, options),
-      );
+    async start(input, options) {
+      // Earlier releases ignored a second argument, so unknown options are not refused.
+      const { timeout, signal } = options ?? {};
+      validateStrictly("start", { timeout, signal }, waitRules);
+      const idempotencyKey = connection.host.id();
+      const send = (attempt: SessionCallOptions) =>
+        connection.ask(run, "start", { input, version }, { ...attempt, signal });
+      const { duplicate } = timeout === undefined
+        ? await outlastMove(idempotencyKey, send)
+        : await send({ idempotencyKey, timeout });
       return { ...client, duplicate };
     },
     async result(options = {}) {
