@@ -15,6 +15,7 @@ import {
   type TopicSubject,
   type TopicSubscriber,
 } from "../../../core/mod.ts";
+import { hungAfterMs } from "../../shared/calls/hung_handlers.ts";
 import type { TopicCounters } from "./counters.ts";
 
 const defaultBacklog = 10_000;
@@ -24,7 +25,7 @@ const valuesPerTurn = 4096;
 
 /** What all subscriptions of a node share. */
 export interface SubscriptionDependencies {
-  readonly host: Pick<Host, "barrier">;
+  readonly host: Pick<Host, "barrier" | "now">;
   readonly log: RateLimitedLogger;
   readonly counters: TopicCounters;
 }
@@ -52,6 +53,8 @@ export class Subscription {
   readonly #dependencies: SubscriptionDependencies;
   /** `busy`: the handler runs, or the backlog is being worked off. */
   #phase: "idle" | "busy" | "ended" = "idle";
+  /** When the handler that is awaited has started. */
+  #handlingSinceMs: number | undefined;
   #first: WaitingValue | undefined;
   #last: WaitingValue | undefined;
   #length = 0;
@@ -65,6 +68,12 @@ export class Subscription {
     this.id = id;
     this.subscriber = subscriber;
     this.#dependencies = dependencies;
+  }
+
+  /** True if its handler has been at one value for too long. */
+  get isHung(): boolean {
+    return this.#handlingSinceMs !== undefined &&
+      this.#dependencies.host.now() - this.#handlingSinceMs >= hungAfterMs;
   }
 
   /** Handles a value now if possible. Call it in a clean context. The bytes are only borrowed. */
@@ -133,7 +142,10 @@ export class Subscription {
 
   async #drain(running: Promise<unknown> | undefined): Promise<void> {
     // Waiting for a turn keeps a handler that publishes to itself from starving the event loop.
-    await (running ?? this.#dependencies.host.barrier());
+    const { host } = this.#dependencies;
+    if (running !== undefined) this.#handlingSinceMs = host.now();
+    await (running ?? host.barrier());
+    this.#handlingSinceMs = undefined;
     for (let handled = 1; this.#phase === "busy"; handled++) {
       const waiting = this.#shift();
       if (waiting === undefined) {
@@ -144,8 +156,12 @@ export class Subscription {
       }
       this.#reportGaps(waiting.gaps);
       const handling = this.#handle(waiting.subject, waiting.value, waiting.from);
-      if (handling !== undefined) await handling;
-      if (handled % valuesPerTurn === 0) await this.#dependencies.host.barrier();
+      if (handling !== undefined) {
+        this.#handlingSinceMs = host.now();
+        await handling;
+        this.#handlingSinceMs = undefined;
+      }
+      if (handled % valuesPerTurn === 0) await host.barrier();
     }
   }
 

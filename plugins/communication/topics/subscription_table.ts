@@ -32,6 +32,13 @@ export class SubscriptionTable {
     return [...this.#byTopic.keys()];
   }
 
+  /** The names of the topics that have a subscription whose handler hangs. */
+  hungTopics(): string[] {
+    return this.topics().filter((name) =>
+      this.#byTopic.get(name)!.values().some((it) => it.isHung)
+    );
+  }
+
   ofTopic(name: string): Iterable<Subscription> {
     return this.#byTopic.get(name) ?? [];
   }

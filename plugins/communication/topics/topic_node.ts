@@ -1,6 +1,8 @@
 /** Connects the publishing and the subscribing side of a node to its links and its directory. */
 import { encode } from "@mycnet/protocols/codec";
 import {
+  type HealthReport,
+  healthSources,
   inCleanContext,
   type IncomingExchange,
   linkDown,
@@ -14,6 +16,8 @@ import {
   type TopicSubject,
   type TopicSubscriber,
 } from "../../../core/mod.ts";
+import { hungAfterMs } from "../../shared/calls/hung_handlers.ts";
+import { listCulprits } from "../../shared/calls/suspects.ts";
 import { actorOf } from "../../shared/node/actors.ts";
 import { checkTopic } from "./access.ts";
 import type { TopicCounters } from "./counters.ts";
@@ -94,7 +98,18 @@ export class TopicNode implements AsyncDisposable {
       if (left) directory.forget(peer.id, peer.generation);
       else this.#notifier.notify(peer.id);
     }));
+    scope.contribute(healthSources, () => this.#health());
     for (const name of this.#state.table.topics()) void this.#announce(name);
+  }
+
+  /** Names the topics whose handlers hang. */
+  #health(): HealthReport {
+    const topics = this.#state.table.hungTopics().map((name) => `"${name}"`);
+    if (topics.length === 0) return { status: "healthy" };
+    const reason = `a handler of ${listCulprits(topics)} has not returned for ${
+      hungAfterMs / 1000
+    } s`;
+    return { status: "degraded", reason, allowsDeploy: true };
   }
 
   /** See `Topics.publish`. */

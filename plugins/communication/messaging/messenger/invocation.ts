@@ -31,6 +31,7 @@ import {
 } from "../../../../core/mod.ts";
 import type { IntrusiveSetMember } from "../../../shared/collections/intrusive_set.ts";
 import type { Tracing } from "../../../shared/calls/tracing.ts";
+import { hungAfterMs } from "../../../shared/calls/hung_handlers.ts";
 import { currentSlot } from "../../../shared/calls/suspects.ts";
 
 export const nothing = new Uint8Array(0);
@@ -212,7 +213,11 @@ export class Invocation implements MessageContext, IncomingHandlers, IntrusiveSe
       });
       return;
     }
-    if (this.#exchange === undefined || this.timeLeftMs === undefined) return;
+    if (this.#exchange === undefined) {
+      this.#deadline = this.#setup.deadlines.add(hungAfterMs, () => this.#logHang());
+      return;
+    }
+    if (this.timeLeftMs === undefined) return;
     this.#deadline = this.#setup.deadlines.add(this.timeLeftMs, () => this.#expire());
   }
 
@@ -289,6 +294,11 @@ export class Invocation implements MessageContext, IncomingHandlers, IntrusiveSe
     this.#exchange?.fail(encodeFailure(failure));
     this.failure = error ?? "nothing";
     this.#finish({ code: code ?? "internal", message: textOf(error) });
+  }
+
+  #logHang(): void {
+    const fields = { name: this.name, from: this.from.id, runningMs: hungAfterMs };
+    this.#setup.rareLog.say("warn", "Message handler has not returned.", fields, this.name);
   }
 
   #logFailure(error: unknown): void {
