@@ -2,7 +2,8 @@
  * Reads all shards for one listing of a consumer, and hands their changes over one batch at a time.
  *
  * A failed batch is halved until a part succeeds, or one change fails alone. Only that change's shard
- * waits then, until the change succeeds or its key is set aside.
+ * waits then, until the change succeeds or its key is set aside. A change that keeps killing the
+ * process stops its shard too (feed_losses.ts).
  */
 import {
   backOff,
@@ -18,6 +19,7 @@ import {
   type SessionDefinition,
   statedReason,
 } from "../../../../core/mod.ts";
+import { lossLimits, type Suspects } from "../../../shared/calls/suspects.ts";
 import type { ShardClaims } from "./claims.ts";
 import { type FeedItem, itemsOf } from "./feed_items.ts";
 import { FeedShard } from "./feed_shard.ts";
@@ -29,7 +31,12 @@ import {
   listCommand,
   textOfFailure,
 } from "./problems.ts";
-import type { ConsumerClaim, ConsumerProgress, HistoryShards } from "./requests.ts";
+import {
+  type ConsumerClaim,
+  type ConsumerProgress,
+  type HistoryShards,
+  pageRows,
+} from "./requests.ts";
 
 /** The pauses of a consumer that fails. */
 export const retries = { initial: 100, cap: 15_000, least: 0.5 };
@@ -54,6 +61,7 @@ export interface FeedDependencies {
   readonly claim: ConsumerClaim;
   readonly shards: HistoryShards;
   readonly claims: ShardClaims;
+  readonly suspects: Suspects;
   /** Ends the feed and its requests. */
   readonly signal: AbortSignal;
   readonly isFromStart: boolean;
@@ -146,14 +154,16 @@ export class Feed {
       setAside: shard.setAside.stored,
       redelivered: shard.redelivered,
       batchChanges: this.#batchChanges,
+      losses: shard.losses.stored,
     };
   }
 
   async #claim(shard: FeedShard): Promise<void> {
-    const { claims, consumer, restart } = this.#dependencies;
+    const { claims, consumer, isFromStart, restart } = this.#dependencies;
     const progress = await claims.progressIn(shard.number);
     if (progress?.listing !== claims.listing) return restart();
     shard.resume(progress);
+    if (!isFromStart) shard.losses.resume(progress.losses);
     this.#batchChanges = Math.min(this.#batchChanges, progress.batchChanges ?? Infinity);
     this.#isListed ||= progress.isListed;
     if (progress.mayKeepDeleted && consumer.onListed === undefined) this.#keepsDeleted = true;
@@ -182,12 +192,53 @@ export class Feed {
     else this.#backlogged.delete(shard);
     if (page.toSetAside !== undefined && !shard.setAside.isFull) {
       this.#setAside(shard, page.toSetAside, "an operator has set it aside");
+      shard.losses.unpark();
     }
     shard.startPage(items, page.cursor);
+    if (shard.losses.isParked && shard.items.length > 0) return await this.#park(shard);
     if (shard.blocked === undefined) this.#clearFailure(shard);
-    if (shard.items.length > 0) this.#pending.add(shard);
+    const isFull = this.#backlogged.has(shard) || items.length >= pageRows;
     this.#arrivals.changed();
-    await this.#releases.until(() => !this.#pending.has(shard), signal);
+    while (shard.items.length > 0) await this.#handOver(shard);
+    if (shard.hasEndedPage) shard.losses.endPage(!isFull);
+  }
+
+  /** Offers a shard's page to the handler, or only its next change if that is a suspect. */
+  async #handOver(shard: FeedShard): Promise<void> {
+    const { definition, consumer, suspects, signal } = this.#dependencies;
+    const { losses } = shard;
+    signal.throwIfAborted();
+    using slot = losses.isolation && await suspects.acquire(losses.isolation, signal);
+    const offer = (): Promise<unknown> => {
+      this.#pending.add(shard);
+      this.#arrivals.changed();
+      return this.#releases.until(() => !this.#pending.has(shard), signal);
+    };
+    try {
+      if (losses.isWatched) {
+        losses.start();
+        await this.#store(shard);
+      }
+      const label = `the consumer "${consumer.name}" of "${definition.name}"`;
+      await (slot === undefined ? offer() : slot.run({ label }, offer));
+    } finally {
+      losses.stop();
+    }
+    if (slot === undefined) return;
+    signal.throwIfAborted();
+    losses.survived();
+    await this.#store(shard);
+  }
+
+  /** Reports the change that keeps killing the process, and waits before the next read. */
+  async #park(shard: FeedShard): Promise<void> {
+    const { host, signal } = this.#dependencies;
+    const { key } = shard.items[0].change;
+    const message = `its process was lost ${lossLimits.setAside} times in a row at this change`;
+    const remedy = this.#remedyFor(shard, key);
+    this.#noteFailure(shard, new MycnetError("internal", message), { key, remedy });
+    shard.dropPage();
+    await backOff(host, retries, maxRetries, signal);
   }
 
   /** Returns once a shard has stored its progress. */
@@ -257,7 +308,11 @@ export class Feed {
       this.#noteFailedBatch(batch, error);
       await backOff(host, batchRetries, this.#failedBatches++, signal);
     }
-    for (const shard of this.#pending) if (shard.items.length === 0) this.#pending.delete(shard);
+    for (const shard of this.#pending) {
+      const wasSuspect = shard.losses.isolation !== undefined &&
+        shard.number === batch[0].change.shard;
+      if (wasSuspect || shard.items.length === 0) this.#pending.delete(shard);
+    }
     this.#releases.changed();
   }
 
@@ -365,6 +420,9 @@ export class Feed {
 
   #remedyFor(shard: FeedShard, key?: string): string {
     const { definition: { name: type }, consumer: { name } } = this.#dependencies;
+    if (shard.losses.isParked) {
+      return `Deploy a fixed handler, or repair the session and run ${addCommand(type, name, key)}`;
+    }
     return shard.setAside.isFull
       ? `To make room for the key, fix one of those in ${listCommand(type, name)}`
       : `To go past the key, run ${addCommand(type, name, key)}`;

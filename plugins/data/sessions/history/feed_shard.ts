@@ -2,12 +2,14 @@
 import type { Host } from "../../../../core/mod.ts";
 import type { ConsumerProgress, FeedCursor } from "./requests.ts";
 import type { FeedItem } from "./feed_items.ts";
+import { FeedLosses } from "./feed_losses.ts";
 import { SetAsideKeys } from "./set_aside.ts";
 
 /** One shard of a feed. */
 export class FeedShard {
   readonly number: number;
   readonly setAside: SetAsideKeys;
+  readonly losses: FeedLosses = new FeedLosses();
   /** Undefined until the shard has answered its claim. */
   cursor: FeedCursor | undefined;
   /** See `ConsumerProgress.handled`. */
@@ -35,6 +37,11 @@ export class FeedShard {
     return this.#items;
   }
 
+  /** True once its page is handled to the end, and not merely dropped. */
+  get hasEndedPage(): boolean {
+    return this.#items.length === 0 && this.cursor === this.#pageEnd;
+  }
+
   /** Continues from stored progress. */
   resume({ cursor, handled, setAside = [] }: ConsumerProgress): void {
     this.cursor = cursor;
@@ -55,6 +62,7 @@ export class FeedShard {
   /** True if an item must be in a batch of its own, because it is likely to fail. */
   goesAlone(item: FeedItem): boolean {
     return this.blocked !== undefined || item.problem !== undefined ||
+      this.losses.isolation !== undefined ||
       this.setAside.has(item.change.key) || this.#isSuperseded(item);
   }
 

@@ -139,6 +139,7 @@ export class Follower {
     const feed = new Feed({
       ...running,
       host,
+      suspects: needs.suspects,
       shards,
       claims,
       signal,
@@ -159,6 +160,8 @@ export class Follower {
       });
     });
     if (running.mustRestart) return;
+    // A deploy may bring a handler that survives the change.
+    for (const shard of feed.shards) shard.losses.unpark();
     // With these positions, the next node repeats nothing.
     const last = await this.#open(type, { timeoutMs: handoverMs });
     const stores = feed.shards.filter((it) => it.cursor !== undefined)

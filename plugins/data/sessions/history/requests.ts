@@ -8,6 +8,9 @@ import type { SessionShards, VersionedState } from "../requests/states.ts";
 import type { HostAsker, ShardAsker } from "../../shards/requests/type_shards.ts";
 import type { ConsumerRequests, CurrentSession, SetAsideKey } from "./consumer_requests.ts";
 
+/** The number of changes, or of listed sessions, that fill a page. */
+export const pageRows = 512;
+
 /** A change as it is stored. */
 export type HistoryRow = readonly [position: number, value: Uint8Array];
 
@@ -57,6 +60,8 @@ export interface ConsumerProgress {
   readonly redelivered?: string | undefined;
   /** The size of its batches. The next node starts with it, and so avoids the same timeout. */
   readonly batchChanges?: number | undefined;
+  /** How many processes in a row have ended while they handled the next changes. */
+  readonly losses?: number | undefined;
 }
 
 /** What a consumer wants of its next page. */

@@ -8,8 +8,10 @@ import {
   type Scope,
   store,
 } from "../../../../core/mod.ts";
+import { suspects } from "../../../shared/calls/suspects.ts";
 
 export const historyNeeds = {
+  suspects,
   identity,
   databases,
   log: replicationLog,

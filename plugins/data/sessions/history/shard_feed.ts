@@ -8,10 +8,9 @@ import { rowPrefix } from "../../shards/rows/row_keys.ts";
 import { takeStep } from "../../shards/term/scan.ts";
 import { type CurrentSession, maxReasonLength, maxSetAside } from "./consumer_requests.ts";
 import type { HistoryHandlers, HistoryPrimary } from "./history_primary.ts";
-import type { FeedCursor, FeedPage } from "./requests.ts";
+import { type FeedCursor, type FeedPage, pageRows } from "./requests.ts";
 import { changeRow } from "./rows.ts";
 
-const pageRows = 512;
 const maxPageBytes = 1024 * 1024;
 /** How long a read waits for a change, in ms. */
 const pollMs = 10_000;
@@ -35,6 +34,7 @@ const progressSchema = z.lazy(() =>
     setAside: z.array(z.object({ key: keySchema, reason: z.string().max(maxReasonLength) }))
       .max(maxSetAside).optional(),
     batchChanges: z.int().min(1).optional(),
+    losses: z.int().min(1).optional(),
     redelivered: z.string().max(64).optional(),
   })
 );

@@ -1,0 +1,73 @@
+/**
+ * Counts the processes that a shard's next changes may have killed (shared/calls/suspects.ts).
+ *
+ * A consumer that flows records nothing. One that takes over may follow a crash, so it stores the
+ * start of each page until it has caught up. After a second loss, it hands the page's changes over
+ * one at a time, and stores the start of each. After the fourth, the shard is parked.
+ */
+import {
+  type Isolation,
+  isolationOf,
+  lossesIfLost,
+  lossLimits,
+} from "../../../shared/calls/suspects.ts";
+
+/** The losses of one shard of a feed. */
+export class FeedLosses {
+  /** Undefined once no earlier process can have seen the next changes. */
+  #count: number | undefined;
+  #isRunning = false;
+
+  /** Takes over the stored count. Without one, a single loss may have gone unrecorded. */
+  resume(stored = 1): void {
+    this.#count = stored;
+  }
+
+  /** What the shard stores: the count that holds if this process ends now. */
+  get stored(): number | undefined {
+    if (this.#isRunning) return lossesIfLost(this.#count);
+    return this.isolation === undefined ? undefined : this.#count;
+  }
+
+  /** True if a start must be stored before the handler runs. */
+  get isWatched(): boolean {
+    return this.#count !== undefined;
+  }
+
+  get isolation(): Isolation | undefined {
+    return isolationOf(this.#count);
+  }
+
+  get isParked(): boolean {
+    return (this.#count ?? 0) >= lossLimits.setAside;
+  }
+
+  start(): void {
+    this.#isRunning = true;
+  }
+
+  /** Notes that the handler does not run, whether or not it has. */
+  stop(): void {
+    this.#isRunning = false;
+  }
+
+  /** Notes that the handler has ended in this process. The page's other changes stay suspects. */
+  survived(): void {
+    this.#lowerTo(lossLimits.suspect);
+  }
+
+  /** Gives a parked shard one more attempt. */
+  unpark(): void {
+    this.#lowerTo(lossLimits.alone);
+  }
+
+  /** Notes that a page is handled. @param hasCaughtUp true if it held the shard's last change. */
+  endPage(hasCaughtUp: boolean): void {
+    if (hasCaughtUp) this.#count = undefined;
+    else this.#lowerTo(1);
+  }
+
+  #lowerTo(limit: number): void {
+    if (this.#count !== undefined) this.#count = Math.min(this.#count, limit);
+  }
+}
