@@ -2,6 +2,8 @@
  * A React hook that shows a live list or a subscription.
  * @module
  */
+// The hook must share its caller's React, so deno.json accepts any version. Deno's specifiers cannot
+// say ">=18", and JSR takes the open range as "x" but not as "*".
 // @ts-types="@types/react"
 import { useEffect, useMemo, useState } from "react";
 import type { CallOptions, StreamStatus } from "./types.ts";

@@ -38,10 +38,26 @@ Deno.test("the published packages work in a project that has no clone", async (t
   }
 
   await t.step("after init, a first test has its imports", async () => {
-    await deno("run -A jsr:@mycnet/runtime init --id a");
+    const advice = await deno("run -A jsr:@mycnet/runtime init --id a");
+    assert.match(advice, /\n {2}deno run -A jsr:@mycnet\/runtime@[\d.]+ node\n/);
     await Deno.writeTextFile(join(project, "app.ts"), greeterApp("", '""'));
     await Deno.writeTextFile(join(project, "app_test.ts"), firstTest);
     assert.match(await deno("test --no-check"), /1 passed \| 0 failed/);
+  });
+
+  await t.step("the hook shares the React 18 of a project, also from a linked clone", async () => {
+    const imports = { "@mycnet/client": "jsr:@mycnet/client", "react": "npm:react@18.3.1" };
+    for (const links of [[], [`${rootPath}client`]]) {
+      await using page = await tempFolder();
+      const write = (name: string, text: string) => Deno.writeTextFile(join(page.path, name), text);
+      await write("deno.json", JSON.stringify({ imports, links }));
+      await write("page.ts", 'import "react";\nimport "@mycnet/client/react";\n');
+      await shell.run([Deno.execPath(), "run", "-A", "page.ts"], page.path);
+      const { npm } = JSON.parse(await Deno.readTextFile(join(page.path, "deno.lock")));
+      assert.deepEqual(Object.keys(npm).filter((it) => it.startsWith("react@")), ["react@18.3.1"]);
+    }
+    const hook = await fetch(`${registry.url}@mycnet/client/0.1.0/react.ts`);
+    assert.doesNotMatch(await hook.text(), /"npm:\/?react(@\*)?"/, "JSR would refuse it");
   });
 
   await t.step("each entry point can be imported", async () => {
