@@ -150,6 +150,7 @@ export interface FakeNodeOptions {
   readonly authenticators?: readonly Authenticator[];
   /** Returns gossip's suspicion level for other nodes. Default: unknown. */
   readonly phi?: () => number | undefined;
+  readonly isDraining?: () => boolean;
 }
 
 /** One node of the network. */
@@ -200,6 +201,7 @@ export class FakeNode {
       authenticators: () => options.authenticators ?? [],
       surpass: (generation) => options.surpass?.(generation, this.self),
       phi: () => options.phi?.(),
+      isDraining: () => options.isDraining?.() === true,
       doubt: (id) => void events.push(`doubt ${id}`),
     });
     this.#accepting = transport.accept((connection) => this.peers.accept(connection));

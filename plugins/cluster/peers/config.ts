@@ -307,6 +307,8 @@ export interface NodePeersSetup {
   dialsOut?(id: string): boolean;
   /** True if the node runs a coordination plugin. */
   hasCoordination?(): boolean;
+  /** True while the node drains, as it does before it stops. */
+  isDraining?(): boolean;
   /** The phi accrual suspicion level of a node according to gossip, if known. */
   phi?(id: string): number | undefined;
   /** Called when every attempt to dial a node has failed. */

@@ -274,6 +274,7 @@ export class NodePeers implements RelayedPeers, AsyncDisposable {
       hasJoined: () =>
         setup.hasCoordination?.() === true &&
         this.links().some((it) => it.peer.type === "sclerotia"),
+      isDraining: () => setup.isDraining?.() === true,
       removedSeeds: this.#removedSeeds,
       isFull: self.type === "sclerotia",
       book: this.#book,

@@ -248,6 +248,16 @@ Deno.test("a kept seed is dialled for ever, within the bounds of the backoff", a
   await finish(net, a, b);
 });
 
+Deno.test("a node that is stopping does not warn of a seed that has stopped first", async () => {
+  const net = new FakeNet();
+  const a = new FakeNode(net, "a", { isDraining: () => true });
+  a.keep("b");
+  await net.host.advance(5000);
+  assert(net.dials.length > 0, "its last work may still need the seed");
+  assert.deepEqual(a.host.lines.filter(({ level }) => level === "warn"), []);
+  await finish(net, a);
+});
+
 Deno.test("a node without a link is healthy until gossip finds its silence suspect", async () => {
   const net = new FakeNet();
   let phi: number | undefined;

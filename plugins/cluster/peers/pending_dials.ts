@@ -238,6 +238,8 @@ interface SeedReconnectorSetup {
   isGone(id: string): boolean;
   /** True if a full node is linked, and coordination would report a split of the cluster. */
   hasJoined(): boolean;
+  /** True once this node has begun to stop. Its seeds often stop at the same time. */
+  isDraining(): boolean;
   readonly removedSeeds: RemovedSeeds;
   /** True on a full node, which can work without any other node. */
   readonly isFull: boolean;
@@ -488,6 +490,7 @@ export class SeedReconnector {
     if (isGone) this.#setup.removedSeeds.set(addresses[0], true);
     // A refusal is logged elsewhere, with its remedy.
     if (known || isGone || refusalOf(error) !== undefined) return;
+    if (this.#setup.isDraining()) return;
     this.#setup.host.log.warn("Seed is unreachable; retrying indefinitely.", {
       addresses,
       source,

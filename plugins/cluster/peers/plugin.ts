@@ -147,6 +147,7 @@ const plugin: Plugin<Peers> = definePlugin({
       transports: () => transports,
       stateOf: (id) => memberState(states, id),
       dialsOut: (id) => [...states].some((it: DialOutStates) => it.dialsOut?.(id)),
+      isDraining: () => scope.needs.control?.draining === true,
       hasCoordination: () => scope.needs.groups.size > 0,
       phi: (id) => [...states][0]?.phi(id),
       doubt: (id) => {
