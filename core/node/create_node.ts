@@ -125,7 +125,7 @@ export async function createNodeWith(
   );
   const { host } = recorder;
   const startup = new Startup(host, options.readyAfter); // Before any await: it may reject at once.
-  const file = given === false ? undefined : await findConfig(given, cwd);
+  const file = given === false ? undefined : await findConfig(given, cwd, host.log);
   const disabled = new DisabledPlugins(catalog, host.log);
   const read = (from: ConfigFile | undefined): MycnetConfig => {
     if (from === undefined) return over;

@@ -17,6 +17,7 @@ import {
   isRecord,
   jsonOr,
   MycnetError,
+  nearest,
   readEnvIfAllowed,
   readEnvIfGranted,
   readText,
@@ -54,14 +55,24 @@ function parsePlain(text: string): unknown {
  * key that no object can have.
  */
 export async function parseConfigText(text: string, path: string): Promise<unknown> {
+  return (await parseKeys(text, path)).mycnet;
+}
+
+/** Returns all top-level keys of a text, with their values. */
+async function parseKeys(text: string, path: string): Promise<Record<string, unknown>> {
   try {
     checkNesting(text);
   } catch (cause) {
     throw new MycnetError("config_unreadable", `${path}: ${textOf(cause)}`, { cause });
   }
   const whole = parsePlain(text) ?? (await import("./jsonc.ts")).parseJsonc(text, path);
-  if (typeof whole !== "object" || whole === null) return undefined;
-  return (whole as Record<string, unknown>).mycnet;
+  return isRecord(whole) ? whole : {};
+}
+
+/** In a file without a `mycnet` key, finds the key that was probably meant to be it. */
+async function misspeltKey({ text, path }: ConfigFile): Promise<string | undefined> {
+  const keys = Object.keys(await parseKeys(text, path));
+  return keys.find((key) => nearest(key, ["mycnet"]) !== undefined);
 }
 
 /**
@@ -93,20 +104,31 @@ export async function readConfig(path: string): Promise<ConfigFile> {
     throw new MycnetError("config_unreadable", `${absolute} ${why}`, { cause: error });
   });
   if (file.value === undefined) {
-    throw new MycnetError("config_unreadable", `${absolute} has no "mycnet" key`);
+    const key = await misspeltKey(file);
+    const hint = key === undefined ? "" : `; rename ${JSON.stringify(key)}`;
+    throw new MycnetError("config_unreadable", `${absolute} has no "mycnet" key${hint}`);
   }
   return file;
 }
 
 /** Returns the nearest file with a `mycnet` key, from `folder` upward. */
-async function nearest(folder: string): Promise<ConfigFile | undefined> {
+async function searchUpward(folder: string, log?: Host["log"]): Promise<ConfigFile | undefined> {
   for (let at = resolve(folder);; at = dirname(at)) {
     for (const name of names) {
       const file = await loadConfigFile(join(at, name)).catch((error) => {
         if (error instanceof MycnetError) throw error;
         return undefined; // Missing or unreadable: try the parent folder.
       });
-      if (file?.value !== undefined) return file;
+      if (file === undefined) continue;
+      if (file.value !== undefined) return file;
+      // Only a warning: the key may be another tool's, or renamed to turn it off.
+      const key = log && await misspeltKey(file);
+      if (key === undefined) continue;
+      log?.warn('Ignoring a configuration key that looks like a misspelt "mycnet".', {
+        path: file.path,
+        key,
+        remedy: 'Rename it to "mycnet".',
+      });
     }
     if (dirname(at) === at) return undefined;
   }
@@ -116,12 +138,14 @@ async function nearest(folder: string): Promise<ConfigFile | undefined> {
  * Finds and reads the configuration, with its overlay.
  * @param given a path that overrides the search.
  * @param cwd where the search starts. Default: the working directory.
+ * @param log gets a warning for each file that is passed over because its key is misspelt.
  */
 export async function findConfig(
   given: string | undefined,
   cwd: string = Deno.cwd(),
+  log?: Host["log"],
 ): Promise<ConfigFile | undefined> {
-  const file = await findBase(given, cwd);
+  const file = await findBase(given, cwd, log);
   const path = readEnvIfGranted("MYCNET_CONFIG_OVERLAY");
   if (!path) return file;
   const overlay = await readConfig(resolve(cwd, path));
@@ -143,12 +167,16 @@ function mergePatch(target: unknown, patch: unknown): unknown {
   return Object.fromEntries(merged);
 }
 
-async function findBase(given: string | undefined, cwd: string): Promise<ConfigFile | undefined> {
+async function findBase(
+  given: string | undefined,
+  cwd: string,
+  log?: Host["log"],
+): Promise<ConfigFile | undefined> {
   const named = given ?? readEnvIfAllowed("MYCNET_CONFIG");
   if (named !== undefined) return await readConfig(resolve(cwd, named));
-  const found = await nearest(cwd);
+  const found = await searchUpward(cwd, log);
   if (found !== undefined || !Deno.build.standalone) return found;
-  return await nearest(dirname(fileURLToPath(Deno.mainModule)));
+  return await searchUpward(dirname(fileURLToPath(Deno.mainModule)), log);
 }
 
 // Watching: detects a changed file, or a `mycnet` key that was added to a nearer or first file.

@@ -56,6 +56,24 @@ Deno.test("upward, a file without a mycnet key is passed over, and deno.json com
   });
 });
 
+Deno.test("a misspelt mycnet key is named, whether its file is searched for or given", async () => {
+  await inFolder(async (folder) => {
+    const path = join(folder, "deno.json");
+    const named: unknown[] = [];
+    const log = {
+      ...createHost().log,
+      warn: (_: string, { key }: Record<string, unknown> = {}) => void named.push(key),
+    };
+    for (const key of ["mycent", "Mycnet", "imports", "lint"]) {
+      await Deno.writeTextFile(path, `{ "${key}": {} } // A comment.`);
+      assert.equal(await findConfig(undefined, folder, log), undefined);
+    }
+    assert.deepEqual(named, ["mycent", "Mycnet"]);
+    await Deno.writeTextFile(path, '{ "mycent": {} }');
+    await assert.rejects(readConfig(path), { message: /no "mycnet" key; rename "mycent"$/ });
+  });
+});
+
 Deno.test("a file that is named must be there, be readable and have the key", async () => {
   await inFolder(async (folder) => {
     const unreadable = (path: string, message: RegExp) =>
