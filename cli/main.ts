@@ -32,6 +32,7 @@ import { launchedSignals, takeLauncherPid } from "./launcher.ts";
 import { type CliProgram, denoIo, Output, runCli } from "./mod.ts";
 import { withPortOffset } from "./port_offset.ts";
 import type { Invocation } from "./program.ts";
+import { typedCommand } from "./typed_command.ts";
 import type { DialToJoin, ListedPlugin, StartOptions } from "./runtime.ts";
 
 /** Loads the plugin instances that a configuration file names with `use`, mostly the user's own. */
@@ -135,7 +136,8 @@ export async function main(
     Deno.exit(new Output(io, Deno.args.includes("--json")).fail(error));
   }
   const launcherPid = takeLauncherPid(io);
-  const invocation = { entry, isCustom: custom !== undefined, launcherPid };
+  const started = { entry, isCustom: custom !== undefined, launcherPid };
+  const invocation = { ...started, command: typedCommand(started, io.cwd) };
   const runtime = cliRuntime(application, invocation, dialToJoin);
   if (launcherPid !== undefined) {
     const timers = { now: untrappedNow, every: runtime.host.every.bind(runtime.host) };

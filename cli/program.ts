@@ -16,6 +16,8 @@ export interface Invocation {
   readonly isCustom: boolean;
   /** The launcher's process id, if it started this process. */
   readonly launcherPid?: number | undefined;
+  /** What a user types to run this program again, if that is not `mycnet`. */
+  readonly command?: string | undefined;
 }
 
 const nodePermissions = ["net", "read", "write", "env", "sys"] as const;

@@ -203,9 +203,10 @@ async function printNextSteps(
   const over = new Map(startOptions(made, earlier, file.value).map((it, at) => [made[at].id, it]));
   const hasApp = await Deno.stat(resolve(io.cwd, "app.ts")).then(() => true, () => false);
   const app = hasApp && runtime.app === undefined ? " app.ts" : "";
+  const { command = "mycnet" } = runtime.invocation;
   for (const { id } of result.nodes.slice(0, 10)) {
     const options = [...(id === usual ? [] : ["--id", id]), ...over.get(id) ?? []];
-    out.line(["  mycnet node" + app + config, ...options].join(" "));
+    out.line([`  ${command} node${app}${config}`, ...options].join(" "));
   }
   if (result.nodes.some(({ type }) => type !== "hyphae")) {
     const key = displayPath(result.gossipKeyringPath, io.cwd);

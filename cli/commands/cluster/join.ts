@@ -374,7 +374,8 @@ async function run(context: Context): Promise<number> {
     );
   }
   out.line("Next:");
-  if (service === undefined) out.line(`  mycnet ${command.join(" ")}`);
+  const program = context.runtime.invocation.command ?? "mycnet";
+  if (service === undefined) out.line(`  ${program} ${command.join(" ")}`);
   else for (const it of commandsToStart(service)) out.line(`  ${it}`);
   return exitCodes.ok;
 }

@@ -35,7 +35,9 @@ clusterTest("the commands that init prints start a network on one machine", asyn
     cwd: folder.path,
   });
   assert.equal((await init.ended()).code, 0, init.stderr.join("\n"));
-  const commands = init.stdout.flatMap((it) => /^ {2}mycnet node (.*)$/.exec(it)?.[1] ?? []);
+  const commands = init.stdout.flatMap((it) =>
+    /^ {2}deno run -A \S*mod\.ts node (.*)$/.exec(it)?.[1] ?? []
+  );
   assert.equal(commands.length, 3);
   await using stack = new AsyncDisposableStack();
   const nodes = commands.map((options) =>
