@@ -54,7 +54,10 @@ export class NodePermissions {
   readonly #grants = new Map<ActionKind, readonly Grant[]>();
   readonly #defaultGrants = new Map<ActionKind, readonly Grant[]>();
 
-  /** @param defaults the rules that a confined node loses. */
+  /**
+   * Finds the rules that apply to a node.
+   * @param defaults the rules that a confined node loses.
+   */
   constructor(rules: PolicyRules, node: Actor, defaults: readonly AllowRule[] = usualRules) {
     this.#node = node;
     this.#rules = rules;
