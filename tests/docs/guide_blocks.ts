@@ -48,13 +48,21 @@ function enclose(block: string, within: string | undefined): string {
   return `${within}({ ${block} });`;
 }
 
+/** Replaces each import alias that a page adds with `deno add` by the package that it stands for. */
+function withoutAliases(code: string, pageText: string): string {
+  for (const [, alias, name] of pageText.matchAll(/deno add ([\w-]+)@npm:(@?[^@\s`]+)/g)) {
+    code = code.replaceAll(`from "${alias}"`, `from "${name}"`);
+  }
+  return code;
+}
+
 /** A page's blocks as modules. Each line keeps its number, so that errors point into the page. */
 function modulesOf({ path, text }: SourceFile): SourceFile[] {
   const page = basename(path, ".md").replaceAll("-", "_");
   return Array.from(text.matchAll(codeBlock), ({ 1: language, 2: flags, 3: block, index }) => {
     const line = lineAt(text, index);
     const within = /\bwithin=(\w+)/.exec(flags)?.[1];
-    const code = enclose(block, within)
+    const code = withoutAliases(enclose(block, within), text)
       .replaceAll('from "../../', `from "${root}`)
       .replace(/from "\.\/\w+\.ts"/g, `from "${surroundings}${page}.ts"`) // The reader's own file.
       .replaceAll('from "npm:', 'from "'); // The version in deno.json.
