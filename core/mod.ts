@@ -410,6 +410,7 @@ export {
   bindSession,
   checkSessionType,
   controlMethod,
+  type DirectRecord,
   feedInterrupted,
   isFeedInterrupted,
   isMarker,

@@ -129,6 +129,14 @@ export interface SessionCallContext extends CallContext {
   endTurn(): void;
 }
 
+/** A table's record that was read without a call. */
+export interface DirectRecord {
+  /** Undefined if the key has none. */
+  readonly record: unknown;
+  /** Set if the caller gets the record only after this, so that other work has its turn. */
+  readonly pause: Promise<void> | undefined;
+}
+
 /** What a session type's host decides about a call before it passes through middleware. */
 export interface SessionAdmission {
   /** True if the caller's next call should wait on this node for this one, and not be refused. */
@@ -145,7 +153,7 @@ export interface SessionAdmission {
    * Answers a table's `get` from this node's copy, with the whole record in the host's layout.
    * Returns undefined if that would have to wait, or needs the primary.
    */
-  getAtOnce?(key: string): { readonly record: unknown } | undefined;
+  getAtOnce?(key: string): DirectRecord | undefined;
 }
 
 /** The key of the {@linkcode SessionAdmission} among the handlers that `services.serve` gets. */

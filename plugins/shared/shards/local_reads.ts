@@ -23,6 +23,10 @@ export interface LocalCopy {
    * call. After false, ask the primary. A promise never rejects.
    */
   confirm(matters?: EntryFilter): boolean | Promise<boolean>;
+  /** Like `confirm`, but returns false instead of waiting. Call `pace` after the read. */
+  isCurrent(matters?: EntryFilter): boolean;
+  /** Counts a read. Returns a promise if its caller must let other work run. That never rejects. */
+  pace(): Promise<void> | undefined;
 }
 
 /** A state that answers reads on backups too. */

@@ -262,7 +262,10 @@ export class Caller {
   #beginInSession(plan: CallPlan, args: CallArguments): Promise<unknown> {
     const table = plan.target.session?.table;
     const local = getDirectly(this.#deps, plan, args);
-    if (local !== undefined) return Promise.resolve(table!.resultOf(args, local.record));
+    if (local !== undefined) {
+      const resultOf = (): unknown => table!.resultOf(args, local.record);
+      return local.pause?.then(resultOf) ?? Promise.resolve(resultOf());
+    }
     const result = args.session!.batch === undefined
       ? new UnarySessionCall(this.#deps, plan, args).result
       : readInBatch(this.#deps, plan, args);

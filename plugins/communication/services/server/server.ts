@@ -19,6 +19,7 @@ import {
   type CachedClock,
   type Deadlines,
   describeService,
+  type DirectRecord,
   encodeFailure,
   type ErrorCode,
   type Failure,
@@ -294,7 +295,7 @@ export class ServiceServer implements ServedCallOwner<ServedCall>, MessageHandle
     key: string,
     caller: CallerVersions,
     link: Pick<CallerLink, "peer" | "tags">,
-  ): { record: unknown } | undefined {
+  ): DirectRecord | undefined {
     const route = this.#routes.get(name);
     if (route === undefined) return undefined;
     const { owner, service, definition, admission, meter } = route;
@@ -304,7 +305,7 @@ export class ServiceServer implements ServedCallOwner<ServedCall>, MessageHandle
     if (this.#denied(route, link, key) !== undefined) return undefined;
     const times = meter.enter(this.clock.now());
     const sinceMs = times > 0 ? this.host.now() : 0;
-    let found: { record: unknown } | undefined;
+    let found: DirectRecord | undefined;
     try {
       found = admission?.getAtOnce?.(key);
     } catch {

@@ -5,7 +5,7 @@
  * It does so only when nothing could tell the difference. A call with middleware, a trace, a rate limit
  * or a gateway's user takes the usual path, and so does one that has to wait.
  */
-import { type PeerLink, storedKeyOf } from "../../../../core/mod.ts";
+import { type DirectRecord, type PeerLink, storedKeyOf } from "../../../../core/mod.ts";
 import type { CallArguments, CallPlan } from "../caller/attempts.ts";
 import type { MiddlewareChain } from "../middleware.ts";
 import type { SessionCallDependencies } from "./outgoing_session_call.ts";
@@ -24,7 +24,7 @@ export interface DirectGetDependencies extends SessionCallDependencies {
       key: string,
       caller: CallerVersions,
       link: PeerLink,
-    ): { record: unknown } | undefined;
+    ): DirectRecord | undefined;
   };
 }
 
@@ -33,7 +33,7 @@ export function getDirectly(
   { chain, tracing, parking, server, counts, sessions }: DirectGetDependencies,
   { target, signal, timeoutMs, plainMetadata, ambient }: CallPlan,
   args: CallArguments,
-): { readonly record: unknown } | undefined {
+): DirectRecord | undefined {
   const session = target.session!;
   if (session.table === undefined || !session.anyCopy) return undefined;
   const { key, transaction } = args.session!;

@@ -8,6 +8,7 @@ import {
   type LeaseAnswer,
   type LeaseQuestion,
   type LeaseTime,
+  type LocalRead,
   readLeaseMs,
   ReadLeases,
   type ShardMessage,
@@ -77,17 +78,23 @@ export class LocalReads implements Flushable, Disposable {
 
   /** See `LocalCopy.confirm`. */
   confirm(shard: Shard, matters?: EntryFilter): boolean | Promise<boolean> {
-    if (this.#isStopped || !this.#dependencies.readsLocally()) return false;
-    const time = this.#time();
-    const read = this.leases.beginRead(shard.number, time, matters);
+    const read = this.#begin(shard, matters);
     if (read === undefined) return false;
-    this.#noteRead(shard, time.nowMs);
-    if (read.round === 0 && read.sequence <= shard.applied) {
-      return this.#pacer.admit(time.nowMs)?.then(() => true) ?? true;
-    }
+    if (needsNoWait(read, shard)) return this.pace()?.then(() => true) ?? true;
     if (read.round > 0 && !this.#canAskMembers(shard)) return false;
-    if (read.round > 0 || time.nowMs >= this.#getsCommitsUntilMs) this.#askSoon();
-    return this.#waiting.add(read, time.nowMs);
+    if (read.round > 0 || this.#lastReadMs >= this.#getsCommitsUntilMs) this.#askSoon();
+    return this.#waiting.add(read, this.#lastReadMs);
+  }
+
+  /** See `LocalCopy.isCurrent`. */
+  isCurrent(shard: Shard, matters?: EntryFilter): boolean {
+    const read = this.#begin(shard, matters);
+    return read !== undefined && needsNoWait(read, shard);
+  }
+
+  /** See `LocalCopy.pace`. */
+  pace(): Promise<void> | undefined {
+    return this.#pacer.admit(this.#lastReadMs);
   }
 
   /** True while reads of a shard wait. */
@@ -155,6 +162,14 @@ export class LocalReads implements Flushable, Disposable {
     return { nowMs: host.now(), wallMs: host.wallTime() };
   }
 
+  #begin(shard: Shard, matters: EntryFilter | undefined): LocalRead | undefined {
+    if (this.#isStopped || !this.#dependencies.readsLocally()) return undefined;
+    const time = this.#time();
+    const read = this.leases.beginRead(shard.number, time, matters);
+    if (read !== undefined) this.#noteRead(shard, time.nowMs);
+    return read;
+  }
+
   #noteRead(shard: Shard, nowMs: number): void {
     this.#lastReadMs = nowMs;
     if (shard.leader === undefined) this.#lastBackupReadMs = nowMs;
@@ -199,4 +214,8 @@ export class LocalReads implements Flushable, Disposable {
     const questions = this.leases.nextRound(this.#waiting.shards, leaseMs, time, wantsCommits);
     for (const [node, question] of questions) if (canAsk(node)) queue(node, [question]);
   }
+}
+
+function needsNoWait({ round, sequence }: LocalRead, { applied }: Shard): boolean {
+  return round === 0 && sequence <= applied;
 }

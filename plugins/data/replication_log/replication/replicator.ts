@@ -409,6 +409,8 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
         return shard.copy.lineage;
       },
       confirm: (matters) => this.reads.confirm(shard, matters),
+      isCurrent: (matters) => this.reads.isCurrent(shard, matters),
+      pace: () => this.reads.pace(),
     });
     const isDamaged = this.#disk?.damage !== undefined;
     // Entries that the only member has stored are committed, although it has not noted that yet.

@@ -5,7 +5,7 @@
  * one that ends or defers a record's life, and one of a record with another state version.
  */
 import { recordRow, type SessionRecord, viewRecord } from "@mycnet/protocols/sessions";
-import { runInBox, type SessionCallContext } from "../../../../core/mod.ts";
+import { type DirectRecord, runInBox, type SessionCallContext } from "../../../../core/mod.ts";
 import { decodeState } from "../../../shared/encoding/stored_state.ts";
 import type { CopyReader } from "../../shards/reads/copy_reader.ts";
 import { Effects } from "../handlers/draft.ts";
@@ -22,12 +22,12 @@ export function getAtOnce(
   type: SessionType,
   reader: CopyReader,
   key: string,
-): { readonly record: unknown } | undefined {
+): DirectRecord | undefined {
   const row = recordRow(key);
-  if (reader.confirm(row) !== true || reader.copy.prefetch(row) !== undefined) return undefined;
+  if (!reader.isCurrent(row) || reader.copy.prefetch(row) !== undefined) return undefined;
   const found = findRecord(type, reader, reader.id, key);
   if (found === undefined) return undefined;
-  return { record: found.record && decodeState(found.record.state) };
+  return { record: found.record && decodeState(found.record.state), pause: reader.pace() };
 }
 
 /** Runs a read-only call on a backup. @throws as `CopyReader.decline`, or what its handler throws. */

@@ -6,6 +6,7 @@ import {
   CallError,
   type Databases,
   Deadlines,
+  type DirectRecord,
   type HostedLog,
   type HostSessionOptions,
   type LogRoutes,
@@ -358,7 +359,7 @@ export class HostedType implements StoredType, AsyncDisposable {
     return reading;
   }
 
-  #getAtOnce(key: string): { readonly record: unknown } | undefined {
+  #getAtOnce(key: string): DirectRecord | undefined {
     const reader = this.#findShard(key)?.reader;
     const found = reader && this.#code.getAtOnce?.(reader, key);
     if (found !== undefined) this.#hotKeys.count(key, this.#clock.now());

@@ -2,6 +2,7 @@
 import type { SessionRecord } from "@mycnet/protocols/sessions";
 import {
   CallError,
+  type DirectRecord,
   MycnetError,
   raceTimeout,
   type SessionCall,
@@ -83,7 +84,7 @@ export interface TypeCode<Type extends ShardType = ShardType> {
     context: SessionCallContext,
   ): Promise<unknown> | undefined;
   /** See `SessionAdmission.getAtOnce`. */
-  getAtOnce?(reader: CopyReader, key: string): { readonly record: unknown } | undefined;
+  getAtOnce?(reader: CopyReader, key: string): DirectRecord | undefined;
   /** Called when this node becomes a shard's primary. Work starts with `TermPart.resume`. */
   start(primary: PrimaryBase<Type>): CallRunner;
 }

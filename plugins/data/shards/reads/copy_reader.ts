@@ -58,6 +58,16 @@ export class CopyReader {
     return this.#local.confirm(row === undefined ? undefined : entriesAbout(row));
   }
 
+  /** See `LocalCopy.isCurrent`. */
+  isCurrent(row: string): boolean {
+    return this.#local.isCurrent(entriesAbout(row));
+  }
+
+  /** See `LocalCopy.pace`. */
+  pace(): Promise<void> | undefined {
+    return this.#local.pace();
+  }
+
   /**
    * Call this after `confirm`, in each turn that reads rows. It merges the applied entries into them.
    * @param id the copy's `id` before `confirm`.
