@@ -66,13 +66,26 @@ const plainDecoder = new PlainDecoder(decodeInner, codecLimits.depth);
  * @throws {CodecError} with the path of a value that cannot be encoded, e.g. `input.items[3].when`.
  */
 export function encode(value: unknown, name: string = "value"): Uint8Array<ArrayBuffer> {
+  return encodeAndCopy(value, name, toOwnBuffer);
+}
+
+/** Like {@linkcode encode}, but `copy` takes a small result out of the encoder's buffer. */
+export function encodeAndCopy(
+  value: unknown,
+  name: string,
+  copy: (bytes: Uint8Array) => Uint8Array<ArrayBuffer>,
+): Uint8Array<ArrayBuffer> {
   try {
-    const bytes = plainEncoder.encode(value, true);
+    const bytes = plainEncoder.encode(value, copy);
     if (bytes !== undefined) return bytes;
   } catch {
     // The slow path reports the error.
   }
-  return encodeRest(value, name).slice();
+  return copy(encodeRest(value, name));
+}
+
+function toOwnBuffer(bytes: Uint8Array): Uint8Array<ArrayBuffer> {
+  return bytes.slice();
 }
 
 /**

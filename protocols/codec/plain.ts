@@ -43,19 +43,22 @@ export class PlainEncoder {
   /**
    * Returns the encoded value, valid until the next call. Returns undefined if the slow path is
    * needed, in a reentrant call from a getter inside the value.
-   * @param own if true, the caller may keep the bytes.
+   * @param copy if set, the caller may keep the bytes. It is called if they need a copy for that.
    * @throws what `rest` throws, or an error when nested too deeply.
    */
-  encode(value: unknown, own = false): Uint8Array<ArrayBuffer> | undefined {
+  encode(
+    value: unknown,
+    copy?: (bytes: Uint8Array) => Uint8Array<ArrayBuffer>,
+  ): Uint8Array<ArrayBuffer> | undefined {
     if (this.#entered) return undefined;
     this.#entered = true;
     this.#at = 0;
     try {
       this.#value(value, 0);
       const bytes = new Uint8Array(this.#buffer, 0, this.#at);
-      if (this.#bytes.length <= this.#keptBytes) return own ? bytes.slice() : bytes;
+      if (this.#bytes.length <= this.#keptBytes) return copy ? copy(bytes) : bytes;
       this.#renew(initialBytes); // Handing over a large buffer is cheaper than copying it.
-      return own && 2 * bytes.length < bytes.buffer.byteLength ? bytes.slice() : bytes;
+      return copy && 2 * bytes.length < bytes.buffer.byteLength ? copy(bytes) : bytes;
     } finally {
       this.#entered = false;
     }

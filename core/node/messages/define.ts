@@ -4,11 +4,12 @@
  * Both sides share a definition. The sender passes the schema's input type, and the receiver gets
  * its output type.
  */
-import { CodecError, decodeViews, encode } from "@mycnet/protocols/codec";
+import { CodecError, decodeViews, encodeAndCopy } from "@mycnet/protocols/codec";
 import { resolveMessageType } from "@mycnet/protocols/frame";
 import {
   type AnySchema,
   asPromise,
+  copyOf,
   formatIssues,
   type MessageContext,
   MycnetError,
@@ -232,7 +233,7 @@ function after<T, R>(value: T | Promise<T>, next: (value: T) => R): R | Promise<
 function encoded(value: unknown, what: string): Uint8Array<ArrayBuffer> {
   if (value === undefined) return new Uint8Array(0);
   try {
-    return encode(value, what);
+    return encodeAndCopy(value, what, copyOf);
   } catch (error) {
     throw new MycnetError("invalid_argument", textOf(error), { cause: error });
   }
