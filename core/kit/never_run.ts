@@ -6,6 +6,13 @@ import { CallError } from "./failure.ts";
  * A server reports the whole call as never run, so that its caller sends it again.
  */
 export class NeverRunError extends MycnetError {
+  readonly #brand = true;
+
+  /** Unlike `instanceof`, this is safe for whatever a handler throws, such as a revoked proxy. */
+  static is(error: unknown): error is NeverRunError {
+    return typeof error === "object" && error !== null && #brand in error;
+  }
+
   constructor(message: string) {
     super("closed", message, { remedy: "The call has had no effect. Make it again." });
   }
@@ -13,6 +20,13 @@ export class NeverRunError extends MycnetError {
 
 /** The refusal of fenced work by a node without the locks plugin, before any handler runs. */
 export class CannotFenceError extends CallError {
+  readonly #brand = true;
+
+  /** Unlike `instanceof`, this is safe for whatever a handler throws, such as a revoked proxy. */
+  static is(error: unknown): error is CannotFenceError {
+    return typeof error === "object" && error !== null && #brand in error;
+  }
+
   constructor(remedy: string) {
     const details = { reason: "cannot_fence" };
     super("unavailable", "this node cannot check a fencing token", { remedy, details });

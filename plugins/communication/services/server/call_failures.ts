@@ -49,11 +49,11 @@ function declaredFailure(
 export function undeclaredFailure(call: IncomingCall, error: unknown): Failure {
   const inChain = call.sessionCall !== undefined || call.sessions !== undefined;
   const line = "Service handler failed.";
-  if (error instanceof NeverRunError && !call.hasMadeCalls) {
+  if (NeverRunError.is(error) && !call.hasMadeCalls) {
     return { code: "unavailable", message: "the service is restarting", mayHaveRun: false };
   }
   // The fencing check comes before the handler, but middleware may have called others by then.
-  const isRefusal = error instanceof CannotFenceError && !call.hasMadeCalls;
+  const isRefusal = CannotFenceError.is(error) && !call.hasMadeCalls;
   const failure = meantForCaller(error, call.started && !isRefusal, inChain);
   if (failure === undefined) return internalFailure(call, line, errorFields(error));
   if (hidesCause(failure)) call.log.warn(line, { caller: call.caller.id, ...errorFields(error) });
