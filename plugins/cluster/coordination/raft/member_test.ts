@@ -85,7 +85,8 @@ Deno.test("a change that comes while a watcher is told how far it is follows at 
       return member.propose([{ kind: "commit", session, sequence, answered: 1, transaction }]);
     };
     const { signal } = new AbortController();
-    const changes = coordinationHandlers({ member: () => member } as ServiceSetup)
+    const policy = { revision: 0, callers: () => undefined };
+    const changes = coordinationHandlers({ member: () => member, policy } as ServiceSetup)
       .changes({ tables: ["quiet"], after: session }, { signal } as never) as AsyncGenerator<
         TableChange
       >;
