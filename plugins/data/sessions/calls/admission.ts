@@ -20,6 +20,11 @@ export interface Admission {
    * the change as soon as that resolves, and then dispose of them.
    */
   admit(change: StateChange): Promise<Disposable> | undefined;
+  /**
+   * Like `admit`, for a state that `migrate` has made. Its unique values were claimed when the indexes
+   * converted it, so only a session for which that has failed needs the check.
+   */
+  admitMigrated?(change: StateChange): Promise<Disposable> | undefined;
 }
 
 /** Checks nothing. */

@@ -17,6 +17,7 @@ import { type NewerTerm, newerTerms } from "./newer_terms.ts";
 import { declaredEqual, needsProjection, projectionAt } from "./projections.ts";
 import type { Projector } from "./projector.ts";
 import type { Claimant, OpenHosts } from "./requests.ts";
+import { projectionMark } from "./rows.ts";
 import type { ShardIndexes, StoredState } from "./shard_indexes.ts";
 import { type IndexSpec, labelOf, levelIn, specsOf } from "./spec.ts";
 import { type Attempt, strongest, type UniqueTerms, type WantedTerm } from "./unique_terms.ts";
@@ -55,6 +56,18 @@ export class IndexAdmission implements Admission {
     }
     const wanted = this.#check(change);
     return wanted.length === 0 ? undefined : this.#claim(change, wanted[0].spec);
+  }
+
+  admitMigrated(change: StateChange): Promise<Disposable> | undefined {
+    const { catalog, term } = this.#indexes;
+    // Before a projection is claimed, no other session gets a value.
+    const lacksClaims = catalog.active.filter((it) => it.spec.unique).some((index) =>
+      index.projections.some(({ id, phase }) =>
+        phase === "claimed" &&
+        term.peek(projectionMark(index, "failed", id, change.key)) !== undefined
+      )
+    );
+    return lacksClaims ? this.admit(change) : undefined;
   }
 
   /** Adds the declared indexes. If one cannot be added yet, it refuses only the values for that. */

@@ -3,8 +3,15 @@ import { decodeRecord, recordRow, sessionOfRow, viewRecord } from "@mycnet/proto
 import { MycnetError, textOf } from "../../../../core/mod.ts";
 import { emptyCounts } from "../../../shared/views/migration_views.ts";
 import type { SessionPrimary } from "../primary/session_runner.ts";
+import { refusalOf } from "../primary/state_writer.ts";
 import type { ShardHandlers } from "../../shards/primary/feature.ts";
-import { busy, checkServing, lockKey, untilCurrent } from "../../shards/primary/primary.ts";
+import {
+  busy,
+  checkServing,
+  lockKey,
+  lockWaitMs,
+  untilCurrent,
+} from "../../shards/primary/primary.ts";
 import { recordsAfter } from "../../shards/records/reads.ts";
 import { rowPrefix } from "../../shards/rows/row_keys.ts";
 import { isSameSchema } from "./history.ts";
@@ -71,7 +78,7 @@ async function convert({ type }: SessionPrimary, key: string, row: Uint8Array): 
 
 /** Converts and stores a session under its lock. Returns undefined if it has been deleted. */
 async function store(primary: SessionPrimary, key: string): Promise<Outcome | undefined> {
-  const { type, term } = primary;
+  const { type, term, runner } = primary;
   await term.copy.untilRoom(recordRow(key));
   using lock = await lockKey(primary, key).catch(() => undefined);
   checkServing(primary);
@@ -83,6 +90,15 @@ async function store(primary: SessionPrimary, key: string): Promise<Outcome | un
   const outcome = await convert(primary, key, row);
   const { state } = outcome;
   if (state === undefined) return outcome;
+  const before = decodeRecord(row);
+  const after = { stateVersion: type.stateVersion, state };
+  using claims = new DisposableStack();
+  try {
+    const call = { deadline: () => lockWaitMs };
+    claims.use(await runner.calls.admission.admitMigrated?.({ key, before, after, call }));
+  } catch (error) {
+    return { key, stateVersion: before.stateVersion, failure: refusalOf(error) };
+  }
   return await term.whenLogHasRoom(() => {
     checkServing(primary);
     // The lock covers the state, but not the bookkeeping of timers and expiry.
