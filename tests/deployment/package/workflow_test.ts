@@ -28,7 +28,8 @@ Deno.test("package.json has the version, exports and dependencies of deno.json",
     assert.deepEqual(exported, Object.keys(deno.exports));
     for (const [name, range] of Object.entries<string>(npm.peerDependencies ?? {})) {
       // Deno has no open ranges, and a pinned React would be a second copy beside the project's.
-      const version = range.startsWith(">=") ? "*" : range.slice("^".length);
+      // "x" means the same as "*", which JSR refuses.
+      const version = range.startsWith(">=") ? "x" : range.slice("^".length);
       assert.equal(deno.imports[name], `npm:${name}@${version}`);
     }
   }
