@@ -3,7 +3,7 @@ import { relative } from "node:path";
 import { fileURLToPath } from "node:url";
 import type { Invocation } from "./program.ts";
 
-/** Returns {@linkcode Invocation.command}. Whoever uses `deno run` may have no `mycnet` command. */
+/** Returns {@linkcode Invocation.command}. A user of `deno run` may have no `mycnet` command. */
 export function typedCommand({ entry, launcherPid }: Invocation, cwd: string): string | undefined {
   if (Deno.build.standalone || launcherPid !== undefined) return undefined;
   if (!entry.startsWith("file:")) {

@@ -190,11 +190,13 @@ Deno.test("a copy refuses a primary that has an earlier epoch at its commit posi
 
 for (const release of [7, 8]) {
   Deno.test(`a primary ignores release ${release}'s refusal of its own earlier epoch`, () => {
-    const [own, backup] = [1, 2].map((id) => {
+    const copyWithId = (id) => {
       const copy = new ShardCopy(0);
       copy.replace(id, 1, 10, 1);
       return copy;
-    });
+    };
+    const own = copyWithId(1);
+    const backup = copyWithId(2);
     const appendsOf = (leader) => {
       const appends = [];
       leader.setBackups([{ node: "b", copy: 2 }]);

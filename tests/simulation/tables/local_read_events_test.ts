@@ -104,7 +104,8 @@ const commands = {
 for (const [command, run] of Object.entries(commands)) {
   scenario(`a host that is cut off with a lease misses no ${command}`, once, async (sim) => {
     const cluster = await ProgramCluster.start(sim, "abc", hostTally);
-    const [cutOff, table] = [..."ab"].map((it) => cluster.node(it).table(tally));
+    const cutOff = cluster.node("a").table(tally);
+    const table = cluster.node("b").table(tally);
     const load = await ReadLoad.start(sim, [table], [cutOff]);
     {
       using _cut = sim.partition(["a"], ["b", "c"]);
@@ -160,7 +161,8 @@ for (const durability of ["disk", "memory"] as const) {
     async (sim) => {
       const type = defineTable("tally", { ...tallyParts, durability });
       const cluster = await ProgramCluster.start(sim, "abcd", (it) => it.host(type), "abc");
-      const [slow, ...tables] = [..."abd"].map((it) => cluster.node(it).table(type));
+      const slow = cluster.node("a").table(type);
+      const tables = [..."bd"].map((it) => cluster.node(it).table(type));
       const load = await ReadLoad.start(sim, tables, [slow]);
       const node = cluster.nodes.get("a")!;
       for (const pauseMs of [150, 700, 4000]) {

@@ -186,7 +186,8 @@ scenario("the reads of a dead host delay writes by no more than a lease", once, 
     await sim.run(20_000);
     return tookMs;
   };
-  const [idleMs, readingMs] = [await timeOfFailover(false), await timeOfFailover(true)];
+  const idleMs = await timeOfFailover(false);
+  const readingMs = await timeOfFailover(true);
   assert.ok(readingMs <= idleMs + 200, `${readingMs} ms against ${idleMs} ms`);
 });
 

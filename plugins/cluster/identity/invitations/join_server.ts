@@ -278,7 +278,7 @@ export class JoinServer implements Disposable {
   ): Promise<Certified> {
     const { id, type, replace } = wanted;
     const { store, isNamed } = this.#dependencies;
-    // Whoever has a shared token chooses the id. Full nodes have all rights under any id.
+    // With a shared token, the joiner chooses the id. Full nodes have all rights under any id.
     const isShared = !replace && store.terms(token)!.uses > 1 && type !== "sclerotia";
     if (isShared && isNamed({ id, type, tags: wanted.tags })) {
       if (!exact) {

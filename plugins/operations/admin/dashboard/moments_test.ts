@@ -47,7 +47,7 @@ Deno.test("a link that closed long before a death stays a moment of its own", ()
   ]);
 });
 
-Deno.test("a node joins once, whoever meets it later", () => {
+Deno.test("a node joins once, even if other nodes meet it later", () => {
   const joins = story(
     "0 a node_started a",
     "5 b node_started b",
