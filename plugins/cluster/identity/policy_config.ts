@@ -35,7 +35,7 @@ function isCallPattern(pattern: string): boolean {
   return name !== undefined && isNamePattern(name);
 }
 
-// A refinement does not narrow the type, but each name that it accepts has a dot.
+// A refinement does not narrow the type, so this casts to the type that a rule declares.
 const messageName = z.string().max(512).refine(
   (it) => resolveMessageType(it) !== undefined,
   `must be *, a class (${sendClasses.join(", ")}) or a message's name, such as custom.alarm`,
