@@ -40,6 +40,7 @@ Deno.test("no read is stale after kill -9, SIGSTOP or a partition", { ignore }, 
   };
   const [a, b, c] = ids.map(start);
   await progress(a, b, c);
+  await Promise.all([a, b, c].map((it) => it.event("formed")));
 
   for (const other of ["b", "c"]) await network.cut("a", other);
   await progress(b, c);

@@ -5,11 +5,12 @@
  * After each answered write it stores the count in the file `<id>.count`, which no fault of the network
  * hides. A read must show at least what that file held before the read began. The process prints
  * `progress` events with the numbers of its answered writes and reads, and a `stale` event for a read
- * that shows less.
+ * that shows less. Once the cluster can survive the loss of a host, it prints `formed`.
  */
 import { setTimeout as sleep } from "node:timers/promises";
 import { z } from "zod";
 import { createNode, defineTable } from "../../../mod.ts";
+import { coordination } from "../../../plugin.ts";
 
 const counters = defineTable("counter", {
   state: z.object({ host: z.string(), count: z.int() }),
@@ -58,4 +59,21 @@ async function keepWriting(): Promise<void> {
   }
 }
 
-await Promise.all([keepWriting(), keepReading("get"), keepReading("getMany"), keepReading("page")]);
+/** Writes succeed before that, while the founder is the only voter. */
+async function isFormed(): Promise<boolean> {
+  const status = await node.get(coordination).status().catch(() => undefined);
+  return status?.voters.length === ids.length && node.health().waitingFor === undefined;
+}
+
+async function reportFormation(): Promise<void> {
+  while (!await isFormed()) await sleep(50);
+  print({ event: "formed" });
+}
+
+await Promise.all([
+  reportFormation(),
+  keepWriting(),
+  keepReading("get"),
+  keepReading("getMany"),
+  keepReading("page"),
+]);
