@@ -58,7 +58,7 @@ function singleBatch(file: SourceFile, timings: Timings): Batch {
 }
 
 /** The kind of files with which a file can share a process, if any. */
-function kindOf(file: SourceFile): Kind | undefined {
+export function kindOf(file: SourceFile): Kind | undefined {
   if (needsOwnProcess.test(file.text)) return undefined;
   if (isSimulation(file.path)) return "simulation";
   if (isUnitTest(file)) return "unit";

@@ -23,7 +23,7 @@ import { readTree, root, type SourceFile } from "../lint/tree.ts";
 import { type Batch, batchesOf } from "./batches.ts";
 import { runWeighted, type Weighted } from "./schedule.ts";
 import { resultOf, type TestCounts, warningsIn } from "./steps.ts";
-import { extendedTests, isSimulation, testSets } from "./suites.ts";
+import { extendedTests, isSimulation, simulationFlags, testSets } from "./suites.ts";
 import { readTimings, recordTimings, type Timing, timingsIn } from "./timings.ts";
 import { environmentWithTools, installTools } from "./tools.ts";
 
@@ -36,10 +36,6 @@ interface Job extends Weighted {
 
 /** A process that runs longer than this is assumed to hang, and is killed. */
 const timeoutsMs = { normal: 15 * 60_000, lowPriority: 60 * 60_000 };
-
-/** Simulations make much garbage and have no pauses to avoid. These save a tenth of their CPU time. */
-const simulationFlags =
-  "--v8-flags=--min-semi-space-size=64,--max-semi-space-size=64,--single-threaded-gc";
 
 /** The times of what has passed in this run, by the name of its file or job. */
 const measured = new Map<string, Timing>();

@@ -106,6 +106,10 @@ export function isSimulation(path: string): boolean {
   return path.startsWith("tests/simulation/");
 }
 
+/** Simulations make much garbage and have no pauses to avoid. These save a tenth of their CPU time. */
+export const simulationFlags =
+  "--v8-flags=--min-semi-space-size=64,--max-semi-space-size=64,--single-threaded-gc";
+
 /** Whether `deno test` treats the file as a test module. */
 export function isTestFile(path: string): boolean {
   return /(^|[/_.])test\.(ts|tsx|mts|js|jsx|mjs)$/.test(path);

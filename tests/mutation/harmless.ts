@@ -1,0 +1,10 @@
+/** The mutants that no test can catch, because they change no behaviour. */
+import type { Mutant } from "./mutants.ts";
+
+/** For each file, the reason by the change and the first line of the code. */
+export const harmless: Readonly<Record<string, Readonly<Record<string, string>>>> = {};
+
+/** Returns why a mutant is harmless, if that is known. */
+export function whyHarmless({ path, change, code }: Mutant): string | undefined {
+  return harmless[path]?.[`${change} ${code}`];
+}
