@@ -39,6 +39,7 @@ function run(seed: number, Leader = ShardLeader, disk?: "verified" | "trusted"):
   const member = ({ node, copy }) => ({ node, copy: copy.id });
   let record = { epoch: 0, members: nodes.slice(0, 3).map(member) };
   const network = [];
+  const proposals = [];
   const committed = [];
   let committedEpoch = 0;
   let values = 0;
@@ -51,6 +52,7 @@ function run(seed: number, Leader = ShardLeader, disk?: "verified" | "trusted"):
       assert.ok(it.copy.log.last >= committed.length, "a member lacks committed entries");
     }
     it.leader = new Leader(it.copy, epoch, 1);
+    it.adopted = undefined;
     it.leader.setMinCopies(1);
     it.leader.setBackups(members.slice(1));
   };
@@ -104,17 +106,41 @@ function run(seed: number, Leader = ShardLeader, disk?: "verified" | "trusted"):
       it.probing = record;
       for (const { node } of backups) send(it.node, node, shardProbe(0, { ...record, lineage: 1 }));
     },
-    changeMembers(it) {
+    // The primary commits on while its proposal travels to the store, and the record travels back.
+    proposeMembers(it) {
       it.leader?.setLearners(nodes.filter((other) => other !== it).map(({ node }) => node));
-      if (!isCurrent(it)) return;
+      if (!isCurrent(it) || it.adopted !== record) return;
       const backups = [...record.members.slice(1), ...it.leader.caughtUp]
         .filter(({ node }) => stays(node));
       it.leader.propose(backups);
-      record = { ...record, members: [member(it), ...backups] };
-      it.leader.setBackups(backups);
+      proposals.push({ on: record, members: [member(it), ...backups] });
+    },
+    storeMembers() {
+      const { on, members } = proposals.shift() ?? {};
+      if (on === record) record = { ...record, members };
+    },
+    adoptMembers(it) {
+      if (!isCurrent(it) || it.adopted === record) return;
+      it.adopted = record;
+      it.leader.setBackups(record.members.slice(1));
     },
   };
-  const weights = { append: 6, read: 3, tick: 5, sync: 40, deliver: 60, changeMembers: 3 };
+  /** Any member may be the next primary. */
+  const checkMembers = () => {
+    for (const { node } of record.members) {
+      const { copy } = nodes.find((it) => it.node === node);
+      assert.ok(copy.durable >= committed.length, "a member lacks committed entries");
+    }
+  };
+  const weights = {
+    append: 6,
+    read: 3,
+    tick: 5,
+    sync: 40,
+    deliver: 60,
+    proposeMembers: 3,
+    adoptMembers: 3,
+  };
   const bag = Object.keys(steps).flatMap((name) => Array(weights[name] ?? 1).fill(name));
   for (let count = 0; count < 3000; count++) {
     steps[pick(bag)](pick(nodes));
@@ -134,6 +160,7 @@ function run(seed: number, Leader = ShardLeader, disk?: "verified" | "trusted"):
         assert.ok(reader.confirmed < round || reader.epoch >= epoch, "a stale read was confirmed");
       }
     }
+    if (disk === undefined) checkMembers();
   }
   return committed.length;
 }
