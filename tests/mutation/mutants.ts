@@ -17,13 +17,13 @@ export interface Mutant {
   readonly end: number;
 }
 
-const logCall = /\blog\??\.(debug|info|warn|error)$/;
+const logOrMark = /\b(log\??\.(debug|info|warn|error)|host\.mark)$/;
 
-/** A log line decides nothing, and a constructor cannot do without `super()`. */
+/** A log line or a mark decides nothing, and a constructor cannot do without `super()`. */
 function isExempt(expression: ts.Expression): boolean {
   if (!ts.isCallExpression(expression)) return false;
   const callee = expression.expression.getText();
-  return callee === "super" || logCall.test(callee);
+  return callee === "super" || logOrMark.test(callee);
 }
 
 /** An early exit counts, but not a function's last `return`, without which it would not compile. */
