@@ -106,6 +106,8 @@ export interface NodeWorld {
   readonly transport: SimTransportOptions;
   /** Called for every line that a node logs. */
   readonly onLog: (line: SimLogLine) => void;
+  /** Called for every mark that a node passes. */
+  readonly onMark?: (name: string, node: SimNode) => void;
   /** Labels a promise, so that it is listed if the run hangs. */
   track<T>(what: string, work: Promise<T>): Promise<T>;
 }
@@ -188,7 +190,7 @@ export class SimNode<T extends Stoppable = Stoppable> {
     if (this.#state === "starting" || this.#state === "running" || this.#state === "stopping") {
       throw new MycnetError("simulation_failed", `node ${this.name} is already ${this.#state}`);
     }
-    const { network, random, trace, onLog } = this.#world;
+    const { network, random, trace, onLog, onMark } = this.#world;
     const { scheduler } = network;
     this.#state = "starting";
     const incarnation = ++this.#incarnation;
@@ -204,6 +206,7 @@ export class SimNode<T extends Stoppable = Stoppable> {
       random: random.fork(label),
       trace,
       onLog,
+      onMark: (name) => onMark?.(name, this),
     });
     registerProcess(loop, {
       host,

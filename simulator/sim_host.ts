@@ -45,6 +45,8 @@ export interface SimHostParts {
   readonly trace: Trace;
   /** Called for every log line, in addition to tracing it. */
   readonly onLog?: (line: SimLogLine) => void;
+  /** Called for every mark that the node passes. */
+  readonly onMark?: (name: string) => void;
 }
 
 /** A line that a node logged. */
@@ -135,6 +137,12 @@ export class SimHost implements Host {
 
   barrier(): Promise<void> {
     return this.sleep(0);
+  }
+
+  /** Tells the listeners of `sim.onMark` that this node has passed a mark. */
+  mark(name: string): void {
+    const { loop, onMark } = this.#dependencies;
+    if (loop.alive) onMark?.(name);
   }
 
   emit<T>(topic: Topic<T>, payload: NoInfer<T>): void {

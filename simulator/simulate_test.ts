@@ -203,3 +203,19 @@ Deno.test("a failure in the second run alone says so", async () => {
   const error = await failure({}, () => assert.ok(++runs === 1, "state outside of the script"));
   assert.match(error.message, /^in the second run only: state outside of the script/);
 });
+
+Deno.test("a script learns of a mark before any further event, and only from a living node", async () => {
+  await simulate({ seed: 1 }, async (sim) => {
+    const { value: { host } } = await sim.node("a", bare);
+    const passed = [];
+    using _listener = sim.onMark((name, node) => passed.push(`${node.name} ${name}`));
+    sim.onMark(() => assert.fail("it was disposed of"))[Symbol.dispose]();
+    host.after(10, () => host.mark("first"));
+    host.after(10, () => host.mark("second"));
+    await sim.until(() => passed.length > 0);
+    sim.crash("a");
+    host.mark("after the crash");
+    await sim.run(100);
+    assert.deepEqual(passed, ["a first"]);
+  });
+});

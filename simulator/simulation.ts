@@ -68,6 +68,7 @@ export class Simulation {
   readonly #waits = new Waits();
   readonly #world: NodeWorld;
   readonly #logs: SimLogLine[] = [];
+  readonly #markListeners = new Set<(name: string, node: SimNode) => void>();
   #watchers: Watcher[] = [];
   #failure: { readonly error: unknown } | undefined;
   #lastCall: { readonly what: string; readonly origin: Error } | undefined;
@@ -98,6 +99,11 @@ export class Simulation {
       onLog: (line) => {
         if (this.#logs.length >= maxLogLines) this.#logs.shift();
         this.#logs.push(line);
+      },
+      onMark: (name, node) => {
+        for (const listener of this.#markListeners) {
+          this.network.guard("sim.onMark", () => listener(name, node));
+        }
       },
       track: (what, work) => this.#waits.track(what, this.now, work),
     };
@@ -279,6 +285,15 @@ export class Simulation {
       });
       this.#watchers.push(watcher);
     });
+  }
+
+  /**
+   * Calls `listener` whenever a node passes `host.mark?.(name)`, until the result is disposed of. To
+   * strike at a mark, note the node in the listener, and wait for that with {@linkcode until}.
+   */
+  onMark(listener: (name: string, node: SimNode) => void): Disposable {
+    this.#markListeners.add(listener);
+    return { [Symbol.dispose]: () => void this.#markListeners.delete(listener) };
   }
 
   /** Writes a line to the trace, which both runs must agree on and failure reports show. */

@@ -113,6 +113,11 @@ export interface Host {
    * (plugins/shared/network/input_budget.ts).
    */
   barrier(): Promise<void>;
+  /**
+   * Marks a narrow moment, such as the one between two steps of a commit, so that a simulation can
+   * aim a fault at it. Only the simulator's host has this method: write `host.mark?.("name")`.
+   */
+  readonly mark?: ((name: string) => void) | undefined;
   /** The logger. In a plugin's scope, it adds the plugin's id to each line. */
   readonly log: Logger;
   /** Calls all subscribers synchronously, in subscription order. Their errors are logged. */

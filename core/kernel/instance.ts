@@ -494,6 +494,7 @@ function hostFor(id: string, host: Host): Host {
     every: (periodMs, run) => host.every(periodMs, run),
     sleep: (ms, signal) => host.sleep(ms, signal),
     barrier: () => host.barrier(),
+    mark: host.mark?.bind(host),
     log: host.log.with({ plugin: id }),
     emit: (topic, payload) => host.emit(topic, payload),
     on: (topic, handler) => host.on(topic, handler),

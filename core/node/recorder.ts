@@ -102,6 +102,7 @@ export class Recorder {
       every: host.every.bind(host),
       sleep: host.sleep.bind(host),
       barrier: host.barrier.bind(host),
+      mark: host.mark?.bind(host),
       emit: host.emit.bind(host),
       on: host.on.bind(host),
       log,

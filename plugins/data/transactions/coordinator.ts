@@ -214,6 +214,7 @@ export class Coordinator implements AsyncDisposable {
       const onePhase = prefersOnePhase ? onePhaseCommit(this.#setup.host, attempt) : undefined;
       steps = onePhase ?? this.#shardCommits.of(attempt) ?? protocol;
       if (keyed?.found === undefined) await steps.prepare();
+      this.#setup.host.mark?.("transaction.prepared");
     } catch (error) {
       attempt.fail(error);
     }
@@ -224,6 +225,7 @@ export class Coordinator implements AsyncDisposable {
       return true;
     }
     if (attempt.startDecision() && await steps.decide()) {
+      this.#setup.host.mark?.("transaction.decided");
       await steps.commit();
       return true;
     }

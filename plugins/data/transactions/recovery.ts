@@ -293,6 +293,7 @@ export class Recovery implements Disposable {
       participants.filter((it) => !finished.has(it)).map(async (name) => {
         try {
           await reachable.get(name)!.finish(verb, branchXid(xid, name));
+          this.#setup.host.mark?.("transaction.branchRecovered");
           finished.add(name);
         } catch (error) {
           if (commit && isWorkLost(error)) return void lost.push(name);

@@ -263,6 +263,7 @@ export class Leadership implements Primary {
     this.#released = Promise.all([this.#released, ...held]).then(() => {});
     this.#state.changed();
     await this.#released;
+    this.#dependencies.host.mark?.("memory.checkpointReleased");
     return number;
   }
 
@@ -618,6 +619,7 @@ export class Leadership implements Primary {
       if (rehearses) await this.#rehearse(feed);
       feed.channel.signal.throwIfAborted();
       feed.mayBeNamed = true;
+      host.mark?.("memory.backupProposed");
       await this.#write((record) => withBackup(record, this.#id, { node, id }));
       this.signal.throwIfAborted();
       [spare, this.#backup, this.#problem] = [this.#backup, feed, undefined];

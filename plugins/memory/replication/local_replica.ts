@@ -304,6 +304,7 @@ export class LocalReplica {
       return it.epoch > epoch ? undefined : { ...it, epoch: epoch + 1, backup: undefined };
     }, this.#over.signal);
     if (record?.primary.id !== this.id) return await this.end(new MycnetError("closed", reason));
+    this.#dependencies.host.mark?.("memory.takenOver");
     const leadership = await this.lead(record, { suspect: from });
     this.#log.info("This node took over as the primary of a memory.", {
       from,

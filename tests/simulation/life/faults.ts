@@ -35,6 +35,7 @@ function exceedTolerance(fault: Absence, other: Absence): boolean {
 
 export class Faults {
   readonly #absences: Absence[] = [];
+  readonly #essential = new Set<string>();
 
   constructor(readonly life: { readonly sim: Simulation; readonly copySeconds: number }) {}
 
@@ -56,11 +57,25 @@ export class Faults {
     return this.#begin(undefined, "fault");
   }
 
+  /** Notes that all requests need a machine, as while it copies their type, until disposed of. */
+  dependOn(machine: string): Disposable {
+    this.#essential.add(machine);
+    return { [Symbol.dispose]: () => void this.#essential.delete(machine) };
+  }
+
+  /** True if a machine other than this one is broken, or may not have rejoined yet. */
+  isAnotherBroken(machine: string): boolean {
+    return this.#absences.some((it) =>
+      it.cause === "fault" && it.untilMs >= this.life.sim.now && (it.machine ?? machine) !== machine
+    );
+  }
+
   /** The cluster promises to survive the loss of one machine at a time. */
   excuse({ beganMs, machines, failoverMs = -Infinity }: Failure): boolean {
     const current = this.#absences.filter((it) => it.untilMs >= beganMs);
     return current.filter((it) => it.cause === "fault").some((fault) => {
       if (fault.machine === undefined || machines.includes(fault.machine)) return true;
+      if (this.#essential.has(fault.machine)) return true;
       if (beganMs <= fault.fromMs + Math.max(failoverMs, fault.detectionMs)) return true;
       return current.some((it) => exceedTolerance(fault, it));
     });

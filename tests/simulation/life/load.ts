@@ -14,6 +14,8 @@ const front = defineService("front", {
   methods: { request: { input: z.object({ name: z.string(), id: z.string() }), output: z.void() } },
 });
 const burstMs = 300;
+/** The requests in a burst of a workload that runs alone, so that they meet each other. */
+const soleWeight = 5;
 /** The time between requests outside of bursts, in ms. */
 const trickleMs = 500;
 /** The time after which a request counts as hanging, in ms. */
@@ -44,7 +46,9 @@ export class Load {
 
   /** The name of each workload, as often as its weight says. */
   get #mix(): string[] {
-    return [...this.#life.workloads].flatMap(([name, { weight = 1 }]) => Array(weight).fill(name));
+    const { workloads } = this.#life;
+    if (workloads.size === 1) return Array(soleWeight).fill(workloads.keys().next().value);
+    return [...workloads].flatMap(([name, { weight = 1 }]) => Array(weight).fill(name));
   }
 
   serve(node: Node): void {

@@ -47,3 +47,15 @@ export async function answer(life: Life): Promise<Member> {
   for (const disk of disks) disk.delayMs -= lagMs;
   return cluster.anyHost();
 }
+
+/** Right after a node has passed a mark, by default any. */
+export async function mark(life: Life, name?: string): Promise<Member> {
+  const { cluster, load, marks } = life;
+  load.burst();
+  const bursts = setInterval(() => load.burst(), 1000);
+  const pass = await marks.next(name);
+  clearInterval(bursts);
+  if (pass !== undefined) life.note(`${pass.node.name} passes ${pass.name}`);
+  // The worker must run for the whole life, so a host is hit in its place.
+  return cluster.hosts.find((it) => it === pass?.node) ?? cluster.anyHost();
+}

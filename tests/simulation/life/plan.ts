@@ -3,6 +3,7 @@ import { parseArgs } from "node:util";
 import { Random } from "../../../simulation.ts";
 import { areSeedsGiven, sampled, seedsFor } from "../../harness/seeds.ts";
 import * as events from "./events/mod.ts";
+import { allMarks } from "./marks.ts";
 import * as moments from "./moments.ts";
 import { allWorkloads, type EventName, eventsOf, type WorkloadName } from "./names.ts";
 import { type Arguments, standardLives } from "./standard_lives.ts";
@@ -14,13 +15,15 @@ const allTraits = ["workerHosts", "noLeases", "natWorker"] as const;
 export interface Occurrence {
   readonly event: EventName;
   readonly moment?: keyof typeof moments | undefined;
+  /** With the moment `mark`, the only mark to wait for. */
+  readonly mark?: string | undefined;
 }
 
 /** All that determines a life. */
 export interface Plan {
   readonly seed: number;
   readonly workloads: readonly WorkloadName[];
-  /** The events of a step overlap: each starts a few seconds after the one before it. */
+  /** The events of a step overlap: each starts up to a few seconds after the one before it. */
   readonly steps: readonly (readonly Occurrence[])[];
   readonly traits: readonly (typeof allTraits)[number][];
   /** How long a new copy of the `log` workload takes. Above 0, networks and disks are slow too. */
@@ -42,10 +45,13 @@ const { values: given } = parseArgs({
   },
 });
 
+/** True if no argument selects the lives. */
+export const isStandardRun: boolean = !areSeedsGiven && !given.workloads && !given.events;
+
 function drawStep(random: Random): Occurrence[] {
   const strike = (names: EventName[]): Occurrence => ({
     event: random.pick(names),
-    moment: random.pick([undefined, "commit", "answer"] as const),
+    moment: random.pick([undefined, "commit", "answer", "mark", "mark"] as const),
   });
   if (random.chance(0.3)) return [strike([...eventsOf("outage"), ...eventsOf("fault")])];
   const step: Occurrence[] = [{ event: random.pick(eventsOf("planned")) }];
@@ -79,11 +85,11 @@ function parseNames<T extends string>(text: string, known: readonly T[]): readon
 }
 
 function parseOccurrence(text: string): Occurrence {
-  const [event, moment] = text.split("@");
-  return {
-    event: parseName(event, Object.keys(events)),
-    moment: moment && parseName(moment, Object.keys(moments)),
-  } as Occurrence;
+  const [name, aim] = text.split("@");
+  const event = parseName(name, Object.keys(events));
+  const moment = aim && parseName(aim, [...Object.keys(moments), ...allMarks]);
+  if (allMarks.includes(moment)) return { event, moment: "mark", mark: moment } as Occurrence;
+  return { event, moment } as Occurrence;
 }
 
 function withArguments(plan: Plan, chosen: Arguments): Plan {
@@ -100,20 +106,22 @@ function withArguments(plan: Plan, chosen: Arguments): Plan {
 /** Without arguments: the standard lives, and three seeds, of which CI runs one. */
 export function plansToRun(): Plan[] {
   const drawn = seedsFor(10).map((seed) => withArguments(drawPlan(seed), given as Arguments));
-  if (areSeedsGiven || given.workloads || given.events) return drawn;
+  if (!isStandardRun) return drawn;
   const base = { ...drawn[0], workloads: allWorkloads, traits: [], copySeconds: 0 };
   return [...standardLives().map((it) => withArguments(base, it)), ...sampled(drawn)];
 }
 
 function stepsOf(plan: Plan): string {
-  const textOf = ({ event, moment }: Occurrence) => moment ? `${event}@${moment}` : event;
+  const textOf = ({ event, moment, mark }: Occurrence) =>
+    moment ? `${event}@${mark ?? moment}` : event;
   return plan.steps.map((it) => it.map(textOf).join("+")).join();
 }
 
 /** Names a life in a few words. */
 export function titleOf(plan: Plan): string {
   const traits = [...plan.traits, ...plan.copySeconds > 0 ? ["slow copies"] : []];
-  return `seed ${plan.seed}: ${[stepsOf(plan), ...traits].join(", ")}`;
+  const alone = plan.workloads.length === 1 ? [`only ${plan.workloads}`] : [];
+  return `seed ${plan.seed}: ${[stepsOf(plan), ...traits, ...alone].join(", ")}`;
 }
 
 /** Returns the command that repeats a life. */

@@ -46,11 +46,12 @@ async function check(life: Life): Promise<void> {
   life.endDisturbance();
 }
 
-async function runEvent(life: Life, { event, moment = "burst" }: Occurrence): Promise<void> {
+async function runEvent(life: Life, occurrence: Occurrence): Promise<void> {
+  const { event, moment = "burst", mark } = occurrence;
   life.note(`EVENT ${event}`);
   if (events[event].kind !== "planned") life.disturb();
   await events[event].run(life, async () => {
-    const host = await moments[moment](life);
+    const host = await moments[moment](life, mark);
     life.load.burst(); // These requests meet the failover.
     return host;
   });
@@ -63,7 +64,8 @@ async function runStep(life: Life, step: readonly Occurrence[]): Promise<void> {
   await sim.run(700);
   let startMs = 0;
   await Promise.all(step.map(async (occurrence, index) => {
-    if (index > 0) startMs += sim.random.below(sim.random.pick([500, 3000, 7000]));
+    const waitsForMark = occurrence.moment === "mark";
+    if (index > 0 && !waitsForMark) startMs += sim.random.below(sim.random.pick([500, 3000, 7000]));
     await sim.run(startMs);
     await runEvent(life, occurrence);
   }));

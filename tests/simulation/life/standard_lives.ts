@@ -35,11 +35,23 @@ function faultLives(): Arguments[] {
   });
 }
 
+/** Each workload runs alone, under faults that are aimed at its marks and at those of a failover. */
+function aimedLives(): Arguments[] {
+  const steps = [
+    "crash@mark+pause@mark",
+    "firewall@mark+crash@mark",
+    "reshard+partition@mark",
+    "crash@mark",
+  ];
+  return allWorkloads.map((it) => ({ events: steps.join(), workloads: it }));
+}
+
 export function standardLives(): Arguments[] {
   return [
     repeated("crash@commit"),
     repeated("powerCut@answer", "noLeases"),
     repeated("firewall@commit"),
+    ...aimedLives(),
     ...faultLives(),
     { events: "deadHost+deploy", workloads: "register,primaryStore,regions" },
     { events: "deploy,leave+crash", traits: "workerHosts" },

@@ -2,6 +2,7 @@
 import type { Node } from "../../../mod.ts";
 import type { Simulation } from "../../../simulation.ts";
 import { Faults } from "./faults.ts";
+import { Marks } from "./marks.ts";
 import type { Workload } from "./workload.ts";
 
 export class LifeState {
@@ -19,7 +20,11 @@ export class LifeState {
   /** When the latest restore ended. Infinite during one. */
   restoredAtMs = -1;
 
-  constructor(readonly sim: Simulation) {}
+  readonly marks: Marks;
+
+  constructor(readonly sim: Simulation) {
+    this.marks = new Marks(sim);
+  }
 
   get isDisturbed(): boolean {
     return this.disturbedAtMs !== undefined;

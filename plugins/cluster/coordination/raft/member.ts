@@ -553,6 +553,7 @@ export class Member implements AsyncDisposable {
    */
   #startTerm(): void {
     if (this.#machine.role !== "leader") return;
+    this.#dependencies.host.mark?.("raft.termStarted");
     this.#expired.clear();
     this.#leases = new Leases(this.state.sessions, this.#dependencies.host.now());
   }

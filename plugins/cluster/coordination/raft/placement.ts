@@ -128,6 +128,7 @@ export class Placement {
   change(member: Member, next: readonly PlacedMember[]): void {
     const changed = member.changeMembers(next.map(({ id, node, votes }) => ({ id, node, votes })));
     if (typeof changed === "string") return; // The next check retries.
+    this.#setup.host.mark?.("raft.membersProposed");
     this.#setup.host.log.info("Changing Raft group membership", {
       voters: next.filter((it) => it.votes).map((it) => it.node),
       learners: next.filter((it) => !it.votes).map((it) => it.node),

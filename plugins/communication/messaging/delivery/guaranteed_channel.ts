@@ -384,6 +384,7 @@ export class GuaranteedChannel {
 
   /** Removes the first message, which has been handled. */
   #done(attempt: Attempt): void {
+    this.#setup.host.mark?.("message.handled");
     attempt.over = true;
     this.#release(this.#queue.splice(0, 1));
     if (!attempt.noted) this.#handledOne();

@@ -263,6 +263,7 @@ export class Worker {
     const timeout = requestMs + (request.waits && request.holding.length === 0 ? longPollMs : 0);
     const sentMs = host.now();
     this.#inFlight.add(request);
+    if (request.outcomes.length > 0) host.mark?.("job.reportingOutcome");
     try {
       const response = await this.#connection.ask(name, "sync", request, {
         signal,

@@ -437,6 +437,7 @@ export class ShardPlacer {
     if (!isSame || leader.hasProposal || record.unverified) {
       return () => {
         leader.propose(members);
+        if (leader.hasProposal) this.#context.host.mark?.("shard.copyProposed");
         return this.#write(record, { members });
       };
     }
@@ -472,6 +473,7 @@ export class ShardPlacer {
     try {
       shard.term?.legacyReads.lease.end();
       await this.finishWork();
+      this.#context.host.mark?.("shard.handingOver");
       const members = ledBy(successor, record);
       const epoch = record.epoch + 1;
       return await this.#write(record, { epoch, handover: epoch, members });
@@ -506,6 +508,7 @@ export class ShardPlacer {
     while (this.#isLatest(record)) {
       const leasedMs = this.#beginChange(change);
       if (leasedMs === 0) break;
+      this.#context.host.mark?.("shard.awaitingLeases");
       await this.#pause(leasedMs);
     }
     if (!this.#isLatest(record)) return false;

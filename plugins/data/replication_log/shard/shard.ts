@@ -256,6 +256,7 @@ export class Shard {
     const { copy, label } = this;
     const leader = this.leader = new ShardLeader(copy, record.epoch, record.lineage);
     leader.setBackups(record.members.slice(1));
+    if (previous?.planned === false) this.#owner.host.mark?.("shard.takenOver");
     this.#term = new Term({
       label,
       copy,
@@ -442,6 +443,7 @@ export class Shard {
   ): Promise<void> {
     return this.#turns.take(async () => {
       if (this.#owner.isDurable) await this.state.checkpoint(copy.sequence);
+      this.#owner.host.mark?.("shard.snapshotLoaded");
       if (!isWanted()) return;
       this.copy.replace(copy.id, copy.lineage, copy.sequence, copy.epoch);
       this.#applied = this.#checkpointed = copy.sequence;

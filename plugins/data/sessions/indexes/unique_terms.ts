@@ -131,6 +131,7 @@ export class UniqueTerms {
     }
     const goesFirst = !claimant.isPassive && claimant.shard < this.#indexes.term.primary.shard;
     if (attempt.state === "granted" || !goesFirst) return "busy";
+    this.#indexes.type.host.mark?.("unique.yielded");
     attempt.state = "overtaken";
     return "free";
   }
@@ -184,6 +185,7 @@ export class UniqueTerms {
     claimant: Claimant,
   ): Promise<Holding[]> {
     const claimants = await this.register(hosts, spec, terms, !claimant.isPassive);
+    this.#indexes.type.host.mark?.("unique.claimed");
     const others = claimants.map((shards) => shards.filter((it) => it !== claimant.shard));
     const questions = others.flatMap((shards, at) => shards.map((it) => [it, terms[at]] as const));
     const answers = await askAboutTerms(hosts, "holds", questions, (terms) => {

@@ -146,12 +146,14 @@ class Resharding {
     const plan = await layouts.propose(type, { ...to, node: identity.self.id, run });
     try {
       await this.#fill(plan);
+      host.mark?.("reshard.filled");
       if (!await layouts.settle(type, plan.generation, "switch")) throw cancelled(type);
     } catch (error) {
       // The hosts cancel it if this fails too. The switch may have had an unknown outcome.
       const isSwitched = await layouts.settle(type, plan.generation, "cancel").catch(() => false);
       if (!isSwitched) throw error;
     }
+    host.mark?.("reshard.switched");
     const fields = { type, from: describeLayout(from), to: describeLayout(to) };
     host.log.info("Resharded a session type.", fields);
     await this.#untilServing(plan);
@@ -178,6 +180,7 @@ class Resharding {
     this.#closedAtMs = host.now();
     this.#update({ phase: "closing" });
     const frozen = await freezeAll(generations);
+    host.mark?.("reshard.frozen");
     checkHistory(type, frozen, options);
 
     this.#update({ phase: "copying" });

@@ -119,6 +119,7 @@ export class Outbox implements TermPart {
         if (row === undefined) break;
         await term.answer(null);
         await this.#deliver(name, row);
+        host.mark?.("outbox.delivered");
         if (term.restore !== restore) continue;
         term.write([deletionOf(row.key)]);
         failures = 0;

@@ -129,6 +129,7 @@ export class ShardParticipant {
       for (const key of work.keys) this.#locks.acquire(work.id, key);
       this.#locks.prepare(work.id);
       this.#addPrepared(work);
+      type.host.mark?.("transaction.branchInherited");
     }
     // An earlier term may have seen a first transaction that never prepared, but has a record.
     if (found !== undefined || term.primary.epoch > 1) this.#startRecovery();
@@ -475,6 +476,7 @@ export class ShardParticipant {
   #finish(work: PreparedWork | undefined, commit: boolean): void {
     if (work === undefined) return;
     const { counters } = this.#dependencies;
+    this.#dependencies.type.host.mark?.("transaction.branchEnding");
     if (commit) this.#store.commit(work, () => this.#notify(work.notices));
     else this.#store.abort(work.id);
     if (commit && work.rows.length > 0) counters.changes++;

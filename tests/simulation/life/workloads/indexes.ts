@@ -9,7 +9,7 @@ const guestOf = (release: number) =>
   defineSession("guest", {
     version: release,
     stateVersion: 1,
-    shards: 2,
+    shards: 3,
     state: z.object({ seat: z.int().optional(), row: z.int(), moves: z.array(z.string()) }),
     methods: {
       move: { input: z.object({ id: z.string(), seat: z.int() }), output: z.void() },
@@ -22,6 +22,7 @@ const guestOf = (release: number) =>
     },
   });
 const guest = guestOf(1);
+const ordinarySeats = 10;
 const firstRow = (node: Node) => node.sessions(guest).index("byRow", { row: 1 });
 const keysOf = (items: readonly { key: string }[]) => items.map((it) => it.key).sort();
 
@@ -31,6 +32,24 @@ export function indexes(life: Life): Workload {
   const watch = new Watch(life, "the live query", async function* (node) {
     for await (const items of firstRow(node).watch()) yield keysOf(items);
   });
+  let lastSeat = ordinarySeats;
+
+  async function move(node: Node, key: string, id: string, seat: number): Promise<void> {
+    try {
+      await node.session(guest, key).move({ id, seat });
+      ledger.acknowledge(id);
+    } catch (error) {
+      if (codeOf(error) !== "unique_violation") throw error;
+    }
+  }
+
+  /** New guests want the same new seat at once. They never move again, so a duplicate would stay. */
+  async function race(node: Node, id: string): Promise<void> {
+    const seat = ++lastSeat;
+    const keys = ["a", "b", "c"].map((it) => `${id}-${it}`);
+    await Promise.all(keys.map((key) => move(node, key, key, seat)));
+  }
+
   return {
     host(node, release) {
       node.host(guestOf(release), {
@@ -38,19 +57,15 @@ export function indexes(life: Life): Workload {
         linger: () => sleep(200),
         move({ id, seat }, { state }) {
           state.seat = seat;
-          state.row = 1 + seat % 2;
+          state.row = seat < ordinarySeats ? 1 + seat % 2 : 0;
           state.moves.push(id);
         },
       });
     },
     start: (node) => watch.start(node),
     async request(node, id) {
-      try {
-        await node.session(guest, `guest-${random.below(5)}`).move({ id, seat: random.below(10) });
-        ledger.acknowledge(id);
-      } catch (error) {
-        if (codeOf(error) !== "unique_violation") throw error;
-      }
+      if (random.chance(0.4)) await race(node, id);
+      else await move(node, `guest-${random.below(5)}`, id, random.below(ordinarySeats));
       await firstRow(node).count();
     },
     excessRequest: (node, options) =>
