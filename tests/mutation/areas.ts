@@ -55,5 +55,5 @@ export const areas: Readonly<Record<string, readonly string[]>> = {
     ...filesIn("protocols/pages", ["receiver", "record", "sender"]),
     ...filesIn("plugins/memory/replication", ["leadership", "unsent_pages", "update_queue"]),
   ],
-  "policy": filesIn("protocols/policy", ["frames", "patterns", "permissions", "rules"]),
+  "policy": filesIn("protocols/policy", ["patterns", "permissions", "rules"]),
 };
