@@ -8,6 +8,7 @@ import {
   type Kernel,
   raceTimeout,
   stayHooks,
+  topics,
 } from "../mod.ts";
 import { type Stage, stageOf, tryHandOver } from "./handover.ts";
 import type { Program } from "./program.ts";
@@ -62,6 +63,19 @@ export async function drainNode(
   await runStage(host, kernel, "output", { ...handover, timeoutMs: outputMs });
   await runVoteStage(host, kernel, operation);
   host.emit(drained, undefined);
+}
+
+/**
+ * Lets the handlers of topics finish what has arrived. Subscriptions last through a drain, so only
+ * a stop does this, with what the drain has left of its time.
+ */
+export async function finishSubscriptions(
+  { host, kernel, program }: Omit<DrainedNode, "withdrawals">,
+  stopSinceMs: number,
+): Promise<void> {
+  const leftMs = (program.drainTimeoutMs ?? usualDrainMs) - (host.now() - stopSinceMs);
+  const finished = Promise.all(Array.from(kernel.live(topics), (it) => it.finish()));
+  await raceTimeout(host, Math.max(leftMs, minOutputMs), finished, () => []);
 }
 
 /** Runs the last stage of a stop or a drain. */

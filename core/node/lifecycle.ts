@@ -8,7 +8,7 @@ import {
   type Kernel,
   RegistrationScope,
 } from "../mod.ts";
-import { drainNode, runVoteStage, usualDrainMs } from "./drain.ts";
+import { drainNode, finishSubscriptions, runVoteStage, usualDrainMs } from "./drain.ts";
 import {
   describeHoldings,
   handOverVote,
@@ -163,9 +163,11 @@ export class NodeLifecycle {
     const { host, kernel, owned } = this.#parts;
     if (this.started) {
       host.log.info("The node is stopping", { reason });
+      const sinceMs = host.now();
       const ports = [...kernel.live(ingresses), ...this.#programIngresses];
       if (ports.length > 0) await closeIngresses(host, ports);
       await (this.leaving ? this.#handOverAll() : this.#prepareRestart());
+      await finishSubscriptions(this.#parts, sinceMs);
       this.#logHoldings();
     }
     this.started = false;

@@ -19,6 +19,7 @@ const plugin: Plugin<Topics> = definePlugin({
       loading: () => part.current === undefined ? part.get() : undefined,
       publish: (subject, value) => part.current!.publish(subject, value),
       subscribe: (subscriber) => part.current!.subscribe(subscriber),
+      finish: () => part.current?.finish(),
     };
   },
 });

@@ -51,8 +51,13 @@ export class Subscription {
   readonly id: number;
   readonly subscriber: TopicSubscriber;
   readonly #dependencies: SubscriptionDependencies;
-  /** `busy`: the handler runs, or the backlog is being worked off. */
-  #phase: "idle" | "busy" | "ended" = "idle";
+  /**
+   * `busy`: the handler runs, or the backlog is being worked off. `finishing`: the same, but it takes
+   * no more values.
+   */
+  #phase: "idle" | "busy" | "finishing" | "ended" = "idle";
+  /** Resolves when the latest busy phase is over. */
+  #drained: Promise<void> | undefined;
   /** When the handler that is awaited has started. */
   #handlingSinceMs: number | undefined;
   #first: WaitingValue | undefined;
@@ -85,7 +90,7 @@ export class Subscription {
 
   /** Adds a value to the backlog, which keeps the bytes. */
   enqueue(subject: TopicSubject, value: Uint8Array, from: string): void {
-    if (this.#phase === "ended") return;
+    if (this.#phase === "finishing" || this.#phase === "ended") return;
     const waiting = new WaitingValue(subject, value, from);
     waiting.gaps = this.#trailingGaps;
     this.#trailingGaps = undefined;
@@ -106,6 +111,13 @@ export class Subscription {
     this.#trailingGaps ??= new Set();
     this.#trailingGaps.add(from);
     this.#startDraining();
+  }
+
+  /** Takes no more values, and resolves when those that have arrived are handled. */
+  async finish(): Promise<void> {
+    if (this.#phase === "idle") return this.end();
+    if (this.#phase === "busy") this.#phase = "finishing";
+    await this.#drained;
   }
 
   /** Discards the backlog. A running handler is not awaited, because it may hang. */
@@ -137,7 +149,7 @@ export class Subscription {
   #startDraining(running?: Promise<unknown>): void {
     if (this.#phase !== "idle") return;
     this.#phase = "busy";
-    void inCleanContext(() => this.#drain(running));
+    this.#drained = inCleanContext(() => this.#drain(running));
   }
 
   async #drain(running: Promise<unknown> | undefined): Promise<void> {
@@ -146,12 +158,12 @@ export class Subscription {
     if (running !== undefined) this.#handlingSinceMs = host.now();
     await (running ?? host.barrier());
     this.#handlingSinceMs = undefined;
-    for (let handled = 1; this.#phase === "busy"; handled++) {
+    for (let handled = 1; this.#phase !== "ended"; handled++) {
       const waiting = this.#shift();
       if (waiting === undefined) {
         const gaps = this.#trailingGaps;
         this.#trailingGaps = undefined;
-        this.#phase = "idle";
+        this.#phase = this.#phase === "finishing" ? "ended" : "idle";
         return this.#reportGaps(gaps);
       }
       this.#reportGaps(waiting.gaps);

@@ -80,6 +80,11 @@ export class SubscriptionTable {
     this.#record([subscription.id, null]);
   }
 
+  /** See `Subscription.finish`. */
+  async finish(): Promise<void> {
+    await Promise.all(this.#all().map((it) => it.finish()));
+  }
+
   clear(): void {
     for (const subscription of this.#all()) this.delete(subscription);
   }

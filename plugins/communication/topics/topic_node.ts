@@ -142,6 +142,11 @@ export class TopicNode implements AsyncDisposable {
     };
   }
 
+  /** See `Topics.finish`. */
+  finish(): Promise<void> {
+    return this.#state.table.finish();
+  }
+
   async [Symbol.asyncDispose](): Promise<void> {
     this.#state.current = undefined;
     this.#linger?.[Symbol.dispose]();

@@ -226,3 +226,23 @@ scenario("a script that stops with unsent values says so", once, async (sim) => 
   const warnings = sim.logs.filter((it) => it.node === "script" && it.level === "warn");
   assert.match(JSON.stringify(warnings), /Dropped values.*"listener".*add a relay/);
 });
+
+scenario("a stop lets handlers finish what has arrived, within its time", once, async (sim) => {
+  const hub = await start(sim, "hub");
+  const a = await start(sim, "a");
+  const handled = defineTopic("handled", z.int());
+  const seen: number[] = [];
+  await hub.subscribe(handled, {}, (n) => seen.push(n));
+  await a.subscribe(reading, {}, async ({ n }) => {
+    await new Promise((resolve) => setTimeout(resolve, 500));
+    await a.publish(handled, {}, n);
+  });
+  await a.subscribe(reading, {}, () => new Promise(() => {}));
+  await publish(hub, range(4));
+  await sim.run(100);
+  const sinceMs = sim.now;
+  sim.scheduler.after(1500, () => void publish(hub, [4]));
+  await sim.stop("a");
+  assert.ok(sim.now - sinceMs < 6000, `the stop took ${sim.now - sinceMs} ms`);
+  assert.deepEqual(seen, range(4));
+});
