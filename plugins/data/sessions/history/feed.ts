@@ -19,9 +19,10 @@ import {
   type SessionDefinition,
   statedReason,
 } from "../../../../core/mod.ts";
-import { lossLimits, type Suspects } from "../../../shared/calls/suspects.ts";
+import type { Suspects } from "../../../shared/calls/suspects.ts";
 import type { ShardClaims } from "./claims.ts";
 import { type FeedItem, itemsOf } from "./feed_items.ts";
+import { FeedLosses } from "./feed_losses.ts";
 import { FeedShard } from "./feed_shard.ts";
 import {
   addCommand,
@@ -29,6 +30,7 @@ import {
   isOutage,
   keepsDeleted,
   listCommand,
+  parkedError,
   textOfFailure,
 } from "./problems.ts";
 import {
@@ -101,9 +103,9 @@ export class Feed {
   #isListed = false;
   /** True if deletions were missed, and the consumer has no `onListed` to make up for them. */
   #keepsDeleted = false;
-  /** The state of this node's call of `onListed` or `onResumed`. */
-  #announcement: "wanted" | "postponed" | "done" = "wanted";
-  #failedAnnouncements = 0;
+  /** The state of this node's call of `onListed` or `onResumed`. `offered`: it is the next to run. */
+  #announcement: "wanted" | "offered" | "done" = "wanted";
+  readonly #announcementLosses = new FeedLosses();
 
   constructor(dependencies: FeedDependencies) {
     this.#dependencies = dependencies;
@@ -139,7 +141,14 @@ export class Feed {
     const readers = this.shards.map((it) =>
       this.#repeat(it.number, () => it.cursor === undefined ? this.#claim(it) : this.#read(it))
     );
-    await Promise.allSettled([this.#repeat("handler", () => this.#deliver()), ...readers]);
+    const handler = this.#repeat("handler", () => this.#deliver());
+    await Promise.allSettled([handler, this.#offerAnnouncement(), ...readers]);
+  }
+
+  /** Gives whatever is parked one more attempt. */
+  unpark(): void {
+    for (const shard of this.shards) shard.losses.unpark();
+    this.#announcementLosses.unpark();
   }
 
   /** Returns what a claimed shard should store. The first also holds the failure, for operators. */
@@ -155,6 +164,7 @@ export class Feed {
       redelivered: shard.redelivered,
       batchChanges: this.#batchChanges,
       losses: shard.losses.stored,
+      announcementLosses: shard.number === 0 ? this.#announcementLosses.stored : undefined,
     };
   }
 
@@ -164,6 +174,9 @@ export class Feed {
     if (progress?.listing !== claims.listing) return restart();
     shard.resume(progress);
     if (!isFromStart) shard.losses.resume(progress.losses);
+    if (!isFromStart && shard.number === 0) {
+      this.#announcementLosses.resume(progress.announcementLosses);
+    }
     this.#batchChanges = Math.min(this.#batchChanges, progress.batchChanges ?? Infinity);
     this.#isListed ||= progress.isListed;
     if (progress.mayKeepDeleted && consumer.onListed === undefined) this.#keepsDeleted = true;
@@ -204,16 +217,26 @@ export class Feed {
   }
 
   /** Offers a shard's page to the handler, or only its next change if that is a suspect. */
-  async #handOver(shard: FeedShard): Promise<void> {
-    const { definition, consumer, suspects, signal } = this.#dependencies;
-    const { losses } = shard;
-    signal.throwIfAborted();
-    using slot = losses.isolation && await suspects.acquire(losses.isolation, signal);
-    const offer = (): Promise<unknown> => {
+  #handOver(shard: FeedShard): Promise<void> {
+    return this.#countLosses(shard.losses, shard, () => {
       this.#pending.add(shard);
       this.#arrivals.changed();
-      return this.#releases.until(() => !this.#pending.has(shard), signal);
-    };
+      return this.#releases.until(() => !this.#pending.has(shard), this.#dependencies.signal);
+    });
+  }
+
+  /**
+   * Runs `offer` so that a crash meanwhile counts as a loss.
+   * @param shard stores the count.
+   */
+  async #countLosses(
+    losses: FeedLosses,
+    shard: FeedShard,
+    offer: () => Promise<unknown>,
+  ): Promise<void> {
+    const { definition, consumer, suspects, signal } = this.#dependencies;
+    signal.throwIfAborted();
+    using slot = losses.isolation && await suspects.acquire(losses.isolation, signal);
     try {
       if (losses.isWatched) {
         losses.start();
@@ -234,9 +257,8 @@ export class Feed {
   async #park(shard: FeedShard): Promise<void> {
     const { host, signal } = this.#dependencies;
     const { key } = shard.items[0].change;
-    const message = `its process was lost ${lossLimits.setAside} times in a row at this change`;
     const remedy = this.#remedyFor(shard, key);
-    this.#noteFailure(shard, new MycnetError("internal", message), { key, remedy });
+    this.#noteFailure(shard, parkedError("at this change"), { key, remedy });
     shard.dropPage();
     await backOff(host, retries, maxRetries, signal);
   }
@@ -249,15 +271,51 @@ export class Feed {
     shard.mustStore = false;
   }
 
-  get #isAnnouncementDue(): boolean {
-    return this.#announcement === "wanted" &&
-      this.shards.every(({ cursor }) => cursor !== undefined && cursor.listedKey === undefined);
+  /**
+   * Offers the announcement once every shard is listed, and again after each failure. Changes go on
+   * meanwhile. The wait for a suspect's slot is here, because a shard may hold that slot until
+   * `#deliver` has handled its change.
+   */
+  async #offerAnnouncement(): Promise<void> {
+    const { host, consumer, signal, resign } = this.#dependencies;
+    const isListed = ({ cursor }: FeedShard) =>
+      cursor !== undefined && cursor.listedKey === undefined;
+    await this.#arrivals.until(() => this.shards.every(isListed), signal);
+    const losses = this.#announcementLosses;
+    if (consumer[this.#callbackName] === undefined) losses.unwatch();
+    if (losses.isParked) {
+      const remedy = "Deploy a fixed callback. Each graceful restart allows one more attempt.";
+      return this.#noteFailure("announcement", parkedError(`in ${this.#callbackName}`, remedy));
+    }
+    const offer = (): Promise<void> => {
+      this.#announcement = "offered";
+      this.#arrivals.changed();
+      return this.#releases.until(() => this.#announcement !== "offered", signal);
+    };
+    for (let failures = 0; !signal.aborted; failures++) {
+      try {
+        await this.#countLosses(losses, this.shards[0], offer);
+      } catch (error) {
+        if (!signal.aborted) this.#noteFailure("announcement", error);
+      }
+      if (this.#announcement === "done") break;
+      if (failures >= maxRetries) resign();
+      await backOff(host, retries, failures, signal);
+    }
+    if (signal.aborted) return;
+    losses.unwatch();
+    this.#failures.delete("announcement");
+    this.#report();
   }
 
-  /** Tells the consumer that every shard is listed. If that fails, changes go on until its retry. */
+  get #callbackName(): "onListed" | "onResumed" {
+    return this.#isListed ? "onResumed" : "onListed";
+  }
+
+  /** Tells the consumer that every shard is listed. */
   async #announce(): Promise<void> {
-    const { host, consumer: { onListed, onResumed }, signal, resign } = this.#dependencies;
-    const callback = this.#isListed ? onResumed : onListed;
+    const { consumer, signal } = this.#dependencies;
+    const callback = consumer[this.#callbackName];
     try {
       const refusals = new Map<string, unknown>();
       await this.#runCallback(
@@ -266,21 +324,13 @@ export class Feed {
       ).finally(() => this.#setAsideUnlisted(refusals));
       // Nothing names these keys again once the listing counts as complete.
       await Promise.all(this.shards.filter((it) => it.mustStore).map((it) => this.#store(it)));
+      this.#isListed = true;
+      this.#announcement = "done";
     } catch (error) {
-      if (signal.aborted) return;
-      this.#noteFailure("announcement", error);
-      if (this.#failedAnnouncements >= maxRetries) resign();
-      this.#announcement = "postponed";
-      void backOff(host, retries, this.#failedAnnouncements++, signal).then(() => {
-        this.#announcement = "wanted";
-        this.#arrivals.changed();
-      });
-      return;
+      if (!signal.aborted) this.#noteFailure("announcement", error);
+      this.#announcement = "wanted";
     }
-    this.#isListed = true;
-    this.#announcement = "done";
-    this.#failures.delete("announcement");
-    this.#report();
+    this.#releases.changed();
   }
 
   #setAsideUnlisted(refusals: ReadonlyMap<string, unknown>): void {
@@ -296,8 +346,9 @@ export class Feed {
   /** Hands the next batch over. */
   async #deliver(): Promise<void> {
     const { host, signal } = this.#dependencies;
-    await this.#arrivals.until(() => this.#pending.size > 0 || this.#isAnnouncementDue, signal);
-    if (this.#isAnnouncementDue) return await this.#announce();
+    const isOffered = () => this.#announcement === "offered";
+    await this.#arrivals.until(() => this.#pending.size > 0 || isOffered(), signal);
+    if (isOffered()) return await this.#announce();
     const batch = this.#nextBatch();
     try {
       await this.#handle(batch);
@@ -314,6 +365,7 @@ export class Feed {
       if (wasSuspect || shard.items.length === 0) this.#pending.delete(shard);
     }
     this.#releases.changed();
+    this.#arrivals.changed(); // The batch may have ended the listing.
   }
 
   #nextBatch(): FeedItem[] {

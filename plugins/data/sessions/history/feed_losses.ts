@@ -4,6 +4,8 @@
  * A consumer that flows records nothing. One that takes over may follow a crash, so it stores the
  * start of each page until it has caught up. After a second loss, it hands the page's changes over
  * one at a time, and stores the start of each. After the fourth, the shard is parked.
+ *
+ * The call of `onListed` or `onResumed` has a count of its own, which follows the same rule.
  */
 import {
   type Isolation,
@@ -12,7 +14,7 @@ import {
   lossLimits,
 } from "../../../shared/calls/suspects.ts";
 
-/** The losses of one shard of a feed. */
+/** The losses of one shard of a feed, or of its announcement. */
 export class FeedLosses {
   /** Undefined once no earlier process can have seen the next changes. */
   #count: number | undefined;
@@ -63,8 +65,13 @@ export class FeedLosses {
 
   /** Notes that a page is handled. @param hasCaughtUp true if it held the shard's last change. */
   endPage(hasCaughtUp: boolean): void {
-    if (hasCaughtUp) this.#count = undefined;
+    if (hasCaughtUp) this.unwatch();
     else this.#lowerTo(1);
+  }
+
+  /** Stops counting, because nothing is left that can have killed a process. */
+  unwatch(): void {
+    this.#count = undefined;
   }
 
   #lowerTo(limit: number): void {

@@ -160,8 +160,8 @@ export class Follower {
       });
     });
     if (running.mustRestart) return;
-    // A deploy may bring a handler that survives the change.
-    for (const shard of feed.shards) shard.losses.unpark();
+    // A deploy may bring a handler that survives.
+    feed.unpark();
     // With these positions, the next node repeats nothing.
     const last = await this.#open(type, { timeoutMs: handoverMs });
     const stores = feed.shards.filter((it) => it.cursor !== undefined)

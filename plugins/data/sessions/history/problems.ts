@@ -1,5 +1,6 @@
 /** Words the problems of consumers for operators. */
 import { MycnetError, textOf } from "../../../../core/mod.ts";
+import { lossLimits } from "../../../shared/calls/suspects.ts";
 
 const maxFailureLength = 500;
 const maxShownKeyLength = 100;
@@ -41,6 +42,15 @@ export function textOfFailure({ error, blame }: Failure): string {
   const problem = `at the key ${shownKey}: ${textOf(error)}`;
   const text = problem.slice(0, Math.max(0, maxFailureLength - remedy.length)) + remedy;
   return text.slice(0, maxFailureLength).toWellFormed();
+}
+
+/**
+ * Returns the error of work that is parked, because it keeps killing its process.
+ * @param where completes the message, as in `at this change`.
+ */
+export function parkedError(where: string, remedy?: string): MycnetError {
+  const message = `its process was lost ${lossLimits.setAside} times in a row ${where}`;
+  return new MycnetError("internal", message, { remedy });
 }
 
 /** Returns the problem of a consumer that has missed deletions, and cannot find out which. */

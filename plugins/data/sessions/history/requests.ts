@@ -62,6 +62,8 @@ export interface ConsumerProgress {
   readonly batchChanges?: number | undefined;
   /** How many processes in a row have ended while they handled the next changes. */
   readonly losses?: number | undefined;
+  /** The same for `onListed` or `onResumed`. Only the first shard stores it. */
+  readonly announcementLosses?: number | undefined;
 }
 
 /** What a consumer wants of its next page. */

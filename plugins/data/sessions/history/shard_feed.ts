@@ -35,6 +35,7 @@ const progressSchema = z.lazy(() =>
       .max(maxSetAside).optional(),
     batchChanges: z.int().min(1).optional(),
     losses: z.int().min(1).optional(),
+    announcementLosses: z.int().min(1).optional(),
     redelivered: z.string().max(64).optional(),
   })
 );
