@@ -1,9 +1,10 @@
 // Keeps the tables of the manual equal to what the simulations check.
 import assert from "node:assert/strict";
-import { kinds } from "./kinds.ts";
-import { promises, type WorkPromise } from "./promises.ts";
+import { kinds } from "./kinds/all.ts";
+import { promises } from "./rows/all.ts";
 
 const page = Deno.readTextFileSync(new URL("../../../docs/reference/promises.md", import.meta.url));
+const exceptions = [...new Set(promises.flatMap((it) => it.exceptions))];
 
 /** Returns the cells of the table under a heading, without its header and with plain links. */
 function tableUnder(heading: string): string[][] {
@@ -13,15 +14,16 @@ function tableUnder(heading: string): string[][] {
   return rows.slice(2).map((row) => row.split("|").slice(1, -1).map((cell) => cell.trim()));
 }
 
-function exemptionsOf({ exempt }: WorkPromise): string {
-  const byReason = Map.groupBy(Object.keys(exempt), (kind) => exempt[kind]);
-  const groups = Array.from(byReason, ([reason, names]) => `**${names.join(", ")}:** ${reason}`);
-  return groups.join(" ");
-}
+Deno.test("the manual lists each promise", () => {
+  assert.deepEqual(tableUnder("Promises"), promises.map((it) => [it.title, it.sentence]));
+});
 
-Deno.test("the manual lists each promise with its exemptions", () => {
-  const expected = promises.map((it) => [it.title, it.sentence, exemptionsOf(it)]);
-  assert.deepEqual(tableUnder("Promises"), expected);
+Deno.test("the manual lists each exception", () => {
+  const expected = exceptions.map((exception) => {
+    const titles = promises.filter((it) => it.exceptions.includes(exception)).map((it) => it.title);
+    return [titles.join(", "), exception.kinds.join(", "), exception.reason];
+  });
+  assert.deepEqual(tableUnder("Exceptions"), expected);
 });
 
 Deno.test("the manual lists each kind of work with its guarantee", () => {
@@ -29,8 +31,7 @@ Deno.test("the manual lists each kind of work with its guarantee", () => {
   assert.deepEqual(tableUnder("Kinds of work"), expected);
 });
 
-Deno.test("each exemption names a kind of work", () => {
+Deno.test("each exception names a kind of work", () => {
   const names = new Set(kinds.map((it) => it.name));
-  const exempt = promises.flatMap((it) => Object.keys(it.exempt));
-  assert.deepEqual(exempt.filter((name) => !names.has(name)), []);
+  assert.deepEqual(exceptions.flatMap((it) => it.kinds).filter((name) => !names.has(name)), []);
 });

@@ -1,10 +1,16 @@
 // Checks each promise for all kinds of work that are not exempt from it.
 import { scenario } from "../harness.ts";
-import { kinds } from "./kinds.ts";
-import { promises } from "./promises.ts";
+import { kinds } from "./kinds/all.ts";
+import { promises } from "./rows/all.ts";
+import { checkedKinds } from "./rows/promise.ts";
 
-for (const { title, sentence, exempt, check } of promises) {
-  const bound = kinds.filter(({ name }) => !(name in exempt));
-  const options = { seeds: 1, runs: 1, stopNodes: false };
-  scenario(`${title}: ${sentence}`, options, (sim) => check(sim, bound));
+const options = { seeds: 1, runs: 1, stopNodes: false };
+
+for (const promise of promises) {
+  const checked = checkedKinds(promise, kinds);
+  const groups = promise.isAlone ? checked.map((kind) => [kind]) : [checked];
+  for (const group of groups) {
+    const subject = promise.isAlone ? `${promise.title}, ${group[0].name}` : promise.title;
+    scenario(`${subject}: ${promise.sentence}`, options, (sim) => promise.check(sim, group));
+  }
 }

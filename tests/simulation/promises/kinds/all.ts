@@ -1,0 +1,25 @@
+/** Every kind of work, in the order of the manual. */
+import type { Kind } from "./adapter.ts";
+import { cronJob, job, workflowStep } from "./background.ts";
+import { messageKind, request, topic, transfer } from "./messages.ts";
+import { regionCall, serviceCall, stream } from "./services.ts";
+import { feedConsumer, sessionCall, tableOperation, timer } from "./sessions.ts";
+
+export const kinds: readonly Kind[] = [
+  serviceCall,
+  stream,
+  request,
+  messageKind("best-effort"),
+  messageKind("high"),
+  messageKind("guaranteed"),
+  topic,
+  transfer,
+  sessionCall,
+  tableOperation,
+  timer,
+  job,
+  workflowStep,
+  cronJob,
+  feedConsumer,
+  regionCall,
+];

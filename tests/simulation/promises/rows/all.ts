@@ -1,0 +1,25 @@
+/** Every promise, in the order of the manual. */
+import { cancel, expiry, input, key, permission } from "./admission.ts";
+import { handover, newField, newName, reload, stop } from "./deploys.ts";
+import { hangs, kills, throws } from "./handlers.ts";
+import { crash, failover, slowLink } from "./outages.ts";
+import type { WorkPromise } from "./promise.ts";
+
+export const promises: readonly WorkPromise[] = [
+  input,
+  cancel,
+  expiry,
+  throws,
+  hangs,
+  kills,
+  slowLink,
+  crash,
+  failover,
+  key,
+  newField,
+  newName,
+  stop,
+  handover,
+  reload,
+  permission,
+];
