@@ -2,6 +2,7 @@
 import { scenario } from "../harness.ts";
 import { kinds } from "./kinds/all.ts";
 import { promises } from "./rows/all.ts";
+import { reload } from "./rows/deploys.ts";
 import { checkedKinds } from "./rows/promise.ts";
 
 const options = { seeds: 1, runs: 1, stopNodes: false };
@@ -14,3 +15,8 @@ for (const promise of promises) {
     scenario(`${subject}: ${promise.sentence}`, options, (sim) => promise.check(sim, group));
   }
 }
+
+scenario("a reload repeats no work that ends while it waits for another kind", options, (sim) => {
+  // Whether a feed's batch is repeated depends on the order in which the plugins stop.
+  return reload.check(sim, kinds.filter((it) => it.name !== "feed consumer"));
+});

@@ -365,8 +365,8 @@ export class LogHost implements HostedLog, LogContext {
 
   async #close(): Promise<void> {
     await this.leave(closeMs, true);
-    const waitedFor = this.placers.filter((it) => it.moveWait.wasPostponed);
-    if (waitedFor.length > 0) await Promise.all(waitedFor.map((it) => it.finishWork()));
+    // A shard that no other host could take may still have work to commit.
+    if (!this.#stopped.signal.aborted) await Promise.all(this.placers.map((it) => it.finishWork()));
     if (this.dependencies.isLeavingCluster()) await this.#unregister();
     this.#stopped.abort(new MycnetError("closed", "this node stopped hosting the log"));
     this.#following[Symbol.dispose]();
