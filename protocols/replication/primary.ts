@@ -408,7 +408,6 @@ export class ShardLeader {
       it.pace.handleTick(this.#copy.log.last);
       if (it.needsSnapshot) continue;
       if (it.matched >= it.sent && it.ackedRound >= it.sentRound) {
-        it.idleTicks = 0;
         // A dropped backup becomes a learner with its next acknowledgement, so ask for one.
         if ((isIdle && it.sentCommit < this.shownCommit) || !this.#isCounted(it)) this.nextRound();
       } else {
