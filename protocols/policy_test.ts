@@ -8,6 +8,7 @@ import {
   NodePermissions,
   refusalOf,
   sendClasses,
+  trustOf,
   usualRules,
 } from "./policy.ts";
 
@@ -167,4 +168,73 @@ Deno.test("a call that is refused before its key is known is not advised to get 
 Deno.test("a client that queries is told how a script can", () => {
   const permissions = new NodePermissions({ allow: [] }, node("hyphae"));
   assert.match(permissions.decide("read", "sessions").remedy!, /operator: true/);
+});
+
+Deno.test("a pattern needs each of its parts, and a topic's name needs no parameters", () => {
+  const may = confined({ lock: ["*-job-*"], publish: ["log.*"] });
+  assert.deepEqual([may("lock", "a-job-b"), may("lock", "a-task-b")], [true, false]);
+  assert.deepEqual([may("publish", "log.{level}"), may("publish", "audit.x")], [true, false]);
+});
+
+Deno.test("a wildcard grants every view except users' data", () => {
+  const may = confined({ read: ["*"] });
+  assert.deepEqual([may("read", "logs"), may("read", "sessions")], [true, false]);
+});
+
+Deno.test("a message is granted by its name with its route, or by its class", () => {
+  const may = confined({ send: ["custom.ping", "service.message/mail", "bulk"], lock: ["bulk"] });
+  assert.equal(may("send", "custom", { route: "ping" }), true);
+  assert.equal(may("send", "custom", { route: "pong" }), false);
+  assert.equal(may("send", "service.message", { route: "mail" }), true);
+  assert.equal(may("send", "query", { messageClass: "bulk" }), true);
+  assert.equal(may("lock", "other", { messageClass: "bulk" }), false);
+});
+
+Deno.test("a confined node needs no rule for a frame whose handler checks it", () => {
+  const may = confined({});
+  assert.deepEqual([may("send", "service.call"), may("send", "query")], [true, false]);
+});
+
+Deno.test("trust is the certificate's tag, 0 if that is invalid, or else the type's", () => {
+  const tagged = ["7", "100", "101", "high"].map((trust) => trustOf("sclerotia", { trust }));
+  assert.deepEqual([...tagged, trustOf("rhizomorph")], [7, 100, 0, 0, 50]);
+});
+
+Deno.test("no rule lets a worker take part in consensus, or a client hold memory", () => {
+  const rules = { allow: [{ serve: ["*"], hold: ["*"] }] };
+  const decide = (type, kind, name) => new NodePermissions(rules, node(type)).decide(kind, name);
+  assert.equal(decide("rhizomorph", "serve", "mycnet.coordination").rule, "fixed");
+  const { rule, remedy } = decide("hyphae", "hold", "region");
+  assert.deepEqual([rule, remedy], ["fixed", undefined]);
+});
+
+Deno.test("a list of callers restricts only calls, and its refusal says where the list is", () => {
+  const allow = [{ nodes: ["y"] }];
+  const permissions = new NodePermissions({ allow: [], callers: { bank: allow } }, node("hyphae"));
+  assert.match(permissions.decide("call", "bank").remedy!, /to plugins.policy.callers.bank$/);
+  assert.match(permissions.decide("call", "shop", { allow }).remedy!, /to the service's allow/);
+  for (const kind of ["call", "publish", "subscribe", "relay", "store", "lock"] as const) {
+    const { refusal } = permissions.decide(kind, "bank");
+    assert.equal(refusal !== undefined, kind === "call", kind);
+  }
+});
+
+Deno.test("a node's patterns are compiled once, however often it is checked", () => {
+  let compiled = 0;
+  const rule = {
+    get serve() {
+      compiled++;
+      return ["other"];
+    },
+  };
+  const permissions = new NodePermissions({ allow: [rule] }, node("hyphae"), [rule]);
+  permissions.decide("serve", "bank");
+  permissions.decide("serve", "bank");
+  assert.equal(compiled, 2);
+});
+
+Deno.test("a refusal names a method and a key only where a pattern can have them", () => {
+  const permissions = new NodePermissions({ allow: [{ only: true }] }, node("rhizomorph"));
+  const { remedy } = permissions.decide("lock", "nightly", { method: "write", key: "k" });
+  assert.equal(remedy, 'add "lock": ["nightly"] to that rule');
 });

@@ -110,7 +110,8 @@ export class Leadership {
   #pieces: PieceRequest[] = [];
   #transfer: { readonly to: number; readonly untilMs: number; asked: boolean } | undefined;
   #isIdle = false;
-  #activeMs: number;
+  /** When the group last had work. The term's first entry counts as such. */
+  #activeMs = -Infinity;
   /** When the group last stopped being idle. */
   #wokenMs = -Infinity;
   /** When every member was last sent a heartbeat. */
@@ -125,7 +126,6 @@ export class Leadership {
     this.#round = lastTicket;
     this.#post = post;
     this.#firstIndex = log.lastIndex + 1;
-    this.#activeMs = nowMs;
     this.updateFollowers(nowMs);
   }
 

@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import type { RaftEntry } from "./entry.ts";
 import { RaftLog } from "./log.ts";
 import { encodeMembership } from "./membership.ts";
-import { members } from "./testing.ts";
+import { entriesAfter, members } from "./testing.ts";
 
 const entry = (index: number, term: number, bytes = 0): RaftEntry => ({
   index,
@@ -88,4 +88,50 @@ Deno.test("where two logs may still be the same is found term by term", () => {
   assert.deepEqual(log.lastUpTo({ index: 6, term: 4 }), { index: 5, term: 3 });
   assert.deepEqual(log.lastUpTo({ index: 5, term: 2 }), { index: 3, term: 1 });
   assert.deepEqual(log.lastUpTo({ index: 90, term: 9 }), { index: 6, term: 5 });
+});
+
+const snapshotOf = (index: number, term: number, voters = [1]) => {
+  return { index, term, membership: { members: members(voters) } };
+};
+
+Deno.test("a restored log skips the entries in its snapshot, and has nothing to write", () => {
+  const log = new RaftLog(snapshotOf(2, 1), entriesAfter(0, [1, 1, 1]));
+  assert.deepEqual([log.lastIndex, log.durableIndex, log.hasUnwritten], [3, 3, false]);
+  log.compact(1);
+  assert.equal(log.start.index, 2);
+});
+
+Deno.test("a log that its snapshot has replaced writes the entries that follow", () => {
+  const log = new RaftLog(snapshotOf(2, 2), entriesAfter(0, [1, 1, 1]));
+  log.append(entriesAfter(2, [2])[0]);
+  assert.deepEqual([log.lastIndex, log.hasUnwritten], [3, true]);
+});
+
+Deno.test("replaced entries count neither as durable nor in the log's size", () => {
+  const log = new RaftLog(snapshotOf(0, 0), entriesAfter(0, [1, 1, 1]));
+  const bytes = log.bytesBetween(0, 2);
+  log.append({ ...entriesAfter(1, [2])[0], payload: new Uint8Array(10) });
+  assert.deepEqual([log.durableIndex, log.bytesBetween(0)], [1, bytes + 10]);
+});
+
+Deno.test("a snapshot replaces the log, and is handed out when durable and before later entries", () => {
+  const log = new RaftLog(snapshotOf(1, 1), entriesAfter(1, [1, 1]));
+  const snapshot = snapshotOf(2, 2, [1, 2]);
+  log.reset(snapshot);
+  assert.deepEqual([log.lastIndex, log.commitIndex, log.durableIndex], [2, 2, 0]);
+  assert.deepEqual([log.hasUnwritten, log.takeSnapshot()], [false, undefined]);
+  log.append(entriesAfter(2, [2])[0]);
+  log.commit(3);
+  log.takeUnwritten(1);
+  log.persisted(1);
+  assert.deepEqual([log.takeCommitted(1000), log.takeSnapshot()], [[], snapshot]);
+  assert.deepEqual(log.takeCommitted(1000), entriesAfter(2, [2]));
+});
+
+Deno.test("compaction keeps no membership from before the log's start", () => {
+  const log = new RaftLog(snapshotOf(0, 0), entriesAfter(0, [1, 1]));
+  log.commit(2);
+  log.takeCommitted(1000);
+  log.compact(2);
+  assert.equal(log.membershipIndex, 2);
 });

@@ -724,7 +724,6 @@ export class RaftMachine {
       this.#arriving = { index, offset: offset + bytes.length };
       if (last) {
         this.#newSnapshot = snapshot;
-        this.#arriving = { index: 0, offset: 0 };
         this.#log.reset(snapshot);
         return this.#share(index, 0);
       }

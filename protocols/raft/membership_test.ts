@@ -53,3 +53,9 @@ Deno.test("a list of members that cannot be is refused in words", () => {
   const bad = encodeMembership({ members: members([1, 1]) });
   assert.throws(() => decodeMembership(bad), /unique ids expected/);
 });
+
+Deno.test("a membership without a list, or with bytes left over, is refused", () => {
+  const [, ...list] = encodeMembership({ members: members([1]) });
+  assert.throws(() => decodeMembership(Uint8Array.of(0, ...list, ...list)), /lists: 1 or 2/);
+  assert.throws(() => decodeMembership(Uint8Array.of(1, ...list, 0)), TypeError);
+});

@@ -211,3 +211,68 @@ export class TestMember {
     this.machine!.sendPiece(to, { snapshot, offset: start, bytes, last: end === data.length });
   }
 }
+
+/** Returns entries without a payload that follow `index`, one for each term. */
+export function entriesAfter(index: number, terms: readonly number[]): RaftEntry[] {
+  const payload = new Uint8Array();
+  return terms.map((term, at) => ({ index: index + at + 1, term, kind: "command", payload }));
+}
+
+/**
+ * Member 1 of the voters 1, 2 and 3, whose peers the test plays. It starts at time 0 in term 1,
+ * with two entries of that term. Its first election timeout is 225 ms.
+ */
+export class ScriptedMember {
+  readonly machine: RaftMachine;
+  readonly writes: RaftWrite[] = [];
+  readonly reads: ReadOutcome[] = [];
+  readonly pieces: PieceRequest[] = [];
+  nowMs = 0;
+  /** While true, the test itself reports completed writes. */
+  isDiskSlow = false;
+
+  constructor(config: Partial<RaftConfig> = {}, changes: Partial<RaftStored> = {}) {
+    const stored = {
+      ballot: { term: 1, vote: 0 },
+      snapshot: { index: 0, term: 0, membership: { members: members([1, 2, 3]) } },
+      entries: entriesAfter(0, [1, 1]),
+      ...changes,
+    };
+    this.machine = new RaftMachine({ id: 1, stored, config, random: () => 0.5 }, 0);
+  }
+
+  /** Passes a message, by default from member 2 in the current term. Returns what is sent then. */
+  receive(fields: Partial<RaftMessage>): RaftMessage[] {
+    const message = { from: 2, to: 1, term: this.machine.term, ...fields };
+    this.machine.handleMessage(message as RaftMessage, this.nowMs);
+    return this.drain();
+  }
+
+  /** Lets time pass, and runs the timer once. Returns what is sent then. */
+  wait(ms: number = this.machine.nextTimerMs - this.nowMs): RaftMessage[] {
+    this.nowMs += ms;
+    this.machine.handleTimer(this.nowMs);
+    return this.drain();
+  }
+
+  /** Times out, and gets the votes of member 2. Returns what is sent last. */
+  winElection(): RaftMessage[] {
+    this.wait();
+    this.receive({ type: "vote_response", pre: true, granted: true });
+    return this.receive({ type: "vote_response", pre: false, granted: true });
+  }
+
+  /** Takes all output, and returns its messages. */
+  drain(): RaftMessage[] {
+    const messages: RaftMessage[] = [];
+    for (let it = this.machine.takeOutput(); it; it = this.machine.takeOutput()) {
+      messages.push(...it.messages);
+      this.reads.push(...it.reads);
+      this.pieces.push(...it.pieces);
+      if (it.write === undefined) continue;
+      this.writes.push(it.write);
+      if (!this.isDiskSlow) this.machine.handlePersisted(it.write.sequence, this.nowMs);
+    }
+    return messages;
+  }
+}

@@ -169,6 +169,7 @@ Deno.test("a learner that lacks released entries is not counted, and needs a sna
   primary.ack(c, 5);
   assert.equal(primary.copy.commit, 11);
   primary.append();
+  primary.leader.advance();
   primary.copy.log.trim(12, 0);
   assert.deepEqual([primary.send(), primary.ticksThatSend(20)], [[], []]);
   primary.ack(c, 12);

@@ -36,6 +36,7 @@ Deno.test("a read needs every other member's word, from a round that began after
   const read = leases.beginRead(0, at(0));
   answer(early);
   const question = ask(0);
+  assert.equal(question.asker, 77);
   answer(question, { asker: 78 });
   answer(question, { round: question.round + 1 });
   answer(question, { versions: [5, 5] });

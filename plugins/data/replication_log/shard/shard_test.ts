@@ -412,3 +412,11 @@ Deno.test("an unwanted snapshot becomes no copy, and an empty one is filled by i
   fixture.commit(entry);
   assert.equal(shard.isEmpty, false);
 });
+
+Deno.test("a learner that has all applied entries holds none in memory", () => {
+  const fixture = withLoadingLearner();
+  const { snapshots, copy } = fixture.shard;
+  snapshots.set("c", 12);
+  fixture.commit(entry);
+  assert.equal(copy.log.base, 12);
+});

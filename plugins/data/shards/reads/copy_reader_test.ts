@@ -12,7 +12,7 @@ const changeOf = (...rows) => encodeChange({ time: 0, rows }).slice();
 const closed = restoreRow({ run: 1, phase: "closed", isPaused: false });
 
 /** Returns a reader whose rows, like a real copy's, show applied changes only after `catchUp`. */
-function newReader() {
+function newReader(layout?) {
   const rows = new Map();
   const watches = [];
   const applied = [];
@@ -31,7 +31,7 @@ function newReader() {
   };
   const local = { id: 1, lineage: 7, confirm: () => true };
   const apply = (...changed) => applied.push(...changed);
-  return { reader: new CopyReader(3, copy, local, undefined), local, apply };
+  return { reader: new CopyReader(3, copy, local, layout), local, apply };
 }
 
 /** Returns for each entry whether a read of the row `sa` waits for it. */
@@ -58,6 +58,13 @@ Deno.test("a copy declines once it has been replaced or closed", () => {
   assert.deepEqual([reader.canRead(1), reader.canRead(2)], [true, false]);
   apply(closed);
   assert.equal(reader.canRead(1), false);
+});
+
+Deno.test("a shard that resharding has made declines until it is opened", () => {
+  const { reader, apply } = newReader({ generation: 2 });
+  assert.equal(reader.canRead(1), false);
+  apply(restoreRow({ run: 0, phase: "open", isPaused: false }));
+  assert.equal(reader.canRead(1), true);
 });
 
 Deno.test("after an accepted loss a copy declines until the repair of that history is done", () => {
