@@ -2,7 +2,11 @@
 import type { Mutant } from "./mutants.ts";
 
 /** For each file, the reason by the change and the first line of the code. */
-export const harmless: Readonly<Record<string, Readonly<Record<string, string>>>> = {};
+export const harmless: Readonly<Record<string, Readonly<Record<string, string>>>> = {
+  "protocols/raft/leadership.ts": {
+    "delete return [];": "It only saves work: without reads, the rest returns no tickets either.",
+  },
+};
 
 /** Returns why a mutant is harmless, if that is known. */
 export function whyHarmless({ path, change, code }: Mutant): string | undefined {
