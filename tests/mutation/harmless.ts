@@ -6,6 +6,10 @@ export const harmless: Readonly<Record<string, Readonly<Record<string, string>>>
   "protocols/raft/leadership.ts": {
     "delete return [];": "It only saves work: without reads, the rest returns no tickets either.",
   },
+  "plugins/data/shards/transactions/shard_participant.ts": {
+    "delete this.#locks.prepare(work.id);": "A wound has no effect on prepared work anyway.",
+    "delete this.#locks.prepare(id);": "A wound has no effect on prepared work anyway.",
+  },
 };
 
 /** Returns why a mutant is harmless, if that is known. */
