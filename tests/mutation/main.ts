@@ -1,4 +1,5 @@
 /** `deno task mutate`: measures the tests by mutation. CONTRIBUTING.md describes the arguments. */
+import { dirname } from "node:path/posix";
 import { parseArgs } from "node:util";
 import { Random } from "../../simulator/random.ts";
 import { kindOf } from "../ci/batches.ts";
@@ -87,7 +88,8 @@ const tree = readTree();
 const areaPaths = Object.values(areas).flat();
 const mutants = tree.filter((it) => areaPaths.includes(it.path)).flatMap(mutantsOf);
 const sample = drawSample(mutants);
-const batches = batchesOf(tree.filter(isSelected));
+const tests = tree.filter(isSelected);
+const batches = batchesOf(tests);
 if (batches.length === 0) exitWith(`No test file that CI runs starts with ${testPrefixes}.`);
 console.log(`Trying ${sample.length} of ${mutants.length} mutants on ${batches.length} batches.`);
 
@@ -108,6 +110,13 @@ async function runBatches(): Promise<void> {
 
 const cores = Number(Deno.env.get("DENO_JOBS")) || navigator.hardwareConcurrency;
 await Promise.all(Array.from({ length: cores }, runBatches));
+
+// One mutant may have hidden another, so each survivor meets the tests of its folder alone.
+for (const number of [...search.alive]) {
+  const folder = dirname(mutants[number].path);
+  const neighbours = tests.filter((it) => dirname(it.path) === folder);
+  for (const files of batchesOf(neighbours)) await search.runBatch(files, [number]);
+}
 
 let harmlessCount = 0;
 for (const [number, mutant] of mutants.entries()) {

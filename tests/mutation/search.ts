@@ -35,23 +35,37 @@ export class Search {
     this.#listener = listener;
   }
 
-  /** Runs the tests of some files in one process, and resumes after each that fails. */
-  async runBatch(files: readonly string[]): Promise<void> {
+  /**
+   * Runs the tests of some files in one process, and resumes after each that fails.
+   * @param mutants those to turn on while they are alive. Default: all.
+   */
+  async runBatch(
+    files: readonly string[],
+    mutants: readonly number[] = [...this.alive],
+  ): Promise<void> {
     const batch = { files, lastTest: Number.MAX_SAFE_INTEGER, timeoutMs: batchTimeoutMs };
     let firstTest = 0;
-    while (this.alive.size > 0) {
-      const active = [...this.alive];
+    while (this.#aliveAmong(mutants).length > 0) {
+      const active = this.#aliveAmong(mutants);
       const failure = await this.#runner.run({ ...batch, firstTest, active });
       if (failure === undefined) return;
-      await this.#investigate(files, failure);
+      await this.#investigate(files, failure, active);
       const hasLoaded = failure.test >= 0;
-      const hasFewerMutants = this.alive.size < active.length;
+      const hasFewerMutants = this.#aliveAmong(mutants).length < active.length;
       if (hasLoaded) firstTest = failure.test + 1;
       else if (!hasFewerMutants) return;
     }
   }
 
-  async #investigate(files: readonly string[], failure: Failure): Promise<void> {
+  #aliveAmong(mutants: readonly number[]): number[] {
+    return mutants.filter((it) => this.alive.has(it));
+  }
+
+  async #investigate(
+    files: readonly string[],
+    failure: Failure,
+    active: readonly number[],
+  ): Promise<void> {
     const test = { files, firstTest: failure.test, lastTest: failure.test };
     const startMs = performance.now();
     const plain = await this.#runner.run({ ...test, active: [], timeoutMs: plainTimeoutMs });
@@ -60,7 +74,7 @@ export class Search {
     const single = { ...test, timeoutMs };
     await this.#tryHalves(single, failure.suspects);
     // The failure may have come before the test reached the others.
-    await this.#tryGroup(single, [...this.alive].filter((it) => !failure.suspects.includes(it)));
+    await this.#tryGroup(single, active.filter((it) => !failure.suspects.includes(it)));
   }
 
   async #tryHalves(test: SingleTest, mutants: readonly number[]): Promise<void> {
@@ -70,7 +84,7 @@ export class Search {
   }
 
   async #tryGroup(test: SingleTest, mutants: readonly number[]): Promise<void> {
-    const active = mutants.filter((it) => this.alive.has(it));
+    const active = this.#aliveAmong(mutants);
     if (active.length === 0) return;
     const failure = await this.#runner.run({ ...test, active });
     if (failure === undefined) return;
