@@ -7,10 +7,9 @@ import {
   maxNotices,
   type Notice,
   ReceiveChannel,
-  SendChannel,
-  type SendChannelOptions,
   Senders,
 } from "./delivery.ts";
+import { channelOf } from "./fakes.ts";
 
 Deno.test("a channel takes the next and nothing else, and says what is done", () => {
   const channel = new ReceiveChannel(5);
@@ -60,34 +59,22 @@ Deno.test("senders are bounded: the one heard of longest ago goes first, unless 
   assert(senders.size <= 102);
 });
 
-/** A channel of texts, and what became of them. */
-function channelOf(options: Partial<SendChannelOptions> = {}) {
-  const log: string[] = [];
-  const channel = new SendChannel<string>({
-    first: 10,
-    retries: 3,
-    maxMessages: 4,
-    maxBytes: 100,
-    minRetryMs: 200,
-    maxRetryMs: 10_000,
-    cautious: false,
-    sentBefore: 10,
-    random: () => 0,
-    ...options,
-  }, {
-    acknowledged: (item) => void log.push(`+${item}`),
-    gaveUp: (item, reason) => void log.push(`-${item} ${reason}`),
-  });
-  const sent = (nowMs: number): string[] => {
-    const items: string[] = [];
-    if (channel.announceDue && channel.size > 0) channel.announced(nowMs);
-    for (let item = channel.poll(nowMs); item !== undefined; item = channel.poll(nowMs)) {
-      items.push(`${item}@${channel.sequence}${channel.redelivered ? "!" : ""}`);
-    }
-    return items;
-  };
-  return { channel, log, sent };
-}
+Deno.test("a sender that announces again moves its channel on, and is evicted last", () => {
+  const senders = new Senders(2, () => false);
+  const first = senders.announced("a", 1, 1n, 0, 1)!;
+  const second = senders.announced("b", 1, 1n, 0, 1)!;
+  senders.announced("a", 1, 1n, 0, 5);
+  senders.announced("c", 1, 1n, 0, 1);
+  assert.equal(first.channels[0]!.expected, 5);
+  assert.deepEqual([first.retired, second.retired], [false, true]);
+});
+
+Deno.test("an eviction examines at most 64 senders", () => {
+  const asked = new Set<string>();
+  const senders = new Senders(100, (id) => asked.add(id).has(id));
+  for (let at = 0; at <= 100; at++) senders.announced(`${at}`, 1, 1n, 0, 1);
+  assert.equal(asked.size, 64);
+});
 
 Deno.test("a silent receiver gets a message four times, ever more seldom, and then it is given up", () => {
   const { channel, log, sent } = channelOf();

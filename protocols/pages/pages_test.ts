@@ -168,7 +168,7 @@ Deno.test("chunks without a payload count as what it takes to hold them", () => 
     writeChunkHead(bytes, { ...head, sequence });
     receiver.handleChunk(bytes);
   }
-  assert.ok(receiver.excessBytes > 400_000);
+  assert.ok(receiver.excessBytes > 400_000 && receiver.excessBytes < 600_000);
 });
 
 Deno.test("of a primary that goes on alone and a backup that takes over, the second fails", () => {
@@ -181,4 +181,60 @@ Deno.test("of a primary that goes on alone and a backup that takes over, the sec
     primary: backup,
     backup: primary,
   });
+});
+
+Deno.test("a record that already names the backup needs no write", () => {
+  const record = { epoch: 1, primary: { node: "a", id: "1" }, backup: { node: "b", id: "2" } };
+  assert.equal(withBackup(record, "1", record.backup), undefined);
+  assert.equal(promoteBackup(record, "2")?.backup, undefined);
+});
+
+Deno.test("a chunk that is packed again is the same message, and is counted once", () => {
+  const { sender, memory } = new Pair();
+  const [chunk] = sender.checkpoint(1, memory, [1]);
+  const message = sender.pack(chunk, true).slice();
+  assert.deepEqual(sender.pack(chunk, true), message);
+  assert.deepEqual(sender.sent, { pageBytes: 4096, wireBytes: message.length });
+});
+
+Deno.test("a step of the first synchronisation that finds only zeros makes no chunk", () => {
+  const sender = new PageSender(zstd, 1);
+  assert.equal(sender.fill(new Uint8Array(4096)), undefined);
+  assert.equal(sender.sequence, 0);
+});
+
+Deno.test("compression is tried ever more seldom while it saves nothing", () => {
+  const tried: number[] = [];
+  let number = 0;
+  const compress = (bytes: Uint8Array) => {
+    tried.push(number);
+    return bytes.subarray(0, 4000);
+  };
+  const sender = new PageSender({ ...zstd, compress }, 1);
+  const memory = new Uint8Array(pages * 4096);
+  const lengths = new Set<number>();
+  for (; number < 8; number++) {
+    lengths.add(sender.pack(sender.checkpoint(number, memory, [number])[0], true).length);
+  }
+  assert.deepEqual(tried, [0, 2, 6]);
+  assert.deepEqual([...lengths], [96 + 4096], "a saving of less than 10 % is not used");
+});
+
+Deno.test("a sender reuses a large buffer, but only once no path reads it", () => {
+  for (const isFree of [true, false]) {
+    const { sender, memory } = new Pair();
+    const fifteen = [...Array(15).keys()];
+    const [first] = sender.checkpoint(1, memory, fifteen);
+    sender.acknowledge(first, isFree);
+    const [second] = sender.checkpoint(2, memory, fifteen);
+    assert.equal(second.buffer.buffer === first.buffer.buffer, isFree);
+  }
+});
+
+Deno.test("a receiver forgets applied chunks, so a long stream stays within its window", () => {
+  const receiver = new PageReceiver(new Uint8Array(4096), zstd, () => {});
+  for (let sequence = 0; sequence < 5; sequence++) {
+    receiver.handleChunk(forged({ sequence, after: sequence }));
+    assert.equal(receiver.excessBytes, 0);
+  }
 });
