@@ -209,8 +209,7 @@ export class GuaranteedChannel {
     // The sender is ahead of this channel, so the local state was lost.
     this.#clear();
     this.window.announced(base);
-    this.#handled = base;
-    this.#failures = 0;
+    this.#moveTo(base);
   }
 
   /** Handles the sender's probe. Repeats the report of a drop, which may have been lost. */
@@ -486,22 +485,26 @@ export class GuaranteedChannel {
     return result;
   }
 
-  #handledOne(): void {
-    this.#handled++;
+  /** Makes another message the current one. */
+  #moveTo(sequence: number): void {
+    this.#handled = sequence;
     this.#failures = 0;
     this.#sinceMs = undefined;
+  }
+
+  #handledOne(): void {
+    this.#moveTo(this.#handled + 1);
     if (this.#committing) return;
     this.#committing = true;
     const { store } = this.#setup;
-    const from = this.#handled - 1;
     try {
-      store.beforeCommit(this.#note, (error) => this.#committed(from, error));
+      store.beforeCommit(this.#note, (error) => this.#committed(error));
     } catch (error) {
-      this.#committed(from, error as MycnetError);
+      this.#committed(error as MycnetError);
     }
   }
 
-  #committed(from: number, error: MycnetError | undefined): void {
+  #committed(error: MycnetError | undefined): void {
     this.#committing = false;
     if (error === undefined) {
       while (this.window.done < this.#handled) this.window.finish();
@@ -511,7 +514,7 @@ export class GuaranteedChannel {
     }
     // The commit was rolled back, so all buffered messages must be retransmitted.
     this.#clear();
-    this.#handled = from;
+    this.#handled = this.window.done;
     this.window.forget();
     this.reportDrop();
   }

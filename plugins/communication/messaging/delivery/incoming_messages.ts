@@ -488,7 +488,7 @@ export class IncomingMessages implements Disposable {
 
   #acknowledge(link: PeerLink, state: IncomingLink, bits: number): void {
     state.dirty |= bits;
-    if (state.scheduled || this.#closed) return;
+    if (state.scheduled) return;
     state.scheduled = true;
     queueMicrotask(() => this.#say(link, state));
   }
