@@ -577,7 +577,6 @@ export class Leadership implements Primary {
     for (let failures = 0;;) {
       await this.#state.until(isTooClose, this.signal);
       await backOff(this.#dependencies.host, separations, failures, this.signal);
-      this.signal.throwIfAborted();
       // A node's machine is known only once the offer has made a link.
       const mayBeFurther = (node: string) =>
         search.sharesMachine(this.backup)
