@@ -10,6 +10,10 @@ export const harmless: Readonly<Record<string, Readonly<Record<string, string>>>
     "delete this.#locks.prepare(work.id);": "A wound has no effect on prepared work anyway.",
     "delete this.#locks.prepare(id);": "A wound has no effect on prepared work anyway.",
   },
+  "plugins/communication/messaging/delivery/incoming_messages.ts": {
+    "delete this.#guaranteed.clear();": "The channels are closed and empty, and their owner ends.",
+    "delete state.scheduled = true;": "The further microtasks find nothing left to send.",
+  },
 };
 
 /** Returns why a mutant is harmless, if that is known. */
