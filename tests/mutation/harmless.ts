@@ -1,10 +1,23 @@
 /** The mutants that no test can catch, because they change no behaviour. */
 import type { Mutant } from "./mutants.ts";
 
-/** For each file, the reason by the change and the first line of the code. */
+const fastPath = "It only saves work: the code after it has the same result.";
+
+/** For each file, the reason by the `change` and `code` of the mutant. */
 export const harmless: Readonly<Record<string, Readonly<Record<string, string>>>> = {
   "protocols/raft/leadership.ts": {
-    "delete return [];": "It only saves work: without reads, the rest returns no tickets either.",
+    "delete if (this.#reads.length === 0) return [];": fastPath,
+  },
+  "protocols/pages/sender.ts": {
+    "delete if (memory[page * pageBytes] !== 0) return false;": fastPath,
+  },
+  "protocols/policy/patterns.ts": {
+    'delete if (pattern === "*") return () => true;': fastPath,
+  },
+  "plugins/data/replication_log/shard/shard.ts": {
+    "delete if (log.base === this.#applied && !this.#holdsEntries) return;": fastPath,
+    "delete if (position >= needed) continue;": fastPath,
+    "delete if (!heldEntries && !this.#holdsEntries) return;": fastPath,
   },
   "plugins/data/shards/transactions/shard_participant.ts": {
     "delete this.#locks.prepare(work.id);": "A wound has no effect on prepared work anyway.",
@@ -13,6 +26,7 @@ export const harmless: Readonly<Record<string, Readonly<Record<string, string>>>
   "plugins/communication/messaging/delivery/incoming_messages.ts": {
     "delete this.#guaranteed.clear();": "The channels are closed and empty, and their owner ends.",
     "delete state.scheduled = true;": "The further microtasks find nothing left to send.",
+    "delete if (state.scheduled) return;": "The further microtasks find nothing left to send.",
   },
 };
 

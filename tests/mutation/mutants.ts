@@ -10,7 +10,7 @@ export interface Mutant {
   readonly path: string;
   readonly line: number;
   readonly change: "delete" | "negate";
-  /** The first line of the statement or condition. */
+  /** The first line of the statement or condition. For an exit, it includes the `if` before it. */
   readonly code: string;
   /** Its offsets in the file's text. */
   readonly start: number;
@@ -26,12 +26,15 @@ function isExempt(expression: ts.Expression): boolean {
   return callee === "super" || logOrMark.test(callee);
 }
 
+function isExit(node: ts.Node): boolean {
+  return ts.isReturnStatement(node) || ts.isThrowStatement(node) ||
+    ts.isBreakOrContinueStatement(node);
+}
+
 /** An early exit counts, but not a function's last `return`, without which it would not compile. */
 function canDelete(node: ts.Node): boolean {
   if (ts.isExpressionStatement(node)) return !isExempt(node.expression);
-  const isExit = ts.isReturnStatement(node) || ts.isThrowStatement(node) ||
-    ts.isBreakOrContinueStatement(node);
-  if (!isExit) return false;
+  if (!isExit(node)) return false;
   return ts.isIfStatement(ts.isBlock(node.parent) ? node.parent.parent : node.parent);
 }
 
@@ -43,11 +46,12 @@ function conditionOf(node: ts.Node): ts.Expression | undefined {
 /** Returns the mutants of a file, each before those inside it. */
 export function mutantsOf({ path, text }: SourceFile): Mutant[] {
   const source = ts.createSourceFile(path, text, ts.ScriptTarget.Latest, true);
+  const lines = text.split("\n");
   const mutants: Mutant[] = [];
   const add = (change: Mutant["change"], node: ts.Node): void => {
     const start = node.getStart();
     const line = source.getLineAndCharacterOfPosition(start).line + 1;
-    const [code] = node.getText().split("\n");
+    const code = isExit(node) ? lines[line - 1].trim() : node.getText().split("\n")[0];
     mutants.push({ path, line, change, code, start, end: node.end });
   };
   const visit = (node: ts.Node): void => {

@@ -99,6 +99,8 @@ export class Sandbox implements TestRunner, Disposable {
     const paths = ["tests/mutation/select_tests.ts", "tests/ci/property_seed.ts", ...files];
     const imports = paths.map((it) => `await import(${JSON.stringify(this.#urlOf(it))});`);
     Deno.writeTextFileSync(module, imports.join("\n"));
-    return ["test", "--allow-all", "--no-check", "--fail-fast", simulationFlags, module];
+    // A mutant may allocate without end.
+    const v8Flags = `${simulationFlags},--max-old-space-size=2048`;
+    return ["test", "--allow-all", "--no-check", "--fail-fast", v8Flags, module];
   }
 }
