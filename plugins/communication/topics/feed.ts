@@ -60,6 +60,7 @@ export class Feed implements Disposable {
   readonly #dependencies: FeedDependencies;
   readonly #queue: SendQueue;
   readonly #filters = new RemoteFilters();
+  readonly #missed = new Set<number>();
   readonly #ended = new AbortController();
   readonly #progress = new Condition();
   /** The link on which the filters were fetched. The subscriber reports changes while it is up. */
@@ -100,10 +101,9 @@ export class Feed implements Disposable {
     this.#start();
   }
 
-  /** Tells the subscriber that it may have missed values of these topics. */
-  reportLoss(topics: readonly string[]): void {
-    this.#queue.noteLoss(topics);
-    this.#start();
+  /** Notes that values of a topic were published before this feed got it. See `FiltersRequest`. */
+  noteMissed(topic: number): void {
+    this.#missed.add(topic);
   }
 
   linkDown(link: PeerLink): void {
@@ -211,8 +211,10 @@ export class Feed implements Disposable {
     }
     const wanted = this.#refreshesWanted;
     const { table, version } = this.#filters;
-    const request = encode({ feed: this.#id, topics: published(), table, version });
+    const missed = [...this.#missed];
+    const request = encode({ feed: this.#id, topics: published(), missed, table, version });
     const response = readFiltersResponse(await sendRequest(link, "filters", request));
+    for (const topic of missed) this.#missed.delete(topic);
     this.#filters.apply(response);
     this.#checkFilters(response);
     this.#link = link.usable ? link : undefined;

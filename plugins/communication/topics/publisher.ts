@@ -8,7 +8,6 @@ import {
   type TopicSubject,
 } from "../../../core/mod.ts";
 import { maxTopics } from "../../shared/calls/topic_record.ts";
-import { LruCache } from "../../shared/collections/lru_cache.ts";
 import { Feed, type FeedDependencies } from "./feed.ts";
 import { maxQueuedBytes } from "./send_queue.ts";
 import { answerMs, type TopicDirectory } from "./topic_directory.ts";
@@ -20,8 +19,6 @@ const maxValueBytes = 1024 * 1024;
 const bytesPerTurn = 512 * 1024;
 /** What a value counts for beyond its bytes, in the limits of this file. */
 const overheadBytes = 128;
-/** The most vanished subscribers that are remembered. The earliest is forgotten. */
-const maxCutOff = 4096;
 
 /** A topic that this node has published. */
 interface PublishedTopic {
@@ -46,11 +43,6 @@ export class Publisher implements Disposable {
   readonly #directory: TopicDirectory;
   readonly #topics = new Map<string, PublishedTopic>();
   readonly #feeds = new Map<string, Feed>();
-  /**
-   * The generations of the subscribers whose records have expired, as in a long partition. A new
-   * feed alone would show a gap only to one that has heard of the feed before it.
-   */
-  readonly #cutOff = new LruCache<number>(maxCutOff);
   readonly #recordsChanged = new Condition();
   #isDisposed = false;
   #bytesInTurn = 0;
@@ -86,9 +78,11 @@ export class Publisher implements Disposable {
     const shared = [...this.#topics.values()].filter((it) => record?.subscribes.has(it.hash));
     let feed = this.#feeds.get(node);
     if (feed !== undefined) {
-      for (const topic of this.#topics.values()) topic.feeds.delete(feed);
-      if (shared.length === 0 || feed.generation !== record?.generation) {
-        if (record === undefined) this.#cutOff.set(node, feed.generation);
+      const isOver = shared.length === 0 || feed.generation !== record?.generation;
+      for (const topic of this.#topics.values()) {
+        if (isOver || !shared.includes(topic)) topic.feeds.delete(feed);
+      }
+      if (isOver) {
         feed[Symbol.dispose]();
         this.#feeds.delete(node);
         feed = undefined;
@@ -98,11 +92,12 @@ export class Publisher implements Disposable {
       feed ??= new Feed(record.actor, record.generation, this.#dependencies);
       feed.subscriber = record.actor;
       this.#feeds.set(node, feed);
-      for (const topic of shared) topic.feeds.add(feed);
+      for (const topic of shared) {
+        const hasSentValues = topic.search === undefined;
+        if (hasSentValues && !topic.feeds.has(feed)) feed.noteMissed(topic.hash);
+        topic.feeds.add(feed);
+      }
       feed.invalidate();
-      const hasReturned = this.#cutOff.get(node) === record.generation;
-      if (hasReturned) feed.reportLoss(shared.map((it) => it.name));
-      this.#cutOff.delete(node);
     }
     this.#recordsChanged.changed();
   }

@@ -29,6 +29,7 @@ export class Receiver {
   handleFilters(from: string, request: FiltersRequest): FiltersResponse {
     const before = this.#feeds.get(from);
     if (before?.id !== request.feed) this.reportBreak(from);
+    this.#reportMissed(from, request.missed);
     const sequence = before?.id === request.feed ? before.sequence : 0;
     const { version } = this.#table;
     this.#feeds.delete(from);
@@ -79,6 +80,15 @@ export class Receiver {
     for (const name of this.#table.topics()) {
       if (!feed.topics.includes(topicHash(name))) continue;
       for (const it of this.#table.ofTopic(name)) if (it.id <= feed.version) it.noteGap(from);
+    }
+  }
+
+  /** A publisher has only now learnt of this node, as after a start behind a partition. */
+  #reportMissed(from: string, topics: readonly number[]): void {
+    if (topics.length === 0) return;
+    for (const name of this.#table.topics()) {
+      if (!topics.includes(topicHash(name))) continue;
+      for (const it of this.#table.ofTopic(name)) if (it.isEstablished) it.noteGap(from);
     }
   }
 }

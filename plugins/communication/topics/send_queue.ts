@@ -53,11 +53,11 @@ export class SendQueue {
   /** Counts a batch as lost. @param lost the earlier losses that it was to report. */
   lose(batch: Batch, lost: readonly string[] = []): void {
     this.#counters.droppedByPublisher += batch.count;
-    this.noteLoss([...batch.topics, ...lost]);
+    this.#noteLoss([...batch.topics, ...lost]);
   }
 
   /** Has the next batch report that topics have lost values. */
-  noteLoss(topics: readonly string[]): void {
+  #noteLoss(topics: readonly string[]): void {
     for (const topic of topics) this.#lostTopics.add(topic);
   }
 

@@ -50,6 +50,8 @@ class WaitingValue {
 export class Subscription {
   readonly id: number;
   readonly subscriber: TopicSubscriber;
+  /** True once `subscribe` has resolved. Earlier values were never promised to it. */
+  isEstablished = false;
   readonly #dependencies: SubscriptionDependencies;
   /**
    * `busy`: the handler runs, or the backlog is being worked off. `finishing`: the same, but it takes

@@ -134,6 +134,7 @@ export class TopicNode implements AsyncDisposable {
     const { name } = subscriber.definition;
     const subscription = state.table.add(subscriber);
     await this.#announce(name);
+    subscription.isEstablished = true;
     return {
       [Symbol.dispose]: () => {
         state.table.delete(subscription);

@@ -20,6 +20,8 @@ export interface FiltersRequest {
   readonly feed: string;
   /** The hashes of the topics that the sender publishes. */
   readonly topics: readonly number[];
+  /** The hashes of the topics whose values it has published without knowing of this subscriber. */
+  readonly missed: readonly number[];
   /** Identifies the subscriber's table, which is new after a restart. */
   readonly table: string;
   readonly version: number;
@@ -59,7 +61,7 @@ export const readRefresh: (body: Uint8Array) => { topics: number[] } = reader(
 );
 export const readClose: (body: Uint8Array) => { feed: string } = reader(z.object({ feed: id }));
 export const readFiltersRequest: (body: Uint8Array) => FiltersRequest = reader(
-  z.object({ feed: id, topics: hashes, table: id, version: z.int() }),
+  z.object({ feed: id, topics: hashes, missed: hashes, table: id, version: z.int() }),
 );
 export const readFiltersResponse: (body: Uint8Array) => FiltersResponse = reader(z.object({
   table: id,

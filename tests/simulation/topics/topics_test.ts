@@ -218,6 +218,23 @@ scenario("a first value that a long partition has lost is reported", once, async
   assert.deepEqual(seen, [{ reason: "link", from: "hub" }, 2]);
 });
 
+scenario("a publisher that starts while it is cut off reports a gap", once, async (sim) => {
+  await start(sim, "hub");
+  const { seen } = await listen(await start(sim, "other"));
+  await sim.run(10_000);
+  await sim.stop("hub");
+  sim.partition(["hub"], ["other"]);
+  await sim.restart("hub");
+  const restarted = sim.nodes[0].value;
+  await publish(restarted, [1]);
+  await sim.run(10_000);
+  sim.heal();
+  await sim.run(60_000);
+  await publish(restarted, [2]);
+  await sim.run(1000);
+  assert.deepEqual(seen, [{ reason: "link", from: "hub" }, 2]);
+});
+
 scenario("a script that stops with unsent values says so", once, async (sim) => {
   await start(sim, "hub");
   await listen(await start(sim, "listener", client));
