@@ -246,7 +246,7 @@ export class ShardPlacer {
     const finished = (async () => {
       await state.quiesce?.();
       primary.isEnding = true;
-      await primary.committed();
+      if (!primary.isIdle) await primary.committed();
     })();
     await raceTimeout(this.#context.host, quiesceMs, finished.catch(() => {}), () => {});
   }
