@@ -16,20 +16,31 @@ import { Search } from "./search.ts";
 const batchSeconds = 40;
 const batchFiles = 12;
 
-const { values: options, positionals: testPrefixes } = parseArgs({
-  allowPositionals: true,
-  options: {
-    count: { type: "string", default: "100" },
-    seed: { type: "string", default: "1" },
-    at: { type: "string", multiple: true },
-    unreached: { type: "boolean" },
-  },
-});
+const usage = "Usage: deno task mutate [--count 100] [--seed 1] [--at <path>[:<line>]] " +
+  "[--unreached] [<test path> ...]";
 
 function exitWith(message: string): never {
   console.error(message);
   Deno.exit(2);
 }
+
+function parseArguments() {
+  try {
+    return parseArgs({
+      allowPositionals: true,
+      options: {
+        count: { type: "string", default: "100" },
+        seed: { type: "string", default: "1" },
+        at: { type: "string", multiple: true },
+        unreached: { type: "boolean" },
+      },
+    });
+  } catch {
+    exitWith(usage);
+  }
+}
+
+const { values: options, positionals: testPrefixes } = parseArguments();
 
 function integerOption(name: "count" | "seed"): number {
   if (/^[1-9]\d*$/.test(options[name])) return Number(options[name]);
@@ -46,7 +57,10 @@ function drawSample(mutants: readonly Mutant[]): number[] {
   const places = options.at ?? [""];
   const unknown = places.find((place) => !mutants.some((it) => isAt(it, place)));
   if (unknown !== undefined) {
-    exitWith(`--at: no mutant is at "${unknown}". Name a file of tests/mutation/areas.ts.`);
+    exitWith(
+      `--at: no mutant is at "${unknown}". Name a file of tests/mutation/areas.ts, or a line of ` +
+        "one where a statement or a condition starts.",
+    );
   }
   const candidates = [...mutants.keys()].filter((it) => places.some((at) => isAt(mutants[it], at)));
   const random = new Random(integerOption("seed"));
@@ -94,6 +108,12 @@ if (batches.length === 0) exitWith(`No test file that CI runs starts with ${test
 console.log(`Trying ${sample.length} of ${mutants.length} mutants on ${batches.length} batches.`);
 
 using sandbox = new Sandbox(mutants);
+for (const signal of ["SIGINT", "SIGTERM"] as const) {
+  Deno.addSignalListener(signal, () => {
+    sandbox[Symbol.dispose]();
+    Deno.exit(130);
+  });
+}
 const search = new Search(sample, sandbox, {
   caught: (number, test) => console.log(`caught     ${describe(mutants[number])} by "${test}"`),
   broken: (test) => console.log(`skipped    "${test}", which fails alone without a mutant`),

@@ -1,5 +1,5 @@
 /** An instrumented copy of the checkout, in which tests run with some mutants turned on. */
-import { spawn } from "node:child_process";
+import { type ChildProcess, spawn } from "node:child_process";
 import { once } from "node:events";
 import { dirname } from "node:path";
 import { pathToFileURL } from "node:url";
@@ -38,7 +38,10 @@ function readJournal(path: string): JournalEntry[] {
 
 function lastTestIn(entries: readonly JournalEntry[], run: Run): Failure {
   const start = entries.findLastIndex((it) => "test" in it);
-  const reached = entries.slice(start + 1).flatMap((it) => "reached" in it ? it.reached : []);
+  // A test that runs first may depend on what happened while its files loaded.
+  const isFirst = entries.findIndex((it) => "test" in it) === start;
+  const own = isFirst ? entries : entries.slice(start + 1);
+  const reached = own.flatMap((it) => "reached" in it ? it.reached : []);
   const suspects = run.active.filter((it) => reached.includes(it));
   const started = entries.findLast((it) => "test" in it);
   return { test: -1, name: `loading ${run.files[0]}`, ...started, suspects };
@@ -50,6 +53,7 @@ export class Sandbox implements TestRunner, Disposable {
   readonly reached: Set<number> = new Set();
   readonly #folder = Deno.makeTempDirSync({ prefix: "mycnet-mutation-" });
   readonly #tree = `${this.#folder}/tree`;
+  readonly #children = new Set<ChildProcess>();
   readonly #env = environmentWithTools();
 
   constructor(mutants: readonly Mutant[]) {
@@ -73,6 +77,7 @@ export class Sandbox implements TestRunner, Disposable {
       env: { ...this.#env, MYCNET_TEST_SAMPLE: "1", MYCNET_MUTATION: JSON.stringify(instructions) },
       stdio: "ignore",
     });
+    this.#children.add(child);
     let current = { test: -1, sinceMs: performance.now() };
     const watchdog = setInterval(() => {
       const { test } = lastTestIn(readJournal(journal), run);
@@ -81,12 +86,14 @@ export class Sandbox implements TestRunner, Disposable {
     }, 2000);
     const [code] = await once(child, "exit");
     clearInterval(watchdog);
+    this.#children.delete(child);
     const entries = readJournal(journal);
     for (const entry of entries) if ("reached" in entry) this.reached.add(entry.reached);
     return code === 0 ? undefined : lastTestIn(entries, run);
   }
 
   [Symbol.dispose](): void {
+    for (const child of this.#children) child.kill("SIGKILL");
     Deno.removeSync(this.#folder, { recursive: true });
   }
 

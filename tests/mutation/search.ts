@@ -3,7 +3,7 @@
  *
  * One run of all tests for each mutant would take days. So the tests run once, with all mutants on
  * that are still alive. Only a test that fails runs again, with halves of them, until single mutants
- * are left. A mutant counts as caught if a test fails with it alone and passes without it. One mutant
+ * are left. A mutant counts as caught if a test fails twice with it alone, and passes without it. One mutant
  * may hide another, which then survives: the result errs only on the low side.
  */
 import type { Failure, Run, TestRunner } from "./sandbox.ts";
@@ -89,6 +89,8 @@ export class Search {
     const failure = await this.#runner.run({ ...test, active });
     if (failure === undefined) return;
     if (active.length > 1) return await this.#tryHalves(test, active);
-    if (this.alive.delete(active[0])) this.#listener.caught(active[0], failure.name);
+    // On a busy machine, a test may time out by chance.
+    const isProven = failure.suspects.length > 0 && await this.#runner.run({ ...test, active });
+    if (isProven && this.alive.delete(active[0])) this.#listener.caught(active[0], failure.name);
   }
 }

@@ -29,3 +29,14 @@ Deno.test("a test that always fails, or needs two mutants, catches none", async 
   const result = await search([() => true, needsTwo, (active) => active.includes(7)]);
   assert.deepEqual(result, { caught: [7], broken: ["0"] });
 });
+
+Deno.test("one chance failure catches no mutant", async () => {
+  let hasFailed = false;
+  const flaky = (active) => {
+    if (active.includes(0)) return true;
+    if (hasFailed || active.length !== 1) return false;
+    hasFailed = true;
+    return true;
+  };
+  assert.deepEqual((await search([flaky])).caught, [0]);
+});
