@@ -1,5 +1,6 @@
 /** The record of what is broken when. It alone decides which failures are excused. */
 import type { Simulation } from "../../../simulation.ts";
+import { failovers } from "./workload.ts";
 
 /** The time in which a repaired machine is linked and in sync again, apart from copying, in ms. */
 const rejoinMs = 15_000;
@@ -35,7 +36,7 @@ function exceedTolerance(fault: Absence, other: Absence): boolean {
 
 export class Faults {
   readonly #absences: Absence[] = [];
-  readonly #essential = new Set<string>();
+  readonly #lockHolders = new Set<string>();
 
   constructor(readonly life: { readonly sim: Simulation; readonly copySeconds: number }) {}
 
@@ -57,17 +58,10 @@ export class Faults {
     return this.#begin(undefined, "fault");
   }
 
-  /** Notes that all requests need a machine, as while it copies their type, until disposed of. */
-  dependOn(machine: string): Disposable {
-    this.#essential.add(machine);
-    return { [Symbol.dispose]: () => void this.#essential.delete(machine) };
-  }
-
-  /** True if a machine other than this one is broken, or may not have rejoined yet. */
-  isAnotherBroken(machine: string): boolean {
-    return this.#absences.some((it) =>
-      it.cause === "fault" && it.untilMs >= this.life.sim.now && (it.machine ?? machine) !== machine
-    );
+  /** Notes that a machine holds a lock that others wait for, until the result is disposed of. */
+  holdLock(machine: string): Disposable {
+    this.#lockHolders.add(machine);
+    return { [Symbol.dispose]: () => void this.#lockHolders.delete(machine) };
   }
 
   /** The cluster promises to survive the loss of one machine at a time. */
@@ -75,8 +69,8 @@ export class Faults {
     const current = this.#absences.filter((it) => it.untilMs >= beganMs);
     return current.filter((it) => it.cause === "fault").some((fault) => {
       if (fault.machine === undefined || machines.includes(fault.machine)) return true;
-      if (this.#essential.has(fault.machine)) return true;
-      if (beganMs <= fault.fromMs + Math.max(failoverMs, fault.detectionMs)) return true;
+      const lockMs = this.#lockHolders.has(fault.machine) ? failovers.lease : -Infinity;
+      if (beganMs <= fault.fromMs + Math.max(failoverMs, fault.detectionMs, lockMs)) return true;
       return current.some((it) => exceedTolerance(fault, it));
     });
   }

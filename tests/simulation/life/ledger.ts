@@ -5,8 +5,7 @@ import type { LifeState } from "./state.ts";
  * - `restore`: the data goes back to a backup.
  * - `crash`, `wipe`: a node dies, or loses its disk, before it has passed a write on.
  * - `memory`: a second node goes down before a fault or an outage is repaired.
- * - `unsaved`: the same, unless all of them stop gracefully and keep their disks. A crash during
- *   another machine's fault counts too.
+ * - `unsaved`: the same, unless all of them stop gracefully and keep their disks.
  */
 type Hazard = "restore" | "crash" | "wipe" | "memory" | "unsaved";
 
@@ -24,6 +23,11 @@ export class Ledger {
 
   acknowledge(id: string, onlyOn?: string): void {
     this.writes.set(id, { atMs: this.life.sim.now, onlyOn });
+  }
+
+  /** Notes the node that has the only copy of all writes, or with undefined that none has. */
+  noteOnlyCopy(node: string | undefined): void {
+    for (const write of this.writes.values()) write.onlyOn = node;
   }
 
   /** Makes a read, which must show once each write that was acknowledged before it began. */
@@ -90,9 +94,6 @@ export class Ledgers {
   noteLostMemory(machine: string, isSaved: boolean): void {
     this.#hasLostUnsaved ||= !isSaved;
     this.#emptied.add(machine);
-    // A region's primary that is cut off gives up its copy once its backup has taken over.
-    const isLastCopy = !isSaved && this.#life.faults.isAnotherBroken(machine);
-    if (isLastCopy) this.allowLoss("unsaved", () => true);
     if (!this.#life.isDisturbed || this.#emptied.size < 2) return;
     this.allowLoss("memory", () => true);
     if (this.#hasLostUnsaved) this.allowLoss("unsaved", () => true);

@@ -13,8 +13,8 @@ interface Pass {
   readonly node: SimNode;
 }
 
-/** Some marks come only after a failover. */
-const patienceMs = 10_000;
+/** How long a fault waits for any mark, and for a named one. Some come only after a failover. */
+const patienceMs = { any: 10_000, named: 60_000 };
 const passedInAnyLife = new Set<string>();
 
 /** Returns the marks that no life of this process has passed. */
@@ -35,19 +35,20 @@ export class Marks {
   }
 
   /**
-   * Waits until a node passes a mark, or `patienceMs` have passed. Waits take turns, so that the
+   * Waits until a node passes a mark, or returns undefined after a while. Waits take turns, so that the
    * second of two faults gets the marks that the first causes.
    * @param wanted the mark. Without it any will do, but preferably one where no fault has struck yet.
    */
   async next(wanted: string | undefined): Promise<Pass | undefined> {
     const sim = this.#sim;
-    while (this.#isWatching) await sim.until(() => !this.#isWatching);
+    while (this.#isWatching) await sim.until(() => !this.#isWatching, 2 * patienceMs.named);
     this.#isWatching = true;
     let pass: Pass | undefined;
     using _listener = sim.onMark((name, node) => {
       if (pass === undefined && this.#isChosen(name, wanted)) pass = { name, node };
     });
-    await sim.until(() => pass !== undefined, patienceMs).catch(() => {});
+    const limitMs = wanted === undefined ? patienceMs.any : patienceMs.named;
+    await sim.until(() => pass !== undefined, limitMs).catch(() => {});
     this.#isWatching = false;
     if (pass !== undefined) this.#strikes.set(pass.name, (this.#strikes.get(pass.name) ?? 0) + 1);
     return pass;

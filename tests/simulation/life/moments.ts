@@ -55,7 +55,10 @@ export async function mark(life: Life, name?: string): Promise<Member> {
   const bursts = setInterval(() => load.burst(), 1000);
   const pass = await marks.next(name);
   clearInterval(bursts);
-  if (pass !== undefined) life.note(`${pass.node.name} passes ${pass.name}`);
+  if (pass === undefined && name !== undefined) {
+    throw new Error(`no node has passed ${name}; choose workloads and events that reach it`);
+  }
+  life.note(pass ? `${pass.node.name} passes ${pass.name}` : "no node passes a mark");
   // The worker must run for the whole life, so a host is hit in its place.
   return cluster.hosts.find((it) => it === pass?.node) ?? cluster.anyHost();
 }

@@ -1,5 +1,6 @@
 /** Decides what happens in each life, from its seed and the test's arguments. */
 import { parseArgs } from "node:util";
+import { didYouMean } from "../../../core/kernel/nearest.ts";
 import { Random } from "../../../simulation.ts";
 import { areSeedsGiven, sampled, seedsFor } from "../../harness/seeds.ts";
 import * as events from "./events/mod.ts";
@@ -76,7 +77,7 @@ function drawPlan(seed: number): Plan {
 
 function parseName<T extends string>(name: string, known: readonly T[]): T {
   if (known.includes(name as T)) return name as T;
-  throw new Error(`"${name}" is not one of ${known.join(", ")}`);
+  throw new Error(`"${name}" is unknown${didYouMean(name, known)} (known: ${known.join(", ")})`);
 }
 
 function parseNames<T extends string>(text: string, known: readonly T[]): readonly T[] {
@@ -87,6 +88,9 @@ function parseNames<T extends string>(text: string, known: readonly T[]): readon
 function parseOccurrence(text: string): Occurrence {
   const [name, aim] = text.split("@");
   const event = parseName(name, Object.keys(events));
+  if (aim !== undefined && events[event].kind === "planned") {
+    throw new Error(`"${text}": ${event} is planned, and only a fault or an outage can be aimed`);
+  }
   const moment = aim && parseName(aim, [...Object.keys(moments), ...allMarks]);
   if (allMarks.includes(moment)) return { event, moment: "mark", mark: moment } as Occurrence;
   return { event, moment } as Occurrence;

@@ -30,7 +30,7 @@ export const reshard: LifeEvent = {
     for (const type of await hostedAmong(life, types)) {
       await life.load.rush();
       const node = await cluster.whenRunning(cluster.anyFullNode());
-      using _need = life.faults.dependOn(cluster.machineOf(node));
+      using _lock = life.faults.holdLock(cluster.machineOf(node));
       const isDone = await cluster.whileAlive(node, change(life, node, type)).catch((error) => {
         if (!life.isDisturbed && cluster.isServing(node)) throw error;
         life.note(`the resharding has failed: ${error.message}`);

@@ -1,6 +1,7 @@
 /** The hot standby of the memory guide. The region holds the ids of its requests as text. */
 import assert from "node:assert/strict";
 import { z } from "zod";
+import { memoryChanged } from "../../../../core/mod.ts";
 import { defineService, type Node } from "../../../../mod.ts";
 import type { Life } from "../life.ts";
 import { failovers, type Workload } from "../workload.ts";
@@ -50,11 +51,23 @@ function host(life: Life, node: Node, release: number): void {
 }
 
 export function regions(life: Life): Workload {
-  const ledger = life.ledgers.open("unsaved");
+  const ledger = life.ledgers.open("unsaved", "crash");
+  // After a fault of one holder, the other has the only copy until it finds a backup.
+  life.sim.onMark((name, node) => {
+    if (name === "memory.takenOver") ledger.noteOnlyCopy(node.name);
+  });
+  const followBackups = (node: Node) =>
+    life.sim.nodes.find((it) => it.name === node.id)!.host.on(memoryChanged, ({ type }) => {
+      if (type === "memory_alone" && life.isDisturbed) ledger.noteOnlyCopy(node.id);
+      if (type === "memory_backed") ledger.noteOnlyCopy(undefined);
+    });
   const sold = async (node: Node) => (await node.client(tickets).sold()).split(" ");
   return {
     failoverMs: failovers.lease,
-    host: (node, release) => host(life, node, release),
+    host(node, release) {
+      followBackups(node);
+      host(life, node, release);
+    },
     async request(node, id) {
       await node.client(tickets).sell(id);
       ledger.acknowledge(id);
