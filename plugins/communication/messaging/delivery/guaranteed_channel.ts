@@ -514,7 +514,7 @@ export class GuaranteedChannel {
     }
     // The commit was rolled back, so all buffered messages must be retransmitted.
     this.#clear();
-    this.#handled = this.window.done;
+    this.#moveTo(this.window.done);
     this.window.forget();
     this.reportDrop();
   }

@@ -318,6 +318,24 @@ channelTest("a failed commit drops what waits, and ignores the handler that runs
   assert.deepEqual([rig.calls, rig.stored], [["a", "b", "a"], undefined]);
 });
 
+channelTest("after a failed commit, a message has none of the next one's failures", async (rig) => {
+  // A slow disk delays the commit, so the next message can fail before it.
+  const { commits } = rig.store;
+  const { flush } = commits;
+  commits.flush = () => {};
+  rig.take("a");
+  rig.answer = fail;
+  rig.take("b");
+  await rig.host.advance(50);
+  commits.flush = flush;
+  rig.failOnce("COMMIT");
+  commits.flush();
+  assert.deepEqual([rig.events, rig.counters.failures], [["dropped 1"], 1]);
+  rig.take("a");
+  await rig.host.barrier();
+  assert.deepEqual([rig.stored, rig.channel.sinceMs], [[1, 1], 50]);
+});
+
 channelTest("a commit that fails within the handler acknowledges nothing", async (rig) => {
   rig.take("a");
   rig.answer = ({ transaction }) => {
