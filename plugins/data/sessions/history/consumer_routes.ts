@@ -1,4 +1,4 @@
-/** The admin routes for the keys that a consumer sets aside. */
+/** The admin routes for what a consumer has set aside or parked. */
 import { z } from "zod";
 import { type AdminRouteInput, typedGroup, typedRoute } from "../../../shared/http/router.ts";
 import type { OpenShards } from "../../shards/requests/type_shards.ts";
@@ -11,7 +11,7 @@ const shardMs = 15_000;
 const consumerQuery = z.lazy(() => z.strictObject({ name: z.string() }));
 const keyQuery = z.lazy(() => z.strictObject({ name: z.string(), key: z.string() }));
 
-/** Returns the routes that list such keys, and add one. */
+/** Returns the routes that list keys that are set aside, add one, and retry what is parked. */
 export function consumerRoutes(open: OpenShards<HistoryShards>) {
   const path = "/api/v1/sessions";
   const shardsFor = ({ params, visitor, request: { signal } }: AdminRouteInput) =>
@@ -32,6 +32,14 @@ export function consumerRoutes(open: OpenShards<HistoryShards>) {
       async handler(input) {
         const shards = await shardsFor(input);
         await shards.ask(shardOfValidKey(shards, input.query.key), "setAside", input.query);
+      },
+    }),
+    typedRoute("POST", `${path}/:type/consumer/retry`, {
+      summary: "Gives what a consumer has parked for killing its process one more attempt.",
+      query: consumerQuery,
+      async handler(input) {
+        const shards = await shardsFor(input);
+        return { wasParked: (await shards.askAll("retryConsumer", input.query)).includes(true) };
       },
     }),
   ]);

@@ -30,6 +30,7 @@ const rules: Record<string, RequestRule> = {
   trimHistory: { writes: "shortened a history", hasDryRun: true },
   dropHistory: { writes: "dropped a history" },
   setAside: { writes: "set a consumer's key aside" },
+  retryConsumer: { writes: "retried a parked consumer" },
   dropConsumer: { writes: "dropped a consumer" },
 };
 

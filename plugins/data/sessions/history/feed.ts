@@ -22,11 +22,12 @@ import {
 import type { Suspects } from "../../../shared/calls/suspects.ts";
 import type { ShardClaims } from "./claims.ts";
 import { type FeedItem, itemsOf } from "./feed_items.ts";
-import { FeedLosses } from "./feed_losses.ts";
+import { FeedLosses, type LossCounts } from "./feed_losses.ts";
 import { FeedShard } from "./feed_shard.ts";
 import {
   addCommand,
   type Failure,
+  howToRetry,
   isOutage,
   keepsDeleted,
   listCommand,
@@ -36,6 +37,7 @@ import {
 import {
   type ConsumerClaim,
   type ConsumerProgress,
+  type FeedPage,
   type HistoryShards,
   pageRows,
 } from "./requests.ts";
@@ -67,6 +69,8 @@ export interface FeedDependencies {
   /** Ends the feed and its requests. */
   readonly signal: AbortSignal;
   readonly isFromStart: boolean;
+  /** See `FeedLosses.resume`. */
+  readonly knownLosses: LossCounts;
   readonly clusterId: FollowContext["clusterId"];
   /** Aborts the signal, and has a new listing start. */
   restart(): void;
@@ -145,10 +149,14 @@ export class Feed {
     await Promise.allSettled([handler, this.#offerAnnouncement(), ...readers]);
   }
 
-  /** Gives whatever is parked one more attempt. */
-  unpark(): void {
-    for (const shard of this.shards) shard.losses.unpark();
-    this.#announcementLosses.unpark();
+  /** The losses that this process knows of, for its next listing. */
+  get lossCounts(): LossCounts {
+    const counts = new Map(this.#dependencies.knownLosses);
+    for (const shard of this.shards.filter((it) => it.cursor !== undefined)) {
+      counts.set(shard.number, shard.losses.count);
+      if (shard.number === 0) counts.set("announcement", this.#announcementLosses.count);
+    }
+    return counts;
   }
 
   /** Returns what a claimed shard should store. The first also holds the failure, for operators. */
@@ -165,17 +173,22 @@ export class Feed {
       batchChanges: this.#batchChanges,
       losses: shard.losses.stored,
       announcementLosses: shard.number === 0 ? this.#announcementLosses.stored : undefined,
+      suspectKey: shard.losses.stored === undefined ? undefined : shard.suspectKey,
+      unparked: shard.unparked,
     };
   }
 
   async #claim(shard: FeedShard): Promise<void> {
-    const { claims, consumer, isFromStart, restart } = this.#dependencies;
+    const { claims, consumer, isFromStart, knownLosses, restart } = this.#dependencies;
     const progress = await claims.progressIn(shard.number);
     if (progress?.listing !== claims.listing) return restart();
     shard.resume(progress);
-    if (!isFromStart) shard.losses.resume(progress.losses);
-    if (!isFromStart && shard.number === 0) {
-      this.#announcementLosses.resume(progress.announcementLosses);
+    // A takeover may follow a crash that nothing has recorded.
+    const unrecorded = isFromStart ? undefined : 1;
+    const { losses = unrecorded, announcementLosses = unrecorded } = progress;
+    shard.losses.resume(losses, knownLosses.get(shard.number));
+    if (shard.number === 0) {
+      this.#announcementLosses.resume(announcementLosses, knownLosses.get("announcement"));
     }
     this.#batchChanges = Math.min(this.#batchChanges, progress.batchChanges ?? Infinity);
     this.#isListed ||= progress.isListed;
@@ -203,12 +216,9 @@ export class Feed {
     const bytes = items.reduce((sum, it) => sum + it.bytes, 0);
     if (bytes >= evenShare) this.#backlogged.add(shard);
     else this.#backlogged.delete(shard);
-    if (page.toSetAside !== undefined && !shard.setAside.isFull) {
-      this.#setAside(shard, page.toSetAside, "an operator has set it aside");
-      shard.losses.unpark();
-    }
+    this.#applyOperatorRequests(shard, page);
     shard.startPage(items, page.cursor);
-    if (shard.losses.isParked && shard.items.length > 0) return await this.#park(shard);
+    if (shard.losses.isParked) return await this.#park(shard);
     if (shard.blocked === undefined) this.#clearFailure(shard);
     const isFull = this.#backlogged.has(shard) || items.length >= pageRows;
     this.#arrivals.changed();
@@ -216,8 +226,21 @@ export class Feed {
     if (shard.hasEndedPage) shard.losses.endPage(!isFull);
   }
 
+  #applyOperatorRequests(shard: FeedShard, { toSetAside, toUnpark }: FeedPage): void {
+    if (toSetAside !== undefined && !shard.setAside.isFull) {
+      this.#setAside(shard, toSetAside, "an operator has set it aside");
+      if (toSetAside === shard.suspectKey) shard.losses.unpark();
+    }
+    if (toUnpark === undefined) return;
+    // The shard learns this with the start of the attempt at the latest, so no crash repeats it.
+    shard.unparked = toUnpark;
+    shard.losses.unpark();
+    if (shard.number === 0) this.#announcementLosses.unpark();
+  }
+
   /** Offers a shard's page to the handler, or only its next change if that is a suspect. */
   #handOver(shard: FeedShard): Promise<void> {
+    shard.suspectKey = shard.items[0].change.key;
     return this.#countLosses(shard.losses, shard, () => {
       this.#pending.add(shard);
       this.#arrivals.changed();
@@ -256,9 +279,9 @@ export class Feed {
   /** Reports the change that keeps killing the process, and waits before the next read. */
   async #park(shard: FeedShard): Promise<void> {
     const { host, signal } = this.#dependencies;
-    const { key } = shard.items[0].change;
-    const remedy = this.#remedyFor(shard, key);
-    this.#noteFailure(shard, parkedError("at this change"), { key, remedy });
+    const key = shard.suspectKey;
+    const blame = key === undefined ? undefined : { key, remedy: this.#remedyFor(shard, key) };
+    this.#noteFailure(shard, parkedError("at this change"), blame);
     shard.dropPage();
     await backOff(host, retries, maxRetries, signal);
   }
@@ -277,15 +300,16 @@ export class Feed {
    * `#deliver` has handled its change.
    */
   async #offerAnnouncement(): Promise<void> {
-    const { host, consumer, signal, resign } = this.#dependencies;
+    const { host, definition, consumer, signal, resign } = this.#dependencies;
     const isListed = ({ cursor }: FeedShard) =>
       cursor !== undefined && cursor.listedKey === undefined;
     await this.#arrivals.until(() => this.shards.every(isListed), signal);
     const losses = this.#announcementLosses;
     if (consumer[this.#callbackName] === undefined) losses.unwatch();
     if (losses.isParked) {
-      const remedy = "Deploy a fixed callback. Each graceful restart allows one more attempt.";
-      return this.#noteFailure("announcement", parkedError(`in ${this.#callbackName}`, remedy));
+      const remedy = `Deploy a fixed callback, and ${howToRetry(definition.name, consumer.name)}.`;
+      this.#noteFailure("announcement", parkedError(`in ${this.#callbackName}`, remedy));
+      await this.#arrivals.until(() => !losses.isParked, signal);
     }
     const offer = (): Promise<void> => {
       this.#announcement = "offered";
@@ -473,7 +497,8 @@ export class Feed {
   #remedyFor(shard: FeedShard, key?: string): string {
     const { definition: { name: type }, consumer: { name } } = this.#dependencies;
     if (shard.losses.isParked) {
-      return `Deploy a fixed handler, or repair the session and run ${addCommand(type, name, key)}`;
+      return `Deploy a fixed handler and ${howToRetry(type, name)}, ` +
+        `or repair the session and run ${addCommand(type, name, key)}`;
     }
     return shard.setAside.isFull
       ? `To make room for the key, fix one of those in ${listCommand(type, name)}`

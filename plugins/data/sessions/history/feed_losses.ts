@@ -3,7 +3,8 @@
  *
  * A consumer that flows records nothing. One that takes over may follow a crash, so it stores the
  * start of each page until it has caught up. After a second loss, it hands the page's changes over
- * one at a time, and stores the start of each. After the fourth, the shard is parked.
+ * one at a time, and stores the start of each. After the fourth, the shard is parked until an
+ * operator retries it.
  *
  * The call of `onListed` or `onResumed` has a count of its own, which follows the same rule.
  */
@@ -14,15 +15,27 @@ import {
   lossLimits,
 } from "../../../shared/calls/suspects.ts";
 
+/** The counts of a feed, by shard and for its announcement. */
+export type LossCounts = ReadonlyMap<number | "announcement", number>;
+
 /** The losses of one shard of a feed, or of its announcement. */
 export class FeedLosses {
   /** Undefined once no earlier process can have seen the next changes. */
   #count: number | undefined;
   #isRunning = false;
 
-  /** Takes over the stored count. Without one, a single loss may have gone unrecorded. */
-  resume(stored = 1): void {
-    this.#count = stored;
+  /**
+   * Takes over the stored count.
+   * @param known the `count` with which this process has ended its previous listing. The stored one
+   * is higher if the handler was running then, although no process was lost.
+   */
+  resume(stored: number | undefined, known = Infinity): void {
+    this.#count = known === 0 ? undefined : stored;
+    this.#lowerTo(known);
+  }
+
+  get count(): number {
+    return this.#count ?? 0;
   }
 
   /** What the shard stores: the count that holds if this process ends now. */
@@ -41,7 +54,7 @@ export class FeedLosses {
   }
 
   get isParked(): boolean {
-    return (this.#count ?? 0) >= lossLimits.setAside;
+    return this.count >= lossLimits.setAside;
   }
 
   start(): void {

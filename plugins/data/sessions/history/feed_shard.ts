@@ -16,6 +16,10 @@ export class FeedShard {
   handled = 0;
   /** See `ConsumerProgress.redelivered`. */
   redelivered: string | undefined;
+  /** See `ConsumerProgress.suspectKey`. */
+  suspectKey: string | undefined;
+  /** See `ConsumerProgress.unparked`. */
+  unparked: string | undefined;
   /** Set while its next change fails alone. The shard waits there, and the others go on. */
   blocked: { readonly sinceMs: number; failures: number } | undefined;
   /** The keys that the handler was given since the shard has last confirmed this node's epoch. */
@@ -43,7 +47,8 @@ export class FeedShard {
   }
 
   /** Continues from stored progress. */
-  resume({ cursor, handled, setAside = [] }: ConsumerProgress): void {
+  resume({ cursor, handled, setAside = [], suspectKey }: ConsumerProgress): void {
+    this.suspectKey = suspectKey;
     this.cursor = cursor;
     this.handled = handled;
     this.setAside.load(setAside);

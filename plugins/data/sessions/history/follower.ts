@@ -21,6 +21,7 @@ import type { OpenShards } from "../../shards/requests/type_shards.ts";
 import { claimShards, type ShardClaims } from "./claims.ts";
 import { clusterInstanceId } from "./cluster_instance.ts";
 import { Feed, isFaultOfNode, maxRetries, retries } from "./feed.ts";
+import type { LossCounts } from "./feed_losses.ts";
 import type { Failure } from "./problems.ts";
 import type { ConsumerClaim, HistoryShards } from "./requests.ts";
 import type { HistoryScope } from "./scope.ts";
@@ -44,6 +45,8 @@ interface Running {
   failures: number;
   /** True if its stored positions are not to be used. */
   mustRestart: boolean;
+  /** The losses with which its previous listing in this term has ended. */
+  knownLosses: LossCounts;
   /** Its feed, or why that cannot start. */
   state: Partial<Pick<Feed, "failure" | "isFlowing" | "remedy">>;
 }
@@ -90,6 +93,7 @@ export class Follower {
         abortSafely(resigned, undefined, (error) => this.#noteFailure(running, { error })),
       failures: previous?.failures ?? 0,
       mustRestart: previous?.mustRestart ?? false,
+      knownLosses: new Map(),
       state: { failure: previous?.state.failure, remedy: previous?.state.remedy },
     };
     this.#running.set(consumer, running);
@@ -159,9 +163,8 @@ export class Follower {
         remedy: "Run `mycnet sessions drop-consumer` to list all sessions again.",
       });
     });
+    running.knownLosses = feed.lossCounts;
     if (running.mustRestart) return;
-    // A deploy may bring a handler that survives.
-    feed.unpark();
     // With these positions, the next node repeats nothing.
     const last = await this.#open(type, { timeoutMs: handoverMs });
     const stores = feed.shards.filter((it) => it.cursor !== undefined)

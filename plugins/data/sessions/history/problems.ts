@@ -33,6 +33,11 @@ export function addCommand(type: string, consumer: string, key = "KEY"): string 
   return `\`mycnet sessions set-aside ${type} ${consumer} --add ${word}\``;
 }
 
+/** Says how an operator retries what a consumer has parked. It continues a sentence. */
+export function howToRetry(type: string, consumer: string): string {
+  return `send \`POST /api/v1/sessions/${type}/consumer/retry?name=${consumer}\``;
+}
+
 /** Returns a failure as it is stored. A long error is cut, so that the remedy stays. */
 export function textOfFailure({ error, blame }: Failure): string {
   if (blame === undefined) return textOf(error).slice(0, maxFailureLength).toWellFormed();

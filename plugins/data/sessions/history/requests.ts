@@ -64,6 +64,10 @@ export interface ConsumerProgress {
   readonly losses?: number | undefined;
   /** The same for `onListed` or `onResumed`. Only the first shard stores it. */
   readonly announcementLosses?: number | undefined;
+  /** The key at which `losses` has last risen. A new listing starts at another. */
+  readonly suspectKey?: string | undefined;
+  /** The id of the last `FeedPage.toUnpark` that it has followed. */
+  readonly unparked?: string | undefined;
 }
 
 /** What a consumer wants of its next page. */
@@ -89,6 +93,8 @@ export interface FeedPage {
     | undefined;
   /** A key that an operator wants set aside. */
   readonly toSetAside?: string | undefined;
+  /** The id of an operator's request to retry what is parked. */
+  readonly toUnpark?: string | undefined;
   readonly cursor: FeedCursor;
 }
 
@@ -136,6 +142,8 @@ export interface HistoryRequests extends ConsumerRequests, ErasureRequests {
   readChanges(
     input: ConsumerClaim & ConsumerProgress & PageRequest,
   ): FeedPage | null;
+  /** Gives what a consumer has parked one more attempt. Returns false if nothing is parked. */
+  retryConsumer(input: { name: string }): boolean;
   dropConsumer(input: { name: string }): void;
 }
 

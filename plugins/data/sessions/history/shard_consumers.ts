@@ -1,6 +1,7 @@
 /** The positions of the consumers of one shard's history. */
 import { decode, encode } from "@mycnet/protocols/codec";
 import { MycnetError } from "../../../../core/mod.ts";
+import { lossLimits } from "../../../shared/calls/suspects.ts";
 import type { ConsumerStatus } from "../../../shared/views/application_status.ts";
 import { deletionOf } from "../../shards/rows/row_order.ts";
 import { maxSetAside, type SetAsideKey } from "./consumer_requests.ts";
@@ -20,6 +21,8 @@ export interface ConsumerTasks {
   readonly redeliveries?: readonly { readonly id: string; readonly key: string }[] | undefined;
   /** See `FeedPage.toSetAside`. */
   readonly toSetAside?: string | undefined;
+  /** See `FeedPage.toUnpark`. */
+  readonly toUnpark?: string | undefined;
 }
 
 /** The keys that a consumer may still have although they were deleted. */
@@ -95,6 +98,12 @@ export class ShardConsumers {
       isListed: false,
       redeliveries: earlier?.redeliveries,
       mayKeepDeleted: earlier && this.#mayKeepDeleted(earlier),
+      // The listing has the same sessions, so what is parked stays parked.
+      losses: earlier?.losses,
+      suspectKey: earlier?.suspectKey,
+      // Once it was listed, the count is that of `onResumed`.
+      announcementLosses: earlier?.isListed ? undefined : earlier?.announcementLosses,
+      toUnpark: earlier?.toUnpark,
     });
   }
 
@@ -189,6 +198,16 @@ export class ShardConsumers {
     this.#history.commits.changed(); // It ends the wait of a read.
   }
 
+  /** Asks a consumer to retry what it has parked. Returns false if nothing is. @throws `not_found`. */
+  retry(name: string): boolean {
+    const latest = this.#get(name);
+    const { losses = 0, announcementLosses = 0 } = latest;
+    if (Math.max(losses, announcementLosses) < lossLimits.setAside) return false;
+    this.#store({ ...latest, toUnpark: latest.toUnpark ?? this.#history.type.host.id() });
+    this.#history.commits.changed(); // It ends the wait of a read.
+    return true;
+  }
+
   /** Stores the noted progress, unless that was done within `gapMs`. */
   flush(name: string, gapMs: number = storeEveryMs): void {
     const { latest, stored, storedAtMs } = this.#known.get(name)!;
@@ -262,13 +281,14 @@ export class ShardConsumers {
 
 /** Returns the tasks that a consumer's progress leaves undone. */
 function tasksLeft(
-  { redeliveries = [], toSetAside }: ConsumerTasks,
-  { redelivered, setAside = [] }: ConsumerProgress,
+  { redeliveries = [], toSetAside, toUnpark }: ConsumerTasks,
+  { redelivered, setAside = [], unparked }: ConsumerProgress,
 ): ConsumerTasks {
   const doneCount = redeliveries.findIndex((it) => it.id === redelivered) + 1;
   const isSettled = setAside.length >= maxSetAside || setAside.some((it) => it.key === toSetAside);
   return {
     redeliveries: redeliveries.slice(doneCount),
     toSetAside: isSettled ? undefined : toSetAside,
+    toUnpark: toUnpark === unparked ? undefined : toUnpark,
   };
 }

@@ -36,6 +36,8 @@ const progressSchema = z.lazy(() =>
     batchChanges: z.int().min(1).optional(),
     losses: z.int().min(1).optional(),
     announcementLosses: z.int().min(1).optional(),
+    suspectKey: keySchema.optional(),
+    unparked: z.string().max(64).optional(),
     redelivered: z.string().max(64).optional(),
   })
 );
@@ -51,12 +53,14 @@ const redeliverySchema = z.lazy(() =>
   z.object({ name: z.string(), epoch: z.int(), keys: z.array(keySchema).max(4 * pageRows) })
 );
 
-/** The operator's request. */
-export const shardSetAside: HistoryHandlers<"setAside"> = {
+/** The requests of operators. */
+export const shardFeedRepairs: HistoryHandlers<"setAside" | "retryConsumer"> = {
   setAside({ term, consumers }, { name, key }) {
     consumers.setAside(name, keySchema.parse(key));
     return term.answer(undefined);
   },
+
+  retryConsumer: ({ term, consumers }, { name }) => term.answer(consumers.retry(name)),
 };
 
 /** The requests of consumers. */
@@ -104,26 +108,27 @@ export const shardFeed: HistoryHandlers<
       // A shard that takes no changes can still be read. The next request stores the progress.
     }
     await untilReadable(primary, cursor, Math.min(waitMs, pollMs), () => {
-      const { redeliveries = [], toSetAside } = consumers.tasksOf(name);
-      return retry.length > 0 || redeliveries.length > 0 || toSetAside !== undefined;
+      const { redeliveries = [], toSetAside, toUnpark } = consumers.tasksOf(name);
+      const hasRequest = toSetAside !== undefined || toUnpark !== undefined;
+      return retry.length > 0 || redeliveries.length > 0 || hasRequest;
     });
     checkFollowable(primary);
     if (!consumers.canContinue(progress)) return await term.answer(null);
     const maxBytes = Math.min(maxPageBytes, input.maxBytes || 0);
-    const page = pageAfter(primary, cursor, maxBytes);
-    const { redeliveries = [], toSetAside } = consumers.tasksOf(name);
+    const { redeliveries = [], toSetAside, toUnpark } = consumers.tasksOf(name);
+    const page = { ...pageAfter(primary, cursor, maxBytes), toSetAside, toUnpark };
     const retried = retry.map((key) => ({ key }));
     if (retriesFirst && retried.length > 0) {
       const sessions = withRecords(primary, retried, maxBytes);
-      return { ...page, toSetAside, ahead: { position: history.committed, sessions } };
+      return { ...page, ahead: { position: history.committed, sessions } };
     }
     // As in a listing, no older state may follow a current one.
-    if (page.cursor.position < history.committed) return { ...page, toSetAside };
+    if (page.cursor.position < history.committed) return page;
     const wanted = [
       ...redeliveries.map(({ id, key }) => ({ key, redelivery: id })),
       ...retried,
     ];
-    return { ...page, toSetAside, current: withRecords(primary, wanted, maxBytes) };
+    return { ...page, current: withRecords(primary, wanted, maxBytes) };
   },
 };
 

@@ -15,7 +15,7 @@ import {
   positionsPerMs,
   viewChange,
 } from "./rows.ts";
-import { shardFeed, shardSetAside } from "./shard_feed.ts";
+import { shardFeed, shardFeedRepairs } from "./shard_feed.ts";
 import { shardUndo } from "./shard_undo.ts";
 
 const pageChanges = 256;
@@ -50,14 +50,14 @@ export const historyReads: HistoryHandlers<
 /** The other requests. */
 export const historyWrites: HistoryHandlers<
   | keyof typeof shardUndo
-  | "setAside"
+  | keyof typeof shardFeedRepairs
   | "keepHistory"
   | "trimHistory"
   | "dropHistory"
   | "dropConsumer"
 > = {
   ...shardUndo,
-  ...shardSetAside,
+  ...shardFeedRepairs,
 
   keepHistory({ term, history }, { retentionMs }) {
     history.keep(z.number().positive().parse(retentionMs));
