@@ -1,8 +1,8 @@
-/** The subcommand of `mycnet sessions` for the keys that a consumer sets aside. */
+/** The subcommands of `mycnet sessions` for what a consumer has set aside or parked. */
 import type { CommandContext } from "../../command.ts";
 import { ask, dataOptions, showKey } from "./session_data.ts";
 
-/** The options of this subcommand. */
+/** The options of these subcommands. */
 export const consumerOptions = {
   ...dataOptions,
   add: {
@@ -14,9 +14,10 @@ export const consumerOptions = {
 
 type Context = CommandContext<typeof consumerOptions>;
 
-/** The subcommand, by name. */
+/** The subcommands, by name. */
 export const consumerCommands = {
   "set-aside": { options: ["add"], operand: "a consumer", run: setAside },
+  "retry-consumer": { options: [], operand: "a consumer", run: retryConsumer },
 } as const;
 
 async function setAside(context: Context, type: string, name: string): Promise<void> {
@@ -28,6 +29,17 @@ async function setAside(context: Context, type: string, name: string): Promise<v
   });
   if (out.json) out.value({ type, consumer: name, key });
   else out.note(`The consumer will go past ${showKey(key)}, and retry it at its current state.`);
+}
+
+async function retryConsumer(context: Context, type: string, name: string): Promise<void> {
+  const { out } = context;
+  const { wasParked } = await ask(context, "POST /api/v1/sessions/:type/consumer/retry", {
+    params: { type },
+    query: { name },
+  });
+  if (out.json) out.value({ type, consumer: name, wasParked });
+  else if (wasParked) out.note("The parked work gets one more attempt.");
+  else out.note("The consumer has parked nothing.");
 }
 
 async function listKeys(context: Context, type: string, name: string): Promise<void> {

@@ -316,6 +316,7 @@ export const sessions: Command = defineCommand({
     "sessions revert <type> <key> --to POSITION",
     "sessions consumers <type>",
     "sessions set-aside <type> <consumer> [--add KEY]",
+    "sessions retry-consumer <type> <consumer>",
     "sessions drop-consumer <type> <name> --yes",
     "sessions trim-history <type> --keep DURATION --yes",
     "sessions drop-history <type> --yes",

@@ -87,6 +87,8 @@ clusterTest(
     assert.match(await sessions("set-aside", "serch"), /has no consumer "serch"/);
     assert.match(await sessions("set-aside", "search", "--add", "k2"), /exit 0/);
     await waitFor("the key", async () => /k2 +\w/.test(await sessions("set-aside", "search")));
+    assert.match(await sessions("retry-consumer", "search"), /has parked nothing/);
+    assert.match(await sessions("retry-consumer", "serch"), /has no consumer "serch"/);
     assert.match(await sessions("drop-consumer", "search", "--yes"), /exit 0/);
     assert.match(await sessions("drop-history", "--yes"), /"a" declares a history/);
   },

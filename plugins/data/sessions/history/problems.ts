@@ -35,7 +35,7 @@ export function addCommand(type: string, consumer: string, key = "KEY"): string 
 
 /** Says how an operator retries what a consumer has parked. It continues a sentence. */
 export function howToRetry(type: string, consumer: string): string {
-  return `send \`POST /api/v1/sessions/${type}/consumer/retry?name=${consumer}\``;
+  return `run \`mycnet sessions retry-consumer ${type} ${consumer}\``;
 }
 
 /** Returns a failure as it is stored. A long error is cut, so that the remedy stays. */
