@@ -53,7 +53,15 @@ export async function drainNode(
   // First, so that they see the work on shards that are about to move.
   const needed = Promise.allSettled([...kernel.live(stayHooks)].map((hook) => hook(workMs, moved)));
   resolve(runStage(host, kernel, "data", handover));
-  await Promise.all([program.drain(limitMs, moved, needed), moved, needed]);
+  let finished: Promise<void> | undefined;
+  const finish = () => finished ??= finishSubscriptions({ host, kernel, program }, sinceMs);
+  const waits = {
+    busy: moved,
+    needed,
+    finishSubscriptions: reason === "drain" ? undefined : finish,
+  };
+  await Promise.all([program.drain(limitMs, waits), moved, needed]);
+  await waits.finishSubscriptions?.();
 
   const leftMs = () => Math.max(0, (limitMs ?? usualDrainMs) - (host.now() - sinceMs));
   if (reason === "drain") {

@@ -166,8 +166,10 @@ export class NodeLifecycle {
       const sinceMs = host.now();
       const ports = [...kernel.live(ingresses), ...this.#programIngresses];
       if (ports.length > 0) await closeIngresses(host, ports);
+      const wasDrained = this.drainStarted;
       await (this.leaving ? this.#handOverAll() : this.#prepareRestart());
-      await finishSubscriptions(this.#parts, sinceMs);
+      // An earlier drain has left the subscriptions running.
+      if (wasDrained) await finishSubscriptions(this.#parts, sinceMs);
       this.#logHoldings();
     }
     this.started = false;

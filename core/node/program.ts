@@ -81,6 +81,8 @@ class Attachment implements AsyncDisposable {
 class Registration<T = unknown> implements AsyncDisposable {
   /** The attachments to the running providers, in order. */
   readonly attached = new Set<Attachment>();
+  /** See {@linkcode RegistrationOptions}. */
+  endsFirst = false;
   readonly #kernel: Pick<Kernel, "live">;
   readonly #capability: Capability<T>;
   readonly #attach: Attach<T>;
@@ -153,6 +155,33 @@ export interface ProgramClientOptions extends ClientOptions {
   readonly takeOver?: TakeOver;
   /** For a session type: creates a `KeyedClient`, whose functions also take the session. */
   readonly keyed?: boolean;
+}
+
+/** Options of {@linkcode Program.with}. */
+export interface RegistrationOptions {
+  /**
+   * Disposes of it when a stop begins, so that its handler can use the node until it returns. The
+   * disposal must limit its own wait.
+   */
+  readonly endsFirst?: boolean;
+}
+
+/** What a drain of the program waits for. See `Services.drain` for `busy` and `needed`. */
+interface ProgramDrain {
+  readonly busy?: Promise<unknown>;
+  readonly needed?: Promise<unknown>;
+  /** Given if the node stops next. It is called when all other handlers have ended. */
+  readonly finishSubscriptions?: (() => Promise<void>) | undefined;
+}
+
+/** The built-in services also take the node's other handlers. Another provider ignores them. */
+interface DrainingServices {
+  drain(
+    limitMs?: number,
+    busy?: Promise<unknown>,
+    needed?: Promise<unknown>,
+    handlers?: { readonly ended: Promise<unknown>; finishLast(): Promise<void> },
+  ): Promise<void>;
 }
 
 const program: Capability<Program> = capability("program");
@@ -250,13 +279,30 @@ export class Program {
     return this.#services?.drainTimeoutMs;
   }
 
-  /** See `Node.drain`, and `Services.drain` for the parameters. */
-  async drain(limitMs?: number, busy?: Promise<unknown>, needed?: Promise<unknown>): Promise<void> {
+  /** See `Node.drain`. The services stay until the running handlers of all kinds have ended. */
+  async drain(
+    limitMs?: number,
+    { busy, needed, finishSubscriptions }: ProgramDrain = {},
+  ): Promise<void> {
     this.#isDraining = true;
     if (this.#layers === undefined) return;
     const { messenger, bulk } = this.#layers;
-    const handled = Promise.allSettled([messenger.pause(limitMs), bulk?.pause(limitMs), busy]);
-    await Promise.all([this.#services?.drain(limitMs, handled, needed), handled]);
+    const interrupted = finishSubscriptions === undefined ? [] : this.#endFirst();
+    const ended = Promise.allSettled([
+      messenger.pause(limitMs),
+      bulk?.pause(limitMs),
+      ...interrupted,
+    ]);
+    const handled = Promise.allSettled([ended, busy]);
+    const handlers = { ended, finishLast: async () => await finishSubscriptions?.() };
+    const services: DrainingServices | undefined = this.#services;
+    await Promise.all([services?.drain(limitMs, handled, needed, handlers), handled]);
+  }
+
+  #endFirst(): Promise<void>[] {
+    return [...this.#registrations].filter((it) => it.endsFirst)
+      .flatMap(({ attached }) => [...attached])
+      .map((it) => it[Symbol.asyncDispose]());
   }
 
   /** True while a reload restarts plugins that the program uses. */
@@ -315,9 +361,14 @@ export class Program {
    * Registers with every provider of a capability, now and after every reload, until disposed.
    * @throws what `attach` throws for a provider that runs now; `closed` as {@linkcode layers} does.
    */
-  with<T>(capability: Capability<T>, attach: Attach<T>): AsyncDisposable {
+  with<T>(
+    capability: Capability<T>,
+    attach: Attach<T>,
+    { endsFirst = false }: RegistrationOptions = {},
+  ): AsyncDisposable {
     const scope = RegistrationScope.current();
     const registration = new Registration(this.#kernel, capability, attach);
+    registration.endsFirst = endsFirst;
     // During a reload, it is started with the others when the reload ends.
     if (this.#layers !== undefined || !this.reloading) {
       void this.layers;

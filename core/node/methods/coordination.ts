@@ -28,6 +28,7 @@ import {
   tableUsed,
   validateStrictly,
 } from "../../mod.ts";
+import type { RegistrationOptions } from "../program.ts";
 
 /** Implements `node.lock`. */
 export function acquireLock(
@@ -49,6 +50,7 @@ export function standForElection(
   context: MethodContext,
   name: string,
   run: (leadership: Leadership) => unknown,
+  options?: RegistrationOptions,
 ): Candidacy {
   checkArgument(typeof run === "function", "elect", "the callback must be a function");
   requirePlugin(context, "node.elect", locks, "mycnet.locks");
@@ -60,7 +62,7 @@ export function standForElection(
   const registration = context.program.with(coordination, (engine) => {
     if (context.lifecycle.drainStarted) return;
     return candidate = context.node.get(locks).elect(contenderOf(context, engine), name, run);
-  });
+  }, options);
   const withdraw = () => candidate?.[Symbol.asyncDispose]();
   context.lifecycle.withdrawals.add(withdraw);
   return {
@@ -103,6 +105,7 @@ export function scheduleCronJob(
         options,
         handler,
       ),
+    { endsFirst: true },
   );
   return {
     name,

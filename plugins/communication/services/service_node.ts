@@ -88,6 +88,7 @@ import { nameClash } from "./directory/name_clash.ts";
 import { RuleCounts } from "./rules/counts.ts";
 import { RuleRouter } from "./rules/method_routes.ts";
 import { checkedRules } from "./rules/schema.ts";
+import { FinishingWork, type OtherHandlers } from "./server/finishing_work.ts";
 import { ServiceServer } from "./server/server.ts";
 import { SessionRouter } from "./sessions/session_router.ts";
 import type { LayerSettings } from "./config.ts";
@@ -170,6 +171,7 @@ export class ServiceNode implements Services, AsyncDisposable {
   readonly #lingering = new Set<string>();
   /** The drains in progress. */
   readonly #leaving = new Set<Promise<void>>();
+  #finishing: FinishingWork | undefined;
   #stopping: Promise<void> | undefined;
   #loggedClash: string | undefined;
   #isPublishDue = false;
@@ -600,10 +602,20 @@ export class ServiceNode implements Services, AsyncDisposable {
     };
   }
 
-  async drain(limitMs?: number, busy?: Promise<unknown>, needed?: Promise<unknown>): Promise<void> {
+  /** True while a drain waits for the application's handlers. See `runningWork`. */
+  get hasFinishingWork(): boolean {
+    return this.#finishing?.isRunning === true;
+  }
+
+  async drain(
+    limitMs?: number,
+    busy?: Promise<unknown>,
+    needed?: Promise<unknown>,
+    handlers?: OtherHandlers,
+  ): Promise<void> {
     this.#memory.drains = true;
     const names = [...this.#descriptions.keys()].filter((it) => it !== servedWhileDrained);
-    if (names.length > 0) this.#leave(names, limitMs, busy, needed);
+    if (names.length > 0) this.#leave(names, { limitMs, busy, needed, handlers });
     await Promise.all(this.#leaving);
   }
 
@@ -631,24 +643,15 @@ export class ServiceNode implements Services, AsyncDisposable {
   }
 
   /** Stops serving the named services and drains their in-flight calls. */
-  #leave(
-    names: readonly string[],
-    limitMs?: number,
-    busy?: Promise<unknown>,
-    needed?: Promise<unknown>,
-  ): Promise<void> {
-    const left = this.#withdraw(names, limitMs, busy, needed).finally(() =>
-      this.#leaving.delete(left)
-    );
+  #leave(names: readonly string[], drain: NodeDrain = {}): Promise<void> {
+    const left = this.#withdraw(names, drain).finally(() => this.#leaving.delete(left));
     this.#leaving.add(left);
     return left;
   }
 
   async #withdraw(
     names: readonly string[],
-    limitMs: number | undefined,
-    busy: Promise<unknown> | undefined,
-    needed: Promise<unknown> | undefined,
+    { limitMs, busy, needed, handlers }: NodeDrain,
   ): Promise<void> {
     const { host, settings } = this.#deps;
     const beganMs = host.now();
@@ -665,7 +668,11 @@ export class ServiceNode implements Services, AsyncDisposable {
     this.#publish();
     const longestMs = Math.max(...limits);
     const heard = this.#deps.exchange.spread(Math.min(longestMs, maxConfirmMs));
+    const services = names.map((name, at) => ({ name, untilMs: beganMs + limits[at] }));
+    const finishing = handlers && new FinishingWork(host, this.#server, services, handlers);
+    this.#finishing ??= finishing;
     await raceTimeout<unknown>(host, longestMs, Promise.all([heard, busy]), () => {});
+    if (finishing !== undefined) await finishing.finish();
     if (needed !== undefined) await needed;
     const tookMs = host.now() - beganMs;
     await Promise.all(names.map(async (name, at) => {
@@ -829,6 +836,14 @@ export class ServiceNode implements Services, AsyncDisposable {
       });
     }
   }
+}
+
+/** The arguments of {@linkcode ServiceNode.drain}. */
+interface NodeDrain {
+  readonly limitMs?: number | undefined;
+  readonly busy?: Promise<unknown> | undefined;
+  readonly needed?: Promise<unknown> | undefined;
+  readonly handlers?: OtherHandlers | undefined;
 }
 
 /** Returns true if a balancer is available. `adaptive` works without its plugin. */

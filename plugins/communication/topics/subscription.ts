@@ -77,6 +77,11 @@ export class Subscription {
     this.#dependencies = dependencies;
   }
 
+  /** True while its handler runs, or values wait for it. */
+  get isBusy(): boolean {
+    return this.#phase === "busy" || this.#phase === "finishing";
+  }
+
   /** True if its handler has been at one value for too long. */
   get isHung(): boolean {
     return this.#handlingSinceMs !== undefined &&

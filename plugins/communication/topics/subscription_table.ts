@@ -80,6 +80,11 @@ export class SubscriptionTable {
     this.#record([subscription.id, null]);
   }
 
+  /** True while any subscription is busy. */
+  get isBusy(): boolean {
+    return this.#all().some((it) => it.isBusy);
+  }
+
   /** See `Subscription.finish`. */
   async finish(): Promise<void> {
     await Promise.all(this.#all().map((it) => it.finish()));

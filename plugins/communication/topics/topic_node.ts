@@ -3,6 +3,7 @@ import { encode } from "@mycnet/protocols/codec";
 import {
   type HealthReport,
   healthSources,
+  holders,
   inCleanContext,
   type IncomingExchange,
   linkDown,
@@ -19,6 +20,7 @@ import {
 import { hungAfterMs } from "../../shared/calls/hung_handlers.ts";
 import { listCulprits } from "../../shared/calls/suspects.ts";
 import { actorOf } from "../../shared/node/actors.ts";
+import { runningWork } from "../../shared/shards/running_work.ts";
 import { checkTopic } from "./access.ts";
 import type { TopicCounters } from "./counters.ts";
 import type { TopicsScope } from "./needs.ts";
@@ -99,7 +101,21 @@ export class TopicNode implements AsyncDisposable {
       else this.#notifier.notify(peer.id);
     }));
     scope.contribute(healthSources, () => this.#health());
+    this.#reportWorkAtStop();
     for (const name of this.#state.table.topics()) void this.#announce(name);
+  }
+
+  /** Has nodes that stop with this one stay for its handlers, as long as those have time. */
+  #reportWorkAtStop(): void {
+    const scope = this.#scope;
+    let untilMs = -Infinity;
+    scope.contribute(holders, {
+      holdings: () => [],
+      handOver({ operation, workMs }) {
+        if (operation === "stop") untilMs = scope.host.now() + workMs;
+      },
+    });
+    scope.contribute(runningWork, () => scope.host.now() < untilMs && this.#state.table.isBusy);
   }
 
   /** Names the topics whose handlers hang. */

@@ -19,7 +19,7 @@ export interface Work {
 export class Lane {
   readonly adapter: Adapter;
   /** What the handler does. */
-  behave: (id: string) => Promise<unknown> | void = () => {};
+  behave: (id: string, node: Node) => Promise<unknown> | void = () => {};
   readonly #work = new Map<string, Work>();
 
   constructor(readonly kind: Kind, readonly name: string, readonly version = 1) {
@@ -41,7 +41,7 @@ export class Lane {
       const work = this.work(input.id);
       work.starts.push(structuredClone(input));
       work.node = node.id;
-      await this.behave(input.id);
+      await this.behave(input.id, node);
       work.returns++;
     });
   }

@@ -4,6 +4,7 @@ import type { Node } from "../../../mod.ts";
 import { type SimNode, simulatedNode, type Simulation } from "../../../simulation.ts";
 import { handlerTimeout, type SubmitOptions } from "./kinds/adapter.ts";
 import { checkEach, type Lane, sleep } from "./lane.ts";
+import type { OwnNode } from "./own_node.ts";
 
 export class World {
   readonly servers: SimNode<Node>[] = [];
@@ -17,7 +18,12 @@ export class World {
     return this.servers[0];
   }
 
-  static async start(sim: Simulation, served: readonly Lane[], servers: 1 | 3 = 1): Promise<World> {
+  static async start(
+    sim: Simulation,
+    served: readonly Lane[],
+    servers: 1 | 3 = 1,
+    own?: OwnNode,
+  ): Promise<World> {
     const world = new World(sim, served);
     const names = ["server", "second", "third"].slice(0, servers);
     const plugins = {
@@ -34,6 +40,7 @@ export class World {
       const startServer = simulatedNode({ plugins: { ...plugins, raft, replication } });
       const server = await sim.node(name, async (host, context) => {
         const node = await startServer(host, context);
+        own?.serve(node);
         await Promise.all(world.served.map((lane) => lane.serve(node)));
         return node;
       });
@@ -41,6 +48,7 @@ export class World {
     }
     const startCaller = simulatedNode({ node: { type: "rhizomorph" }, plugins });
     world.caller = await sim.node("caller", startCaller);
+    own?.listen(world.caller.value);
     await sim.run(servers === 1 ? 10_000 : 20_000);
     return world;
   }
@@ -72,12 +80,20 @@ export class World {
     checkEach(lanes, (lane) => lane.assertRanOnce(id));
   }
 
-  /** Submits work whose handlers wait, and returns the function that lets them go on. */
-  async startHeld(lanes: readonly Lane[], id: string): Promise<() => void> {
+  /**
+   * Submits work whose handlers wait, and returns the function that lets them go on.
+   * @param afterwards What the handlers do then.
+   */
+  async startHeld(
+    lanes: readonly Lane[],
+    id: string,
+    afterwards?: (node: Node) => Promise<void>,
+  ): Promise<() => void> {
     let isHeld = true;
     for (const lane of lanes) {
-      lane.behave = async () => {
+      lane.behave = async (_id, node) => {
         while (isHeld) await sleep(200);
+        await afterwards?.(node);
       };
     }
     this.submit(lanes, id);

@@ -394,26 +394,46 @@ export class ServiceServer implements ServedCallOwner<ServedCall>, MessageHandle
   async drain(name: string, drainMs: number): Promise<void> {
     const service = this.#services.get(name);
     if (service === undefined) return;
-    let late = drainMs <= 0;
-    let look = () => {};
-    const wake = () => look();
-    using _deadline = this.deadlines.add(drainMs, () => {
-      late = true;
-      look();
-    });
     service.leaving = true;
     for (const call of service.calls) call.leave();
-    this.#draining.add(wake);
-    // Loop, because another call may have arrived since the last one ended.
-    while (!late && this.#services.values().some((it) => it.leaving && it.calls.size > 0)) {
-      await new Promise<void>((resolve) => look = resolve);
-    }
-    this.#draining.delete(wake);
+    const hasCalls = () => this.#services.values().some((it) => it.leaving && it.calls.size > 0);
+    if (drainMs > 0 && hasCalls()) await this.waitWhile(hasCalls, drainMs);
     for (const call of service.calls) call.shutDown();
     this.#services.delete(name);
     for (const method of Object.keys(service.definition.methods)) {
       this.#routes.delete(`${name}/${method}`);
     }
+  }
+
+  /**
+   * Returns a function that tells whether a withdrawn service still runs calls that may use the rest
+   * of the node. Later calls of a session type do not count: they come as long as its shards are here.
+   */
+  watchCalls(name: string): () => boolean {
+    const service = this.#services.get(name);
+    if (service === undefined || isRuntimeService(name)) return () => false;
+    const earlier = isSessionType(service.definition) ? new Set(service.calls) : undefined;
+    return () => {
+      for (const call of service.calls) {
+        if (!isEndless(call.method) && (earlier?.has(call) ?? true)) return true;
+      }
+      return false;
+    };
+  }
+
+  /** Waits while a condition on the running calls holds, for at most `limitMs`. */
+  async waitWhile(hasCalls: () => boolean, limitMs: number): Promise<void> {
+    let late = limitMs <= 0;
+    let look = () => {};
+    const wake = () => look();
+    using _deadline = this.deadlines.add(limitMs, () => {
+      late = true;
+      look();
+    });
+    this.#draining.add(wake);
+    // Loop, because another call may have arrived since the last one ended.
+    while (!late && hasCalls()) await new Promise<void>((resolve) => look = resolve);
+    this.#draining.delete(wake);
   }
 
   /** Must be called at the end of each turn in which the clock was read. */
@@ -598,7 +618,7 @@ export class ServiceServer implements ServedCallOwner<ServedCall>, MessageHandle
       else this.counts.served++;
     }
     owner.calls.delete(call);
-    if (owner.leaving && owner.calls.size === 0) { for (const wake of this.#draining) wake(); }
+    if (this.#draining.size > 0) { for (const wake of this.#draining) wake(); }
   }
 
   /**

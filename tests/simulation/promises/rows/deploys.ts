@@ -4,6 +4,7 @@ import type { Node } from "../../../../mod.ts";
 import type { SimNode } from "../../../../simulation.ts";
 import { restartPlugins } from "../../../harness/reload.ts";
 import { checkEach, type Lane, lanesOf } from "../lane.ts";
+import { OwnNode } from "../own_node.ts";
 import { World } from "../world.ts";
 import {
   addressed,
@@ -109,10 +110,14 @@ function assertFinished(lane: Lane, id: string): void {
   assert.equal(lane.work(id).returns, 2, `"${id}" did not finish`);
 }
 
-/** Interrupts each end in turn, while a handler runs. */
+/**
+ * Interrupts each end in turn, while a handler runs.
+ * @param usesNode Whether the handler then uses its own node.
+ */
 function graceful(
   title: string,
   interrupt: (node: SimNode<Node>) => Promise<unknown>,
+  { usesNode = false } = {},
 ): WorkPromise {
   return {
     title,
@@ -121,13 +126,15 @@ function graceful(
     isAlone: true,
     async check(sim, kinds) {
       const lanes = lanesOf(kinds);
-      const world = await World.start(sim, lanes);
+      const own = usesNode ? new OwnNode() : undefined;
+      const world = await World.start(sim, lanes, 1, own);
       for (const node of [world.server, world.caller]) {
-        const release = await world.startHeld(lanes, node.name);
+        const release = await world.startHeld(lanes, node.name, async (it) => await own?.use(it));
         sim.scheduler.after(handlerMs, release);
         await sim.track(title, interrupt(node));
         await sim.run(15_000);
       }
+      own?.assertUsed();
       checkEach(lanes, (lane) => {
         assertFinished(lane, "server");
         lane.assertRanOnce("caller");
@@ -137,7 +144,7 @@ function graceful(
   };
 }
 
-export const stop = graceful("stop", restart);
+export const stop = graceful("stop", restart, { usesNode: true });
 export const reload = graceful("reload", (node) => restartPlugins(node.value));
 
 export const handover: WorkPromise = {

@@ -1,0 +1,23 @@
+// Running handlers can use their node while all full nodes stop together.
+import { scenario } from "../harness.ts";
+import { kinds } from "./kinds/all.ts";
+import { lanesOf } from "./lane.ts";
+import { OwnNode } from "./own_node.ts";
+import { World } from "./world.ts";
+
+const options = { seeds: 1, runs: 1, stopNodes: false };
+
+/** A table operation has no handler, and the manual names timers as a limit. */
+const unchecked = ["table operation", "timer"];
+
+for (const kind of kinds.filter((it) => !unchecked.includes(it.name))) {
+  scenario(`${kind.name}: a handler uses its node while all servers stop`, options, async (sim) => {
+    const [lane] = lanesOf([kind]);
+    const own = new OwnNode();
+    const world = await World.start(sim, [lane], 3, own);
+    const release = await world.startHeld([lane], "running", (node) => own.use(node));
+    sim.scheduler.after(2000, release);
+    await Promise.all(world.servers.map((it) => it.stop()));
+    own.assertUsed();
+  });
+}
