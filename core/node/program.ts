@@ -46,6 +46,7 @@ import {
   validateOptions,
   withoutCallContext,
 } from "../mod.ts";
+import type { RunningHandlers } from "./running_handlers.ts";
 
 /** The capabilities that programs use most. */
 export interface ProgramLayers {
@@ -82,7 +83,7 @@ class Registration<T = unknown> implements AsyncDisposable {
   /** The attachments to the running providers, in order. */
   readonly attached = new Set<Attachment>();
   /** See {@linkcode RegistrationOptions}. */
-  endsFirst = false;
+  endsFirst: RunningHandlers | undefined;
   readonly #kernel: Pick<Kernel, "live">;
   readonly #capability: Capability<T>;
   readonly #attach: Attach<T>;
@@ -160,10 +161,10 @@ export interface ProgramClientOptions extends ClientOptions {
 /** Options of {@linkcode Program.with}. */
 export interface RegistrationOptions {
   /**
-   * Disposes of it when a stop begins, so that its handler can use the node until it returns. The
-   * disposal must limit its own wait.
+   * Disposes of it when a stop begins, so that these handlers can use the node until they return.
+   * If one runs, the drain waits for the disposal, which must limit its own wait.
    */
-  readonly endsFirst?: boolean;
+  readonly endsFirst?: RunningHandlers;
 }
 
 /** What a drain of the program waits for. See `Services.drain` for `busy` and `needed`. */
@@ -299,10 +300,15 @@ export class Program {
     await Promise.all([services?.drain(limitMs, handled, needed, handlers), handled]);
   }
 
-  #endFirst(): Promise<void>[] {
-    return [...this.#registrations].filter((it) => it.endsFirst)
-      .flatMap(({ attached }) => [...attached])
-      .map((it) => it[Symbol.asyncDispose]());
+  /** Returns the disposals of the busy ones. `#detachAll` awaits the rest, and reports failures. */
+  #endFirst(): Promise<unknown>[] {
+    const busy: Promise<unknown>[] = [];
+    for (const { endsFirst, attached } of this.#registrations) {
+      if (endsFirst === undefined) continue;
+      const disposed = Promise.allSettled([...attached].map((it) => it[Symbol.asyncDispose]()));
+      if (endsFirst.isBusy) busy.push(disposed);
+    }
+    return busy;
   }
 
   /** True while a reload restarts plugins that the program uses. */
@@ -364,7 +370,7 @@ export class Program {
   with<T>(
     capability: Capability<T>,
     attach: Attach<T>,
-    { endsFirst = false }: RegistrationOptions = {},
+    { endsFirst }: RegistrationOptions = {},
   ): AsyncDisposable {
     const scope = RegistrationScope.current();
     const registration = new Registration(this.#kernel, capability, attach);

@@ -29,6 +29,7 @@ import {
   validateStrictly,
 } from "../../mod.ts";
 import type { RegistrationOptions } from "../program.ts";
+import { RunningHandlers } from "../running_handlers.ts";
 
 /** Implements `node.lock`. */
 export function acquireLock(
@@ -95,6 +96,7 @@ export function scheduleCronJob(
   context.program.relyOn(cron, "cron jobs");
   context.program.relyOn(coordination, "cron jobs");
   let job: CronJob | undefined;
+  const handlers = new RunningHandlers();
   const running = context.program.with(
     coordination,
     (engine) =>
@@ -103,9 +105,9 @@ export function scheduleCronJob(
         name,
         pattern,
         options,
-        handler,
+        handlers.track(handler),
       ),
-    { endsFirst: true },
+    { endsFirst: handlers },
   );
   return {
     name,

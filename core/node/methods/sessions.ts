@@ -25,6 +25,7 @@ import { checkArgument } from "../arguments.ts";
 import * as rules from "../option_rules.ts";
 import { programClient } from "../program_client.ts";
 import { type MethodContext, requirePlugin } from "./context.ts";
+import { RunningHandlers } from "../running_handlers.ts";
 import { standForElection } from "./coordination.ts";
 
 /** Implements `node.host` for a session type. */
@@ -111,13 +112,20 @@ export function followSessions<State>(
   });
   requirePlugin(context, "node.follow", sessions, "sessions");
   context.program.relyOn(sessions, "change feeds");
-  const consumer = { ...options, name, handler: handler as ChangeHandler<unknown> };
+  const handlers = new RunningHandlers();
+  const consumer = {
+    ...options,
+    ...(options.onListed && { onListed: handlers.track(options.onListed) }),
+    ...(options.onResumed && { onResumed: handlers.track(options.onResumed) }),
+    name,
+    handler: handlers.track(handler as ChangeHandler<unknown>),
+  };
   return standForElection(
     context,
     `follow/${definition.name}/${name}`,
     (leadership) =>
       context.node.get(sessions).follow?.(definition, consumer, leadership) ?? needsBuiltIn(),
-    { endsFirst: true },
+    { endsFirst: handlers },
   );
 }
 
