@@ -72,7 +72,7 @@ const leavesNoTrace: Exception = {
 };
 const parksShard: Exception = {
   kinds: ["feed consumer"],
-  reason: "Changes are in order, so those of the same shard wait until you fix the handler.",
+  reason: "Changes are in order, so those of the same shard wait until you fix and retry it.",
   isChecked: true,
 };
 
