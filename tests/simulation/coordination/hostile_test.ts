@@ -219,18 +219,24 @@ scenario("who begins many lists and reads none has a share, and no more", once, 
   await begin();
 });
 
-scenario("a job and an office that never end hold up a stop for 5 s", once, async (sim) => {
-  const { value: node } = await founder(sim);
-  let [begun, isStopped] = [0, false];
-  const forEver = () => new Promise(() => begun++);
-  node.elect("chief", forEver);
-  node.cron("often", "* * * * * *", forEver);
-  await sim.until(() => begun === 2, 5000);
-  node.stop().then(() => isStopped = true, () => {});
-  await sim.run(4500);
-  assert.ok(!isStopped);
-  await sim.until(() => isStopped, 3000);
-});
+const endlessWork = {
+  "a cron job": (node, run) => node.cron("often", "* * * * * *", run),
+  "a leader's callback": (node, run) => node.elect("chief", run),
+};
+
+for (const [what, start] of Object.entries(endlessWork)) {
+  scenario(`${what} that never ends holds up a stop for 5 s`, once, async (sim) => {
+    const { value: node } = await founder(sim);
+    let hasBegun = false;
+    let isStopped = false;
+    start(node, () => new Promise(() => hasBegun = true));
+    await sim.until(() => hasBegun, 5000);
+    node.stop().then(() => isStopped = true, () => {});
+    await sim.run(4500);
+    assert.ok(!isStopped);
+    await sim.until(() => isStopped, 3000);
+  });
+}
 
 scenario("without a majority a lock is waited for no longer than asked", once, async (sim) => {
   const { value: node } = await client(sim, "b");
