@@ -2,7 +2,10 @@
 import assert from "node:assert/strict";
 import { readLeaseMs, ReadLeases, ShardCopy } from "./mod.ts";
 
-const [a, b, c, d] = [..."abcd"].map((node, at) => ({ node, copy: at + 1 }));
+const a = { node: "a", copy: 1 };
+const b = { node: "b", copy: 2 };
+const c = { node: "c", copy: 3 };
+const d = { node: "d", copy: 4 };
 const at = (nowMs: number, wallMs = nowMs) => ({ nowMs, wallMs });
 
 /** Returns a host that has one shard for each list of members. */

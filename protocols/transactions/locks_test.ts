@@ -1,7 +1,9 @@
 import assert from "node:assert/strict";
 import { LockTable, transactionId } from "./mod.ts";
 
-const [oldest, older, younger] = [1, 2, 3].map((it) => transactionId(it, "0123456789abcdef", 1));
+const oldest = transactionId(1, "0123456789abcdef", 1);
+const older = transactionId(2, "0123456789abcdef", 1);
+const younger = transactionId(3, "0123456789abcdef", 1);
 
 Deno.test("a lock passes to its waiters from the oldest to the youngest", () => {
   const table = new LockTable();

@@ -173,7 +173,7 @@ primaryTest("a failed search is logged once, backs off, and frees optional waits
   rig.failures.set("offer b", noRoom);
   await rig.cut("b");
   await rig.host.advance(250);
-  assert.equal(rig.count("offer b"), 5 + 2, "the backoff starts anew");
+  assert.equal(rig.count("offer b"), 5 + 2, "the backoff starts again");
 });
 
 primaryTest("a memory is secured only once its backup has answered again", async (rig) => {
@@ -278,7 +278,7 @@ for (
       assert.equal(primary.backup, "c");
       await primary.recruitBackup("b");
       await rig.host.advance(5000);
-      assert.equal(primary.backup, "c", "the backoff starts anew");
+      assert.equal(primary.backup, "c", "the backoff starts again");
       await primary.moveBackup("b");
       await rig.host.advance(60_000);
       assert.deepEqual([primary.backup, rig.host.pendingTimers], ["b", 0], "a chosen backup stays");

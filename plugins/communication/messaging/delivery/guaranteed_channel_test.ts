@@ -189,7 +189,7 @@ channelTest("a busy node uses no attempts and logs nothing, and retries on deman
 });
 
 channelTest(
-  "messages without a handler share a wait of 5 s, and later ones wait anew",
+  "messages without a handler share a wait of 5 s, and later ones wait again",
   async (rig) => {
     rig.answer = () => "unhandled";
     rig.take("a");

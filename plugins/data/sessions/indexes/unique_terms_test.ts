@@ -10,7 +10,9 @@ const wanted = { spec, term: ada };
 const lower: Claimant = { shard: 0 };
 const higher: Claimant = { shard: 2 };
 const passive: Claimant = { shard: 0, isPassive: true };
-const [older, own, younger] = [1, 2, 3].map(idOf);
+const older = idOf(1);
+const own = idOf(2);
+const younger = idOf(3);
 
 const open = () => FakeShard.open({ number: 1 });
 

@@ -5,7 +5,9 @@ import { KeyLocks } from "../term/key_locks.ts";
 import { idOf } from "./fakes.ts";
 import { ShardLocks } from "./shard_locks.ts";
 
-const [oldest, older, younger] = [1, 2, 3].map(idOf);
+const oldest = idOf(1);
+const older = idOf(2);
+const younger = idOf(3);
 
 function start() {
   const keys = new KeyLocks("things");
