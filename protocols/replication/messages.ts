@@ -130,7 +130,10 @@ export interface ShardReport {
   readonly recovery: number;
 }
 
-/** Asks a copy whether it still follows the primary, or answers that it does. */
+/**
+ * Asks a copy whether it still follows the primary, or answers that it does. Nodes send a
+ * {@linkcode LeaseQuestion} instead. One that gets no answer to this confirms its read in an append.
+ */
 export interface ShardConfirmation {
   /** The kind of message: the question or its answer. */
   readonly kind: "confirm" | "confirmed";
@@ -224,7 +227,6 @@ const kinds = [
   "report",
   "confirm",
   "confirmed",
-  // From format 8 on.
   "commit",
   "vouch",
   "vouched",

@@ -223,6 +223,7 @@ export class ShardLeader {
    * Like {@linkcode nextRound}, but the copies answer without waiting for their disks. If a question
    * or its answer is lost, a tick repeats the round in appends.
    * @param send returns false if the node must be asked in an append instead.
+   * @deprecated Use `ReadLeases`, which confirms the reads of all shards and copies together.
    */
   nextReadRound(
     leaseMs: number,
@@ -238,7 +239,10 @@ export class ShardLeader {
     return round;
   }
 
-  /** Handles an answer to {@linkcode nextReadRound}. */
+  /**
+   * Handles an answer to {@linkcode nextReadRound}.
+   * @deprecated Use `ReadLeases`.
+   */
   handleConfirmed(node: string, { epoch, copy, round, leaseMs }: ShardConfirmation): void {
     const it = this.#followers.get(node);
     if (it?.copy !== copy || epoch !== this.epoch || round > this.#round) return;
@@ -246,7 +250,10 @@ export class ShardLeader {
     if (leaseMs > 0) it.leasedRound = Math.max(it.leasedRound, round);
   }
 
-  /** True if every copy that is or may become a member has granted a lease in this round or later. */
+  /**
+   * True if every copy that is or may become a member has granted a lease in this round or later.
+   * @deprecated Use `ReadLeases`.
+   */
   isLeased(round: number): boolean {
     const hasGranted = (it: ShardMember): boolean =>
       (this.#followerOf(it)?.leasedRound ?? 0) >= round;
@@ -365,7 +372,7 @@ export class ShardLeader {
     if (reject.epoch > this.epoch) return "deposed";
     const it = this.#followers.get(node);
     if (it === undefined || reject.epoch < this.epoch || it.needsSnapshot) return;
-    if (reject.round < it.validRound || this.#refusesEarlierEpoch(it, reject)) return;
+    if (reject.round < it.validRound) return;
     const { log, lineage } = this.#copy;
     it.reset(reject.copy);
     if (reject.copy === 0 || reject.lineage !== lineage) it.needsSnapshot = true;
@@ -437,18 +444,6 @@ export class ShardLeader {
     }
     this.#copy.commitTo(matched);
     this.#confirmed = Math.max(this.#confirmed, round);
-  }
-
-  /**
-   * Release 7 refuses a late append of an earlier epoch with that append's round, so it can seem to
-   * have committed entries that this copy lacks. A copy whose log matches this one has none.
-   */
-  #refusesEarlierEpoch(it: Follower, reject: ShardReject): boolean {
-    const { log, lineage } = this.#copy;
-    if (reject.copy === 0 || reject.lineage !== lineage) return false;
-    if (reject.previous > reject.commit) return false;
-    const hasAcknowledged = it.copy === reject.copy && it.matched >= this.start;
-    return hasAcknowledged || log.epochAt(reject.last) === reject.lastEpoch;
   }
 
   /** Has appends confirm a round for reads that is still open. */

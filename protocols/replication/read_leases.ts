@@ -109,7 +109,10 @@ export class ReadLeases {
     this.#shards = shards;
   }
 
-  /** Call this when the host has found copies on its disk, for which it may have granted leases. */
+  /**
+   * Call this when leases may have been granted that this host does not know of: by its previous
+   * process, or by lost copies that it replaces.
+   */
   recall(nowMs: number): void {
     this.#forgottenUntilMs = nowMs + readLeaseMs;
   }

@@ -215,33 +215,30 @@ Deno.test("a copy refuses a primary that has an earlier epoch at its commit posi
   assert.equal(from(8, 4, [4, 5, 6]), undefined);
 });
 
-for (const release of [7, 8]) {
-  Deno.test(`a primary ignores release ${release}'s refusal of its own earlier epoch`, () => {
-    const copyWithId = (id) => {
-      const copy = new ShardCopy(0);
-      copy.replace(id, 1, 10, 1);
-      return copy;
-    };
-    const own = copyWithId(1);
-    const backup = copyWithId(2);
-    const appendsOf = (leader) => {
-      const appends = [];
-      leader.setBackups([{ node: "b", copy: 2 }]);
-      own.skipWrites();
-      leader.takeAppends(() => true, (_, append) => appends.push(append));
-      return appends;
-    };
-    const [late] = appendsOf(new ShardLeader(own, 2, 1));
-    const leader = new ShardLeader(own, 3, 1);
-    for (const append of appendsOf(leader)) assert.equal(backup.handleAppend(append), undefined);
+Deno.test("a primary ignores a refusal of its own earlier epoch", () => {
+  const copyWithId = (id) => {
+    const copy = new ShardCopy(0);
+    copy.replace(id, 1, 10, 1);
+    return copy;
+  };
+  const own = copyWithId(1);
+  const backup = copyWithId(2);
+  const appendsOf = (leader) => {
+    const appends = [];
+    leader.setBackups([{ node: "b", copy: 2 }]);
+    own.skipWrites();
+    leader.takeAppends(() => true, (_, append) => appends.push(append));
+    return appends;
+  };
+  const [late] = appendsOf(new ShardLeader(own, 2, 1));
+  const leader = new ShardLeader(own, 3, 1);
+  for (const append of appendsOf(leader)) assert.equal(backup.handleAppend(append), undefined);
 
-    const reject = backup.handleAppend(late);
-    assert.equal(reject.round, 0);
-    const round = release === 7 ? late.round : reject.round;
-    assert.equal(leader.handleReject("b", { ...reject, round }), undefined);
-    assert.equal(leader.progressOf("b").needsSnapshot, false);
-  });
-}
+  const reject = backup.handleAppend(late);
+  assert.equal(reject.round, 0);
+  assert.equal(leader.handleReject("b", reject), undefined);
+  assert.equal(leader.progressOf("b").needsSnapshot, false);
+});
 
 Deno.test("decoding arbitrary bytes throws only a TypeError", () => {
   fc.assert(fc.property(fc.nat(8), fc.uint8Array({ maxLength: 120 }), (kind, bytes) => {

@@ -1,7 +1,8 @@
-// Reads go on through a rolling upgrade and its finalization, which turns local reads on.
+// Reads go on through a rolling upgrade from format 7, whose raise turns local reads on.
 import assert from "node:assert/strict";
 import * as current from "../../mod.ts";
-import { upgrade } from "../../plugins/shared/node/cluster_format.ts";
+import { coordination } from "../../plugin.ts";
+import { encodeFormat, formatRecord, upgrade } from "../../plugins/shared/node/cluster_format.ts";
 import { simulate, simulatedNode } from "../../simulation.ts";
 import { ReadLoad, tallyParts } from "../simulation/tables/read_load.ts";
 import { previousRelease } from "./releases.ts";
@@ -12,7 +13,7 @@ const seeds = hosts.map((it) => `${it}:7000`);
 const policy = { allow: [{ types: ["rhizomorph"], read: ["sessions"] }] };
 
 for (const readLeases of [undefined, true, false]) {
-  Deno.test(`no read fails or is stale during a finalize, with readLeases: ${readLeases}`, async () => {
+  Deno.test(`no read fails or is stale during an upgrade, with readLeases: ${readLeases}`, async () => {
     await using release = await Runtime.of(previousRelease);
     const older = {
       ...await import(`file://${release.path}mod.ts`),
@@ -37,7 +38,10 @@ for (const readLeases of [undefined, true, false]) {
         });
       const nodes = {};
       for (const name of Object.keys(code)) nodes[name] = await start(name);
-      await sim.run(15_000);
+      await sim.run(10_000);
+      const lowered = [{ ...formatRecord, value: encodeFormat(7) }];
+      await nodes.a.value.get(coordination).commit({ then: lowered });
+      await sim.run(5000);
 
       const upgrading = await ReadLoad.start(sim, [tables.old, tables.new]);
       for (const name of hosts) {

@@ -2,9 +2,6 @@
 import type { LogRoutes, Peers, ShardState } from "../../../core/mod.ts";
 import type { LayoutRoutes } from "./layout.ts";
 
-/** The first format in which every host vouches for the others, and answers from its copies. */
-export const localReadsFormat = 8;
-
 /** A copy counts as nearer than the primary if it saves this much of the round trip, in ms. */
 const nearerMs = 2;
 
@@ -37,7 +34,6 @@ export interface ReadableState extends ShardState {
 
 /** Returns the nodes whose copies may answer the reads of a shard, the primary first. */
 export function readableCopies(routes: LogRoutes, shard: number): readonly string[] {
-  if ((routes.format ?? 0) < localReadsFormat) return [];
   return (routes as Partial<LayoutRoutes>).copiesOf?.(shard) ?? [];
 }
 

@@ -1,10 +1,5 @@
 /** A log on a node that hosts it. It joins the parts in hosting/, and reports their state. */
-import {
-  answersShardProbe,
-  isRunning,
-  type ShardConfirmation,
-  type ShardMessage,
-} from "@mycnet/protocols/replication";
+import { answersShardProbe, isRunning, type ShardMessage } from "@mycnet/protocols/replication";
 import {
   errorFields,
   type Host,
@@ -14,7 +9,6 @@ import {
   type ShardPrimary,
 } from "../../../../core/mod.ts";
 import { layoutId } from "../../../shared/shards/layout.ts";
-import { localReadsFormat } from "../../../shared/shards/local_reads.ts";
 import { generationName } from "../../../shared/shards/log_generation.ts";
 import type { OwnState } from "../hosts/own_status.ts";
 import type { CompleteDefinition } from "../placement/context.ts";
@@ -101,8 +95,7 @@ export class LogHost implements HostedLog, LogContext {
       budgets: dependencies.budgets,
       canSend,
       windows: dependencies.windows,
-      usesLegacyLeases: () => dependencies.config.readLeases === true,
-      readsLocally: () => records.format >= localReadsFormat && !this.signal.aborted,
+      isHosting: () => !this.signal.aborted,
       trustsClock: () => dependencies.config.readLeases !== false,
       isStaying: () => this.announced === "up",
       canAsk: (node) => canSend(node) && isRunning(hosts.stateOf(node, host.now())),
@@ -259,12 +252,10 @@ export class LogHost implements HostedLog, LogContext {
   receive(node: string, messages: readonly ShardMessage[]): void {
     // The first plan informs all shards.
     if (!this.#copies.takesMessages || !this.placers[0].isInformed) return;
-    const questions: ShardConfirmation[] = [];
     for (const message of messages) {
       const shard = this.replicator.shards[message.shard];
       if (shard === undefined) continue;
-      if (message.kind === "confirm") questions.push(message);
-      else if (message.kind === "report") {
+      if (message.kind === "report") {
         this.placers[message.shard].recovery.handleReport(node, message);
         this.placers[message.shard].outdatedCopy.handleReport(node, message);
       } else if (message.kind === "inquiry") {
@@ -273,7 +264,6 @@ export class LogHost implements HostedLog, LogContext {
         this.placers[message.shard].verifier.handleAnswer(message);
       } else this.replicator.receive(node, shard, message);
     }
-    if (questions.length > 0) this.replicator.confirm(node, questions);
   }
 
   /** See {@linkcode Planner.tick}. */

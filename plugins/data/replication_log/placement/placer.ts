@@ -324,10 +324,9 @@ export class ShardPlacer {
   }
 
   /** Returns for how much longer a host may read without hearing of a term that starts now, in ms. */
-  #leasedMs({ members, handover, epoch }: ShardRecord): number {
+  #leasedMs({ members }: ShardRecord): number {
     const { host, replicator } = this.#context;
-    const grantedMs = replicator.reads.leases.grantedMs(this.shard.number, members, host.now());
-    return Math.max(grantedMs, handover === epoch ? 0 : this.shard.promisedMs);
+    return replicator.reads.leases.grantedMs(this.shard.number, members, host.now());
   }
 
   /** After a change of members that has failed, only a new record lets this node vouch again. */
@@ -471,7 +470,6 @@ export class ShardPlacer {
   async #handOver(record: ShardRecord, successor: ShardMember): Promise<boolean> {
     const { shard } = this;
     try {
-      shard.term?.legacyReads.lease.end();
       await this.finishWork();
       this.#context.host.mark?.("shard.handingOver");
       const members = ledBy(successor, record);

@@ -155,7 +155,7 @@ export class ShardRecovery {
 
   /** Starts a new history with this node as its only member. */
   async #restart({ self }: PlacementView, keepsCopy = false): Promise<boolean> {
-    const { host, records, signal, definition } = this.#context;
+    const { host, records, replicator, signal, definition } = this.#context;
     const shard = this.#shard;
     const stored = records.get(shard.number);
     const epoch = Math.max(stored?.epoch ?? 0, shard.copy.epoch) + 1;
@@ -167,7 +167,7 @@ export class ShardRecovery {
     this.#createdCopy = stored === undefined ? id : undefined;
     if (records.get(shard.number) !== stored || shard.copy.id !== id) return false;
     // The lost copies may have granted a lease.
-    if (stored !== undefined) shard.promiseNotToLead();
+    if (stored !== undefined) replicator.reads.leases.recall(host.now());
     const isWritten = await records.write(shard.number, {
       version: records.versionAfter(stored),
       epoch: Math.max(epoch, shard.copy.epoch + 1),

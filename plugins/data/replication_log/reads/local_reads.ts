@@ -26,8 +26,8 @@ const lingerMs = 2000;
 
 /** What the reads of a log depend on. */
 export interface ReadSettings {
-  /** False while this host may not read its copies: see `localReadsFormat`. */
-  readsLocally(): boolean;
+  /** False once this node has stopped hosting the log. */
+  isHosting(): boolean;
   /** False if no read may depend on this host's clock. */
   trustsClock(): boolean;
   /** True unless this host is about to give its copies up. */
@@ -163,7 +163,7 @@ export class LocalReads implements Flushable, Disposable {
   }
 
   #begin(shard: Shard, matters: EntryFilter | undefined): LocalRead | undefined {
-    if (this.#isStopped || !this.#dependencies.readsLocally()) return undefined;
+    if (this.#isStopped || !this.#dependencies.isHosting()) return undefined;
     const time = this.#time();
     const read = this.leases.beginRead(shard.number, time, matters);
     if (read !== undefined) this.#noteRead(shard, time.nowMs);

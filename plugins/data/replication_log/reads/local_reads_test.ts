@@ -10,7 +10,7 @@ const b = { node: "b", copy: 2 };
 /** The reads of a log with one shard, whose primary is `a` and whose backup is `b`. */
 class Reader {
   readonly host = fakeHost();
-  readonly settings = { readsLocally: true, trustsClock: true, isStaying: true, canAsk: true };
+  readonly settings = { isHosting: true, trustsClock: true, isStaying: true, canAsk: true };
   /** What this host has sent to the other. */
   readonly sent = [];
   readonly shard;
@@ -33,7 +33,7 @@ class Reader {
       shards: [this.shard],
       flusher: new Flusher(this.host, () => this.flushes++),
       queue: (_, messages) => this.sent.push(...messages),
-      readsLocally: () => this.settings.readsLocally,
+      isHosting: () => this.settings.isHosting,
       trustsClock: () => this.settings.trustsClock,
       isStaying: () => this.settings.isStaying,
       canAsk: () => this.settings.canAsk,
@@ -99,7 +99,7 @@ Deno.test("the first read waits for a round, and later ones use its lease", asyn
 });
 
 Deno.test("a read goes to the primary at once if this host may not read, or cannot ask", async () => {
-  for (const setting of ["readsLocally", "canAsk"]) {
+  for (const setting of ["isHosting", "canAsk"]) {
     const reader = new Reader(b);
     reader.settings[setting] = false;
     assert.deepEqual([reader.confirm(), await reader.sentWithin(300)], [false, []]);

@@ -5,7 +5,6 @@
 import {
   type CopyWrite,
   copyWriteBytes,
-  type ShardConfirmation,
   type ShardMessage,
   type ShardReject,
 } from "@mycnet/protocols/replication";
@@ -29,11 +28,6 @@ import { journalName } from "../journal/files.ts";
 import { convertOwnJournal } from "../journal/legacy/own_journal.ts";
 import { type DiskContents, LogDisk } from "../journal/log_disk.ts";
 import type { SharedJournal } from "../journal/shared_journal.ts";
-import {
-  answerConfirmation,
-  type ConfirmationDependencies,
-  Confirmations,
-} from "../reads/legacy/confirmations.ts";
 import { LocalReads, type ReadSettings } from "../reads/local_reads.ts";
 import { Shard, type ShardOwner } from "../shard/shard.ts";
 import { checkpointAll } from "./checkpoint.ts";
@@ -55,10 +49,7 @@ export interface LogStorage {
 
 /** The dependencies of {@linkcode Replicator}. */
 export interface ReplicatorDependencies
-  extends
-    ReadSettings,
-    Pick<ConfirmationDependencies, "usesLegacyLeases">,
-    Pick<ShardOwner, "diskShortage" | "isDiskShort"> {
+  extends ReadSettings, Pick<ShardOwner, "diskShortage" | "isDiskShort"> {
   readonly host: Host;
   readonly self: string;
   readonly name: string;
@@ -90,7 +81,6 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
   readonly snapshots: Snapshots;
   readonly reads: LocalReads;
   readonly #dependencies: ReplicatorDependencies;
-  readonly #confirmations: Confirmations;
   readonly #log: RateLimitedLogger;
   readonly #stopped = new AbortController();
   /** The same as the signal says, which is too slow to ask for each message. */
@@ -138,12 +128,6 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
     const queue = (node: string, messages: readonly ShardMessage[]): void =>
       dependencies.channel.queueBatch(node, this.#route, messages);
     this.reads = new LocalReads({ ...dependencies, shards: this.shards, queue });
-    this.#confirmations = new Confirmations({
-      ...dependencies,
-      owner: this,
-      queue,
-      advance: (shard) => this.#advance(shard),
-    });
   }
 
   /** Why this node cannot take part in the log for now, if it cannot. */
@@ -230,10 +214,6 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
   }
 
   confirmPrimary(shard: Shard): Promise<void> | undefined {
-    if (!this.#dependencies.readsLocally()) {
-      this.#wake(shard);
-      return this.#confirmations.confirm(shard);
-    }
     const term = shard.term!;
     // A commit confirms the term too, also while the members change.
     const orCommit = (isCurrent: boolean) => isCurrent ? undefined : term.committed();
@@ -242,15 +222,7 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
   }
 
   hasWaitingReads(shard: Shard): boolean {
-    return this.reads.isAwaited(shard) || !shard.term!.legacyReads.waiters.isEmpty;
-  }
-
-  /** Answers a primary's questions in the channel's next flush. */
-  confirm(node: string, questions: readonly ShardConfirmation[]): void {
-    if (this.#isStopped) return;
-    const answers = questions.map((it) => answerConfirmation(this.shards[it.shard], it))
-      .filter((it) => it !== undefined);
-    if (answers.length > 0) this.#dependencies.channel.queueBatch(node, this.#route, answers);
+    return this.reads.isAwaited(shard);
   }
 
   send(node: string, message: ShardMessage): void {
@@ -290,9 +262,6 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
         return;
       case "commit":
         shard.copy.handleCommit(message);
-        return this.#advance(shard);
-      case "confirmed":
-        shard.leader?.handleConfirmed(node, message);
         return this.#advance(shard);
       case "reject":
         shard.catchUp.handleLoss(node);

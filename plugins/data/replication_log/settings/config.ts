@@ -31,7 +31,7 @@ export const config: z.ZodType<LogConfig> = z.strictObject({
   ),
   readLeases: z.boolean().optional().describe(
     "Lets a host answer reads for up to 160 ms without asking the other copies. A machine whose " +
-      "clocks stop can then answer with stale data. Default: true once release 8 is finalized.",
+      "clocks stop can then answer with stale data. Default: true.",
   ),
   failureTimeout: duration("1.5s", { minMs: 100 })
     .describe("How long a host may be silent before its shards fail over."),

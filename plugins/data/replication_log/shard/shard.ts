@@ -18,8 +18,6 @@ import {
 import { CatchUp } from "../flow_control/catch_up.ts";
 import type { CopyWindows } from "../flow_control/window.ts";
 import { BudgetShare, type EntryBudgets } from "../flow_control/entry_budget.ts";
-import { leaseMs } from "../legacy/lease.ts";
-import { TermReads } from "../legacy/term_reads.ts";
 import { decodeRecord, encodeRecord } from "../records/records.ts";
 import { Term } from "./term.ts";
 
@@ -107,7 +105,6 @@ export class Shard {
   #term: Term | undefined;
   #isLeading = false;
   #isEmpty = false;
-  #promisedUntilMs = -Infinity;
 
   constructor(owner: ShardOwner, number: number) {
     this.#owner = owner;
@@ -180,16 +177,6 @@ export class Shard {
     return this.leader?.pacedBy;
   }
 
-  /** For how much longer another primary may hold a read lease of format 7, in ms. */
-  get promisedMs(): number {
-    return Math.max(0, this.#promisedUntilMs - this.#owner.host.now());
-  }
-
-  /** Keeps this node from leading the shard for the length of a read lease. */
-  promiseNotToLead(): void {
-    this.#promisedUntilMs = this.#owner.host.now() + leaseMs;
-  }
-
   /** Keeps a term that has not begun to lead from doing so, because it is about to end. */
   withholdTerm(): void {
     if (this.#term !== undefined && !this.#isLeading) this.#term.isEnding = true;
@@ -198,8 +185,6 @@ export class Shard {
   /** Reads the record that the journal held. */
   recall(): void {
     this.record = this.copy.record.length === 0 ? undefined : decodeRecord(this.copy.record);
-    // Promises are not stored, and the previous process may have made one.
-    if (this.copy.id !== 0) this.promiseNotToLead();
   }
 
   /** Connects the state. One that does not fit the journal is no longer in sync. */
@@ -268,7 +253,6 @@ export class Shard {
         this.#owner.flushLater(this);
         this.#handleWork();
       },
-      legacyReads: new TermReads(this.#owner.host, leader),
       confirm: () => {
         const confirming = this.#owner.confirmPrimary(this);
         if (confirming !== undefined) this.#handleWork();

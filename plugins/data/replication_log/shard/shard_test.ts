@@ -2,7 +2,6 @@ import assert from "node:assert/strict";
 import { tookOver } from "../../../../core/mod.ts";
 import { fakeHost } from "../../../../tests/doubles/kernel.ts";
 import { entryBudgets } from "../flow_control/entry_budget.ts";
-import { leaseMs } from "../legacy/lease.ts";
 import { encodeRecord } from "../records/records.ts";
 import { Shard } from "./shard.ts";
 
@@ -107,16 +106,15 @@ class Fixture {
   }
 }
 
-Deno.test("a restart recalls the record, and a copy keeps the promise that it may have made", () => {
-  const { shard, host } = new Fixture();
+Deno.test("a restart recalls the record", () => {
+  const { shard } = new Fixture();
   shard.recall();
   shard.remember();
-  assert.deepEqual([shard.record, shard.promisedMs], [undefined, 0]);
+  assert.equal(shard.record, undefined);
   shard.copy.replace(a.copy, 7, 0, 0);
   shard.copy.remember(encodeRecord(recordOf([b, a])));
   shard.recall();
-  host.spend(50);
-  assert.deepEqual([shard.record, shard.promisedMs], [recordOf([b, a]), leaseMs - 50]);
+  assert.deepEqual(shard.record, recordOf([b, a]));
 });
 
 Deno.test("a state within the journal is kept, and its entries count as committed", async () => {

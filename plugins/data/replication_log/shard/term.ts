@@ -1,7 +1,6 @@
 /** One term of this node as a shard's primary, as the shard's state sees it. */
 import type { ShardCopy, ShardLeader } from "@mycnet/protocols/replication";
 import { bindMethods, logLimits, MycnetError, type ShardPrimary } from "../../../../core/mod.ts";
-import type { TermReads } from "../legacy/term_reads.ts";
 import { RoundWaiters } from "../flow_control/round_waiters.ts";
 
 /** The most that may be reserved in one entry, in bytes. */
@@ -20,7 +19,6 @@ export interface TermDependencies {
   refusal(): MycnetError | undefined;
   /** Schedules a flush. */
   changed(): void;
-  readonly legacyReads: TermReads;
   /** Implements `confirmed` while the term lasts. */
   confirm(): Promise<void> | undefined;
   /** True while reads wait for the backups. */
@@ -40,7 +38,6 @@ export class Term implements ShardPrimary {
   readonly lineage: number;
   readonly previous: ShardPrimary["previous"];
   readonly signal: AbortSignal;
-  readonly legacyReads: TermReads;
   /** True once a planned move waits for the last commit. A later one might be rejected. */
   isEnding = false;
   readonly #dependencies: TermDependencies;
@@ -56,7 +53,6 @@ export class Term implements ShardPrimary {
     this.epoch = dependencies.leader.epoch + (dependencies.epochOffset ?? 0);
     this.lineage = dependencies.copy.lineage;
     this.previous = dependencies.previous;
-    this.legacyReads = dependencies.legacyReads;
     this.signal = this.#ended.signal;
   }
 
@@ -144,7 +140,6 @@ export class Term implements ShardPrimary {
   /** Resolves the batches that are applied and confirmed. */
   settle(applied: number): void {
     const { confirmed } = this.#dependencies.leader;
-    this.legacyReads.waiters.settle(applied, confirmed);
     this.#commits.settle(applied, confirmed);
   }
 
@@ -156,7 +151,6 @@ export class Term implements ShardPrimary {
     });
     this.#encode = undefined;
     this.#ended.abort(error);
-    this.legacyReads.waiters.rejectAll(error);
     this.#commits.rejectAll(error);
   }
 

@@ -2,7 +2,6 @@ import assert from "node:assert/strict";
 import { ShardCopy, ShardLeader } from "@mycnet/protocols/replication";
 import { logLimits } from "../../../../core/mod.ts";
 import { fakeHost } from "../../../../tests/doubles/kernel.ts";
-import { TermReads } from "../legacy/term_reads.ts";
 import { Term } from "./term.ts";
 
 const entry = Uint8Array.of(9);
@@ -20,7 +19,6 @@ function newTerm(overrides = {}) {
     copy,
     leader,
     previous: undefined,
-    legacyReads: new TermReads(fakeHost(), leader),
     refusal: () => undefined,
     changed: () => flushes.count++,
     confirm: () => undefined,
@@ -94,9 +92,8 @@ Deno.test("a refusal stops appends and reservations", () => {
 });
 
 Deno.test("the waiters of one turn share a flush, and resolve with the commit", async () => {
-  const { term, leader, flushes, commit } = newTerm();
-  const waiters = [term.committed(), term.committed(), term.legacyReads.waiters.open()];
-  term.legacyReads.waiters.seal(1, leader.nextRound());
+  const { term, flushes, commit } = newTerm();
+  const waiters = [term.committed(), term.committed()];
   assert.deepEqual([flushes.count, term.isIdle], [1, false]);
   assert.equal(await stateOf(Promise.race(waiters)), "pending");
   commit();
@@ -119,9 +116,9 @@ Deno.test("the end of a term rejects its waiters and all later calls", async () 
   const { term, entries } = newTerm();
   assert.equal(term.confirmed(), undefined);
   term.reserve(1, encodeSequence);
-  const waiters = [term.committed(), term.legacyReads.waiters.open()];
+  const waiting = term.committed();
   term.end("it was replaced");
-  for (const waiter of [...waiters, term.committed(), term.confirmed()]) {
+  for (const waiter of [waiting, term.committed(), term.confirmed()]) {
     assert.equal(await stateOf(waiter), "lease_lost");
   }
   assert.match(term.signal.reason.message, /primary of shard 3: it was replaced/);

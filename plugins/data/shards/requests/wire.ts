@@ -16,7 +16,7 @@ export interface DataRequest {
   /** The name of a request for the host, which has one result for all its shards. */
   readonly operation?: string | undefined;
   readonly input: unknown;
-  /** True if the node should answer from its copies, whichever shards it leads. From format 8 on. */
+  /** True if the node should answer from its copies, whichever shards it leads. */
   readonly anyCopy?: boolean | undefined;
   readonly by?: string | undefined;
   /** How long the sender waits for the answer. */
