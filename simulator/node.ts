@@ -200,6 +200,7 @@ export class SimNode<T extends Stoppable = Stoppable> {
     this.#note("starts");
     const host = this.#host = new SimHost({
       machine: this.machine,
+      addressOf: (name) => network.find(name)?.ip,
       scheduler,
       loop,
       clock: this.clock,

@@ -41,6 +41,8 @@ export interface SimHostParts {
   readonly random: Random;
   /** The name of the machine. */
   readonly machine?: string;
+  /** Returns the IP address of the machine with this name, if there is one. */
+  readonly addressOf?: (name: string) => string | undefined;
   /** The trace of the run. */
   readonly trace: Trace;
   /** Called for every log line, in addition to tracing it. */
@@ -103,6 +105,14 @@ export class SimHost implements Host {
   /** Returns the name of the simulated machine. */
   machineName(): string | undefined {
     return this.#dependencies.machine;
+  }
+
+  /** Resolves `localhost` and the names of the simulated machines. */
+  lookUpName(name: string): Promise<readonly string[]> {
+    const address = name === "localhost" ? "127.0.0.1" : this.#dependencies.addressOf?.(name);
+    if (address !== undefined) return Promise.resolve([address]);
+    const error = new Error(`no simulated machine is named "${name}"`);
+    return Promise.reject(Object.assign(error, { code: "ENOTFOUND" }));
   }
 
   /** Rises while the node is paused again and again. */

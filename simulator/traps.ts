@@ -6,11 +6,13 @@
  * outside the simulation. Everything is restored afterwards.
  *
  * Not replaced: other references taken before the run (`const { now } = Date` at the top of a
- * module), `node:` modules such as `node:fs` and `node:crypto`, and a first-time `import()`. The
+ * module), the functions of `node:fs`, `node:dns` and `node:crypto`, and a first-time `import()`. The
  * double run finds those. The runtime's own code is held to its Host by the `host-only` lint rule.
  * The driver keeps one real function, {@linkcode nextTurn}: a barrier in virtual time would wait
  * for itself.
  */
+import { Socket as DatagramSocket } from "node:dgram";
+import { Server, Socket } from "node:net";
 import { setImmediate, setTimeout as realSetTimeout } from "node:timers";
 import { MycnetError } from "../core/mod.ts";
 import { currentProcess, runAs, type SimProcess } from "./process.ts";
@@ -140,7 +142,19 @@ function ioTraps(spring: Trap): Replacement[] {
     ...Object.entries(denoTraps).flatMap(([instead, names]) =>
       traps(spring, "Deno", sameAdvice(names, instead))
     ),
+    ...nodeSocketTraps(spring),
     replace(crypto, "subtle", subtle),
+  ];
+}
+
+/** A module's exports cannot be replaced, but `node:tls` and `node:http` also end in these methods. */
+function nodeSocketTraps(spring: Trap): Replacement[] {
+  const trap = (module: string, type: { name: string; prototype: object }, key: string) =>
+    replace(type.prototype, key, () => spring(`${type.name}.${key} of ${module}`, sockets));
+  return [
+    trap("node:net", Socket, "connect"),
+    trap("node:net", Server, "listen"),
+    ...["bind", "connect", "send"].map((key) => trap("node:dgram", DatagramSocket, key)),
   ];
 }
 

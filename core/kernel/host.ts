@@ -118,6 +118,11 @@ export interface Host {
    * aim a fault at it. Only the simulator's host has this method: write `host.mark?.("name")`.
    */
   readonly mark?: ((name: string) => void) | undefined;
+  /**
+   * Returns the IP addresses of a host name, in place of the system's resolver. Only the simulator's
+   * host has this method. It rejects with the code `ENOTFOUND` if no machine has that name.
+   */
+  readonly lookUpName?: ((name: string) => Promise<readonly string[]>) | undefined;
   /** The logger. In a plugin's scope, it adds the plugin's id to each line. */
   readonly log: Logger;
   /** Calls all subscribers synchronously, in subscription order. Their errors are logged. */

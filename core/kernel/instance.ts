@@ -495,6 +495,7 @@ function hostFor(id: string, host: Host): Host {
     sleep: (ms, signal) => host.sleep(ms, signal),
     barrier: () => host.barrier(),
     mark: host.mark?.bind(host),
+    lookUpName: host.lookUpName?.bind(host),
     log: host.log.with({ plugin: id }),
     emit: (topic, payload) => host.emit(topic, payload),
     on: (topic, handler) => host.on(topic, handler),

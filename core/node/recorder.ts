@@ -103,6 +103,7 @@ export class Recorder {
       sleep: host.sleep.bind(host),
       barrier: host.barrier.bind(host),
       mark: host.mark?.bind(host),
+      lookUpName: host.lookUpName?.bind(host),
       emit: host.emit.bind(host),
       on: host.on.bind(host),
       log,

@@ -16,7 +16,6 @@
  * Interfaces are polled every few seconds, and a change emits {@linkcode addressesChanged}.
  */
 import { isIP } from "node:net";
-import { lookup } from "node:dns/promises";
 import type { NodeDescription } from "@mycnet/protocols/identity";
 import {
   addressesChanged,
@@ -31,6 +30,7 @@ import {
   type Timer,
   type Transport,
 } from "../../../core/mod.ts";
+import { lookUpName } from "../../shared/network/name_lookup.ts";
 
 /** An address of this machine, as `Deno.networkInterfaces` gives it. */
 export interface LocalAddress {
@@ -219,9 +219,8 @@ export class AddressAdvertiser implements Disposable {
   async #resolved(host: string, elsewhere: boolean): Promise<string | undefined> {
     if (isIP(host) !== 0) return host;
     try {
-      const found = await lookup(host, { all: true, order: "ipv4first" });
-      const told = found.find(({ address }) => !elsewhere || !loopback.test(address));
-      if (told !== undefined) return told.address;
+      const found = await lookUpName(this.#setup.host, host, "ipv4first");
+      return found.find((address) => !elsewhere || !loopback.test(address));
     } catch (error) {
       if (!elsewhere) throw unresolved(host, error);
     }

@@ -2,7 +2,6 @@
  * Helpers for dialling. A connection attempt settles exactly once: by success, failure, timeout or
  * the caller's signal. Unless it succeeded, its work is aborted.
  */
-import { lookup } from "node:dns/promises";
 import { isIP } from "node:net";
 import {
   codeOf,
@@ -14,6 +13,7 @@ import {
 } from "../../../core/mod.ts";
 import { SlowHandshakeError } from "./handshake_timeout.ts";
 import { isResourceExhausted } from "./listening.ts";
+import { lookUpName } from "./name_lookup.ts";
 
 /** The address and limits of an attempt. */
 export interface AttemptOptions {
@@ -125,8 +125,8 @@ export async function resolveHostPort(
 ): Promise<readonly string[]> {
   const { host, port } = parseHostPort(target);
   if (host === "" || isIP(host.replace(/%.*$/, "")) !== 0) return [target];
-  const found = await attempt<{ address: string }[]>({ ...options, address: target }, (attempt) => {
-    lookup(host, { all: true }).then(attempt.succeed, (error) => {
+  const found = await attempt<readonly string[]>({ ...options, address: target }, (attempt) => {
+    lookUpName(options.host, host, "verbatim").then(attempt.succeed, (error) => {
       attempt.fail(
         new MycnetError(
           "unreachable",
@@ -137,6 +137,6 @@ export async function resolveHostPort(
       );
     });
   });
-  const hosts = new Set(found.map(({ address }) => address));
+  const hosts = new Set(found);
   return [...hosts].slice(0, maxAddresses).map((it) => formatHostPort(it, port));
 }

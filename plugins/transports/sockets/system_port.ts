@@ -74,7 +74,7 @@ export class SystemPort implements Port {
         const bound = formatHostPort(isWildcard(wanted.host) ? "0.0.0.0" : wanted.host, udp.port);
         const address = advertiseAddress === undefined
           ? bound
-          : await literalAddress(bound, advertiseAddress);
+          : await literalAddress(host, bound, advertiseAddress);
         const port = new SystemPort(id, host, faults, address, udp, tcp, closed);
         undo.move();
         return port;
