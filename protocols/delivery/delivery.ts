@@ -39,8 +39,8 @@ import type { Priority } from "../frame/prefix.ts";
 // - `resend` (15): like `dropped`, because a stalled link may have held this message beyond its
 //   deadline. The sender repeats it at once, with the time that is really left.
 //
-// Release 7 skips the kinds from 6 on. All 16 are taken, so a further one needs the zero bit, and
-// may be sent only to a release that knows it.
+// All 16 kinds are taken, so a further one needs the zero bit, and may be sent only to a release
+// that knows it.
 
 /** The type of a delivery notice. */
 export type NoticeKind =
@@ -320,8 +320,7 @@ export class Senders {
 // A live link loses nothing, so a late acknowledgement means a slow link or a slow handler, and a
 // retransmission would only add to the delay. After a timeout of max(minRetryMs, 4 round trips) x
 // 2^n with jitter, the sender therefore only probes. It retransmits after that timeout if the
-// receiver has reported a drop, in bounded batches until the receiver has caught up. A receiver that
-// does not report drops gets a retransmission after every timeout.
+// receiver has reported a drop, in bounded batches until the receiver has caught up.
 //
 // A message is abandoned after 1 + `retries` transmissions. Older messages were sent at least as
 // often, so the abandoned ones are always the oldest.
@@ -352,6 +351,8 @@ export interface SendChannelOptions {
   /**
    * The slowest link to allow for, in bytes per ms, if the receiver does not report drops. The
    * timeout grows by the time that the buffered messages need at this rate. Default: Infinity.
+   * @deprecated Have the receiver report drops (see {@linkcode SendChannel.linked}), which suits a
+   * link of any speed.
    */
   readonly minBytesPerMs?: number;
   /**
@@ -577,7 +578,11 @@ export class SendChannel<T> {
     return false;
   }
 
-  /** Reports a new link, on which the channel's base must be announced. */
+  /**
+   * Reports a new link, on which the channel's base must be announced.
+   * @param reportsDrops whether the receiver answers probes and reports drops, as every node does.
+   * If not, each timeout causes a retransmission.
+   */
   linked(nowMs: number, reportsDrops = false): void {
     this.#linked = true;
     this.#reportsDrops = reportsDrops;

@@ -1,5 +1,6 @@
 // Acknowledged messages between this release and the previous one, in the simulator.
 import assert from "node:assert/strict";
+import { randomBytes } from "node:crypto";
 import type { Node } from "../../mod.ts";
 import { messenger } from "../../plugin.ts";
 import { simulate, simulatedNode } from "../../simulation.ts";
@@ -7,6 +8,7 @@ import { previousRelease } from "./releases.ts";
 import { Runtime } from "./runtimes.ts";
 
 const options = { plugins: { static: { seeds: ["old:7000"] } } };
+const large = randomBytes(250_000);
 
 Deno.test("messages cross a slow link and outlast a busy receiver of either release", async () => {
   await using release = await Runtime.of(previousRelease);
@@ -23,12 +25,11 @@ Deno.test("messages cross a slow link and outlast a busy receiver of either rele
     sim.link("old", "current", { bytesPerSecond: 125_000 });
     await sim.run(3000);
 
-    for (let round = 0; round < 2; round++) {
-      await current.send("old", "custom.note", crypto.getRandomValues(new Uint8Array(65_536)));
-    }
-    assert.equal(current.metrics().communication.messages_retransmitted, 0);
-
     for (const [sender, receiver] of [[current, old], [old, current]]) {
+      // At 2 s a message, the acknowledgement is late, and the receiver answers probes.
+      for (let round = 0; round < 2; round++) await sender.send(receiver.id, "custom.note", large);
+      assert.equal(sender.metrics().communication.messages_retransmitted, 0);
+
       handled.length = 0;
       await receiver.get(messenger).pause();
       const sent = Promise.all(
@@ -38,8 +39,10 @@ Deno.test("messages cross a slow link and outlast a busy receiver of either rele
       );
       await sim.run(100);
       receiver.get(messenger).resume();
+      const resumedMs = sim.now;
       await sent;
       await sim.until(() => handled.length === 2);
+      assert(sim.now - resumedMs < 30_000, "the resend follows a report, not a minute of silence");
       assert.deepEqual(handled.sort(), [`${receiver.id} guaranteed`, `${receiver.id} high`]);
     }
   });

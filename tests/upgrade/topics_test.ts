@@ -1,33 +1,29 @@
-// Topics in a cluster whose seed and relay runs the previous release, in the simulator.
+// Topics between this release and the previous one, in the simulator.
 import assert from "node:assert/strict";
 import { z } from "zod";
-import { defineService, defineTopic, type Node } from "../../mod.ts";
+import { defineTopic, type Node } from "../../mod.ts";
 import { simulate, simulatedNode } from "../../simulation.ts";
 import { previousRelease } from "./releases.ts";
 import { Runtime } from "./runtimes.ts";
 
-const plugins = { relay: {}, static: { seeds: ["old:7000"] } };
+const options = { plugins: { static: { seeds: ["old:7000"] } } };
 const reading = defineTopic("reading.{device}", z.int());
-const meter = defineService("meter", {
-  version: 1,
-  methods: { read: { input: z.void(), output: z.int() } },
-});
 
-Deno.test("the previous release forwards records with topics, and relays their values", async () => {
+Deno.test("either release gets the values that match its filter from the other", async () => {
   await using release = await Runtime.of(previousRelease);
   const previous = await import(`file://${release.path}simulation.ts`);
   await simulate({ seed: 1, runs: 1, stopNodes: false }, async (sim) => {
-    const { value: old } = await sim.node<Node>("old", previous.simulatedNode({ plugins }));
-    const device = simulatedNode({ node: { type: "rhizomorph", bindAddress: false }, plugins });
-    const { value: a } = await sim.node("a", device);
-    const { value: b } = await sim.node("b", device);
-    b.serve(meter, { read: () => 21 });
-    const seen: number[] = [];
-    await b.subscribe(reading, {}, (it) => seen.push(it));
-    for (const value of [1, 2]) await a.publish(reading, { device: "a" }, value);
-    await sim.until(() => seen.length === 2);
-    assert.deepEqual(seen, [1, 2]);
-    assert.equal(await old.client(meter).read(), 21);
-    assert.equal(old.health().status, "healthy");
+    const { value: old } = await sim.node<Node>("old", previous.simulatedNode(options));
+    const { value: current } = await sim.node("current", simulatedNode(options));
+    for (const [publisher, subscriber] of [[current, old], [old, current]]) {
+      const device = publisher.id;
+      const seen: number[] = [];
+      await subscriber.subscribe(reading, { device }, (it) => seen.push(it));
+      await publisher.publish(reading, { device }, 1);
+      await publisher.publish(reading, { device: "other" }, 2);
+      await publisher.publish(reading, { device }, 3);
+      await sim.until(() => seen.includes(3));
+      assert.deepEqual(seen, [1, 3]);
+    }
   });
 });

@@ -6,8 +6,7 @@
  * 3. The sender sends the data as items, then an empty item, an item with the trailer, and the end.
  * 4. The receiver responds with the receipt or a failure.
  *
- * From step 2 on, the receiver reports progress by accepting the exchange again. A sender of
- * release 7 ignores that.
+ * From step 2 on, the receiver reports progress by accepting the exchange again.
  *
  * Data items are never empty, so an empty item always announces the trailer. The trailer precedes
  * the end, so the receiver can verify the data before committing to it. Control values are

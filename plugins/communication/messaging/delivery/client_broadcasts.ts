@@ -3,7 +3,7 @@
  *
  * A script that ends does not always say so, and its broadcasts would stay in the outbox for days.
  * So they are dropped once the client has had no link for a while. Messages that were addressed to
- * the client stay. A mark is a row of the table `meta`, which the previous release ignores.
+ * the client stay. A mark is a row of the table `meta`.
  */
 import type { DeliveryStore } from "./store.ts";
 

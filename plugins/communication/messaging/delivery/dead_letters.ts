@@ -18,8 +18,7 @@
  * A message whose name has no room in the handlers' quota is stored as `unhandled` too, and is
  * retried until there is room.
  *
- * A letter is never handled after its `ttl`. Its expiry is a row of the table `meta`, because the
- * previous release must still read the table `dead`.
+ * A letter is never handled after its `ttl`. Its expiry is a row of the table `meta`.
  */
 import { lanes } from "@mycnet/protocols/delivery";
 import { messageTypeName } from "@mycnet/protocols/frame";
@@ -167,7 +166,7 @@ export class DeadLetters {
         maxExpiredAtOnce,
       );
       for (const { key, id } of rows) {
-        // The previous release deletes a letter without its expiry.
+        // An old database may hold an expiry whose letter is gone.
         if (id === null) store.transaction((database) => deleteExpiry(database, key as string));
         else if (!this.#handling.has(id as number)) this.#removeExpired(this.#get(id as number)!);
       }
@@ -364,7 +363,7 @@ export class DeadLetters {
           await this.#awaitRoom(queue);
           continue;
         }
-        // The previous release stored a letter with one round of attempts spent on waiting.
+        // A stored letter may have spent whole rounds of attempts already.
         const isLastAttempt = (letter.attempts + 1) % config.attempts === 0;
         const givenUp = isLastAttempt && !isOutage(error) || isInvalid(error, letter.fields) ||
           hasKilledOthers(error);

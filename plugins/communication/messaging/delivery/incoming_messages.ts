@@ -44,8 +44,6 @@ import type { DeliveryStore } from "./store.ts";
  */
 const maxFirst = 2 ** 52;
 
-/** The first release that knows the notices `resend` and `admitted`. */
-const noticesRelease = 8;
 /** A silence that is longer than any on an idle, healthy link, in ms. */
 const stallMs = 10_000;
 
@@ -324,13 +322,8 @@ export class IncomingMessages implements Disposable {
   /** Sends the outcome of a fencing check, which may have outlasted the message's link. */
   #reportCheck(link: PeerLink, notice: Notice): void {
     const { peers } = this.#setup;
-    if (!this.#knowsNotices(link)) return;
     const current = link.usable ? link : peers.link(link.peer.id) ?? link;
     current.ack(encodeNotices([notice]));
-  }
-
-  #knowsNotices({ peer }: PeerLink): boolean {
-    return (this.#setup.peers.get(peer.id)?.release ?? noticesRelease) >= noticesRelease;
   }
 
   /**
@@ -340,7 +333,7 @@ export class IncomingMessages implements Disposable {
   #mayBeLate(link: PeerLink, { deadlineMs }: MessageFields): boolean {
     if (deadlineMs === undefined || deadlineMs === expiredMs) return false;
     const silenceMs = link.catchingUp?.silenceMs ?? 0;
-    return silenceMs >= Math.min(deadlineMs, stallMs) && this.#knowsNotices(link);
+    return silenceMs >= Math.min(deadlineMs, stallMs);
   }
 
   /**

@@ -16,13 +16,9 @@ class Receiver extends ReceiverParts {
   readonly links = new Map<string, Sender>();
   readonly senders = new Senders(1000, () => true);
   hasStore = true;
-  sendersRelease = 8;
   readonly incoming = new IncomingMessages({
     ...this,
-    peers: {
-      link: (id: string) => this.links.get(id),
-      get: () => ({ release: this.sendersRelease }),
-    } as unknown as Peers,
+    peers: { link: (id: string) => this.links.get(id) } as unknown as Peers,
     suspects: new SuspectLimiter(this.host),
     store: () => this.hasStore ? this.store : undefined,
     dead: () => this.dead as unknown as DeadLetters,
@@ -203,9 +199,9 @@ for (const space of ["volatile", "durable"] as const) {
       sender.send(4);
       assert.deepEqual(await sender.heard(), ["resend 3"]);
       assert.deepEqual([node.calls, node.counters.refused], [["1"], 1]);
-      node.sendersRelease = 7;
-      sender.send(3, { deadlineMs: 60_000 });
-      assert.deepEqual(node.calls, ["1", "3"], "release 7 cannot be asked");
+      sender.catchingUp = undefined;
+      sender.send(3, { deadlineMs: 50_000 });
+      assert.deepEqual(node.calls, ["1", "3"], "the second copy is handled");
     },
   );
 
@@ -278,8 +274,8 @@ receiverTest("a fencing check's outcome is reported, on the next link if need be
   sender.send(1, fenced);
   assert.deepEqual(await sender.heard(), ["admitted 1", "ack 2"]);
   const end = node.holdHandlers();
-  for (const sequence of [2, 3, 4, 5]) sender.send(sequence, fenced);
-  assert.deepEqual(await sender.heard(), ["ack 6"]);
+  for (const sequence of [2, 3, 4]) sender.send(sequence, fenced);
+  assert.deepEqual(await sender.heard(), ["ack 5"]);
   const next = node.link("volatile");
   end();
   assert.deepEqual(await sender.heard(), ["admitted 2"]);
@@ -287,9 +283,6 @@ receiverTest("a fencing check's outcome is reported, on the next link if need be
   end(new MycnetError("lease_lost", "superseded"));
   end(new MycnetError("timeout", "no leader"));
   assert.deepEqual(await next.heard(), ["stale 3", "unable 4"]);
-  node.sendersRelease = 7;
-  end();
-  assert.deepEqual(await next.heard(), []);
 });
 
 receiverTest("beyond maxSenders, the oldest sender without a link is forgotten", async (node) => {

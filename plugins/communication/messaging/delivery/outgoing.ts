@@ -27,6 +27,7 @@ import {
   type ChannelSetup,
   DurableChannel,
   fail,
+  linkWindow,
   type OutgoingChannel,
   type OutgoingMessage,
   VolatileChannel,
@@ -34,9 +35,6 @@ import {
 import { FullNames } from "./full_names.ts";
 import { isRejection, rejectionError } from "./rejections.ts";
 import type { DeliveryStore } from "./store.ts";
-
-/** The first release that answers probes and reports the messages that it drops. */
-const dropReportsRelease = 8;
 
 interface OutgoingSetup extends ChannelSetup {
   readonly peers: Peers;
@@ -58,7 +56,6 @@ export class OutgoingPeer implements Disposable {
   /** Since when there has been no link, on the host's clock. */
   #unlinkedMs: number;
   #generation: number | undefined;
-  #reportsDrops = false;
   #turnScheduled = false;
   #pumpDue = false;
   #awaitingRoom: PeerLink | undefined;
@@ -240,7 +237,7 @@ export class OutgoingPeer implements Disposable {
 
   #add<L extends OutgoingChannel>(channel: L, at: number): L {
     this.#channels[at] = channel;
-    if (this.#link !== undefined) channel.window.linked(this.#setup.turnMs(), this.#reportsDrops);
+    if (this.#link !== undefined) linkWindow(channel, this.#setup.turnMs());
     return channel;
   }
 
@@ -261,12 +258,9 @@ export class OutgoingPeer implements Disposable {
     const restarted = this.#generation !== undefined && this.#generation !== generation;
     this.#generation = generation;
     this.#link = other;
-    // Only this node itself has a link without a handshake, and so no stated release.
-    const release = this.#setup.peers.get(this.#setup.node)?.release ?? dropReportsRelease;
-    this.#reportsDrops = release >= dropReportsRelease;
     for (const channel of this.channels) {
       if (restarted && channel instanceof VolatileChannel) channel.window.restarted();
-      channel.window.linked(this.#setup.turnMs(), this.#reportsDrops);
+      linkWindow(channel, this.#setup.turnMs());
       channel.refill();
     }
     this.#pumpDue = true;
@@ -368,7 +362,7 @@ export class OutgoingPeer implements Disposable {
       if (!window.announceDue && !window.probeDue) continue;
       const kind = window.announceDue ? "announce" : "probe";
       notices.push({ kind, space, lane: priority, epoch, sequence: window.base });
-      if (kind === "announce" && window.reportsDrops && window.finalEnd > window.base) {
+      if (kind === "announce" && window.finalEnd > window.base) {
         notices.push({ kind: "final", space, lane: priority, epoch, sequence: window.finalEnd });
       }
       window.probeDue = false;

@@ -33,8 +33,6 @@ const durableBytes = 4 * 1024 * 1024;
 const rereadMs = 1000;
 /** How often a channel checks whether the previous epoch's messages have left the disk. */
 const epochWaitMs = 100;
-/** 256 kbit/s. Timed retransmissions to a release 7 receiver are spaced for a link this slow. */
-const minBytesPerMs = 32;
 /** How long an acknowledged message waits for the outcome of its fencing check. */
 const fenceCheckMs = 30_000;
 /** The maximum number of such messages in one channel. */
@@ -132,6 +130,11 @@ export interface OutgoingChannel {
   acknowledged(next: number, nowMs: number, current: boolean): void;
   /** Fails all messages that are not on disk. */
   close(error: MycnetError): void;
+}
+
+/** Reports a new link to a channel's window. Every node reports the messages that it drops. */
+export function linkWindow({ window }: OutgoingChannel, nowMs: number): void {
+  window.linked(nowMs, true);
 }
 
 /** The queue's array is compacted only after at least this many messages have left it. */
@@ -234,7 +237,6 @@ export class VolatileChannel implements OutgoingChannel {
       get maxRetryMs() {
         return config.maxBackoff;
       },
-      minBytesPerMs,
       cautious: false,
       sentBefore: 0,
       random: () => host.random(),
@@ -327,8 +329,6 @@ export class VolatileChannel implements OutgoingChannel {
   /** Keeps the send of an acknowledged, fenced message pending until its verdict arrives. */
   #awaitCheck(message: OutgoingMessage, sequence: number): void {
     if (message.hasVerdict) return;
-    // A receiver that reports no drops reports no checks either.
-    if (!this.window.reportsDrops) return succeed(message);
     if (this.#checks.size >= maxFenceChecks) return this.#abandon(message, "unchecked");
     const dueMs = this.#setup.host.now() + fenceCheckMs;
     this.#checks.set(sequence, { message: { ...message, body: noBody }, dueMs });
@@ -543,10 +543,10 @@ export class DurableChannel implements OutgoingChannel {
 
   /** Starts a new window at `first`, which is announced to the receiver. */
   #restart(first: number): void {
-    const { hasLink, reportsDrops } = this.window;
+    const { hasLink } = this.window;
     this.#loaded = first;
     this.window = this.#newWindow(first);
-    if (hasLink) this.window.linked(this.#setup.host.now(), reportsDrops);
+    if (hasLink) linkWindow(this, this.#setup.host.now());
   }
 
   #newWindow(first: number): SendChannel<OutgoingMessage> {
@@ -562,7 +562,6 @@ export class DurableChannel implements OutgoingChannel {
       get maxRetryMs() {
         return config.maxBackoff;
       },
-      minBytesPerMs,
       cautious: true,
       sentBefore: this.#old,
       random: () => host.random(),
