@@ -30,7 +30,7 @@ export interface SessionCall {
   readonly version?: number | undefined;
   /** For a method that every table has: the layout of the caller's records. Absent: the host's. */
   readonly stateVersion?: number | undefined;
-  /** For such a method. Absent for a gateway or an earlier release: the host's schema stands in. */
+  /** For such a method. Absent for a gateway or the command line: the host's schema stands in. */
   readonly tableCaller?: TableCaller | undefined;
   /** Set by the host if a gateway's client may update a record, but not read it. */
   readonly hidesRecord?: boolean | undefined;

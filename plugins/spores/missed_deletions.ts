@@ -30,8 +30,6 @@ import { type Continuity, outlivesWriter } from "./continuity.ts";
 import { exchangeEnded } from "./first_exchange.ts";
 import { FullNodeContact } from "./full_node_contact.ts";
 
-/** The first release that says since when it is continuous. */
-const firstRelease = 7;
 /** How often changed values are confirmed as shared, in ms. */
 const periodMs = 20_000;
 const keysPerQuestion = 400;
@@ -148,13 +146,11 @@ export class MissedDeletions implements Disposable {
 
   /** True if a spore must not be sent on a link yet. A witness is then asked about it. */
   withholds(spore: Spore, link: PeerLink): boolean {
-    const { continuity, peers } = this.#dependencies;
+    const { continuity } = this.#dependencies;
     this.#updateShared(spore, link);
     if (!continuity.mayBeDeleted(spore)) return false;
     const { since, present, unasked } = this.#tableAt(link);
-    if (since === undefined) {
-      return (peers.get(link.peer.id)?.release ?? firstRelease) >= firstRelease;
-    }
+    if (since === undefined) return true;
     if (!continuity.isWitness(since)) return false;
     if (present.has(spore.key)) {
       present.delete(spore.key);

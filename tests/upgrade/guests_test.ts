@@ -24,9 +24,9 @@ guestTest("a guest of the previous release migrates to this one, and back", asyn
 });
 
 guestTest(
-  "guests that the previous release has stopped get a record, one after another",
+  "guests whose disks release 7 has left get a record, one after another",
   async () => {
-    await using release = await Runtime.of(previousRelease);
+    await using release = await Runtime.of(7);
     await using lab = await Lab.start({ root: release.path });
     const image = `${lab.folder}/blank.raw`;
     await Deno.writeFile(image, new Uint8Array(2 ** 20));

@@ -48,11 +48,11 @@ Deno.test("a heap with a fingerprint outlives stops beside an older holder", asy
         const site = await Site.start(sim, "xy", {}, { [older]: simulatedNode });
         const counts: number[] = [];
         const countOn = async (name: string) => {
-          const build = name === older ? {} : { module: Uint8Array.of(1) };
           const options = { bytes: "128Ki", version: "1", saveOnStop: true, requireBackup: true };
+          const module = Uint8Array.of(1);
           const before = counts.length;
           const { value } = site.nodes[name];
-          await using _hosted = value.hostRegion("orders", { ...options, ...build }, async (it) => {
+          await using _hosted = value.hostRegion("orders", { ...options, module }, async (it) => {
             const memory = new WebAssembly.Memory({ initial: 1 });
             it.attach(memory);
             counts.push(await it.update(() => ++new Uint8Array(memory.buffer)[0]));

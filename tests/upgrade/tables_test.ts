@@ -48,23 +48,24 @@ Deno.test("a table's calls pass between releases, and lose no field", async () =
     await sim.run(15_000);
     for (const [from, to] of ["ab", "ba"]) await useRecord(nodes[from], typeOf(from, to, narrow));
 
-    // For a caller of the previous release, the host's schema stands in.
-    const newer = nodes.b.table(typeOf("b", "b", wide));
-    await newer.insert("k", { name: "a", cents: 2 });
-    const earlier = nodes.a.table(typeOf("a", "b", narrow));
-    await earlier.put("k", { name: "b" });
-    await earlier.update("k", (it) => ({ ...it, likes: 1 }));
-    assert.deepEqual(await earlier.get("k"), { name: "b", likes: 1 });
-    assert.deepEqual(await newer.get("k"), { name: "b", likes: 1, cents: 200 });
+    // Each release keeps the field that it does not declare, as a caller and as a host.
+    for (const [from, to] of ["ab", "ba"]) {
+      for (const host of "ab") {
+        const wider = nodes[from].table(typeOf(from, host, wide));
+        const narrower = nodes[to].table(typeOf(to, host, narrow));
+        await wider.put(from, { name: "a", cents: 2 });
+        await narrower.put(from, { name: "b" });
+        await narrower.update(from, (it) => ({ ...it, likes: 1 }));
+        assert.deepEqual(await narrower.get(from), { name: "b", likes: 1 });
+        assert.deepEqual(await wider.get(from), { name: "b", likes: 1, cents: 200 });
+      }
+    }
 
-    // A host of that release would drop the field, and ignore the condition of an update.
-    const onOlder = nodes.b.table(typeOf("b", "a", wide));
-    await assert.rejects(
-      onOlder.put("k", { name: "a", cents: 2 }),
-      /lacks the input field "cents"/,
-    );
+    // The host checks the condition of an update, so concurrent ones lose nothing.
     const memory = nodes.b.table(inMemory("b"));
     await memory.insert("k", { name: "a" });
-    await assert.rejects(memory.update("k", () => ({ likes: 1 })), /upgrade it/);
+    const like = (table) => table.update("k", (it) => ({ likes: it.likes + 1 }));
+    await Promise.all([like(memory), like(nodes.a.table(inMemory("a")))]);
+    assert.equal((await memory.get("k")).likes, 2);
   });
 });

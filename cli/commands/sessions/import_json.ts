@@ -120,8 +120,7 @@ function deleteNested(json: unknown, path: readonly string[]): boolean {
 /**
  * Converts the sessions of one type in the output of `mycnet backup export`.
  * @param skipped the fields to leave out of each state.
- * @param marksStored whether to say that the values have passed their transforms. A node of release
- * 7 refuses such a line, and reports no transforms.
+ * @param marksStored whether to say that the values have passed their transforms.
  * @throws `not_found` if it has none; `usage` if no state has had a skipped field.
  */
 export async function* backupLines(

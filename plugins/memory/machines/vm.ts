@@ -135,7 +135,7 @@ const plugin: Plugin<VirtualMachines> = definePlugin({
 });
 export default plugin;
 
-/** Repeats, because a node of release 7 can stop a guest at any time. */
+/** Repeats, because `mycnet memory remove` can end a guest at any time, and writes no record. */
 async function keepAdopting(host: Host, commands: VmCommands, signal: AbortSignal): Promise<void> {
   for (let round = 0; !signal.aborted; round++) {
     await commands.adoptDisks().catch((error) => {

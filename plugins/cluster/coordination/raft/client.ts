@@ -15,7 +15,6 @@
 import {
   nameFault,
   quorumByDatacenter,
-  selectEntries,
   type TableEntry,
   type TableQuery,
   type TableRange,
@@ -56,7 +55,6 @@ import {
   type GroupStatus,
   isTransient,
   maxReads,
-  offeredService,
   pauses,
   type ReadAnswer,
 } from "./service.ts";
@@ -214,8 +212,7 @@ export class GroupClient implements Coordination, AsyncDisposable {
   }
 
   async raiseRevision(floor: number, options: CoordinationOptions = {}): Promise<void> {
-    const client = this.#setup.services.client(offeredService, { priority: "high" });
-    const raise = (to: CallOptions) => client.raise({ floor }, to);
+    const raise = (to: CallOptions) => this.#client.raise({ floor }, to);
     await this.#within(options, (signal) => this.ask(raise, signal, true));
   }
 
@@ -499,7 +496,7 @@ export class GroupClient implements Coordination, AsyncDisposable {
 
   async #list(table: string, query: TableQuery, signal: AbortSignal): Promise<TableView> {
     const { revision, entries } = await this.#collect({ table, query }, signal);
-    return { revision, entries: selectEntries(entries, query) };
+    return { revision, entries };
   }
 
   #collect(

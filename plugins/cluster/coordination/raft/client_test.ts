@@ -10,7 +10,7 @@ Deno.test("a write that was given up, and overtaken by the next, costs its node 
   const group = {
     open: () => 1,
     close: () => null,
-    read: () => ({ revision: 0 }),
+    read: () => ({ revision: 0, source: { group: "g", run: "r" } }),
     status: () => Promise.resolve({}),
     commit: () => answer.promise,
   };

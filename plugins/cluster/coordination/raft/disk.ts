@@ -49,7 +49,7 @@ interface State {
   readonly file: SnapshotFile;
   /** The snapshot replaced the whole log at this record. */
   readonly replaces: boolean;
-  /** It names the member, because release 7 keeps this field when it starts a new one. */
+  /** It names the member, because a disk of release 7 may hold that of an earlier one. */
   readonly committed?: { readonly id: number; readonly position: RaftCommitted };
 }
 

@@ -36,7 +36,6 @@ import {
   coordinationService,
   type GroupStatus,
   indexRanges,
-  offeredService,
   type ReadAnswer,
   type ReadSource,
   type SeenRevision,
@@ -78,10 +77,10 @@ export interface ServiceSetup {
 
 type MethodsOf<D> = D extends ServiceDefinition<infer M> ? M : never;
 
-/** The handlers of {@linkcode offeredService}. */
+/** The handlers of {@linkcode coordinationService}. */
 export function coordinationHandlers(
   { member: running, policy, admit }: ServiceSetup,
-): Handlers<ServiceDefinition<MethodsOf<typeof offeredService>>> {
+): Handlers<ServiceDefinition<MethodsOf<typeof coordinationService>>> {
   /** Bytes of uncommitted writes, by writer. */
   const undecided = new FairShareQuota(defaultRaftConfig.maxUncommittedBytes);
   /**

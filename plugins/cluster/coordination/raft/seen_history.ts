@@ -27,7 +27,7 @@ export class SeenHistory {
     this.#onRefusal = onRefusal;
   }
 
-  /** Undefined before the first read, and under a leader of release 7, which names no group. */
+  /** Undefined before the first read. */
   get latest(): SeenRevision | undefined {
     return this.#latest;
   }
@@ -59,12 +59,7 @@ export class SeenHistory {
    * @param before the value of `latest` when the read was sent.
    * @throws `unavailable` if the leader is refused.
    */
-  checkRead(before: SeenRevision | undefined, revision: number, source?: ReadSource): void {
-    if (source === undefined) {
-      this.#latest = undefined;
-      this.#refused = undefined;
-      return;
-    }
+  checkRead(before: SeenRevision | undefined, revision: number, source: ReadSource): void {
     if (source.run === this.#refused?.source.run) this.throwIfRefused();
     if (source.group === before?.group && revision < before.revision) {
       this.#refuse(source, revision, before.revision);

@@ -101,7 +101,7 @@ export interface SeenRevision {
 /** A leader that lacks this revision treats the caller's session as ended. */
 const seen = z.object({ group: z.string().max(100), revision: z.int().min(0) }).optional();
 
-/** The leader that has answered a read. Release 7 does not say. */
+/** The leader that has answered a read. */
 export interface ReadSource {
   readonly group: string;
   /** Identifies one start of the leader's member. */
@@ -113,17 +113,17 @@ export interface ReadAnswer {
   readonly revision: number;
   readonly found: (ShortEntry | null)[];
   readonly values: Uint8Array;
-  readonly source?: ReadSource;
+  readonly source: ReadSource;
 }
 
-/** An item of a change stream. Those that mark progress name the group, except on release 7. */
+/** An item of a change stream. Those that mark progress name the group. */
 export interface StreamedChange extends TableChange {
   readonly group?: string;
 }
 
 /** The service that Raft members offer. */
 export const coordinationService = defineService("mycnet.coordination", {
-  version: 3,
+  version: 4,
   errors: {
     /** This member is not the leader. Retry on the leader. */
     not_leading: z.object({ leader: z.string().optional() }),
@@ -165,8 +165,7 @@ export const coordinationService = defineService("mycnet.coordination", {
       idempotent: true,
     },
     /**
-     * Streams a table in pieces of one revision, since it may be larger than a message. Members of
-     * an earlier release ignore `query`, and `ranges` below, so clients filter as well.
+     * Streams a table in pieces of one revision, since it may be larger than a message.
      * With `prefixes`, it streams all tables that start with one, after an empty piece `isPinned`.
      */
     list: {
@@ -175,7 +174,7 @@ export const coordinationService = defineService("mycnet.coordination", {
         query: query.optional(),
         prefixes: z.array(name).max(16).optional(),
       }),
-      stream: z.custom<TableView & { isPinned?: true; source?: ReadSource }>(),
+      stream: z.custom<TableView & { isPinned?: true; source: ReadSource }>(),
       idempotent: true,
     },
     /**
@@ -203,18 +202,6 @@ export const coordinationService = defineService("mycnet.coordination", {
       output: z.boolean(),
       idempotent: true,
     },
-  },
-});
-
-/**
- * The service as members of this release offer it. Clients use it only for the added method, because
- * it does not reach a member of an earlier release.
- */
-export const offeredService = defineService(coordinationService.name, {
-  version: 4,
-  errors: coordinationService.errors,
-  methods: {
-    ...coordinationService.methods,
     /** Has later revisions continue above a number. */
     raise: {
       input: z.object({ floor: id.max(maxFloor) }),

@@ -56,7 +56,7 @@ import { loadState, Member } from "./member.ts";
 import { OtherGroups } from "./other_groups.ts";
 import { Placement, type PlacementSetup } from "./placement.ts";
 import { isDamage, noQuorumRemedy, Repair } from "./repair.ts";
-import { coordinationService, offeredService } from "./service.ts";
+import { coordinationService } from "./service.ts";
 import { StepDown } from "./step_down.ts";
 import { VoterPresence } from "./voter_presence.ts";
 
@@ -673,7 +673,7 @@ export class RaftSupervisor implements RaftParticipant, AsyncDisposable {
       return await serving[Symbol.asyncDispose]();
     }
     this.#serving = services.serve(
-      offeredService,
+      coordinationService,
       this.#handlers,
       { drainTimeoutMs: 0 },
     );

@@ -18,8 +18,6 @@ import {
 
 /** The route of the question. */
 export const gossipsRoute = "gossips";
-/** The first release that answers it. */
-const firstRelease = 7;
 /** How long a peer has to answer, in ms. */
 const answerMs = 30_000;
 
@@ -50,10 +48,8 @@ export class NonGossipers implements Disposable {
 
   /** Asks a node, if it is linked. Never rejects. */
   async ask(id: string): Promise<void> {
-    const { peers } = this.#deps;
-    const link = peers.link(id);
+    const link = this.#deps.peers.link(id);
     if (link === undefined || link.peer.type === "hyphae") return;
-    if ((peers.get(id)?.release ?? 0) < firstRelease) return;
     const question = this.#request(link).catch((): Answer => "unanswered");
     this.#questions.set(id, question);
     const answer = await question;

@@ -108,8 +108,6 @@ const maxWaiting = 10_000;
 const maxServices = 1000;
 /** Methods of one service with latencies and breakers of their own. Further ones share theirs. */
 const maxMethods = 128;
-/** The first release whose servers heed `GatewayTerms`. */
-const termsRelease = 6;
 const rankingLastsMs = 100;
 /** The maximum number of concurrent background dials. */
 const dialsAtOnce = 4;
@@ -358,8 +356,7 @@ export class Routing {
     const isIt = (offer: Offer): boolean => offer.node === id && offer.generation === generation;
     const offer = this.#view.serving(service).find(isIt);
     if (offer !== undefined) return offer.authorizes === true;
-    const peer = this.#peers.get(id);
-    return peer?.generation === generation && (peer.release ?? 0) >= termsRelease;
+    return this.#peers.get(id)?.generation === generation;
   }
 
   /** Returns a usable link to a node, dialling if necessary. */

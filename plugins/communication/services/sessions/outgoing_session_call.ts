@@ -388,7 +388,6 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
     if (this.#wouldGoUnchecked(link, offer)) return this.#awaitAuthorize(link, offer, body);
     const { method, session } = this.plan.target;
     const { version, minVersion } = session!;
-    if (!this.#checkCondition(link, offer)) return;
     if (offer === undefined || offer.version >= version || method === controlMethod) {
       if (!this.#checkFields(link, offer, body)) return;
       const isFollowed = this.#type.lane(this.#lane)?.isOpen;
@@ -426,17 +425,6 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
 
   get #isOfGateway(): boolean {
     return this.plan.ambient === undefined && this.plan.plainMetadata?.client !== undefined;
-  }
-
-  /** Release 7 would ignore the condition of an update, so the call waits for another host. */
-  #checkCondition(link: PeerLink, offer: KnownHost["offer"]): boolean {
-    const isConditional = this.plan.target.method === "update" &&
-      editOf(this.args.options)?.expected !== undefined;
-    if (!isConditional || offer?.described?.some((it) => it.wholeRecords)) return true;
-    this.#wait(
-      `${link.peer.id} is not known to update a table in memory by a function; upgrade it`,
-    );
-    return false;
   }
 
   /**

@@ -32,8 +32,6 @@ export interface LegacyIndex {
 export interface LegacyConversion {
   readonly projections: readonly Projection[];
   readonly lastProjection: number;
-  /** Release 7 would start another round of claims if this stayed set. */
-  readonly awaitsMigration: false;
 }
 
 /** Gives an index its first projection. One whose migration had ended keeps answering. */
@@ -44,7 +42,7 @@ export function convertLegacyIndex(term: Term, index: LegacyIndex): LegacyConver
   const confirmedRound = isMigrated && hasAllClaims ? round : undefined;
   const first = { ...newProjection(1, spec, isMigrated), confirmedRound };
   const projections = needsProjection(spec) ? [first] : [];
-  return { projections, lastProjection: 1, awaitsMigration: false };
+  return { projections, lastProjection: 1 };
 }
 
 /** Returns the marks of an index. They must stay until its conversion is stored. */

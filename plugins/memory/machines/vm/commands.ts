@@ -126,7 +126,7 @@ export class VmCommands implements VirtualMachines {
     await this.#stops.put({ hardware, epoch: record.epoch, node: record.primary });
     await this.#replication.remove(name);
     if (force && record.status === undefined && !record.lost) return;
-    // This syncs the disk. Release 7 needs the mark to start the guest.
+    // This syncs the disk, and marks it as the one to boot from.
     await this.#ask(record.primary, { name, do: "mark-stopped", id: hardware.id }).catch(() => {});
   }
 
@@ -164,7 +164,7 @@ export class VmCommands implements VirtualMachines {
         remedy: `Run \`mycnet vm stop ${name}\` first.`,
       });
     }
-    // Release 7 let a new guest take the name of a stopped one.
+    // Disks from release 7 may belong to an earlier guest of the same name.
     const namesakes = disks.filter((it) => macOf(it.hardware) !== macOf(guest!.hardware));
     const spared = namesakes.map((it) => it.hardware.id);
     const failures: string[] = [];

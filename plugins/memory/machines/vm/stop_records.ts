@@ -1,8 +1,8 @@
 /**
  * The records that keep a stopped guest's name and say where its disk is, until `vm remove`.
  *
- * While a guest has the record of a replicated memory, that one counts. Release 7 and
- * `mycnet memory remove` end a guest without a stop record, so the labels of its disks can correct one.
+ * While a guest has the record of a replicated memory, that one counts. `mycnet memory remove`
+ * ends a guest without a stop record, as release 7 did, so the labels of its disks can correct one.
  */
 import { z } from "zod";
 import { codeOf, type Coordination } from "../../../../core/mod.ts";
