@@ -243,6 +243,7 @@ const scenarios: Record<Release, Record<string, Scenario>> = {
   5: fifthRelease,
   6: sixthRelease,
   7: seventhRelease,
+  8: seventhRelease,
 };
 
 /** The TypeScript files below a folder, relative to it. */

@@ -10,6 +10,8 @@ import { waitFor } from "../harness/wait.ts";
 import { previousRelease, type Release } from "./releases.ts";
 import { Runtime } from "./runtimes.ts";
 
+/** The format of a cluster that was upgraded to the previous release, and not finalized. */
+const olderFormat = previousRelease - 1;
 const finalized = new RegExp(`Release ${currentRelease} is finalized`);
 
 /** Full nodes that host accounts, each on the runtime that it was last started with. */
@@ -211,7 +213,7 @@ Deno.test("a stopped cluster of release 3 that has lost a host opens, and finali
   await nodes.call("c");
 });
 
-Deno.test("a rolling restart upgrades a worker that hosts shards at format 3", async () => {
+Deno.test("a rolling restart upgrades a worker that hosts shards at an older format", async () => {
   await using old = await Runtime.of(previousRelease);
   await using cluster = await TestCluster.create([
     { id: "a", type: "sclerotia" },
@@ -223,12 +225,12 @@ Deno.test("a rolling restart upgrades a worker that hosts shards at format 3", a
       plugins: { greeter: undefined },
     });
   }
-  await old.run("forget_format.ts", [cluster.configPath("a")]);
+  await Runtime.foundCluster(olderFormat, cluster.configPath("a"));
   await using nodes = new Nodes(cluster);
   await Promise.all([..."aw"].map((id) => nodes.start(id, old)));
   await nodes.awaitCopies("a", "aw");
   await nodes.call("w");
-  assert.equal(await nodes.format("a"), 3);
+  assert.equal(await nodes.format("a"), olderFormat);
 
   await Promise.all([
     nodes.mycnet("a", "rolling-restart --only w --delay 0s"),
@@ -244,10 +246,11 @@ etcdTest("on etcd, a worker raises the format without a full node", async (versi
   await using cluster = await TestCluster.create([{ id: "w", type: "rhizomorph" }]);
   const engine = { "raft": false, "etcd-coordination": { endpoints: [etcd.endpoint] } };
   await cluster.declare("w", [], { plugins: { greeter: undefined, ...engine } });
-  await old.run("forget_format.ts", [cluster.configPath("w")]);
+  await Runtime.foundCluster(olderFormat, cluster.configPath("w"));
   await using nodes = new Nodes(cluster);
   await nodes.start("w", old);
   await nodes.call("w");
+  assert.equal(await nodes.format("w"), olderFormat);
   await nodes.start("w", Runtime.current);
   await nodes.call("w");
   assert.equal(await nodes.format("w"), previousRelease);

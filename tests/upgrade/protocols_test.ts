@@ -15,10 +15,7 @@ const rules = 'see "Changing a protocol" in CONTRIBUTING.md';
 const additions: Readonly<Record<string, string>> = {};
 
 /** Optional input fields that the previous release ignores, by `<service>.<method>`. */
-const optionalInputs: Readonly<Record<string, string[]>> = {
-  "mycnet.coordination.join": ["group"],
-  "mycnet.coordination.renew": ["seen"],
-};
+const optionalInputs: Readonly<Record<string, string[]>> = {};
 
 function withoutAdditions(service: string, method: MethodDescription): MethodDescription {
   const copy = structuredClone(method);

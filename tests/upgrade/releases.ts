@@ -39,6 +39,11 @@ export function hasTables(release: Release): boolean {
   return release >= 7;
 }
 
+/** Whether a release has fixed lives, module fingerprints, stop records and parked consumers. */
+export function hasSafeguards(release: Release): boolean {
+  return release >= 8;
+}
+
 /** Looks up a release's commit in the table of docs/operations/upgrading.md. */
 function commitOf(release: Release): string {
   const page = Deno.readTextFileSync(`${rootPath}docs/operations/upgrading.md`);

@@ -1,6 +1,5 @@
 // Three processes of the previous release are upgraded one by one under load, and then rolled back.
 import assert from "node:assert/strict";
-import { baseFormat } from "../../plugins/shared/node/cluster_format.ts";
 import { TestCluster } from "../harness/cluster.ts";
 import { mycnetAt } from "../harness/cluster_cli.ts";
 import { freePort } from "../harness/ports.ts";
@@ -14,15 +13,13 @@ const ids = ["a", "b", "c"] as const;
 /** The running processes of a cluster, and the logs of all that ever ran. */
 class LoadedCluster implements AsyncDisposable {
   readonly #cluster: TestCluster;
-  readonly #hasWork: boolean;
   readonly #stack = new AsyncDisposableStack();
   readonly #running = new Map<string, { readonly label: string; readonly child: Child }>();
   readonly #labels: string[] = [];
   #step = 0;
   #manualRuns = 0;
 
-  constructor(cluster: TestCluster, hasWork: boolean) {
-    this.#hasWork = hasWork;
+  constructor(cluster: TestCluster) {
     this.#cluster = cluster;
   }
 
@@ -33,7 +30,7 @@ class LoadedCluster implements AsyncDisposable {
     const label = `${id}.${this.#labels.length}`;
     const { folder } = this.#cluster;
     const config = this.#cluster.configPath(id);
-    const role: NodeRole = { config, folder, label, hasWork: this.#hasWork };
+    const role: NodeRole = { config, folder, label };
     const child = this.#stack.use(runtime.start("loaded_node.ts", [JSON.stringify(role)]));
     this.#labels.push(label);
     this.#running.set(id, { label, child });
@@ -88,7 +85,6 @@ class LoadedCluster implements AsyncDisposable {
 }
 
 async function upgradeAndRollBack(format: number): Promise<void> {
-  const hasWork = format > baseFormat;
   await using previous = await Runtime.of(previousRelease);
   await using folder = await TestCluster.create(ids.map((id) => ({ id, type: "sclerotia" })));
   const join = ids.map(() => `127.0.0.1:${freePort()}`);
@@ -96,14 +92,15 @@ async function upgradeAndRollBack(format: number): Promise<void> {
     const swim = { bindAddress: join[at], join };
     await folder.declare(id, ids, { plugins: { swim, replication: {}, greeter: undefined } });
   }
-  if (format === baseFormat) await previous.run("forget_format.ts", [folder.configPath("a")]);
-  await using cluster = new LoadedCluster(folder, hasWork);
+  if (format < previousRelease) await Runtime.foundCluster(format, folder.configPath("a"));
+  await using cluster = new LoadedCluster(folder);
   for (const id of ids) await cluster.start(id, previous);
   await cluster.check();
   assert.equal(await cluster.format(), format);
 
   await cluster.start("a", Runtime.current);
   await cluster.check();
+  assert.equal(await cluster.format(), previousRelease);
   await cluster.useCommands("a");
   for (const id of ids.slice(1)) {
     await cluster.start(id, Runtime.current);
@@ -123,13 +120,13 @@ async function upgradeAndRollBack(format: number): Promise<void> {
     const values = cluster.values(kind).map(Number).sort((a, b) => a - b);
     assert.deepEqual(values, values.map((_, at) => at + 1), kind);
   }
-  assert.equal(cluster.values("run").length > 0, hasWork);
+  assert(cluster.values("run").length > 0);
   const runs = cluster.values("cron");
   assert(runs.length > 0);
   assert.equal(new Set(runs).size, runs.length, "a scheduled time ran twice");
 }
 
-for (const format of [baseFormat, previousRelease]) {
+for (const format of [previousRelease - 1, previousRelease]) {
   const name =
     `a rolling upgrade from format ${format} and a rollback fail no call and lose no write`;
   Deno.test(name, () => upgradeAndRollBack(format));

@@ -8,6 +8,9 @@ import { type Release, unpackInto } from "./releases.ts";
 
 const programs = "tests/upgrade/programs";
 
+/** The programs that send a signal or use the `vm` plugin, which a node may not by default. */
+const unconfined = new Set(["killed_migration.ts", "write_safeguards.ts", "read_safeguards.ts"]);
+
 /** Modules that the programs import: the current path, and the paths in the releases. */
 const movedModules: Readonly<Record<string, readonly string[]>> = {
   "plugins/shared/coordination/cron_records.ts": [
@@ -67,11 +70,16 @@ export class Runtime implements AsyncDisposable {
     return new Runtime(`${folder.path}/`, folder);
   }
 
+  /** Creates a cluster from one node's configuration, so that it has the format of a release. */
+  static async foundCluster(release: Release, config: string): Promise<void> {
+    await using runtime = await Runtime.of(release);
+    await runtime.run("found_cluster.ts", [config]);
+  }
+
   /** Starts a program, with the permissions that a node has in production. */
   start(program: string, args: readonly string[] = [], options: ChildOptions = {}): Child {
     const path = `${this.path}${programs}/${program}`;
-    // That program sends itself a signal, which a node may not.
-    const permissions = program === "killed_migration.ts" ? ["--allow-all"] : nodePermissions;
+    const permissions = unconfined.has(program) ? ["--allow-all"] : nodePermissions;
     return startDeno(["run", "--quiet", ...permissions, path, ...args], {
       cwd: this.path,
       ...options,

@@ -13,6 +13,7 @@ import { type ChildOptions, tempFolder } from "../harness/processes.ts";
 import {
   hasHistory,
   hasIndexes,
+  hasSafeguards,
   hasSessions,
   hasTables,
   hasWork,
@@ -25,7 +26,7 @@ import { Runtime } from "./runtimes.ts";
 export type Variant = "plain" | "encrypted";
 
 /** What a fixture holds. The program `write_<contents>.ts` writes it. */
-type Contents = "state" | "sessions" | "work" | "indexes" | "history" | "tables";
+type Contents = "state" | "sessions" | "work" | "indexes" | "history" | "tables" | "safeguards";
 
 /** The files of a fixture by their relative paths: an octal mode, and gzip in base64. */
 type Archive = Record<string, { readonly mode: string; readonly gzip: string }>;
@@ -107,4 +108,5 @@ if (import.meta.main) {
   if (hasIndexes(release)) await record(release, "indexes");
   if (hasHistory(release)) await record(release, "history");
   if (hasTables(release)) await record(release, "tables");
+  if (hasSafeguards(release)) await record(release, "safeguards");
 }

@@ -21,8 +21,6 @@ export interface NodeRole {
   readonly folder: string;
   /** `<node id>.<number of the start>`. */
   readonly label: string;
-  /** False in a cluster whose format has no queues and workflows. */
-  readonly hasWork: boolean;
 }
 
 /** Asks a node to prove that every feature works between it and the other processes. */
@@ -50,7 +48,7 @@ export interface LoadEvent {
   readonly value: string | number;
 }
 
-const { config, folder, label, hasWork }: NodeRole = JSON.parse(Deno.args[0]);
+const { config, folder, label }: NodeRole = JSON.parse(Deno.args[0]);
 using file = Deno.openSync(`${folder}/${label}.log`, { create: true, append: true });
 const encoder = new TextEncoder();
 const log = (kind: LoadEvent["kind"], value: LoadEvent["value"]): void =>
@@ -100,27 +98,21 @@ function sessionFeatures(): Features {
   };
 }
 
-const work = hasWork ? new WorkLoad(node) : undefined;
-
-function workFeatures(work: WorkLoad): Features {
-  return {
-    job: async () => log("job", await work.runJob()),
-    async run() {
-      const id = crypto.randomUUID();
-      await work.startRun(id);
-      log("run", await work.finishRun(id));
-    },
-  };
-}
+const work = new WorkLoad(node);
 
 /** Finishes the run that this node id started at a check, and that has waited through a restart. */
 async function finishRunOf(step: number): Promise<void> {
-  if (work !== undefined && step > 0) log("run", await work.finishRun(`${node.id}-${step}`));
+  if (step > 0) log("run", await work.finishRun(`${node.id}-${step}`));
 }
 
 const features: Features = {
   ...sessionFeatures(),
-  ...work && workFeatures(work),
+  job: async () => log("job", await work.runJob()),
+  async run() {
+    const id = crypto.randomUUID();
+    await work.startRun(id);
+    log("run", await work.finishRun(id));
+  },
   call: () => client.label(null),
   stream: async () => assert.equal((await Array.fromAsync(client.repeat(5))).length, 5),
   async message() {
@@ -177,7 +169,7 @@ async function formed(labels: readonly string[]): Promise<void> {
 async function check({ step, labels, manualRuns }: Check): Promise<void> {
   const before = new Map(rounds);
   await finishRunOf(step - 1);
-  await work?.startRun(`${node.id}-${step}`);
+  await work.startRun(`${node.id}-${step}`);
   await presence.set(label, step);
   for (const other of labels) {
     const to = { node: other.split(".")[0] };
