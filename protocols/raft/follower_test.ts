@@ -155,17 +155,6 @@ Deno.test("a restarted member does not stand for election before it has compared
   assert.deepEqual([member.receive({ type: "timeout_now" }), member.machine.term], [[], 1]);
 });
 
-Deno.test("a restarted member deposes a leader that keeps asking for an entry that it has lost", () => {
-  const member = new ScriptedMember(guarded);
-  member.receive({ ...preVote, from: 3, granted: false });
-  const terms = Array.from({ length: 4 }, () => {
-    member.receive({ ...heartbeat, previous: { index: 5, term: 1 } });
-    member.nowMs += 1000;
-    return member.machine.term;
-  });
-  assert.deepEqual(terms, [1, 1, 1, 2]);
-});
-
 Deno.test("a vote without an absent voter skips terms, unless there has been a leader since", () => {
   const termAfter = (meetLeader) => {
     const member = new ScriptedMember(guarded);

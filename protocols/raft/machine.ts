@@ -670,9 +670,6 @@ export class RaftMachine {
     if (!this.#guard.admits(message, this.#nowMs)) return this.#askForTerms();
     const matches = previous.index <= log.commitIndex ||
       log.termAt(previous.index) === previous.term;
-    if (!matches && this.#guard.needsNewTerm(previous.index, this.#nowMs)) {
-      return this.#enterTerm(this.#term + 1);
-    }
     if (!matches) return this.#answerLeader(false, previous.index, log.lastUpTo(previous), round);
     for (const entry of entries) {
       const isHere = entry.index <= log.commitIndex || log.termAt(entry.index) === entry.term;

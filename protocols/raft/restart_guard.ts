@@ -50,10 +50,6 @@ export class RestartGuard {
   #followFromMs = Infinity;
   #endMs = Infinity;
   #probeMs = -Infinity;
-  /** The position that the leader keeps asking for, and since when. */
-  #refused = { index: 0, sinceMs: Infinity };
-  /** The leader reacts to refusals, or was already replaced once. */
-  #trustsLeader = false;
   /** This member may have forgotten the terms below this one. 0 once it has had a leader. */
   #freshTerm: number;
 
@@ -90,9 +86,9 @@ export class RestartGuard {
     if (this.hasEnded(nowMs)) return true;
     this.#endMs = nowMs + this.#waitMs;
     if (nowMs < this.#followFromMs && !this.#allOthers((id) => this.#heard.has(id))) return false;
-    if (message.type === "snapshot_request") this.#trustsLeader = true;
+    if (message.type === "snapshot_request") return true;
     // A heartbeat that overtakes large entries has position 0, and says nothing about them.
-    else if (message.previous.index > 0 && message.term > (this.#leaderEnd?.term ?? 0)) {
+    if (message.previous.index > 0 && message.term > (this.#leaderEnd?.term ?? 0)) {
       const index = Math.max(message.previous.index, message.commitIndex);
       this.#leaderEnd = { index, term: message.term };
     }
@@ -115,17 +111,6 @@ export class RestartGuard {
       const end = this.#heard.get(id);
       return end !== undefined && compareLogs(last, end) >= 0;
     });
-  }
-
-  /**
-   * Notes that the log lacks the entry at which the leader wants to continue.
-   * @returns true, once, if the leader keeps asking for it. A leader of an earlier release never goes
-   * back behind an acknowledged entry, so only a new term repairs this log.
-   */
-  needsNewTerm(index: number, nowMs: number): boolean {
-    if (this.#isOver || this.#trustsLeader) return false;
-    if (index !== this.#refused.index) this.#refused = { index, sinceMs: nowMs };
-    return this.#trustsLeader = nowMs - this.#refused.sinceMs >= this.#waitMs;
   }
 
   /** Notes that the group has a leader, so that no terms need to be skipped. */

@@ -77,17 +77,6 @@ Deno.test("after a leader was heard, a vote needs a log as long as that leader's
   assert.deepEqual([8, 9].map((index) => guard.mayVote(2, at(index), 0)), [false, true]);
 });
 
-Deno.test("a leader is replaced once if it insists on an entry, and never if it sends a snapshot", () => {
-  const guard = guardOf();
-  const asks = [[9, 0], [8, 3000], [8, 6000], [8, 9000]];
-  assert.deepEqual(asks.map((it) => guard.needsNewTerm(...it)), [false, false, true, false]);
-
-  const repaired = guardOf([1, 2]);
-  repaired.observe(refusal(2), 0);
-  repaired.admits({ type: "snapshot_request", from: 2, term: 1 }, 0);
-  assert.deepEqual([0, 3000].map((ms) => repaired.needsNewTerm(9, ms)), [false, false]);
-});
-
 Deno.test("terms are skipped only for an election that has a quorum and lacks a witness", () => {
   const skipped = (guard, heard, term = 1) => {
     for (const from of heard) guard.observe(refusal(from), 0);
