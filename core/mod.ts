@@ -78,6 +78,7 @@ export {
   definePlugin,
   isPlugin,
   live,
+  type LiveEntry,
   type LiveList,
   maybe,
   type Minimum,
@@ -157,7 +158,7 @@ export { publicGateway } from "./contracts/gateway.ts";
 export type * from "./contracts/holders.ts";
 export { holders } from "./contracts/holders.ts";
 export type * from "./contracts/identity.ts";
-export { type Ingress, ingressClosing, ingresses } from "./contracts/ingress.ts";
+export { ingressClosing, type SocketHolder } from "./contracts/ingress.ts";
 export {
   authenticator,
   identity,

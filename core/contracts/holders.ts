@@ -45,25 +45,44 @@ export interface Handover {
   readonly signal: AbortSignal;
 }
 
-/** A plugin that holds something for the cluster, such as data, a vote or undelivered messages. */
+/** A plugin's part in a stop, drain or leave: work to finish, or something to hand over. */
 export interface Holder {
   /**
-   * When it hands over. `data`, the default, is first. `output` is for what the node's work
-   * produces, so a drain asks for it once that work has ended. `vote` is last, has a few seconds and cannot
-   * be cancelled.
+   * When it hands over. The stages run in this order, and the holders of one stage run together.
+   *
+   * - `ingress`: open requests from outside the cluster finish. A drain alone skips it.
+   * - `data`, the default: data moves to other nodes. It runs beside `work`.
+   * - `work`: running handlers finish.
+   * - `last`: what those handlers rely on ends, such as subscriptions. Services end after it.
+   * - `output`: what the handlers have sent is delivered.
+   * - `vote`: it has a few seconds, and cannot be cancelled.
+   *
+   * `ingress`, `work` and `last` are never told `leave`. They are told `stop` once the node stops.
    */
-  readonly stage?: "data" | "output" | "vote";
+  readonly stage?: "ingress" | "data" | "work" | "last" | "output" | "vote";
+  /**
+   * For `ingress`, `work` and `last`: its own `timeoutMs`, unless a drain is given a timeout.
+   * Default: `plugins.services.drainTimeout`.
+   */
+  readonly drainTimeoutMs?: number | undefined;
+  /**
+   * Returns true while it runs work that needs the cluster. Nodes that stop together stay in service
+   * meanwhile, whichever stage has been reached. Once this node drains, it counts only until the
+   * work's time is up. It is called often.
+   */
+  isBusy?(): boolean;
   /**
    * Lists what an absence of this node would harm if it began now. It is called often.
    *
    * A rolling restart and the readiness probe wait until the list for a `short` absence is empty,
    * so that one must empty by itself, except as {@linkcode Holding.redundancy} says. A leave waits
-   * for the list for a `permanent` one.
+   * for the list for a `permanent` one, except in the stages `ingress`, `work` and `last`.
    */
   holdings(absence: Absence): readonly Holding[];
   /**
-   * Starts to move the holdings. The operation waits for the promise, which must settle within
-   * `timeoutMs`. A rejection refuses a leave. A leave calls it again when the node drains and stops.
+   * Ends its work or moves its holdings. The operation waits for the promise, which must settle within
+   * `timeoutMs`. A rejection refuses a leave. A stop or drain logs it, and goes on. It is called again
+   * when a node that leaves drains, and when a drained node stops.
    */
   handOver?(handover: Handover): Promise<void> | void;
   /**

@@ -1,17 +1,12 @@
-/** The ports through which requests enter a node from outside the cluster. */
+/** What the built-in plugins know about the `ingress` stage of a stop, beyond `Holder`. */
 import { type Topic, topic } from "../kernel/host.ts";
-import { type Slot, slot } from "../kernel/plugin.ts";
+import type { Holder } from "./holders.ts";
 
-/** A port that a stop closes while the node still works. Both steps must limit their own time. */
-export interface Ingress {
-  /** Ends its WebSockets. It precedes every `close`, because Deno closes them with their port. */
+/** A holder whose WebSockets may run through another holder's port. */
+export interface SocketHolder extends Holder {
+  /** Ends its WebSockets. It precedes the whole stage, because Deno closes them with their port. */
   drainSockets?(): Promise<void>;
-  /** Closes the port, and waits for the open requests. */
-  close(): Promise<void>;
 }
 
-/** Where plugins register an {@linkcode Ingress}. */
-export const ingresses: Slot<Ingress> = slot("mycnet.ingresses");
-
-/** Emitted with true when a stop starts to close the node's ports, and with false once it has. */
+/** Emitted with true when the stage starts, and with false when it ends. */
 export const ingressClosing: Topic<boolean> = topic("node.ingress-closing");

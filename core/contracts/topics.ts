@@ -67,11 +67,6 @@ export interface Topics {
   publish(subject: TopicSubject, value: Uint8Array): Promise<void> | undefined;
   /** Adds a subscription, which outlives reloads. Resolves when the publishers know of it. */
   subscribe(subscriber: TopicSubscriber): Promise<Disposable>;
-  /**
-   * Has all subscriptions take no more values, because the node stops.
-   * @returns a promise for the end of their handlers, which may hang.
-   */
-  finish(): Promise<void> | undefined;
 }
 
 /** The capability token of {@linkcode Topics}. */

@@ -1,121 +1,124 @@
 /** Drains a node: moves its work to other nodes, and waits for the work in flight. */
-import {
-  drained,
-  type Handover,
-  type Holder,
-  holders,
-  type Host,
-  type Kernel,
-  raceTimeout,
-  stayHooks,
-  topics,
-} from "../mod.ts";
-import { type Stage, stageOf, tryHandOver } from "./handover.ts";
+import { drained, type Host, type Kernel, raceTimeout, services, stayHooks } from "../mod.ts";
 import type { Program } from "./program.ts";
+import { overrunMs, runStage, runStep, type StageRequest } from "./stages.ts";
 
 /** The default time for work in flight, in ms. */
 export const usualDrainMs = 5000;
 /** How long a node that leaves the cluster waits for its data to reach other nodes, in ms. */
 const leaveDrainMs = 90_000;
-/** How long a drain still waits for a holder that has passed its timeout, in ms. */
-const overrunMs = 10_000;
-/** The time for the output, even if the work has used up the default timeout, in ms. */
-const minOutputMs = 1000;
+/** The time for a later stage, even if the work has used up the default timeout, in ms. */
+const minStageMs = 1000;
 /** The time for the vote, which comes on top of the timeout, in ms. */
 const voteMs = 2000;
+/** How long a node may stay beyond its timeout, for others that still finish requests, in ms. */
+const maxStayMs = 40_000;
 
 /** The parts of a node that a drain uses. */
 export interface DrainedNode {
   readonly host: Host;
   readonly kernel: Kernel;
   readonly program: Program;
-  /** Each withdraws the node from one election. */
-  readonly withdrawals: ReadonlySet<() => unknown>;
 }
 
-/**
- * Drains a node.
- * @param reason `drain` if it keeps running. Otherwise it stops next: to `restart`, or to `leave`.
- * @param limitMs the caller's timeout, if any.
- */
-export async function drainNode(
-  { host, kernel, program, withdrawals }: DrainedNode,
-  reason: "drain" | "restart" | "leave",
-  limitMs?: number,
-): Promise<void> {
-  const sinceMs = host.now();
-  const workMs = limitMs ?? program.drainTimeoutMs ?? usualDrainMs;
-  const timeoutMs = limitMs ?? Math.max(workMs, reason === "leave" ? leaveDrainMs : usualDrainMs);
-  const operation = reason === "restart" ? "stop" : "drain";
-  const { signal } = new AbortController();
-  const handover: Handover = { operation, timeoutMs, workMs, signal };
-  const { promise: moved, resolve } = Promise.withResolvers<unknown>();
-  // First, so that they see the work on shards that are about to move.
-  const needed = Promise.allSettled([...kernel.live(stayHooks)].map((hook) => hook(workMs, moved)));
-  resolve(runStage(host, kernel, "data", handover));
-  let finished: Promise<void> | undefined;
-  const finish = () => finished ??= finishSubscriptions({ host, kernel, program }, sinceMs);
-  const waits = {
-    busy: moved,
-    needed,
-    finishSubscriptions: reason === "drain" ? undefined : finish,
-  };
-  await Promise.all([program.drain(limitMs, waits), moved, needed]);
-  await waits.finishSubscriptions?.();
+/** `drain` if the node keeps running. Otherwise it stops next: to `restart`, or to `leave`. */
+export type DrainReason = "drain" | "restart" | "leave";
 
-  const leftMs = () => Math.max(0, (limitMs ?? usualDrainMs) - (host.now() - sinceMs));
-  if (reason === "drain") {
-    await raceTimeout(host, leftMs(), Promise.all([...withdrawals].map((it) => it())), () => []);
+/** One run through the stages that follow `ingress`. */
+export class Drain {
+  readonly #node: DrainedNode;
+  readonly #reason: DrainReason;
+  readonly #limitMs: number | undefined;
+  readonly #sinceMs: number;
+  readonly #workMs: number;
+  #last: Promise<void> | undefined;
+
+  /** @param limitMs the caller's timeout, if any. */
+  constructor(node: DrainedNode, reason: DrainReason, limitMs?: number) {
+    this.#node = node;
+    this.#reason = reason;
+    this.#limitMs = limitMs;
+    this.#sinceMs = node.host.now();
+    this.#workMs = limitMs ?? node.program.drainTimeoutMs ?? usualDrainMs;
   }
-  const outputMs = limitMs === undefined ? Math.max(leftMs(), minOutputMs) : leftMs();
-  await runStage(host, kernel, "output", { ...handover, timeoutMs: outputMs });
-  await runVoteStage(host, kernel, operation);
-  host.emit(drained, undefined);
-}
 
-/**
- * Lets the handlers of topics finish what has arrived. Subscriptions last through a drain, so only
- * a stop does this, with what the drain has left of its time.
- */
-export async function finishSubscriptions(
-  { host, kernel, program }: Omit<DrainedNode, "withdrawals">,
-  stopSinceMs: number,
-): Promise<void> {
-  const leftMs = (program.drainTimeoutMs ?? usualDrainMs) - (host.now() - stopSinceMs);
-  const finished = Promise.all(Array.from(kernel.live(topics), (it) => it.finish()));
-  await raceTimeout(host, Math.max(leftMs, minOutputMs), finished, () => []);
-}
+  /** Runs all stages. */
+  async run(): Promise<void> {
+    const leastMs = this.#reason === "leave" ? leaveDrainMs : usualDrainMs;
+    const timeoutMs = this.#limitMs ?? Math.max(this.#workMs, leastMs);
+    const moved = Promise.withResolvers<void>();
+    // First, so that they see the work on shards that are about to move.
+    const needed = this.#stay(moved.promise, timeoutMs + maxStayMs);
+    moved.resolve(runStage(this.#node, "data", this.#moveRequest(timeoutMs)));
+    await this.#drainServices(this.#finishWork(), moved.promise, needed);
+    await this.#finish();
+    this.#node.host.emit(drained, undefined);
+  }
 
-/** Runs the last stage of a stop or a drain. */
-export function runVoteStage(
-  host: Host,
-  kernel: Kernel,
-  operation: "stop" | "drain",
-): Promise<void> {
-  const { signal } = new AbortController();
-  return runStage(host, kernel, "vote", { operation, timeoutMs: voteMs, workMs: 0, signal });
-}
+  /** For the stop of a drained node: ends the handlers that its drain has left running. */
+  async runAfterDrain(): Promise<void> {
+    await this.#finishWork();
+    await this.#finish();
+  }
 
-/** Has the holders of a stage hand over. A failure is logged, and stops nothing. */
-async function runStage(
-  host: Host,
-  kernel: Kernel,
-  stage: Stage,
-  handover: Handover,
-): Promise<void> {
-  const limitMs = handover.timeoutMs + overrunMs;
-  const late = () => `it took longer than ${Math.round(limitMs)} ms`;
-  const run = async (holder: Holder, plugin: string, request: Handover): Promise<void> => {
-    const reason = await raceTimeout(host, limitMs, tryHandOver(holder, request), late);
-    if (reason !== undefined) host.log.warn("A plugin's handover failed", { plugin, reason });
-  };
-  const present = new Set(kernel.live(holders));
-  const running: Promise<void>[] = [];
-  kernel.live(holders).each((holder, plugin) => {
-    if (stageOf(holder) !== stage) return;
-    if (present.has(holder)) running.push(run(holder, plugin, handover));
-    // A plugin that a reload restarts must not take work again. It has none to wait for.
-    else void run(holder, plugin, { ...handover, timeoutMs: 0, workMs: 0 });
-  });
-  await Promise.all(running);
+  async #stay(moved: Promise<void>, limitMs: number): Promise<void> {
+    const { host, kernel } = this.#node;
+    await Promise.all(
+      kernel.live(stayHooks).entries().map(({ plugin, value: stay }) =>
+        runStep(host, { plugin, stage: "stay" }, limitMs, () => stay(this.#workMs, moved))
+      ),
+    );
+  }
+
+  /** Withdraws the services at once. They go after their calls and the `last` stage. */
+  async #drainServices(
+    worked: Promise<void>,
+    moved: Promise<void>,
+    needed: Promise<void>,
+  ): Promise<void> {
+    const { host, kernel, program } = this.#node;
+    const plugin = kernel.live(services).entries().at(0)?.plugin ?? "program";
+    const callsMs = this.#limitMs ?? program.longestDrainMs ?? usualDrainMs;
+    const finishLast = (): Promise<void> => this.#finishLast();
+    const gone = program.drain(this.#limitMs, { worked, moved, needed, finishLast });
+    const settled = gone.catch(() => {}); // A failure is reported below.
+    await Promise.all([worked, moved, needed]);
+    // Their own wait for calls and the `last` stage are no hang.
+    await raceTimeout(host, this.#leftMs(callsMs), settled, () => {});
+    await this.#finishLast();
+    await runStep(host, { plugin, stage: "services" }, overrunMs, () => gone);
+  }
+
+  #finishWork(): Promise<void> {
+    return runStage(this.#node, "work", this.#handlerRequest(this.#workMs));
+  }
+
+  #finishLast(): Promise<void> {
+    const request = this.#handlerRequest(this.#leftMs(this.#workMs));
+    return this.#last ??= runStage(this.#node, "last", request);
+  }
+
+  async #finish(): Promise<void> {
+    await this.#finishLast();
+    const outputMs = this.#leftMs(this.#limitMs ?? usualDrainMs);
+    await runStage(this.#node, "output", this.#moveRequest(outputMs));
+    await runStage(this.#node, "vote", { ...this.#moveRequest(voteMs), workMs: 0 });
+  }
+
+  /** A node that leaves does not return, so what it holds must move as in a drain. */
+  #moveRequest(timeoutMs: number): StageRequest {
+    const operation = this.#reason === "restart" ? "stop" : "drain";
+    return { operation, timeoutMs, workMs: this.#workMs };
+  }
+
+  #handlerRequest(timeoutMs: number): StageRequest {
+    const operation = this.#reason === "drain" ? "drain" : "stop";
+    return { operation, timeoutMs, workMs: this.#workMs, isExplicit: this.#limitMs !== undefined };
+  }
+
+  /** Returns what is left of a time that began with the drain. */
+  #leftMs(totalMs: number): number {
+    const leftMs = totalMs - (this.#node.host.now() - this.#sinceMs);
+    return Math.max(leftMs, this.#limitMs === undefined ? minStageMs : 0);
+  }
 }

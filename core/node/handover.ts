@@ -30,6 +30,11 @@ export function stageOf(holder: Holder): Stage {
   return holder.stage ?? "data";
 }
 
+/** True for the stages that only end handlers. They have nothing that a leave could move. */
+export function endsHandlers(stage: Stage): boolean {
+  return stage === "ingress" || stage === "work" || stage === "last";
+}
+
 /** Returns the holders of the given stages. */
 export function inStage(holders: Iterable<Holder>, ...stages: Stage[]): Holder[] {
   return [...holders].filter((it) => stages.includes(stageOf(it)));
@@ -39,6 +44,7 @@ export function inStage(holders: Iterable<Holder>, ...stages: Stage[]): Holder[]
 export function holdingsOf(holders: Iterable<Holder>, absence: Absence): Holding[] {
   return [...holders].flatMap((holder) => {
     try {
+      if (absence === "permanent" && endsHandlers(stageOf(holder))) return [];
       return [...holder.holdings(absence)];
     } catch (error) {
       return {

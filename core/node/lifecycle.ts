@@ -1,14 +1,13 @@
 /** The states of a node from boot to stop, and the order of the steps that stop it. */
 import {
+  errorFields,
   type Holder,
   holders,
   type Host,
-  type Ingress,
-  ingresses,
   type Kernel,
   RegistrationScope,
 } from "../mod.ts";
-import { drainNode, finishSubscriptions, runVoteStage, usualDrainMs } from "./drain.ts";
+import { Drain, type DrainReason } from "./drain.ts";
 import {
   describeHoldings,
   handOverVote,
@@ -19,8 +18,12 @@ import {
   stageOf,
   tryHandOver,
 } from "./handover.ts";
-import { closeIngresses, programIngress } from "./ingress.ts";
+import { beforeStopHolder, closeIngress } from "./ingress.ts";
 import type { Program } from "./program.ts";
+import { overrunMs, runStep } from "./stages.ts";
+
+/** The error for a stop that has skipped its remaining stages. */
+export const drainFailed = "Failed to drain the node; it stops anyway";
 
 /** The dependencies of {@linkcode NodeLifecycle}. */
 export interface LifecycleDependencies {
@@ -35,8 +38,6 @@ export interface LifecycleDependencies {
 
 /** Drains and stops a node, each at most once. */
 export class NodeLifecycle {
-  /** Each withdraws the node from one election. */
-  readonly withdrawals: Set<() => unknown> = new Set();
   /** True from the end of boot until a stop has drained the node. */
   started = false;
   /** True once the node has been told to leave the cluster. */
@@ -46,7 +47,7 @@ export class NodeLifecycle {
 
   readonly #parts: LifecycleDependencies;
   readonly #closed = Promise.withResolvers<void>();
-  readonly #programIngresses = new Set<Ingress>();
+  readonly #beforeStop = new Set<Holder>();
   /** True while a leave may outlast its drain. */
   #awaitsHandover = false;
   #draining: Promise<void> | undefined;
@@ -78,25 +79,21 @@ export class NodeLifecycle {
 
   /** See `Node.beforeStop`. */
   beforeStop(close: () => unknown): Disposable {
-    const { host, program } = this.#parts;
-    const limitMs = () => program.drainTimeoutMs ?? usualDrainMs;
-    const ingress = programIngress(host, close, limitMs);
+    const holder = beforeStopHolder(this.#parts.host, close);
     const scope = RegistrationScope.current();
     const remove = (): void => {
-      this.#programIngresses.delete(ingress);
+      this.#beforeStop.delete(holder);
       scope?.registrations.delete(registration);
     };
     const registration: AsyncDisposable = { [Symbol.asyncDispose]: () => Promise.try(remove) };
-    this.#programIngresses.add(ingress);
+    this.#beforeStop.add(holder);
     scope?.registrations.add(registration);
     return { [Symbol.dispose]: remove };
   }
 
-  /** Drains the node. Repeated calls return the same promise. See {@linkcode drainNode}. */
-  drain(reason: "drain" | "restart" | "leave", limitMs?: number): Promise<void> {
-    const { host, kernel, program } = this.#parts;
-    const node = { host, kernel, program, withdrawals: this.withdrawals };
-    return this.#draining ??= drainNode(node, reason, limitMs);
+  /** Drains the node. Repeated calls return the same promise. See {@linkcode Drain}. */
+  drain(reason: DrainReason, limitMs?: number): Promise<void> {
+    return this.#draining ??= new Drain(this.#parts, reason, limitMs).run();
   }
 
   /** Drains and stops the node. Repeated calls return the same promise. */
@@ -119,7 +116,7 @@ export class NodeLifecycle {
       const reason = await handOverVote(host, all);
       if (reason !== undefined) host.log.warn("Leaving the cluster without a handover", { reason });
     }
-    await this.drain("leave");
+    await this.#drainToStop("leave");
     await Promise.all(inStage(all, "data", "output").map((it) => this.#handOverRest(it)));
   }
 
@@ -144,10 +141,10 @@ export class NodeLifecycle {
     }
   }
 
-  async #prepareRestart(): Promise<void> {
+  async #drainToStop(reason: "restart" | "leave"): Promise<void> {
     const wasDrained = this.drainStarted;
-    await this.drain("restart");
-    if (wasDrained) await runVoteStage(this.#parts.host, this.#parts.kernel, "stop");
+    await this.drain(reason);
+    if (wasDrained) await new Drain(this.#parts, reason).runAfterDrain();
   }
 
   #logHoldings(): void {
@@ -159,22 +156,27 @@ export class NodeLifecycle {
     else host.log.info("The cluster still counts on this node to return", fields);
   }
 
+  /** Runs the stages of a stop. It never rejects, because the plugins must stop in any case. */
+  async #runStages(): Promise<void> {
+    try {
+      await closeIngress(this.#parts, this.#beforeStop);
+      await (this.leaving ? this.#handOverAll() : this.#drainToStop("restart"));
+      this.#logHoldings();
+    } catch (error) {
+      this.#parts.host.log.error(drainFailed, errorFields(error));
+    }
+  }
+
   async #stop(reason: string): Promise<void> {
     const { host, kernel, owned } = this.#parts;
     if (this.started) {
       host.log.info("The node is stopping", { reason });
-      const sinceMs = host.now();
-      const ports = [...kernel.live(ingresses), ...this.#programIngresses];
-      if (ports.length > 0) await closeIngresses(host, ports);
-      const wasDrained = this.drainStarted;
-      await (this.leaving ? this.#handOverAll() : this.#prepareRestart());
-      // An earlier drain has left the subscriptions running.
-      if (wasDrained) await finishSubscriptions(this.#parts, sinceMs);
-      this.#logHoldings();
+      await this.#runStages();
     }
     this.started = false;
+    const names = { plugin: "node", stage: "cleanup" };
     try {
-      await owned[Symbol.asyncDispose]();
+      await runStep(host, names, overrunMs, () => owned[Symbol.asyncDispose]());
       await kernel.stop();
     } finally {
       this.#parts.endStreams();

@@ -19,10 +19,13 @@ import {
   definePlugin,
   type Disposer,
   disposerOf,
+  type Holder,
+  holders,
   type Host,
   inCleanContext,
   type JoinOutcome,
   type Kernel,
+  type LiveEntry,
   type Locks,
   locks,
   maybe,
@@ -46,7 +49,7 @@ import {
   validateOptions,
   withoutCallContext,
 } from "../mod.ts";
-import type { RunningHandlers } from "./running_handlers.ts";
+import { type Pausable, pauseHolder } from "./pause_holder.ts";
 
 /** The capabilities that programs use most. */
 export interface ProgramLayers {
@@ -62,7 +65,7 @@ export interface ProgramLayers {
 export type Attach<T> = (provided: T) => Disposable | AsyncDisposable | void;
 
 /** A registration with one provider. Repeated disposal returns the same promise. */
-class Attachment implements AsyncDisposable {
+export class Attachment implements AsyncDisposable {
   /** True if disposal is asynchronous, as for a service that drains. */
   readonly drains: boolean;
   readonly #undo: Disposer | undefined;
@@ -82,8 +85,6 @@ class Attachment implements AsyncDisposable {
 class Registration<T = unknown> implements AsyncDisposable {
   /** The attachments to the running providers, in order. */
   readonly attached = new Set<Attachment>();
-  /** See {@linkcode RegistrationOptions}. */
-  endsFirst: RunningHandlers | undefined;
   readonly #kernel: Pick<Kernel, "live">;
   readonly #capability: Capability<T>;
   readonly #attach: Attach<T>;
@@ -158,30 +159,27 @@ export interface ProgramClientOptions extends ClientOptions {
   readonly keyed?: boolean;
 }
 
-/** Options of {@linkcode Program.with}. */
-export interface RegistrationOptions {
-  /**
-   * Disposes of it when a stop begins, so that these handlers can use the node until they return.
-   * If one runs, the drain waits for the disposal, which must limit its own wait.
-   */
-  readonly endsFirst?: RunningHandlers;
+/** The other steps of a drain, for which the services stay. None of them rejects. */
+interface DrainSteps {
+  /** The end of the `work` stage. */
+  readonly worked: Promise<void>;
+  /** The end of the `data` stage. */
+  readonly moved: Promise<void>;
+  /** See `Services.drain`. */
+  readonly needed: Promise<void>;
+  /** Runs the `last` stage. */
+  finishLast(): Promise<void>;
 }
 
-/** What a drain of the program waits for. See `Services.drain` for `busy` and `needed`. */
-interface ProgramDrain {
-  readonly busy?: Promise<unknown>;
-  readonly needed?: Promise<unknown>;
-  /** Given if the node stops next. It is called when all other handlers have ended. */
-  readonly finishSubscriptions?: (() => Promise<void>) | undefined;
-}
-
-/** The built-in services also take the node's other handlers. Another provider ignores them. */
-interface DrainingServices {
+/** The built-in services run the `last` stage once their calls have ended. Others ignore it. */
+interface DrainingServices extends Pick<Services, "drainTimeoutMs"> {
+  /** The longest drain timeout of a service, in ms. */
+  readonly longestDrainMs?: number;
   drain(
     limitMs?: number,
     busy?: Promise<unknown>,
     needed?: Promise<unknown>,
-    handlers?: { readonly ended: Promise<unknown>; finishLast(): Promise<void> },
+    finishLast?: () => Promise<void>,
   ): Promise<void>;
 }
 
@@ -208,16 +206,19 @@ export class Program {
   /** The guards of the capabilities that the program relies on, by capability. */
   readonly #guards = new Map<string, ReloadGuard>();
   #addGuard: ((guard: ReloadGuard) => void) | undefined;
+  #addHolder: ((holder: Holder) => AsyncDisposable) | undefined;
   readonly #lacks: (capability: string) => MycnetError;
   #layers: ProgramLayers | undefined;
   /** Undefined while there are no layers, and on a node without services. */
-  #services: Services | undefined;
+  #services: DrainingServices | undefined;
   /** Resolves when the reload ends, and rejects if the node stops first. */
   #reload: PromiseWithResolvers<void> | undefined;
   #host: Host | undefined;
   #waiting = 0;
   /** True once the node accepts no new work. */
   #isDraining = false;
+  /** True while a drain waits for its `work` stage. */
+  #isFinishingWork = false;
 
   /** @param lacks returns the error for a capability that no running plugin provides. */
   constructor(
@@ -258,8 +259,10 @@ export class Program {
       this.#layers = layersOf(needs, () => this.#lacks(services.id));
       this.#addGuard = (guard) => void contribute(reloadGuards, guard);
       this.#guards.forEach(this.#addGuard);
+      this.#addHolder = (holder) => contribute(holders, holder);
+      for (const holder of this.#ownHolders()) this.#addHolder(holder);
       for (const registration of this.#registrations) registration.start();
-      if (this.#isDraining) void this.drain(0);
+      if (this.#isDraining) void needs.services?.drain(0);
       else {
         needs.messenger.resume();
         needs.bulk?.resume();
@@ -280,35 +283,44 @@ export class Program {
     return this.#services?.drainTimeoutMs;
   }
 
-  /** See `Node.drain`. The services stay until the running handlers of all kinds have ended. */
-  async drain(
-    limitMs?: number,
-    { busy, needed, finishSubscriptions }: ProgramDrain = {},
-  ): Promise<void> {
-    this.#isDraining = true;
-    if (this.#layers === undefined) return;
-    const { messenger, bulk } = this.#layers;
-    const interrupted = finishSubscriptions === undefined ? [] : this.#endFirst();
-    const ended = Promise.allSettled([
-      messenger.pause(limitMs),
-      bulk?.pause(limitMs),
-      ...interrupted,
-    ]);
-    const handled = Promise.allSettled([ended, busy]);
-    const handlers = { ended, finishLast: async () => await finishSubscriptions?.() };
-    const services: DrainingServices | undefined = this.#services;
-    await Promise.all([services?.drain(limitMs, handled, needed, handlers), handled]);
+  /** How long a drain waits for the calls of its slowest service, in ms. */
+  get longestDrainMs(): number | undefined {
+    return this.#services?.longestDrainMs ?? this.drainTimeoutMs;
   }
 
-  /** Returns the disposals of the busy ones. `#detachAll` awaits the rest, and reports failures. */
-  #endFirst(): Promise<unknown>[] {
-    const busy: Promise<unknown>[] = [];
-    for (const { endsFirst, attached } of this.#registrations) {
-      if (endsFirst === undefined) continue;
-      const disposed = Promise.allSettled([...attached].map((it) => it[Symbol.asyncDispose]()));
-      if (endsFirst.isBusy) busy.push(disposed);
-    }
-    return busy;
+  /** Drains the services, now and after every reload. They stay until the other steps have ended. */
+  async drain(
+    limitMs: number | undefined,
+    { worked, moved, needed, finishLast }: DrainSteps,
+  ): Promise<void> {
+    this.#isDraining = true;
+    void this.#watchWork(worked);
+    await this.#services?.drain(limitMs, Promise.all([worked, moved]), needed, finishLast);
+  }
+
+  /** Contributes a holder, now and after every reload, until disposed. */
+  hold(holder: Holder): AsyncDisposable {
+    return this.with(program, () => this.#addHolder?.(holder));
+  }
+
+  #ownHolders(): Holder[] {
+    const providers: readonly LiveEntry<Pausable>[] = [
+      ...this.#kernel.live(messenger).entries(),
+      ...this.#kernel.live(bulk).entries(),
+    ];
+    return [
+      ...providers.map(({ plugin, value }) => pauseHolder(value, plugin)),
+      { holdings: () => [], isBusy: () => this.#isFinishingWork },
+    ];
+  }
+
+  /** Makes the node count as busy during the `work` stage, even for holders without `isBusy`. */
+  async #watchWork(worked: Promise<void>): Promise<void> {
+    // On an idle node the stage ends within this turn, and must not look like work.
+    await this.#host?.barrier();
+    this.#isFinishingWork = true;
+    await worked;
+    this.#isFinishingWork = false;
   }
 
   /** True while a reload restarts plugins that the program uses. */
@@ -367,14 +379,9 @@ export class Program {
    * Registers with every provider of a capability, now and after every reload, until disposed.
    * @throws what `attach` throws for a provider that runs now; `closed` as {@linkcode layers} does.
    */
-  with<T>(
-    capability: Capability<T>,
-    attach: Attach<T>,
-    { endsFirst }: RegistrationOptions = {},
-  ): AsyncDisposable {
+  with<T>(capability: Capability<T>, attach: Attach<T>): AsyncDisposable {
     const scope = RegistrationScope.current();
     const registration = new Registration(this.#kernel, capability, attach);
-    registration.endsFirst = endsFirst;
     // During a reload, it is started with the others when the reload ends.
     if (this.#layers !== undefined || !this.reloading) {
       void this.layers;

@@ -21,6 +21,8 @@ import {
   type SimulateOptions,
   type Simulation,
 } from "../../simulation.ts";
+import { drainFailed } from "../../core/node/lifecycle.ts";
+import { stepFailed } from "../../core/node/stages.ts";
 import { areSeedsGiven, seedsFor } from "../harness/seeds.ts";
 import { restartPlugins } from "../harness/reload.ts";
 
@@ -29,24 +31,42 @@ const maxRepeatedEvents = 10_000;
 /** Without `--seeds`, a scenario starts no further seed after this many events. */
 const eventBudget = 20_000;
 
+interface ScenarioOptions extends Omit<SimulateOptions, "seed"> {
+  readonly seeds: number;
+  /** The plugins whose steps of a stop may fail. A node only logs that, so it would go unnoticed. */
+  readonly failingHolders?: readonly string[];
+}
+
 /** Declares a test that runs a script under several seeds. */
 export function scenario(
   sentence: string,
-  options: Omit<SimulateOptions, "seed"> & { readonly seeds: number },
+  options: ScenarioOptions,
   script: (sim: Simulation) => Promise<void>,
 ): void {
-  const { seeds: declared, ...simulation } = options;
+  const { seeds: declared, failingHolders = [], ...simulation } = options;
+  const run = async (given: SimulateOptions) => {
+    let logs: Simulation["logs"] = [];
+    const result = await simulate(given, (sim) => {
+      logs = sim.logs;
+      return script(sim);
+    });
+    const failures = logs
+      .filter(({ message }) => message === stepFailed || message === drainFailed)
+      .filter(({ fields }) => !failingHolders.includes(String(fields?.plugin)));
+    assert.deepEqual(failures, [], `seed ${given.seed}: ${JSON.stringify(failures)}`);
+    return result;
+  };
   const seeds = seedsFor(declared);
   const count = areSeedsGiven || seeds.length === 1 ? seeds.length : `up to ${seeds.length}`;
   Deno.test(`${sentence} (${count} seeds from ${seeds[0]})`, async () => {
     let spentEvents = 0;
     for (const seed of seeds) {
       if (areSeedsGiven) {
-        await simulate({ ...simulation, seed }, script);
+        await run({ ...simulation, seed });
         continue;
       }
       if (spentEvents > eventBudget) break;
-      const runOnce = () => simulate({ ...simulation, seed, runs: 1 }, script);
+      const runOnce = () => run({ ...simulation, seed, runs: 1 });
       const { events, hash } = await runOnce();
       spentEvents += events;
       if (simulation.runs === 1 || seed !== seeds[0] || events > maxRepeatedEvents) continue;

@@ -19,6 +19,7 @@ import {
   locks,
   MycnetError,
   type Presence,
+  raceTimeout,
   type Schema,
   type SharedStores,
   sharedStores,
@@ -28,7 +29,7 @@ import {
   tableUsed,
   validateStrictly,
 } from "../../mod.ts";
-import type { RegistrationOptions } from "../program.ts";
+import { Attachment } from "../program.ts";
 import { RunningHandlers } from "../running_handlers.ts";
 
 /** Implements `node.lock`. */
@@ -46,12 +47,15 @@ export function acquireLock(
   return context.node.get(locks).lock(contender, name, options);
 }
 
-/** Implements `node.elect`. */
+/**
+ * Implements `node.elect`.
+ * @param handlers given if the callback runs handlers, which a stop ends in its `work` stage.
+ */
 export function standForElection(
   context: MethodContext,
   name: string,
   run: (leadership: Leadership) => unknown,
-  options?: RegistrationOptions,
+  handlers?: RunningHandlers,
 ): Candidacy {
   checkArgument(typeof run === "function", "elect", "the callback must be a function");
   requirePlugin(context, "node.elect", locks, "mycnet.locks");
@@ -60,21 +64,34 @@ export function standForElection(
   context.program.relyOn(coordination, "elections");
   context.host.emit(tableUsed, `election/${name}`);
   let candidate: Candidacy | undefined;
+  let attachment: Attachment | undefined;
   const registration = context.program.with(coordination, (engine) => {
     if (context.lifecycle.drainStarted) return;
-    return candidate = context.node.get(locks).elect(contenderOf(context, engine), name, run);
-  }, options);
-  const withdraw = () => candidate?.[Symbol.asyncDispose]();
-  context.lifecycle.withdrawals.add(withdraw);
+    candidate = context.node.get(locks).elect(contenderOf(context, engine), name, run);
+    attachment = new Attachment(candidate);
+    return attachment;
+  });
+  const withdraw = async (): Promise<void> => await attachment?.[Symbol.asyncDispose]();
+  const holder = context.program.hold({
+    stage: "last",
+    holdings: () => [],
+    async handOver({ operation, timeoutMs }) {
+      const mustWait = operation === "drain" || candidate?.elected === true;
+      const withdrawn = withdraw().catch(() => {}); // The node's cleanup reports a failure.
+      if (mustWait) await raceTimeout(context.host, timeoutMs, withdrawn, () => {});
+    },
+  });
+  const ofHandlers = handlers && context.program.hold(handlers.holder(withdraw));
   return {
     get elected() {
       return candidate?.elected ?? false;
     },
-    [Symbol.asyncDispose]: () => {
-      context.lifecycle.withdrawals.delete(withdraw);
-      return registration[Symbol.asyncDispose]();
-    },
+    [Symbol.asyncDispose]: () => disposeAll(registration, holder, ofHandlers),
   };
+}
+
+async function disposeAll(...all: (AsyncDisposable | undefined)[]): Promise<void> {
+  await Promise.all(all.map((it) => it?.[Symbol.asyncDispose]()));
 }
 
 /** Implements `node.cron`. */
@@ -97,24 +114,21 @@ export function scheduleCronJob(
   context.program.relyOn(coordination, "cron jobs");
   let job: CronJob | undefined;
   const handlers = new RunningHandlers();
-  const running = context.program.with(
-    coordination,
-    (engine) =>
-      job = context.node.get(cron).schedule(
-        contenderOf(context, engine),
-        name,
-        pattern,
-        options,
-        handlers.track(handler),
-      ),
-    { endsFirst: handlers },
-  );
+  const tracked = handlers.track(handler);
+  let attachment: Attachment | undefined;
+  const registration = context.program.with(coordination, (engine) => {
+    const contender = contenderOf(context, engine);
+    job = context.node.get(cron).schedule(contender, name, pattern, options, tracked);
+    attachment = new Attachment(job);
+    return attachment;
+  });
+  const holder = context.program.hold(handlers.holder(() => attachment?.[Symbol.asyncDispose]()));
   return {
     name,
     get next() {
       return job?.next;
     },
-    [Symbol.asyncDispose]: () => running[Symbol.asyncDispose](),
+    [Symbol.asyncDispose]: () => disposeAll(registration, holder),
   };
 }
 

@@ -125,7 +125,7 @@ export function followSessions<State>(
     `follow/${definition.name}/${name}`,
     (leadership) =>
       context.node.get(sessions).follow?.(definition, consumer, leadership) ?? needsBuiltIn(),
-    { endsFirst: handlers },
+    handlers,
   );
 }
 

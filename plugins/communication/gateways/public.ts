@@ -15,7 +15,7 @@ import {
   definePlugin,
   type HealthReport,
   healthSources,
-  ingresses,
+  holders,
   live,
   metricFamilies,
   MycnetError,
@@ -31,7 +31,9 @@ import {
   type Scope,
   services,
   settings,
+  type SocketHolder,
 } from "../../../core/mod.ts";
+import { maxDrainMs } from "./http/limits.ts";
 import { uncheckedNames } from "../../shared/calls/unchecked_names.ts";
 import { tokenFiles } from "../../shared/http/token_files.ts";
 import { unpublishedQueues } from "../../shared/shards/unpublished_queues.ts";
@@ -116,14 +118,18 @@ function closeOnStop(
     return closePort();
   };
   const idle = (): Promise<void> => listener.idle().then(() => calls.idle());
-  scope.contribute(ingresses, {
+  const holder: SocketHolder = {
+    stage: "ingress",
+    drainTimeoutMs: maxDrainMs,
+    holdings: () => [],
     drainSockets: () => sockets.drain(),
     // The mount stays open for the requests that the application's own server has accepted.
-    async close() {
+    async handOver() {
       await closePort();
       await calls.awaitOpenCalls(idle());
     },
-  });
+  };
+  scope.contribute(holders, holder);
   // A removed node cannot serve calls, and a proxy fails over only from a closed port.
   const closeIfRemoved = (): void => {
     if (scope.needs.control.health().reports.removal?.status === "unhealthy") void close();

@@ -6,6 +6,7 @@ import {
   definePlugin,
   gossipTags,
   healthSources,
+  holders,
   identity,
   latentExchange,
   live,
@@ -30,7 +31,6 @@ import {
   transport,
 } from "../../../core/mod.ts";
 import { ownTopicsChanged } from "../../shared/calls/topic_record.ts";
-import { runningWork } from "../../shared/shards/running_work.ts";
 import { Tracing } from "../../shared/calls/tracing.ts";
 import { uncheckedNames } from "../../shared/calls/unchecked_names.ts";
 import { memoryShortages, nativeMemory } from "../../shared/node/memory_shortage.ts";
@@ -122,7 +122,7 @@ const plugin: Plugin<Services> = definePlugin({
       node.reconfigured();
       return true;
     });
-    scope.contribute(runningWork, () => node.hasFinishingWork);
+    scope.contribute(holders, { holdings: () => [], isBusy: () => node.hasFinishingWork });
     scope.own(scope.host.on(ownTopicsChanged, (topics) => node.setTopics(topics)));
     const told = () => node.setAddresses(peers.addresses);
     scope.own(scope.host.on(addressesChanged, told));

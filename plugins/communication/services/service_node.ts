@@ -88,7 +88,7 @@ import { nameClash } from "./directory/name_clash.ts";
 import { RuleCounts } from "./rules/counts.ts";
 import { RuleRouter } from "./rules/method_routes.ts";
 import { checkedRules } from "./rules/schema.ts";
-import { FinishingWork, type OtherHandlers } from "./server/finishing_work.ts";
+import { FinishingWork } from "./server/finishing_work.ts";
 import { ServiceServer } from "./server/server.ts";
 import { SessionRouter } from "./sessions/session_router.ts";
 import type { LayerSettings } from "./config.ts";
@@ -602,7 +602,7 @@ export class ServiceNode implements Services, AsyncDisposable {
     };
   }
 
-  /** True while a drain waits for the application's handlers. See `runningWork`. */
+  /** True while a drain waits for the application's calls. */
   get hasFinishingWork(): boolean {
     return this.#finishing?.isRunning === true;
   }
@@ -611,16 +611,21 @@ export class ServiceNode implements Services, AsyncDisposable {
     limitMs?: number,
     busy?: Promise<unknown>,
     needed?: Promise<unknown>,
-    handlers?: OtherHandlers,
+    finishLast?: () => Promise<void>,
   ): Promise<void> {
     this.#memory.drains = true;
     const names = [...this.#descriptions.keys()].filter((it) => it !== servedWhileDrained);
-    if (names.length > 0) this.#leave(names, { limitMs, busy, needed, handlers });
+    if (names.length > 0) this.#leave(names, { limitMs, busy, needed, finishLast });
     await Promise.all(this.#leaving);
   }
 
   get drainTimeoutMs(): number {
     return this.#deps.settings().drainTimeoutMs;
+  }
+
+  /** The longest drain timeout of a service, in ms. */
+  get longestDrainMs(): number {
+    return Math.max(this.drainTimeoutMs, ...this.#drainMs.values().map((it) => it ?? 0));
   }
 
   /** Drains all services, then stops. Outgoing calls that still wait fail with `closed`. */
@@ -651,7 +656,7 @@ export class ServiceNode implements Services, AsyncDisposable {
 
   async #withdraw(
     names: readonly string[],
-    { limitMs, busy, needed, handlers }: NodeDrain,
+    { limitMs, busy, needed, finishLast }: NodeDrain,
   ): Promise<void> {
     const { host, settings } = this.#deps;
     const beganMs = host.now();
@@ -669,10 +674,10 @@ export class ServiceNode implements Services, AsyncDisposable {
     const longestMs = Math.max(...limits);
     const heard = this.#deps.exchange.spread(Math.min(longestMs, maxConfirmMs));
     const services = names.map((name, at) => ({ name, untilMs: beganMs + limits[at] }));
-    const finishing = handlers && new FinishingWork(host, this.#server, services, handlers);
+    const finishing = finishLast && new FinishingWork(host, this.#server, services);
     this.#finishing ??= finishing;
     await raceTimeout<unknown>(host, longestMs, Promise.all([heard, busy]), () => {});
-    if (finishing !== undefined) await finishing.finish();
+    if (finishing !== undefined) await finishing.finish().then(finishLast);
     if (needed !== undefined) await needed;
     const tookMs = host.now() - beganMs;
     await Promise.all(names.map(async (name, at) => {
@@ -843,7 +848,8 @@ interface NodeDrain {
   readonly limitMs?: number | undefined;
   readonly busy?: Promise<unknown> | undefined;
   readonly needed?: Promise<unknown> | undefined;
-  readonly handlers?: OtherHandlers | undefined;
+  /** Ends what handlers rely on, once the calls have ended. It limits its own wait. */
+  readonly finishLast?: (() => Promise<void>) | undefined;
 }
 
 /** Returns true if a balancer is available. `adaptive` works without its plugin. */

@@ -19,7 +19,6 @@ const plugin: Plugin<Topics> = definePlugin({
       loading: () => part.current === undefined ? part.get() : undefined,
       publish: (subject, value) => part.current!.publish(subject, value),
       subscribe: (subscriber) => part.current!.subscribe(subscriber),
-      finish: () => part.current?.finish(),
     };
   },
 });

@@ -3,6 +3,7 @@ import { encode } from "@mycnet/protocols/codec";
 import {
   type HealthReport,
   healthSources,
+  type Holder,
   holders,
   inCleanContext,
   type IncomingExchange,
@@ -11,6 +12,7 @@ import {
   peerDown,
   peerUp,
   policyChanged,
+  raceTimeout,
   RateLimitedLogger,
   textOf,
   type TopicFilter,
@@ -20,7 +22,6 @@ import {
 import { hungAfterMs } from "../../shared/calls/hung_handlers.ts";
 import { listCulprits } from "../../shared/calls/suspects.ts";
 import { actorOf } from "../../shared/node/actors.ts";
-import { runningWork } from "../../shared/shards/running_work.ts";
 import { checkTopic } from "./access.ts";
 import type { TopicCounters } from "./counters.ts";
 import type { TopicsScope } from "./needs.ts";
@@ -101,21 +102,22 @@ export class TopicNode implements AsyncDisposable {
       else this.#notifier.notify(peer.id);
     }));
     scope.contribute(healthSources, () => this.#health());
-    this.#reportWorkAtStop();
+    scope.contribute(holders, this.#holder());
     for (const name of this.#state.table.topics()) void this.#announce(name);
   }
 
-  /** Has nodes that stop with this one stay for its handlers, as long as those have time. */
-  #reportWorkAtStop(): void {
-    const scope = this.#scope;
-    let untilMs = -Infinity;
-    scope.contribute(holders, {
+  /** Subscriptions last through a drain. A stop lets them finish the values that have arrived. */
+  #holder(): Holder {
+    const { table } = this.#state;
+    return {
+      stage: "last",
       holdings: () => [],
-      handOver({ operation, workMs }) {
-        if (operation === "stop") untilMs = scope.host.now() + workMs;
+      isBusy: () => table.isBusy,
+      handOver: async ({ operation, timeoutMs }) => {
+        if (operation !== "stop") return;
+        await raceTimeout(this.#scope.host, timeoutMs, table.finish(), () => {});
       },
-    });
-    scope.contribute(runningWork, () => scope.host.now() < untilMs && this.#state.table.isBusy);
+    };
   }
 
   /** Names the topics whose handlers hang. */
@@ -157,11 +159,6 @@ export class TopicNode implements AsyncDisposable {
         if (state.current !== undefined) state.current.#withdraw(name);
       },
     };
-  }
-
-  /** See `Topics.finish`. */
-  finish(): Promise<void> {
-    return this.#state.table.finish();
   }
 
   async [Symbol.asyncDispose](): Promise<void> {

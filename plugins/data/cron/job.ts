@@ -136,6 +136,7 @@ class Job implements CronJob, MonitoredJob {
   #run: Promise<void> | undefined;
   /** True while the handler runs; `#run` lasts until its end is recorded. */
   #isHandlerRunning = false;
+  #disposal: Promise<void> | undefined;
   /** The revision at which the latest run here was claimed. */
   #claimedAt = 0;
   /** True if this node may have claimed a run that it did not start. */
@@ -207,7 +208,12 @@ class Job implements CronJob, MonitoredJob {
     return { kind: "skipped", reason: `skipped its run of ${iso(this.#skipped)}` };
   }
 
-  async [Symbol.asyncDispose](): Promise<void> {
+  /** Repeated calls return the same promise, or each would wait for a hung handler again. */
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.#disposal ??= this.#dispose();
+  }
+
+  async #dispose(): Promise<void> {
     this.#subscriptions.dispose();
     const reason = new MycnetError("aborted", `the job "${this.name}" was disposed of`);
     abortSafely(this.#ended, reason, (error) => {

@@ -13,7 +13,6 @@ import {
 } from "../../../core/mod.ts";
 import { deferOnClient } from "../../shared/node/deferred_part.ts";
 import { lazyModule } from "../../shared/node/lazy_module.ts";
-import { runningWork } from "../../shared/shards/running_work.ts";
 import { unpublishedQueues } from "../../shared/shards/unpublished_queues.ts";
 import { queueClient } from "./client/client.ts";
 import { PublishedQueues } from "./client/published_queues.ts";
@@ -64,8 +63,8 @@ const plugin: Plugin<Queues> = definePlugin({
     contribute(holders, {
       holdings: () => [],
       handOver: ({ operation, workMs }) => operation === "leave" ? undefined : drain(workMs),
+      isBusy: () => connection.isAdding,
     });
-    contribute(runningWork, () => connection.isAdding);
     contribute(reloadGuards, { uses: [shards] });
     return {
       queue(definition) {

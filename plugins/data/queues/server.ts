@@ -3,12 +3,12 @@ import {
   adminRoutes,
   defaultTimeoutMs,
   healthSources,
+  holders,
   metricFamilies,
   type Queues,
 } from "../../../core/mod.ts";
 import { followKey } from "../../shared/coordination/follow_key.ts";
 import { queuesEnabled } from "../../shared/shards/internal_types.ts";
-import { runningWork } from "../../shared/shards/running_work.ts";
 import { applicationSources } from "../../shared/views/application_status.ts";
 import { queuesSource } from "./admin/application.ts";
 import { queueRoutes } from "./admin/routes.ts";
@@ -44,7 +44,7 @@ export function startServer(
     const start = () => hosted ??= needs.shards.each((it) => hosting.host(it.hostEngine));
     needs.engines.each((it) => followKey(host, it, queuesEnabled, (marker) => marker && start()));
   }
-  contribute(runningWork, () => hosting.attempts.hasAny());
+  contribute(holders, { holdings: () => [], isBusy: () => hosting.attempts.hasAny() });
   contribute(applicationSources, queuesSource(connection));
   contribute(
     adminRoutes,

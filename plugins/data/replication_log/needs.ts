@@ -2,6 +2,7 @@
 import {
   coordination,
   databases,
+  holders,
   identity,
   live,
   maybe,
@@ -14,7 +15,6 @@ import {
 } from "../../../core/mod.ts";
 import { lastNames } from "../../shared/certificates/last_names.ts";
 import { upgrade } from "../../shared/node/cluster_format.ts";
-import { runningWork } from "../../shared/shards/running_work.ts";
 import type { LogConfig } from "./settings/config.ts";
 
 export const needs = {
@@ -28,7 +28,7 @@ export const needs = {
   control: maybe(nodeControl),
   lastNames: live(lastNames),
   upgrades: live(upgrade),
-  work: live(runningWork),
+  holders: live(holders),
 };
 
 /** The scope of this plugin, for its parts. */

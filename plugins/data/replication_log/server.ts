@@ -10,6 +10,7 @@ import {
 import type { LogConfig } from "./settings/config.ts";
 import { diskHealth } from "./hosting/disk_space.ts";
 import type { FollowedLogs } from "./routing/followed_logs.ts";
+import { BusyHolders } from "./node/busy_holders.ts";
 import { Logs } from "./node/logs.ts";
 import type { LogScope } from "./needs.ts";
 import {
@@ -24,7 +25,10 @@ import {
 export function startServer(scope: LogScope, config: LogConfig, followed: FollowedLogs): Logs {
   const { host, needs, own, contribute } = scope;
   const memoryLimitBytes = needs.settings?.memoryLimitBytes;
-  const logs = own(new Logs({ ...needs, host, config, followed, memoryLimitBytes }));
+  const busy = new BusyHolders(host, needs.holders);
+  const hasWork = (): boolean => busy.hasWork();
+  const logs = own(new Logs({ ...needs, host, config, followed, memoryLimitBytes, hasWork }));
+  contribute(holders, busy);
   contribute(stayHooks, (workMs, moved) => logs.jointStop.stay(workMs, moved));
   contribute(holders, {
     holdings: (absence) => logHoldings(logs, absence),

@@ -30,6 +30,7 @@ import { reshard } from "./reshard/run.ts";
 import { SchemaChecks } from "./schema/feature.ts";
 import { migrationRoutes } from "./schema/routes.ts";
 import { tableHandlers } from "./tables/handlers.ts";
+import { RunningTimers } from "./timers/running_timers.ts";
 import type { Hosting, ShardHost } from "../shards/hosting/shard_host.ts";
 import { outboxReceivers } from "../shards/outbox/receiver.ts";
 import type { ShardType } from "../shards/term/shard_type.ts";
@@ -71,6 +72,8 @@ export function startServer(scope: SessionsScope, hosting: ShardHost): SessionSe
     uses: [outboxReceivers],
   });
   contribute(holders, { holdings: (absence) => absence === "short" ? schemas.holdings : [] });
+  const runningTimers = new RunningTimers();
+  for (const holder of runningTimers.holders) contribute(holders, holder);
   contribute(healthSources, () => schemas.health());
   contribute(healthSources, () => hosting.health());
   hosting.isReportedBySessions = true;
@@ -94,6 +97,7 @@ export function startServer(scope: SessionsScope, hosting: ShardHost): SessionSe
         suspects,
         log: new RateLimitedLogger(host),
         timerSlots: new Semaphore(options.maxConcurrentTimers ?? Infinity),
+        runningTimers,
         open: (options) => open(definition.name, options),
       });
       return hosting.host(code, options);

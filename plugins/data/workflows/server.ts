@@ -12,7 +12,6 @@ import { ChurnSet } from "../../shared/collections/churn_set.ts";
 import { decodePeriods, restoreComparisons, undonePeriods } from "../shared/partial_restores.ts";
 import { followKey } from "../../shared/coordination/follow_key.ts";
 import { HeldCalls } from "../shards/engines/held_calls.ts";
-import { runningWork } from "../../shared/shards/running_work.ts";
 import { Tracing } from "../../shared/calls/tracing.ts";
 import type { WorkflowsScope } from "./needs.ts";
 import { Connection } from "./requests/connection.ts";
@@ -53,8 +52,8 @@ export function startServer(
   contribute(holders, {
     holdings: () => [],
     handOver: ({ operation, workMs }) => operation === "leave" ? undefined : hosting.drain(workMs),
+    isBusy: () => hosting.hasRunningSteps,
   });
-  contribute(runningWork, () => hosting.hasRunningSteps);
   contribute(applicationSources, workflowsSource(connection, needs));
   contribute(
     adminRoutes,

@@ -7,10 +7,8 @@ import { World } from "./world.ts";
 
 const options = { seeds: 1, runs: 1, stopNodes: false };
 
-/** A table operation has no handler, and the manual names timers as a limit. */
-const unchecked = ["table operation", "timer"];
-
-for (const kind of kinds.filter((it) => !unchecked.includes(it.name))) {
+// A table operation has no handler.
+for (const kind of kinds.filter((it) => it.name !== "table operation")) {
   scenario(`${kind.name}: a handler uses its node while all servers stop`, options, async (sim) => {
     const [lane] = lanesOf([kind]);
     const own = new OwnNode();

@@ -17,6 +17,8 @@ import { scenario } from "../harness.ts";
 
 const once = { seeds: 1, runs: 1, transport: { authentication: "fiat" } } as const;
 
+const failing = { ...once, failingHolders: ["files"] };
+
 /** Starts a and b. `setup` is that of a plugin on b. */
 async function start(sim, setup = (_scope) => {}) {
   const use = definePlugin({
@@ -60,14 +62,14 @@ scenario("a plugin's holdings delay a restart and a leave", once, async (sim) =>
   await b.value.closed;
 });
 
-scenario("a handover that throws refuses a leave, and not a stop", once, async (sim) => {
+scenario("a handover that throws refuses a leave, and not a stop", failing, async (sim) => {
   const holder = { holdings: () => [], handOver: () => Promise.reject(new Error("no archive")) };
   const { operator } = await start(sim, (it) => it.contribute(holders, holder));
   await assert.rejects(operator.leave("b", false), { message: /cannot leave: no archive/ });
   await sim.stop("b");
 });
 
-scenario("a stop has a deadline, and logs what the node still holds", once, async (sim) => {
+scenario("a stop has a deadline, and logs what the node still holds", failing, async (sim) => {
   const holder = { holdings: () => [{ name: "2 files" }], handOver: () => new Promise(() => {}) };
   const { b } = await start(sim, (it) => it.contribute(holders, holder));
   await b.value.stop();
@@ -128,7 +130,7 @@ scenario("a node does not leave with latent values that no peer has", once, asyn
   for (let at = 0; at < 300; at++) assert.equal(await flags(a).get(`${at}`), at);
 });
 
-scenario("cluster.leave() outlasts a slow recipient and a failing plugin", once, async (sim) => {
+scenario("cluster.leave() outlasts a slow recipient and a failing plugin", failing, async (sim) => {
   const holder = {
     holdings: () => [{ name: "a file" }],
     handOver: () => assert.fail("no archive"),

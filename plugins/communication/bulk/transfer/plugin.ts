@@ -206,7 +206,12 @@ export class NodeBulk implements Bulk, Disposable {
     return register(this.#handlers, name, handler);
   }
 
-  async pause(limitMs: number = this.#config().drainTimeout): Promise<void> {
+  /** The default limit of `pause`, in ms. */
+  get drainTimeoutMs(): number {
+    return this.#config().drainTimeout;
+  }
+
+  async pause(limitMs: number = this.drainTimeoutMs): Promise<void> {
     this.#paused = true;
     if (this.#active === 0) return;
     await new Promise<void>((resolve) => {

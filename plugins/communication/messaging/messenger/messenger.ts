@@ -305,8 +305,13 @@ export class NodeMessenger implements Messenger, Disposable {
     return this.#handlers.handle(this.#resolve(name), handler);
   }
 
-  pause(limitMs: number = this.#times().drainTimeout): Promise<void> {
+  pause(limitMs: number = this.drainTimeoutMs): Promise<void> {
     return this.#handlers.pause(limitMs);
+  }
+
+  /** The default limit of `pause`, in ms. */
+  get drainTimeoutMs(): number {
+    return this.#times().drainTimeout;
   }
 
   resume(): void {

@@ -28,7 +28,7 @@ export class UnfinishedAttempts {
     });
   }
 
-  /** See `runningWork`. */
+  /** True while a job runs, or its outcome is not committed. */
   hasAny(): boolean {
     const nowMs = this.#host.now();
     for (const [shard, hasRunningJobs] of this.#shards) {

@@ -57,8 +57,8 @@ export interface JointStopDependencies {
   readonly peers: Peers;
   readonly channel: Channel;
   readonly hosted: ReadonlyMap<string, LogHost>;
-  /** See `runningWork`. */
-  readonly work: Iterable<() => boolean>;
+  /** Returns true while work of this node needs the cluster. */
+  readonly hasWork: () => boolean;
 }
 
 /** One node's part in a stop of several nodes. */
@@ -124,12 +124,11 @@ export class JointStop implements Disposable {
   }
 
   #ownReport(): StopReport {
-    // Every source is asked, because one may remember what it sees for its later answers.
-    const answers = Array.from(this.#dependencies.work, (hasWork) => hasWork());
+    const hasWork = this.#dependencies.hasWork();
     if (this.#phase === "closingPorts") {
       return { isStopping: true, hasWork: true, isClosingPorts: true };
     }
-    return { isStopping: this.#phase === "stopping", hasWork: answers.includes(true) };
+    return { isStopping: this.#phase === "stopping", hasWork };
   }
 
   /** True if a shard needs this node's copy, or if it is not the only full node that stops. */

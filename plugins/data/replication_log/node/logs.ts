@@ -94,8 +94,8 @@ export interface LogsDependencies {
   readonly lastNames: Iterable<LastName>;
   readonly coordination: Coordination;
   readonly upgrades: Iterable<Upgrade>;
-  /** See `runningWork`. */
-  readonly work: Iterable<() => boolean>;
+  /** See `JointStopDependencies.hasWork`. */
+  readonly hasWork: () => boolean;
   readonly store: Store | undefined;
   readonly disk: Disk | undefined;
   /** See `Settings.memoryLimitBytes`. */

@@ -19,7 +19,8 @@ export type SessionPrimary = Primary<SessionType, SessionRunner>;
 
 /** What the shards of a type share on this node. */
 export interface RunnerDependencies
-  extends Pick<SchedulerDependencies, "log" | "self" | "timerSlots" | "suspects"> {
+  extends
+    Pick<SchedulerDependencies, "log" | "self" | "timerSlots" | "runningTimers" | "suspects"> {
   /** Returns the client of the type's shards. */
   readonly open: (options: ShardsOptions) => Promise<SessionShards>;
 }

@@ -49,6 +49,7 @@ import type { Subscriptions } from "../../shards/term/subscriptions.ts";
 import type { Term } from "../../shards/term/term.ts";
 import type { TermPart } from "../../shards/term/term_part.ts";
 import { logDroppedFields } from "../../shared/dropped_fields.ts";
+import type { RunningTimers } from "./running_timers.ts";
 import { TimerLosses } from "./timer_losses.ts";
 
 /** The number of a shard's rows that are handled at a time. */
@@ -78,6 +79,7 @@ export interface SchedulerDependencies {
   readonly log: RateLimitedLogger;
   /** Limits the type's running timers on this node. */
   readonly timerSlots: Semaphore;
+  readonly runningTimers: RunningTimers;
   readonly suspects: Suspects;
   /** Returns this node, which is the caller of timers. */
   readonly self: () => Principal;
@@ -142,7 +144,7 @@ export class Scheduler implements TermPart {
 
   #scan(): void {
     const { term } = this.#dependencies;
-    if (!term.isActive) return;
+    if (!this.#mayStart) return;
     const time = this.#host.wallTime();
     try {
       const { keys, next } = term.copy.due(time, this.#room, this.#active);
@@ -153,6 +155,11 @@ export class Scheduler implements TermPart {
       this.#report(error);
       this.scanAt(time + retryMs);
     }
+  }
+
+  get #mayStart(): boolean {
+    const { term, runningTimers } = this.#dependencies;
+    return term.isActive && !runningTimers.isStopping;
   }
 
   /** How many more rows may be handled now. */
@@ -245,12 +252,12 @@ export class Scheduler implements TermPart {
   }
 
   async #handleSession(key: string, slot?: SuspectSlot): Promise<FollowUp | undefined> {
-    const { type, term } = this.#dependencies;
+    const { type, term, runningTimers } = this.#dependencies;
     using _slot = await this.#lockWithSlot(key);
     try {
       // This also keeps a former primary that was paused from running handlers.
       await term.answer(null);
-      const record = term.isActive ? term.recordOf(key) : undefined;
+      const record = this.#mayStart ? term.recordOf(key) : undefined;
       if (record === undefined) return;
       const time = this.#host.wallTime();
       const timer = firstTimer(record);
@@ -260,10 +267,12 @@ export class Scheduler implements TermPart {
         if (mustPark(timer)) return void this.losses.park(key, timer);
         const isolation = isolationOf(lossesOf(timer)?.count);
         if (isolation !== undefined && isolation !== slot?.isolation) return { isolation };
+        const committed = () => term.answer(null);
         if (this.losses.mustRecord(timer)) {
-          return await this.#fireRecorded(key, record, timer, slot);
+          const fire = () => this.#fireRecorded(key, record, timer, slot);
+          return await runningTimers.track(fire, committed);
         }
-        await this.#fire(key, record, timer);
+        await runningTimers.track(() => this.#fire(key, record, timer), committed);
       } else if (isExpired && term.growth.refusesDeletions) return { awaitsRoom: true };
       else if (isExpired) this.#expire(key, record, time);
       // The due time is out of date, for example because `expireAfter` has been raised.

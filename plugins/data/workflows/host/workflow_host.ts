@@ -60,7 +60,7 @@ export class WorkflowHost {
     return this.#workflows.values().reduce((sum, it) => sum + it.shardCount, 0);
   }
 
-  /** See `runningWork`. A step that has outlasted a drain is given up. */
+  /** See `Holder.isBusy`. A step that has outlasted a drain is given up. */
   get hasRunningSteps(): boolean {
     const { parts } = this.#dependencies;
     return parts.isDraining ? this.#isFinishing : parts.attempts.size > 0;
