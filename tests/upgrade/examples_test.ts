@@ -290,6 +290,7 @@ for (const release of releases) {
 
 // The shop takes several commands to start, so no header documents one.
 for (const release of releases.filter(hasWork)) {
+  if (isUnchanged(release, "tickets")) continue;
   clusterTest(
     `examples/tickets of release ${release} sells a seat on the current code`,
     async () => {

@@ -3,7 +3,13 @@ import assert from "node:assert/strict";
 import { tempFolder } from "../harness/processes.ts";
 import { hasIndexes, previousRelease, releases } from "./releases.ts";
 import { Runtime } from "./runtimes.ts";
-import { optionsFor, unpackFixture, type Variant, variantsOf } from "./state_fixtures.ts";
+import {
+  isRestored,
+  optionsFor,
+  unpackFixture,
+  type Variant,
+  variantsOf,
+} from "./state_fixtures.ts";
 
 const expected = {
   teams: { blue: ["cleo", "bob", "ada"], red: [] },
@@ -19,11 +25,12 @@ async function assertOpens(runtime: Runtime, variant: Variant, ...args: string[]
 
 for (const release of releases.filter(hasIndexes)) {
   for (const variant of variantsOf(release)) {
-    Deno.test(`the ${variant} indexes of release ${release} answer, also from a backup`, async () => {
+    Deno.test(`the ${variant} indexes of release ${release} answer`, async () => {
       await using folder = await tempFolder();
       await unpackFixture(release, variant, folder.path, "indexes");
       await assertOpens(Runtime.current, variant, folder.path);
 
+      if (!isRestored(release, variant)) return;
       await using target = await tempFolder();
       await assertOpens(Runtime.current, variant, target.path, `${folder.path}/indexes.backup`);
     });

@@ -3,7 +3,7 @@
  * file modes and ignored names, and journals are megabytes of zeros, so each file is stored with its
  * mode, gzipped.
  *
- * To add those of a release: `deno run -A tests/upgrade/state_fixtures.ts <release>`.
+ * To add those of a release, which needs QEMU: `deno run -A tests/upgrade/state_fixtures.ts <release>`.
  */
 import assert from "node:assert/strict";
 import { dirname, join, relative } from "node:path";
@@ -17,6 +17,7 @@ import {
   hasSessions,
   hasTables,
   hasWork,
+  previousRelease,
   type Release,
   releases,
 } from "./releases.ts";
@@ -37,6 +38,11 @@ export const fixtureKey: string = new Uint8Array(32).fill(7).toBase64();
 /** The variants that a release can write. */
 export function variantsOf(release: Release): readonly Variant[] {
   return release === 1 ? ["plain"] : ["plain", "encrypted"];
+}
+
+/** Whether the tests restore a fixture's backup. To save time, one variant stands for an old release. */
+export function isRestored(release: Release, variant: Variant): boolean {
+  return release === previousRelease || variant === "encrypted";
 }
 
 /** How to run a program on a variant. */

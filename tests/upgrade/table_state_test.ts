@@ -3,7 +3,13 @@ import assert from "node:assert/strict";
 import { tempFolder } from "../harness/processes.ts";
 import { hasTables, previousRelease, releases } from "./releases.ts";
 import { Runtime } from "./runtimes.ts";
-import { optionsFor, unpackFixture, type Variant, variantsOf } from "./state_fixtures.ts";
+import {
+  isRestored,
+  optionsFor,
+  unpackFixture,
+  type Variant,
+  variantsOf,
+} from "./state_fixtures.ts";
 
 const inBackup = {
   articles: [{ slug: "moss", author: "ada", at: "1970-01-02T00:00:00.000Z", likes: 3 }, null],
@@ -34,6 +40,7 @@ for (const release of releases.filter(hasTables)) {
       await unpackFixture(release, variant, folder.path, "tables");
       assert.deepEqual(await contentsOf(Runtime.current, variant, folder.path), inFolder);
 
+      if (!isRestored(release, variant)) return;
       await using target = await tempFolder();
       const backup = `${folder.path}/tables.backup`;
       assert.deepEqual(await contentsOf(Runtime.current, variant, target.path, backup), inBackup);

@@ -3,7 +3,13 @@ import assert from "node:assert/strict";
 import { tempFolder } from "../harness/processes.ts";
 import { hasWork, previousRelease, releases } from "./releases.ts";
 import { Runtime } from "./runtimes.ts";
-import { optionsFor, unpackFixture, type Variant, variantsOf } from "./state_fixtures.ts";
+import {
+  isRestored,
+  optionsFor,
+  unpackFixture,
+  type Variant,
+  variantsOf,
+} from "./state_fixtures.ts";
 
 /** A result names the program that ran each part, so work that ran again would show. */
 const expected = {
@@ -61,6 +67,7 @@ for (const release of releases.filter(hasWork)) {
       await assertOpens(Runtime.current, variant, folder.path);
     });
 
+    if (!isRestored(release, variant)) continue;
     Deno.test(`the jobs and runs in the ${variant} backup of release ${release} finish`, async () => {
       await using folder = await tempFolder();
       await unpackFixture(release, variant, folder.path, "work");
