@@ -107,6 +107,7 @@ export {
 export { printable, printableJson, printableStack } from "./kernel/printable.ts";
 export { createHost, importModule, seedTlsRandom, untrappedNow } from "./kernel/real_host.ts";
 export {
+  ownerGuard,
   type PendingChange,
   type ReloadGuard,
   reloadGuards,

@@ -17,8 +17,9 @@ export const errorCodes = {
   plugin_missing: "Configure a plugin that provides the named capability.",
   plugin_ambiguous: "Disable all but one of the named plugins.",
   plugin_cycle: "Break the dependency cycle: wrap one of the dependencies in live().",
-  plugin_setup_failed: "The previous configuration stays in effect.",
-  plugin_setup_timeout: "Check what the plugin's setup is waiting for, or raise setupTimeout.",
+  plugin_setup_failed: "Correct the plugin's settings, or the cause that the message names.",
+  plugin_setup_timeout:
+    "Check what the plugin's setup waits for. Slow work can go on after setup has returned.",
   plugin_stop_failed: "All other plugins were stopped.",
   scope_ended: "The plugin has stopped; do not use its scope afterwards.",
   deno_too_old: "Upgrade Deno, or use the npm package, which includes Deno.",

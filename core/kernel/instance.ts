@@ -13,14 +13,19 @@
  */
 import { textOf } from "@mycnet/protocols/text";
 import { abortSafely, type Disposer, disposerOf } from "./callback.ts";
+import { cleanUp } from "./cleanup.ts";
 import { sameRaw } from "./config.ts";
 import { MycnetError, partsOf } from "./errors.ts";
-import { errorFields, type Host, raceTimeout, stopExtended } from "./host.ts";
+import { errorFields, type Host, raceTimeout } from "./host.ts";
 import type { ContributionList } from "./live_list.ts";
 import type { PreparedEntry } from "./plan.ts";
 import type { ContractAdapter, LiveList, Need, Needs, Plugin, Scope, Slot } from "./plugin.ts";
 import { slowdownOf } from "./starvation.ts";
-import type { ReloadGuard } from "./reload_guard.ts";
+import { guardOf, type ReloadGuard, reloadGuards } from "./reload_guard.ts";
+import { throwSiteOf } from "./throw_site.ts";
+
+/** A start or a stop that takes longer is reported, in ms. */
+export const slowMs = 5000;
 
 /** The parts of the kernel that all instances share. */
 export interface InstanceContext {
@@ -31,7 +36,7 @@ export interface InstanceContext {
   readonly setupTimeoutMs: number;
   /** The timeout in ms for each half of a stop: withdrawing, and disposing. */
   readonly stopTimeoutMs: number;
-  /** Aborts when the kernel stops. Running setups are then abandoned, and throw its reason. */
+  /** Aborts when the kernel stops. */
   readonly closing: AbortSignal;
   /** The list of a capability or slot. */
   readonly list: (id: string) => ContributionList;
@@ -69,14 +74,16 @@ export class Instance {
 
   /**
    * Starts a plugin.
-   * @throws `plugin_setup_failed` or `plugin_setup_timeout`, or the reason of `closing`.
+   * @param signal abandons its `setup`.
+   * @throws `plugin_setup_failed` or `plugin_setup_timeout`, or the signal's reason.
    */
   static async start(
     entry: PreparedEntry,
     providers: readonly Instance[],
     context: InstanceContext,
+    signal: AbortSignal,
   ): Promise<Instance> {
-    const { host, list, closing, adapter } = context;
+    const { host, list, closing, adapter, stopTimeoutMs } = context;
     const { id, config, plugin } = entry;
     const resolve = (need: Need<unknown>) =>
       providers.find((provider) => provider.plugin.provides.id === need.id)?.value;
@@ -87,19 +94,13 @@ export class Instance {
     );
     const began = host.now();
     try {
-      const value = await runSetup(entry, scope, context);
+      const value = await runSetup(entry, scope, context, signal);
       const startMs = host.now() - began;
       scope.publish(plugin.provides.id, value);
       return new Instance(entry, providers, scope, context, value, startMs);
     } catch (error) {
-      for (
-        const failure of await withStopTimeout(
-          id,
-          "roll back its setup",
-          () => scope.undo(),
-          context,
-        )
-      ) {
+      const cleanup = { id, task: "roll back its setup", steps: scope.end() };
+      for (const failure of await cleanUp(host, stopTimeoutMs, cleanup)) {
         host.log.error("Failed to roll back a plugin's setup", {
           plugin: id,
           ...errorFields(failure),
@@ -178,29 +179,37 @@ export class Instance {
    * throws.
    */
   async stop(): Promise<unknown[]> {
+    const { id } = this;
+    const { host, stopTimeoutMs } = this.#context;
+    const run = (task: string, steps: Disposer[]) =>
+      cleanUp(host, stopTimeoutMs, { id, task, steps });
+    using _notice = noteIfSlow(host, id, "stop", stopTimeoutMs);
     return [
-      ...await withStopTimeout(
-        this.id,
-        "wait for its consumers to release it",
-        () => this.#scope.withdraw(),
-        this.#context,
-      ),
-      ...await withStopTimeout(
-        this.id,
-        "dispose of its resources",
-        () => this.#scope.undo(),
-        this.#context,
-      ),
+      ...await run("wait for its consumers to release it", this.#scope.withdraw()),
+      ...await run("dispose of its resources", this.#scope.end()),
     ];
   }
 }
 
-/** Runs `setup` until it finishes, times out, or the kernel stops. */
+/** Names the plugin in the log, unless the result is disposed of soon. */
+function noteIfSlow(
+  host: Host,
+  plugin: string,
+  step: "start" | "stop",
+  timeoutMs: number,
+): Disposable {
+  const note = () => host.log.info(`Still waiting for a plugin to ${step}`, { plugin, timeoutMs });
+  return host.after(slowMs, note);
+}
+
+/** Runs `setup` until it finishes, times out, or the signal aborts. */
 async function runSetup(
   { id, plugin }: PreparedEntry,
   scope: PluginScope,
-  { host, setupTimeoutMs, closing, adapter }: InstanceContext,
+  { host, setupTimeoutMs, adapter }: InstanceContext,
+  signal: AbortSignal,
 ): Promise<unknown> {
+  using _notice = noteIfSlow(host, id, "start", setupTimeoutMs);
   let pending = true;
   const setup = (async () => {
     try {
@@ -213,8 +222,8 @@ async function runSetup(
     }
   })();
   const interruption = Promise.withResolvers<never>();
-  const interrupt = () => interruption.reject(closing.reason);
-  closing.addEventListener("abort", interrupt, { once: true });
+  const interrupt = () => interruption.reject(signal.reason);
+  signal.addEventListener("abort", interrupt, { once: true });
   try {
     return await raceTimeout(
       host,
@@ -231,7 +240,7 @@ async function runSetup(
     if (pending) logAbandoned(id, setup, host);
     throw error;
   } finally {
-    closing.removeEventListener("abort", interrupt);
+    signal.removeEventListener("abort", interrupt);
   }
 }
 
@@ -247,41 +256,15 @@ function logAbandoned(id: string, setup: Promise<unknown>, host: Host): void {
   );
 }
 
-/** Wraps a setup error with the plugin's id, keeping the cause's remedy. */
+/** Wraps a setup error with the plugin's id and the place of the throw, keeping the cause's remedy. */
 function setupError(id: string, cause: unknown, what = "failed to start"): MycnetError {
-  const why = textOf(cause);
+  const site = throwSiteOf(cause);
+  const why = site === undefined ? textOf(cause) : `${textOf(cause)} (at ${site})`;
   const { remedy } = partsOf(cause, "remedy");
   return new MycnetError("plugin_setup_failed", `"${id}" ${what}: ${why}`, {
     cause,
     ...(typeof remedy === "string" ? { remedy } : {}),
   });
-}
-
-/** Awaits one half of a stop and returns its errors. A timeout counts as an error. */
-async function withStopTimeout(
-  id: string,
-  what: string,
-  begin: () => Promise<unknown[]>,
-  { host, stopTimeoutMs }: InstanceContext,
-): Promise<unknown[]> {
-  let extraMs = 0;
-  using _listener = host.on(stopExtended, (ms) => extraMs = Math.max(extraMs, ms));
-  const work = begin();
-  let late = false;
-  work.then((errors) => {
-    for (const error of late ? errors : []) {
-      host.log.error("A plugin stop failed after its timeout", {
-        plugin: id,
-        ...errorFields(error),
-      });
-    }
-  });
-  const waitFor = (ms: number) =>
-    raceTimeout<unknown[] | undefined>(host, ms, work, () => undefined);
-  let errors = await waitFor(stopTimeoutMs);
-  if (extraMs > 0) errors ??= await waitFor(extraMs);
-  late = errors === undefined;
-  return errors ?? [new Error(`took more than ${stopTimeoutMs + extraMs} ms to ${what}`)];
 }
 
 interface ScopeOptions {
@@ -375,37 +358,25 @@ class PluginScope {
     return true;
   }
 
-  /**
-   * Removes the plugin's values from the lists, newest first, and waits for their consumers.
-   * Returns the errors.
-   */
-  async withdraw(): Promise<unknown[]> {
+  /** Returns the steps that remove the plugin's values from the lists, and wait for their consumers. */
+  withdraw(): Disposer[] {
     this.#phase = "withdrawing";
-    const errors: unknown[] = [];
-    for (const contribution of [...this.#contributions].reverse()) {
-      this.#contributions.delete(contribution);
-      await contribution.remove?.().catch((error) => errors.push(error));
-    }
-    return errors;
+    return Array.from(this.#contributions, (contribution) => () => contribution.remove?.());
   }
 
-  /** Aborts the signal and disposes of owned resources, newest first. Returns the errors. */
-  async undo(): Promise<unknown[]> {
+  /** Returns the steps that dispose of the owned resources, and the one that aborts the signal first. */
+  end(): Disposer[] {
     this.#phase = "ended";
+    const steps = [...this.#undos, () => this.#abortSignal()];
     this.#contributions.clear();
+    this.#undos.clear();
+    return steps;
+  }
+
+  #abortSignal(): void {
     abortSafely(this.#abort, this.#ended(), (error) => {
       this.#host.log.error("A plugin's abort listener threw", errorFields(error));
     });
-    const errors: unknown[] = [];
-    for (const undo of [...this.#undos].reverse()) {
-      try {
-        await undo();
-      } catch (error) {
-        errors.push(error);
-      }
-    }
-    this.#undos.clear();
-    return errors;
   }
 
   #own<R extends Disposable | AsyncDisposable>(resource: R): R {
@@ -420,6 +391,8 @@ class PluginScope {
       throw this.#ended();
     }
     this.#undos.add(dispose);
+    const guard = guardOf(resource);
+    if (guard !== undefined && this.#phase !== "withdrawing") this.#contribute(reloadGuards, guard);
     return resource;
   }
 

@@ -13,19 +13,35 @@
  *
  * 4. If a start fails, roll back to the previous configuration in the same way.
  *
- * A failed stop is logged and reported, but does not fail `apply`. Calls of `apply` run one at a
- * time, in order.
+ * 5. If the rollback fails too, as while a plugin's database is down, some declared plugins do not
+ *    run. Retry them until they do. A retry stops nothing, and a reload or a stop interrupts it.
+ *
+ * Two instances of a plugin never run at once, except that a `setup` or cleanup counts as ended at
+ * its timeout. A failed stop is logged and reported, but does not fail `apply`. Calls of `apply`
+ * run one at a time, in order.
  */
 import { textOf } from "@mycnet/protocols/text";
 import { completeHost, errorFields, type Host, type MinimalHost } from "./host.ts";
 import type { Capability, ContractAdapter, LiveList, Plugin, Slot } from "./plugin.ts";
-import { type Entry, hardProviders, prepare, type PreparedEntry, soleProvider } from "./plan.ts";
+import {
+  type Entry,
+  hardProviders,
+  isSameEntry,
+  isSamePlan,
+  prepare,
+  type PreparedEntry,
+  soleProvider,
+} from "./plan.ts";
 import { codeOf, type ErrorCode, MycnetError } from "./errors.ts";
-import { Instance, type InstanceContext } from "./instance.ts";
+import { Instance, type InstanceContext, slowMs } from "./instance.ts";
 import { ContributionList } from "./live_list.ts";
 import { SerialQueue } from "./serial_queue.ts";
 import { findProtected, type Protection, reducePlan } from "./protection.ts";
-import { type PendingChange, reloadGuards, type ReloadOptions } from "./reload_guard.ts";
+import { reloadGuards, type ReloadOptions } from "./reload_guard.ts";
+import { RetryLoop } from "./retry_loop.ts";
+import { type BootReport, describe, type RunningPlugin, Transition } from "./transition.ts";
+
+export type { BootReport, RunningPlugin, StoppedPlugin } from "./transition.ts";
 
 /** Options of a {@linkcode Kernel}. */
 export interface KernelOptions {
@@ -39,44 +55,15 @@ export interface KernelOptions {
   readonly adapter?: ContractAdapter;
 }
 
-/** A running plugin instance. */
-export interface RunningPlugin {
-  /** The instance id. */
-  readonly id: string;
-  /** The plugin's name. */
-  readonly plugin: string;
-  /** The id of the capability that it provides. */
-  readonly provides: string;
-  /** How long its `setup` took, in ms. */
-  readonly startMs: number;
-}
-
-/** A plugin that was stopped. */
-export interface StoppedPlugin {
-  /** The instance id. */
-  readonly id: string;
-  /** The plugin's name. */
-  readonly plugin: string;
-  /** How long it took to stop, in ms. */
-  readonly stopMs: number;
-}
-
-/** The changes made by applying a configuration. */
-export interface BootReport {
-  /** The plugins that started, in order. */
-  readonly started: readonly RunningPlugin[];
-  /** The plugins that stopped, in order. */
-  readonly stopped: readonly StoppedPlugin[];
-  /** The ids of the plugins that kept running unchanged. */
-  readonly kept: readonly string[];
-  /** The ids of the plugins that kept running with a new configuration. */
-  readonly reconfigured: readonly string[];
-  /** The changes that wait for a restart of the node, including those of earlier reloads. */
-  readonly pending: readonly PendingChange[];
-  /** The total duration in ms. */
-  readonly totalMs: number;
-  /** A `plugin_stop_failed` error if any stop failed. Its cause is an AggregateError. */
-  readonly stopFailure: MycnetError | undefined;
+/** How to start the plugins of a plan that do not run. */
+interface StartOptions {
+  readonly transition: Transition;
+  /** Abandons a running `setup`, and starts no more. */
+  readonly signal: AbortSignal;
+  /** The entries that are left to the retry. */
+  readonly skipped: readonly PreparedEntry[];
+  /** Called for each plugin that fails. The others are started unless it throws. */
+  failed(error: unknown, id: string): void;
 }
 
 /** Starts, reloads and stops plugins in dependency order. */
@@ -94,12 +81,18 @@ export class Kernel implements AsyncDisposable {
   readonly #found = new Map<string, unknown>();
   /** The configuration that the last successful `apply` put into effect. */
   #declared: readonly PreparedEntry[] = [];
+  /** The declared plugins that did not run at the end of the last `apply` or retry. */
+  #missing: readonly PreparedEntry[] = [];
+  /** The plan that an `apply` is working on, and when that began. */
+  #applying: { readonly plan: readonly PreparedEntry[]; readonly sinceMs: number } | undefined;
+  readonly #retries: RetryLoop;
   readonly #queue = new SerialQueue(16, "configuration changes are already queued");
   #stopped: Promise<void> | undefined;
 
   /** Creates a kernel with no plugins. */
   constructor(host: MinimalHost, options: KernelOptions = {}) {
     this.#host = completeHost(host);
+    this.#retries = new RetryLoop(this.#host, (it) => this.#queue.take(() => this.#retry(it)));
     this.#context = {
       host: this.#host,
       adapter: options.adapter,
@@ -114,7 +107,8 @@ export class Kernel implements AsyncDisposable {
 
   /**
    * Starts, reconfigures and stops plugins to match a configuration. Do not await it inside a
-   * `setup`, which would deadlock.
+   * `setup`, which would deadlock. A change to other plugins does not wait for those that are
+   * {@linkcode missing}. A configuration without any change retries them at once.
    *
    * @throws `config_invalid`, `plugin_invalid`, `plugin_missing`, `plugin_ambiguous` or
    * `plugin_cycle` before anything changes; `plugin_setup_failed` or `plugin_setup_timeout` after
@@ -127,7 +121,8 @@ export class Kernel implements AsyncDisposable {
   ): Promise<BootReport> {
     this.#closing.signal.throwIfAborted();
     const plan = prepare(wanted); // Copy it now, because the caller may change it later.
-    return await this.#queue.take(() => this.#apply(plan, force));
+    this.#retries.interrupt();
+    return await this.#queue.take(() => this.#apply(plan, force).finally(() => this.#endApply()));
   }
 
   /**
@@ -149,9 +144,7 @@ export class Kernel implements AsyncDisposable {
     const { id } = capability;
     if (!this.#found.has(id)) {
       const provider = soleProvider(this.#running, id, "the caller");
-      if (provider === undefined) {
-        throw new MycnetError("plugin_missing", `No running plugin provides "${id}"`);
-      }
+      if (provider === undefined) throw this.#noProvider(id);
       this.#found.set(id, provider.value);
     }
     return this.#found.get(id) as T;
@@ -169,17 +162,43 @@ export class Kernel implements AsyncDisposable {
     return this.#running.map(describe);
   }
 
+  /**
+   * Lists the ids of the declared plugins that do not run: those that the kernel retries, and those
+   * that a reload has not started within a few seconds.
+   */
+  missing(): readonly string[] {
+    const applying = this.#applying;
+    const isSlow = applying !== undefined && this.#host.now() - applying.sinceMs >= slowMs;
+    return this.#notRunning(isSlow ? applying.plan : this.#missing).map(({ id }) => id);
+  }
+
+  #noProvider(capability: string): MycnetError {
+    const message = `No running plugin provides "${capability}"`;
+    const retried = this.#missing.find(({ plugin }) => plugin.provides.id === capability);
+    if (retried === undefined) return new MycnetError("plugin_missing", message);
+    return new MycnetError("plugin_missing", `${message}: "${retried.id}" failed to start`, {
+      remedy: "The node retries it until it runs. Its log has the cause.",
+    });
+  }
+
+  #notRunning(plan: readonly PreparedEntry[]): PreparedEntry[] {
+    return plan.filter(({ id }) => !this.#running.some((it) => it.id === id));
+  }
+
   async #apply(wanted: readonly PreparedEntry[], force: boolean): Promise<BootReport> {
     this.#closing.signal.throwIfAborted();
     if (!force && this.#running.length > 0) await this.#check(wanted);
     const transition = new Transition(this.#host);
     const protection: Protection = force ? new Map() : this.#protection(wanted);
     try {
-      const { plan, pending } = reducePlan(wanted, this.#running, protection);
+      const { plan, pending } = reducePlan(wanted, this.#inEffect(), protection);
       await this.#transition(plan, transition, (error) => {
         throw error;
       });
+      this.#closing.signal.throwIfAborted();
+      const isUnchanged = isSamePlan(plan, this.#declared);
       this.#declared = plan;
+      if (isUnchanged) await this.#retry(this.#retries.takeOver(), transition);
       return transition.report(pending);
     } catch (error) {
       if (this.#closing.signal.aborted) throw error; // stop() cleans up.
@@ -187,13 +206,44 @@ export class Kernel implements AsyncDisposable {
     }
   }
 
+  #endApply(): void {
+    this.#applying = undefined;
+    if (this.#closing.signal.aborted) return;
+    this.#missing = this.#notRunning(this.#declared);
+    if (this.#missing.length > 0) this.#retries.start();
+  }
+
+  /** Tries once to start the missing plugins. Returns true if all of them run. */
+  async #retry(
+    signal: AbortSignal,
+    transition: Transition = new Transition(this.#host),
+  ): Promise<boolean> {
+    const { log } = this.#host;
+    const failed = (error: unknown, plugin: string): void => {
+      if (signal.aborted) return;
+      log.warn("A plugin still fails to start; retrying", { plugin, error: textOf(error) });
+    };
+    await this.#start(this.#declared, { transition, signal, skipped: [], failed });
+    const missing = this.#notRunning(this.#missing);
+    for (const { id } of this.#missing.filter((it) => !missing.includes(it))) {
+      log.info("A plugin runs again", { plugin: id });
+    }
+    this.#missing = missing;
+    return missing.length === 0;
+  }
+
+  /** Returns the entries of the running plugins, and of those that are retried. */
+  #inEffect(): PreparedEntry[] {
+    return [...this.#running.map(({ entry }) => entry), ...this.#missing];
+  }
+
   #protection(wanted: readonly PreparedEntry[]): Protection {
     return findProtected(wanted, this.#running, (token) => this.live(token));
   }
 
-  /** Lets the protected plugins check their changes, which no `setup` will see before a restart. */
+  /** Lets each running plugin refuse its change, before anything stops. */
   async #check(wanted: readonly PreparedEntry[]): Promise<void> {
-    for (const instance of this.#protection(wanted).keys()) {
+    for (const instance of this.#running) {
       const entry = wanted.find((it) => instance.isInstanceOf(it));
       if (entry === undefined || instance.runs(entry)) continue;
       for (const { plugin, value: guard } of this.live(reloadGuards).entries()) {
@@ -232,14 +282,17 @@ export class Kernel implements AsyncDisposable {
     const also = failures.map((failure) => failure.message).join("; ");
     return new MycnetError(code, `${textOf(error)}; the rollback also failed: ${also}`, {
       cause: new AggregateError([error, ...failures]),
+      remedy: "The node retries the plugins of the previous configuration until they run. " +
+        "Then apply the change again.",
     });
   }
 
   async #transition(
     plan: readonly PreparedEntry[],
     transition: Transition,
-    startFailed: (error: unknown) => void,
+    failed: (error: unknown) => void,
   ): Promise<void> {
+    this.#applying = { plan, sinceMs: this.#applying?.sinceMs ?? this.#host.now() };
     const kept = this.#survivors(plan, transition);
     for (const instance of this.#running.toReversed()) {
       if (kept.get(instance.id) === instance) continue;
@@ -247,24 +300,48 @@ export class Kernel implements AsyncDisposable {
       this.#found.clear();
       await transition.stop(instance);
     }
+    const skipped = this.#leftToRetry(plan);
+    await this.#start(plan, { transition, signal: this.#closing.signal, skipped, failed });
+  }
+
+  /**
+   * Returns the missing plugins for which a plan changes nothing: neither them, nor a missing one
+   * that they wait for. They must neither refuse nor delay a change to another plugin.
+   */
+  #leftToRetry(plan: readonly PreparedEntry[]): PreparedEntry[] {
+    const missing = new Set(this.#missing.map(({ id }) => id));
+    const left = new Map<string, PreparedEntry>();
     for (const entry of plan) {
-      if (kept.has(entry.id)) continue;
-      this.#closing.signal.throwIfAborted();
-      try {
-        const instance = await Instance.start(entry, this.#providers(entry, plan), this.#context);
-        this.#running.push(instance);
-        this.#found.clear();
-        transition.started.push(describe(instance));
-        const { id, plugin, startMs } = describe(instance);
-        this.#host.log.debug("Plugin started", { plugin: id, name: plugin, startMs });
-      } catch (error) {
-        startFailed(error);
-      }
+      if (!this.#missing.some((it) => isSameEntry(it, entry))) continue;
+      const awaited = hardProviders(entry, plan).filter((id) => missing.has(id));
+      if (awaited.every((id) => left.has(id))) left.set(entry.id, entry);
     }
-    // A kept plugin may use a newly started one through a live need. Restore the plan's order, so
-    // that consumers stop before providers.
+    return [...left.values()];
+  }
+
+  /** Starts the plugins of a plan that do not run, except those whose providers do not. */
+  async #start(plan: readonly PreparedEntry[], options: StartOptions): Promise<void> {
+    const { transition, signal, skipped, failed } = options;
     const rank = new Map(plan.map(({ id }, at) => [id, at]));
-    this.#running.sort((a, b) => rank.get(a.id)! - rank.get(b.id)!);
+    try {
+      for (const entry of this.#notRunning(plan)) {
+        if (signal.aborted) break;
+        const providers = this.#providers(entry, plan);
+        if (providers === undefined || skipped.includes(entry)) continue;
+        try {
+          const instance = await Instance.start(entry, providers, this.#context, signal);
+          this.#running.push(instance);
+          this.#found.clear();
+          transition.noteStart(instance);
+        } catch (error) {
+          failed(error, entry.id);
+        }
+      }
+    } finally {
+      // A kept plugin may use a newly started one through a live need. Restore the plan's order, so
+      // that consumers stop before providers.
+      this.#running.sort((a, b) => rank.get(a.id)! - rank.get(b.id)!);
+    }
   }
 
   /**
@@ -290,18 +367,16 @@ export class Kernel implements AsyncDisposable {
     return kept;
   }
 
-  /** Returns the running instances that an entry depends on. */
-  #providers(entry: PreparedEntry, plan: readonly PreparedEntry[]): Instance[] {
-    return hardProviders(entry, plan).map((id) => {
-      const provider = this.#running.find((instance) => instance.id === id);
-      if (provider !== undefined) return provider;
-      // This happens only in a rollback, when a provider fails to start again.
-      throw new MycnetError("plugin_missing", `"${entry.id}" needs "${id}", which did not start`);
-    });
+  /** Returns the instances that an entry depends on, or undefined if one of them does not run. */
+  #providers(entry: PreparedEntry, plan: readonly PreparedEntry[]): Instance[] | undefined {
+    const ids = hardProviders(entry, plan);
+    const providers = this.#running.filter(({ id }) => ids.includes(id));
+    return providers.length === ids.length ? providers : undefined;
   }
 
   async #stopAll(): Promise<void> {
     this.#closing.abort(new MycnetError("closed", "The kernel is stopping or has stopped"));
+    this.#retries.interrupt();
     await this.#queue.idle;
     const transition = new Transition(this.#host);
     await this.#transition([], transition, () => {});
@@ -326,55 +401,8 @@ export class Kernel implements AsyncDisposable {
   }
 }
 
-/** Records the starts and stops of one `apply`. */
-class Transition {
-  readonly started: RunningPlugin[] = [];
-  readonly stopped: StoppedPlugin[] = [];
-  readonly kept: string[] = [];
-  readonly reconfigured: string[] = [];
-  readonly #failures: Error[] = [];
-  readonly #host: Host;
-  readonly #began: number;
-
-  constructor(host: Host) {
-    this.#host = host;
-    this.#began = host.now();
-  }
-
-  /** Stops an instance, and records and logs its errors. */
-  async stop(instance: Instance): Promise<void> {
-    const began = this.#host.now();
-    for (const cause of await instance.stop()) {
-      const why = textOf(cause);
-      this.#failures.push(new Error(`"${instance.id}": ${why}`, { cause }));
-      this.#host.log.error("A plugin failed to stop", {
-        plugin: instance.id,
-        ...errorFields(cause),
-      });
-    }
-    const stopMs = this.#host.now() - began;
-    this.stopped.push({ id: instance.id, plugin: instance.plugin.name, stopMs });
-    this.#host.log.debug("Plugin stopped", { plugin: instance.id, stopMs });
-  }
-
-  report(pending: readonly PendingChange[] = []): BootReport {
-    const { started, stopped, kept, reconfigured } = this;
-    const stopFailure = this.#failures.length === 0 ? undefined : new MycnetError(
-      "plugin_stop_failed",
-      `Failed to stop: ${this.#failures.map(({ message }) => message).join("; ")}`,
-      { cause: new AggregateError(this.#failures) },
-    );
-    const totalMs = this.#host.now() - this.#began;
-    return { started, stopped, kept, reconfigured, pending, totalMs, stopFailure };
-  }
-}
-
 function getOrCreate<K, V>(map: Map<K, V>, key: K, make: () => V): V {
   let value = map.get(key);
   if (value === undefined) map.set(key, value = make());
   return value;
-}
-
-function describe({ id, plugin, startMs }: Instance): RunningPlugin {
-  return { id, plugin: plugin.name, provides: plugin.provides.id, startMs };
 }

@@ -61,7 +61,7 @@ Deno.test("a stop that hangs is given up at its time limit and the others stop",
   const error = await stopped;
   assert.equal(error.code, "plugin_stop_failed");
   assert.match(error.message, /"b": took more than 100 ms to dispose of its resources/);
-  assert.deepEqual(trace, ["+a", "+b", "-a"]);
+  assert.deepEqual(trace, ["+a", "+b", "-b", "-a"]);
   gate.reject(new Error("and then it failed"));
   await host.barrier();
   assert.equal(host.lines.at(-1)?.message, "A plugin stop failed after its timeout");

@@ -129,7 +129,7 @@ class Subscription implements AsyncDisposable {
     await Promise.resolve(); // Let `#disposal` be assigned first.
     const undoing = [...this.#undoing]; // Their errors go to the callers that started them.
     const results = [...this.#attached.keys()].reverse().map((entry) => this.detach(entry));
-    await Promise.allSettled(undoing);
+    await Promise.allSettled([...undoing, ...results]);
     this.#ended();
     await settleAll(results);
   }

@@ -7,7 +7,7 @@
  * configuration, so the start order is deterministic.
  */
 import { textOf } from "@mycnet/protocols/text";
-import { copyRaw } from "./config.ts";
+import { copyRaw, sameRaw } from "./config.ts";
 import { MycnetError } from "./errors.ts";
 import { isPlugin, type Needs, type Permissions, type Plugin } from "./plugin.ts";
 import { formatIssue, formatPath } from "./schema.ts";
@@ -34,6 +34,16 @@ export interface PreparedEntry {
   readonly config: unknown;
   /** The configuration's key path. */
   readonly path: readonly string[];
+}
+
+/** True if two entries declare the same instance with the same configuration. */
+export function isSameEntry(a: PreparedEntry, b: PreparedEntry): boolean {
+  return a.id === b.id && a.plugin === b.plugin && sameRaw(a.raw, b.raw);
+}
+
+/** True if two plans have the same entries. */
+export function isSamePlan(a: readonly PreparedEntry[], b: readonly PreparedEntry[]): boolean {
+  return a.length === b.length && a.every((entry) => b.some((it) => isSameEntry(it, entry)));
 }
 
 /**

@@ -51,6 +51,10 @@ const idPattern = /^[A-Za-z0-9][A-Za-z0-9._-]{0,62}$/;
 /** The maximum number of plugin instances. */
 const maxInstances = 256;
 
+const fileRemedy =
+  "Correct the path or the file. If a module that it imports has thrown or lacks " +
+  "an export, also restart a running node: Deno keeps the modules that it has loaded.";
+
 /** Merges plugin configurations by instance id. A later layer replaces the whole instance. */
 export function mergeDeclarations(
   ...layers: readonly (PluginsConfig | undefined)[]
@@ -163,6 +167,7 @@ async function loadPlugin(
     const why = textOf(error);
     throw new MycnetError("plugin_unknown", `${at}: cannot load "${use}": ${why}`, {
       cause: error,
+      ...specifier.startsWith("file:") && { remedy: fileRemedy },
     });
   });
   const plugin = (module as { default?: unknown } | null)?.default;

@@ -74,17 +74,18 @@ export interface ReducedPlan {
 
 /**
  * Reconfigures the protected instances as far as they accept, and returns a plan that keeps them.
+ * @param inEffect the entries of the present configuration.
  * @throws `plugin_setup_failed` if one of them finds its configuration invalid.
  */
 export function reducePlan(
   wanted: readonly PreparedEntry[],
-  running: readonly Instance[],
+  inEffect: readonly PreparedEntry[],
   protection: Protection,
 ): ReducedPlan {
   const entries = new Map(wanted.map((it) => [it.id, it]));
   const pending: PendingChange[] = [];
-  for (const [id, reason] of deferredPlugins(wanted, running, protection)) {
-    const current = running.find((it) => it.id === id)?.entry;
+  for (const [id, reason] of deferredPlugins(wanted, inEffect, protection)) {
+    const current = inEffect.find((it) => it.id === id);
     const { path } = current ?? entries.get(id)!;
     // The configuration of a plugin with `use` is one level below its entry.
     pending.push(pendingChange(path.at(-2) === id ? path.slice(0, -1) : path, reason));
@@ -109,11 +110,13 @@ function pendingChange(fullPath: Path, reason: string): PendingChange {
 /** Returns the ids of the plugins that cannot be added, removed or replaced now, with reasons. */
 function deferredPlugins(
   wanted: readonly PreparedEntry[],
-  running: readonly Instance[],
+  inEffect: readonly PreparedEntry[],
   protection: Protection,
 ): Map<string, string> {
   const deferred = new Map<string, string>();
-  const added = wanted.filter((entry) => !running.some((it) => it.isInstanceOf(entry)));
+  const added = wanted.filter(({ id, plugin }) =>
+    !inEffect.some((it) => it.id === id && it.plugin === plugin)
+  );
   for (const [instance, reason] of protection) {
     const isRemoved = !wanted.some((it) => instance.isInstanceOf(it));
     if (isRemoved) deferred.set(instance.id, reason);

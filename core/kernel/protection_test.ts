@@ -63,7 +63,10 @@ Deno.test("a refused reload reverts the live fields, and stops no protected plug
   await assert.rejects(it.pendingOf(it.entries({ port: "x" })), { code: "config_invalid" });
   await assert.rejects(it.pendingOf(it.entries({ port: 13, limit: 2 })), /port taken/);
   const broken = { id: "other", plugin: it.make(other, { setup: () => assert.fail("broken") }) };
-  await assert.rejects(it.pendingOf([...it.entries({ port: 2, limit: 2 }), broken]), /broken$/);
+  await assert.rejects(
+    it.pendingOf([...it.entries({ port: 2, limit: 2 }), broken]),
+    /failed to start: broken/,
+  );
   assert.deepEqual(it.kernel.get(base), { port: 1, limit: 1 });
   assert.ok(!it.trace.includes("-holder"));
 });

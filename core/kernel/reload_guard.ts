@@ -19,14 +19,25 @@ export interface ReloadGuard {
    */
   readonly uses?: readonly (Capability<unknown> | Slot<unknown>)[];
   /**
-   * Checks the protected plugin's next parsed configuration for errors that only `setup` would
-   * find. It runs before anything changes, and refuses the reload by throwing.
+   * Checks the plugin's next parsed configuration for errors that only `setup` would find. It runs
+   * whenever that configuration changes, before anything stops, and refuses the reload by throwing.
    */
   check?(next: unknown): Promise<void> | void;
 }
 
 /** Where plugins register a {@linkcode ReloadGuard}. */
 export const reloadGuards: Slot<ReloadGuard> = slot("mycnet.reload_guards");
+
+/**
+ * The key under which a resource, such as a served service, has a guard for the plugin that owns it.
+ * It is registered, because that plugin may have loaded another copy of the runtime.
+ */
+export const ownerGuard: unique symbol = Symbol.for("mycnet.ownerGuard");
+
+/** Returns the guard that a resource brings to its owner, if any. */
+export function guardOf(resource: object): ReloadGuard | undefined {
+  return (resource as { readonly [ownerGuard]?: ReloadGuard })[ownerGuard];
+}
 
 /** A change that waits for a restart of the node. The previous value stays in effect. */
 export interface PendingChange {
