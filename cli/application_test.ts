@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { z } from "zod";
 import { capability, definePlugin } from "../core/kernel/plugin.ts";
-import { resolveEntries } from "../core/node/create_node.ts";
+import { resolveEntries } from "../core/node/configurator.ts";
 import { catalog } from "../plugins/catalog/mod.ts";
 import { applicationOf } from "./application.ts";
 

@@ -25,7 +25,8 @@ import { checkShape, mergeConfig, type NodeConfig } from "../core/node/config/op
 import { DisabledPlugins } from "../core/node/config/disabled_plugins.ts";
 import { type ConfigFile, findConfig, readConfig } from "../core/node/config/file.ts";
 import { controlPlugin } from "../core/node/control.ts";
-import { createNodeWith, resolveEntries } from "../core/node/create_node.ts";
+import { resolveEntries } from "../core/node/configurator.ts";
+import { createNodeWith } from "../core/node/create_node.ts";
 import type { PluginCatalog } from "../core/node/catalog.ts";
 import { type Application, applicationOf } from "./application.ts";
 import { launchedSignals, takeLauncherPid } from "./launcher.ts";

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import type { MycnetConfig } from "../core/node/config/options.ts";
-import { resolveEntries } from "../core/node/create_node.ts";
+import { resolveEntries } from "../core/node/configurator.ts";
 import { catalog } from "../plugins/catalog/mod.ts";
 import { type Overlay, overlay } from "./main.ts";
 import { type NodeToStart, startOptions } from "./port_offset.ts";

@@ -35,6 +35,14 @@ const refusedFile: HealthReport = {
   reason: "its configuration file failed to reload, so the next start may fail; see its log",
 };
 
+/** Not unhealthy: one database's outage would then fail the readiness probes of all nodes. */
+function missingPluginsReport(ids: readonly string[]): HealthReport {
+  if (ids.length === 0) return { status: "healthy" };
+  const names = ids.map((id) => `"${id}"`).join(", ");
+  const reason = `declared plugins do not run yet: ${names}; it keeps trying, see its log`;
+  return { status: "degraded", reason };
+}
+
 /** Returns the worse of two statuses. */
 export function worse(a: HealthStatus, b: HealthStatus): HealthStatus {
   return severity.indexOf(a) >= severity.indexOf(b) ? a : b;
@@ -120,6 +128,8 @@ export type ControlDependencies =
     readonly configPath?: string | undefined;
     /** True while the latest reload of that file has failed. */
     readonly isFileRefused?: () => boolean;
+    /** See `Kernel.missing`. */
+    readonly missingPlugins?: () => readonly string[];
   };
 
 /** Creates the plugin. Every node runs it. */
@@ -142,6 +152,8 @@ export function controlPlugin(facts: ControlDependencies): Plugin<NodeControl> {
           () => facts.isFileRefused?.() ? refusedFile : { status: "healthy" },
         );
       }
+      const { missingPlugins } = facts;
+      if (missingPlugins) contribute(healthSources, () => missingPluginsReport(missingPlugins()));
       adaptDeprecatedSlots({ needs, contribute }, () => facts.node().id);
       if (facts.recorder !== undefined) contribute(recorders, facts.recorder);
       return {

@@ -6,7 +6,8 @@ import type { Host } from "../kernel/host.ts";
 import type { BootReport } from "../kernel/kernel.ts";
 import { createHost } from "../kernel/real_host.ts";
 import type { NodeOptions } from "./config/options.ts";
-import { createNodeWith, resolveEntries } from "./create_node.ts";
+import { resolveEntries } from "./configurator.ts";
+import { createNodeWith } from "./create_node.ts";
 import { initCluster } from "../../plugins/cluster/identity/authority.ts";
 import { TestNodes } from "../../tests/doubles/node.ts";
 

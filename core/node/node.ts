@@ -359,8 +359,9 @@ export class Node extends NodeMessages implements AsyncDisposable {
       // Some plugins stop before the program's layers.
       const { stopStarted, started } = this.#lifecycle;
       if (stopStarted && !started) throw new MycnetError("closed", "The node is stopping");
-      const isMissing = codeOf(error) === "plugin_missing";
-      throw isMissing ? this.#context.chosen.missingCapability(capability.id) : error;
+      const isUndeclared = codeOf(error) === "plugin_missing" &&
+        this.#kernel.missing().length === 0;
+      throw isUndeclared ? this.#context.chosen.missingCapability(capability.id) : error;
     }
   }
 

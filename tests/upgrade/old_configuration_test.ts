@@ -1,7 +1,7 @@
 // Configuration and calls as they were written for release 1.
 import assert from "node:assert/strict";
 import { z } from "zod";
-import { resolveEntries } from "../../core/node/create_node.ts";
+import { resolveEntries } from "../../core/node/configurator.ts";
 import { defineService } from "../../mod.ts";
 import { catalog } from "../../plugins/catalog/mod.ts";
 import { createTestCluster, type TestNodeOptions } from "../../testing.ts";

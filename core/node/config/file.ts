@@ -200,7 +200,8 @@ function watchedPaths(file: ConfigFile | undefined, expected: string): string[] 
   return state === "granted" ? [expected] : [];
 }
 
-interface WatchedConfig {
+/** What {@linkcode watchConfig} follows. */
+export interface WatchedConfig {
   /** The file found last, if any. */
   readonly file: ConfigFile | undefined;
   /** The absolute path at which a first file is expected. */

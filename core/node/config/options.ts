@@ -142,7 +142,10 @@ export interface NodeOptions extends MycnetConfig {
    * Default: the node is ready when it has booted.
    */
   readonly readyAfter?: Promise<unknown>;
-  /** Ends the wait for keys before a first start, as in a pod. `createNode` rejects with its reason. */
+  /**
+   * Ends a start that waits: for keys, as in a pod, or for plugins that take over 5 s to start.
+   * `createNode` rejects with its reason.
+   */
   readonly signal?: AbortSignal;
   /** Reloads the configuration file when it changes. Default true. */
   readonly watch?: boolean;
