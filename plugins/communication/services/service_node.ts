@@ -50,6 +50,7 @@ import {
   type Spores,
   textOf,
 } from "../../../core/mod.ts";
+import { guardOwner } from "../../shared/node/owner_guard.ts";
 import { relayFound } from "../../shared/network/reachability.ts";
 import { defaultResultLimits, KeyedRequests } from "../../shared/calls/keyed.ts";
 import { LruCache } from "../../shared/collections/lru_cache.ts";
@@ -364,7 +365,12 @@ export class ServiceNode implements Services, AsyncDisposable {
       if (this.#descriptions.has(name) || this.#lingering.has(name)) await this.#leave([name]);
       else await Promise.all(this.#leaving);
     };
-    return { notReady: () => this.#notReady(name), [Symbol.asyncDispose]: () => left ??= leave() };
+    const serving = {
+      notReady: () => this.#notReady(name),
+      [Symbol.asyncDispose]: () => left ??= leave(),
+    };
+    const isBusy = () => this.#server.hasLongCalls(this.drainTimeoutMs / 2, name);
+    return guardOwner(serving, () => isBusy() ? `open calls or streams of "${name}"` : undefined);
   }
 
   get hasMiddleware(): boolean {

@@ -11,6 +11,7 @@ import {
   queues,
   reloadGuards,
 } from "../../../core/mod.ts";
+import { guardOwner } from "../../shared/node/owner_guard.ts";
 import { deferOnClient } from "../../shared/node/deferred_part.ts";
 import { lazyModule } from "../../shared/node/lazy_module.ts";
 import { unpublishedQueues } from "../../shared/shards/unpublished_queues.ts";
@@ -73,7 +74,10 @@ const plugin: Plugin<Queues> = definePlugin({
       },
       work(definition, handler, options = {}) {
         checkWork(definition, handler, options);
-        return server.register((it) => it.work(definition, handler, options));
+        const { name } = definition;
+        const worker = server.register((it) => it.work(definition, handler, options));
+        const isBusy = () => server.current?.hasRunningJobs(name) ?? false;
+        return guardOwner(worker, () => isBusy() ? `running jobs of "${name}"` : undefined);
       },
     };
   },

@@ -22,6 +22,8 @@ import type { QueuesScope } from "./needs.ts";
 
 /** What the rest of the plugin uses of this part. */
 export interface QueueServer extends Pick<Queues, "work"> {
+  /** True while this node runs a job of a queue. */
+  hasRunningJobs(queue: string): boolean;
   /** Answers the held requests, and waits for the running jobs. */
   drain(limitMs: number): Promise<void>;
 }
@@ -58,6 +60,7 @@ export function startServer(
     return reason === undefined ? { status: "healthy" } : { status: "degraded", reason };
   });
   return {
+    hasRunningJobs: (queue) => workers.values().some((it) => it.runsJobOf(queue)),
     async drain(limitMs) {
       held.drain();
       await Promise.all(workers.values().map((it) => it.drain(limitMs)));

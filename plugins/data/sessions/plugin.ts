@@ -6,6 +6,7 @@ import {
   type Sessions,
   sessions,
 } from "../../../core/mod.ts";
+import { guardOwner } from "../../shared/node/owner_guard.ts";
 import { deferOnClient } from "../../shared/node/deferred_part.ts";
 import { lazyModule } from "../../shared/node/lazy_module.ts";
 import { type BulkDependencies, bulkOf } from "./bulk/client.ts";
@@ -46,9 +47,10 @@ const plugin: Plugin<Sessions> = definePlugin({
           checkHandlers(definition, handlers);
           policy.demand(identity.self, "host", definition.name);
         }
-        return server.register((it) =>
+        const hosted = server.register((it) =>
           it.host(definition, (handlers ?? {}) as AnyHandlers, options)
         );
+        return guardOwner(hosted, () => `the sessions of "${definition.name}"`);
       },
       bulkOf: (definition) => Promise.resolve(bulkOf(bulk, definition)),
       ...startHistoryClient(scope, open),

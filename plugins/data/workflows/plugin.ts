@@ -12,6 +12,7 @@ import {
   type Workflows,
   workflows,
 } from "../../../core/mod.ts";
+import { guardOwner } from "../../shared/node/owner_guard.ts";
 import { Tracing } from "../../shared/calls/tracing.ts";
 import { deferOnClient } from "../../shared/node/deferred_part.ts";
 import { lazyModule } from "../../shared/node/lazy_module.ts";
@@ -55,7 +56,8 @@ const plugin: Plugin<Workflows> = definePlugin({
         if (server.current === undefined) {
           needs.policy.demand(needs.identity.self, "host", definition.name);
         }
-        return server.register((it) => it.host(definition, body, options));
+        const hosted = server.register((it) => it.host(definition, body, options));
+        return guardOwner(hosted, () => `the runs of "${definition.name}"`);
       },
       run: (definition, id) => runClient(connection, definition, id) as never,
       runs: ({ name }) => runCollection(connection, name),

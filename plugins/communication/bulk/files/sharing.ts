@@ -95,9 +95,11 @@ export async function shareFolder(scope: FilesScope, root: string): Promise<{ ro
       underWay.give(from.id);
     }
   }));
-  scope.own(bulk.handle(putName, async (transfer) => {
+  const puts = bulk.handle(putName, async (transfer) => {
     checkAllowed(transfer.from, config, true);
     await receiver.put(transfer);
-  }));
+  });
+  // Without its reload guard: a running upload must not delay a change of who may write.
+  scope.own({ [Symbol.dispose]: () => puts[Symbol.dispose]() });
   return { root: folder.root };
 }

@@ -34,6 +34,7 @@ import {
   reloadGuards,
   repeatEvery,
 } from "../../../../core/mod.ts";
+import { guardOwner } from "../../../shared/node/owner_guard.ts";
 import { LinkFinder } from "../../../shared/network/link_finder.ts";
 import { isRuntimeName } from "../../../shared/network/runtime_traffic.ts";
 import { IncomingTransfer } from "./incoming_transfer.ts";
@@ -203,7 +204,9 @@ export class NodeBulk implements Bulk, Disposable {
         `a handler for "${name}" transfers is already registered`,
       );
     }
-    return register(this.#handlers, name, handler);
+    const handling = register(this.#handlers, name, handler);
+    const isBusy = () => this.#incoming.values().some((it) => it.name === name);
+    return guardOwner(handling, () => isBusy() ? `transfers of "${name}"` : undefined);
   }
 
   /** The default limit of `pause`, in ms. */

@@ -56,6 +56,7 @@ import {
   type Span,
   textOf,
 } from "../../../../core/mod.ts";
+import { guardOwner } from "../../../shared/node/owner_guard.ts";
 import type { BroadcastOptions } from "../../../shared/calls/guaranteed.ts";
 import { checkIdempotencyKey, KeyedRequests } from "../../../shared/calls/keyed.ts";
 import { Tracing } from "../../../shared/calls/tracing.ts";
@@ -302,7 +303,9 @@ export class NodeMessenger implements Messenger, Disposable {
   }
 
   handle(name: string, handler: NamedHandler): Disposable {
-    return this.#handlers.handle(this.#resolve(name), handler);
+    const handling = this.#handlers.handle(this.#resolve(name), handler);
+    const isBusy = () => isApplicationMessage(name) && this.#handlers.runningNames.includes(name);
+    return guardOwner(handling, () => isBusy() ? `running handlers of "${name}"` : undefined);
   }
 
   pause(limitMs: number = this.drainTimeoutMs): Promise<void> {

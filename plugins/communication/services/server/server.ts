@@ -238,9 +238,15 @@ export class ServiceServer implements ServedCallOwner<ServedCall>, MessageHandle
     return `${streams} endless streams are open; the limit per caller is ${maxEndlessStreams}`;
   }
 
-  /** True if the application serves a stream, or a call that may take longer than `limitMs`. */
-  hasLongCalls(limitMs: number): boolean {
-    return this.#routes.values().some(({ service, streaming, uploads, meter }) =>
+  /**
+   * True if the application serves a stream, or a call that may take longer than `limitMs`.
+   * @param name the service to look at. Default: all.
+   */
+  hasLongCalls(limitMs: number, name?: string): boolean {
+    const routes = this.#routes.values().filter((it) =>
+      name === undefined || it.service.name === name
+    );
+    return routes.some(({ service, streaming, uploads, meter }) =>
       !isRuntimeService(service.name) && meter.mayRunLongerThan(streaming || uploads ? -1 : limitMs)
     );
   }

@@ -129,6 +129,11 @@ export class Worker {
     this.#sendSoon();
   }
 
+  /** True while it has a job of a queue. */
+  runsJobOf(queue: string): boolean {
+    return this.#runs.size > 0 && this.#owner.definition.name === queue;
+  }
+
   /** See `StartingWorker.contact`. */
   async contact(): Promise<void> {
     if (this.#runs.size === 0) return;
