@@ -106,8 +106,8 @@ export {
 } from "./kernel/plugins_config.ts";
 export { printable, printableJson, printableStack } from "./kernel/printable.ts";
 export { createHost, importModule, seedTlsRandom, untrappedNow } from "./kernel/real_host.ts";
+export { ownerGuard } from "./kernel/owner_guard.ts";
 export {
-  ownerGuard,
   type PendingChange,
   type ReloadGuard,
   reloadGuards,

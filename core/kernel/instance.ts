@@ -21,7 +21,8 @@ import type { ContributionList } from "./live_list.ts";
 import type { PreparedEntry } from "./plan.ts";
 import type { ContractAdapter, LiveList, Need, Needs, Plugin, Scope, Slot } from "./plugin.ts";
 import { slowdownOf } from "./starvation.ts";
-import { guardOf, type ReloadGuard, reloadGuards } from "./reload_guard.ts";
+import { guardOf } from "./owner_guard.ts";
+import { type ReloadGuard, reloadGuards } from "./reload_guard.ts";
 import { throwSiteOf } from "./throw_site.ts";
 
 /** A start or a stop that takes longer is reported, in ms. */

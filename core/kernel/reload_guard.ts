@@ -28,17 +28,6 @@ export interface ReloadGuard {
 /** Where plugins register a {@linkcode ReloadGuard}. */
 export const reloadGuards: Slot<ReloadGuard> = slot("mycnet.reload_guards");
 
-/**
- * The key under which a resource, such as a served service, has a guard for the plugin that owns it.
- * It is registered, because that plugin may have loaded another copy of the runtime.
- */
-export const ownerGuard: unique symbol = Symbol.for("mycnet.ownerGuard");
-
-/** Returns the guard that a resource brings to its owner, if any. */
-export function guardOf(resource: object): ReloadGuard | undefined {
-  return (resource as { readonly [ownerGuard]?: ReloadGuard })[ownerGuard];
-}
-
 /** A change that waits for a restart of the node. The previous value stays in effect. */
 export interface PendingChange {
   /** The dotted key below `mycnet`, such as `node.bindAddress` or `plugins.raft`. */
