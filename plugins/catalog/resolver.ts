@@ -9,7 +9,6 @@ import type { NodeType } from "@mycnet/protocols/identity";
 import {
   type BuiltIns,
   type Entry,
-  mergeDeclarations,
   MycnetError,
   type Plugin,
   type PluginReason,
@@ -21,14 +20,22 @@ import type { MycnetConfig } from "../../core/node/config/options.ts";
 import { lazyModule } from "../shared/node/lazy_module.ts";
 import type { BuiltIn, PluginTable } from "./built_in.ts";
 import { hasCoordination } from "./conditions.ts";
+import { besideNamesakes, type ChosenEntry, namesakesAmong } from "./namesakes.ts";
 
 /** Applies a table of plugins to configurations. */
 export class Resolver {
   readonly builtIns: BuiltIns;
   readonly #rows: ReadonlyMap<string, BuiltIn>;
+  readonly #table: PluginTable;
+  readonly #own: readonly Plugin<unknown>[];
 
-  constructor(table: PluginTable) {
-    this.#rows = new Map(Object.entries(table));
+  /** @param own a program's own plugins, which are known by their names too. */
+  constructor(table: PluginTable, own: readonly Plugin<unknown>[] = []) {
+    this.#table = table;
+    this.#own = own;
+    const rows = new Map(Object.entries(table));
+    for (const it of own) rows.set(it.name, { load: () => Promise.resolve({ default: it }) });
+    this.#rows = rows;
     this.builtIns = Object.fromEntries(
       Array.from(this.#rows, ([name, { load }]) => [name, lazyModule(load)]),
     );
@@ -41,8 +48,7 @@ export class Resolver {
 
   /** Returns a resolver that also knows a program's own plugins by their names. */
   with(own: readonly Plugin<unknown>[]): Resolver {
-    const rows = own.map((it) => [it.name, { load: () => Promise.resolve({ default: it }) }]);
-    return own.length === 0 ? this : new Resolver(Object.fromEntries([...this.#rows, ...rows]));
+    return own.length === 0 ? this : new Resolver(this.#table, [...this.#own, ...own]);
   }
 
   /** See `PluginCatalog.resolve`. */
@@ -54,15 +60,45 @@ export class Resolver {
     const { plugins: declared = {} } = config;
     const disabled = this.required.find((it) => declared[it] === false);
     if (disabled !== undefined) throw cannotBe("disabled", disabled);
-    const defaults = this.#namesWhere((row, name) =>
-      row.isRequired || (this.isDefault(name, config) && (row.types?.includes(type) ?? true))
+    const [loaded] = await Promise.all([
+      this.#load(declared, options),
+      this.#preload(this.#defaultsOf(config, type).filter((it) => !Object.hasOwn(declared, it))),
+    ]);
+    const own = loaded.map((it): ResolvedEntry => ({ ...it, reason: { kind: "declared" } }));
+    const namesakes = await namesakesAmong(own, this.#table);
+    if (namesakes.length === 0) return await this.#complete(own, config, type, options);
+    // The built-in plugins are chosen as if the namesakes had other ids.
+    const taken = new Set(namesakes.map((it) => it.id));
+    const others = Object.entries(declared).filter(([id]) => !taken.has(id));
+    const plain = new Resolver(this.#table, this.#own.filter((it) => !taken.has(it.name)));
+    const entries = await plain.#complete(
+      own.map((it) => taken.has(it.id) ? { ...it, isNamesake: true } : it),
+      { ...config, plugins: Object.fromEntries(others) },
+      type,
+      options,
     );
-    const declaration = mergeDeclarations(withDefaultConfig(defaults), declared);
-    const entries = (await this.#load(declaration, options)).map((entry): ResolvedEntry => {
-      if (Object.hasOwn(declared, entry.id)) return { ...entry, reason: { kind: "declared" } };
-      const kind = this.#rows.get(entry.id)!.isRequired ? "required" : "default";
-      return { ...entry, reason: { kind } };
-    });
+    return besideNamesakes(entries, this.#table);
+  }
+
+  /** Adds the required and default plugins to the declared ones, and then what all of them need. */
+  async #complete(
+    own: readonly ChosenEntry[],
+    config: MycnetConfig,
+    type: NodeType,
+    options: ResolveOptions,
+  ): Promise<ChosenEntry[]> {
+    const { plugins: declared = {} } = config;
+    const defaults = this.#defaultsOf(config, type);
+    const undeclared = defaults.filter((it) => !Object.hasOwn(declared, it));
+    const implied = (await this.#load(withDefaultConfig(undeclared), options))
+      .map((entry): ChosenEntry => {
+        const kind = this.#rows.get(entry.id)!.isRequired ? "required" : "default";
+        return { ...entry, reason: { kind } };
+      });
+    // A default keeps its place if it is declared.
+    const placeOf = ({ id, isNamesake }: ChosenEntry): number =>
+      isNamesake || !defaults.includes(id) ? defaults.length : defaults.indexOf(id);
+    const entries = [...implied, ...own].sort((a, b) => placeOf(a) - placeOf(b));
     for (const { id, plugin } of entries.filter((it) => this.#rows.get(it.id)?.isSealed)) {
       if (plugin !== (await this.builtIns[id]()).default) throw cannotBe("replaced", id);
     }
@@ -111,18 +147,27 @@ export class Resolver {
     return needsRaft ? this.remedyFor("raft", config) : `Add "${name}": {} to mycnet.plugins.`;
   }
 
+  #defaultsOf(config: MycnetConfig, type: NodeType): string[] {
+    return this.#namesWhere((row, name) =>
+      row.isRequired || (this.isDefault(name, config) && (row.types?.includes(type) ?? true))
+    );
+  }
+
   #namesWhere(holds: (row: BuiltIn, name: string) => boolean): string[] {
     return [...this.#rows].filter(([name, row]) => holds(row, name)).map(([name]) => name);
   }
 
   async #load(declaration: PluginsConfig, { baseDir, load }: ResolveOptions): Promise<Entry[]> {
     const { builtIns } = this;
-    // Each import waits for files, so the built-in ones start together.
-    const names = Object.keys(declaration).filter((it) =>
-      this.#rows.has(it) && declaration[it] !== false
-    );
-    await Promise.allSettled(names.map((it) => builtIns[it]()));
+    const names = Object.keys(declaration).filter((it) => declaration[it] !== false);
+    await this.#preload(names);
     return await resolveDeclaration(declaration, { builtIns, base: baseDir, load });
+  }
+
+  /** Each import waits for files, so those of built-in plugins start together. */
+  async #preload(names: readonly string[]): Promise<void> {
+    const known = names.filter((it) => this.#rows.has(it));
+    await Promise.allSettled(known.map((it) => this.builtIns[it]()));
   }
 
   /** Returns the built-in plugins that should run with an entry. */
@@ -143,10 +188,11 @@ export class Resolver {
   }
 
   /** True if a built-in plugin is among the entries, or another stands in for it. */
-  #isPresent(name: string, entries: readonly Entry[]): boolean {
+  #isPresent(name: string, entries: readonly Omit<ChosenEntry, "reason">[]): boolean {
     const { defaultFor, isReplacedBy } = this.#rows.get(name)!;
-    return entries.some(({ id, plugin }) =>
-      id === name || (isReplacedBy?.(plugin) ?? plugin.provides.id === defaultFor?.id)
+    return entries.some(({ id, plugin, isNamesake }) =>
+      (id === name && !isNamesake) ||
+      (isReplacedBy?.(plugin) ?? plugin.provides.id === defaultFor?.id)
     );
   }
 

@@ -1,7 +1,8 @@
 import assert from "node:assert/strict";
 import { z } from "zod";
 import { providePlugin } from "../../core/kernel/plugin.ts";
-import { coordination, definePlugin } from "../../core/mod.ts";
+import { coordination, definePlugin, discovery, store } from "../../core/mod.ts";
+import { startPlugin } from "../../tests/harness/start_plugin.ts";
 import { catalog } from "./mod.ts";
 import { table } from "./table.ts";
 
@@ -119,4 +120,44 @@ Deno.test("gossip and Raft are defaults where there are keys and a place to take
   for (const [config, expected] of cases) {
     assert.equal(await runningOf(config, all), expected, JSON.stringify(config));
   }
+});
+
+const options = { baseDir: "/", load: () => assert.fail() };
+const idsOf = (entries, name) => entries.filter((it) => it.plugin.name === name).map((it) => it.id);
+
+Deno.test("a plugin of another capability with a built-in one's id displaces nothing", async () => {
+  const unrelated = { id: "unrelated", arity: "one" };
+  const namesOf = (entries) => entries.map((it) => it.plugin.name);
+  for (const config of [{}, { defaults: false, plugins: { sessions: {} } }]) {
+    const expected = namesOf(await catalog.resolve(config, options));
+    for (const [id, { isSealed }] of Object.entries(table)) {
+      if (isSealed || config.plugins?.[id]) continue;
+      const plugins = { ...config.plugins, [id]: providePlugin("own", unrelated, {}) };
+      const entries = await catalog.resolve({ ...config, plugins }, options);
+      catalog.checkNeeds(entries, config);
+      assert.deepEqual(namesOf(entries).filter((it) => it !== "own"), expected, id);
+      assert.deepEqual(idsOf(entries, "own"), [id]);
+      assert.equal(new Set(entries.map((it) => it.id)).size, entries.length, id);
+    }
+  }
+  const program = catalog.withPlugins([providePlugin("file", unrelated, {})]);
+  assert.deepEqual(idsOf(await program.resolve({}, options), "file"), ["mycnet.file", "file"]);
+});
+
+Deno.test("a built-in plugin beside a namesake keeps its own id, and survives a reload", async () => {
+  const config = { plugins: { round_robin: providePlugin("own", coordination, {}) } };
+  const pluginOf = async () =>
+    (await catalog.resolve(config, options)).find((it) => it.id === "mycnet.round_robin").plugin;
+  const plugin = await pluginOf();
+  assert.equal(await pluginOf(), plugin);
+  await using started = await startPlugin(plugin, { id: "mycnet.round_robin" });
+  assert.equal(started.value.id, "round_robin");
+});
+
+Deno.test("a built-in plugin is replaced by its id, or runs under a third one", async () => {
+  const fileIds = async (plugins) => idsOf(await catalog.resolve({ plugins }, options), "file");
+  assert.deepEqual(await fileIds({ file: providePlugin("own", store, {}) }), []);
+  const file = providePlugin("own", discovery, {});
+  assert.deepEqual(await fileIds({ file, disk: { use: "file" } }), ["disk"]);
+  assert.deepEqual(await fileIds({ file, disk: providePlugin("disk", store, {}) }), []);
 });

@@ -27,7 +27,7 @@ export async function standalone(
   }
   if (await hasKeys(resolve(cwd, node?.stateDir ?? ".mycnet"))) return undefined;
   return entries.flatMap((entry) => {
-    const config = isDeclared(entry) ? undefined : table[entry.id]?.standalone;
+    const config = isDeclared(entry) ? undefined : table[entry.plugin.name]?.standalone;
     if (config === undefined) return [entry];
     return config === false ? [] : [{ ...entry, config }];
   });

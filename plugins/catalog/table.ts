@@ -5,6 +5,7 @@
  * plugin meets one. Plugins that do not depend on each other start in the order of the rows.
  *
  * A new plugin's name starts with `mycnet.`, because a user's plugin may have any other.
+ * namesakes.ts handles one that has an older name.
  */
 import {
   admin,
