@@ -535,7 +535,7 @@ export class ServiceNode implements Services, AsyncDisposable {
 
   /**
    * Reports degraded if a service is denied by policy, not ready or unhealthy, a configured
-   * balancer is not running, or the concurrency limit is nearly reached.
+   * balancer is not running or fails, or the concurrency limit is nearly reached.
    */
   #servingHealth(): HealthReport {
     const ofMemory = this.#deps.memoryGuard?.health();
@@ -567,7 +567,7 @@ export class ServiceNode implements Services, AsyncDisposable {
         "adaptive balancing";
       return { status: "degraded", reason };
     }
-    const reason = this.#server.nearLimit;
+    const reason = this.#routing.balancerProblem ?? this.#server.nearLimit;
     return reason === undefined ? { status: "healthy" } : { status: "degraded", reason };
   }
 

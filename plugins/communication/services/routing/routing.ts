@@ -78,6 +78,9 @@ import {
 } from "./server_node.ts";
 import { isRuntimeService } from "../runtime_services.ts";
 
+/** How long a balancer's failure degrades health, in ms. */
+const balancerFailureMs = 60_000;
+
 /** The routing state of one service. */
 interface ServiceNodes {
   /** By method. Choices that name no method use the key undefined. */
@@ -120,6 +123,7 @@ export class Routing {
   readonly counts: RoutingCounts = { routed: 0, near: 0, stranded: 0, rebalanced: 0, hotSpots: 0 };
   readonly #host: Host;
   readonly #log: RateLimitedLogger;
+  #balancerFailure: { balancer: string; error: unknown; atMs: number } | undefined;
   readonly #peers: RelayedPeers;
   readonly #view: Offers;
   readonly #left: (id: string) => boolean;
@@ -314,8 +318,19 @@ export class Routing {
     }
   }
 
-  /** Logs an error that a balancer threw. */
+  /** Describes a balancer's failure within the last minute, for health. */
+  get balancerProblem(): string | undefined {
+    const failure = this.#balancerFailure;
+    if (failure === undefined || this.#host.now() - failure.atMs >= balancerFailureMs) {
+      return undefined;
+    }
+    return `the balancer "${failure.balancer}" has failed, so the affected calls use adaptive ` +
+      `balancing: ${textOf(failure.error)}`;
+  }
+
+  /** Reports an error that a balancer threw. */
   balancerFailed({ id: balancer }: Balancer, error: unknown): void {
+    this.#balancerFailure = { balancer, error, atMs: this.#host.now() };
     const message = "Balancer failed; the affected calls use adaptive balancing.";
     this.#log.say("error", message, { balancer, ...errorFields(error) }, balancer);
   }

@@ -67,6 +67,9 @@ Deno.test("where a balancer throws or chooses nobody, calls are shared out all t
   assert.equal(lines.length, 1);
   const balance: Balancer = { id: "mine", select: () => 0, cost: fails };
   assert.equal(caller.layer.explain("work", { balance }).nodes.length, 3);
+  assert.match(caller.layer.health().reason!, /the balancer "mine" has failed.*out of order/);
+  await network.clock.advance(60_000);
+  assert.equal(caller.layer.health().status, "healthy");
 });
 
 Deno.test("an unknown balancer is an error that names those there are", async () => {
