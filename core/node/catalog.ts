@@ -33,6 +33,8 @@ export interface ClientPlan {
   readonly seeds: readonly string[];
   /** True if a plugin may find other nodes. */
   readonly hasDiscovery: boolean;
+  /** The modules of the project's own plugins by id, which the client does not load. @internal */
+  readonly ownPlugins?: Readonly<Record<string, string>>;
 }
 
 /** A plugin that a node runs, with the reason. */

@@ -7,6 +7,7 @@
 import { dirname } from "node:path";
 import {
   createHost,
+  discovery,
   type Host,
   MycnetError,
   raceTimeout,
@@ -32,7 +33,7 @@ export async function connectWith(catalog: PluginCatalog, options: ConnectOption
   const project = checkShape(file.value, `${file.path}: mycnet`);
   const baseDir = dirname(file.path);
   const host = createHost();
-  const { config, seeds, hasDiscovery } = await catalog.planClient(
+  const { config, seeds, hasDiscovery, ownPlugins = {} } = await catalog.planClient(
     project,
     baseDir,
     host,
@@ -48,9 +49,14 @@ export async function connectWith(catalog: PluginCatalog, options: ConnectOption
   try {
     await Promise.any(seeds.map((it) => node.cluster.join([it])));
   } catch (error) {
-    if (hasDiscovery && await findsNode(node, host)) return node;
+    const discovers = hasDiscovery ||
+      node.plugins().some((it) =>
+        it.provides === discovery.id && Object.hasOwn(plugins ?? {}, it.id)
+      );
+    if (discovers && await findsNode(node, host)) return node;
     await node.stop();
-    throw notRunning(file.path, (error as AggregateError).errors);
+    const leftOut = Object.entries(ownPlugins).filter(([id]) => !Object.hasOwn(plugins ?? {}, id));
+    throw notRunning(file.path, (error as AggregateError).errors, leftOut);
   }
   return node;
 }
@@ -78,10 +84,23 @@ function noProject(cwd: string): MycnetError {
   });
 }
 
-function notRunning(configPath: string, errors: readonly unknown[]): MycnetError {
+/** @param leftOut the id and module of each of the project's own plugins that did not run. */
+function notRunning(
+  configPath: string,
+  errors: readonly unknown[],
+  leftOut: readonly (readonly [id: string, module: string])[],
+): MycnetError {
   const reasons = errors.map((it) => textOf(it).replace("No seed could be reached: ", ""));
   const message = [`connect: no node of ${configPath} could be reached`, ...reasons].join("; ");
-  return new MycnetError("unreachable", message, {
-    remedy: "Start the project's node with `mycnet node`, or list a running one in static.seeds.",
+  const remedy =
+    "Start the project's node with `mycnet node`, or list a running one in static.seeds.";
+  if (leftOut.length === 0) return new MycnetError("unreachable", message, { remedy });
+  const ids = leftOut.map(([id]) => `"${id}"`).join(", ");
+  const entries = leftOut.map(([id, module]) => `"${id}": { use: "${module}" }`).join(", ");
+  const why = `connect does not load the project's own plugins (${ids}), because their ` +
+    "settings, such as a port or a folder, belong to the project's node";
+  return new MycnetError("unreachable", `${message}; ${why}`, {
+    remedy: `${remedy} If it runs, pass those that are transports, discovery sources or ` +
+      `authenticators, without a bindAddress: connect({ plugins: { ${entries} } }).`,
   });
 }

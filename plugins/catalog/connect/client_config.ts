@@ -61,6 +61,12 @@ export function hasDiscovery(config: MycnetConfig): boolean {
   return instancesIn(config).some((it) => discoveryPlugins.includes(it.use));
 }
 
+/** Returns the modules of a project's own plugins, by id. */
+export function ownPlugins(project: MycnetConfig): Record<string, string> {
+  const modules = instancesIn(project).filter(({ use }) => /[/:]/.test(String(use)));
+  return Object.fromEntries(modules.map(({ id, use }) => [id, String(use)]));
+}
+
 /** Returns the configuration of a client that listens nowhere and stores nothing. */
 export function clientConfig(
   project: MycnetConfig,

@@ -4,7 +4,7 @@ import type { Host } from "../../../core/mod.ts";
 import type { ClientPlan } from "../../../core/node/catalog.ts";
 import { mergeConfig, type MycnetConfig } from "../../../core/node/config/options.ts";
 import { temporaryIdentity } from "../../cluster/identity/temporary.ts";
-import { clientConfig, hasDiscovery, isInsecure } from "./client_config.ts";
+import { clientConfig, hasDiscovery, isInsecure, ownPlugins } from "./client_config.ts";
 import { seedsOf } from "./seeds.ts";
 import { operatorTags } from "../../shared/certificates/operator.ts";
 import { activeStateDir } from "../../shared/http/token_files.ts";
@@ -28,5 +28,6 @@ export async function planClient(
     config: isOperator ? mergeConfig(config, { node: { metadata: tags } }) : config,
     seeds: await seedsOf(project, stateDir, host),
     hasDiscovery: hasDiscovery(project),
+    ownPlugins: ownPlugins(project),
   };
 }

@@ -152,3 +152,17 @@ clusterTest(
     );
   },
 );
+
+clusterTest("a script is told to pass the project's own transport, and then uses it", async () => {
+  const use = pathOf("stream_transport.ts");
+  const stream = { use, config: { bindAddress: `127.0.0.1:${freePort()}` } };
+  await using project = await createProject({ plugins: { tls: false, stream } });
+  await using node = await createNode({ cwd: project.folder, log() {} });
+  node.serve(echo, { say: (text) => text });
+  const options = { cwd: project.folder, log() {} };
+  const error = await connect(options).then(() => assert.fail("it connected"), (it) => it);
+  assert.match(error.message, /does not load the project's own plugins \(.*"stream"/);
+  assert.ok(error.remedy.includes(`"stream": { use: "${use}" }`), error.remedy);
+  await using client = await connect({ ...options, plugins: { stream: { use } } });
+  assert.equal(await client.client(echo).say("ada"), "ada");
+});
