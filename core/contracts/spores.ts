@@ -92,6 +92,11 @@ export interface SporeExchange {
   /** The tier that it synchronises. */
   readonly tier: SporeTier;
   /**
+   * If set, the node runs sessions in the background with this pause between them, in ms. It
+   * reports a failed one in its health, and retries with backoff.
+   */
+  readonly sessionIntervalMs?: number;
+  /**
    * Runs one session now: sends this node's spores and merges those of the other side. Invalid
    * spores are reported in the result and do not affect the rest.
    * @throws if the other side cannot be reached in time, or the signal's reason.

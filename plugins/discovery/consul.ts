@@ -34,7 +34,7 @@ import {
   serverField,
   tlsFields,
 } from "../shared/http/client.ts";
-import { type Entry, NodeSource, readRegistration } from "./node_source.ts";
+import { type Entry, readRegistration, serverSource } from "./node_source.ts";
 import { Visibility } from "./consul/visibility.ts";
 
 /** The timeout of a request. */
@@ -95,35 +95,30 @@ const plugin: Plugin<Discovery> = definePlugin({
     );
     const name = `consul at ${agent.origin}`;
     const visibility = new Visibility(host, name);
-    const source = scope.own(
-      new NodeSource(scope.id, host, {
-        name,
-        follow: (found, signal) =>
-          agent.follow(service, cluster, (instances, headers) => {
-            visibility.listed(instances, headers);
-            found(instances.map(entryOf).filter((it) => it !== undefined));
-          }, signal).finally(() => visibility.lost()),
-        async announce(self, known, signal) {
-          const id = `${service}-${cluster}-${self.id}-${host.id().slice(0, 8)}`;
-          const instance = instanceOf(self, { id, service, cluster, ttl });
-          try {
-            await agent.ask("PUT", "/v1/agent/service/register", signal, instance);
-            known();
-            using _expected = visibility.expect(id);
-            for (let lastMs = host.now();;) {
-              await host.sleep(ttl / 3 * (1 - host.random() / 4), signal);
-              lastMs = await agent.pass(id, lastMs, ttl, signal);
-            }
-          } finally {
-            await agent.leave(id);
+    const source = serverSource(scope, {
+      name,
+      follow: (found, signal) =>
+        agent.follow(service, cluster, (instances, headers) => {
+          visibility.listed(instances, headers);
+          found(instances.map(entryOf).filter((it) => it !== undefined));
+        }, signal).finally(() => visibility.lost()),
+      async announce(self, known, signal) {
+        const id = `${service}-${cluster}-${self.id}-${host.id().slice(0, 8)}`;
+        const instance = instanceOf(self, { id, service, cluster, ttl });
+        try {
+          await agent.ask("PUT", "/v1/agent/service/register", signal, instance);
+          known();
+          using _expected = visibility.expect(id);
+          for (let lastMs = host.now();;) {
+            await host.sleep(ttl / 3 * (1 - host.random() / 4), signal);
+            lastMs = await agent.pass(id, lastMs, ttl, signal);
           }
-        },
-      }),
-    );
-    scope.contribute(healthSources, () => {
-      const report = source.health();
-      return report.status === "healthy" ? visibility.health() : report;
+        } finally {
+          await agent.leave(id);
+        }
+      },
     });
+    scope.contribute(healthSources, () => visibility.health());
     return source;
   },
 });

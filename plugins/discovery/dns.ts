@@ -17,7 +17,6 @@ import {
   discovery,
   duration,
   formatHostPort,
-  healthSources,
   type Host,
   type HostPort,
   MycnetError,
@@ -26,7 +25,7 @@ import {
   readText,
   textOf,
 } from "../../core/mod.ts";
-import { type Entry, NodeSource } from "./node_source.ts";
+import { type Entry, serverSource } from "./node_source.ts";
 import { ask, parseResolvConf, searchDomains, type SystemResolver } from "./dns/resolver.ts";
 
 const resolvConf = "/etc/resolv.conf";
@@ -81,22 +80,18 @@ const plugin: Plugin<Discovery> = definePlugin({
   }),
   setup(scope) {
     const { config, host } = scope;
-    const source = scope.own(
-      new NodeSource(scope.id, host, {
-        name: `DNS name ${config.name}`,
-        async follow(found, signal) {
-          while (true) {
-            const { entries, ttlMs } = await lookUp(host, config, signal);
-            found(entries);
-            // Jitter, because the TTL expires on all nodes together.
-            const waitMs = Math.max(config.minInterval, Math.min(ttlMs, maxMs));
-            await host.sleep(waitMs * (1 + host.random() / 10), signal);
-          }
-        },
-      }),
-    );
-    scope.contribute(healthSources, source.health);
-    return source;
+    return serverSource(scope, {
+      name: `DNS name ${config.name}`,
+      async follow(found, signal) {
+        while (true) {
+          const { entries, ttlMs } = await lookUp(host, config, signal);
+          found(entries);
+          // Jitter, because the TTL expires on all nodes together.
+          const waitMs = Math.max(config.minInterval, Math.min(ttlMs, maxMs));
+          await host.sleep(waitMs * (1 + host.random() / 10), signal);
+        }
+      },
+    });
   },
 });
 export default plugin;

@@ -12,7 +12,6 @@ import {
   type Discovery,
   discovery,
   duration,
-  healthSources,
   jsonOr,
   MycnetError,
   type Plugin,
@@ -28,7 +27,7 @@ import {
   etcdRemoteFields,
   toEtcd,
 } from "../shared/etcd/client.ts";
-import { type Entry, NodeSource, readRegistration } from "./node_source.ts";
+import { type Entry, readRegistration, serverSource } from "./node_source.ts";
 
 const config = z.strictObject({
   ...etcdFields,
@@ -45,7 +44,7 @@ const plugin: Plugin<Discovery> = definePlugin({
   config: config.meta({ "x-remote": etcdRemoteFields }),
   permissions: etcdPermissions,
   async setup(scope) {
-    const { config, host, needs: { settings: { cluster, baseDir } } } = scope;
+    const { config, needs: { settings: { cluster, baseDir } } } = scope;
     const client = await connectEtcd(scope, baseDir);
     const prefix = `${config.prefix}${cluster}/`;
     // Two ranges leave out the tables of etcd-coordination. A node named "coordination" is still
@@ -65,43 +64,39 @@ const plugin: Plugin<Discovery> = definePlugin({
     /** This node's keys, with the revision at which each was written. */
     const own = new Map<string, { readonly revision: number; readonly gone: () => void }>();
 
-    const source = scope.own(
-      new NodeSource(scope.id, host, {
-        name: `etcd at ${config.endpoints.join(", ")}`,
-        follow: (found, signal) =>
-          followAll(mirrors, () => {
-            found(mirrors.flatMap((it) => [...it.entries.values()].flatMap(read)));
-            for (const [key, { revision, gone }] of own) {
-              const mirror = mirrorOf(key);
-              if (mirror.revision! >= revision && !mirror.entries.has(key)) gone();
-            }
-          }, signal),
-        async announce(self, known, signal) {
-          const deleted = new AbortController();
-          const ended = AbortSignal.any([signal, deleted.signal]);
-          let key = "";
-          try {
-            await client.hold(config.ttl, async (lease) => {
-              key = `${prefix}${self.id}/${lease}`;
-              const request = { key: toEtcd(key), value: toEtcd(JSON.stringify(self)), lease };
-              const { header } = await client.call("kv/put", request, ended);
-              own.set(key, {
-                revision: Number(header.revision),
-                gone: () =>
-                  deleted.abort(new MycnetError("not_found", `${key} was deleted externally`)),
-              });
-              known();
-            }, ended);
-          } finally {
-            // A signal from `AbortSignal.any` is retained until one of its sources aborts.
-            deleted.abort();
-            own.delete(key);
+    return serverSource(scope, {
+      name: `etcd at ${config.endpoints.join(", ")}`,
+      follow: (found, signal) =>
+        followAll(mirrors, () => {
+          found(mirrors.flatMap((it) => [...it.entries.values()].flatMap(read)));
+          for (const [key, { revision, gone }] of own) {
+            const mirror = mirrorOf(key);
+            if (mirror.revision! >= revision && !mirror.entries.has(key)) gone();
           }
-        },
-      }),
-    );
-    scope.contribute(healthSources, source.health);
-    return source;
+        }, signal),
+      async announce(self, known, signal) {
+        const deleted = new AbortController();
+        const ended = AbortSignal.any([signal, deleted.signal]);
+        let key = "";
+        try {
+          await client.hold(config.ttl, async (lease) => {
+            key = `${prefix}${self.id}/${lease}`;
+            const request = { key: toEtcd(key), value: toEtcd(JSON.stringify(self)), lease };
+            const { header } = await client.call("kv/put", request, ended);
+            own.set(key, {
+              revision: Number(header.revision),
+              gone: () =>
+                deleted.abort(new MycnetError("not_found", `${key} was deleted externally`)),
+            });
+            known();
+          }, ended);
+        } finally {
+          // A signal from `AbortSignal.any` is retained until one of its sources aborts.
+          deleted.abort();
+          own.delete(key);
+        }
+      },
+    });
   },
 });
 export default plugin;

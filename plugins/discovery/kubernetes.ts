@@ -20,7 +20,7 @@ import { KubeClient } from "../shared/kubernetes/client.ts";
 import { apiPermissions } from "../shared/kubernetes/config.ts";
 import { Informer } from "./kubernetes/informer.ts";
 import { type EndpointSlice, endpointSlicesPath } from "../shared/kubernetes/types.ts";
-import { NodeSource } from "./node_source.ts";
+import { serverSource } from "./node_source.ts";
 import { config, type KubernetesConfig, zoneVariable } from "./kubernetes/config.ts";
 import { nodesOf, portOf } from "./kubernetes/endpoints.ts";
 
@@ -44,19 +44,16 @@ const plugin: Plugin<Discovery> = definePlugin({
     const path = endpointSlicesPath(client.namespace, config.service);
     const informer = new Informer<EndpointSlice>(host, client, path);
     let mistake: string | undefined;
-    const source = scope.own(
-      new NodeSource(scope.id, host, {
-        name: `the Kubernetes API server at ${client.origin}`,
-        follow: (found, signal) =>
-          informer.run((slices) => {
-            mistake = configProblem(slices, client.namespace, config);
-            found(nodesOf(slices, config.port).map((node) => ({ node })));
-          }, signal),
-      }),
-    );
+    const source = serverSource(scope, {
+      name: `the Kubernetes API server at ${client.origin}`,
+      follow: (found, signal) =>
+        informer.run((slices) => {
+          mistake = configProblem(slices, client.namespace, config);
+          found(nodesOf(slices, config.port).map((node) => ({ node })));
+        }, signal).finally(() => mistake = undefined),
+    });
     scope.contribute(healthSources, () => {
-      const report = source.health();
-      if (report.status !== "healthy" || mistake === undefined) return report;
+      if (mistake === undefined) return { status: "healthy" };
       return { status: "degraded", reason: mistake };
     });
     return source;

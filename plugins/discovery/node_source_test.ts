@@ -1,9 +1,34 @@
 import assert from "node:assert/strict";
 import type { DiscoveredNode } from "../../core/contracts/discovery.ts";
 import { FakeHost } from "../../tests/doubles/kernel.ts";
-import { type Entry, inOrder, NodeSource, readRegistration } from "./node_source.ts";
+import {
+  type Entry,
+  inOrder,
+  readRegistration,
+  type Registry,
+  serverSource,
+} from "./node_source.ts";
 
 const node = (id: string, port = 1): DiscoveredNode => ({ id, addresses: [`tls://h:${port}`] });
+
+/** Runs a server's source as a plugin's scope would. */
+function startSource(host: FakeHost, registry: Registry) {
+  const owned = new AsyncDisposableStack();
+  const stop = new AbortController();
+  let health;
+  const { discover, watch } = serverSource({
+    id: "s",
+    host,
+    signal: stop.signal,
+    own: (it) => owned.use(it),
+    contribute(_slot, value) {
+      health = value;
+      return new AsyncDisposableStack();
+    },
+  }, registry);
+  owned.defer(() => stop.abort());
+  return { discover, watch, health, [Symbol.asyncDispose]: () => owned.disposeAsync() };
+}
 
 /** A server that is there as long as the test says, and notes when it is asked. */
 class FakeRegistry {
@@ -19,8 +44,9 @@ class FakeRegistry {
     this.asked.push(this.host.now());
     if (!this.up) return Promise.reject(new Error("connection refused"));
     found(this.entries);
-    signal.addEventListener("abort", () => this.#gone.reject(signal.reason));
-    return this.#gone.promise;
+    const gone = this.#gone;
+    signal.addEventListener("abort", () => gone.reject(signal.reason));
+    return gone.promise;
   }
 
   fail(): void {
@@ -35,7 +61,7 @@ Deno.test("nodes that lost a server at one moment come back to it spread out, an
   for (let seed = 1; seed <= 50; seed++) {
     const host = new FakeHost(seed);
     const server = new FakeRegistry(host);
-    const source = new NodeSource("s", host, server);
+    const source = startSource(host, server);
     await host.barrier();
     await host.advance(60_000);
     const lostMs = host.now();
@@ -64,7 +90,7 @@ Deno.test("of entries with one id the latest counts, in whatever order they come
     { node: node("a", 1), revision: 3 },
     { node: { addresses: ["tls://h:9"] } },
   ];
-  await using source = new NodeSource("s", host, server);
+  await using source = startSource(host, server);
   const { discover } = source; // Taken apart, as programs do.
   const nodes = await discover(new AbortController().signal);
   assert.deepEqual(
@@ -76,7 +102,7 @@ Deno.test("of entries with one id the latest counts, in whatever order they come
 Deno.test("a list that changes a thousand times in a second is told ten times, and then as it is", async () => {
   const host = new FakeHost();
   let change = (_: readonly Entry[]) => {};
-  await using source = new NodeSource("s", host, {
+  await using source = startSource(host, {
     name: "the server",
     follow: (found, signal) => {
       change = found;

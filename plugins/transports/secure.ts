@@ -4,6 +4,7 @@ import {
   bindingOf,
   type Connection,
   formatHostPort,
+  healthSources,
   holderOf,
   type Identity,
   MycnetError,
@@ -15,10 +16,10 @@ import {
 } from "../../core/mod.ts";
 import { attempt } from "../shared/network/dialling.ts";
 import {
+  AcceptBackoff,
   AcceptQueue,
   asListenError,
   PendingHandshakes,
-  prepareForExhaustion,
 } from "../shared/network/listening.ts";
 import { PeerTrust } from "./tls/authenticate.ts";
 import { type Carrier, CarrierConnection } from "./tls/carrier.ts";
@@ -40,10 +41,14 @@ export interface CarrierNetwork {
   readonly scheme: string;
   /** Connects. The signal aborts if the dial fails, times out or is cancelled. */
   dial(address: { hostname: string; port: number }, signal: AbortSignal): Promise<Carrier>;
-  /** Listens until the plugin stops, so pass the listener to `scope.own`. Returns the bound port. */
+  /**
+   * Listens until the plugin stops, so pass the listener to `scope.own`. Returns the bound port.
+   * @param failed reports a failed accept in health and the log. Await it before the next attempt.
+   */
   listen(
     address: { hostname: string; port: number },
     accept: (carrier: Carrier, from: { hostname: string; port: number }) => void,
+    failed: (error: unknown) => Promise<void>,
   ): number | Promise<number>;
 }
 
@@ -72,12 +77,15 @@ export async function secureTransport(
   if (config.bindAddress !== undefined) {
     const { host: name, port } = parseHostPort(config.bindAddress, "bindAddress");
     const bound = { host: name || "0.0.0.0", port };
-    prepareForExhaustion();
+    const reception = new AcceptBackoff(host, () => formatHostPort(bound.host, bound.port));
+    scope.contribute(healthSources, () => reception.health());
+    const accept = (carrier: Carrier, from: { hostname: string; port: number }): void => {
+      const remote = formatHostPort(from.hostname, from.port);
+      endpoint.accept(carrier, remote, formatHostPort(bound.host, bound.port));
+    };
+    const failed = (error: unknown): Promise<void> => reception.backOff(error, scope.signal);
     try {
-      bound.port = await network.listen({ hostname: bound.host, port }, (carrier, from) => {
-        const remote = formatHostPort(from.hostname, from.port);
-        endpoint.accept(carrier, remote, formatHostPort(bound.host, bound.port));
-      });
+      bound.port = await network.listen({ hostname: bound.host, port }, accept, failed);
     } catch (error) {
       throw asListenError(error, config.bindAddress);
     }

@@ -101,7 +101,8 @@ export async function untilListed(source: Discovery, wanted: string): Promise<vo
 
 /** What a started plugin says of its health. */
 export function healthOf({ contributions }: StartedPlugin<unknown>) {
-  return (contributions.get("health.sources")![0] as HealthSource)();
+  const reports = contributions.get("health.sources")!.map((it) => (it as HealthSource)());
+  return reports.find((it) => it.status !== "healthy") ?? reports[0]!;
 }
 
 /** Waits until a plugin is healthy, or says why it is not. */

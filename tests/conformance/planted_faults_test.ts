@@ -90,8 +90,8 @@ plant("discovery", suites.discoveryConformance, inFolder, {
   "moves or leaves: 127.0.0.4": ["text !== last", 'last.split("id").length < 3'],
   "its own cluster: not [127.0.0.2:7000 127.0.0.3": [", settings.cluster)", ")"],
   "until its registration is disposed of: yields []": [
-    "}\n          await Deno.remove(path).catch(() => {});",
-    "}",
+    "await renewing;\n            await Deno.remove(path).catch(() => {});",
+    "await renewing;",
   ],
   "discovers the listed nodes: deep": ["      id,\n", '      id: "deep",\n'],
 });
@@ -121,7 +121,7 @@ plant("spore_exchange", replacingSuite, inFolder, {
   ],
   "every kind: pass ages": ["folder, ages)", "folder)"],
   "keeps the bound spores: still runs": ["await Deno.utime(path, now, now);", ""],
-  "in the background: without a call": ["while (!signal.aborted)", "while (false)"],
+  "in the background: without a call": [", sessionIntervalMs: config.intervalMs", ""],
   "nothing has changed: refuses nothing": ["return 0", "return 1"],
   "forged spore: a session refuses": ["...outcome,", "...outcome, refused: [],"],
 });

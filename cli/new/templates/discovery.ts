@@ -2,6 +2,7 @@
  * Discovery through a folder that all nodes share, such as a mounted volume.
  *
  * Each node keeps rewriting a file with its addresses. The file of a crashed node expires.
+ * A method that fails just throws: the node reports that in its health, and retries.
  */
 import {
   definePlugin,
@@ -72,19 +73,26 @@ const plugin: Plugin<Discovery> = definePlugin({
         }
       },
 
-      register(self) {
+      async register(self) {
         // A file of its own: a node registers new addresses before it disposes of the old ones.
         const path = join(folder, `${host.id()}.json`);
-        const disposed = new AbortController();
-        const renewing = (async () => {
-          for (; !disposed.signal.aborted; await pause(disposed.signal)) {
-            await write(path, self).catch((it) =>
-              host.log.warn("Cannot register.", errorFields(it))
-            );
+        await write(path, self);
+        const ended = new AbortController();
+        const renew = async (): Promise<void> => {
+          while (true) {
+            await host.sleep(config.intervalMs, ended.signal);
+            await write(path, self);
           }
-          await Deno.remove(path).catch(() => {});
-        })();
-        return Promise.resolve({ [Symbol.asyncDispose]: () => (disposed.abort(), renewing) });
+        };
+        const renewing = renew().catch((error) => ended.abort(error));
+        return {
+          lost: ended.signal, // The node reports the error, and registers again.
+          async [Symbol.asyncDispose]() {
+            ended.abort();
+            await renewing;
+            await Deno.remove(path).catch(() => {});
+          },
+        };
       },
     };
   },

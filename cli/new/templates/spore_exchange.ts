@@ -71,7 +71,7 @@ const plugin: Plugin<SporeExchange> = definePlugin({
     intervalMs: z.int().min(10).default(1000).describe("The time between two sessions."),
   }),
   permissions: ({ folder }) => ({ read: [folder], write: [folder] }),
-  setup({ id, config, needs: { settings, spores }, host, own, signal }): SporeExchange {
+  setup({ id, config, needs: { settings, spores }, host }): SporeExchange {
     const folder = resolve(settings.baseDir, config.folder, settings.cluster);
 
     const path = join(folder, settings.id + suffix);
@@ -110,16 +110,8 @@ const plugin: Plugin<SporeExchange> = definePlugin({
       return { ...outcome, sent, tier, partner: folder };
     }
 
-    const running = (async () => {
-      while (!signal.aborted) {
-        await exchange(signal).catch((error) => {
-          if (!signal.aborted) host.log.warn("Cannot exchange spores.", errorFields(error));
-        });
-        await host.sleep(config.intervalMs, signal).catch(() => {});
-      }
-    })();
-    own({ [Symbol.asyncDispose]: () => running });
-    return { id, tier, exchange };
+    // The node runs the sessions, reports a failed one in its health, and retries.
+    return { id, tier, exchange, sessionIntervalMs: config.intervalMs };
   },
 });
 export default plugin;

@@ -6,7 +6,6 @@
 import {
   type Carrier,
   definePlugin,
-  errorFields,
   identity,
   type Plugin,
   secureTransport,
@@ -73,7 +72,7 @@ const plugin: Plugin<Transport> = definePlugin({
         }
       },
 
-      listen(address, accept) {
+      listen(address, accept, failed) {
         const { host, signal, needs: { settings } } = scope;
         const upgrades = new WebSocketServer({ ...limits, noServer: true });
         const serve = (tcp: Deno.TcpConn): void => {
@@ -92,14 +91,9 @@ const plugin: Plugin<Transport> = definePlugin({
         // In Deno, a listener of node:http never accepts again after a lack of file descriptors.
         const listener = scope.own(Deno.listen(address));
         (async () => {
+          // `failed` reports the error in health, and waits before the next attempt.
           while (!signal.aborted) {
-            await listener.accept().then(serve).catch(async (error) => {
-              if (signal.aborted || error instanceof Deno.errors.NotConnected) {
-                return;
-              }
-              host.log.warn("Cannot accept a connection.", errorFields(error));
-              await host.sleep(1000, signal).catch(() => {});
-            });
+            await listener.accept().then(serve).catch(failed);
           }
         })();
         return listener.addr.port;

@@ -1,19 +1,25 @@
 /**
  * Adapts plugins that were written for an earlier version of a contract, so that their consumers
  * see the current one. A complete provider is passed on untouched, and the defaults are loaded
- * only when a provider needs them.
+ * only when a provider needs them. Discovery sources and spore exchanges are put under supervision.
  */
 import {
   type AdminRoutes,
   adminRoutes,
   type ContractAdapter,
+  type Discovery,
+  discovery,
   type Kernel,
   type MemberStates,
   memberStates,
+  type SporeExchange,
+  sporeExchange,
   transport,
   withMembers,
 } from "../../../core/mod.ts";
 import { insecureTransports } from "../../shared/network/insecure_transports.ts";
+import { superviseDiscovery } from "../../shared/node/supervised_discovery.ts";
+import { superviseExchange } from "../../shared/node/supervised_exchange.ts";
 import { addedMembers, type ExtendedContract, renamedMethods } from "./added_members.ts";
 
 /** Creates the adapter for a node's kernel. */
@@ -25,7 +31,10 @@ export function contractAdapter(kernel: () => Pick<Kernel, "live">): ContractAda
         const allowed = () => Object(scope.config).insecure === true;
         scope.contribute(insecureTransports, { id: scope.id, allowed });
       }
-      if (!isObject(value) || !Object.hasOwn(addedMembers, id)) return value;
+      if (!isObject(value)) return value;
+      if (id === discovery.id) return superviseDiscovery(scope, value as Discovery);
+      if (id === sporeExchange.id) return superviseExchange(scope, value as SporeExchange);
+      if (!Object.hasOwn(addedMembers, id)) return value;
       const contract = id as ExtendedContract;
       // Before the defaults, which would otherwise hide a method that has only one of its names.
       const provider = withBothNames(value, renamedMethods[contract]);

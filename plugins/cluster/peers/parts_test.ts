@@ -9,7 +9,7 @@ import { parseAddress, transportsFor } from "../../../core/kit/address.ts";
 import { insecurity } from "../../shared/network/insecure_transports.ts";
 import { AddressBook } from "./book.ts";
 import { RefusalLog } from "./dialler.ts";
-import { Announcer, follow } from "./plugin.ts";
+import { Announcer, follow } from "./discovery.ts";
 import { type Contender, proven, rank } from "./table.ts";
 
 Deno.test("addresses: host:port, IPv6 in brackets, schemes; anything else names the remedy", () => {
@@ -214,7 +214,6 @@ class FakeSource implements Discovery {
   registered: DiscoveredNode[] = [];
   /** How many were known at each change. */
   readonly counts: number[] = [];
-  watches = 0;
   fail: Error | undefined;
   #nodes: readonly DiscoveredNode[] = [];
   #changed = Promise.withResolvers<void>();
@@ -230,10 +229,8 @@ class FakeSource implements Discovery {
   }
 
   async *watch(signal: AbortSignal): AsyncIterable<readonly DiscoveredNode[]> {
-    this.watches++;
     signal.addEventListener("abort", () => this.#changed.resolve());
     while (!signal.aborted) {
-      if (this.fail !== undefined) throw this.fail;
       yield this.#nodes;
       await this.#changed.promise;
     }
@@ -259,7 +256,6 @@ Deno.test("a source's nodes become hints and stop being hints; this node is left
     host,
     source,
     self: "me",
-    retryMs: () => 100,
     learn: ({ addresses, keep, source }) => {
       if (addresses[0] === "bad") throw new Error("no address");
       const text = `${addresses[0]} ${source} ${keep}`;
@@ -283,17 +279,7 @@ Deno.test("a source's nodes become hints and stop being hints; this node is left
   await host.barrier();
   assert.deepEqual([...hints], ["h:2 fake true"]);
   assert.equal(host.lines.filter(({ level }) => level === "warn").length, 1);
-  // A watch that breaks is begun again; what it said stands meanwhile.
-  source.fail = new Error("gone");
-  source.set([]);
-  await host.barrier();
-  assert.deepEqual([...hints], ["h:2 fake true"]);
-  source.fail = undefined;
-  source.set([{ addresses: ["h:3"] }]);
-  await host.advance(100);
-  assert.deepEqual([...hints], ["h:3 fake true"]);
-  assert.equal(source.watches, 2);
-  await following[Symbol.asyncDispose]();
+  following[Symbol.dispose]();
   assert.equal(hints.size, 0);
   assert.equal(host.pendingTimers, 0);
 });
@@ -319,7 +305,8 @@ Deno.test("a node makes itself known to sources, anew when its addresses change;
   await known[Symbol.asyncDispose]();
   assert.equal(source.registered.length, 0);
   source.fail = new Error("read-only");
-  await announcer.add(source)[Symbol.asyncDispose]();
+  await using _refused = announcer.add(source);
+  await host.barrier();
   assert.match(String(host.lines.at(-1)?.fields.reason), /read-only/);
 });
 

@@ -11,11 +11,9 @@ import {
   type Databases,
   databases,
   definePlugin,
-  type DiscoveredNode,
-  type Discovery,
   discovery,
+  errorFields,
   healthSources,
-  type Host,
   identity,
   live,
   liveConfig,
@@ -30,7 +28,6 @@ import {
   nodeControl,
   nodesRemoved,
   peerDown,
-  type PeerHint,
   type Peers,
   peers,
   type Plugin,
@@ -52,6 +49,7 @@ import { peersConfig } from "./config.ts";
 import { lastNames } from "../../shared/certificates/last_names.ts";
 import { renewalChecks } from "../../shared/certificates/renewed.ts";
 import { activeAuthenticators } from "./connections.ts";
+import { Announcer, follow } from "./discovery.ts";
 import { healthGauges, networkFamilies, releaseFamily, slowdownFamily } from "./metrics.ts";
 import { NodePeers } from "./peers.ts";
 import { warnOfUnknownTransports } from "./transport_choice.ts";
@@ -189,7 +187,7 @@ const plugin: Plugin<Peers> = definePlugin({
     scope.own(host.on(addressesChanged, () => announcer.changed()));
     scope.own(host.on(nodesRemoved, () => announcer.changed()));
     scope.own(transports.each((transport) => {
-      const accepting = transport.accept((connection) => node.accept(connection));
+      const accepting = acceptFrom(scope, transport, node);
       announcer.changed();
       return {
         async [Symbol.asyncDispose]() {
@@ -206,12 +204,12 @@ const plugin: Plugin<Peers> = definePlugin({
         host,
         source,
         self: self.id,
-        retryMs: () => config.backoff.cap,
         learn: (hint) => node.learn(hint),
       });
       return {
         async [Symbol.asyncDispose]() {
-          await Promise.all([following[Symbol.asyncDispose](), announced[Symbol.asyncDispose]()]);
+          following[Symbol.dispose]();
+          await announced[Symbol.asyncDispose]();
         },
       };
     }));
@@ -241,171 +239,20 @@ function interfaces(): readonly LocalAddress[] {
   }
 }
 
-// Connects discovery sources to the address book: their nodes become hints, and this node is
-// registered with them.
-
-interface FollowSetup {
-  readonly host: Host;
-  readonly source: Discovery;
-  /** The id of this node, which is left out. */
-  readonly self: string;
-  /** The delay before a failed watch is restarted. */
-  readonly retryMs: () => number;
-  learn(hint: PeerHint): Disposable;
-}
-
-/**
- * Turns a source's nodes into hints until disposed, then withdraws them. A failed watch is
- * restarted, and its hints stay in the meantime.
- */
-export function follow(setup: FollowSetup): AsyncDisposable {
-  const abort = new AbortController();
-  const held = new Map<string, Disposable>();
-  const done = run(setup, held, abort.signal);
-  return {
-    async [Symbol.asyncDispose]() {
-      abort.abort();
-      await done;
-      for (const hint of held.values()) hint[Symbol.dispose]();
-      held.clear();
-    },
-  };
-}
-
-async function run(
-  { host, source, self, retryMs, learn }: FollowSetup,
-  held: Map<string, Disposable>,
-  signal: AbortSignal,
-): Promise<void> {
-  while (!signal.aborted) {
-    try {
-      for await (const nodes of source.watch(signal)) {
-        if (signal.aborted) return;
-        update(nodes.filter(({ id }) => id !== self), held, (hint, key) => {
-          try {
-            return learn({ ...hint, source: source.id, keep: true });
-          } catch (error) {
-            host.log.warn("Skipped a discovered node.", {
-              source: source.id,
-              node: key,
-              reason: textOf(error),
-            });
-            return undefined;
-          }
-        });
-      }
-    } catch (error) {
-      if (signal.aborted) return;
-      host.log.warn("Watch on a discovery source failed; retrying.", {
-        source: source.id,
-        reason: textOf(error),
-        retryMs: retryMs(),
-      });
-    }
-    try {
-      await host.sleep(retryMs(), signal);
-    } catch {
-      return;
-    }
-  }
-}
-
-/** Makes `held` match the list: adds hints for new nodes, and withdraws those for missing ones. */
-function update(
-  nodes: readonly DiscoveredNode[],
-  held: Map<string, Disposable>,
-  learn: (hint: Pick<PeerHint, "id" | "addresses">, key: string) => Disposable | undefined,
-): void {
-  const wanted = new Set<string>();
-  for (const { id, addresses } of nodes) {
-    if (addresses.length === 0) continue;
-    const key = `${id ?? ""} ${[...addresses].sort().join(" ")}`;
-    if (wanted.has(key)) continue;
-    wanted.add(key);
-    if (held.has(key)) continue;
-    const hint = learn({ id, addresses }, key);
-    // A rejected hint is not retried until the source changes or re-adds the node.
-    held.set(key, hint ?? { [Symbol.dispose]: () => {} });
-  }
-  for (const [key, hint] of held) {
-    if (wanted.has(key)) continue;
-    held.delete(key);
-    hint[Symbol.dispose]();
-  }
-}
-
-/**
- * Registers this node with discovery sources, and again when its addresses change. A failure is
- * only logged, because other sources may work.
- */
-export class Announcer {
-  readonly #host: Host;
-  readonly #self: () => DiscoveredNode;
-  readonly #announcements = new Set<Announcement>();
-
-  /** @param self Returns this node's current entry. A node without addresses is not registered. */
-  constructor(host: Host, self: () => DiscoveredNode) {
-    this.#host = host;
-    this.#self = self;
-  }
-
-  /** Registers this node with a source until the result is disposed. */
-  add(source: Discovery): AsyncDisposable {
-    const announcement = new Announcement(this.#host, source);
-    this.#announcements.add(announcement);
-    announcement.say(this.#self());
-    return {
-      [Symbol.asyncDispose]: async () => {
-        this.#announcements.delete(announcement);
-        announcement.say(undefined);
-        await announcement.done;
-      },
-    };
-  }
-
-  /** Updates the registrations if the addresses have changed. */
-  changed(): void {
-    for (const announcement of this.#announcements) announcement.say(this.#self());
-  }
-}
-
-/** The registration with one source. Updates run one at a time. */
-class Announcement {
-  done: Promise<void> = Promise.resolve();
-  readonly #host: Host;
-  readonly #source: Discovery;
-  #lastText = "";
-  #registration: AsyncDisposable | undefined;
-
-  constructor(host: Host, source: Discovery) {
-    this.#host = host;
-    this.#source = source;
-  }
-
-  say(self: DiscoveredNode | undefined): void {
-    const known = self !== undefined && self.addresses.length > 0 ? self : undefined;
-    const text = known === undefined ? "" : known.addresses.join(" ");
-    if (text === this.#lastText) return;
-    this.#lastText = text;
-    this.done = this.done.then(() => this.#update(known));
-  }
-
-  async #update(self: DiscoveredNode | undefined): Promise<void> {
-    const before = this.#registration;
-    this.#registration = undefined;
-    try {
-      try {
-        // Register the new entry first, so that this node never seems to disappear.
-        if (self !== undefined) this.#registration = await this.#source.register(self);
-      } finally {
-        await before?.[Symbol.asyncDispose]();
-      }
-    } catch (error) {
-      this.#host.log.warn("Failed to register this node with a discovery source.", {
-        source: this.#source.id,
-        reason: textOf(error),
-      });
-    }
+/** Passes a transport's connections to the node. If the transport throws, health says so. */
+function acceptFrom(
+  { host, contribute }: Pick<Scope<unknown, Needs>, "host" | "contribute">,
+  transport: Transport,
+  node: NodePeers,
+): Disposable {
+  try {
+    return transport.accept((connection) => node.accept(connection));
+  } catch (error) {
+    const fields = { transport: transport.id, ...errorFields(error) };
+    host.log.error("A transport failed to accept connections.", fields);
+    const reason = `the transport "${transport.id}" accepts no connections: ${textOf(error)}`;
+    const report = contribute(healthSources, () => ({ status: "degraded", reason }));
+    return { [Symbol.dispose]: () => void report[Symbol.asyncDispose]() };
   }
 }
 

@@ -48,7 +48,7 @@ export class Informer<T extends KubeObject> {
 
   /**
    * Lists and watches until the signal aborts or a request fails. The caller reports the failure,
-   * backs off and calls it again, as `NodeSource` does. It then waits out any `Retry-After`.
+   * backs off and calls it again. It then waits out any `Retry-After`.
    */
   async run(listener: Listener<T>, signal: AbortSignal): Promise<never> {
     const host = this.#host;

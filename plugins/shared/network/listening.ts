@@ -98,13 +98,16 @@ export class AcceptBackoff {
         if (signal.aborted) return socket.close();
         take(socket);
       } catch (error) {
-        if (signal.aborted) return;
-        // Any client can reset a queued connection, which does not mean that resources are
-        // exhausted.
-        if (error instanceof Deno.errors.NotConnected) continue;
-        await this.#host.sleep(this.failed(error), signal).catch(() => {});
+        await this.backOff(error, signal);
       }
     }
+  }
+
+  /** Records an accept error, and waits until the next attempt is due. Never rejects. */
+  async backOff(error: unknown, signal: AbortSignal): Promise<void> {
+    // Any client can reset a queued connection, which does not mean that resources are exhausted.
+    if (signal.aborted || error instanceof Deno.errors.NotConnected) return;
+    await this.#host.sleep(this.failed(error), signal).catch(() => {});
   }
 }
 

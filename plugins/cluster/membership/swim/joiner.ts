@@ -24,10 +24,10 @@ import {
   parseHostPort,
   type PeerInfo,
   slowdownOf,
-  textOf,
   type Timer,
 } from "../../../../core/mod.ts";
 import type { Layer } from "./layer.ts";
+import { followDiscovery } from "../../../shared/node/follow_discovery.ts";
 import { smallClusterNodes } from "../../../shared/node/cluster_size.ts";
 
 /** The first retry delay while this is the only member. It doubles up to the reconnect interval. */
@@ -253,8 +253,6 @@ export class Joiner implements Disposable {
 
 /** Maximum addresses used per source, for known and for guessed ones. */
 const maxAddresses = 256;
-/** The retry delay after a source's watch fails. */
-const retryMs = 30_000;
 
 /** Maps a link port to the corresponding gossip port, or undefined if there is none. */
 type GossipPortMapping = (linkPort: number) => number | undefined;
@@ -302,40 +300,17 @@ interface FollowDependencies {
 }
 
 /** Watches a discovery source until disposed of. */
-export function followSource(dependencies: FollowDependencies): AsyncDisposable {
-  const abort = new AbortController();
-  const done = run(dependencies, abort.signal);
-  return {
-    async [Symbol.asyncDispose]() {
-      abort.abort();
-      await done;
-    },
-  };
-}
-
-async function run(dependencies: FollowDependencies, signal: AbortSignal): Promise<void> {
+export function followSource(dependencies: FollowDependencies): Disposable {
   const { host, source, self, gossipPort, found } = dependencies;
-  while (!signal.aborted) {
-    try {
-      for await (const nodes of source.watch(signal)) {
-        if (signal.aborted) return;
-        const others = nodes.filter(({ id }) => id !== self);
-        const all = others.map((it) => candidatesOf(it, gossipPort));
-        const bounded = (addresses: string[]) => [...new Set(addresses)].slice(0, maxAddresses);
-        found({
-          told: bounded(all.flatMap(({ told }) => told)),
-          guessed: bounded(all.flatMap(({ guessed }) => guessed)),
-        });
-      }
-    } catch (error) {
-      if (signal.aborted) return;
-      host.log.warn("Watch on a discovery source failed; retrying.", {
-        source: source.id,
-        reason: textOf(error),
-      });
-    }
-    await host.sleep(retryMs, signal).catch(() => {});
-  }
+  return followDiscovery(host, source, (nodes) => {
+    const others = nodes.filter(({ id }) => id !== self);
+    const all = others.map((it) => candidatesOf(it, gossipPort));
+    const bounded = (addresses: string[]) => [...new Set(addresses)].slice(0, maxAddresses);
+    found({
+      told: bounded(all.flatMap(({ told }) => told)),
+      guessed: bounded(all.flatMap(({ guessed }) => guessed)),
+    });
+  });
 }
 
 // Candidate gossip addresses from links.

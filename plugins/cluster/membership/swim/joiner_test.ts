@@ -30,7 +30,7 @@ Deno.test("a node gossips where its source says, else beside where it takes link
   ]);
 });
 
-Deno.test("a source is followed without this node itself, and again after its watch broke", async () => {
+Deno.test("a source is followed without this node itself", async () => {
   const host = new FakeHost();
   const lists: DiscoveredNode[][] = [
     [{ id: "self", addresses: ["s:1"] }, { id: "b", addresses: ["b:1"] }, {
@@ -39,28 +39,22 @@ Deno.test("a source is followed without this node itself, and again after its wa
     }],
     [{ addresses: ["c:1"] }],
   ];
-  let watches = 0;
   const source: Discovery = {
     id: "fake",
     discover: () => Promise.resolve([]),
     async *watch() {
-      yield lists[watches++]!;
-      throw new Error("the watch broke");
+      yield* lists;
     },
     register: () => Promise.resolve({ [Symbol.asyncDispose]: () => Promise.resolve() }),
   };
   const seen: Candidates[] = [];
   const found = (candidates: Candidates) => void seen.push(candidates);
-  const following = followSource({ host, source, self: "self", gossipPort: () => 7946, found });
+  using _following = followSource({ host, source, self: "self", gossipPort: () => 7946, found });
   await host.barrier();
-  await host.advance(30_000);
   assert.deepEqual(seen, [
     { told: ["b:3"], guessed: ["b:7946"] },
     { told: [], guessed: ["c:7946"] },
   ]);
-  await following[Symbol.asyncDispose]();
-  await host.advance(60_000);
-  assert.equal(watches, 2);
 });
 
 const link = {} as LinkInfo;

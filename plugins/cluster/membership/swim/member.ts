@@ -245,8 +245,8 @@ export async function startMember(scope: SwimScope): Promise<Membership> {
         },
       });
       return {
-        async [Symbol.asyncDispose]() {
-          await following[Symbol.asyncDispose]();
+        [Symbol.dispose]() {
+          following[Symbol.dispose]();
           found.delete(source.id);
         },
       };
