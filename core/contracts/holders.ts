@@ -66,9 +66,9 @@ export interface Holder {
    */
   readonly drainTimeoutMs?: number | undefined;
   /**
-   * Returns true while it runs work that needs the cluster. Nodes that stop together stay in service
-   * meanwhile, whichever stage has been reached. Once this node drains, it counts only until the
-   * work's time is up. It is called often.
+   * Returns true while it runs work that needs the cluster. Nodes that stop together stay in
+   * service meanwhile, whichever stage has been reached. Once this node drains, it counts only
+   * until the work's time is up. It is called often.
    */
   isBusy?(): boolean;
   /**
@@ -80,9 +80,9 @@ export interface Holder {
    */
   holdings(absence: Absence): readonly Holding[];
   /**
-   * Ends its work or moves its holdings. The operation waits for the promise, which must settle within
-   * `timeoutMs`. A rejection refuses a leave. A stop or drain logs it, and goes on. It is called again
-   * when a node that leaves drains, and when a drained node stops.
+   * Ends its work or moves its holdings. The operation waits for the promise, which must settle
+   * within `timeoutMs`. A rejection refuses a leave, while a stop or drain logs it and goes on. It
+   * can be called several times, as when a node that leaves drains, or a drained node stops.
    */
   handOver?(handover: Handover): Promise<void> | void;
   /**

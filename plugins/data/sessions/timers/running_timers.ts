@@ -6,7 +6,7 @@ export class RunningTimers {
   #count = 0;
   #isStopping = false;
 
-  /** One holder lets no timer start, unless a leave still has to move its shard. One reports them. */
+  /** The first is in `data`, where a leave is not told `stop`: timers go on while shards move. */
   readonly holders: readonly Holder[] = [{
     holdings: () => [],
     handOver: ({ operation }) => {
