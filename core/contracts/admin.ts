@@ -67,7 +67,10 @@ export const adminRoutes: Slot<AdminRoutes> = slot("admin.routes");
 export interface Admin {
   /** The URL, `http://127.0.0.1:port`. Undefined in the simulator, where it has no socket. */
   readonly address: string | undefined;
-  /** Handles a request in process, as the endpoint would. */
+  /**
+   * Handles a request in process, as the endpoint would. An application can mount it under a prefix,
+   * which it must strip from the path. It keeps working after a reload.
+   */
   fetch(request: Request): Promise<Response>;
 }
 

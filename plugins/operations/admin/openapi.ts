@@ -88,7 +88,10 @@ export function openApi(
   }
   const securitySchemes = { token: { type: "http", scheme: "bearer" } };
   const components = { schemas, responses: { problem }, securitySchemes };
-  return { openapi: "3.1.0", info: { title: "mycnet admin", version }, paths, components };
+  const info = { title: "mycnet admin", version };
+  // Relative to the document, so that it also holds under an application's prefix.
+  const servers = [{ url: "." }];
+  return { openapi: "3.1.0", info, servers, paths, components };
 }
 
 /** Adds an id to `taken`, with a number appended if it is there already, and returns it. */

@@ -1,4 +1,5 @@
 /** The admin routes for browsers: the dashboard, its sign-in, and the OpenAPI document. */
+import { hash } from "node:crypto";
 import { z } from "zod";
 import { type AdminRoutes, MycnetError } from "../../../core/mod.ts";
 import type { Access } from "./access.ts";
@@ -23,8 +24,14 @@ const mediaTypes: Readonly<Record<string, string>> = {
   js: "text/javascript",
   svg: "image/svg+xml",
 };
-/** Forbids inline code, other origins, strings as markup, and framing. */
-const policy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; " +
+/**
+ * Takes a browser from `/ops` to `/ops/`, where the page's relative URLs are right. The node cannot
+ * redirect it: an application that mounts the endpoint passes on both paths as `/`.
+ */
+const addSlash = 'if (!location.pathname.endsWith("/")) location.pathname += "/";';
+/** Forbids other inline code, other origins, strings as markup, and framing. */
+const policy = "default-src 'none'; style-src 'self'; img-src 'self'; " +
+  `script-src 'self' 'sha256-${hash("sha256", addSlash, "base64")}'; ` +
   "connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; " +
   "require-trusted-types-for 'script'";
 
@@ -44,7 +51,8 @@ const fileRoutes = (["/", "/docs", "/dashboard/:file"] as const).map((path) =>
         "x-content-type-options": "nosniff",
         "cache-control": "no-cache",
       };
-      return new Response(text, { headers });
+      const body = path === "/" ? text.replace("</title>", `$&<script>${addSlash}</script>`) : text;
+      return new Response(body, { headers });
     },
   })
 );

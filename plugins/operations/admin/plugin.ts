@@ -114,6 +114,16 @@ function reachable({ host, port }: HostPort): string {
   return formatHostPort(isWildcard(host) ? loopback : host, port);
 }
 
+/**
+ * Returns a `fetch` that goes to the plugin's newest instance. An application mounts it once, and
+ * would otherwise be left with the tokens of a stopped instance, and without the plugins' routes.
+ */
+function followReloads(scope: Scope<AdminConfig, Needs>, fetch: Admin["fetch"]): Admin["fetch"] {
+  const newest = scope.lasting("fetch", () => ({ fetch }));
+  newest.fetch = fetch;
+  return (request) => newest.fetch(request);
+}
+
 const endpointModule = lazyModule(() => import("./endpoint.ts"));
 
 /** The `admin` plugin, which serves the node's HTTP admin endpoint. */
@@ -149,7 +159,7 @@ export const adminPlugin: Plugin<Admin> = definePlugin({
       if (needs.parts.size > 0) await startAll(needs.parts);
       return await (app.current ?? await app.get()).fetch(request);
     };
-    if (!config.listen) return { address: undefined, fetch };
+    if (!config.listen) return { address: undefined, fetch: followReloads(scope, fetch) };
 
     const served = scope.own(new AdminServer(host, bind, fetch, config.drainTimeout));
     scope.contribute(healthSources, () => served.health());
@@ -163,7 +173,7 @@ export const adminPlugin: Plugin<Admin> = definePlugin({
       }),
     );
     host.log.info("Admin endpoint listening", { address });
-    return { address, fetch };
+    return { address, fetch: followReloads(scope, fetch) };
   },
 });
 

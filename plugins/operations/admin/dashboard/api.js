@@ -1,7 +1,7 @@
 /** The page /docs, which renders the OpenAPI document. */
 // @ts-check
 /** @import { ApiContent, ApiDocument, ApiOperation, Loaded } from "./types.ts" */
-import { read } from "./state.js";
+import { mountPath, read } from "./state.js";
 import { badge, card, code, found, h, heading, loaded, search, table } from "./ui.js";
 
 /**
@@ -21,7 +21,8 @@ function operation(
       [type, { schema }],
     ) => [h("h3", `${title}: ${type}`), code(schemas[schema.$ref.split("/").pop() ?? ""])]);
   const [type] = Object.keys(requestBody?.content ?? {});
-  const curl = `curl -X ${method} -H "authorization: Bearer $TOKEN" ${location.origin}${path}` +
+  const url = location.origin + mountPath + path;
+  const curl = `curl -X ${method} -H "authorization: Bearer $TOKEN" ${url}` +
     (type ? ` -H "content-type: ${type}" --data-binary @body` : "");
   return h(
     "details",
@@ -54,7 +55,7 @@ export function api() {
     heading(
       "API",
       "This node's HTTP routes, and the token scope that each requires.",
-      h("a", { href: "/openapi.json" }, "openapi.json"),
+      h("a", { href: "openapi.json" }, "openapi.json"),
       search("Find a route"),
     ),
     loaded(description, ({ paths, components }) => {

@@ -53,7 +53,7 @@ const pageNeeds = new Map([
   ["spores", ["spores", "replication"]],
 ]);
 const root = document.documentElement;
-const logo = () => h(".brand", h("img", { src: "/dashboard/icon.svg", alt: "" }), "mycnet");
+const logo = () => h(".brand", h("img", { src: "dashboard/icon.svg", alt: "" }), "mycnet");
 
 /** The pages without those whose plugin the connected node is known to lack. */
 function offeredPages() {

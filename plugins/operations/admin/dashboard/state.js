@@ -13,6 +13,9 @@ const keptEvents = 2000;
 /** After this long without an update, in ms, the page is marked as out of date. */
 const silenceMs = 5000;
 
+/** The prefix under which an application has mounted the endpoint, such as `/ops`, or else empty. */
+export const mountPath = new URL("..", import.meta.url).pathname.slice(0, -1);
+
 export const state = {
   session: /** @type {Session | undefined} */ (undefined),
   /** The latest state of the cluster. */
@@ -76,7 +79,7 @@ function asNodeData(key, value) {
 }
 
 /**
- * Fills in path parameters, and appends the query without its undefined values.
+ * Adds the mount path, fills in path parameters, and appends the query without its undefined values.
  * @param {string} pattern
  * @param {AnyInput} input
  */
@@ -86,7 +89,7 @@ function pathOf(pattern, { params = {}, query = {} }) {
   for (const [name, value] of Object.entries(query)) {
     if (value !== undefined) search.set(name, value);
   }
-  const filled = path.replace(/:(\w+)/g, (_, name) => encodeURIComponent(params[name]));
+  const filled = mountPath + path.replace(/:(\w+)/g, (_, name) => encodeURIComponent(params[name]));
   return search.size === 0 ? filled : `${filled}?${search}`;
 }
 
@@ -209,7 +212,9 @@ function take({ text, events }) {
   update({ cluster, isLive: true });
 }
 
-const tabs = new BroadcastChannel("mycnet");
+/** The name of the tabs' channel and lock. One origin may have several nodes mounted. */
+const sharedName = `mycnet${mountPath}`;
+const tabs = new BroadcastChannel(sharedName);
 
 /** Reads the stream for all tabs, for as long as this one is open. */
 async function lead() {
@@ -262,7 +267,7 @@ export async function start() {
   });
   tabs.postMessage("hello");
   // Web Locks are unavailable on pages served over plain HTTP from another machine.
-  await (navigator.locks?.request("mycnet", lead) ?? lead());
+  await (navigator.locks?.request(sharedName, lead) ?? lead());
 }
 
 /** Signs all tabs out. */

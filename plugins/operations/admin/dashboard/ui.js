@@ -51,7 +51,7 @@ export function ofNodes(nodes, draw) {
 export function place() {
   const [path, query] = location.hash.slice(2).split("?");
   const [page, id] = path.split("/");
-  const isDocs = location.pathname === "/docs" && location.hash === "";
+  const isDocs = location.pathname.endsWith("/docs") && location.hash === "";
   return { page: isDocs ? "api" : page, id, path, query: new URLSearchParams(query) };
 }
 
