@@ -114,7 +114,10 @@ export interface Policy {
   refusal(who: Actor, act: ActionKind, what: string, details?: ActionDetails): string | undefined;
   /** Checks like `refusal`, and logs a denial. */
   check(who: Actor, act: ActionKind, what: string, details?: ActionDetails): string | undefined;
-  /** Checks like `refusal`, and logs a denial. @throws `permission_denied`. */
+  /**
+   * Checks like `refusal`, and logs a denial.
+   * @throws `permission_denied`, which a service's handler passes on to its caller.
+   */
   demand(who: Actor, act: ActionKind, what: string, details?: ActionDetails): void;
   /** Returns the configured callers of a local service. Undefined: its `allow` option applies. */
   callers(service: string): readonly AllowedCaller[] | undefined;

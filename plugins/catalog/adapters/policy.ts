@@ -1,9 +1,9 @@
 /** Completes a policy that knows only `send`, `serve`, `hold`, `read` and lists of callers. */
 import { type ActionKind, NodePermissions } from "@mycnet/protocols/policy";
 import {
+  CallError,
   identity,
   type Kernel,
-  MycnetError,
   type Policy,
   type policy,
   type Provided,
@@ -48,7 +48,7 @@ export function completePolicy(
     const known = knownAs[act];
     if (known !== undefined) return value.demand(who, known, details?.messageClass ?? what);
     const reason = check(who, act, what, details);
-    if (reason !== undefined) throw new MycnetError("permission_denied", reason);
+    if (reason !== undefined) throw new CallError("permission_denied", reason);
   };
   return withMembers<Policy>(value, {
     check,

@@ -30,13 +30,13 @@ import {
 } from "@mycnet/protocols/policy";
 import { hash, X509Certificate } from "node:crypto";
 import {
+  CallError,
   definePlugin,
   healthSources,
   type Host,
   type Identity,
   identity,
   metricsSources,
-  MycnetError,
   type Plugin,
   type Policy,
   policy,
@@ -187,7 +187,8 @@ export class NodePolicy implements Policy {
   demand(who: Actor, act: ActionKind, what: string, details?: ActionDetails): void {
     const reason = this.check(who, act, what, details);
     if (reason === undefined) return;
-    throw new MycnetError("permission_denied", reason, { remedy: remedyFor(who, act, what) });
+    // A handler's caller would see any other error as `internal`.
+    throw new CallError("permission_denied", reason, { remedy: remedyFor(who, act, what) });
   }
 
   callers(service: string): readonly AllowedCaller[] | undefined {
