@@ -1,8 +1,16 @@
 // Runs every example as its header tells: the commands are read from there, so
 // what is documented is what is tested. Those that listen are given port 0.
 import assert from "node:assert/strict";
+import { parse as parseJsonc } from "jsonc-parser";
 import { clusterTest } from "../harness/leaks.ts";
-import { type Child, rootPath, startDeno, startMycnet, tempFolder } from "../harness/processes.ts";
+import {
+  type Child,
+  rootPath,
+  startDeno,
+  started,
+  startMycnet,
+  tempFolder,
+} from "../harness/processes.ts";
 
 /** The words after `deno` of each command in an example's header. */
 function commandsOf(path: string): string[][] {
@@ -332,6 +340,48 @@ clusterTest("a plugin declared in another project's deno.json runs there", async
   );
   assert.equal(plugins.find(({ id }) => id === "favourite")?.plugin, "favourite");
   assert.equal((await node.stop()).code, 0, node.stderr.join("\n"));
+});
+
+const cacheFiles = ["api.ts", "app.ts", "config.ts", "entries.ts", "plugin.ts", "refresher.ts"]
+  .map((it) => `cache/${it}`);
+
+clusterTest("the cache runs from another project's deno.json, with its routes", async () => {
+  const text = await Deno.readTextFile(`${rootPath}examples/cache/mycnet.jsonc`);
+  await using folder = await outsider(cacheFiles, parseJsonc(text));
+  const [init, node, call] = commandsOf("cache/app.ts")
+    .map((words) => words.join(" ").replace(/ +#.*$/, "").split(" ").slice(3));
+  const options = { cwd: folder.path };
+  const price = async () => {
+    await using calling = startMycnet(call, options);
+    return await outputOf(calling);
+  };
+  await using keys = startMycnet(init, options);
+  await outputOf(keys);
+  const anyPorts = ["--json", "--bind", "127.0.0.1:0", "--admin", "127.0.0.1:0"];
+  await using serving = startMycnet([...node, ...anyPorts], options);
+  const { admin } = await started(serving);
+  const token = await Deno.readTextFile(`${folder.path}/.mycnet/nodes/solo/admin.token`);
+  const headers = { authorization: `Bearer ${token.trim()}` };
+
+  assert.deepEqual([await price(), await price()], [["10"], ["10"]]);
+  const removal = await fetch(`${admin}/caches/rates/EUR/USD`, { method: "DELETE", headers });
+  assert.equal(removal.status, 204);
+  await price();
+  const { rates } = await (await fetch(`${admin}/caches`, { headers })).json();
+  assert.equal(rates.miss, 2);
+  serving.signal("SIGTERM");
+  await outputOf(serving);
+});
+
+Deno.test("the guide to a whole feature quotes the cache as it is", () => {
+  const read = (path: string) => Deno.readTextFileSync(rootPath + path).replaceAll(/^ +/gm, "");
+  const source = [...cacheFiles, "cache/mycnet.jsonc"].map((it) => read(`examples/${it}`)).join("");
+  const excerpts = read("docs/guides/whole-feature.md").matchAll(
+    /```(?:ts ignore|jsonc).*\n([^]*?)```/g,
+  );
+  const quoted = Array.from(excerpts, ([, code]) => code);
+  assert.ok(quoted.length > 0);
+  assert.deepEqual(quoted.filter((code) => !source.includes(code)), []);
 });
 
 clusterTest("an existing Hono application calls the cluster and stops in order", async () => {

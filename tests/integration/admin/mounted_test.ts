@@ -16,7 +16,7 @@ browserTest("the dashboard stays under the prefix at which it is mounted", async
   const root = `http://127.0.0.1:${server.addr.port}/ops`;
   const { code } = (await it.ask("POST /api/v1/session/code")).body;
   const { page, complaints, requests } = await visit(browser, `${root}/#code=${code}`);
-  await using _context = page.context(); // Its stream would keep the server from closing.
+  await using _stopsFirst = node; // That ends the stream for which the server's shutdown waits.
 
   await shows(page, node.id);
   assert.ok(requests.some((url) => url.startsWith(`${root}/api/v1/cluster/watch`)));

@@ -1,10 +1,16 @@
 /** Servers and a caller that run many kinds of work side by side. */
 import assert from "node:assert/strict";
-import type { Node } from "../../../mod.ts";
+import type { Node, NodeOptions } from "../../../mod.ts";
 import { type SimNode, simulatedNode, type Simulation } from "../../../simulation.ts";
 import { handlerTimeout, type SubmitOptions } from "./kinds/adapter.ts";
 import { checkEach, type Lane, sleep } from "./lane.ts";
 import type { OwnNode } from "./own_node.ts";
+
+/** Returns the plugins that the lanes' kinds add to each node. */
+function pluginsOf(lanes: readonly Lane[]): NodeOptions["plugins"] {
+  const names = lanes.map((lane) => lane.name);
+  return Object.assign({}, ...lanes.map((lane) => lane.kind.plugins?.(names)));
+}
 
 export class World {
   readonly servers: SimNode<Node>[] = [];
@@ -33,6 +39,7 @@ export class World {
       messenger: { handlerTimeout },
       delivery: { attempts: 3 },
       "replication-log": { copies: servers },
+      ...pluginsOf(served),
     };
     for (const name of names) {
       const raft = { bootstrap: name === "server" };

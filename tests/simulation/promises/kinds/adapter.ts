@@ -1,6 +1,6 @@
 /** What a kind of work must offer, so that a promise is written once for all of them. */
 import { z } from "zod";
-import type { Node } from "../../../../mod.ts";
+import type { Node, NodeOptions } from "../../../../mod.ts";
 
 export interface Input {
   id: string;
@@ -36,6 +36,8 @@ export interface Kind {
   readonly isStored?: boolean;
   /** The size of a large input, if its limit is low. */
   readonly maxBytes?: number;
+  /** The entries of `plugins` that every node needs for the work under these names. */
+  plugins?(names: readonly string[]): NodeOptions["plugins"];
   define(name: string, version: number): Adapter;
 }
 

@@ -1,6 +1,7 @@
 /** Every kind of work, in the order of the manual. */
 import type { Kind } from "./adapter.ts";
 import { cronJob, job, workflowStep } from "./background.ts";
+import { cacheLoad } from "./cache.ts";
 import { messageKind, request, topic, transfer } from "./messages.ts";
 import { regionCall, serviceCall, stream } from "./services.ts";
 import { feedConsumer, sessionCall, tableOperation, timer } from "./sessions.ts";
@@ -22,4 +23,5 @@ export const kinds: readonly Kind[] = [
   cronJob,
   feedConsumer,
   regionCall,
+  cacheLoad,
 ];
