@@ -44,6 +44,8 @@ export interface NodeDescription extends Principal {
   readonly rack?: string;
   /** The name of the node's machine. Only a hello carries it. */
   readonly machine?: string;
+  /** True if no other process will take the node's id once it is gone. Only a hello carries it. */
+  readonly ephemeral?: true;
   /** The node's configured resources. Balancers weight by its `cpus`. */
   readonly capacity?: NodeCapacity;
   /** The node's measured CPUs and memory. Only a hello carries them. */
@@ -161,6 +163,7 @@ export function checkDescription(value: unknown, path = ""): CheckResult<NodeDes
       ...(datacenter === undefined ? {} : { datacenter: datacenter as string }),
       ...(rack === undefined ? {} : { rack: rack as string }),
       ...(machine === undefined ? {} : { machine: machine as string }),
+      ...(value.ephemeral === true ? { ephemeral: true } : {}),
       ...(capacity.value === undefined ? {} : { capacity: capacity.value }),
       ...(resources.value === undefined ? {} : { resources: resources.value }),
       ...(metadata.value === undefined ? {} : { metadata: metadata.value }),

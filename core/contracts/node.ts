@@ -33,6 +33,8 @@ export interface Settings {
   readonly rack: string | undefined;
   /** The configured or detected name of the node's machine. */
   readonly machine?: string | undefined;
+  /** True if neither the node's id nor its state folder returns once it is gone. */
+  readonly ephemeral?: boolean | undefined;
   /** The resources that the node advertises. */
   readonly capacity: NodeCapacity | undefined;
   /** The memory that the process may use, in bytes. Undefined if it is neither set nor measured. */

@@ -19,6 +19,8 @@ export interface ReplicaName {
   readonly node: string;
   /** The replica id. */
   readonly id: string;
+  /** True if the node is not expected back once it is gone. */
+  readonly ephemeral?: boolean | undefined;
 }
 
 /** The primary and backup of a replicated memory. */

@@ -10,6 +10,8 @@ export interface ShardHost {
   readonly rack?: string | undefined;
   /** The node's machine. */
   readonly machine?: string | undefined;
+  /** True if the node is not expected back once it is gone. */
+  readonly ephemeral?: boolean | undefined;
   /**
    * Set by {@linkcode withFailureDomains}. Without it, hosts are placed as in release 5: machines are
    * ignored, and a missing label counts as one more datacenter or rack.

@@ -51,6 +51,8 @@ export interface ShardRecord {
   readonly restored?: boolean | undefined;
   /** True while the primary has restarted, and waits to compare its log with another member's. */
   readonly unverified?: boolean | undefined;
+  /** True while another host asks whether any member still runs. One that does clears it. */
+  readonly doubted?: boolean | undefined;
   /** True if an operator has given up the members. */
   readonly abandoned?: boolean | undefined;
 }

@@ -1,7 +1,6 @@
 /** The configuration overlay that the containers apply over the project's own. */
 import { pluginConfig } from "../gateway.ts";
 import type { ManifestRequest } from "../target.ts";
-import { workerPlugins } from "../worker.ts";
 
 /** The two kinds of node. */
 export type Component = "sclerotia" | "worker";
@@ -34,13 +33,13 @@ export function overlayOf({ name, project }: ManifestRequest, component: Compone
     bindAddress: `0.0.0.0:${ports.links}`,
     id: null,
     advertiseAddress: null,
+    ephemeral: component === "worker" || null,
   };
   const plugins = {
     "static": { seeds },
     // A worker that is forgotten too early loses nothing: it enrols again at every start.
     "volume-join": { seeds, privateDir: folders.ca, sharedDir: folders.join, forgetAfter: "1m" },
     "probes": { bindAddress: `127.0.0.1:${ports.probes}` },
-    ...component === "worker" && workerPlugins(project),
     // With the project's setting, every node would bootstrap a Raft group of its own.
     ...pluginConfig(project, "raft") && { "raft": { bootstrap: null, found: null } },
   };

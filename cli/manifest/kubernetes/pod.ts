@@ -4,7 +4,6 @@ import { zoneVariable } from "../../../plugins/discovery/kubernetes/config.ts";
 import { memoryEnvironment } from "../../memory_flags.ts";
 import { stopSecondsOf } from "../drain.ts";
 import { pluginConfig, pluginOverlay } from "../gateway.ts";
-import { workerPlugins } from "../worker.ts";
 import {
   caNameOf,
   type Component,
@@ -44,6 +43,7 @@ export function overlayOf(it: Installation, component: Component): object {
     bindAddress: bindAddressOf(it, ports.links),
     id: null,
     advertiseAddress: null,
+    ephemeral: component !== "sclerotia" || null,
     ...component === "canary" && { metadata: { track: "canary" } },
   };
   const plugins = {
@@ -61,7 +61,6 @@ export function overlayOf(it: Installation, component: Component): object {
     ...it.ipv6 && it.gateway && pluginOverlay(it.project, "public-gateway", {
       bindAddress: bindAddressOf(it, it.gateway.port),
     }),
-    ...component !== "sclerotia" && workerPlugins(it.project),
     // With the project's setting, every pod would bootstrap a Raft group of its own.
     ...pluginConfig(it.project, "raft") && { "raft": { bootstrap: null, found: null } },
   };

@@ -54,6 +54,11 @@ export interface NodeConfig {
   /** The state folder. Default `".mycnet"`, next to the configuration file. */
   readonly stateDir?: string;
   /**
+   * Set it if the node is replaced under a new id, as a pod of a Deployment is. The cluster then keeps
+   * no durable data on it, and does not wait for its return. Default false.
+   */
+  readonly ephemeral?: boolean;
+  /**
    * Whether a supervisor restarts the process on exit code 75. Default: `mycnet node` detects it.
    */
   readonly supervised?: boolean;

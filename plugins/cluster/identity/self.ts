@@ -105,6 +105,7 @@ function describe(
     ...(datacenter === undefined ? {} : { datacenter }),
     ...(rack === undefined ? {} : { rack }),
     ...(machine === undefined ? {} : { machine }),
+    ...(settings.ephemeral ? { ephemeral: true } : {}),
     ...(capacity === undefined ? {} : { capacity }),
     ...(resources === undefined ? {} : { resources }),
     ...(Object.keys(metadata).length === 0 ? {} : { metadata }),

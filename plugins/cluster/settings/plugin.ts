@@ -234,6 +234,10 @@ const nodeSettings = z.strictObject({
   connectionTimeout: duration("5s").describe("Timeout for dialling and for the handshake."),
   stateDir: z.string().default(".mycnet")
     .describe("The folder for keys and persistent state."),
+  ephemeral: z.boolean().default(false).describe(
+    "Set it if the node is replaced under a new id, as a pod of a Deployment is. The cluster then " +
+      "keeps no durable data on it, and does not wait for its return.",
+  ),
   supervised: z.boolean().optional().describe(
     "Whether a supervisor restarts this process when it exits with code 75. Default: " +
       "detected by `mycnet node`.",
@@ -413,6 +417,7 @@ export const settingsPlugin: Plugin<Settings> = definePlugin({
     const settings = {
       ...fixed,
       ...changeableOf(node, detectedMachine),
+      ephemeral: node.ephemeral,
       memoryLimitBytes: memoryLimitOf(node.memoryLimit, scope.host),
       connectionTimeoutMs: node.connectionTimeout,
       profiles,

@@ -18,7 +18,7 @@ import { deferOnClient } from "../../shared/node/deferred_part.ts";
 import { lazyModule } from "../../shared/node/lazy_module.ts";
 import type { LogWithLayouts } from "../../shared/shards/layout.ts";
 import { FollowedLogs } from "./routing/followed_logs.ts";
-import { config } from "./settings/config.ts";
+import { config, isPersistent } from "./settings/config.ts";
 import { needs } from "./needs.ts";
 
 /** The unreachable logs that health names. */
@@ -67,7 +67,7 @@ const plugin: Plugin<ReplicationLog> = definePlugin({
         };
       },
       get isPersistent() {
-        return config.persistent;
+        return isPersistent(config, identity.self);
       },
       get hosted() {
         return logs.current?.serving ?? new Map();

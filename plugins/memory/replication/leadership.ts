@@ -43,7 +43,7 @@ import { CheckpointMeter } from "./meter.ts";
 import { BackupSearch } from "./backup_search.ts";
 import { answerMs, type CopyProgress, type Replacement } from "./control_messages.ts";
 import type { ReplicationDependencies } from "./dependencies.ts";
-import type { MemoryRecord } from "./records.ts";
+import { type MemoryRecord, replicaName } from "./records.ts";
 
 /** The backoff between searches for a backup. */
 const searches = { initial: 250, cap: 5000, least: 0.5 };
@@ -607,7 +607,8 @@ export class Leadership implements Primary {
     let spare: Feed | undefined;
     this.#isRecruiting = true;
     try {
-      const reason = this.search.misplaced(await this.#holder(node));
+      const holder = await this.#holder(node);
+      const reason = this.search.misplaced(holder);
       if (reason !== undefined) throw new MycnetError("invalid_argument", reason);
       const request = { do: "prepare", name: this.#name, id, epoch: this.epoch } as const;
       const rehearses = await ask(node, request, this.signal) === true;
@@ -619,7 +620,7 @@ export class Leadership implements Primary {
       feed.channel.signal.throwIfAborted();
       feed.mayBeNamed = true;
       host.mark?.("memory.backupProposed");
-      await this.#write((record) => withBackup(record, this.#id, { node, id }));
+      await this.#write((record) => withBackup(record, this.#id, replicaName(holder, id)));
       this.signal.throwIfAborted();
       [spare, this.#backup, this.#problem] = [this.#backup, feed, undefined];
       host.log.info("Memory has a new backup.", { memory: this.#name, backup: node });

@@ -95,13 +95,18 @@ export class LostMemories implements Disposable {
     if (state === "held") return undefined;
     const found = await this.#replicas.find(name);
     if (found.version !== version) return undefined;
+    const nodes = backup ? `"${primary.node}" and "${backup.node}"` : `"${primary.node}"`;
+    const unreachable = (advice: string): Finding => ({
+      isLost: false,
+      problem: `${kind} "${name}" has no reachable copy: ${nodes} held it; ${advice}`,
+    });
     if (state === "unreachable") {
-      const nodes = backup ? `"${primary.node}" and "${backup.node}"` : `"${primary.node}"`;
-      const problem = `${kind} "${name}" has no reachable copy: ${nodes} held it; ` +
-        "start a holder that is down, or remove it if it is gone for good";
-      return { isLost: false, problem };
+      return unreachable("start a holder that is down, or remove it if it is gone for good");
     }
-    if (!await this.#replicas.isLost(found)) return undefined;
+    if (!await this.#replicas.isLost(found)) {
+      if (state !== "departed") return undefined;
+      return unreachable("unless one returns, it counts as lost after a minute");
+    }
     const remedy = remedies.get(kind) ?? otherRemedy;
     return { isLost: true, problem: `${kind} "${name}" is lost. ${remedy}` };
   }

@@ -13,7 +13,8 @@
  */
 import { defined, encode } from "@mycnet/protocols/codec";
 import { recoveryMark } from "@mycnet/protocols/coordination";
-import { type MemoryRoles, pageBytes } from "@mycnet/protocols/pages";
+import type { NodeDescription } from "@mycnet/protocols/identity";
+import { type MemoryRoles, pageBytes, type ReplicaName } from "@mycnet/protocols/pages";
 import { z } from "zod";
 import {
   backOff,
@@ -47,7 +48,7 @@ const specSchema = z.object({
   saveOnStop: z.boolean().optional(),
   isLoaded: z.boolean().optional(),
 });
-const replica = z.object({ node: z.string(), id: z.string() });
+const replica = z.object({ node: z.string(), id: z.string(), ephemeral: z.boolean().optional() });
 /** See {@linkcode MemoryRecord}. */
 export const recordSchema = specSchema.extend({
   version: z.int(),
@@ -71,6 +72,14 @@ export interface RecordedSpec extends MemorySpec {
 
 /** A memory's specification and roles, as committed to the store. */
 export type MemoryRecord = RecordedSpec & MemoryRoles & { readonly version: number };
+
+/** Returns the name that a record gives to a node's replica. */
+export function replicaName(
+  holder: Pick<NodeDescription, "id" | "ephemeral">,
+  id: string,
+): ReplicaName {
+  return { node: holder.id, id, ...holder.ephemeral && { ephemeral: true } };
+}
 
 /** Validates a spec and strips other fields. @throws `invalid_argument`, naming the field. */
 export function checkSpec(spec: RecordedSpec): RecordedSpec {

@@ -1,4 +1,5 @@
 /** Creates this node's replicas, and answers other nodes' requests about them. */
+import type { ReplicaName } from "@mycnet/protocols/pages";
 import type { Principal } from "@mycnet/protocols/identity";
 import {
   anySignal,
@@ -10,10 +11,17 @@ import {
   type Replica,
 } from "../../../core/mod.ts";
 import { LocalReplica, type RetainedReplica } from "./local_replica.ts";
+import { DepartedHolders } from "./departed_holders.ts";
 import type { ReplicationDependencies } from "./dependencies.ts";
 import type { Leadership } from "./leadership.ts";
 import { type ControlRequest, type Refusal, statusSchema } from "./control_messages.ts";
-import { checkSpec, type MemoryRecord, rolesChanged, type StoredRecord } from "./records.ts";
+import {
+  checkSpec,
+  type MemoryRecord,
+  replicaName,
+  rolesChanged,
+  type StoredRecord,
+} from "./records.ts";
 import type { Revival, Suspension } from "./suspension.ts";
 
 /** Maximum replicas on one node. */
@@ -45,6 +53,7 @@ export class ReplicaManager implements AsyncDisposable {
   /** True while this node stops, drains or leaves, and so declines new replicas. */
   isDeparting = false;
   readonly #dependencies: ReplicationDependencies;
+  readonly #departed: DepartedHolders;
   readonly #retained: RetainedReplica[];
   readonly #closing: AbortSignal;
   readonly #kinds = new Map<string, RegisteredKind>();
@@ -65,6 +74,7 @@ export class ReplicaManager implements AsyncDisposable {
     closing: AbortSignal,
   ) {
     this.#dependencies = dependencies;
+    this.#departed = new DepartedHolders(dependencies.host);
     this.#retained = retained;
     this.#closing = closing;
     this.#watching = dependencies.records.watch((names = [...this.#replicas.keys()]) => {
@@ -172,7 +182,7 @@ export class ReplicaManager implements AsyncDisposable {
     const found = await records.read(spec.name, signal);
     const epoch = found.latest + 1;
     const saveOnStop = spec.saveOnStop ?? found.record?.saveOnStop;
-    const record = { ...spec, saveOnStop, epoch, version: epoch, primary: { node: self.id, id } };
+    const record = { ...spec, saveOnStop, epoch, version: epoch, primary: replicaName(self, id) };
     const isFree = overwrites && found.record?.kind === spec.kind ||
       await this.#isVacant(spec.name, found);
     if (!isFree || !await records.create(record, found, signal)) {
@@ -190,23 +200,39 @@ export class ReplicaManager implements AsyncDisposable {
     return found.record ? await this.isLost(found) : !await this.#isForgotten(name, found.version);
   }
 
-  /** Asks a record's nodes for their replicas. A node that was removed has none. */
-  async probe({ name, primary, backup }: MemoryRecord): Promise<"held" | "unreachable" | "gone"> {
-    const { ask, isRemoved } = this.#dependencies;
-    let isSilent = false;
-    for (const { node, id } of backup ? [primary, backup] : [primary]) {
+  /**
+   * Asks a record's nodes for their replicas. A node that was removed has none.
+   * @returns `departed` if the only silent nodes are ephemeral ones that gossip has lost too.
+   */
+  async probe(record: MemoryRecord): Promise<"held" | "unreachable" | "departed" | "gone"> {
+    const { ask, isRemoved, peers } = this.#dependencies;
+    const { name, primary, backup } = record;
+    const silent: ReplicaName[] = [];
+    for (const holder of backup ? [primary, backup] : [primary]) {
+      const { node, id } = holder;
       try {
-        if (await ask(node, { do: "has", name, id }, this.#stop.signal)) return "held";
+        if (await ask(node, { do: "has", name, id }, this.#stop.signal)) {
+          this.#departed.notePresent(record);
+          return "held";
+        }
       } catch {
-        isSilent ||= !isRemoved(node);
+        if (!isRemoved(node)) silent.push(holder);
       }
     }
-    return isSilent ? "unreachable" : "gone";
+    if (silent.length === 0) return "gone";
+    if (silent.every((it) => it.ephemeral && peers.get(it.node)?.state !== "alive")) {
+      return "departed";
+    }
+    this.#departed.notePresent(record);
+    return "unreachable";
   }
 
-  /** Whether both replicas in a record are gone, and the record is still current. */
+  /** Whether both replicas in a record that was just read are gone, and it is still current. */
   async isLost({ record, revision }: StoredRecord): Promise<boolean> {
-    if (record === undefined || await this.probe(record) !== "gone") return false;
+    if (record === undefined) return false;
+    const state = await this.probe(record);
+    const isGone = state === "departed" ? this.#departed.noteAbsent(record) : state === "gone";
+    if (!isGone) return false;
     const { records } = this.#dependencies;
     const { signal } = this.#stop;
     const { name } = record;

@@ -21,7 +21,7 @@ import {
 } from "../../../core/mod.ts";
 import type { ReplicationDependencies } from "./dependencies.ts";
 import type { LocalReplica } from "./local_replica.ts";
-import { type MemoryRecord, rolesChanged } from "./records.ts";
+import { type MemoryRecord, replicaName, rolesChanged } from "./records.ts";
 import { type Manifest, ReplicaFiles } from "./replica_files.ts";
 
 /** The pauses between looks at a file. A change of its record ends a pause. */
@@ -45,7 +45,7 @@ export interface Revival {
 /** The part of `ReplicaManager` that resuming needs. */
 interface Replicas {
   revive(revival: Revival): Promise<void>;
-  probe(record: MemoryRecord): Promise<"held" | "unreachable" | "gone">;
+  probe(record: MemoryRecord): Promise<"held" | "unreachable" | "departed" | "gone">;
 }
 
 interface Saved {
@@ -230,7 +230,7 @@ export class Suspension implements AsyncDisposable {
       load: (replica, signal) => saved.files.readImage(replica.bytes, signal),
       async claim(id, signal) {
         const ids = idsOf(saved);
-        const primary = { node: self.id, id };
+        const primary = replicaName(self, id);
         const promote = (it: MemoryRecord) =>
           names(it, ids) ? { ...it, epoch: it.epoch + 1, primary, backup: undefined } : undefined;
         saved.claims.add(id);

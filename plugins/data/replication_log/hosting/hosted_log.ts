@@ -245,7 +245,9 @@ export class LogHost implements HostedLog, LogContext {
   isRetired(node: string): boolean {
     const { self, monitor, isRemoved } = this.dependencies;
     if (node === self.node) return false;
-    return isRemoved(node) || monitor.hasRetired(node, this.id);
+    if (isRemoved(node) || monitor.hasRetired(node, this.id)) return true;
+    const isEphemeral = this.records.hosts.some((it) => it.node === node && it.ephemeral);
+    return isEphemeral && monitor.stateOf(node, this.id, this.host.now()) === "gone";
   }
 
   /** Handles a batch from another host. */
@@ -322,14 +324,16 @@ export class LogHost implements HostedLog, LogContext {
   }
 
   /**
-   * True if a shard needs a member that answers, but cannot host the log. Waiting for that copy would
-   * block the rollout that repairs it. A silent member does not count: this node may be cut off.
+   * True if a shard is out of service until a member is repaired or given up. Waiting for its copy
+   * would block the rollout that repairs it, and the other types too. A silent member counts only if
+   * gossip has lost it as well: this node may be cut off from it.
    */
   #awaitsRepair({ shard, health }: ShardPlacer): boolean {
     if (!health.awaitsAbsentMember) return false;
-    const { monitor } = this.dependencies;
+    const { monitor, channel } = this.dependencies;
     const members = shard.record?.members ?? [];
-    return members.some((it) => monitor.answersWithout(it.node, this.id));
+    if (members.some((it) => monitor.answersWithout(it.node, this.id))) return true;
+    return members.every((it) => it.lost || !channel.isAlive(it.node));
   }
 
   #judgeCopies(sample: CommitSample): void {

@@ -32,10 +32,10 @@ export class Registration {
 
   /** True if the records list this node as a host, in its present place. */
   get isListed(): boolean {
-    const { node, datacenter, rack, machine } = this.#log.dependencies.self;
+    const { node, datacenter, rack, machine, ephemeral } = this.#log.dependencies.self;
     const own = this.#log.records.hosts.find((it) => it.node === node);
     return own !== undefined && own.datacenter === datacenter && own.rack === rack &&
-      own.machine === machine;
+      own.machine === machine && own.ephemeral === ephemeral;
   }
 
   /** The first host would otherwise create all shards, only to hand most of them over. */

@@ -40,6 +40,11 @@ export class Channel extends HostLinks {
     return this.#peers.links().filter((it) => it.peer.type !== "hyphae").map((it) => it.peer.id);
   }
 
+  /** True if this node, or another one in gossip, has heard from a node lately. */
+  isAlive(node: string): boolean {
+    return this.#peers.get(node)?.state === "alive";
+  }
+
   /** Returns the machine of a linked node. */
   machineOf(node: string): string | undefined {
     return this.#peers.link(node)?.peer.machine;

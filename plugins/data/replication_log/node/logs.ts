@@ -60,7 +60,7 @@ import { unplaced } from "../records/status.ts";
 import { Flusher } from "../flow_control/flusher.ts";
 import type { LogStorage } from "../replication/replicator.ts";
 import type { FollowedLogs } from "../routing/followed_logs.ts";
-import type { LogConfig } from "../settings/config.ts";
+import { isPersistent, type LogConfig } from "../settings/config.ts";
 import { JointStop } from "./joint_stop.ts";
 import { type EraseStates, Sweeper } from "./sweeper.ts";
 import { TransferWatch } from "./transfer_watch.ts";
@@ -213,7 +213,7 @@ export class Logs implements AsyncDisposable {
       throw new MycnetError("duplicate_handler", `this node already hosts "${name}"`);
     }
     policy.demand(self, "host", name);
-    if (durability === "disk" && !config.persistent) {
+    if (durability === "disk" && !isPersistent(config, self)) {
       host.log.info("Leaving a durable log to the nodes with persistent storage.", { log: name });
       const notReady = () => unplaced(this.#dependencies.followed.routes(name));
       return { primary: () => undefined, notReady, [Symbol.asyncDispose]: () => Promise.resolve() };
@@ -343,6 +343,9 @@ export class Logs implements AsyncDisposable {
         },
         get rack() {
           return identity.self.rack;
+        },
+        get ephemeral() {
+          return isPersistent(config, identity.self) ? undefined : true;
         },
       },
       config,

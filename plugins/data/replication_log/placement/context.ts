@@ -34,7 +34,7 @@ export interface PlacementContext {
   hasGrown(shard: Shard): boolean;
   /** See `HostMonitor.hasEnded`. */
   hasEnded(node: string): boolean;
-  /** True if a host was removed from the cluster, or its program no longer hosts the log. */
+  /** True if a host is not expected back: it was removed, is ephemeral and gone, or has unhosted the log. */
   isRetired(node: string): boolean;
   /** Returns the `version` with which a running host hosts the log. */
   versionOf(node: string): number;

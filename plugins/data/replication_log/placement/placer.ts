@@ -21,6 +21,7 @@ import {
   withWantedHosts,
 } from "@mycnet/protocols/replication";
 import { MycnetError, raceTimeout } from "../../../../core/mod.ts";
+import { planForDepartedMembers } from "./departed_members.ts";
 import { DropWait } from "./drop_wait.ts";
 import { MoveWait } from "./move_wait.ts";
 import { OutdatedCopy } from "./outdated_copy.ts";
@@ -287,9 +288,14 @@ export class ShardPlacer {
     const own = record.members.find((it) => it.node === view.self);
     if (own === undefined) {
       this.isShort = wantedHosts(view).includes(view.self);
-      return this.outdatedCopy.plan(view, record, waited);
+      return planForDepartedMembers(this.#context, shard.number, view, record, waited) ??
+        this.outdatedCopy.plan(view, record, waited);
     }
-    if (own.copy !== copy.id || own.lost) return this.#markCopy(view);
+    if (own.copy !== copy.id || own.lost) {
+      return this.#markCopy(view) ??
+        planForDepartedMembers(this.#context, shard.number, view, record, waited);
+    }
+    if (record.doubted) return () => this.#write(record, { unverified: record.unverified });
     const wanted = wantedHosts(view);
     const missing = wanted.filter((node) => !record.members.some((it) => it.node === node));
     shard.retainBytes = missing.length > 0 ? retainedBytes / record.shards : 0;
@@ -513,6 +519,7 @@ export class ShardPlacer {
     const next = {
       ...record,
       unverified: undefined,
+      doubted: undefined,
       ...change,
       version: records.versionAfter(record),
     };

@@ -129,10 +129,20 @@ function runningMembers(view: PlacementView, { members }: ShardRecord): string[]
   return members.filter((it) => !it.lost && isRunning(view.stateOf(it.node))).map((it) => it.node);
 }
 
+function areEphemeral({ ranked }: PlacementView, { members }: ShardRecord): boolean {
+  return members.every(({ node, lost }) =>
+    lost || ranked.some((it) => it.node === node && it.ephemeral)
+  );
+}
+
 /** Describes a shard whose running copies are too few, or in too few datacenters, to commit. */
 export function shortage(view: PlacementView, record: ShardRecord): string | undefined {
   const required = requiredCopies(record, view.minCopies);
   const running = runningMembers(view, record);
+  if (running.length === 0 && areEphemeral(view, record)) {
+    return `its in-sync copies were in the memory of ${nodesOf(record)}, which are gone; ` +
+      "unless one returns, they are about to count as lost";
+  }
   if (running.length === 0) {
     return `none of its in-sync copies is running; start one of ${nodesOf(record)}, or ` +
       lossRemedy("<type>");

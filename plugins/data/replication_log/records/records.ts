@@ -57,6 +57,7 @@ const recordSchema = z.object({
   preferred: z.string().optional(),
   restored: z.boolean().optional(),
   unverified: z.boolean().optional(),
+  doubted: z.boolean().optional(),
   abandoned: z.boolean().optional(),
 });
 /** The stored record of a partitioned log names its number of shards differently. */
@@ -72,6 +73,7 @@ const hostSchema = z.object({
   datacenter: z.string().optional(),
   rack: z.string().optional(),
   machine: z.string().optional(),
+  ephemeral: z.boolean().optional(),
 });
 
 /** The bytes of the records in use. A host stores each record that it reads or writes. */

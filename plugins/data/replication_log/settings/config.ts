@@ -1,4 +1,5 @@
 /** The settings of the `replication-log` plugin. */
+import type { NodeDescription } from "@mycnet/protocols/identity";
 import { z } from "zod";
 import { boundedInt, duration } from "../../../../core/mod.ts";
 
@@ -11,6 +12,11 @@ export interface LogConfig {
   readonly readLeases?: boolean | undefined;
   readonly failureTimeout: number;
   readonly replaceAfter: number;
+}
+
+/** True if a node is expected back with its state folder, so that it may hold durable copies. */
+export function isPersistent({ persistent }: LogConfig, { ephemeral }: NodeDescription): boolean {
+  return persistent && !ephemeral;
 }
 
 /** The schema of the settings. */
@@ -26,8 +32,9 @@ export const config: z.ZodType<LogConfig> = z.strictObject({
       "the loss of a datacenter loses no acknowledged change.",
   ),
   persistent: z.boolean().default(true).describe(
-    "Set to false on a node whose state folder does not outlive it. It then holds no copies of " +
-      "durable logs and sessions, even if its program hosts them. Read when hosting starts.",
+    "With false, the node holds no copies of durable logs and sessions, even if its program hosts " +
+      "them, and shards do not wait for its return. `node.ephemeral` implies that. Read when " +
+      "hosting starts.",
   ),
   readLeases: z.boolean().optional().describe(
     "Lets a host answer reads for up to 160 ms without asking the other copies. A machine whose " +
