@@ -12,6 +12,7 @@
  * `contribute` dispose of their argument and throw, so an abandoned `setup` cannot leak resources.
  */
 import { textOf } from "@mycnet/protocols/text";
+import type { AbandonedSetups } from "./abandoned_setups.ts";
 import { abortSafely, type Disposer, disposerOf } from "./callback.ts";
 import { cleanUp } from "./cleanup.ts";
 import { sameRaw } from "./config.ts";
@@ -21,6 +22,7 @@ import type { ContributionList } from "./live_list.ts";
 import type { PreparedEntry } from "./plan.ts";
 import type { ContractAdapter, LiveList, Need, Needs, Plugin, Scope, Slot } from "./plugin.ts";
 import { slowdownOf } from "./starvation.ts";
+import { orAborted } from "./or_aborted.ts";
 import { guardOf } from "./owner_guard.ts";
 import { type ReloadGuard, reloadGuards } from "./reload_guard.ts";
 import { throwSiteOf } from "./throw_site.ts";
@@ -39,6 +41,7 @@ export interface InstanceContext {
   readonly stopTimeoutMs: number;
   /** Aborts when the kernel stops. */
   readonly closing: AbortSignal;
+  readonly abandoned: AbandonedSetups;
   /** The list of a capability or slot. */
   readonly list: (id: string) => ContributionList;
   /** Returns the state that survives restarts of the instance `id`. */
@@ -86,6 +89,8 @@ export class Instance {
   ): Promise<Instance> {
     const { host, list, closing, adapter, stopTimeoutMs } = context;
     const { id, config, plugin } = entry;
+    const earlierSetup = context.abandoned.endOf(id, signal);
+    if (earlierSetup !== undefined) await earlierSetup;
     const resolve = (need: Need<unknown>) =>
       providers.find((provider) => provider.plugin.provides.id === need.id)?.value;
     const lasting = context.lasting(plugin, id);
@@ -163,14 +168,16 @@ export class Instance {
     return true;
   }
 
-  /** Runs a guard's check of a changed entry. @throws `plugin_setup_failed`. */
+  /** Runs a guard's check of a changed entry. @throws `plugin_setup_failed`, or `closed` in a stop. */
   async check(guard: ReloadGuard, entry: PreparedEntry): Promise<void> {
-    const { host, setupTimeoutMs } = this.#context;
+    const { host, setupTimeoutMs, closing } = this.#context;
     try {
-      await raceTimeout(host, setupTimeoutMs, Promise.resolve(guard.check?.(entry.config)), () => {
+      const checked = orAborted(Promise.resolve(guard.check?.(entry.config)), closing);
+      await raceTimeout(host, setupTimeoutMs, checked, () => {
         throw new Error(`the check took more than ${setupTimeoutMs} ms`);
       });
     } catch (error) {
+      closing.throwIfAborted();
       throw setupError(this.id, error, "refused its configuration");
     }
   }
@@ -207,10 +214,11 @@ function noteIfSlow(
 async function runSetup(
   { id, plugin }: PreparedEntry,
   scope: PluginScope,
-  { host, setupTimeoutMs, adapter }: InstanceContext,
+  { host, setupTimeoutMs, adapter, abandoned }: InstanceContext,
   signal: AbortSignal,
 ): Promise<unknown> {
   using _notice = noteIfSlow(host, id, "start", setupTimeoutMs);
+  const untilMs = host.now() + setupTimeoutMs;
   let pending = true;
   const setup = (async () => {
     try {
@@ -238,7 +246,10 @@ async function runSetup(
       },
     );
   } catch (error) {
-    if (pending) logAbandoned(id, setup, host);
+    if (pending) {
+      logAbandoned(id, setup, host);
+      if (signal.aborted) abandoned.add(id, setup, untilMs);
+    }
     throw error;
   } finally {
     signal.removeEventListener("abort", interrupt);

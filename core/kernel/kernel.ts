@@ -21,6 +21,7 @@
  * run one at a time, in order.
  */
 import { textOf } from "@mycnet/protocols/text";
+import { AbandonedSetups } from "./abandoned_setups.ts";
 import { completeHost, errorFields, type Host, type MinimalHost } from "./host.ts";
 import type { Capability, ContractAdapter, LiveList, Plugin, Slot } from "./plugin.ts";
 import {
@@ -99,6 +100,7 @@ export class Kernel implements AsyncDisposable {
       setupTimeoutMs: options.setupTimeoutMs ?? 30_000,
       stopTimeoutMs: options.stopTimeoutMs ?? 30_000,
       closing: this.#closing.signal,
+      abandoned: new AbandonedSetups(this.#host),
       list: (id) => this.#list(id),
       lasting: (plugin, id) =>
         getOrCreate(getOrCreate(this.#lasting, plugin, () => new Map()), id, () => new Map()),

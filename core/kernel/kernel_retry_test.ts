@@ -14,7 +14,7 @@ const notes = slot("notes");
 class World {
   readonly host = new FakeHost();
   readonly kernel = new Kernel(this.host);
-  /** By id: `setup` and `cleanup` are each `fails`, `hangs` or absent. */
+  /** By id: `setup` and `cleanup` are each `fails`, `hangs`, a promise to await, or absent. */
   faults = {};
   /** The setting of the instance that holds each port. */
   readonly ports = new Map();
@@ -49,7 +49,7 @@ class World {
 
   #misbehave(id, step) {
     if (this.faults[id]?.[step] === "fails") throw new Error("the database is down");
-    return this.faults[id]?.[step] === "hangs" ? never : undefined;
+    return this.faults[id]?.[step] === "hangs" ? never : this.faults[id]?.[step];
   }
 
   #plugin(id, uses) {
@@ -115,7 +115,7 @@ Deno.test("a retry that hangs delays neither a change to another plugin nor a st
   await world.host.advance(0);
   assert.deepEqual([change.outcome, world.ports.get("mail")], ["applied", 2]);
 
-  await world.host.advance(2000);
+  await world.host.advance(12_000); // The interrupted setup reaches its timeout.
   assert.ok(world.ports.has("prices"));
   await world.kernel.stop();
   assert.deepEqual([world.ports.size, world.host.pendingTimers], [0, 0]);
@@ -236,4 +236,39 @@ Deno.test("once random faults end, exactly the declared plugins run, and until t
     assert.deepEqual([world.kernel.missing(), world.violations], [[], []]);
   });
   await fc.assert(property, { numRuns: 150 });
+});
+
+Deno.test("a stop does not wait for a guard's check", async () => {
+  const host = new FakeHost();
+  const kernel = new Kernel(host);
+  const plugin = definePlugin({
+    name: "prices",
+    summary: "Its check hangs.",
+    provides: capability("prices"),
+    needs: {},
+    config: z.strictObject({ port: z.int() }),
+    setup: ({ contribute }) => void contribute(reloadGuards, { check: () => never }),
+  });
+  await kernel.apply([{ id: "prices", plugin, config: { port: 1 } }]);
+  const reload = kernel.apply([{ id: "prices", plugin, config: { port: 2 } }]).catch((it) => it);
+  await host.advance(1000);
+  void kernel.stop();
+  await host.advance(0);
+  assert.deepEqual([kernel.running(), host.pendingTimers], [[], 0]);
+  assert.equal((await reload).code, "closed");
+});
+
+Deno.test("a setup that a reload has interrupted ends before the next one of its plugin", async () => {
+  const world = await afterFailedRollback();
+  const slow = Promise.withResolvers<void>();
+  world.faults.prices = { setup: slow.promise };
+  await world.host.advance(2000);
+  world.faults = {};
+  world.setups.length = 0;
+  world.begin({ prices: 1, shop: 1, mail: 2 });
+  await world.host.advance(10_000);
+  assert.deepEqual(world.setups, ["mail"]);
+  slow.resolve();
+  await world.host.advance(0);
+  assert.deepEqual(world.running, ["mail", "prices", "shop"]);
 });

@@ -1,6 +1,9 @@
 /** Timeouts, abort signal helpers and a condition variable. */
 import type { Host } from "../kernel/host.ts";
 import { MycnetError } from "../kernel/errors.ts";
+import { orAborted } from "../kernel/or_aborted.ts";
+
+export { orAborted };
 
 /**
  * Runs `work` with a signal that aborts with the given one, or after `ms`.
@@ -29,21 +32,6 @@ export async function withTimeout<T>(
     return await work(late.signal);
   } catch (error) {
     throw late.signal.aborted ? late.signal.reason : error;
-  } finally {
-    signal.removeEventListener("abort", abort);
-  }
-}
-
-/**
- * Awaits a promise, or throws the signal's reason if it aborts first. The promise is not cancelled.
- */
-export async function orAborted<T>(promise: Promise<T>, signal: AbortSignal): Promise<T> {
-  const aborted = Promise.withResolvers<never>();
-  const abort = () => aborted.reject(signal.reason);
-  if (signal.aborted) abort();
-  else signal.addEventListener("abort", abort, { once: true });
-  try {
-    return await Promise.race([aborted.promise, promise]);
   } finally {
     signal.removeEventListener("abort", abort);
   }
