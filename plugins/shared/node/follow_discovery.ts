@@ -1,7 +1,13 @@
-/** Reads the lists of a discovery source, which its supervisor keeps coming. */
-import { type DiscoveredNode, type Discovery, errorFields, type Host } from "../../../core/mod.ts";
+/** Reads the lists of a discovery source. */
+import { type DiscoveredNode, type Discovery, type Host, textOf } from "../../../core/mod.ts";
 
-/** Calls `found` with each list until disposed of. */
+/** The wait before a watch that has ended is started again, in ms. */
+const retryMs = 30_000;
+
+/**
+ * Calls `found` with each list until disposed of. A supervised watch never ends, but a kernel that
+ * was built without the node's adapter has no supervisor.
+ */
 export function followDiscovery(
   host: Host,
   source: Discovery,
@@ -15,12 +21,17 @@ export function followDiscovery(
       found(nodes);
     }
   };
-  read().catch((error) => {
+  const report = (error: unknown): void => {
     if (signal.aborted) return;
-    host.log.error("Stopped following a discovery source.", {
-      source: source.id,
-      ...errorFields(error),
-    });
-  });
+    const fields = { source: source.id, reason: textOf(error), retryMs };
+    host.log.warn("Watch on a discovery source failed; retrying.", fields);
+  };
+  const keepReading = async (): Promise<void> => {
+    while (!signal.aborted) {
+      await read().catch(report);
+      await host.sleep(retryMs, signal).catch(() => {});
+    }
+  };
+  void keepReading();
   return { [Symbol.dispose]: () => disposed.abort() };
 }

@@ -1,8 +1,11 @@
 // The node reports and retries the failures of users' plugins, and does not wait for them for ever.
 import assert from "node:assert/strict";
 import { z } from "zod";
+import { providePlugin } from "../../../core/kernel/plugin.ts";
 import { definePlugin, discovery, sporeExchange, untilAborted } from "../../../core/mod.ts";
-import { simulatedNode } from "../../../simulation.ts";
+import { resolveEntries } from "../../../core/node/configurator.ts";
+import { catalog } from "../../../plugins/catalog/mod.ts";
+import { kernelNode, simulatedNode } from "../../../simulation.ts";
 import { scenario } from "../harness.ts";
 
 const once = { seeds: 1, runs: 1, maxVirtualMs: 7_200_000 } as const;
@@ -168,3 +171,27 @@ for (const sessionIntervalMs of [undefined, 1000]) {
     await sim.until(() => problem() === "");
   });
 }
+
+scenario("a kernel without a supervisor watches a failed source again", once, async (sim) => {
+  let watches = 0;
+  const mine = providePlugin("mine", discovery, {
+    id: "mine",
+    discover: () => Promise.resolve([]),
+    async *watch(signal) {
+      if (++watches === 1) throw new Error("out of order");
+      yield nodes;
+      await untilAborted(signal);
+    },
+    register: () => Promise.resolve(new AsyncDisposableStack()),
+  });
+  const config = {
+    defaults: false,
+    node: { id: "a", cluster: "simulated", type: "sclerotia", bindAddress: "0.0.0.0:7000" },
+    plugins: { identity: { insecure: true, folder: false }, mine },
+  };
+  const entries = await resolveEntries(catalog, config, "/");
+  const { value: node } = await sim.node("a", kernelNode(entries));
+  await sim.run(60_000);
+  assert.equal(watches, 2);
+  await node.stop();
+});
