@@ -62,7 +62,7 @@ export interface Holder {
   readonly stage?: "ingress" | "data" | "work" | "last" | "output" | "vote";
   /**
    * For `ingress`, `work` and `last`: its own `timeoutMs`, unless a drain is given a timeout.
-   * Default: `plugins.services.drainTimeout`.
+   * Default: `plugins.services.drainTimeout`. Other stopping nodes stay for at most 30 s of it.
    */
   readonly drainTimeoutMs?: number | undefined;
   /**

@@ -79,7 +79,8 @@ export class Drain {
     const { host, kernel, program } = this.#node;
     const plugin = kernel.live(services).entries().at(0)?.plugin ?? "program";
     const callsMs = this.#limitMs ?? program.longestDrainMs ?? usualDrainMs;
-    const finishLast = (): Promise<void> => this.#finishLast();
+    // A holder's own timeout may be longer than the services' wait for `worked`.
+    const finishLast = (): Promise<void> => worked.then(() => this.#finishLast());
     const gone = program.drain(this.#limitMs, { worked, moved, needed, finishLast });
     const settled = gone.catch(() => {}); // A failure is reported below.
     await Promise.all([worked, moved, needed]);

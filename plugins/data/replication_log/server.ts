@@ -26,8 +26,7 @@ export function startServer(scope: LogScope, config: LogConfig, followed: Follow
   const { host, needs, own, contribute } = scope;
   const memoryLimitBytes = needs.settings?.memoryLimitBytes;
   const busy = new BusyHolders(host, needs.holders);
-  const hasWork = (): boolean => busy.hasWork();
-  const logs = own(new Logs({ ...needs, host, config, followed, memoryLimitBytes, hasWork }));
+  const logs = own(new Logs({ ...needs, host, config, followed, memoryLimitBytes, busy }));
   contribute(holders, busy);
   contribute(stayHooks, (workMs, moved) => logs.jointStop.stay(workMs, moved));
   contribute(holders, {

@@ -90,6 +90,28 @@ for (const stage of ["ingress", "work", "last"] as const) {
   });
 }
 
+for (const stage of ["work", "last"] as const) {
+  scenario(`a holder of "${stage}" has the cluster for its own timeout`, once, async (sim) => {
+    let isBusy = true;
+    const holder = { stage, drainTimeoutMs: 20_000, isBusy: () => isBusy, handOver: () => running };
+    let wasEarly = false;
+    const later = {
+      stage: stage === "work" ? "last" : "output",
+      handOver: () => void (wasEarly = isBusy),
+    } as const;
+    const nodes = await startCluster(sim, holding(holder, later));
+    const node = nodes[0].value;
+    node.serve(inbox, { ping() {} });
+    const running = sim.run(15_000).then(async () => {
+      await node.client(inbox).ping();
+      await node.table(letters).insert("first", 1);
+      isBusy = false;
+    });
+    await Promise.all([stopAll(sim, nodes), running]);
+    assert.deepEqual({ isBusy, wasEarly }, { isBusy: false, wasEarly: false });
+  });
+}
+
 scenario("nodes stay for a busy one whose signal comes later", once, async (sim) => {
   let isBusy = true;
   const holder = { stage: "work", isBusy: () => isBusy, handOver: () => running } as const;

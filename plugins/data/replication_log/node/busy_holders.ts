@@ -8,13 +8,20 @@ import {
   textOf,
 } from "../../../../core/mod.ts";
 
+/** What the `work` stage tells its holders. */
+interface WorkRequest {
+  readonly workMs: number;
+  /** True if the drain was given a timeout, which replaces those of the holders. */
+  readonly isExplicit?: boolean | undefined;
+}
+
 /** Reads `Holder.isBusy`. It is a holder itself, to learn when the time for work begins. */
 export class BusyHolders implements Holder {
   readonly stage = "work";
   readonly #host: Host;
   readonly #holders: LiveList<Holder>;
   readonly #log: RateLimitedLogger;
-  #drain: { readonly sinceMs: number; readonly workMs: number } | undefined;
+  #drain: (WorkRequest & { readonly sinceMs: number }) | undefined;
 
   constructor(host: Host, holders: LiveList<Holder>) {
     this.#host = host;
@@ -26,8 +33,8 @@ export class BusyHolders implements Holder {
     return [];
   }
 
-  handOver({ workMs }: { readonly workMs: number }): void {
-    this.#drain = { sinceMs: this.#host.now(), workMs };
+  handOver({ workMs, isExplicit }: WorkRequest): void {
+    this.#drain = { sinceMs: this.#host.now(), workMs, isExplicit };
   }
 
   /** True if any holder is busy. */
@@ -35,6 +42,17 @@ export class BusyHolders implements Holder {
     // Every holder is asked, because one may remember what it sees for its later answers.
     const answers = this.#holders.entries().map((it) => this.#ask(it) && this.#hasTime(it.value));
     return answers.includes(true);
+  }
+
+  /** True if a busy holder has a longer timeout than the node's, and that has not passed. */
+  hasLongWork(): boolean {
+    const drain = this.#drain;
+    if (drain === undefined || drain.isExplicit) return false;
+    return this.#holders.entries().some((it) => {
+      const { stage = "data", drainTimeoutMs = 0 } = it.value;
+      const isLong = stage !== "data" && drainTimeoutMs > drain.workMs;
+      return isLong && this.#hasTime(it.value) && this.#ask(it);
+    });
   }
 
   #ask({ plugin, value: holder }: LiveEntry<Holder>): boolean {

@@ -20,12 +20,13 @@ import {
 import type { Channel } from "../hosts/channel.ts";
 import { statusType } from "../hosts/host_monitor.ts";
 import type { LogHost } from "../hosting/hosted_log.ts";
+import type { BusyHolders } from "./busy_holders.ts";
 
 /** How far apart the nodes of one stop may get their signals, in ms. */
 const signalSpreadMs = 1000;
 /** The time after a drain's timeout in which workers abort their jobs and hand them back, in ms. */
 const handBackMs = 1500;
-/** The longest wait for another node to finish its HTTP requests, in ms. */
+/** The longest wait for another node to finish its HTTP requests or its long work, in ms. */
 const maxClosingMs = 30_000;
 /** The pause between two rounds of questions, in ms. */
 const pollMs = 50;
@@ -40,6 +41,7 @@ const reportSchema = z.lazy(() =>
   z.object({
     isStopping: z.boolean(),
     hasWork: z.boolean(),
+    hasLongWork: z.boolean().optional(),
     isClosingPorts: z.boolean().optional(),
   })
 );
@@ -57,8 +59,8 @@ export interface JointStopDependencies {
   readonly peers: Peers;
   readonly channel: Channel;
   readonly hosted: ReadonlyMap<string, LogHost>;
-  /** Returns true while work of this node needs the cluster. */
-  readonly hasWork: () => boolean;
+  /** Tells whether work of this node needs the cluster. */
+  readonly busy: BusyHolders;
 }
 
 /** One node's part in a stop of several nodes. */
@@ -104,10 +106,10 @@ export class JointStop implements Disposable {
       await this.#askPeers();
       const busy = [own, this.#ownReport(), ...this.#reports.values()].filter((it) => it.hasWork);
       if (busy.length === 0) return;
+      const seenMs = Math.min(host.now(), sinceMs + maxClosingMs);
       // Such a node's drain has yet to start.
-      if (busy.some((it) => it.isClosingPorts)) {
-        untilMs = Math.min(host.now(), sinceMs + maxClosingMs) + limitMs;
-      }
+      if (busy.some((it) => it.isClosingPorts)) untilMs = seenMs + limitMs;
+      if (busy.some((it) => it.hasLongWork)) untilMs = Math.max(untilMs, seenMs + handBackMs);
       for (const log of hosted.values()) log.cancelMoves();
       if (!hasMoved) await raceTimeout(host, pollMs, finished, () => {});
       if (!hasMoved) continue;
@@ -124,11 +126,13 @@ export class JointStop implements Disposable {
   }
 
   #ownReport(): StopReport {
-    const hasWork = this.#dependencies.hasWork();
+    const { busy } = this.#dependencies;
+    const hasWork = busy.hasWork();
     if (this.#phase === "closingPorts") {
       return { isStopping: true, hasWork: true, isClosingPorts: true };
     }
-    return { isStopping: this.#phase === "stopping", hasWork };
+    const report = { isStopping: this.#phase === "stopping", hasWork };
+    return busy.hasLongWork() ? { ...report, hasLongWork: true } : report;
   }
 
   /** True if a shard needs this node's copy, or if it is not the only full node that stops. */

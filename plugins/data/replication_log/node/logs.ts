@@ -61,6 +61,7 @@ import { Flusher } from "../flow_control/flusher.ts";
 import type { LogStorage } from "../replication/replicator.ts";
 import type { FollowedLogs } from "../routing/followed_logs.ts";
 import { isPersistent, type LogConfig } from "../settings/config.ts";
+import type { BusyHolders } from "./busy_holders.ts";
 import { JointStop } from "./joint_stop.ts";
 import { type EraseStates, Sweeper } from "./sweeper.ts";
 import { TransferWatch } from "./transfer_watch.ts";
@@ -94,8 +95,7 @@ export interface LogsDependencies {
   readonly lastNames: Iterable<LastName>;
   readonly coordination: Coordination;
   readonly upgrades: Iterable<Upgrade>;
-  /** See `JointStopDependencies.hasWork`. */
-  readonly hasWork: () => boolean;
+  readonly busy: BusyHolders;
   readonly store: Store | undefined;
   readonly disk: Disk | undefined;
   /** See `Settings.memoryLimitBytes`. */
