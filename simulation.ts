@@ -31,6 +31,8 @@
  * @module
  */
 import type { NodeOptions } from "./core/node/config/options.ts";
+import { choosesPlugin, overPresets } from "./core/node/config/presets.ts";
+import type { PluginsConfig } from "./core/kernel/plugins_config.ts";
 // @ts-types="./core/node/opaque.d.ts"
 import { createNodeWith } from "./core/node/create_node.ts";
 import type { Node } from "./core/node/node.ts";
@@ -109,6 +111,12 @@ export function simulatedNode(
 ): BuiltInStart<Node> {
   const decides = options.plugins?.raft === true &&
     (options.node?.type ?? "sclerotia") === "sclerotia";
+  const presets = {
+    "identity": { insecure: true, folder: false },
+    "admin": false,
+    "http-gateway": false,
+  };
+  const store: PluginsConfig = choosesPlugin(options.plugins?.file) ? {} : { file: {} };
   return (host, context) => {
     const created = createNodeWith(catalog, {
       config: false,
@@ -125,11 +133,8 @@ export function simulatedNode(
         ...options.node,
       },
       plugins: {
-        "identity": { insecure: true, folder: false },
-        "admin": false,
-        "http-gateway": false,
-        ...options.plugins,
-        ...decides && { file: {}, raft: { bootstrap: context.claims?.("founder") ?? false } },
+        ...overPresets(catalog.builtIns, presets, options.plugins),
+        ...decides && { ...store, raft: { bootstrap: context.claims?.("founder") ?? false } },
       },
     });
     // Not chained: one more promise before the start resolves could change a seed's trace.

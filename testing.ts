@@ -42,6 +42,7 @@ import {
   validateStrictly,
 } from "./core/kit/options.ts";
 import type { NodeOptions } from "./core/node/config/options.ts";
+import { overPresets } from "./core/node/config/presets.ts";
 // @ts-types="./core/node/opaque.d.ts"
 import { createNodeWith } from "./core/node/create_node.ts";
 import type { Node } from "./core/node/node.ts";
@@ -307,6 +308,15 @@ class MemoryCluster implements TestCluster {
     const raft = raftConfigOf(options);
     const isFull = (options.node?.type ?? "sclerotia") === "sclerotia";
     const bootstrap = raft !== undefined && (bootstrapOf(raft) ?? (isFull && !this.#hasFounder));
+    const presets = {
+      "identity": { insecure: true, folder: onDisk },
+      "memory": { network: this.#network },
+      "static": { seeds },
+      "file": { inMemory: !onDisk },
+      "tls": false,
+      "admin": false,
+      "http-gateway": false,
+    };
     const node = await createNodeWith(catalog, {
       ...options,
       config: false,
@@ -319,14 +329,7 @@ class MemoryCluster implements TestCluster {
         ...options.node,
       },
       plugins: {
-        "identity": { insecure: true, folder: onDisk },
-        "memory": { network: this.#network },
-        "static": { seeds },
-        "file": { inMemory: !onDisk },
-        "tls": false,
-        "admin": false,
-        "http-gateway": false,
-        ...options.plugins,
+        ...overPresets(catalog.builtIns, presets, options.plugins),
         ...raft && { raft: { ...raft, bootstrap } },
       },
     });

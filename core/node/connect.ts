@@ -17,6 +17,7 @@ import {
 import type { PluginCatalog } from "./catalog.ts";
 import { findConfig } from "./config/file.ts";
 import { checkShape, type ConnectOptions, mergeConfig } from "./config/options.ts";
+import { overPresets } from "./config/presets.ts";
 import { createNodeWith } from "./create_node.ts";
 import type { Node } from "./node.ts";
 import * as rules from "./option_rules.ts";
@@ -40,7 +41,7 @@ export async function connectWith(catalog: PluginCatalog, options: ConnectOption
     operator,
   );
   const node = await createNodeWith(catalog, {
-    ...mergeConfig(config, { plugins }),
+    ...mergeConfig(config, { plugins: overPresets(catalog.builtIns, config.plugins, plugins) }),
     config: false,
     cwd: baseDir,
     standalone: false,

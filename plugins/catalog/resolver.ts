@@ -20,7 +20,13 @@ import type { MycnetConfig } from "../../core/node/config/options.ts";
 import { lazyModule } from "../shared/node/lazy_module.ts";
 import type { BuiltIn, PluginTable } from "./built_in.ts";
 import { hasCoordination } from "./conditions.ts";
-import { besideNamesakes, type ChosenEntry, namesakesAmong } from "./namesakes.ts";
+import {
+  besideNamesakes,
+  besideNodeParts,
+  type ChosenEntry,
+  namesakesAmong,
+  splitDisplaced,
+} from "./namesakes.ts";
 
 /** Applies a table of plugins to configurations. */
 export class Resolver {
@@ -57,27 +63,32 @@ export class Resolver {
     type: NodeType,
     options: ResolveOptions,
   ): Promise<ResolvedEntry[]> {
-    const { plugins: declared = {} } = config;
-    const disabled = this.required.find((it) => declared[it] === false);
+    const { declared, displaced } = splitDisplaced(config.plugins ?? {}, this.#table, this.#own);
+    const disabled = this.required.find((it) => declared[it] === false || displaced[it] === false);
     if (disabled !== undefined) throw cannotBe("disabled", disabled);
     const [loaded] = await Promise.all([
       this.#load(declared, options),
       this.#preload(this.#defaultsOf(config, type).filter((it) => !Object.hasOwn(declared, it))),
     ]);
-    const own = loaded.map((it): ResolvedEntry => ({ ...it, reason: { kind: "declared" } }));
+    const own = loaded.map(asDeclared);
     const namesakes = await namesakesAmong(own, this.#table);
-    if (namesakes.length === 0) return await this.#complete(own, config, type, options);
+    if (namesakes.length === 0) {
+      const entries = await this.#complete(own, { ...config, plugins: declared }, type, options);
+      return besideNodeParts(entries);
+    }
     // The built-in plugins are chosen as if the namesakes had other ids.
     const taken = new Set(namesakes.map((it) => it.id));
-    const others = Object.entries(declared).filter(([id]) => !taken.has(id));
+    const others = Object.fromEntries(Object.entries(declared).filter(([id]) => !taken.has(id)));
+    const beside = Object.fromEntries(Object.entries(displaced).filter(([id]) => taken.has(id)));
     const plain = new Resolver(this.#table, this.#own.filter((it) => !taken.has(it.name)));
+    const builtIn = (await plain.#load(beside, options)).map(asDeclared);
     const entries = await plain.#complete(
-      own.map((it) => taken.has(it.id) ? { ...it, isNamesake: true } : it),
-      { ...config, plugins: Object.fromEntries(others) },
+      [...builtIn, ...own.map((it) => taken.has(it.id) ? { ...it, isNamesake: true } : it)],
+      { ...config, plugins: { ...others, ...beside } },
       type,
       options,
     );
-    return besideNamesakes(entries, this.#table);
+    return besideNodeParts(besideNamesakes(entries, this.#table));
   }
 
   /** Adds the required and default plugins to the declared ones, and then what all of them need. */
@@ -201,6 +212,10 @@ export class Resolver {
     // Beside the defaults, a plugin whose condition fails has to be declared, as Raft without keys.
     return config.defaults === false || (this.#rows.get(name)!.isDefault?.(config) ?? true);
   }
+}
+
+function asDeclared(entry: Entry): ResolvedEntry {
+  return { ...entry, reason: { kind: "declared" } };
 }
 
 function withDefaultConfig(names: readonly string[]): PluginsConfig {

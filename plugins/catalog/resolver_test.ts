@@ -161,3 +161,18 @@ Deno.test("a built-in plugin is replaced by its id, or runs under a third one", 
   assert.deepEqual(await fileIds({ file, disk: { use: "file" } }), ["disk"]);
   assert.deepEqual(await fileIds({ file, disk: providePlugin("disk", store, {}) }), []);
 });
+
+Deno.test('a built-in plugin beside a namesake is configured or switched off as "mycnet.<id>"', async () => {
+  const builtIn = async (plugins, name) =>
+    (await catalog.resolve({ plugins }, options)).filter((it) => it.plugin.name === name)
+      .map(({ id, config, path }) => [id, config, path.join(".")]);
+  const own = providePlugin("own", discovery, {});
+  const config = { inMemory: true };
+  assert.deepEqual(
+    await builtIn({ "file": own, "mycnet.file": config }, "file"),
+    [["mycnet.file", config, "mycnet.plugins.mycnet.file"]],
+  );
+  assert.deepEqual(await builtIn({ "admin": own, "mycnet.admin": false }, "admin"), []);
+  const replacement = providePlugin("own", store, {});
+  assert.deepEqual(await builtIn({ "file": replacement, "mycnet.file": config }, "file"), []);
+});

@@ -5,6 +5,7 @@
 import { isRecord, type Logger, nearest } from "../../mod.ts";
 import type { PluginCatalog } from "../catalog.ts";
 import type { MycnetConfig } from "./options.ts";
+import { choosesPlugin, idBesideNamesake } from "./presets.ts";
 
 /** The most instance ids that are remembered. Beyond it there are no more warnings. */
 const maxIds = 1024;
@@ -32,8 +33,12 @@ export class DisabledPlugins {
   /** Warns once of each disabled id that is neither a built-in plugin nor a known instance. */
   check(config: MycnetConfig): void {
     this.addLayer(config);
+    const { builtIns } = this.#catalog;
+    const besideNamesakes = Object.keys(builtIns)
+      .filter((id) => choosesPlugin(config.plugins?.[id]))
+      .map(idBesideNamesake);
     for (const [id, value] of Object.entries(config.plugins ?? {})) {
-      if (value !== false || Object.hasOwn(this.#catalog.builtIns, id)) continue;
+      if (value !== false || Object.hasOwn(builtIns, id) || besideNamesakes.includes(id)) continue;
       if (this.#known.has(id) || this.#known.size >= maxIds) continue;
       this.#known.add(id);
       this.#log.warn(this.#message(id), {

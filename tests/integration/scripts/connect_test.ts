@@ -3,6 +3,7 @@ import assert from "node:assert/strict";
 import { readdirSync } from "node:fs";
 import { fileURLToPath } from "node:url";
 import { z } from "zod";
+import { capability, providePlugin } from "../../../core/kernel/plugin.ts";
 import { connect, createNode, defineSession } from "../../../mod.ts";
 import { nodePaths } from "../../../plugins/shared/storage/state_files.ts";
 import { type Declared, TestCluster } from "../../harness/cluster.ts";
@@ -165,4 +166,14 @@ clusterTest("a script is told to pass the project's own transport, and then uses
   assert.ok(error.remedy.includes(`"stream": { use: "${use}" }`), error.remedy);
   await using client = await connect({ ...options, plugins: { stream: { use } } });
   assert.equal(await client.client(echo).say("ada"), "ada");
+});
+
+clusterTest("a script's plugin with a built-in one's id leaves the client's settings", async () => {
+  await using project = await createProject();
+  await using _node = await createNode({ cwd: project.folder, log() {} });
+  const own = providePlugin("own", capability("own"), {});
+  const plugins = { admin: own, file: own };
+  await using client = await connect({ cwd: project.folder, log() {}, plugins });
+  assert.ok(!client.plugins().some(({ plugin }) => plugin === "admin"));
+  assert.deepEqual(readdirSync(`${project.stateDir}/nodes`), ["a"]);
 });
