@@ -49,7 +49,8 @@ async function run(context: CommandContext<typeof manifestOptions>): Promise<num
 }
 
 async function toYaml(documents: readonly object[]): Promise<string> {
-  const { stringify } = await import("yaml");
+  // In the npm package, a CommonJS library that is loaded on demand has only a default export.
+  const { default: { stringify } } = await import("yaml");
   // Kubernetes reads YAML 1.1, in which a bare `no` or `1:20` is not a string.
   const style = { version: "1.1", aliasDuplicateObjects: false, lineWidth: 0 } as const;
   return documents.map((it) => stringify(it, style)).join("---\n").trimEnd();

@@ -36,6 +36,7 @@ async function inFolder(test: (folder: string) => Promise<void>): Promise<void> 
 
 Deno.test("without a word and without a state folder, every setting has its default", async () => {
   assert.deepEqual(await read({}), {
+    ephemeral: false,
     id: hostId(),
     type: "sclerotia",
     cluster: "local",

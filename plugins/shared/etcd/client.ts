@@ -167,6 +167,10 @@ export interface EtcdEntry {
 // deno-lint-ignore no-explicit-any -- what etcd answers is checked where it is used.
 type Answer = any;
 
+function isWrite(method: string): boolean {
+  return method.startsWith("kv/") && method !== "kv/range";
+}
+
 /** A client for the JSON gateway of etcd 3.4 and later. */
 export class EtcdClient {
   readonly #setup: EtcdSetup;
@@ -202,7 +206,6 @@ export class EtcdClient {
     signal: AbortSignal,
     ms: number = timeoutMs,
   ): Promise<Answer> {
-    const isWrite = method.startsWith("kv/") && method !== "kv/range";
     for (let others = this.#setup.endpoints.length - 1;; others--) {
       try {
         return await this.#call(method, body, signal, ms).catch((error) => {
@@ -210,7 +213,7 @@ export class EtcdClient {
           return this.#call(method, body, signal, ms);
         });
       } catch (error) {
-        const goesOn = isWrite
+        const goesOn = isWrite(method)
           ? neverConnected(error) || isFromLearner(error)
           : isMemberFailure(error);
         if (others === 0 || signal.aborted || !goesOn) throw error;
@@ -429,6 +432,7 @@ export class EtcdClient {
         method: "POST",
         headers,
         body,
+        isWrite: isWrite(method),
         timeoutMs: ms,
         signal,
       });

@@ -126,6 +126,8 @@ export interface JsonRequest {
   readonly headers?: Readonly<Record<string, string>>;
   /** Sent as JSON. */
   readonly body?: unknown;
+  /** True if the request must not be sent again when its connection breaks. */
+  readonly isWrite?: boolean;
   /** How long the whole answer may take, in ms. */
   readonly timeoutMs: number;
   readonly signal: AbortSignal;
@@ -267,7 +269,8 @@ export class HttpClient implements Disposable {
     }
   }
 
-  async #fetch({ url, method, headers, body }: JsonRequest, signal: AbortSignal) {
+  async #fetch({ url, method, headers, body, isWrite }: JsonRequest, signal: AbortSignal) {
+    const text = body === undefined ? null : JSON.stringify(body);
     try {
       return await fetch(url, {
         method,
@@ -275,7 +278,8 @@ export class HttpClient implements Disposable {
         redirect: "error",
         client: this.#client,
         headers: { ...headers, ...body !== undefined && { "content-type": "application/json" } },
-        body: body === undefined ? null : JSON.stringify(body),
+        // Deno sends a string again when a pooled connection breaks, but not a stream.
+        body: isWrite ? ReadableStream.from([new TextEncoder().encode(text ?? "")]) : text,
       });
     } catch (cause) {
       if (signal.aborted) throw signal.reason;

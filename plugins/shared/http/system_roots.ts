@@ -40,7 +40,7 @@ export function clientWithSystemRoots(identity?: Deno.TlsCertifiedKeyPem): Deno.
 
 /**
  * Like `fetch`, but also trusts the system's roots, and never sends plain HTTP for this machine to
- * `HTTP_PROXY`. For occasional requests: connections are not reused.
+ * `HTTP_PROXY`. For occasional requests: connections are not reused, so Deno never sends one again.
  * @param http1 false makes plain HTTP use version 2, which HTTPS negotiates anyway.
  */
 export async function fetchWithSystemRoots(
@@ -59,7 +59,6 @@ export async function fetchWithSystemRoots(
     using client = Deno.createHttpClient({ proxy, http1 });
     return await fetch(url, { ...init, client });
   }
-  if (target?.protocol !== "https:" && http1) return await fetch(url, init);
   // The response's body remains readable after the client is closed.
   using client = target?.protocol === "https:"
     ? clientWithSystemRoots()
