@@ -156,6 +156,29 @@ scenario("no timer starts while all nodes stop, and none is cut off", once, asyn
   assert.deepEqual(runs, { started: 3, finished: 3 });
 });
 
+scenario("the stop of a drained node cuts off no timer", once, async (sim) => {
+  const ticker = defineSession("ticker", { version: 1, shards: 1, state: z.null(), methods });
+  const a = await sim.node("a", simulatedNode({ plugins: { raft: true } }));
+  const node = a.value;
+  const runs = { started: 0, finished: 0 };
+  node.host(ticker, {
+    create: () => null,
+    async ping(_, { setTimer }) {
+      runs.started++;
+      await sim.run(3000);
+      setTimer("next", { method: "ping", after: 1 });
+      runs.finished++;
+    },
+  });
+  await sim.run(10_000);
+  await node.session(ticker, "key").ping();
+  await sim.track("drain", node.drain());
+  const before = runs.started;
+  await sim.until(() => runs.started > before);
+  await a.stop();
+  assert.deepEqual(runs, { started: before + 1, finished: before + 1 });
+});
+
 const operations = {
   "a stop": {
     run: (node: Node) => node.stop(),

@@ -1,12 +1,14 @@
 /** The part of session timers in a stop. A timer that loses its shard midway would run again. */
-import type { Holder } from "../../../../core/mod.ts";
+import { type Holder, type Host, raceTimeout } from "../../../../core/mod.ts";
 
 /** The timers that run on this node, of all types. */
 export class RunningTimers {
+  readonly #host: Host;
   #count = 0;
   #isStopping = false;
+  #onIdle: (() => void) | undefined;
 
-  /** The first is in `data`, where a leave is not told `stop`: timers go on while shards move. */
+  /** Neither `data` nor `output` is told `stop` in a leave: timers go on while shards move. */
   readonly holders: readonly Holder[] = [{
     holdings: () => [],
     handOver: ({ operation }) => {
@@ -16,7 +18,18 @@ export class RunningTimers {
     stage: "work",
     holdings: () => [],
     isBusy: () => this.#count > 0,
+  }, {
+    stage: "output",
+    holdings: () => [],
+    handOver: async ({ operation, timeoutMs }) => {
+      // The stop of a drained node skips `data`, although it may have kept shards.
+      if (operation === "stop" && !this.#isStopping) await this.#finish(timeoutMs);
+    },
   }];
+
+  constructor(host: Host) {
+    this.#host = host;
+  }
 
   /** True once due timers are left to their shard's next primary. */
   get isStopping(): boolean {
@@ -25,12 +38,22 @@ export class RunningTimers {
 
   /** Counts a timer while `fire` runs, and then until its outcome is committed or lost. */
   async track<T>(fire: () => Promise<T>, committed: () => Promise<unknown>): Promise<T> {
-    const end = (): void => void this.#count--;
+    const end = (): void => {
+      this.#count--;
+      if (this.#count === 0) this.#onIdle?.();
+    };
     this.#count++;
     try {
       return await fire();
     } finally {
       Promise.try(committed).then(end, end);
     }
+  }
+
+  async #finish(timeoutMs: number): Promise<void> {
+    this.#isStopping = true;
+    if (this.#count === 0) return;
+    const idle = new Promise<void>((resolve) => this.#onIdle = resolve);
+    await raceTimeout(this.#host, timeoutMs, idle, () => {});
   }
 }
