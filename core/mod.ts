@@ -36,6 +36,7 @@ export {
 } from "./kernel/config.ts";
 export { hasTrait } from "./kernel/error_traits.ts";
 export { codeOf, type ErrorCode, errorCodes, MycnetError, partsOf } from "./kernel/errors.ts";
+export { reasonOf } from "./kernel/reason.ts";
 export {
   backgroundSlackMs,
   completeHost,

@@ -8,6 +8,7 @@ import { stackOf, textOf } from "@mycnet/protocols/text";
 import { inCleanContext } from "./async_context.ts";
 import { runCallback } from "./callback.ts";
 import { codeOf } from "./errors.ts";
+import { reasonOf } from "./reason.ts";
 import { withMembers } from "./with_members.ts";
 
 /** A running timer. Disposing it cancels it; disposing it twice is harmless. */
@@ -266,7 +267,7 @@ export function errorFields(error: unknown): LogFields {
   const stack = stackOf(error);
   const code = codeOf(error);
   return {
-    error: text,
+    error: reasonOf(error),
     ...(code === undefined ? {} : { code }),
     ...(stack === text ? {} : { stack }),
   };

@@ -11,7 +11,6 @@
  * A `setup` that fails, hangs or is interrupted goes straight to ended. From then on, `own` and
  * `contribute` dispose of their argument and throw, so an abandoned `setup` cannot leak resources.
  */
-import { textOf } from "@mycnet/protocols/text";
 import type { AbandonedSetups } from "./abandoned_setups.ts";
 import { abortSafely, type Disposer, disposerOf } from "./callback.ts";
 import { cleanUp } from "./cleanup.ts";
@@ -25,6 +24,7 @@ import { slowdownOf } from "./starvation.ts";
 import { orAborted } from "./or_aborted.ts";
 import { guardOf } from "./owner_guard.ts";
 import { type ReloadGuard, reloadGuards } from "./reload_guard.ts";
+import { reasonOf } from "./reason.ts";
 import { throwSiteOf } from "./throw_site.ts";
 
 /** A start or a stop that takes longer is reported, in ms. */
@@ -271,7 +271,7 @@ function logAbandoned(id: string, setup: Promise<unknown>, host: Host): void {
 /** Wraps a setup error with the plugin's id and the place of the throw, keeping the cause's remedy. */
 function setupError(id: string, cause: unknown, what = "failed to start"): MycnetError {
   const site = throwSiteOf(cause);
-  const why = site === undefined ? textOf(cause) : `${textOf(cause)} (at ${site})`;
+  const why = site === undefined ? reasonOf(cause) : `${reasonOf(cause)} (at ${site})`;
   const { remedy } = partsOf(cause, "remedy");
   return new MycnetError("plugin_setup_failed", `"${id}" ${what}: ${why}`, {
     cause,

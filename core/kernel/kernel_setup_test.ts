@@ -2,6 +2,7 @@ import assert from "node:assert/strict";
 import { type Needs, type Scope, slot } from "./plugin.ts";
 import { Kernel } from "./kernel.ts";
 import { codeOf } from "./errors.ts";
+import { errorFields } from "./host.ts";
 import { fakeHost, thing, type ThingConfig, tracing } from "../../tests/doubles/kernel.ts";
 
 const [a, b] = [thing("a"), thing("b")];
@@ -150,6 +151,27 @@ Deno.test("owned resources are undone in reverse order, after the signal aborted
   await kernel.apply([{ id: "a", plugin }]);
   await assert.rejects(kernel.stop(), { code: "plugin_stop_failed" });
   assert.deepEqual(trace, ["abort", "third", "first"]);
+});
+
+Deno.test("a failed fetch in a setup names the server and the fault, but no path or query", async () => {
+  const host = fakeHost();
+  const kernel = new Kernel(host);
+  const listener = Deno.listen({ hostname: "127.0.0.1", port: 0 });
+  const origin = `http://127.0.0.1:${listener.addr.port}`;
+  listener.close();
+  const plugin = tracing([])(a, {
+    setup: async ({ host }) => {
+      await fetch(`${origin}/hook(1)?token=secret`).catch((error) => {
+        host.log.warn("No answer", errorFields(error));
+        throw error;
+      });
+    },
+  });
+  const reason = new RegExp(`fetch failed: [^/]*\\(${origin}\\): .*refused`);
+  await assert.rejects(kernel.apply([{ id: "a", plugin }]), reason);
+  const line = host.lines.find(({ message }) => message === "No answer");
+  assert.match(String(line?.fields.error), reason);
+  await kernel.stop();
 });
 
 Deno.test("a plugin's log lines name it", async () => {

@@ -16,8 +16,8 @@ import {
   orAborted,
   raceTimeout,
   RateLimitedLogger,
+  reasonOf,
   type Scope,
-  textOf,
   withTimeout,
 } from "../../../core/mod.ts";
 
@@ -182,7 +182,7 @@ export class Supervisor {
   }
 
   #noteFailure(activity: Activity, error: unknown): void {
-    const reason = textOf(error);
+    const reason = reasonOf(error);
     const now = new Date(this.#host.wallTime()).toISOString().replace(/\.\d+/, "");
     this.#failures.set(activity, { since: this.#failures.get(activity)?.since ?? now, reason });
     this.#log.say("warn", activity.warning, { plugin: this.#scope.id, reason });
