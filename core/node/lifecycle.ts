@@ -6,6 +6,7 @@ import {
   type Host,
   type Kernel,
   RegistrationScope,
+  settings,
 } from "../mod.ts";
 import { Drain, type DrainReason } from "./drain.ts";
 import {
@@ -152,7 +153,9 @@ export class NodeLifecycle {
     const holdings = holdingsOf(kernel.live(holders), "permanent");
     if (holdings.length === 0) return;
     const fields = { holdings: describeHoldings(holdings) };
+    const isEphemeral = [...kernel.live(settings)].some((it) => it.ephemeral);
     if (this.leaving) host.log.warn("The node leaves without handing everything over", fields);
+    else if (isEphemeral) host.log.info("This ephemeral node stops; its copies are lost", fields);
     else host.log.info("The cluster still counts on this node to return", fields);
   }
 

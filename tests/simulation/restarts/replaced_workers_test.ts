@@ -4,6 +4,7 @@ import { z } from "zod";
 import { defineSession } from "../../../mod.ts";
 import { simulatedNode } from "../../../simulation.ts";
 import { scenario } from "../harness.ts";
+import { logged } from "../queues/fixture.ts";
 
 const once = { seeds: 1, runs: 1, transport: { authentication: "fiat" } } as const;
 const plugins = {
@@ -148,3 +149,10 @@ scenario(
     assert.equal(await it.hit(), 2);
   },
 );
+
+scenario("an ephemeral worker that stops does not claim to be expected back", once, async (sim) => {
+  const it = await Deployment.start(sim);
+  await ends.stop(it);
+  assert.deepEqual(logged(sim, /counts on this node to return/), []);
+  assert.match(logged(sim, /ephemeral node stops/)[0].holdings, /shards? of "cache"/);
+});
