@@ -219,7 +219,8 @@ async function remedyForMissing({ stateDir, id }: Settings): Promise<string> {
   const init = `mycnet init --id ${id}`;
   if (!await exists(cluster)) {
     return `To join a cluster, run \`mycnet invite\` on one of its full nodes, then \`mycnet join\` ` +
-      `here. To create a cluster, run \`${init}\`.`;
+      `here. To create a cluster, run \`${init}\`. If this node has run from another folder, set ` +
+      "node.stateDir to its existing state folder instead.";
   }
   if (!await exists(authority)) {
     return `Copy ${authority} from the machine where the cluster was created.`;

@@ -170,6 +170,7 @@ clusterTest("without files it does not start, and says what to do", async () => 
   await refused(
     /^To join a cluster, .*`mycnet join` here\. To create a cluster, run `mycnet init --id node-b`/,
   );
+  await refused(/has run from another folder, set node\.stateDir/);
 });
 
 clusterTest("a certificate of another node, type or cluster does not start", async () => {
