@@ -1,5 +1,6 @@
 // The admin endpoint under a prefix of an application's own server.
 import { Hono } from "hono";
+import { mount } from "hono/mount";
 import assert from "node:assert/strict";
 import { admin } from "../../../plugin.ts";
 import { browserTest } from "../../harness/chromium.ts";
@@ -11,7 +12,7 @@ browserTest("the dashboard stays under the prefix at which it is mounted", async
   await using it = await lab(1);
   const [node] = it.cluster.nodes;
   await using _serving = serveOrders(node);
-  const app = new Hono().mount("/ops", node.get(admin).fetch);
+  const app = new Hono().all("/ops/*", mount(node.get(admin).fetch));
   await using server = Deno.serve({ hostname: "127.0.0.1", port: 0, onListen() {} }, app.fetch);
   const root = `http://127.0.0.1:${server.addr.port}/ops`;
   const { code } = (await it.ask("POST /api/v1/session/code")).body;
@@ -43,7 +44,7 @@ browserTest("the dashboard stays under the prefix at which it is mounted", async
 clusterTest("a mounted endpoint follows a reload of the admin plugin", async () => {
   await using it = await lab(1);
   const [node] = it.cluster.nodes;
-  const app = new Hono().mount("/ops", node.get(admin).fetch);
+  const app = new Hono().all("/ops/*", mount(node.get(admin).fetch));
   const statusWith = async (token: string) =>
     (await app.request("/ops/openapi.json", { headers: bearer(token) })).status;
   assert.equal(await statusWith(token), 200);
