@@ -11,12 +11,15 @@
  * - The child's standard input is a pipe that the parent never writes to. It closes even if the
  *   parent is killed, and the child then stops.
  */
+import { existsSync } from "node:fs";
 import { backoffMs, type Host, MycnetError, textOf } from "../core/mod.ts";
 import type { CliIo } from "./io.ts";
 import { exitCodes } from "./output.ts";
 
 /** Tells the child that it is supervised. */
 const supervisedVariable = "MYCNET_SUPERVISED";
+/** The files that Docker and Podman create in each container. */
+const containerMarkers = ["/.dockerenv", "/run/.containerenv"];
 /** A run shorter than this counts as a failed start, in ms. */
 const minUptimeMs = 10_000;
 /** The number of consecutive failed starts after which the supervisor gives up. */
@@ -39,6 +42,16 @@ export function isSupervised(env: CliIo["env"], pid: number): boolean {
   // also name the unit's main process.
   const own = env("SYSTEMD_EXEC_PID");
   return env("INVOCATION_ID") !== undefined && (own === undefined || own === `${pid}`);
+}
+
+/**
+ * Whether this process was started with `docker exec` or the like, in a container that restarts with
+ * its node. Such a process inherits the node's environment, and ends with the container.
+ * @param pid the id of this process.
+ */
+export function isInNodeContainer(env: CliIo["env"], pid: number): boolean {
+  if (pid === 1 || !isSupervised(env, pid)) return false;
+  return env("KUBERNETES_SERVICE_HOST") !== undefined || containerMarkers.some(existsSync);
 }
 
 /** The dependencies of a supervisor. */

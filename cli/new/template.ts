@@ -1,4 +1,5 @@
 /** The files of a new project. */
+import { stopSecondsOf } from "../manifest/drain.ts";
 import { linkKeys, zodVersion } from "./link.ts";
 
 /** How the project depends on the runtime. */
@@ -126,18 +127,24 @@ COPY --from=mycnet --exclude=.git --exclude=**/.mycnet --exclude=**/node_modules
     : `RUN npm ci --omit=dev \\
   && cp "$(npx deno eval 'console.log(Deno.execPath())')" /deno \\
   && rm -r ${denoFolders.join(" ")}`;
+  const start = `docker run --detach --name ${name} --network host --volume ${name}:/app/.mycnet \\
+#     --init --stop-timeout ${
+    stopSecondsOf({})
+  } --restart on-failure --env MYCNET_SUPERVISED=1 ${name}`;
   return `# syntax=docker/dockerfile:1
 #
 #   docker build${context} --tag ${name} .
 #
 # The first node:
 #   docker run --rm --volume ${name}:/app/.mycnet ${name} init --id first
-#   docker run --detach --name ${name} --network host --volume ${name}:/app/.mycnet ${name}
+#   ${start}
 #
-# Another machine, with a token from \`docker exec ${name} deno run -A main.ts invite\`:
+# Another machine, with a token from \`docker exec ${name} mycnet invite\`:
 #   docker run --rm --network host --volume ${name}:/app/.mycnet ${name} join <token>
-#   docker run --detach --name ${name} --network host --volume ${name}:/app/.mycnet ${name} \\
+#   ${start} \\
 #     node --seed <address of the first>:7000
+#
+# The stop timeout lets a node drain. Raise it by as much as you raise a drainTimeout in deno.json.
 #
 # On Kubernetes, after pushing the image:
 #   ${
@@ -158,6 +165,10 @@ FROM debian:bookworm-slim
 RUN groupadd --gid 10001 app && useradd --system --uid 10001 --gid app app \\
   && install --directory --owner app --mode 0700 /app /app/.mycnet \\
     /etc/mycnet /var/lib/mycnet-ca /var/lib/mycnet-join
+# For \`docker exec\` and \`kubectl exec\`, which do not use the entry point.
+RUN printf '#!/bin/sh\\nexec deno run --cached-only --allow-all /app/main.ts "$@"\\n' \\
+    > /usr/local/bin/mycnet \\
+  && chmod 755 /usr/local/bin/mycnet
 COPY --from=build /deno /usr/local/bin/deno
 COPY --from=build --chown=app /deno-dir /deno-dir
 COPY --from=build --chown=app /app /app

@@ -22,6 +22,11 @@ RUN deno cache --frozen mod.ts plugins/catalog/mod.ts
 
 FROM debian:bookworm-slim
 RUN useradd --system --uid 10001 --home-dir /var/lib/mycnet --create-home mycnet
+# For `docker exec`, which does not use the entry point.
+RUN printf '#!/bin/sh\nexec %s "$@"\n' \
+    "deno run --cached-only --allow-net --allow-read --allow-write --allow-env --allow-sys /app/mod.ts" \
+    > /usr/local/bin/mycnet \
+  && chmod 755 /usr/local/bin/mycnet
 COPY --from=build /usr/local/bin/deno-program /usr/local/bin/deno
 COPY --from=build /app /app
 COPY --from=build --chown=mycnet:mycnet /deno-dir /deno-dir

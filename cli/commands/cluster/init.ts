@@ -5,7 +5,7 @@
 import { dirname, relative, resolve } from "node:path";
 import { nodeTypes } from "@mycnet/protocols/identity";
 import type { NodeType } from "@mycnet/protocols/identity";
-import { didYouMean, MycnetError } from "../../../core/mod.ts";
+import { didYouMean, MycnetError, parseHostPort } from "../../../core/mod.ts";
 import { clusterPaths, ignoreFolder } from "../../../plugins/shared/storage/state_files.ts";
 import { hasKeys, hostId } from "../../../plugins/cluster/settings/plugin.ts";
 import {
@@ -47,8 +47,12 @@ const specs = {
     type: "string",
     multiple: true,
     value: "NAME",
-    description:
-      "A DNS name or IP address for the certificates, besides localhost. May be repeated.",
+    description: "Another DNS name or IP address for the certificates. May be repeated.",
+  },
+  advertise: {
+    type: "string",
+    value: "HOST:PORT",
+    description: "The address at which other nodes reach this one, if it is behind NAT.",
   },
   tag: {
     type: "string",
@@ -100,19 +104,29 @@ function typeOf(text: string, option: string): NodeType {
   );
 }
 
+/** Returns the names for the certificates, which include the advertised host. */
+function namesOf({ host, advertise, nodes }: Options): readonly string[] {
+  if (advertise === undefined) return host;
+  if (nodes !== undefined) {
+    throw usage("--advertise cannot be combined with --nodes: it is the address of one node");
+  }
+  return [...new Set([...host, parseHostPort(advertise, "--advertise").host])];
+}
+
 /** Returns the nodes that the options ask for, with defaults from the configuration. */
 function wantedNodes(
   options: Options,
   declared: ReturnType<typeof declaredNode>,
 ): readonly NewNode[] {
-  const { id, type = declared.type, nodes, host } = options;
+  const { id, type = declared.type, nodes } = options;
+  const names = namesOf(options);
   // Renewed nodes keep their tags unless `--tag` is given.
   const tags = options.tag.length === 0 ? {} : { tags: tagsIn(options.tag) };
   // Without a type, a renewed node keeps its own.
   const usual = type === undefined ? undefined : typeOf(type, "--type");
   if (options["renew-authority"] && id === undefined && nodes === undefined) return [];
   if (nodes === undefined) {
-    return [{ id: id ?? declared.id ?? hostId(), type: usual, names: host, ...tags }];
+    return [{ id: id ?? declared.id ?? hostId(), type: usual, names, ...tags }];
   }
   if (id !== undefined) {
     throw usage("--id cannot be combined with --nodes: list the ids in --nodes");
@@ -122,7 +136,7 @@ function wantedNodes(
     if (count < 1 || count > maxCount) throw usage(`--nodes ${nodes}: expected 1 to ${maxCount}`);
     return Array.from(
       { length: count },
-      (_, at) => ({ id: `node-${at + 1}`, type: usual, names: host, ...tags }),
+      (_, at) => ({ id: `node-${at + 1}`, type: usual, names, ...tags }),
     );
   }
   return nodes.split(",").map((entry) => {
@@ -131,7 +145,7 @@ function wantedNodes(
       throw usage(`--nodes ${JSON.stringify(entry)}: expected id or id:type, separated by commas`);
     }
     const type = own === undefined ? usual : typeOf(own, "--nodes");
-    return { id: name, type, names: host, ...tags };
+    return { id: name, type, names, ...tags };
   });
 }
 
@@ -147,11 +161,13 @@ function settingsFor(
   { nodes }: InitResult,
   value: unknown,
   stateDir: string | undefined,
+  advertiseAddress: string | undefined,
 ): readonly Setting[] {
   const node = {
     // The node's type is in its certificate.
     ...(nodes.length === 1 && value === undefined ? { id: nodes[0].id } : {}),
     ...(stateDir === undefined ? {} : { stateDir }),
+    ...(advertiseAddress === undefined ? {} : { advertiseAddress }),
   };
   const settings = Object.entries(node).map(([key, it]) => ({ path: ["node", key], value: it }));
   // The key must exist even if there is nothing to set.
@@ -246,7 +262,7 @@ async function run(context: CommandContext<typeof specs>): Promise<number> {
   });
   await ignoreFolder(stateDir);
   const elsewhere = stateDir === usualDir ? undefined : relative(folder, stateDir);
-  const settings = settingsFor(result, file.value, elsewhere);
+  const settings = settingsFor(result, file.value, elsewhere, options.advertise);
   const before = file.text ?? "";
   const after = withSettings(withOwnRuntime(before, file.path, runtime.invocation), settings);
   if (after !== before) await writeConfig(file.path, after);

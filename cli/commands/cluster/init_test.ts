@@ -1,4 +1,5 @@
 import assert from "node:assert/strict";
+import { X509Certificate } from "node:crypto";
 import { join } from "node:path";
 import { isToken } from "../../../plugins/shared/http/token_files.ts";
 import { cli, FakeIo, inFolder } from "../../fakes.ts";
@@ -163,5 +164,19 @@ Deno.test("an authority is renewed by itself, without making a node, and what to
     assert.equal(await Deno.readTextFile(join(folder, "deno.json")), before);
     const nodes = await Array.fromAsync(Deno.readDir(join(folder, ".mycnet/nodes")));
     assert.deepEqual(nodes.map(({ name }) => name), ["a"]);
+  });
+});
+
+Deno.test("--advertise goes into the configuration and the certificate of one node", async () => {
+  await inFolder(async (folder) => {
+    const several = await init(folder, "--nodes", "2", "--advertise", "web.example.com:7000");
+    assert.equal(several.code, exitCodes.usage);
+    assert.match((await init(folder, "--advertise", "no-port")).err, /--advertise: "no-port"/);
+
+    assert.equal((await init(folder, "--id", "a", "--advertise", "web.example.com:7000")).code, 0);
+    const { mycnet } = JSON.parse(await Deno.readTextFile(join(folder, "deno.json")));
+    assert.deepEqual(mycnet.node, { id: "a", advertiseAddress: "web.example.com:7000" });
+    const pem = await Deno.readTextFile(join(folder, ".mycnet/nodes/a/cert.pem"));
+    assert.match(new X509Certificate(pem).subjectAltName!, /DNS:web\.example\.com/);
   });
 });

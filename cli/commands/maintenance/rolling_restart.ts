@@ -19,6 +19,7 @@ import { AdminClient, adminOptions } from "../../admin_client.ts";
 import { type Command, type CommandContext, defineCommand, exitCodes } from "../../command.ts";
 import { type Output, printable } from "../../output.ts";
 import { askRelease } from "../../releases.ts";
+import { isInNodeContainer } from "../../supervisor.ts";
 import { currentRelease } from "../../../plugins/shared/node/release.ts";
 import { isOutdated, oldestFormat } from "../../../plugins/shared/node/cluster_format.ts";
 
@@ -164,6 +165,22 @@ function printProgress(
   }
 }
 
+/** Says beforehand that the command will be killed, if it shares a container with a node of the plan. */
+function warnOfOwnContainer(context: Context, plan: readonly string[], connected: string): void {
+  const { io, out } = context;
+  const isLocal = (context.options.admin ?? io.env("MYCNET_ADMIN")) === undefined;
+  if (!isLocal || !plan.includes(connected) || !isInNodeContainer(io.env, Deno.pid)) return;
+  const later = plan.slice(plan.indexOf(connected) + 1);
+  const rest = later.length === 0
+    ? "That node restarts last."
+    : `Continue then with: mycnet rolling-restart --only ${later.join(",")}`;
+  warn(
+    out,
+    `This command runs in the container of "${connected}", and will end when that node restarts. ` +
+      `Check with \`mycnet status\` that it is back. ${rest}`,
+  );
+}
+
 function namesIn(list: string | undefined): string[] | undefined {
   return list?.split(",").map((it) => it.trim()).filter((it) => it !== "");
 }
@@ -182,7 +199,8 @@ async function run(context: Context): Promise<number> {
     onWarning: (message) => warn(out, message),
     onProgress: (progress) => printProgress(out, progress, releases.get(progress.id)),
   });
-  await restart.prepare();
+  const plan = await restart.prepare();
+  warnOfOwnContainer(context, plan, restart.connectedNode);
   const { restarted, skipped } = await restart.run();
   const done = `Restarted: ${restarted.map(printable).join(", ")}`;
   if (out.json) out.value({ event: "done", nodes: restarted, ...restart.omissions });

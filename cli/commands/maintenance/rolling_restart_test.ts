@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import type { NodeReport } from "../../../core/contracts/node.ts";
 import { problem, problemResponse } from "../../../plugins/shared/http/problem.ts";
 import { currentRelease } from "../../../plugins/shared/node/release.ts";
-import { cli, inFolder } from "../../fakes.ts";
+import { cli, FakeIo, inFolder } from "../../fakes.ts";
 
 /** Nodes as the endpoint of `a` tells of them. Whoever is told to restart is back at the next look. */
 class FakeNodes implements AsyncDisposable {
@@ -124,6 +124,33 @@ Deno.test("the token is known while the node that is asked restarts, and its not
     const args = ["--admin", nodes.address, "--state-dir", folder, "--delay", "1ms"];
     const { code, err } = await cli(["rolling-restart", ...args]);
     assert.equal(code, 0, err);
+  }));
+
+Deno.test("in a node's container, it says beforehand that it will end with that node", () =>
+  inFolder(async (folder) => {
+    await using nodes = new FakeNodes("a", "b");
+    const own = `${folder}/nodes/a`;
+    await Deno.mkdir(own, { recursive: true });
+    await Deno.writeTextFile(`${own}/admin.token`, "t");
+    const note = JSON.stringify({ address: nodes.address, pid: 1, startedAt: 1 });
+    await Deno.writeTextFile(`${own}/admin.json`, note);
+    const notes = async (variables: Record<string, string>, ...args: string[]) => {
+      const io = new FakeIo();
+      Object.assign(io.variables, variables);
+      const usual = ["--state-dir", folder, "--delay", "1ms"];
+      const { code, err } = await cli(["rolling-restart", ...usual, ...args], io);
+      assert.equal(code, 0, err);
+      return err;
+    };
+    const pod = { KUBERNETES_SERVICE_HOST: "10.96.0.1" };
+    assert.match(await notes(pod), /container of "a", and will end .* restarts last\.\n$/);
+    assert.equal(await notes(pod, "--only", "b"), "");
+    assert.equal(await notes(pod, "--admin", nodes.address), "");
+    assert.equal(await notes({}), "");
+
+    nodes.nodes.set("a", { ...nodes.nodes.get("a")!, blocksDeploy: true });
+    nodes.back = (it) => ({ ...it, blocksDeploy: undefined });
+    assert.match(await notes(pod), /Continue then with: mycnet rolling-restart --only b\n$/);
   }));
 
 Deno.test("a node that does not come back as it was ends it, and how to go on is said", async () => {

@@ -119,6 +119,8 @@ function nodeService({ image, project, options }: ManifestRequest, component: Co
     command: ["node"],
     environment: {
       MYCNET_CONFIG_OVERLAY: `${folders.config}/${component}.json`,
+      // The restart policy starts a node again during `mycnet rolling-restart`.
+      MYCNET_SUPERVISED: "1",
       ...memoryEnvironment(bytes),
     },
     mem_limit: bytes,

@@ -214,6 +214,11 @@ export class RollingRestart {
     return ids;
   }
 
+  /** The id of the channel's node. Known after `prepare`. */
+  get connectedNode(): string {
+    return this.#self;
+  }
+
   /** The part of the result that names the nodes that are left out. Known after `prepare`. */
   get omissions(): Pick<RollingRestartResult, "skipped"> {
     return this.#skipped.length === 0 ? {} : { skipped: this.#skipped };
