@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Installs the programs that `deno task test:all` needs, on Debian, as root.
-# Usage: install.sh FOLDER, which `deno task test:all --install` runs.
+# Usage: install.sh FOLDER [--extended], which `deno task test:all --install` runs.
+# --extended adds what only the extended tests of containers need.
 #
 # Libraries and plain tools are installed with apt. Servers are unpacked into the folder, so that
 # none is started as a service. What is there already is left alone.
@@ -151,11 +152,65 @@ install_old_deno() {
   conda_install deno deno=2.8.0 && ln -sf "$tools/conda/deno/bin/deno" "$tools/bin/deno-old"
 }
 
+# Docker, containerd and what a kubelet calls. They stay off the PATH: only a sandbox runs them.
+unpack_container_engine() {
+  local into="$tools/containers" package program
+  [ -x "$into/bin/conntrack" ] && return 0
+  echo "Unpacking Docker and containerd for the tests."
+  mkdir -p "$into/packages" "$into/bin"
+  (cd "$into/packages" && timeout 600 apt-get -qq -o APT::Sandbox::User=root download docker.io \
+    containerd runc containernetworking-plugins debootstrap tini conntrack iptables libip4tc2 \
+    libip6tc2 libxtables12 libnetfilter-conntrack3 libnfnetlink0) || return 1
+  for package in "$into"/packages/*.deb; do dpkg -x "$package" "$into/root" || return 1; done
+  rm -r "$into/packages"
+  for program in ip{,6}tables{,-save,-restore}; do
+    wrap_unpacked "$program" "xtables-nft-multi $program"
+  done
+  wrap_unpacked conntrack conntrack
+}
+
+# wrap_unpacked NAME COMMAND: writes a script that runs an unpacked program with its libraries.
+wrap_unpacked() {
+  local into="$tools/containers" libraries
+  libraries="$into/root/usr/lib/$(uname -m)-linux-gnu"
+  cat >"$into/bin/$1" <<END
+#!/bin/sh
+export LD_LIBRARY_PATH=$libraries XTABLES_LIBDIR=$libraries/xtables
+exec $into/root/usr/sbin/$2 "\$@"
+END
+  chmod +x "$into/bin/$1"
+}
+
+# The tests pull no image. They make their base images of this file system, and of Node.
+bootstrap_debian() {
+  local into="$tools/containers"
+  [ -f "$into/debian.tar" ] && return 0
+  echo "Bootstrapping Debian for the tests."
+  rm -rf "$into/debian"
+  DEBOOTSTRAP_DIR="$into/root/usr/share/debootstrap" timeout 900 unshare --mount \
+    "$into/root/usr/sbin/debootstrap" --variant=minbase bookworm "$into/debian" >/dev/null &&
+    tar -C "$into/debian" --exclude=./var/{cache,lib}/apt --exclude=./usr/share/{doc,locale,man} \
+      -cf "$into/debian.part" . &&
+    mv "$into/debian.part" "$into/debian.tar" && rm -r "$into/debian"
+}
+
+install_image_node() { [ -x "$tools/conda/node/bin/node" ] || conda_install node nodejs=22; }
+
+install_kubelet() {
+  [ -x "$tools/conda/kubernetes/bin/kubelet" ] && return 0
+  conda_install kubernetes kubernetes-{server,client,node}=1.34
+}
+
+steps=(install_packages "unpack prometheus prometheus promtool" "unpack etcd-server etcd"
+  "unpack nginx nginx" unpack_etcd_35 install_consul install_postgres "conda_program actionlint"
+  install_old_deno "unpack_with_libraries haproxy" "unpack_with_libraries pgbouncer"
+  install_kubernetes "conda_program docker-compose" install_seaweedfs install_conda_etcd)
+if [ "${2:-}" = --extended ]; then
+  steps+=(unpack_container_engine bootstrap_debian install_image_node install_kubelet)
+fi
+
 failed=0
-for step in install_packages "unpack prometheus prometheus promtool" "unpack etcd-server etcd" \
-  "unpack nginx nginx" unpack_etcd_35 install_consul install_postgres "conda_program actionlint" \
-  install_old_deno "unpack_with_libraries haproxy" "unpack_with_libraries pgbouncer" \
-  install_kubernetes "conda_program docker-compose" install_seaweedfs install_conda_etcd; do
+for step in "${steps[@]}"; do
   $step || { echo "\"$step\" failed: the tests that need it cannot run." >&2 && failed=1; }
 done
 exit "$failed"

@@ -96,7 +96,7 @@ const { values: options, positionals } = parseArgs({
   },
 });
 const prefixes = positionals.map((it) => it.replace(/^\.\//, ""));
-if (options.install && !await installTools()) Deno.exit(1);
+if (options.install && !await installTools(!options["skip-extended"])) Deno.exit(1);
 const env = environmentWithTools();
 const tree = readTree();
 const { quick, slow } = testSets(tree);

@@ -52,9 +52,9 @@ export const extendedTests: readonly string[] = [
   "tests/deployment/package/npm_clone_test.ts",
   "tests/deployment/package/npm_test.ts",
   "tests/deployment/package/plugins_test.ts",
-  // ipv6_test.ts and join_test.ts
+  // manifest_test.ts and join_test.ts
   "tests/deployment/kubernetes/cluster_test.ts",
-  "tests/deployment/kubernetes/manifest_test.ts",
+  "tests/deployment/kubernetes/ipv6_test.ts",
   "plugins/discovery/kubernetes_test.ts",
   // restarts/rolling_test.ts, tests/upgrade/leave_test.ts and the simulation of the ticket shop
   "tests/integration/restarts/deploy_test.ts",
@@ -70,8 +70,10 @@ export const extendedTests: readonly string[] = [
   "tests/simulation/services/three_datacenters_test.ts",
   // templates_test.ts, and tests/simulation/spores/custom_exchange_test.ts
   "tests/conformance/replaced_plugins_test.ts",
-  // docker_systemd_test.ts
+  // file_test.ts
   "tests/deployment/compose/cluster_test.ts",
+  // docker_systemd_test.ts
+  "tests/deployment/docker/two_machines_test.ts",
   // tests/simulation/gateway/
   "tests/upgrade/authorize_test.ts",
   // s3_store_test.ts

@@ -3,7 +3,9 @@
 import assert from "node:assert/strict";
 import { cp } from "node:fs/promises";
 import { adminPlugin } from "../../plugins/operations/admin/plugin.ts";
+import { stopSecondsOf } from "../../cli/manifest/drain.ts";
 import { exitCodes } from "../../cli/mod.ts";
+import { projectFiles } from "../../cli/new/template.ts";
 import { clusterTest } from "../harness/leaks.ts";
 import {
   nodeArguments,
@@ -14,9 +16,11 @@ import {
   taskPermissions,
   tempFolder,
 } from "../harness/processes.ts";
+import { Guide } from "./containers/guides.ts";
 
 const deploy = `${rootPath}examples/deploy/`;
 const dockerfile = Deno.readTextFileSync(`${deploy}Dockerfile`).replaceAll("\\\n", " ");
+const guide = Guide.page("production");
 const unit = Deno.readTextFileSync(`${deploy}mycnet.service`);
 
 /** The arguments of an instruction of the final stage that is written as JSON. */
@@ -36,18 +40,11 @@ function environment(name: string): string {
   return match[1];
 }
 
-/** The rest of the line of the guide that begins with `command`. */
-function guide(command: string): string {
-  const text = Deno.readTextFileSync(`${rootPath}docs/operations/production.md`);
-  const match = new RegExp(`^${command} (.*)$`, "m").exec(text);
-  assert.ok(match, `the guide has no line with ${command}`);
-  return match[1];
-}
-
 /** Lets any free ports serve in place of the usual ones, which may be taken here. */
 async function freePorts(path: string): Promise<void> {
   const config = JSON.parse(await Deno.readTextFile(path));
   config.mycnet.node = { ...config.mycnet.node, bindAddress: "127.0.0.1:0" };
+  delete config.mycnet.node.advertiseAddress;
   config.mycnet.plugins = { ...config.mycnet.plugins, admin: { bindAddress: "127.0.0.1:0" } };
   await Deno.writeTextFile(path, JSON.stringify(config));
 }
@@ -89,6 +86,22 @@ Deno.test("the image grants a node what `deno task node` does", () => {
   assert.deepEqual(granted, taskPermissions("node"));
 });
 
+Deno.test("in both images, the mycnet command runs what the entry point does", () => {
+  const { Dockerfile: project } = projectFiles("shop", { npm: "*" });
+  for (const text of [dockerfile, project]) {
+    const entry: string[] = JSON.parse(/^ENTRYPOINT (.*)$/m.exec(text)![1]);
+    const [script] = /^RUN printf [^]*?\/usr\/local\/bin\/mycnet/m.exec(text)!;
+    assert.ok(script.includes(entry.join(" ").replace(" main.ts", " /app/main.ts")), script);
+  }
+});
+
+Deno.test("the guide's container has time to drain, and advertises a port that it publishes", () => {
+  const start = guide.command("docker run --detach");
+  assert.ok(start.includes(` --stop-timeout ${stopSecondsOf({})} `), start);
+  const [, port] = /--advertise \S+:(\d+)/.exec(guide.command("init --id"))!;
+  assert.ok(start.includes(` --publish ${port}:7000 `), start);
+});
+
 clusterTest("what the image runs is a node that its health check finds alive", async () => {
   await using folder = await tempFolder();
   const [deno, ...entry] = instruction("ENTRYPOINT").map((it) => it.replace("/app/", rootPath));
@@ -97,9 +110,8 @@ clusterTest("what the image runs is a node that its health check finds alive", a
   const options = { cwd: folder.path, env: { MYCNET_CONFIG: config } };
   const image = (...args: string[]) => startDeno([...entry, ...args], options);
 
-  await using init = image(
-    ...guide("docker run --rm .* mycnet").replace("/var/lib/mycnet", folder.path).split(" "),
-  );
+  const [, printed] = guide.command("docker run --rm").split(" mycnet ");
+  await using init = image(...printed.replace("/var/lib/mycnet", folder.path).split(" "));
   assert.equal((await init.ended()).code, 0, init.stderr.join("\n"));
   await freePorts(config);
   assert.deepEqual(instruction("CMD"), nodeArguments.slice(0, 1));

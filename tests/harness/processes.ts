@@ -259,6 +259,13 @@ export class Child implements AsyncDisposable {
   }
 }
 
+/** Runs a program to its end, and returns what it printed. @throws unless it succeeds. */
+export async function outputOf(program: Child): Promise<string> {
+  await using child = program;
+  if (!(await child.ended()).success) throw new Error(child.stderr.join("\n"));
+  return child.stdout.join("\n");
+}
+
 /** The root of the repository as a path of this system. */
 export const rootPath: string = fileURLToPath(new URL("../../", import.meta.url));
 

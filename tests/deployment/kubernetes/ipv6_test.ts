@@ -1,34 +1,32 @@
-// The printed manifest in a cluster whose pods and API server have only IPv6 addresses.
+// The printed manifest on a real cluster whose pods and Services have only IPv6 addresses.
 import assert from "node:assert/strict";
-import { kubeTest } from "../../harness/kube_apiserver.ts";
-import { PodCluster, podsMissing } from "../../harness/pods.ts";
-import { startMycnet, tempFolder } from "../../harness/processes.ts";
-import { buildImage, outputOf } from "./image.ts";
-import { call } from "./load.ts";
+import { containerTest } from "../../harness/containers/programs.ts";
+import { runSteps, type Steps } from "../containers/steps.ts";
+import { type Shop, startShop } from "./shop.ts";
 
-kubeTest("pods run, are scraped and scale down on IPv6", podsMissing(), async () => {
-  await using folder = await tempFolder();
-  const image = await buildImage(folder.path);
-  await using cluster = await PodCluster.start("prod", { "shop:1": image }, "IPv6");
-  const apply = async (sclerotia: number) => {
-    const args =
-      "manifest kubernetes --image shop:1 --name shop -n prod --workers 1 --ipv6 --metrics";
-    const command = [...args.split(" "), `--sclerotia=${sclerotia}`];
-    const manifest = await outputOf(startMycnet(command, { cwd: image.workingDir }));
-    await cluster.kubectl(["apply", "--filename=-"], manifest);
-    return await cluster.untilReady("shop", sclerotia + 1);
-  };
-  const pods = await apply(4);
-  for (const pod of pods) {
-    assert.match(pod.ip, /:/);
-    assert.match(await call(pod, "greeter/hello", "Ada"), /^shop-worker-/);
-    const { annotations } = pod.object.metadata;
-    const { body } = await pod.fetch(annotations["prometheus.io/port"], "/metrics");
-    assert.match(body, new RegExp(`^mycnet_node_info{node_id="${pod.name}"`, "m"));
-    assert.equal((await pod.fetch("metrics", "/api/v1/cluster")).status, 404);
-  }
-  const keys = Array.from({ length: 16 }, (_, at) => `counter/add?key=${at}`);
-  for (const key of keys) await call(pods[0], key, 1);
-  await apply(3);
-  for (const key of keys) assert.equal(await call(pods[0], key, 1), 2);
+const flags = "--workers 1 --ipv6 --metrics";
+
+const steps: Steps<Shop> = {
+  async "pods become ready, and serve only metrics on that port"({ apply, cluster, client }) {
+    await apply(1, `${flags} --sclerotia 4`);
+    for (const { name, ip, object } of await cluster.untilReady("shop", 5)) {
+      assert.match(ip, /:/);
+      const port = Number(object.metadata.annotations["prometheus.io/port"]);
+      const { body } = await client.get(ip, port, "/metrics");
+      assert.match(body, new RegExp(`^mycnet_node_info{node_id="${name}"`, "m"));
+      assert.equal((await client.get(ip, port, "/api/v1/cluster")).status, 404);
+    }
+  },
+
+  async "the sclerotia scale down with no failed call"({ apply, cluster, client }) {
+    await client.withoutFailure(async () => {
+      await apply(1, flags);
+      await cluster.untilReady("shop", 4);
+    });
+  },
+};
+
+containerTest("a project runs on Kubernetes with IPv6", async (t) => {
+  await using shop = await startShop("IPv6");
+  await runSteps(t, steps, shop, () => shop.cluster.report());
 });

@@ -1,9 +1,8 @@
 // What a real API server says of the printed manifest. No pod runs here.
 import assert from "node:assert/strict";
 import { KubeApiServer, kubeMissing, kubeTest } from "../../harness/kube_apiserver.ts";
-import { rootPath, startMycnet, tempFolder } from "../../harness/processes.ts";
+import { outputOf, rootPath, startMycnet, tempFolder } from "../../harness/processes.ts";
 import { waitFor } from "../../harness/wait.ts";
-import { outputOf } from "./image.ts";
 
 const restricted = {
   "pod-security.kubernetes.io/enforce": "restricted",
