@@ -115,18 +115,11 @@ import app from "./app.ts";
 await runCommandLine({ app, plugins: [] });
 `;
 
-function dockerfile(name: string, dependency: Dependency): string {
+/** The first lines of the Dockerfile, which say how to use it. */
+function dockerInstructions(name: string, dependency: Dependency): string {
   const isLinked = "link" in dependency;
   const context = isLinked ? ` --build-context mycnet=${JSON.stringify(dependency.link)}` : "";
-  // From /app, the link leads to where the same relative path ends.
-  const clone = isLinked ? JSON.stringify([".", `/app/${dependency.link}`]) : "";
-  const install = isLinked
-    ? `RUN npm install --global deno@${denoVersion} \\
-  && cp "$(deno eval 'console.log(Deno.execPath())')" /deno
-COPY --from=mycnet --exclude=.git --exclude=**/.mycnet --exclude=**/node_modules ${clone}`
-    : `RUN npm ci --omit=dev \\
-  && cp "$(npx deno eval 'console.log(Deno.execPath())')" /deno \\
-  && rm -r ${denoFolders.join(" ")}`;
+  const runner = isLinked ? "deno task" : "npx";
   const start = `docker run --detach --name ${name} --network host --volume ${name}:/app/.mycnet \\
 #     --init --stop-timeout ${
     stopSecondsOf({})
@@ -147,13 +140,25 @@ COPY --from=mycnet --exclude=.git --exclude=**/.mycnet --exclude=**/node_modules
 # The stop timeout lets a node drain. Raise it by as much as you raise a drainTimeout in deno.json.
 #
 # On Kubernetes, after pushing the image:
-#   ${
-    isLinked ? "deno task" : "npx"
-  } mycnet manifest kubernetes --image <image> | kubectl apply -f -
+#   ${runner} mycnet manifest kubernetes --image <image> | kubectl apply -f -
 #
 # With Docker Compose:
-#   ${isLinked ? "deno task" : "npx"} mycnet manifest compose --image ${name} > compose.yaml
-#   docker compose up --detach --wait
+#   ${runner} mycnet manifest compose --image ${name} > compose.yaml
+#   docker compose up --detach --wait`;
+}
+
+function dockerfile(name: string, dependency: Dependency): string {
+  const isLinked = "link" in dependency;
+  // From /app, the link leads to where the same relative path ends.
+  const clone = isLinked ? JSON.stringify([".", `/app/${dependency.link}`]) : "";
+  const install = isLinked
+    ? `RUN npm install --global deno@${denoVersion} \\
+  && cp "$(deno eval 'console.log(Deno.execPath())')" /deno
+COPY --from=mycnet --exclude=.git --exclude=**/.mycnet --exclude=**/node_modules ${clone}`
+    : `RUN npm ci --omit=dev \\
+  && cp "$(npx deno eval 'console.log(Deno.execPath())')" /deno \\
+  && rm -r ${denoFolders.join(" ")}`;
+  return `${dockerInstructions(name, dependency)}
 FROM node:22-bookworm AS build
 WORKDIR /app
 COPY . .

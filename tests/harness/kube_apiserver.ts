@@ -1,7 +1,7 @@
 /**
  * A real kube-apiserver with its etcd, on loopback, with RBAC and the PodSecurity admission.
  *
- * By default no controller runs, so nothing creates default service accounts, pods or EndpointSlices, and a
+ * No controller runs, so nothing creates default service accounts, pods or EndpointSlices, and a
  * deleted namespace never goes away. A start takes seconds of CPU time: share one server between
  * the tests of a file, with a namespace for each.
  */
@@ -18,7 +18,7 @@ import { waitFor } from "./wait.ts";
 /** Why there can be no API server here; undefined if there can. */
 export function kubeMissing(): string | undefined {
   const folders = Deno.env.get("PATH")!.split(":");
-  for (const program of ["kube-apiserver", "kube-controller-manager", "kubectl"]) {
+  for (const program of ["kube-apiserver", "kubectl"]) {
     if (folders.some((it) => exists(`${it}/${program}`))) continue;
     return `there is no \`${program}\`: install kubernetes-server and kubernetes-client of conda-forge`;
   }
@@ -46,7 +46,7 @@ export function kubeTest(
 }
 
 /** The address of the `kubernetes` Service, for which the server's certificate is valid too. */
-export const apiServiceIp = "10.96.0.1";
+const apiServiceIp = "10.96.0.1";
 
 const adminToken = "admin-token";
 
@@ -251,27 +251,6 @@ export class KubeApiServer implements AsyncDisposable {
     const tokenPath = `${this.#folder.path}/admin.token`;
     await Deno.writeTextFile(tokenPath, adminToken);
     return { url: this.url, tokenPath, caPath: this.caPath, namespace };
-  }
-
-  /** Starts a real kube-controller-manager with these controllers. It does not wait for them. */
-  async startControllers(names: readonly string[]): Promise<Child> {
-    const path = `${this.#folder.path}/kubeconfig`;
-    const cluster = { "server": this.url, "certificate-authority": this.caPath };
-    const config = {
-      "clusters": [{ name: "test", cluster }],
-      "users": [{ name: "test", user: { token: adminToken } }],
-      "contexts": [{ name: "test", context: { cluster: "test", user: "test" } }],
-      "current-context": "test",
-    };
-    await Deno.writeTextFile(path, JSON.stringify(config));
-    return new Child("sh", [
-      ...["-c", watched, "sh", "kube-controller-manager"],
-      `--kubeconfig=${path}`,
-      `--controllers=${names.join(",")}`,
-      `--root-ca-file=${this.caPath}`,
-      "--leader-elect=false",
-      "--secure-port=0",
-    ]);
   }
 
   async [Symbol.asyncDispose](): Promise<void> {

@@ -32,24 +32,19 @@ export function lossMissing(): string | undefined {
   }
 }
 
-/** The only IP version of a network. */
-export type IpFamily = "IPv4" | "IPv6";
-
 /** Namespaces around a router. Use with `await using`. */
 export class Namespaces implements AsyncDisposable {
   readonly #prefix = `mycnet-${Deno.pid}-${Math.random().toString(36).slice(2, 6)}`;
   readonly #names: readonly string[];
-  readonly #isV6: boolean;
   #publicAddresses = 0;
 
-  private constructor(names: readonly string[], family: IpFamily) {
-    this.#isV6 = family === "IPv6";
+  private constructor(names: readonly string[]) {
     this.#names = names;
   }
 
-  /** Makes one for each name. At most 250. Only IPv4 can be cut or lose packets. */
-  static async create(names: readonly string[], family: IpFamily = "IPv4"): Promise<Namespaces> {
-    const made = new Namespaces(names, family);
+  /** Makes one for each name. At most 250. */
+  static async create(names: readonly string[]): Promise<Namespaces> {
+    const made = new Namespaces(names);
     try {
       await made.#build();
     } catch (error) {
@@ -61,7 +56,7 @@ export class Namespaces implements AsyncDisposable {
 
   /** The address of one. */
   address(name: string): string {
-    return `${this.#subnet(name)}2`;
+    return `10.77.${this.#number(name)}.2`;
   }
 
   /** The command line that runs a command inside one. */
@@ -143,9 +138,7 @@ export class Namespaces implements AsyncDisposable {
   async #build(): Promise<void> {
     const router = this.#space("router");
     await ip("netns", "add", router);
-    const forwarding = this.#isV6 ? "ipv6/conf/all/forwarding" : "ipv4/ip_forward";
-    await run("ip", "netns", "exec", router, "sh", "-c", `echo 1 > /proc/sys/net/${forwarding}`);
-    const [length, ...flags] = this.#isV6 ? ["64", "nodad"] : ["24"];
+    await run("ip", "netns", "exec", router, "sh", "-c", "echo 1 > /proc/sys/net/ipv4/ip_forward");
     for (const name of this.#names) {
       const space = this.#space(name);
       const number = this.#number(name);
@@ -165,13 +158,12 @@ export class Namespaces implements AsyncDisposable {
         "netns",
         space,
       );
-      const gateway = `${this.#subnet(name)}1`;
-      await this.#router("addr", "add", `${gateway}/${length}`, "dev", `to${number}`, ...flags);
+      await this.#router("addr", "add", `10.77.${number}.1/24`, "dev", `to${number}`);
       await this.#router("link", "set", `to${number}`, "up");
-      await inSpace("addr", "add", `${this.address(name)}/${length}`, "dev", "eth0", ...flags);
+      await inSpace("addr", "add", `${this.address(name)}/24`, "dev", "eth0");
       await inSpace("link", "set", "lo", "up");
       await inSpace("link", "set", "eth0", "up");
-      await inSpace("route", "add", "default", "via", gateway);
+      await inSpace("route", "add", "default", "via", `10.77.${number}.1`);
     }
   }
 
@@ -185,10 +177,6 @@ export class Namespaces implements AsyncDisposable {
 
   #rule(from: string, to: string): string[] {
     return ["from", this.address(from), "to", this.address(to), "priority", "100", "blackhole"];
-  }
-
-  #subnet(name: string): string {
-    return this.#isV6 ? `fd77:${this.#number(name)}::` : `10.77.${this.#number(name)}.`;
   }
 
   #space(name: string): string {

@@ -129,6 +129,9 @@ const steps: Steps<Scene> = {
 
   async "after down and up, the cluster has the same group and data, and a cache"(scene) {
     const group = await groupOf(scene);
+    const [worker] = await nodeIds(scene, "worker");
+    const copies = () => mycnet(scene, "sessions cache");
+    await waitFor("a worker to hold part of the cache", copies, (it) => it.includes(worker));
     await scene.client.underLoad(() => scene.run(`${guide.command("compose down")}\n${up}`));
     assert.equal(await groupOf(scene), group);
     await scene.client.untilCacheWorks();

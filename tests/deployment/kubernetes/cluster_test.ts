@@ -2,6 +2,7 @@
 import assert from "node:assert/strict";
 import { nodeName, type Pod, zone } from "../../harness/containers/kubernetes.ts";
 import { containerTest } from "../../harness/containers/programs.ts";
+import type { Json } from "../../harness/kube_apiserver.ts";
 import { waitFor } from "../../harness/wait.ts";
 import { runSteps, type Steps } from "../containers/steps.ts";
 import { guide, sclerotia, type Shop, startShop, workers } from "./shop.ts";
@@ -131,6 +132,8 @@ const steps: Steps<Shop> = {
   async "all pods are deleted at once, and come back as the same group with a cache"(shop) {
     const group = await groupOf(shop);
     const old = await shop.cluster.pods();
+    const copies = () => mycnet(shop, "sessions cache");
+    await waitFor("a worker to hold part of the cache", copies, (it) => it.includes(workers));
     await shop.client.underLoad(async () => {
       await shop.run("kubectl delete pods --all");
       await shop.cluster.untilReady("shop", 5, old);
@@ -163,7 +166,7 @@ const steps: Steps<Shop> = {
     for (const pod of [pods[1], pods[4]]) {
       const { generation } = await client.describe(pod.ip);
       await cluster.killContainer(pod);
-      const hasRestarted = (self: { generation: number }) => self.generation > generation;
+      const hasRestarted = (self: Json) => self.generation > generation;
       const self = await waitFor("a restart", () => client.describe(pod.ip), hasRestarted);
       assert.equal(self.rack, zone);
       await waitFor(`${pod.name} to be ready`, () => isReady(pod));

@@ -1,7 +1,6 @@
 /** The project of docs/operations/kubernetes.md, and a real cluster to install it on. */
-import { KubeCluster } from "../../harness/containers/kubernetes.ts";
+import { type IpFamily, KubeCluster } from "../../harness/containers/kubernetes.ts";
 import { Sandbox } from "../../harness/containers/sandbox.ts";
-import type { IpFamily } from "../../harness/namespaces.ts";
 import { Client } from "../containers/client.ts";
 import { Guide } from "../containers/guides.ts";
 import { checkOutProject, sharedImages } from "../containers/images.ts";

@@ -5,10 +5,12 @@
  */
 import { generateKeyPairSync } from "node:crypto";
 import type { Json } from "../kube_apiserver.ts";
-import type { IpFamily } from "../namespaces.ts";
 import { waitFor } from "../wait.ts";
 import { paths } from "./programs.ts";
 import type { Sandbox } from "./sandbox.ts";
+
+/** The only IP version of a cluster. */
+export type IpFamily = "IPv4" | "IPv6";
 
 /** The name of the Node, which is the sandbox's host name. */
 export const nodeName = "sandbox";
