@@ -169,7 +169,8 @@ function printProgress(
 function warnOfOwnContainer(context: Context, plan: readonly string[], connected: string): void {
   const { io, out } = context;
   const isLocal = (context.options.admin ?? io.env("MYCNET_ADMIN")) === undefined;
-  if (!isLocal || !plan.includes(connected) || !isInNodeContainer(io.env, Deno.pid)) return;
+  const sharesContainer = isLocal && isInNodeContainer((name) => io.env(name), Deno.pid);
+  if (!sharesContainer || !plan.includes(connected)) return;
   const later = plan.slice(plan.indexOf(connected) + 1);
   const rest = later.length === 0
     ? "That node restarts last."

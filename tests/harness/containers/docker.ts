@@ -42,9 +42,9 @@ ENTRYPOINT ["/tini-static", "--", "sleep", "infinity"]
 
 FROM debian:bookworm-slim AS node
 COPY node /usr/local
-COPY npm /root/.npm
+COPY npm /npm-cache
 ENV NPM_CONFIG_OFFLINE=true NPM_CONFIG_AUDIT=false NPM_CONFIG_REGISTRY=${caches.registry} \\
-  DENO_NO_UPDATE_CHECK=1
+  NPM_CONFIG_CACHE=/npm-cache DENO_NO_UPDATE_CHECK=1
 
 FROM node AS slim
 COPY deno /deno-dir
