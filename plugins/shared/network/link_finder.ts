@@ -18,6 +18,7 @@ import {
   type Peers,
   type SendOptions,
 } from "../../../core/mod.ts";
+import { asUnsent } from "../calls/unsent.ts";
 
 /** The number of links to try if each breaks before anything was queued on it. */
 const linkAttempts = 3;
@@ -74,7 +75,7 @@ export class LinkFinder {
         signal?.throwIfAborted();
         this.check(undefined);
         // Nothing was sent yet, so another link is as good.
-        if (codeOf(error) !== "unavailable" || attempt >= linkAttempts) throw error;
+        if (codeOf(error) !== "unavailable" || attempt >= linkAttempts) throw asUnsent(error);
       }
     }
   }

@@ -14,6 +14,7 @@ import {
   MycnetError,
   type Peers,
 } from "../../../../core/mod.ts";
+import { asUnsent } from "../../../shared/calls/unsent.ts";
 import type { DeliveryConfig } from "./config.ts";
 import type { DeliveryStore } from "./store.ts";
 
@@ -189,8 +190,8 @@ export class UnknownNodeWaiters {
       if (this.#heardOf(node, store)) return;
     }
     const hint = didYouMean(node, this.#peers.list().map(({ id }) => id));
-    throw new MycnetError("unknown_peer", `unknown node "${node}"${hint}`, {
-      remedy: "Correct the id, or set `toUnknown: true` to send to a node that has not joined yet.",
-    });
+    const remedy =
+      "Correct the id, or set `toUnknown: true` to send to a node that has not joined yet.";
+    throw asUnsent(new MycnetError("unknown_peer", `unknown node "${node}"${hint}`, { remedy }));
   }
 }

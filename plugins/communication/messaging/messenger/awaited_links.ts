@@ -6,6 +6,7 @@
  * must join them for as long as any is left, or they would overtake on the new link.
  */
 import { abortedError, type PeerLink, type Peers } from "../../../../core/mod.ts";
+import { asUnsent } from "../../../shared/calls/unsent.ts";
 
 /** A dial, and the number of messages that wait for it. */
 interface Dial {
@@ -62,7 +63,7 @@ export class AwaitedLinks {
       if (!signal?.aborted) resolve(send(link));
     }, (error) => {
       leave();
-      if (!signal?.aborted) fail(this.#stop.aborted ? this.#stop.reason : error);
+      if (!signal?.aborted) fail(this.#stop.aborted ? this.#stop.reason : asUnsent(error));
     }).catch(fail);
     return promise;
   }

@@ -10,6 +10,7 @@ import {
   type NamedHandler,
 } from "../../../../core/mod.ts";
 import type { KeyedRequest, Replay } from "../../../shared/calls/keyed.ts";
+import { wasNeverSent } from "../../../shared/calls/unsent.ts";
 import { type Invocation, nothing } from "./invocation.ts";
 
 /** Runs a request that has a key. Returns the handlers for its link. */
@@ -29,14 +30,19 @@ export function runKeyed(
   // A lost link does not end the first request, so the loss is reported after its handler.
   let isRunning = true;
   let loss: ExchangeLoss | undefined;
-  const record = (ok: boolean, result: Uint8Array) => {
-    request.record(ok, result);
+  const ended = () => {
     isRunning = false;
     if (loss !== undefined) invocation.closed(loss);
   };
-  const answered = (answer: Uint8Array | void) => record(true, answer ?? nothing);
-  const failed = (error: unknown) =>
-    record(false, encodeFailure(failureOf(error, "the handler failed")));
+  const answered = (answer: Uint8Array | void) => {
+    request.record(true, answer ?? nothing);
+    ended();
+  };
+  const failed = (error: unknown) => {
+    if (wasNeverSent(error)) request.release();
+    else request.record(false, encodeFailure(failureOf(error, "the handler failed")));
+    ended();
+  };
   invocation.run((bytes, context) => {
     let result: ReturnType<NamedHandler>;
     try {

@@ -10,6 +10,7 @@ import {
   statedReason,
   textOf,
 } from "../../../../core/mod.ts";
+import { wasNeverSent } from "../../../shared/calls/unsent.ts";
 
 /** The runtime's advice for a code does not apply to an error that a service has created. */
 const serviceErrorRemedy = "";
@@ -68,6 +69,7 @@ const needsNewerServer = {
  *   `invalid_argument` is this server's own fault.
  * - The errors in `publicMessages` keep their code. `internal` would tell the caller to retry, and
  *   open the circuit breaker of a healthy server.
+ * - Work that the handler could not send is an outage, so a retry with the same key runs again.
  * - A read that needs newer code keeps its reason, so that the caller tries another server.
  */
 export function meantForCaller(
@@ -75,6 +77,9 @@ export function meantForCaller(
   started: boolean,
   inChain: boolean,
 ): Failure | undefined {
+  if (wasNeverSent(error)) {
+    return { code: "unavailable", message: publicMessages.unavailable!, mayHaveRun: started };
+  }
   const code = codeOf(error);
   if (code === undefined || code === "application" || !Object.hasOwn(errorCodes, code)) {
     return undefined;
