@@ -79,8 +79,8 @@ export interface SendOptions {
   readonly reliability?: ReliabilityLevel;
   /**
    * The message's time to live: `"30s"` or milliseconds. After it, the message is not handled: a
-   * guaranteed one is counted as expired, and any other send rejects with `deadline_exceeded`.
-   * Default: the sender dead-letters a guaranteed message that is not
+   * guaranteed one is counted as expired, and a send that is still pending rejects with
+   * `deadline_exceeded`. Default: the sender dead-letters a guaranteed message that is not
    * delivered within 7 days (`plugins.delivery.maxAge`). Downtime of this node counts as at most
    * one day, because the clock may have been changed.
    */

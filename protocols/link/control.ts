@@ -69,13 +69,29 @@ export function writePing(
   type: number,
   id: number,
   unheard: boolean,
+  clockMs?: number,
 ): void {
-  const size = unheard ? 5 : 4;
+  let size = unheard ? 5 : 4;
+  if (clockMs !== undefined) size = pingClockAt + 8;
   lane.reserve(headerBytes + size);
   writeHeader(lane.buffer, lane.length, version, type, size);
   writeU32(lane.buffer, lane.length + headerBytes, id);
-  if (unheard) lane.buffer[lane.length + headerBytes + 4] = 1;
+  const start = lane.length + headerBytes;
+  if (size > 4) lane.buffer[start + 4] = unheard ? 1 : 0;
+  if (clockMs !== undefined) {
+    const view = new DataView(lane.buffer.buffer, lane.buffer.byteOffset);
+    view.setFloat64(start + pingClockAt, clockMs);
+  }
   lane.length += headerBytes + size;
+}
+
+/** The offset of the optional clock in the payload of a ping or pong. */
+const pingClockAt = 5;
+
+/** Returns the sender's time in the payload of a ping or pong, if it has one. */
+export function readPingClock(bytes: Uint8Array, start: number, end: number): number | undefined {
+  if (end < start + pingClockAt + 8) return undefined;
+  return new DataView(bytes.buffer, bytes.byteOffset).getFloat64(start + pingClockAt);
 }
 
 /** Queues credit for a stream. */

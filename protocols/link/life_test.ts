@@ -130,7 +130,8 @@ Deno.test("a peer that computed for ten seconds has its link, and answers on it"
   pair.acceptor.streams.respond(stream, noFields, bytes("done"));
   pair.flush();
   pings(pair, 1000);
-  assert.deepEqual(pair.dialerEvents.take(), [["response", stream, "done"], ["health", "healthy"]]);
+  // The peer pings after its pause, and control frames go first.
+  assert.deepEqual(pair.dialerEvents.take(), [["health", "healthy"], ["response", stream, "done"]]);
 });
 
 Deno.test("a peer that is not heard is told so, and sends nothing new until it is", () => {

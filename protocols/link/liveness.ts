@@ -82,6 +82,8 @@ export class Liveness {
   #pongMs = -Infinity;
   /** The first ping sent after a silence, until it or a later one is answered. */
   #probeId: number | undefined;
+  /** True from a timer that fired a whole timeout late until bytes arrive. */
+  #wasPaused = false;
 
   /**
    * The first check is due at once, so that the round trip is known early.
@@ -136,6 +138,11 @@ export class Liveness {
   heard(nowMs: number = this.#heardMs): boolean {
     const { pingIntervalMs, pingTimeoutMs } = this.#limits;
     if (nowMs - this.#heardMs > pingIntervalMs + pingTimeoutMs) this.#gapEndMs = nowMs;
+    // A paused process misses no pings, but what it reads next may be as old as the pause.
+    if (!this.dormant && (this.#wasPaused || nowMs - this.nextMs > pingTimeoutMs)) {
+      this.#probeId ??= this.pingId + 1;
+    }
+    this.#wasPaused = false;
     this.#heardMs = nowMs;
     this.#heardSince = true;
     if (this.misses === 0) return false;
@@ -237,6 +244,7 @@ export class Liveness {
    * @param late true if the timer fired much later than scheduled.
    */
   timer(nowMs: number, late: boolean): boolean {
+    this.#wasPaused ||= !this.dormant && nowMs - this.nextMs > this.#limits.pingTimeoutMs;
     if (this.#waiting) {
       if (nowMs < this.nextMs) return false;
       if (this.#heardSince) this.#checkPassed(nowMs);

@@ -33,6 +33,7 @@ import {
   decodeReason,
   encodeReason,
   needPayload,
+  readPingClock,
   type WireReason,
   writeControl,
   writePing,
@@ -100,6 +101,8 @@ export class LinkMachine<Owner = undefined> extends DeprecatedLinkMembers<Owner>
   #renegotiation: Renegotiation | undefined;
   /** The deadline of the handshake, or of draining after a goodbye. */
   #deadlineMs: number;
+  #sharesClock = false;
+  #peerClockMs: number | undefined;
   #deadlineExtended = false;
   readonly #slowdown: (() => number) | undefined;
   #nowMs: number;
@@ -289,6 +292,16 @@ export class LinkMachine<Owner = undefined> extends DeprecatedLinkMembers<Owner>
     if (this.#liveness === undefined || this.#state === "closed") return;
     this.#liveness.progress.framed = true;
     if (this.#liveness.heard()) this.#reportHealth();
+  }
+
+  /** Adds this side's time to all further pings and pongs. */
+  shareClock(): void {
+    this.#sharesClock = true;
+  }
+
+  /** The time in the peer's latest ping or pong, in ms. Undefined unless it shares its clock. */
+  get peerClockMs(): number | undefined {
+    return this.#peerClockMs;
   }
 
   /** Makes a dormant link ping at once, and at the normal interval for a while. */
@@ -505,6 +518,7 @@ export class LinkMachine<Owner = undefined> extends DeprecatedLinkMembers<Owner>
     switch (type) {
       case messageTypes["link.ping"]:
         needPayload("ping", start + 4, end);
+        this.#peerClockMs = readPingClock(bytes, start, end);
         if (this.#queuedPongs++ < maxQueuedPongs) {
           this.#sendPing("link.pong", readU32(bytes, start));
         }
@@ -512,6 +526,7 @@ export class LinkMachine<Owner = undefined> extends DeprecatedLinkMembers<Owner>
         return this.#reportHealth();
       case messageTypes["link.pong"]: {
         needPayload("pong", start + 4, end);
+        this.#peerClockMs = readPingClock(bytes, start, end);
         const tookMs = this.#liveness!.pong(readU32(bytes, start), this.#nowMs);
         return tookMs === undefined ? undefined : this.#checkAnswered(tookMs);
       }
@@ -617,7 +632,8 @@ export class LinkMachine<Owner = undefined> extends DeprecatedLinkMembers<Owner>
 
   /** @param unheard tells the peer that nothing has been received from it for a long time. */
   #sendPing(name: "link.ping" | "link.pong", id: number, unheard = false): void {
-    writePing(this.#writer.control, this.#version, messageTypes[name], id, unheard);
+    const clockMs = this.#sharesClock ? this.#nowMs : undefined;
+    writePing(this.#writer.control, this.#version, messageTypes[name], id, unheard, clockMs);
   }
 
   #sendRefuse(code: string, message: string, generation?: number): void {

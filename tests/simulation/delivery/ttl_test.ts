@@ -47,3 +47,41 @@ for (const reliability of ["high", "guaranteed"] as const) {
     });
   });
 }
+
+for (const reliability of ["best-effort", "high", "guaranteed"] as const) {
+  for (const pauseMs of [3000, 40_000]) {
+    Deno.test(`a ${reliability} message does not run after a pause of ${pauseMs} ms`, async () => {
+      await simulate({ seed: 1, runs: 1 }, async (sim) => {
+        const { a, handled } = await pair(sim, 3);
+        const send = (value: number, ttl: string) =>
+          a.send("b", "custom.note", Uint8Array.of(value), { reliability, ttl }).catch(() => {});
+        await send(1, "1s");
+        await sim.run(500);
+        sim.pause("b", pauseMs);
+        void send(2, "1s");
+        await sim.run(pauseMs + 10_000);
+        assert.deepEqual(handled, [1]);
+      });
+    });
+  }
+}
+
+Deno.test("a stall drops only the best-effort messages that have expired", async () => {
+  await simulate({ seed: 1, runs: 1 }, async (sim) => {
+    const { a, handled } = await pair(sim, 3);
+    const send = (value: number, ttl?: string) =>
+      a.send("b", "custom.note", Uint8Array.of(value), { reliability: "best-effort", ttl });
+    await sim.run(34_000);
+    await send(1, "200ms");
+    await sim.run(20_000);
+    sim.pause("b", 2500);
+    await send(2, "1s");
+    await send(3, "30s");
+    await sim.run(800);
+    // The silence is longer than its ttl, but it is younger.
+    await send(4, "2s");
+    await send(5);
+    await sim.run(5000);
+    assert.deepEqual(handled, [1, 3, 4, 5]);
+  });
+});

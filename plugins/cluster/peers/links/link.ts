@@ -300,6 +300,15 @@ export class Link implements ExchangeLink {
     return { silenceMs: this.#silenceMs, done };
   }
 
+  /** See `ClockedLink`. */
+  shareClock(): void {
+    this.#machine.shareClock();
+  }
+
+  get peerClockMs(): number | undefined {
+    return this.#machine.peerClockMs;
+  }
+
   /** The link's relative load: its queued bytes, plus a fixed amount per open exchange. */
   get load(): number {
     return this.#machine.outputBytes + exchangeLoad * this.streams.size;

@@ -33,6 +33,8 @@ import { NameFullError } from "../../../shared/calls/guaranteed.ts";
 import type { KeyedRequests } from "../../../shared/calls/keyed.ts";
 import type { Tracing } from "../../../shared/calls/tracing.ts";
 import { mayBeLate } from "../../../shared/calls/late_request.ts";
+import { expiryOf, hasExpired } from "../../../shared/network/clocked_link.ts";
+import { HeldMessages } from "./held_messages.ts";
 import { HandlerQuota } from "./handler_quota.ts";
 import { holdRequest } from "./held_request.ts";
 import { Invocation, type InvocationSetup, stopping } from "./invocation.ts";
@@ -62,7 +64,7 @@ interface TypeHandlers {
 
 /** The handlers of one node. */
 export class Handlers implements Disposable {
-  /** One-way messages that had no handler or exceeded the quota. */
+  /** One-way messages that had no handler, exceeded the quota or had expired. */
   dropped = 0;
   /** One-way messages whose handler failed, and that will not be redelivered. */
   lost = 0;
@@ -79,6 +81,7 @@ export class Handlers implements Disposable {
    * is dropped and counted, and an acknowledged message is left for its sender to retransmit.
    */
   readonly #handled = new HandlerQuota();
+  readonly #held = new HeldMessages();
   #disposed = false;
   /** Which messages may start: all, all except guaranteed ones, or none. */
   #begins: "all" | "unkept" | "nothing" = "all";
@@ -203,6 +206,7 @@ export class Handlers implements Disposable {
     const places = slotsOf(body);
     if (
       known === undefined || (this.#begins === "nothing" && !isRaft(known)) ||
+      (fields.deadlineMs !== undefined && hasExpired(link, expiryOf(fields))) ||
       !this.#handled.take(link.peer.id, known.name, places)
     ) {
       this.dropped++;
@@ -210,8 +214,29 @@ export class Handlers implements Disposable {
     }
     const invocation = new Invocation(this.#setup, link.peer, known.name, fields, undefined);
     invocation.places = places;
+    if (this.#held.mustWait(link, fields.deadlineMs) && !isRaft(known)) {
+      return this.#runLater(link, invocation, known, ownedBytes(body), expiryOf(fields));
+    }
     invocation.run(known.handler, ownedBytes(body));
     if (!invocation.over) this.#keep(invocation);
+  }
+
+  /** Runs a best-effort message once its link has caught up, unless it has expired by then. */
+  #runLater(
+    link: PeerLink,
+    invocation: Invocation,
+    { handler }: HandlerEntry,
+    body: Uint8Array<ArrayBuffer>,
+    expiryMs: number,
+  ): void {
+    this.#held.hold(link, () => {
+      if (hasExpired(link, expiryMs) || this.#disposed || this.#begins === "nothing") {
+        this.dropped++;
+        return this.#setup.handled(invocation);
+      }
+      invocation.run(handler, body);
+      if (!invocation.over) this.#keep(invocation);
+    });
   }
 
   /** Tracks an invocation whose handler is still running. Synchronous handlers skip this. */
