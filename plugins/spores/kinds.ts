@@ -49,6 +49,7 @@ const nodeEntry = z.object({
   datacenter: label,
   rack: label,
   capacity: z.object({ cpus: amount, memoryBytes: amount, diskBytes: amount }).optional(),
+  ephemeral: z.boolean().optional(),
 });
 /** The body of a spore of the kind `node`. */
 export type NodeEntry = z.output<typeof nodeEntry>;

@@ -40,7 +40,7 @@ export function followNodeEntry(
  * workers may come and go under new ids too, so their entries are bound.
  */
 function publishNodeEntry(spores: Spores, identity: Identity, addresses: readonly string[]): void {
-  const { id, type, generation, version, datacenter, rack, capacity } = identity.self;
+  const { id, type, generation, version, datacenter, rack, capacity, ephemeral } = identity.self;
   if (type === "hyphae" || addresses.length === 0) return;
   if (type !== "sclerotia" && isEnrolled(identity)) return;
   const [{ removals }] = ownNames(identity);
@@ -54,6 +54,7 @@ function publishNodeEntry(spores: Spores, identity: Identity, addresses: readonl
     datacenter,
     rack,
     capacity,
+    ephemeral,
   };
   const body = encode(defined(entry));
   const before = spores.table.tier("latent").get(`node/${id}`)?.spore.body;

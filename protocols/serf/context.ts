@@ -84,6 +84,11 @@ export interface SerfOptions {
   readonly keyring?: SerfKeyring;
   /** The clocks of a previous run, so that its events and queries are not delivered again. */
   readonly clocks?: SerfClocks;
+  /**
+   * Ignores the events from before this node became a member, even if another member contacts it
+   * first. Otherwise only its own joins ignore them. @default false
+   */
+  readonly skipsOldEvents?: boolean;
 }
 
 /** The type of a member event. */

@@ -35,6 +35,8 @@ export interface DispatcherDependencies {
   active(): boolean;
   /** True while a join without replay is in flight. */
   ignoresPast(): boolean;
+  /** True if a newcomer ignores past events, whichever side has begun the push/pull. */
+  skipsOldEvents?(): boolean;
   /** Broadcasts a join intent for this node. */
   refute(): void;
 }
@@ -51,6 +53,7 @@ export interface DispatcherDependencies {
 export class Dispatcher {
   readonly #c: Context;
   readonly #dependencies: DispatcherDependencies;
+  #hasMerged = false;
 
   constructor(context: Context, dependencies: DispatcherDependencies) {
     this.#c = context;
@@ -141,6 +144,8 @@ export class Dispatcher {
       for (const [clock, time] of clocks) clock.approach(time, jump);
       return void counters.clockJumps++;
     }
+    const isNewcomer = this.#isNewTo(state) && this.#dependencies.skipsOldEvents?.();
+    this.#hasMerged = true;
     // The remote clocks hold the next times to be used, so the last used times are one less.
     for (const [clock, time] of clocks) clock.witness(time - 1);
     const left = new Set(state.left);
@@ -153,12 +158,19 @@ export class Dispatcher {
       this.#intent({ kind: "join", time: statusTime, node, prune: false }, jump);
     }
     this.#repeatPrunes(statusTimes.keys());
-    if (join && this.#dependencies.ignoresPast()) events.ignoreBefore(eventTime);
+    if (isNewcomer || (join && this.#dependencies.ignoresPast())) events.ignoreBefore(eventTime);
     for (const { time, events: items } of state.events) {
       for (const { name, payload } of items) {
         events.handle({ time, name, payload, coalesce: false }, jump);
       }
     }
+  }
+
+  /** True at the first push/pull, and if this node has so far met only other newcomers. */
+  #isNewTo({ statusTimes }: PushPullMessage): boolean {
+    if (!this.#hasMerged) return true;
+    const hasSeenNoEvent = this.#dependencies.events.clock.time === 1;
+    return hasSeenNoEvent && statusTimes.size > 1 && !statusTimes.has(this.#c.name);
   }
 
   /** A push/pull carries no prunes, so they are gossiped again if the other side has missed them. */

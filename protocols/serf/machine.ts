@@ -113,6 +113,7 @@ export class SerfMachine {
       coordinates: this.#coordinates,
       active: () => this.#leave.here,
       ignoresPast: () => this.#joins.ignoresPast,
+      skipsOldEvents: () => options.skipsOldEvents === true && !this.#joins.replays,
       refute: () => this.#announce(),
     });
   }
@@ -453,6 +454,11 @@ export class Joins {
   /** True if a join without replay is in flight. */
   get ignoresPast(): boolean {
     return this.#joins.some(({ replay }) => !replay);
+  }
+
+  /** True if a join with replay is in flight. */
+  get replays(): boolean {
+    return this.#joins.some(({ replay }) => replay);
   }
 
   /** Starts a join. */

@@ -3,15 +3,18 @@ import { type Delivery, MycnetError, type SendOptions } from "../../../core/mod.
 
 /** The options of one recipient's copy of a guaranteed broadcast. */
 export interface BroadcastOptions extends SendOptions {
-  /** Set if the recipient is a client node. */
-  readonly broadcastTo?: "client";
+  /** The kind of recipient. A server is a full node or a worker. */
+  readonly broadcastTo?: "client" | "server";
 }
 
 /** A delivery plugin that may remember across restarts which nodes exist, and which have left. */
 export interface DeliveryWithRecords extends Delivery {
-  /** Records these full nodes and workers, and returns all that are recorded. */
-  rememberServers?(nodes: Iterable<string>): Iterable<string>;
-  /** True if this node saw the other one leave for good, and has not seen it return. */
+  /**
+   * Records these full nodes and workers, and returns all that are recorded.
+   * @param ephemeral those that are known to be ephemeral.
+   */
+  rememberServers?(nodes: Iterable<string>, ephemeral: ReadonlySet<string>): Iterable<string>;
+  /** True if a node has left for good, or is ephemeral and gone, and has not returned. */
   hasDeparted?(node: string): boolean;
 }
 

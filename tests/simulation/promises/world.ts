@@ -15,6 +15,7 @@ function pluginsOf(lanes: readonly Lane[]): NodeOptions["plugins"] {
 export class World {
   readonly servers: SimNode<Node>[] = [];
   caller!: SimNode<Node>;
+  #plugins: NodeOptions["plugins"];
 
   /** @param served The lanes that each server serves from its next start. */
   constructor(readonly sim: Simulation, public served: readonly Lane[]) {}
@@ -53,11 +54,21 @@ export class World {
       });
       world.servers.push(server);
     }
-    const startCaller = simulatedNode({ node: { type: "rhizomorph" }, plugins });
-    world.caller = await sim.node("caller", startCaller);
+    world.#plugins = plugins;
+    world.caller = await world.startCaller("caller");
     own?.listen(world.caller.value);
     await sim.run(servers === 1 ? 10_000 : 20_000);
     return world;
+  }
+
+  /** Starts a worker, which runs `program` as soon as it has started. */
+  startCaller(name: string, program?: (node: Node) => void): Promise<SimNode<Node>> {
+    const startWorker = simulatedNode({ node: { type: "rhizomorph" }, plugins: this.#plugins });
+    return this.sim.node(name, async (host, context) => {
+      const node = await startWorker(host, context);
+      program?.(node);
+      return node;
+    });
   }
 
   /** Submits one piece of work in each lane, from the caller. */

@@ -11,6 +11,7 @@ import {
   bindMethods,
   clusterEvents,
   type CoalesceTimes,
+  copyOf,
   didYouMean,
   errorFields,
   type GossipMessage,
@@ -21,7 +22,6 @@ import {
   type MemberChanges,
   type MemberEvent,
   memberEvent,
-  type Membership,
   MycnetError,
   type NodeState,
   type Peers,
@@ -29,27 +29,31 @@ import {
   type QueryReply,
   RateLimitedLogger,
   runCallback,
+  textOf,
   userEvent,
 } from "../../../../core/mod.ts";
 import type { GossipDriver } from "./driver.ts";
 import type { FailoverPort } from "./failover_port.ts";
+import { FirstJoin } from "./first_join.ts";
 import { parseKey } from "./key_text.ts";
 import type { KeySource } from "./keys.ts";
 import { endpointOf, type Layer, type LayerHandler, type LayerMember } from "./layer.ts";
 import {
   followCoalesced,
+  laterReplies,
   type MemberHints,
   PhiDetectors,
   repliesOf,
   shownMember,
 } from "./members.ts";
-import { LinkedEvents } from "./linked_events.ts";
+import { checkEventSize, LinkedEvents } from "./linked_events.ts";
 import { type MemberLimits, MemberView } from "./member_view.ts";
 import type { GossipMemory } from "./memory.ts";
 import type { NonGossipers } from "./non_gossipers.ts";
 import { Reclaimer } from "./reclaim.ts";
 import { generationOf, supersedes, type TagAnnouncement, type Tags } from "./tags.ts";
 import type { DialOutStates } from "../../../shared/network/reachability.ts";
+import type { JoiningMembership } from "../../../shared/node/joining.ts";
 import { register } from "../../../shared/collections/registration.ts";
 
 /** Pauses of this many probe intervals, the default minimum suspicion, have their own log limit. */
@@ -85,12 +89,16 @@ interface GossipDependencies {
   readonly surpass: (generation: number) => boolean;
   /** Called when this node has refuted a suspicion or its death. */
   readonly refuted: () => void;
+  /** False if the layer has no user events and queries. */
+  readonly hasEvents: boolean;
+  /** How long to wait for the first join while no other node has linked, in ms. */
+  readonly aloneMs: number;
   /** Creates the layer. */
   readonly layer: (handler: LayerHandler) => Layer;
 }
 
 /** Implements the membership contract on the gossip state machines. */
-export class Gossip implements Membership, DialOutStates {
+export class Gossip implements JoiningMembership, DialOutStates {
   static {
     bindMethods(this);
   }
@@ -99,6 +107,7 @@ export class Gossip implements Membership, DialOutStates {
   readonly reclaimer: Reclaimer;
   readonly view: MemberView;
   readonly linkedEvents: LinkedEvents;
+  readonly firstJoin: FirstJoin;
   readonly #dependencies: GossipDependencies;
   readonly #phi = new PhiDetectors();
   readonly #handlers: UserHandlers;
@@ -143,6 +152,7 @@ export class Gossip implements Membership, DialOutStates {
       broadcast: (name, payload, coalesce) => this.event(name, payload, coalesce),
       deliver: (message) => this.#handlers.event(message),
     });
+    this.firstJoin = new FirstJoin({ ...dependencies, hasJoined: () => this.#hasJoined() });
     this.layer = dependencies.layer(this.#handler());
   }
 
@@ -276,31 +286,32 @@ export class Gossip implements Membership, DialOutStates {
     );
   }
 
+  joining(): Promise<void> | undefined {
+    return this.firstJoin.wait();
+  }
+
   event(name: string, payload: Uint8Array, coalesce = false): void {
-    if (this.dialsOut()) return this.linkedEvents.submit(name, payload, coalesce);
-    this.#dependencies.driver.command(({ protocol }, nowMs) =>
-      protocol.event(name, payload, nowMs, coalesce)
+    if (!this.#mustHold()) return this.#sendEvent(name, payload, coalesce);
+    checkEventSize(name, payload);
+    const copy = copyOf(payload);
+    this.firstJoin.hold(() =>
+      runCallback(() => this.#sendEvent(name, copy, coalesce), (error) => {
+        const fields = { event: name, reason: textOf(error) };
+        this.#rareLog.say("warn", "Failed to send an event that waited for the join.", fields);
+      })
     );
   }
 
   query(
     name: string,
     payload: Uint8Array,
-    { nodes, tags, ack = false, timeoutMs, signal }: QueryOptions = {},
+    options: QueryOptions = {},
   ): AsyncIterableIterator<QueryReply> {
-    if (this.dialsOut()) {
-      throw new MycnetError("unavailable", "replies cannot reach a node that can only dial out", {
-        remedy: "Send the query from a node whose gossip port is reachable, or call a service.",
-      });
-    }
-    const request = { name, payload, ack, nodes, tags, timeoutMs };
-    return repliesOf(
-      (listener) =>
-        this.#dependencies.driver.command(({ protocol }, nowMs) =>
-          protocol.query(request, listener, nowMs)
-        ),
-      signal,
-    );
+    if (!this.#mustHold()) return this.#sendQuery(name, payload, options);
+    const copy = copyOf(payload);
+    const { promise, resolve } = Promise.withResolvers<AsyncIterableIterator<QueryReply>>();
+    this.firstJoin.hold(() => resolve(Promise.try(() => this.#sendQuery(name, copy, options))));
+    return laterReplies(promise);
   }
 
   onMember(handler: (event: MemberEvent) => void): Disposable {
@@ -354,6 +365,43 @@ export class Gossip implements Membership, DialOutStates {
       dropped: this.#dependencies.driver.dropped,
       conflicts: this.#conflicts,
     });
+  }
+
+  /** A layer without events, and a node that leaves, refuse at once. */
+  #mustHold(): boolean {
+    return this.#dependencies.hasEvents && !this.leaving && this.joining() !== undefined;
+  }
+
+  #hasJoined(): boolean {
+    if (this.dialsOut()) return this.linkedEvents.gossipingLink() !== undefined;
+    return this.layer.swim.counters.syncs > 0 && this.layer.swim.liveCount > 1;
+  }
+
+  #sendEvent(name: string, payload: Uint8Array, coalesce: boolean): void {
+    if (this.dialsOut()) return this.linkedEvents.submit(name, payload, coalesce);
+    this.#dependencies.driver.command(({ protocol }, nowMs) =>
+      protocol.event(name, payload, nowMs, coalesce)
+    );
+  }
+
+  #sendQuery(
+    name: string,
+    payload: Uint8Array,
+    { nodes, tags, ack = false, timeoutMs, signal }: QueryOptions,
+  ): AsyncIterableIterator<QueryReply> {
+    if (this.dialsOut()) {
+      throw new MycnetError("unavailable", "replies cannot reach a node that can only dial out", {
+        remedy: "Send the query from a node whose gossip port is reachable, or call a service.",
+      });
+    }
+    const request = { name, payload, ack, nodes, tags, timeoutMs };
+    return repliesOf(
+      (listener) =>
+        this.#dependencies.driver.command(({ protocol }, nowMs) =>
+          protocol.query(request, listener, nowMs)
+        ),
+      signal,
+    );
   }
 
   #shown(member: LayerMember): Member {

@@ -44,17 +44,18 @@ export class LinkedEvents {
 
   /** Has a linked member gossip an event for this node. */
   submit(name: string, payload: Uint8Array, coalesce: boolean): void {
+    checkEventSize(name, payload);
+    send(this.gossipingLink(), { name, payload, coalesce });
+  }
+
+  /** Returns a link to a member that can gossip for this node. */
+  gossipingLink(): PeerLink | undefined {
     const { peers, view } = this.#deps;
-    const bytes = new TextEncoder().encode(name).length + payload.length;
-    if (bytes > maxEventBytes) {
-      const message = `the event has ${bytes} bytes, and the limit is ${maxEventBytes}`;
-      throw new MycnetError("too_large", message);
-    }
     const gossips = (id: string): boolean => {
       const said = view.witnesses.reports.about(id).get(id);
       return said?.state === "alive" && !said.dialsOut;
     };
-    send(peers.links().find(({ peer }) => gossips(peer.id)), { name, payload, coalesce });
+    return peers.links().find(({ peer }) => gossips(peer.id));
   }
 
   /** Passes an event from gossip on to the dial-out peers. */
@@ -78,6 +79,14 @@ export class LinkedEvents {
     if (this.#seen.size > maxSeen) this.#seen.delete(this.#seen.values().next().value!);
     deliver({ name, payload, time });
   }
+}
+
+/** @throws `too_large`. */
+export function checkEventSize(name: string, payload: Uint8Array): void {
+  const bytes = new TextEncoder().encode(name).length + payload.length;
+  if (bytes <= maxEventBytes) return;
+  const message = `the event has ${bytes} bytes, and the limit is ${maxEventBytes}`;
+  throw new MycnetError("too_large", message);
 }
 
 function send(link: PeerLink | undefined, event: object): void {

@@ -143,6 +143,8 @@ export async function startMember(scope: SwimScope): Promise<Membership> {
     probeIntervalMs: machine.probeIntervalMs,
     tags,
     tagChanges,
+    hasEvents: config.interop !== "memberlist",
+    aloneMs: joinWaitMs(scope, memory),
     surpass: (generation) => surpassRival(needs, generation),
     layer: (handler) =>
       new Layer({
@@ -167,6 +169,7 @@ export async function startMember(scope: SwimScope): Promise<Membership> {
   own({ [Symbol.dispose]: () => layer.swim.stop() });
   memory.followClocks(() => layer.protocol.clocks);
   driver.start(layer);
+  own(gossip.firstJoin);
   own(catchUpAfterJoins(host, () => driver.enter((nowMs) => layer.swim.catchUp(nowMs))));
   const dialBack = followLinks(scope, gossip, gatedPort, nonGossipers, () => joiner.start());
   advertisedAddress.onMoved = (address) => {
@@ -216,6 +219,7 @@ export async function startMember(scope: SwimScope): Promise<Membership> {
   );
   own({
     [Symbol.asyncDispose]: async () => {
+      await sendHeld(host, gossip, config.leaveTimeout);
       joiner[Symbol.dispose]();
       // A restart of only the plugin does not leave, since other members will not notice the gap.
       if (needs.control?.ready !== true && needs.control?.reloading !== true) {
@@ -226,7 +230,7 @@ export async function startMember(scope: SwimScope): Promise<Membership> {
     },
   });
   own(host.on(drained, () => {
-    if (config.leaveTimeout > 0) void gossip.depart();
+    if (config.leaveTimeout > 0 && !gossip.firstJoin.isHolding) void gossip.depart();
   }));
   if (config.joinDiscovered) {
     // A linked non-member may lead to the other side of a partition.
@@ -330,6 +334,21 @@ export async function startMember(scope: SwimScope): Promise<Membership> {
     interop: config.interop,
   });
   return gossip;
+}
+
+/** Returns how long a starting node waits for a first link, before it takes itself to be alone. */
+function joinWaitMs({ config, needs }: SwimScope, memory: GossipMemory): number {
+  // A worker is never the first node of a cluster.
+  if (needs.settings.type !== "sclerotia") return 10_000;
+  const hasLeads = config.join.length > 0 || memory.known.length > 0 ||
+    [...needs.sources].length > 0 || needs.peers.links().length > 0;
+  return hasLeads ? 3000 : 0;
+}
+
+/** Lets the events of a program that stops right after its start go out before the leave. */
+async function sendHeld(host: Host, { firstJoin }: Gossip, limitMs: number): Promise<void> {
+  const joining = firstJoin.isHolding ? firstJoin.wait() : undefined;
+  if (joining !== undefined) await raceTimeout(host, limitMs, joining, () => {});
 }
 
 /** Starts the parts of membership that use links. `join` is called when gossip may begin. */

@@ -111,6 +111,17 @@ export function repliesOf(
   };
 }
 
+/** Iterates over the replies to a query that is yet to be sent. */
+export function laterReplies(
+  sent: Promise<AsyncIterableIterator<QueryReply>>,
+): AsyncIterableIterator<QueryReply> {
+  // Its caller need not read the replies.
+  sent.catch(() => {});
+  return (async function* (): AsyncIterableIterator<QueryReply> {
+    yield* await sent;
+  })();
+}
+
 // Batched member events: one coalescer (protocols/serf/coalesce.ts) per handler, on the host's
 // clock.
 

@@ -38,6 +38,7 @@ export class SerfLayer implements Layer {
         tags,
         random,
         clocks,
+        skipsOldEvents: true,
         ...(encrypted ? { keyring } : {}),
         config: {
           ...serfDefaults,

@@ -10,14 +10,16 @@
  * - `svc`: a hash of the node's service record; absent if it serves nothing.
  * - `gen`: the generation of this process run, in base 36.
  * - `mycnet.rel`: the release. A user's tag of that name replaces it.
+ * - `mycnet.eph`: `1` if the node is ephemeral, and otherwise absent.
  *
  * These and the user's tags must fit into memberlist's 512 bytes of metadata. If they do not, tags
  * are dropped in this order: extra link addresses, capacity, release, version, service hash, rack,
- * datacenter, generation. Received tags are only hints, since anyone with the key may have written
- * them. Values that do not parse are ignored.
+ * datacenter, generation, ephemeral. Received tags are only hints, since anyone with the key may
+ * have written them. Values that do not parse are ignored.
  */
 import { isNodeId, isNodeType, type NodeCapacity, type NodeType } from "@mycnet/protocols/identity";
 import { type Host, MycnetError, parseHostPort, type Timer } from "../../../../core/mod.ts";
+import { ephemeralTag } from "../../../shared/node/joining.ts";
 import { currentRelease, releaseTag } from "../../../shared/node/release.ts";
 
 /** Tags by name. */
@@ -38,6 +40,8 @@ export interface NodeFacts {
   readonly services?: string | undefined;
   /** The generation of this run. `readTags` omits it: see {@linkcode supersedes}. */
   readonly generation?: number | undefined;
+  /** See `node.ephemeral`. `readTags` omits it. */
+  readonly ephemeral?: boolean | undefined;
 }
 
 /** Maximum size of a member's metadata. */
@@ -96,13 +100,14 @@ export function nodeTags(facts: NodeFacts, users: Tags): Tags {
   own[releaseTag] = `${currentRelease}`;
   if (services !== undefined) own.svc = services;
   if (generation !== undefined) own.gen = generation.toString(36);
+  if (facts.ephemeral) own[ephemeralTag] = "1";
   if (links.length > 0) own.link = links.join(" ");
   const all = () => ({ ...own, ...users });
   while (links.length > 1 && tagsBytes(all()) > maxMetaBytes) {
     links.pop();
     own.link = links.join(" ");
   }
-  for (const name of ["cap", releaseTag, "ver", "svc", "rack", "dc", "gen"]) {
+  for (const name of ["cap", releaseTag, "ver", "svc", "rack", "dc", "gen", ephemeralTag]) {
     if (tagsBytes(all()) > maxMetaBytes) delete own[name];
   }
   if (tagsBytes(all()) > maxMetaBytes) {

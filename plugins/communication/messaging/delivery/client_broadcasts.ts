@@ -1,9 +1,10 @@
 /**
- * Marks the outbox messages that were broadcast to a client node.
+ * Marks the outbox messages that were broadcast to a client or an ephemeral node.
  *
  * A script that ends does not always say so, and its broadcasts would stay in the outbox for days.
- * So they are dropped once the client has had no link for a while. Messages that were addressed to
- * the client stay. A mark is a row of the table `meta`.
+ * So they are dropped once the client has had no link for a while. The same goes for a worker that
+ * was replaced (ephemeral_nodes.ts). Messages that were addressed to the node stay. A mark
+ * is a row of the table `meta`.
  */
 import type { DeliveryStore } from "./store.ts";
 

@@ -12,7 +12,7 @@
  */
 import { decodeNotices, lanes, Senders } from "@mycnet/protocols/delivery";
 import { messageTypeName } from "@mycnet/protocols/frame";
-import { isNodeId } from "@mycnet/protocols/identity";
+import { isNodeId, type NodeType } from "@mycnet/protocols/identity";
 import {
   abortedError,
   type AcknowledgedLevel,
@@ -28,8 +28,8 @@ import {
   linkDown,
   linkUp,
   maxGuaranteedBytes,
-  type Member,
   memberEvent,
+  type MemberStates,
   type MessageVerdict,
   MycnetError,
   parseDuration,
@@ -46,7 +46,8 @@ import {
 import { checkFrame } from "../../../shared/node/actors.ts";
 import type { BroadcastOptions } from "../../../shared/calls/guaranteed.ts";
 import type { Suspects } from "../../../shared/calls/suspects.ts";
-import { markBroadcast, sweepMarks } from "./client_broadcasts.ts";
+import { BroadcastRecipients } from "./broadcast_recipients.ts";
+import { clientAbsenceMs, markBroadcast, sweepMarks } from "./client_broadcasts.ts";
 import { Counters, type DeliveryConfig, fileName } from "./config.ts";
 import { DeadLetters } from "./dead_letters.ts";
 import { IncomingMessages, laneIndex } from "./incoming_messages.ts";
@@ -57,7 +58,6 @@ import {
   type NewMessage,
   type OutgoingMessage,
 } from "./outgoing_channel.ts";
-import { ServerRecords } from "./server_records.ts";
 import { DeliveryStore } from "./store.ts";
 import { OutboxCapacity, UnknownNodeWaiters } from "./waiting.ts";
 
@@ -81,7 +81,11 @@ interface DeliverySetup {
   readonly host: Host;
   /** The id of this node. */
   readonly self: string;
+  /** The type of this node. */
+  readonly type?: NodeType;
   readonly peers: Peers;
+  /** What gossip knows of other nodes. Default: nothing. */
+  readonly states?: Iterable<MemberStates>;
   readonly databases: Databases;
   /** Decides which messages other nodes may send. */
   readonly policy: Policy;
@@ -125,7 +129,7 @@ export class NodeDelivery implements Delivery, Disposable {
   /** Schedules the next attempt to open the database. */
   #reopen: Timer | undefined;
   #dead: DeadLetters | undefined;
-  #servers: ServerRecords | undefined;
+  readonly #recipients: BroadcastRecipients;
   #expiry: Timer | undefined;
   readonly #countFailure = () => void this.#counters.failed++;
   readonly #clock: CachedClock;
@@ -153,18 +157,19 @@ export class NodeDelivery implements Delivery, Disposable {
     use.use(peers.handle(sequencedMessages, {
       message: (link, fields, body, type) => this.#incoming.message(link, fields, body, type),
     }));
-    use.use(host.on(linkUp, ({ peer }) => {
-      this.#outgoing.get(peer.id)?.linkUp();
-      if (peer.type !== "hyphae") this.#record((it) => it.addReturn(peer.id));
-    }));
+    use.use(host.on(linkUp, ({ peer }) => this.#outgoing.get(peer.id)?.linkUp()));
     use.use(host.on(memberEvent, ({ type, member }) => {
-      if (type === "left" || type === "failed") this.#recordAbsence(member.id);
-      if (type !== "joined" && type !== "recovered") return;
-      this.#outgoing.get(member.id)?.peerRecovered();
-      if (isServer(member) && member.id !== setup.self) {
-        this.#record((it) => it.addReturn(member.id));
-      }
+      if (type === "joined" || type === "recovered") this.#outgoing.get(member.id)?.peerRecovered();
     }));
+    this.#recipients = use.use(
+      new BroadcastRecipients({
+        host,
+        peers,
+        self: { id: setup.self, type: setup.type },
+        states: setup.states ?? [],
+        openStore: () => this.#openStore(),
+      }),
+    );
     use.use(host.on(linkDown, ({ link }) => this.#linkDown(link)));
     if (databases.exists(fileName)) this.#openStore();
   }
@@ -239,20 +244,18 @@ export class NodeDelivery implements Delivery, Disposable {
     this.#incoming.retry();
   }
 
-  /** True if this node saw the other one leave for good, and has not seen it return. */
+  /** See `DeliveryWithRecords`. */
   hasDeparted(node: string): boolean {
-    return this.#store !== undefined && this.#servers!.hasLeft(node);
+    return this.#recipients.hasDeparted(node);
   }
 
-  /** Records these full nodes and workers, and returns all that are recorded. */
-  rememberServers(nodes: Iterable<string>): Iterable<string> {
-    this.#openStore();
-    for (const node of nodes) this.#record((it) => it.addSighting(node));
-    return this.#servers?.seen ?? [];
+  /** See `DeliveryWithRecords`. */
+  rememberServers(nodes: Iterable<string>, ephemeral: ReadonlySet<string>): Iterable<string> {
+    return this.#recipients.remember(nodes, ephemeral);
   }
 
   drop(node: string): Promise<number> {
-    this.#record((it) => it.forget(node));
+    this.#recipients.forget(node);
     const count = this.#outgoing.get(node)?.drop() ?? 0;
     const problem = this.#store?.problem;
     if (count > 0 || problem === undefined) return Promise.resolve(count);
@@ -336,8 +339,8 @@ export class NodeDelivery implements Delivery, Disposable {
   health(): HealthReport {
     const { host, config: { slowAfter } } = this.#setup;
     const problem = this.#storeError ?? this.#store?.problem;
-    const slowTo = [...this.#outgoing].filter(([, { since }]) =>
-      since <= host.wallTime() - slowAfter
+    const slowTo = [...this.#outgoing].filter(([node, { since }]) =>
+      since <= host.wallTime() - slowAfter && !this.#recipients.ephemeral.isAwaited(node)
     ).map(([id]) => id);
     const slowFrom = this.#incoming.slow(host.now() - slowAfter);
     const dead = this.#dead?.count ?? 0;
@@ -473,16 +476,28 @@ export class NodeDelivery implements Delivery, Disposable {
         resolve();
         peer.sendSoon();
       });
-      if (broadcastTo === "client") markBroadcast(store, node, index);
+      const mayVanish = broadcastTo === "client" || this.#recipients.ephemeral.has(node);
+      if (broadcastTo !== undefined && mayVanish) markBroadcast(store, node, index);
     });
   }
 
-  #dropClientBroadcasts(store: DeliveryStore): void {
+  /** Drops the broadcasts to the clients and ephemeral nodes that are gone. */
+  #dropBroadcasts(store: DeliveryStore): void {
+    const { ephemeral } = this.#recipients;
     try {
-      for (const peer of this.#outgoing.values()) peer.dropClientBroadcasts(store);
+      for (const [node, peer] of this.#outgoing) {
+        if (!ephemeral.has(node)) {
+          if (peer.unlinkedForMs >= clientAbsenceMs) peer.dropBroadcasts(store);
+          continue;
+        }
+        const messages = ephemeral.isGone(node) ? peer.dropBroadcasts(store) : 0;
+        if (messages === 0) continue;
+        const line = "Dropped the guaranteed broadcasts to an ephemeral node that is gone.";
+        this.#setup.host.log.warn(line, { node, messages });
+      }
       sweepMarks(store);
     } catch (error) {
-      this.#setup.host.log.error("Failed to drop broadcasts to clients", { error: textOf(error) });
+      this.#setup.host.log.error("Failed to drop broadcasts", { error: textOf(error) });
     }
   }
 
@@ -525,12 +540,15 @@ export class NodeDelivery implements Delivery, Disposable {
       this.#store = store;
       this.#storeError = undefined;
       this.#dead = this.#deadLetters(store);
-      this.#servers = new ServerRecords(store);
+      this.#recipients.load(store);
       this.#expiry = host.every(expiryMs, () => {
         for (const peer of this.#outgoing.values()) peer.expire(this.#dead!);
-        this.#dropClientBroadcasts(store);
+        this.#recipients.review(
+          config.maxAge,
+          (node) => this.#outgoing.get(node)?.awaitsLink === true,
+        );
+        this.#dropBroadcasts(store);
         this.#dead!.expire();
-        this.#record((it) => it.expire(config.maxAge));
         this.#resumeNames();
         store.noteClock();
       });
@@ -610,30 +628,10 @@ export class NodeDelivery implements Delivery, Disposable {
     }
   }
 
-  /** Records that a server has left for good, or else that it was a member until now. */
-  #recordAbsence(node: string): void {
-    if (this.#setup.peers.hasLeft?.(node)) {
-      this.#openStore();
-      this.#record((it) => it.addDeparture(node));
-    } else this.#record((it) => it.renewSighting(node));
-  }
-
-  /** Changes the records of servers, if the database is open. */
-  #record(change: (records: ServerRecords) => void): void {
-    if (this.#store === undefined) return;
-    try {
-      change(this.#servers!);
-    } catch (error) {
-      const fields = { error: textOf(error) };
-      this.#setup.host.log.error("Failed to record which nodes get guaranteed broadcasts", fields);
-    }
-  }
-
   #linkDown(link: PeerLink): void {
     this.#incoming.linkDown(link);
     this.#resumeNames();
-    const { id, type } = link.peer;
-    if (type !== "hyphae") this.#recordAbsence(id);
+    const { id } = link.peer;
     const peer = this.#outgoing.get(id);
     if (peer === undefined) return;
     peer.linkDown(link);
@@ -671,10 +669,6 @@ export class NodeDelivery implements Delivery, Disposable {
       }
     }
   }
-}
-
-function isServer({ node }: Member): boolean {
-  return node !== undefined && node.type !== "hyphae";
 }
 
 function named(ids: readonly string[]): string {

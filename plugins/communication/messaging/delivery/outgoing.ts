@@ -20,7 +20,8 @@ import {
   type Peers,
   type Timer,
 } from "../../../../core/mod.ts";
-import { clientAbsenceMs, firstUnmarked } from "./client_broadcasts.ts";
+import { asUnsent } from "../../../shared/calls/unsent.ts";
+import { firstUnmarked } from "./client_broadcasts.ts";
 import { expiredMs } from "./config.ts";
 import type { DeadLetters } from "./dead_letters.ts";
 import {
@@ -190,15 +191,26 @@ export class OutgoingPeer implements Disposable {
     }
   }
 
-  /** Drops the broadcasts to a client that is gone, up to the first message that is not one. */
-  dropClientBroadcasts(store: DeliveryStore): void {
-    const { host, node, counters } = this.#setup;
-    if (this.#link !== undefined || host.now() - this.#unlinkedMs < clientAbsenceMs) return;
+  /** How long there has been no link, in ms. */
+  get unlinkedForMs(): number {
+    return this.#link === undefined ? this.#setup.host.now() - this.#unlinkedMs : 0;
+  }
+
+  /** True while messages wait for a link. */
+  get awaitsLink(): boolean {
+    return this.#link === undefined && this.#holdsAny();
+  }
+
+  /** Drops the marked broadcasts, up to the first message that is not one. Returns their number. */
+  dropBroadcasts(store: DeliveryStore): number {
+    const { node, counters } = this.#setup;
+    let count = 0;
     for (const channel of this.channels) {
       if (!(channel instanceof DurableChannel) || channel.size === 0) continue;
-      const below = firstUnmarked(store, node, channel.index, channel.window.base);
-      counters.expired += channel.drop(below);
+      count += channel.drop(firstUnmarked(store, node, channel.index, channel.window.base));
     }
+    counters.expired += count;
+    return count;
   }
 
   /**
@@ -406,7 +418,7 @@ export class OutgoingPeer implements Disposable {
       : error as MycnetError;
     for (const channel of this.channels) {
       if (!(channel instanceof VolatileChannel)) continue;
-      channel.failUnsent(failure);
+      channel.failUnsent(asUnsent(failure));
       channel.window.missed();
     }
     if (!this.#holdsAny()) return;

@@ -7,7 +7,9 @@ import {
   healthSources,
   holders,
   identity,
+  live,
   liveConfig,
+  memberStates,
   metricsSources,
   peers,
   type Plugin,
@@ -28,7 +30,7 @@ const plugin: Plugin<Delivery> = definePlugin({
   summary:
     "Reliable messaging: resends messages until they are acknowledged, and deduplicates them.",
   provides: delivery,
-  needs: { peers, databases, identity, policy, suspects },
+  needs: { peers, databases, identity, policy, suspects, states: live(memberStates) },
   config: deliveryConfig.meta({
     "x-remote": [
       "window",
@@ -47,14 +49,12 @@ const plugin: Plugin<Delivery> = definePlugin({
   setup(scope): Delivery {
     const { host, needs, own, contribute } = scope;
     const config = liveConfig(scope);
-    const { peers, databases, identity, policy, suspects } = needs;
-    const { id: self } = identity.self;
+    const { identity, ...others } = needs;
+    const { id: self, type } = identity.self;
     // Peers do not see a reload as a restart: they retransmit received messages that were not
     // acknowledged.
     const senders = scope.lasting("senders", newSenders);
-    const node = own(
-      new NodeDelivery({ host, self, peers, databases, policy, suspects, config, senders }),
-    );
+    const node = own(new NodeDelivery({ ...others, host, self, type, config, senders }));
     contribute(metricsSources, {
       category: "communication",
       gauges: ["messages_in_flight", "outbox_messages", "outbox_bytes", "dead_letters"],

@@ -46,10 +46,12 @@ import {
   type Messenger,
   MycnetError,
   type NamedHandler,
+  orAborted,
   ownedBytes,
   parseDuration,
   type PeerLink,
   type Peers,
+  raceTimeout,
   type Reply,
   type RequestOptions,
   type SendOptions,
@@ -60,6 +62,7 @@ import { guardOwner } from "../../../shared/node/owner_guard.ts";
 import type { BroadcastOptions } from "../../../shared/calls/guaranteed.ts";
 import { checkIdempotencyKey, KeyedRequests } from "../../../shared/calls/keyed.ts";
 import { Tracing } from "../../../shared/calls/tracing.ts";
+import { expiryFields } from "../../../shared/network/clocked_link.ts";
 import { LinkFinder } from "../../../shared/network/link_finder.ts";
 import { spreadCall } from "../../../shared/network/spreading_link.ts";
 import { checkRelation } from "../../../shared/calls/relation.ts";
@@ -90,6 +93,18 @@ interface HandlingTimes {
 }
 
 const defaultTimes: HandlingTimes = { drainTimeout: 5000, handlerTimeout: 1_800_000 };
+
+/** The time in which a node learns of the others. What is meant for all of them waits for its end. */
+interface Start {
+  /**
+   * The nodes that get broadcasts at once. The set is fixed, or a later broadcast would overtake an
+   * earlier one on its way to a node that has become known in between.
+   */
+  readonly known: ReadonlySet<string>;
+  readonly ended: Promise<void>;
+}
+
+type Sender = (node: string, options: SendOptions) => Promise<void>;
 
 /** The error for a quorum that was not reached. It carries the replies that arrived. */
 export class NoQuorumError extends MycnetError {
@@ -123,6 +138,7 @@ export class NodeMessenger implements Messenger, Disposable {
   readonly #knownServers: KnownServers | undefined;
   readonly #names = new Map<string, ResolvedType>();
   readonly #stop = new AbortController();
+  #starting: Start | undefined;
   #failed = 0;
   /** The application's requests that await their response. */
   #openRequests = 0;
@@ -224,27 +240,33 @@ export class NodeMessenger implements Messenger, Disposable {
     options: SendOptions = {},
   ): Promise<{ readonly sent: number; readonly failed: readonly Reply[] }> {
     this.#resolve(name);
+    const start = this.#start();
     const failed: Reply[] = [];
     const sends = new Map<string, Promise<void>>();
-    const sendToRest = (body: Uint8Array): void => {
-      for (const [id, ownOptions] of this.#recipients(options)) {
+    const sendTo = (recipients: Iterable<[string, SendOptions]>, send: Sender): void => {
+      for (const [id, ownOptions] of recipients) {
         if (sends.has(id)) continue;
-        const sending = this.send(id, name, body, ownOptions).catch((error) => {
+        const sending = send(id, ownOptions).catch((error) => {
           failed.push({ node: id, ok: false, error: withCode(error) });
         });
         sends.set(id, sending);
       }
     };
-    sendToRest(bytes);
-    const loading = options.reliability === "guaranteed"
-      ? this.#knownServers?.loading()
-      : undefined;
-    if (loading !== undefined && bytes instanceof Uint8Array) {
-      // Just after a start, the spores on disk may name further nodes.
+    const first = [...this.#recipients(options)].filter(([id]) => start?.known.has(id) ?? true);
+    sendTo(first, (id, ownOptions) => this.send(id, name, bytes, ownOptions));
+    if (start !== undefined && bytes instanceof Uint8Array) {
       const copy = copyOf(bytes);
-      await loading;
-      sendToRest(copy);
+      const sinceMs = this.#host.now();
+      await start.ended;
+      const waitedMs = this.#host.now() - sinceMs;
+      sendTo(
+        this.#recipients(options),
+        async (id, ownOptions) =>
+          await this.send(id, name, copy, afterWaiting(ownOptions, waitedMs)),
+      );
     }
+    const hasNotJoined = sends.size === 0 && this.#knownServers?.needsOthers;
+    if (hasNotJoined && options.reliability === "guaranteed") throw notJoinedError(name);
     await Promise.all(sends.values());
     return { sent: sends.size - failed.length, failed };
   }
@@ -255,6 +277,12 @@ export class NodeMessenger implements Messenger, Disposable {
     options: RequestOptions & { readonly nodes?: readonly string[] } = {},
   ): AsyncIterable<Reply> {
     this.#resolve(name);
+    const start = options.nodes === undefined ? this.#start() : undefined;
+    if (start !== undefined) {
+      checkBytes(bytes);
+      bytes = copyOf(bytes);
+      options = await this.#afterStart(start, options);
+    }
     const nodes = new Set(options.nodes ?? this.#peers.ids());
     const rest = new AbortController();
     const signal = anySignal(rest.signal, options.signal);
@@ -341,16 +369,38 @@ export class NodeMessenger implements Messenger, Disposable {
     this.#deadlines[Symbol.dispose]();
   }
 
+  /** Returns the start of this node, while it is still learning which others there are. */
+  #start(): Start | undefined {
+    if (this.#starting !== undefined) return this.#starting;
+    const learning = this.#knownServers?.learning();
+    if (learning === undefined) return undefined;
+    const ended = orAborted(learning, this.#stop.signal).catch(() => {}).then(() => {
+      this.#starting = undefined;
+    });
+    this.#starting = { known: new Set(this.#peers.ids()), ended };
+    return this.#starting;
+  }
+
+  /** Waits for the start, but for at most half of a request's time. Returns what is left of it. */
+  async #afterStart({ ended }: Start, options: RequestOptions): Promise<RequestOptions> {
+    const timeoutMs = parseDuration(options.timeout ?? defaultTimeoutMs, "timeout");
+    const sinceMs = this.#host.now();
+    const waiting = options.signal ? orAborted(ended, options.signal).catch(() => {}) : ended;
+    await raceTimeout(this.#host, timeoutMs / 2, waiting, () => {});
+    return { ...options, timeout: Math.max(1, timeoutMs - (this.#host.now() - sinceMs)) };
+  }
+
   /** Returns the nodes that get a broadcast, each with the options of its message. */
   #recipients(options: SendOptions): Map<string, SendOptions> {
     if (options.reliability !== "guaranteed") {
       return new Map(this.#peers.ids().map((id) => [id, options]));
     }
-    const known = this.#knownServers?.ids() ?? [];
+    const known = this.#knownServers?.list() ?? new Map();
     const { servers, clients } = guaranteedRecipients(this.#peers, this.#delivery, known);
     // A node that is away may stay so for days, and its full outbox must not hold up the caller.
-    const toServer = { ...options, wait: options.wait ?? false, toUnknown: true };
-    const toClient: BroadcastOptions = { ...toServer, broadcastTo: "client" };
+    const stored = { ...options, wait: options.wait ?? false, toUnknown: true };
+    const toServer: BroadcastOptions = { ...stored, broadcastTo: "server" };
+    const toClient: BroadcastOptions = { ...stored, broadcastTo: "client" };
     const recipients = new Map<string, SendOptions>();
     for (const id of servers) recipients.set(id, toServer);
     for (const id of clients) recipients.set(id, toClient);
@@ -415,10 +465,12 @@ export class NodeMessenger implements Messenger, Disposable {
     link: PeerLink,
     { type, route }: ResolvedType,
     bytes: Uint8Array,
-    { priority, affinity: affinityKey, fencingEpoch }: SendOptions,
+    { priority, affinity: affinityKey, fencingEpoch, ttl }: SendOptions,
   ): void {
-    const trace = this.#tracing.outgoing();
-    link.send(type, { route, priority, affinityKey, fencingEpoch, trace }, bytes);
+    const fields = { route, priority, affinityKey, fencingEpoch, trace: this.#tracing.outgoing() };
+    if (ttl === undefined || ttl === Infinity) return void link.send(type, fields, bytes);
+    const expiry = expiryFields(link, this.#host.now(), parseDuration(ttl, "ttl"));
+    link.send(type, { ...fields, ...expiry }, bytes);
   }
 
   #deliver(
@@ -539,6 +591,13 @@ function afterWaiting(options: SendOptions, waitedMs: number): SendOptions {
   const ttl = Math.floor(parseDuration(options.ttl, "ttl") - waitedMs);
   if (ttl > 0) return { ...options, ttl };
   throw new MycnetError("deadline_exceeded", "the message's ttl passed while it waited for a link");
+}
+
+function notJoinedError(name: string): MycnetError {
+  const message = `cannot broadcast "${name}": this node has not reached any other node yet`;
+  return new MycnetError("unavailable", message, {
+    remedy: "Try again. If it lasts, `mycnet status` shows which seeds cannot be reached.",
+  });
 }
 
 function isApplicationMessage(name: string): boolean {

@@ -4,9 +4,11 @@ import { handover, newField, newName, reload, stop } from "./deploys.ts";
 import { hangs, kills, throws } from "./handlers.ts";
 import { crash, failover, slowLink } from "./outages.ts";
 import type { WorkPromise } from "./promise.ts";
+import { start } from "./start.ts";
 
 export const promises: readonly WorkPromise[] = [
   input,
+  start,
   cancel,
   expiry,
   throws,
