@@ -24,6 +24,9 @@ Deno.test("messages cross a slow link and outlast a busy receiver of either rele
     }
     sim.link("old", "current", { bytesPerSecond: 125_000 });
     await sim.run(3000);
+    const errors = new Map(
+      [old, current].map((it) => [it, it.metrics().communication.connection_errors]),
+    );
 
     for (const [sender, receiver] of [[current, old], [old, current]]) {
       // At 2 s a message, the acknowledgement is late, and the receiver answers probes.
@@ -44,6 +47,16 @@ Deno.test("messages cross a slow link and outlast a busy receiver of either rele
       await sim.until(() => handled.length === 2);
       assert(sim.now - resumedMs < 30_000, "the resend follows a report, not a minute of silence");
       assert.deepEqual(handled.sort(), [`${receiver.id} guaranteed`, `${receiver.id} high`]);
+
+      // After the first, the current release adds its clock to each ping.
+      handled.length = 0;
+      const expiring = { reliability: "best-effort", ttl: "1s" } as const;
+      for (let round = 0; round < 2; round++) {
+        await sender.send(receiver.id, "custom.note", Uint8Array.of(1), expiring);
+        await sim.run(20_000);
+      }
+      assert.equal(handled.length, 2);
+      assert.equal(receiver.metrics().communication.connection_errors, errors.get(receiver));
     }
   });
 });

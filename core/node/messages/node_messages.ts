@@ -133,9 +133,9 @@ export abstract class NodeMessages {
    * Streams incoming messages of a name. The stream is that name's handler until it ends.
    *
    * If the reader falls behind, best-effort messages are dropped, oldest first, and a `lagged`
-   * value reports the loss. Acknowledged messages are never dropped. A guaranteed message counts as
-   * handled when the next one is requested; after a `break` or an error it is `redelivered`.
-   * Aborting `signal` ends the stream after the buffered messages.
+   * value reports the loss. Acknowledged messages are dropped only when their `ttl` has passed. A
+   * guaranteed message counts as handled when the next one is requested; after a `break` or an
+   * error it is `redelivered`. Aborting `signal` ends the stream after the buffered messages.
    *
    * @example
    * ```ts
@@ -500,6 +500,8 @@ class Reader implements AsyncIterableIterator<ReceivedMessage> {
   readonly #unread = new Map<ReceivedMessage, Acknowledgement>();
   /** Guaranteed messages that were read, but are not yet acknowledged. */
   readonly #unacknowledged: Acknowledgement[] = [];
+  /** When the messages with a `ttl` expire, on the host's clock. */
+  readonly #expiries = new WeakMap<ReceivedMessage, number>();
   readonly #host: Host;
 
   constructor(queue: BoundedQueue<ReceivedMessage>, host: Host) {
@@ -510,8 +512,9 @@ class Reader implements AsyncIterableIterator<ReceivedMessage> {
 
   /** Handles a message. */
   readonly take: NamedHandler = (bytes, context): void | Promise<void> => {
-    const { name, from, priority, redelivered, reliability } = context;
+    const { name, from, priority, redelivered, reliability, timeLeftMs } = context;
     const message = { type: "message", name, bytes, from, priority, redelivered } as const;
+    if (timeLeftMs !== undefined) this.#expiries.set(message, this.#host.now() + timeLeftMs);
     if (reliability === "best-effort") return this.#queue.push(message);
     const handling = { ...Promise.withResolvers<void>(), context };
     if (this.#queue.keep(message)) this.#unread.set(message, handling);
@@ -524,8 +527,12 @@ class Reader implements AsyncIterableIterator<ReceivedMessage> {
     for (;;) {
       const result = await this.#values.next();
       const handling = this.#unread.get(result.value);
-      if (handling === undefined) return result;
       this.#unread.delete(result.value);
+      if (this.#hasExpired(result.value)) {
+        handling?.resolve();
+        continue;
+      }
+      if (handling === undefined) return result;
       if (handling.context.reliability !== "guaranteed") handling.resolve();
       // The node stopped or the message timed out, so it will be redelivered.
       else if (handling.context.signal.aborted) continue;
@@ -542,6 +549,11 @@ class Reader implements AsyncIterableIterator<ReceivedMessage> {
 
   [Symbol.asyncIterator](): this {
     return this;
+  }
+
+  #hasExpired(message: ReceivedMessage): boolean {
+    const expiryMs = this.#expiries.get(message);
+    return expiryMs !== undefined && expiryMs <= this.#host.now();
   }
 
   #rejectPending(): void {

@@ -103,7 +103,7 @@ scenario("a restarted worker's first broadcast waits for stopped nodes", once, a
 });
 
 scenario(
-  "a new member's first event and query reach all, but no old event it",
+  "a new member's first event and query reach all",
   once,
   async (sim) => {
     const { a, got } = await receivers(sim, gossip);

@@ -14,7 +14,7 @@ async function pair(sim: Simulation, retries: number) {
     if (redelivered) repeats.push(body[0]);
   });
   await sim.run(3000);
-  return { a, handled, repeats };
+  return { a, b, handled, repeats };
 }
 
 for (const reliability of ["high", "guaranteed"] as const) {
@@ -83,5 +83,20 @@ Deno.test("a stall drops only the best-effort messages that have expired", async
     await send(5);
     await sim.run(5000);
     assert.deepEqual(handled, [1, 3, 4, 5]);
+  });
+});
+
+Deno.test("a reader skips the messages that have expired in its buffer", async () => {
+  await simulate({ seed: 1, runs: 1 }, async (sim) => {
+    const { a, b } = await pair(sim, 3);
+    const reader = b.messages("custom.read");
+    for (const reliability of ["best-effort", "high", "guaranteed"] as const) {
+      await a.send("b", "custom.read", Uint8Array.of(1), { reliability, ttl: "1s" });
+    }
+    await a.send("b", "custom.read", Uint8Array.of(2), { reliability: "best-effort", ttl: "1m" });
+    await sim.run(2000);
+    const { value } = await reader.next();
+    assert.deepEqual([...value.bytes], [2]);
+    await sim.until(() => a.metrics().communication.outbox_messages === 0);
   });
 });
