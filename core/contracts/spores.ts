@@ -116,6 +116,11 @@ export interface LatentExchange extends SporeExchange {
    * spores have arrived here, or after `limitMs`.
    */
   heard(limitMs: number): Promise<void>;
+  /**
+   * Like `heard`, and also compares all spores with the linked full nodes. In a large cluster those
+   * delay their announcements, so only this brings everything that they know.
+   */
+  synchronize?(limitMs: number): Promise<void>;
 }
 
 /** The capability token of {@linkcode LatentExchange}. It has no provider if `latent` is off. */

@@ -33,13 +33,18 @@ export type TopicGap =
   /** The handler was too slow, and the oldest values of its backlog were dropped. */
   | { readonly reason: "backlog"; readonly dropped: number }
   /** Values of this topic from one node may not have arrived, as after a broken link. */
-  | { readonly reason: "link"; readonly from: string };
+  | { readonly reason: "link"; readonly from: string }
+  /** A value from one node does not match this subscription's schema, as during a deploy. */
+  | { readonly reason: "schema"; readonly from: string };
 
 /** Options of `node.subscribe`. */
 export interface TopicSubscribeOptions {
   /** The most values that wait for the handler. They also take at most 16 MiB. Default 10,000. */
   readonly backlog?: number;
-  /** Called after values were missed, before the next value. Default: the node logs a warning. */
+  /**
+   * Called after values were missed. The next value waits for its result. Default: the node logs a
+   * warning.
+   */
   readonly onGap?: (gap: TopicGap) => unknown;
 }
 
@@ -62,7 +67,7 @@ export interface Topics {
   loading(): Promise<unknown> | undefined;
   /**
    * Sends an encoded value to the matching subscriptions.
-   * @returns a promise if the caller should pause, so that the node can send.
+   * @returns a promise, which never rejects, if the caller should pause so that the node can send.
    */
   publish(subject: TopicSubject, value: Uint8Array): Promise<void> | undefined;
   /** Adds a subscription, which outlives reloads. Resolves when the publishers know of it. */

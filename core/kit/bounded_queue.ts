@@ -14,6 +14,12 @@ export interface ReaderOptions {
   readonly capacity?: number;
 }
 
+/** A limit on the total size of a queue's values, beside that on their number. */
+export interface SizeLimit<T> {
+  readonly maxSize: number;
+  sizeOf(value: T): number;
+}
+
 /** A bounded buffer between a producer and an async reader, which reports dropped values. */
 export class BoundedQueue<T> {
   readonly #capacity: number;
@@ -23,6 +29,8 @@ export class BoundedQueue<T> {
   readonly #values: T[] = [];
   readonly #kept: T[] = [];
   readonly #readers: ((result: IteratorResult<T>) => void)[] = [];
+  readonly #sizeLimit: SizeLimit<T> | undefined;
+  #size = 0;
   #dropped = 0;
   #ended = false;
 
@@ -36,6 +44,7 @@ export class BoundedQueue<T> {
     { capacity = 256, signal }: ReaderOptions,
     lagged: (dropped: number) => T,
     closed: () => void = () => {},
+    sizeLimit?: SizeLimit<T>,
   ) {
     if (!Number.isSafeInteger(capacity) || capacity < 1) {
       throw new MycnetError(
@@ -46,6 +55,7 @@ export class BoundedQueue<T> {
     this.#capacity = capacity;
     this.#lagged = lagged;
     this.#closed = closed;
+    this.#sizeLimit = sizeLimit;
     this.#signal = signal;
     if (signal?.aborted) this.#ended = true;
     else signal?.addEventListener("abort", this.end, { once: true });
@@ -60,11 +70,13 @@ export class BoundedQueue<T> {
     if (this.#ended) return;
     const reader = this.#readers.shift();
     if (reader !== undefined) return reader({ done: false, value });
-    if (this.#values.length >= this.#capacity) {
-      this.#values.shift();
+    this.#values.push(value);
+    this.#size += this.#sizeLimit?.sizeOf(value) ?? 0;
+    const maxSize = this.#sizeLimit?.maxSize ?? Infinity;
+    while (this.#values.length > this.#capacity || this.#size > maxSize) {
+      this.#shift();
       this.#dropped++;
     }
-    this.#values.push(value);
   }
 
   /** Adds a value that is never dropped and is read first. Returns false if the queue has ended. */
@@ -101,6 +113,12 @@ export class BoundedQueue<T> {
     };
   }
 
+  #shift(): T {
+    const value = this.#values.shift()!;
+    this.#size -= this.#sizeLimit?.sizeOf(value) ?? 0;
+    return value;
+  }
+
   #next(): Promise<IteratorResult<T>> {
     if (this.#kept.length > 0) return Promise.resolve({ done: false, value: this.#kept.shift()! });
     if (this.#dropped > 0) {
@@ -109,7 +127,7 @@ export class BoundedQueue<T> {
       return Promise.resolve({ done: false, value });
     }
     if (this.#values.length > 0) {
-      return Promise.resolve({ done: false, value: this.#values.shift()! });
+      return Promise.resolve({ done: false, value: this.#shift() });
     }
     if (this.#ended) return Promise.resolve({ done: true, value: undefined });
     return new Promise((resolve) => this.#readers.push(resolve));

@@ -651,7 +651,8 @@ export class Node extends NodeMessages implements AsyncDisposable {
 
   /**
    * Publishes a value to the matching subscriptions on all nodes, this one included. Each gets it at
-   * most once, in this node's order. Resolves when the value is queued, and waits for no subscriber.
+   * most once, in this node's order for the topic. Resolves when the value is queued, after a pause
+   * if the queue for a healthy node is full. It never waits for a handler.
    *
    * @example
    * ```ts

@@ -64,6 +64,8 @@ const lastInLine: MessageFields = Object.freeze({ priority: "low" });
 const continuityFields: MessageFields = Object.freeze({ route: "continuity" });
 /** The timeout of an anti-entropy session. */
 const sessionMs = 30_000;
+/** The most full nodes with which `synchronize` compares. */
+const maxSynchronized = 7;
 
 const plugin: Plugin<LatentExchange> = definePlugin({
   name: "latent",
@@ -282,6 +284,26 @@ export class LinkExchange implements LatentExchange, Disposable {
 
   ask(link: PeerLink, key: string): void {
     this.#gossip.ask(link, key);
+  }
+
+  async synchronize(limitMs: number): Promise<void> {
+    const { host } = this.#dependencies;
+    // In the same order on every node, so that two which have many such links choose the same.
+    const hubs = this.links().filter((it) => it.peer.type === "sclerotia")
+      .sort((a, b) => a.peer.id < b.peer.id ? -1 : 1).slice(0, maxSynchronized);
+    const compared = Promise.allSettled(
+      hubs.map((it) => this.#compareAfresh(it, this.#ended.signal)),
+    );
+    await Promise.all([
+      this.heard(limitMs),
+      raceTimeout<unknown>(host, limitMs, compared, () => {}),
+    ]);
+  }
+
+  /** A session that is under way may have passed the latest changes, so another one follows it. */
+  async #compareAfresh(link: PeerLink, signal: AbortSignal): Promise<void> {
+    if (this.#sessions.has(link)) await this.#exchangeWith(link, signal);
+    await this.#exchangeWith(link, signal);
   }
 
   async heard(limitMs: number): Promise<void> {

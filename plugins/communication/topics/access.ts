@@ -13,6 +13,12 @@ export function checkTopic(
   return policy.check(node, act, filter[0] ?? "", { params: filter.slice(1) });
 }
 
+/** Like {@linkcode checkTopic}, but logs nothing, since the node has not tried to publish. */
+export function mayPublish(policy: Policy, node: Actor, filter: TopicFilter): boolean {
+  if (!policy.isConfined(node)) return true;
+  return !policy.refusal(node, "publish", filter[0] ?? "", { params: filter.slice(1) });
+}
+
 /** True if a node may receive a value. A wider subscription is no offence, so nothing is logged. */
 export function mayReceive(policy: Policy, node: Actor, subject: TopicFilter): boolean {
   if (!policy.isConfined(node)) return true;

@@ -1,16 +1,23 @@
 import assert from "node:assert/strict";
 import fc from "fast-check";
+import { Batch, BatchReader } from "./batch.ts";
 import { TopicCounters } from "./counters.ts";
 import { FilterTree } from "./filter_tree.ts";
 import { RemoteFilters } from "./remote_filters.ts";
 import { SubscriptionTable } from "./subscription_table.ts";
-import { Batch, BatchReader, maxSubscriptions } from "./wire.ts";
+import { maxSubscriptions, topicHash } from "./wire.ts";
 
 const text = fc.constantFrom("a", "b", "*", "", "a.b", "null");
 const name = fc.constantFrom("one", "two");
 const filters = fc.array(fc.tuple(name, fc.option(text, { freq: 2 }), fc.option(text)));
 const subject = fc.tuple(name, text, text);
 const matches = (filter, subject) => filter.every((it, at) => it === null || it === subject[at]);
+
+const viewOf = (...names) => ({
+  name: names.join(),
+  topics: new Set(names.map(topicHash)),
+  isShown: () => true,
+});
 
 function newTable() {
   const table = new SubscriptionTable("table", { counters: new TopicCounters() });
@@ -30,18 +37,24 @@ Deno.test("a tree finds exactly the filters that match, and keeps nothing of del
   }));
 });
 
-Deno.test("a publisher's copy agrees with the table whenever it catches up", () => {
-  fc.assert(fc.property(fc.array(fc.tuple(filters, fc.nat(5), subject)), (steps) => {
-    const { table, add } = newTable();
-    const copy = new RemoteFilters();
-    const live = [];
-    for (const [added, ended, subject] of steps) {
-      live.push(...added.map(add));
-      for (const it of live.splice(0, ended)) table.delete(it);
-      copy.apply(table.changesSince(copy.table, copy.version));
-      assert.equal(copy.matches(subject), table.matching(subject).length > 0);
-    }
-  }));
+Deno.test("a publisher's copy has the filters of its own topics whenever it catches up", () => {
+  fc.assert(
+    fc.property(
+      fc.array(fc.tuple(filters, fc.nat(5), subject, fc.subarray(["one", "two"]))),
+      (steps) => {
+        const { table, add } = newTable();
+        const copy = new RemoteFilters();
+        const live = [];
+        for (const [added, ended, subject, published] of steps) {
+          live.push(...added.map(add));
+          for (const it of live.splice(0, ended)) table.delete(it);
+          copy.apply(table.changesSince(copy, viewOf(...published)));
+          const isWanted = published.includes(subject[0]) && table.matching(subject).length > 0;
+          assert.equal(copy.matches(subject), isWanted);
+        }
+      },
+    ),
+  );
 });
 
 Deno.test("subscriptions are bounded, and one change among many is sent alone", () => {
@@ -50,9 +63,10 @@ Deno.test("subscriptions are bounded, and one change among many is sent alone", 
   assert.throws(() => add(["one", "more"]), { code: "overloaded", message: /50000 subscriptions/ });
   const { version } = table;
   table.delete(all[7]);
-  assert.deepEqual(table.changesSince("table", version).changes, [[all[7].id, null]]);
-  assert.ok(table.changesSince("table", 1).isSnapshot);
-  assert.ok(table.changesSince("an earlier table", version).isSnapshot);
+  const since = (id, version) => table.changesSince({ table: `${id}.one`, version }, viewOf("one"));
+  assert.deepEqual(since("table", version).changes, [[all[7].id, null]]);
+  assert.ok(since("table", 1).isSnapshot);
+  assert.ok(since("an earlier table", version).isSnapshot);
 });
 
 Deno.test("the number of topics and the size of all filters are bounded", () => {
@@ -70,18 +84,27 @@ Deno.test("a batch is read as it was written, and refused if it is cut short", (
   const header = { feed: "feed", sequence: 1, lost: ["one"] };
   const read = (body) => {
     const reader = new BatchReader(body);
-    assert.deepEqual(reader.header, header);
+    assert.partialDeepStrictEqual(reader.header, header);
     const values = [];
-    while (reader.hasMore) {
-      values.push([reader.readSubject() ?? values.at(-1)[0], reader.readPart()]);
-    }
+    reader.forEach((it) => values.push(it));
     return values;
   };
   const value = fc.uint8Array({ maxLength: 600, size: "max" });
   const repeating = fc.oneof(subject, fc.constant(["one", "a", "a"]));
-  fc.assert(fc.property(fc.array(fc.tuple(repeating, value)), (values) => {
+  const context = {
+    traceId: new Uint8Array(16).fill(1),
+    spanId: new Uint8Array(8).fill(2),
+    flags: 1,
+  };
+  const trace = fc.constantFrom(undefined, context);
+  const published = fc.tuple(repeating, value, trace).map(([subject, bytes, trace]) => ({
+    subject,
+    bytes,
+    trace,
+  }));
+  fc.assert(fc.property(fc.array(published), (values) => {
     const batch = new Batch();
-    for (const [subject, value] of values) batch.add(subject, value);
+    for (const it of values) batch.add(it);
     const body = batch.toBody(header);
     assert.deepEqual(read(body), values);
     assert.throws(() => read(body.subarray(0, -1)));

@@ -1,15 +1,9 @@
 /** The publishing side: keeps a feed to each node that subscribes to one of this node's topics. */
-import {
-  Condition,
-  inCleanContext,
-  MycnetError,
-  type PeerLink,
-  raceTimeout,
-  type TopicSubject,
-} from "../../../core/mod.ts";
+import { Condition, inCleanContext, MycnetError, raceTimeout } from "../../../core/mod.ts";
 import { maxTopics } from "../../shared/calls/topic_record.ts";
+import { Backpressure, checkMs } from "./backpressure.ts";
+import type { TopicValue } from "./batch.ts";
 import { Feed, type FeedDependencies } from "./feed.ts";
-import { maxQueuedBytes } from "./send_queue.ts";
 import { answerMs, type TopicDirectory } from "./topic_directory.ts";
 import { topicHash } from "./wire.ts";
 
@@ -17,6 +11,8 @@ import { topicHash } from "./wire.ts";
 const maxValueBytes = 1024 * 1024;
 /** A caller that awaits `publish` in a loop pauses after so many bytes, so that sockets are served. */
 const bytesPerTurn = 512 * 1024;
+/** So many first values of a topic may wait even if the node's budget is exceeded, in bytes. */
+const minSearchBytes = 8 * 1024 * 1024;
 /** What a value counts for beyond its bytes, in the limits of this file. */
 const overheadBytes = 128;
 
@@ -26,13 +22,14 @@ interface PublishedTopic {
   readonly hash: number;
   /** The feeds of the nodes whose records list the topic. */
   readonly feeds: Set<Feed>;
+  readonly backpressure: Backpressure;
   /** Set until this node has looked for the topic's subscribers. */
   search: Search | undefined;
 }
 
 /** The first values of a topic, which wait until its subscribers are known. */
 interface Search {
-  readonly values: { readonly subject: TopicSubject; readonly value: Uint8Array }[];
+  readonly values: TopicValue[];
   bytes: number;
   readonly done: Promise<void>;
 }
@@ -54,13 +51,15 @@ export class Publisher implements Disposable {
   }
 
   /** See `Topics.publish`. @throws `too_large`, `overloaded`. */
-  publish(subject: TopicSubject, value: Uint8Array): Promise<void> | undefined {
-    if (value.length > maxValueBytes) throw tooLarge(subject[0]!, value.length);
-    const topic = this.#topics.get(subject[0]!) ?? this.#addTopic(subject[0]!);
-    if (topic.search !== undefined) return this.#hold(topic.search, subject, value);
-    this.#send(topic, subject, value);
-    this.#bytesInTurn += value.length + overheadBytes;
-    if (this.#bytesInTurn < bytesPerTurn) return undefined;
+  publish(value: TopicValue): Promise<void> | undefined {
+    const name = value.subject[0]!;
+    const { length } = value.bytes;
+    if (length > maxValueBytes) throw tooLarge(name, length);
+    const topic = this.#topics.get(name) ?? this.#addTopic(name);
+    if (topic.search !== undefined) return this.#hold(topic.search, value);
+    const room = this.#send(topic, value);
+    this.#bytesInTurn += length + overheadBytes;
+    if (room !== undefined || this.#bytesInTurn < bytesPerTurn) return room;
     this.#pause ??= new Promise((resolve) => {
       this.#dependencies.host.after(1, () => {
         this.#bytesInTurn = 0;
@@ -93,17 +92,11 @@ export class Publisher implements Disposable {
       feed.subscriber = record.actor;
       this.#feeds.set(node, feed);
       for (const topic of shared) {
-        const hasSentValues = topic.search === undefined;
-        if (hasSentValues && !topic.feeds.has(feed)) feed.noteMissed(topic.hash);
+        if (!topic.feeds.has(feed)) feed.addTopic(topic.name, topic.search === undefined);
         topic.feeds.add(feed);
       }
-      feed.invalidate();
     }
     this.#recordsChanged.changed();
-  }
-
-  linkDown(link: PeerLink): void {
-    this.#feeds.get(link.peer.id)?.linkDown(link);
   }
 
   reapplyPolicy(): void {
@@ -113,29 +106,44 @@ export class Publisher implements Disposable {
   /**
    * Fetches a subscriber's filters, once its record lists the topics that it names.
    * @returns why the policy has refused one of them, if it has.
+   * @throws if this node may still leave out values that they match.
    */
   async refresh(node: string, topics: readonly number[]): Promise<string | undefined> {
+    const published = [...this.#topics.values()].filter((it) => topics.includes(it.hash));
     const isListed = () =>
-      topics.every((it) => this.#directory.nodes.get(node)?.subscribes.has(it));
+      published.every((it) => this.#directory.nodes.get(node)?.subscribes.has(it.hash));
     const late = new AbortController();
     using _timer = this.#dependencies.host.after(answerMs, () => late.abort());
     await this.#recordsChanged.until(isListed, late.signal).catch(() => {});
+    if (!isListed()) throw new Error("the subscriber's record has not arrived");
     const feed = this.#feeds.get(node);
     if (feed === undefined) return undefined;
-    await feed.refresh();
+    if (!await feed.refresh()) throw new Error("the filters could not be fetched");
     const { refusal } = feed;
     feed.refusal = undefined;
     return refusal;
   }
 
-  /** Sends what is queued, within a limit. */
-  async close(): Promise<void> {
+  /** Waits while values are on their way and their queues move, for at most `limitMs`. */
+  async flush(limitMs: number): Promise<void> {
     if (this.#topics.size === 0) return;
     const { host } = this.#dependencies;
+    const untilMs = host.now() + limitMs;
     const searches = Array.from(this.#topics.values(), (it) => it.search?.done);
-    await raceTimeout<unknown>(host, answerMs, Promise.all(searches), () => {});
+    await raceTimeout<unknown>(host, limitMs, Promise.all(searches), () => {});
+    for (const feed of this.#feeds.values()) {
+      while (!feed.isFlushed && !feed.isStalled && host.now() < untilMs) {
+        await feed.waitFor(() => feed.isFlushed, checkMs);
+      }
+    }
+  }
+
+  /** Sends what is still queued, and tells the subscribers that have missed nothing. */
+  async close(): Promise<void> {
+    if (this.#topics.size === 0) return;
+    await this.flush(answerMs);
     const closed = Promise.allSettled(Array.from(this.#feeds.values(), (it) => it.close()));
-    await raceTimeout<unknown>(host, answerMs, closed, () => {});
+    await raceTimeout<unknown>(this.#dependencies.host, answerMs, closed, () => {});
   }
 
   [Symbol.dispose](): void {
@@ -143,18 +151,27 @@ export class Publisher implements Disposable {
     for (const feed of this.#feeds.values()) feed[Symbol.dispose]();
   }
 
-  #send({ feeds }: PublishedTopic, subject: TopicSubject, value: Uint8Array): void {
-    for (const feed of feeds) if (feed.wants(subject)) feed.push(subject, value);
+  /** Returns a promise if the value has gone into a full queue that is worth waiting for. */
+  #send({ feeds, backpressure }: PublishedTopic, value: TopicValue): Promise<void> | undefined {
+    let room: Promise<void> | undefined;
+    for (const feed of feeds) {
+      const isFull = feed.wants(value.subject) && feed.push(value);
+      if (isFull) room = backpressure.waitFor(feed) ?? room;
+    }
+    return room;
   }
 
-  #hold(search: Search, subject: TopicSubject, value: Uint8Array): Promise<void> | undefined {
-    if (search.bytes > maxQueuedBytes) {
-      throw new MycnetError("overloaded", `too many values of "${subject[0]}" are waiting`, {
+  #hold(search: Search, value: TopicValue): Promise<void> | undefined {
+    const { budget } = this.#dependencies;
+    if (budget.isExceeded && search.bytes > minSearchBytes) {
+      throw new MycnetError("overloaded", `too many values of "${value.subject[0]}" are waiting`, {
         remedy: "Await node.publish.",
       });
     }
-    search.values.push({ subject, value });
-    search.bytes += value.length + overheadBytes;
+    const bytes = value.bytes.length + overheadBytes;
+    search.values.push(value);
+    search.bytes += bytes;
+    budget.usedBytes += bytes;
     return search.bytes < bytesPerTurn ? undefined : search.done;
   }
 
@@ -165,7 +182,9 @@ export class Publisher implements Disposable {
       });
     }
     const hash = topicHash(name);
-    const topic: PublishedTopic = { name, hash, feeds: new Set(), search: undefined };
+    const feeds = new Set<Feed>();
+    const backpressure = new Backpressure(this.#dependencies.host, name, feeds);
+    const topic: PublishedTopic = { name, hash, feeds, backpressure, search: undefined };
     this.#topics.set(name, topic);
     topic.search = { values: [], bytes: 0, done: inCleanContext(() => this.#search(topic)) };
     return topic;
@@ -178,7 +197,9 @@ export class Publisher implements Disposable {
     for (const [node, { subscribes }] of directory.nodes) {
       if (subscribes.has(topic.hash)) this.review(node);
     }
-    for (const { subject, value } of topic.search!.values) this.#send(topic, subject, value);
+    const { values, bytes } = topic.search!;
+    this.#dependencies.budget.usedBytes -= bytes;
+    for (const value of values) this.#send(topic, value);
     topic.search = undefined;
   }
 }

@@ -13,15 +13,14 @@ import {
   type Topics,
   topicSubject,
 } from "../../../core/mod.ts";
-import { eventResponse } from "../../shared/http/event_stream.ts";
+import { event, eventResponse } from "../../shared/http/event_stream.ts";
 import { fromJsonValue, toJsonValue } from "../../shared/http/json_values.ts";
 import { problemOf } from "../../shared/http/problem.ts";
 import type { EventResponse } from "../../shared/http/route_types.ts";
 import { typedGroup, typedRoute } from "../../shared/http/router.ts";
+import { defaultBacklog, maxBacklogBytes } from "./subscription.ts";
 
 const maxListeners = 64;
-/** The most values that wait for one stream's client. */
-const streamBacklog = 256;
 
 /** An item of the stream of a topic. */
 export type TopicItem =
@@ -72,9 +71,11 @@ export function topicRoutes(host: Host, topics: Plugin, signal: AbortSignal) {
         using owned = new DisposableStack();
         listeners++;
         owned.defer(() => listeners--);
-        const queue = new BoundedQueue<TopicItem>(
-          { signal: AbortSignal.any([request.signal, signal]), capacity: streamBacklog },
-          (dropped) => ({ type: "gap", reason: "backlog", dropped }),
+        const queue = new BoundedQueue<Uint8Array>(
+          { signal: AbortSignal.any([request.signal, signal]), capacity: defaultBacklog },
+          (dropped) => frameOf({ type: "gap", reason: "backlog", dropped }),
+          undefined,
+          { maxSize: maxBacklogBytes, sizeOf: (frame) => frame.length },
         );
         owned.defer(queue.end);
         owned.use(await subscribe(topics, query, queue));
@@ -84,27 +85,31 @@ export function topicRoutes(host: Host, topics: Plugin, signal: AbortSignal) {
   ]);
 }
 
+function frameOf(item: TopicItem): Uint8Array {
+  return event("item", item);
+}
+
 async function subscribe(
   topics: Plugin,
   query: z.output<typeof listenQuery>,
-  queue: BoundedQueue<TopicItem>,
+  queue: BoundedQueue<Uint8Array>,
 ): Promise<Disposable> {
   const definition = defineTopic(query.topic, anyValue);
   const subscription = await topics.subscribe({
     definition,
     filter: topicFilter(definition, Object.fromEntries(new URLSearchParams(query.params))),
     handler: (value, { params, from }) =>
-      queue.push({ type: "value", params, value: toJsonValue(value), from }),
-    onGap: (gap) => queue.push({ type: "gap", ...gap }),
+      queue.push(frameOf({ type: "value", params, value: toJsonValue(value), from })),
+    onGap: (gap) => queue.push(frameOf({ type: "gap", ...gap })),
   });
-  queue.keep({ type: "subscribed" });
+  queue.keep(frameOf({ type: "subscribed" }));
   return subscription;
 }
 
 /** Streams a queue for as long as the token is valid, and then disposes of `owned`. */
 function streamItems(
   host: Host,
-  queue: BoundedQueue<TopicItem>,
+  queue: BoundedQueue<Uint8Array>,
   visitor: AdminVisitor,
   owned: DisposableStack,
 ): EventResponse<TopicItem> {
@@ -113,12 +118,12 @@ function streamItems(
   owned.use(host.on(drained, queue.end));
   return eventResponse<TopicItem>(host, {
     async next() {
-      const { done = false, value } = await items.next();
+      const { done = false, value: frame } = await items.next();
       if (!visitor.administers) {
         throw new MycnetError("unauthenticated", "the token is no longer valid");
       }
       if (done) throw new MycnetError("closed", "the node is draining, stopping or reloading");
-      return { done, value };
+      return { done, frame };
     },
     problem: problemOf,
     finished: () => owned.dispose(),

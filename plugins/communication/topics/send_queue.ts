@@ -1,73 +1,153 @@
-/** The values that wait to be sent to one node, in batches. */
+/**
+ * The values that wait to be sent to one node, in batches.
+ *
+ * While little waits, all topics share one batch, which keeps their order and saves requests. A value
+ * that does not fit goes to its topic's own _lane_, and so do the topic's next ones until that is
+ * empty. The lanes take turns, so a busy topic neither delays a quiet one nor pushes its values out.
+ */
 import type { TopicSubject } from "../../../core/mod.ts";
+import { Batch, batchBytes, type TopicValue } from "./batch.ts";
 import type { TopicCounters } from "./counters.ts";
-import { Batch } from "./wire.ts";
+import type { MemoryBudget } from "./memory_budget.ts";
 
-/** A batch is complete at this size, in bytes. */
-const batchBytes = 48 * 1024;
-/** The two lengths before a value, in bytes. */
-const partHeaderBytes = 8;
-/** The most bytes that wait for one node. */
-export const maxQueuedBytes = 8 * 1024 * 1024;
+/** The lanes share so many bytes equally. One that has more is full. */
+const fullBytes = 4 * 1024 * 1024;
+/** The key of the batch that all topics share. No topic has an empty name. */
+const shared = "";
 
-/** A bounded queue that drops its oldest batches, and remembers their topics. */
+/** The batches of one topic, the oldest first. */
+interface Lane {
+  readonly batches: Batch[];
+  bytes: number;
+}
+
+/** A queue that remembers the topics of the values that it drops. */
 export class SendQueue {
+  bytes = 0;
   readonly #counters: TopicCounters;
-  readonly #batches: Batch[] = [];
+  readonly #budget: MemoryBudget;
+  /** The lanes that have a batch, in the order of their turns. */
+  readonly #lanes = new Map<string, Lane>();
+  /** The topics whose loss the next batch reports. */
   readonly #lostTopics = new Set<string>();
-  #bytes = 0;
+  /** The topics whose loss waits for the shared batch, since a gap must follow older values. */
+  readonly #lostAfterShared = new Set<string>();
 
-  constructor(counters: TopicCounters) {
+  constructor(counters: TopicCounters, budget: MemoryBudget) {
     this.#counters = counters;
+    this.#budget = budget;
   }
 
   /** True if there is neither a value nor a loss to send. */
   get isEmpty(): boolean {
-    return this.#batches.length === 0 && this.#lostTopics.size === 0;
+    return this.#lanes.size === 0 && this.#lostTopics.size === 0;
   }
 
   get hasValues(): boolean {
-    return this.#batches.length > 0;
+    return this.#lanes.size > 0;
   }
 
-  push(subject: TopicSubject, value: Uint8Array): void {
-    let batch = this.#batches.at(-1);
-    if (batch === undefined || batch.bytes + value.length > batchBytes) {
-      // After one full batch, the next is likely to fill too.
-      batch = new Batch(batch === undefined ? 0 : batchBytes + partHeaderBytes);
-      this.#batches.push(batch);
+  /** Returns how much of its share a topic's lane uses. It is full at 1. */
+  fillOf(topic: string): number {
+    return this.#fill(this.#lanes.get(topic)?.bytes ?? 0);
+  }
+
+  /** Adds a value. Returns true if its topic's lane is full. */
+  push(value: TopicValue): boolean {
+    const lane = this.#laneFor(value);
+    let batch = lane.batches.at(-1);
+    if (batch === undefined || !batch.hasRoomFor(value)) {
+      batch = new Batch(batch !== undefined && batch.bytes > batchBytes / 2);
+      lane.batches.push(batch);
     }
     const before = batch.bytes;
-    batch.add(subject, value);
-    this.#bytes += batch.bytes - before;
-    while (this.#bytes > maxQueuedBytes) this.lose(this.#shift());
+    batch.add(value);
+    this.#resize(lane, batch.bytes - before);
+    return lane.bytes > batchBytes && this.#fill(lane.bytes) >= 1;
   }
 
-  /** Takes the oldest batch, which may be empty, and the topics that lost values before it. */
+  /** Takes the next batch, which may be empty, and the topics that have lost values before it. */
   take(): { readonly batch: Batch; readonly lost: readonly string[] } {
     const lost = [...this.#lostTopics];
     this.#lostTopics.clear();
-    return { batch: this.#shift(), lost };
+    const [topic] = this.#lanes.keys();
+    if (topic === undefined) return { batch: new Batch(), lost };
+    const lane = this.#lanes.get(topic)!;
+    const batch = this.#shift(topic, lane);
+    if (this.#lanes.delete(topic)) this.#lanes.set(topic, lane);
+    return { batch, lost };
   }
 
   /** Counts a batch as lost. @param lost the earlier losses that it was to report. */
   lose(batch: Batch, lost: readonly string[] = []): void {
     this.#counters.droppedByPublisher += batch.count;
-    this.#noteLoss([...batch.topics, ...lost]);
+    for (const topic of [...batch.topics, ...lost]) this.#lostTopics.add(topic);
   }
 
-  /** Has the next batch report that topics have lost values. */
-  #noteLoss(topics: readonly string[]): void {
-    for (const topic of topics) this.#lostTopics.add(topic);
+  /** Drops the oldest batches of the longest lanes, until at most `bytes` wait. */
+  shrinkTo(bytes: number): void {
+    while (this.bytes > bytes) {
+      const [topic, lane] = this.#lanes.entries().reduce((a, b) => b[1].bytes > a[1].bytes ? b : a);
+      const batch = this.#shift(topic, lane);
+      const losses = this.#sharedBatch?.topics.has(topic)
+        ? this.#lostAfterShared
+        : this.#lostTopics;
+      this.#counters.droppedByPublisher += batch.count;
+      for (const lostTopic of batch.topics) losses.add(lostTopic);
+    }
   }
 
-  loseAll(): void {
-    while (this.#batches.length > 0) this.lose(this.#shift());
+  /** Removes the values that the subscriber is not meant to get. They do not count as lost. */
+  retain(isWanted: (subject: TopicSubject) => boolean): void {
+    const batches = this.#lanes.values().flatMap((it) => it.batches).toArray();
+    for (const lane of this.#lanes.values()) this.#resize(lane, -lane.bytes);
+    this.#lanes.clear();
+    this.#releaseLosses();
+    for (const batch of batches) {
+      batch.forEach((value) => {
+        if (isWanted(value.subject)) this.push(value);
+      });
+    }
   }
 
-  #shift(): Batch {
-    const batch = this.#batches.shift() ?? new Batch();
-    this.#bytes -= batch.bytes;
+  #laneFor(value: TopicValue): Lane {
+    const topic = value.subject[0]!;
+    const own = this.#lanes.get(topic);
+    if (own !== undefined) return own;
+    const fits = this.#sharedBatch?.hasRoomFor(value) ?? value.bytes.length <= batchBytes;
+    const shares = fits && !this.#lostAfterShared.has(topic);
+    return this.#lanes.getOrInsertComputed(shares ? shared : topic, newLane);
+  }
+
+  get #sharedBatch(): Batch | undefined {
+    return this.#lanes.get(shared)?.batches[0];
+  }
+
+  #releaseLosses(): void {
+    for (const topic of this.#lostAfterShared) this.#lostTopics.add(topic);
+    this.#lostAfterShared.clear();
+  }
+
+  #fill(laneBytes: number): number {
+    const shareBytes = this.#budget.isHalfUsed ? 0 : fullBytes / this.#lanes.size;
+    return laneBytes / Math.max(2 * batchBytes, shareBytes);
+  }
+
+  #shift(topic: string, lane: Lane): Batch {
+    const batch = lane.batches.shift()!;
+    this.#resize(lane, -batch.bytes);
+    if (lane.batches.length === 0) this.#lanes.delete(topic);
+    if (topic === shared) this.#releaseLosses();
     return batch;
   }
+
+  #resize(lane: Lane, addedBytes: number): void {
+    lane.bytes += addedBytes;
+    this.bytes += addedBytes;
+    this.#budget.usedBytes += addedBytes;
+  }
+}
+
+function newLane(): Lane {
+  return { batches: [], bytes: 0 };
 }

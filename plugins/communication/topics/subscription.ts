@@ -2,6 +2,7 @@
 import { decodeViews } from "@mycnet/protocols/codec";
 import {
   asPromise,
+  codeOf,
   copyOf,
   errorFields,
   formatIssues,
@@ -9,17 +10,19 @@ import {
   inCleanContext,
   parseValue,
   type RateLimitedLogger,
-  runCallback,
+  type Span,
   textOf,
   type TopicGap,
-  type TopicSubject,
   type TopicSubscriber,
 } from "../../../core/mod.ts";
 import { hungAfterMs } from "../../shared/calls/hung_handlers.ts";
+import type { Tracing } from "../../shared/calls/tracing.ts";
+import { type ArrivedValue, Backlog, type BacklogItem } from "./backlog.ts";
 import type { TopicCounters } from "./counters.ts";
+import type { MemoryBudget } from "./memory_budget.ts";
 
-const defaultBacklog = 10_000;
-const maxBacklogBytes = 16 * 1024 * 1024;
+export const defaultBacklog = 10_000;
+export const maxBacklogBytes = 16 * 1024 * 1024;
 /** How many waiting values are handled before other work gets a turn. */
 const valuesPerTurn = 4096;
 
@@ -28,23 +31,12 @@ export interface SubscriptionDependencies {
   readonly host: Pick<Host, "barrier" | "now">;
   readonly log: RateLimitedLogger;
   readonly counters: TopicCounters;
+  readonly budget: MemoryBudget;
+  readonly tracing: Tracing;
 }
 
-/** A value in a backlog, which is a linked list. */
-class WaitingValue {
-  readonly subject: TopicSubject;
-  readonly value: Uint8Array;
-  readonly from: string;
-  next: WaitingValue | undefined;
-  /** The publishers whose gaps are reported before this value. */
-  gaps: Set<string> | undefined;
-
-  constructor(subject: TopicSubject, value: Uint8Array, from: string) {
-    this.subject = subject;
-    this.value = value;
-    this.from = from;
-  }
-}
+/** What a call of user code returns: a promise, which never rejects, if it is asynchronous. */
+type Running = Promise<unknown> | undefined;
 
 /** One call of `node.subscribe`. */
 export class Subscription {
@@ -53,6 +45,7 @@ export class Subscription {
   /** True once `subscribe` has resolved. Earlier values were never promised to it. */
   isEstablished = false;
   readonly #dependencies: SubscriptionDependencies;
+  readonly #backlog: Backlog;
   /**
    * `busy`: the handler runs, or the backlog is being worked off. `finishing`: the same, but it takes
    * no more values.
@@ -60,21 +53,14 @@ export class Subscription {
   #phase: "idle" | "busy" | "finishing" | "ended" = "idle";
   /** Resolves when the latest busy phase is over. */
   #drained: Promise<void> | undefined;
-  /** When the handler that is awaited has started. */
+  /** When the handler or `onGap` that is awaited has started. */
   #handlingSinceMs: number | undefined;
-  #first: WaitingValue | undefined;
-  #last: WaitingValue | undefined;
-  #length = 0;
-  #bytes = 0;
-  /** The values that the backlog has dropped since the last report. */
-  #dropped = 0;
-  /** The publishers whose gaps come after the whole backlog. */
-  #trailingGaps: Set<string> | undefined;
 
   constructor(id: number, subscriber: TopicSubscriber, dependencies: SubscriptionDependencies) {
     this.id = id;
     this.subscriber = subscriber;
     this.#dependencies = dependencies;
+    this.#backlog = new Backlog(dependencies.budget);
   }
 
   /** True while its handler runs, or values wait for it. */
@@ -88,35 +74,36 @@ export class Subscription {
       this.#dependencies.host.now() - this.#handlingSinceMs >= hungAfterMs;
   }
 
-  /** Handles a value now if possible. Call it in a clean context. The bytes are only borrowed. */
-  receive(subject: TopicSubject, value: Uint8Array, from: string): void {
-    if (this.#phase !== "idle") return this.enqueue(subject, new Uint8Array(value), from);
-    const running = this.#handle(subject, value, from);
+  /** See `Backlog.weight`. */
+  get weight(): number {
+    return this.#backlog.weight;
+  }
+
+  /** Handles a value now if possible. Call it in a clean context. */
+  receive(value: ArrivedValue): void {
+    if (this.#phase !== "idle") return this.enqueue(value);
+    const running = this.#handle(value);
     if (running !== undefined) this.#startDraining(running);
   }
 
-  /** Adds a value to the backlog, which keeps the bytes. */
-  enqueue(subject: TopicSubject, value: Uint8Array, from: string): void {
+  /** Adds a value to the backlog. */
+  enqueue(value: ArrivedValue): void {
     if (this.#phase === "finishing" || this.#phase === "ended") return;
-    const waiting = new WaitingValue(subject, value, from);
-    waiting.gaps = this.#trailingGaps;
-    this.#trailingGaps = undefined;
-    if (this.#last === undefined) this.#first = waiting;
-    else this.#last.next = waiting;
-    this.#last = waiting;
-    this.#length++;
-    this.#bytes += value.length;
-    const { backlog = defaultBacklog } = this.subscriber;
-    while (this.#length > 1 && (this.#length > backlog || this.#bytes > maxBacklogBytes)) {
-      this.#dropOldest();
-    }
+    const backlog = this.#backlog;
+    const { backlog: maxLength = defaultBacklog } = this.subscriber;
+    backlog.push(value);
+    while (backlog.length > maxLength || backlog.bytes > maxBacklogBytes) this.#dropOldest();
     this.#startDraining();
+  }
+
+  /** Drops the oldest values of the backlog, until it has at most that weight. */
+  shrinkTo(weight: number): void {
+    while (this.#backlog.weight > weight) this.#dropOldest();
   }
 
   /** Reports that values of a publisher may be missing, after those that have arrived. */
   noteGap(from: string): void {
-    this.#trailingGaps ??= new Set();
-    this.#trailingGaps.add(from);
+    this.#backlog.pushGap(from);
     this.#startDraining();
   }
 
@@ -130,26 +117,11 @@ export class Subscription {
   /** Discards the backlog. A running handler is not awaited, because it may hang. */
   end(): void {
     this.#phase = "ended";
-    this.#first = undefined;
-    this.#last = undefined;
-  }
-
-  #shift(): WaitingValue | undefined {
-    const first = this.#first;
-    if (first === undefined) return undefined;
-    this.#first = first.next;
-    if (first.next === undefined) this.#last = undefined;
-    first.next = undefined;
-    this.#length--;
-    this.#bytes -= first.value.length;
-    return first;
+    this.#backlog.clear();
   }
 
   #dropOldest(): void {
-    const { gaps } = this.#shift()!;
-    const next = this.#first!;
-    if (gaps !== undefined) next.gaps = next.gaps?.union(gaps) ?? gaps;
-    this.#dropped++;
+    this.#backlog.dropOldest();
     this.#dependencies.counters.droppedByBacklog++;
   }
 
@@ -159,85 +131,104 @@ export class Subscription {
     this.#drained = inCleanContext(() => this.#drain(running));
   }
 
-  async #drain(running: Promise<unknown> | undefined): Promise<void> {
-    // Waiting for a turn keeps a handler that publishes to itself from starving the event loop.
+  async #drain(running: Running): Promise<void> {
     const { host } = this.#dependencies;
-    if (running !== undefined) this.#handlingSinceMs = host.now();
-    await (running ?? host.barrier());
-    this.#handlingSinceMs = undefined;
+    // Waiting for a turn keeps a handler that publishes to itself from starving the event loop.
+    await (running === undefined ? host.barrier() : this.#watch(running));
     for (let handled = 1; this.#phase !== "ended"; handled++) {
-      const waiting = this.#shift();
-      if (waiting === undefined) {
-        const gaps = this.#trailingGaps;
-        this.#trailingGaps = undefined;
+      const item = this.#backlog.shift();
+      if (item === undefined) {
         this.#phase = this.#phase === "finishing" ? "ended" : "idle";
-        return this.#reportGaps(gaps);
+        return;
       }
-      this.#reportGaps(waiting.gaps);
-      const handling = this.#handle(waiting.subject, waiting.value, waiting.from);
-      if (handling !== undefined) {
-        this.#handlingSinceMs = host.now();
-        await handling;
-        this.#handlingSinceMs = undefined;
-      }
+      if (item.dropped > 0 || item.gaps !== undefined) await this.#reportGaps(item);
+      const handling = item.value && this.#handle(item.value);
+      if (handling !== undefined) await this.#watch(handling);
       if (handled % valuesPerTurn === 0) await host.barrier();
     }
   }
 
-  #reportGaps(publishers: Set<string> | undefined): void {
-    const dropped = this.#dropped;
-    this.#dropped = 0;
-    if (dropped > 0) this.#report({ reason: "backlog", dropped });
-    if (publishers === undefined) return;
-    for (const from of publishers) this.#report({ reason: "link", from });
+  /** Awaits user code, so that health can tell if it hangs. */
+  async #watch(running: Running): Promise<void> {
+    this.#handlingSinceMs = this.#dependencies.host.now();
+    await running;
+    this.#handlingSinceMs = undefined;
   }
 
-  #report(gap: TopicGap): void {
+  async #reportGaps({ dropped, gaps = new Set() }: BacklogItem): Promise<void> {
+    if (dropped > 0) await this.#watch(this.#report({ reason: "backlog", dropped }));
+    for (const from of gaps) await this.#watch(this.#report({ reason: "link", from }));
+  }
+
+  #report(gap: TopicGap): Running {
+    if (this.#phase === "ended") return undefined;
     const { onGap } = this.subscriber;
     this.#dependencies.counters.gaps++;
-    if (onGap === undefined) this.#warn("A subscription has missed values.", gap);
-    else runCallback(() => onGap(gap), this.#failed);
+    if (onGap !== undefined) return this.#run(() => onGap(gap));
+    // A value that does not match its schema has a warning of its own.
+    if (gap.reason !== "schema") this.#warn("A subscription has missed values.", gap);
+    return undefined;
   }
 
-  /** Returns a promise, which never rejects, if the schema or the handler is asynchronous. */
-  #handle(subject: TopicSubject, bytes: Uint8Array, from: string): Promise<unknown> | undefined {
+  #handle(value: ArrivedValue): Running {
     let parsed: ReturnType<typeof parseValue>;
     try {
-      parsed = parseValue(this.subscriber.definition.schema, decodeViews(copyOf(bytes)));
+      parsed = parseValue(this.subscriber.definition.schema, decodeViews(copyOf(value.bytes)));
     } catch (error) {
-      return void this.#refuse(textOf(error), from);
+      return this.#refuse(textOf(error), value.from);
     }
-    if (parsed instanceof Promise) return parsed.then((it) => this.#call(it, subject, from));
-    return this.#call(parsed, subject, from);
+    if (!(parsed instanceof Promise)) return this.#deliver(parsed, value);
+    return parsed.then(
+      (it) => this.#deliver(it, value),
+      (error) => this.#refuse(textOf(error), value.from),
+    );
   }
 
-  #call(
-    parsed: Awaited<ReturnType<typeof parseValue>>,
-    subject: TopicSubject,
-    from: string,
-  ): Promise<unknown> | undefined {
+  #deliver(parsed: Awaited<ReturnType<typeof parseValue>>, arrived: ArrivedValue): Running {
+    const { subject, from, trace } = arrived;
     if (this.#phase === "ended") return undefined;
-    if (parsed.issues !== undefined) return void this.#refuse(formatIssues(parsed.issues), from);
+    if (parsed.issues !== undefined) return this.#refuse(formatIssues(parsed.issues), from);
     const { definition: { params: names }, handler } = this.subscriber;
+    const { counters, tracing } = this.#dependencies;
     const params: Record<string, string> = {};
     for (let at = 0; at < names.length; at++) params[names[at]!] = subject[at + 1]!;
-    this.#dependencies.counters.delivered++;
+    counters.delivered++;
+    const call = (): unknown => handler(parsed.value, { params, from });
+    return tracing.idle(trace) ? this.#run(call) : this.#runInTrace(call, arrived);
+  }
+
+  /** Values can be numerous, so they get a span only as part of an existing trace. */
+  #runInTrace(call: () => unknown, { trace, from: peer }: ArrivedValue): Running {
+    const { tracing } = this.#dependencies;
+    const { name: method } = this.subscriber.definition;
+    const span = trace &&
+      tracing.begin({ kind: "consumer", service: "topics", method, peer }, trace);
+    let running: Running;
+    tracing.run(span, trace, () => running = this.#run(call, span));
+    if (running === undefined) span?.end();
+    return running?.then(() => span?.end());
+  }
+
+  #run(call: () => unknown, span?: Span): Running {
     try {
-      return asPromise(handler(parsed.value, { params, from }))?.catch(this.#failed);
+      return asPromise(call())?.catch((error) => this.#fail(error, span));
     } catch (error) {
-      return void this.#failed(error);
+      this.#fail(error, span);
+      return undefined;
     }
   }
 
-  #refuse(problem: string, from: string): void {
+  #refuse(problem: string, from: string): Running {
     this.#dependencies.counters.invalid++;
     this.#warn("A published value does not match the topic's schema.", { from, problem });
+    return this.#report({ reason: "schema", from });
   }
 
-  readonly #failed = (error: unknown): void => {
+  #fail(error: unknown, span: Span | undefined): void {
+    span?.end({ code: codeOf(error) ?? "internal", message: textOf(error) });
     this.#dependencies.counters.handlerErrors++;
     this.#warn("A subscription's handler failed.", errorFields(error));
-  };
+  }
 
   #warn(message: string, fields: object): void {
     const topic = this.subscriber.definition.name;

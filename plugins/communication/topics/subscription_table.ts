@@ -1,14 +1,42 @@
 /** A node's subscriptions, with a log of their latest changes for publishers to catch up from. */
-import { MycnetError, type TopicSubject, type TopicSubscriber } from "../../../core/mod.ts";
+import {
+  MycnetError,
+  type TopicFilter,
+  type TopicSubject,
+  type TopicSubscriber,
+} from "../../../core/mod.ts";
 import { maxTopics } from "../../shared/calls/topic_record.ts";
 import { FilterTree } from "./filter_tree.ts";
 import { Subscription, type SubscriptionDependencies } from "./subscription.ts";
-import { type FilterChange, type FiltersResponse, maxSubscriptions } from "./wire.ts";
+import {
+  type FilterChange,
+  type FiltersRequest,
+  type FiltersResponse,
+  maxSubscriptions,
+  topicHash,
+} from "./wire.ts";
 
 /** A publisher that is further behind gets all filters. */
 const keptChanges = 1024;
 /** The most characters in all filters, so that they fit in one response. */
 const maxCharacters = 4_000_000;
+
+/** A subscription that has started or ended. */
+interface Change {
+  readonly id: number;
+  readonly topic: number;
+  readonly filter: TopicFilter;
+  readonly hasEnded: boolean;
+}
+
+/** The part of the table that one publisher may see. */
+export interface TableView {
+  /** Changes whenever the rules of the view do. */
+  readonly name: string;
+  /** The hashes of its topics. */
+  readonly topics: ReadonlySet<number>;
+  isShown(filter: TopicFilter): boolean;
+}
 
 /** The subscriptions of one node. It outlives reloads. */
 export class SubscriptionTable {
@@ -18,7 +46,7 @@ export class SubscriptionTable {
   readonly #dependencies: SubscriptionDependencies;
   readonly #tree = new FilterTree<Subscription>();
   readonly #byTopic = new Map<string, Set<Subscription>>();
-  readonly #changes: FilterChange[] = [];
+  readonly #changes: Change[] = [];
   #size = 0;
   #characters = 0;
 
@@ -43,6 +71,26 @@ export class SubscriptionTable {
     return this.#byTopic.get(name) ?? [];
   }
 
+  /** Lists the subscriptions of the topics with these hashes. */
+  ofTopics(hashes: ReadonlySet<number>): Subscription[] {
+    if (hashes.size === 0) return [];
+    const names = this.topics().filter((it) => hashes.has(topicHash(it)));
+    return names.flatMap((it) => [...this.ofTopic(it)]);
+  }
+
+  /** Shortens the longest backlogs if the node's budget is exceeded. Call it after each value. */
+  keepBudget(): void {
+    const { budget } = this.#dependencies;
+    if (!budget.isExceeded) return;
+    const waiting = this.#all().filter((it) => it.weight > 0);
+    let weight = waiting.reduce((most, it) => Math.max(most, it.weight), 0);
+    // With room to spare, so that not every value causes such a pass.
+    while (weight > 0 && budget.usedBytes > 0.75 * budget.limitBytes) {
+      weight = Math.floor(0.75 * weight);
+      for (const it of waiting) it.shrinkTo(weight);
+    }
+  }
+
   matching(subject: TopicSubject): Subscription[] {
     return this.#tree.collect(subject);
   }
@@ -63,7 +111,7 @@ export class SubscriptionTable {
     this.#tree.add(filter, subscription);
     this.#size++;
     this.#characters += characters;
-    this.#record([subscription.id, filter]);
+    this.#record({ id: subscription.id, topic: topicHash(name), filter, hasEnded: false });
     return subscription;
   }
 
@@ -77,7 +125,7 @@ export class SubscriptionTable {
     this.#tree.delete(filter, subscription);
     this.#size--;
     this.#characters -= filter.join("").length;
-    this.#record([subscription.id, null]);
+    this.#record({ id: subscription.id, topic: topicHash(name), filter, hasEnded: true });
   }
 
   /** True while any subscription is busy. */
@@ -94,21 +142,31 @@ export class SubscriptionTable {
     for (const subscription of this.#all()) this.delete(subscription);
   }
 
-  /** Returns what brings a copy of the filters up to date. */
-  changesSince(table: string, version: number): FiltersResponse {
-    const behind = this.version - version;
-    const isSnapshot = table !== this.#id || behind < 0 || behind > this.#changes.length;
-    const changes = isSnapshot
-      ? this.#all().map((it): FilterChange => [it.id, it.subscriber.filter])
-      : this.#changes.slice(this.#changes.length - behind);
-    return { table: this.#id, version: this.version, isSnapshot, changes };
+  /** Returns what brings a publisher's copy of its view up to date. */
+  changesSince(copy: Pick<FiltersRequest, "table" | "version">, view: TableView): FiltersResponse {
+    const table = `${this.#id}.${view.name}`;
+    const behind = this.version - copy.version;
+    const isSnapshot = copy.table !== table || behind < 0 || behind > this.#changes.length;
+    const changes = isSnapshot ? this.#snapshot(view) : this.#latestChanges(behind, view);
+    return { table, version: this.version, isSnapshot, changes };
+  }
+
+  #snapshot({ topics, isShown }: TableView): FilterChange[] {
+    const shown = this.ofTopics(topics).filter((it) => isShown(it.subscriber.filter));
+    return shown.map((it) => [it.id, it.subscriber.filter]);
+  }
+
+  #latestChanges(count: number, { topics, isShown }: TableView): FilterChange[] {
+    const latest = this.#changes.slice(this.#changes.length - count);
+    const shown = latest.filter((it) => topics.has(it.topic) && isShown(it.filter));
+    return shown.map((it) => [it.id, it.hasEnded ? null : it.filter]);
   }
 
   #all(): Subscription[] {
     return [...this.#byTopic.values()].flatMap((it) => [...it]);
   }
 
-  #record(change: FilterChange): void {
+  #record(change: Change): void {
     this.version++;
     this.#changes.push(change);
     if (this.#changes.length > keptChanges) this.#changes.shift();

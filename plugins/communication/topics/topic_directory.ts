@@ -33,8 +33,8 @@ interface DirectoryDependencies {
   readonly services: Services;
   readonly spores: Spores;
   readonly latent: LatentExchange | undefined;
-  /** Called when a node's topics may have changed. */
-  readonly changed: (node: string) => void;
+  /** Called when a node's topics may have changed, with those that it had before. */
+  readonly changed: (node: string, before: NodeTopics | undefined) => void;
 }
 
 /** The topics of the nodes that have any, and this node's own. */
@@ -64,14 +64,15 @@ export class TopicDirectory implements Disposable {
     const { host, spores, latent } = this.#dependencies;
     const catchingUp = spores.catchingUp?.();
     if (catchingUp !== undefined) await raceTimeout(host, firstRecordsMs, catchingUp, () => {});
-    await latent?.heard(answerMs);
+    await (latent?.synchronize?.(answerMs) ?? latent?.heard(answerMs));
   }
 
   /** Forgets a node that has said goodbye. Its record stays for a while. */
   forget(node: string, generation: number): void {
-    if ((this.nodes.get(node)?.generation ?? Infinity) > generation) return;
+    const before = this.nodes.get(node);
+    if (before === undefined || before.generation > generation) return;
     this.nodes.delete(node);
-    this.#dependencies.changed(node);
+    this.#dependencies.changed(node, before);
   }
 
   [Symbol.dispose](): void {
@@ -81,9 +82,10 @@ export class TopicDirectory implements Disposable {
   #read({ spore, value }: HeldSpore, gone: boolean): void {
     if (spore.kind !== "services") return;
     const record = value as DirectoryRecord;
-    const hadTopics = this.nodes.delete(record.node);
+    const before = this.nodes.get(record.node);
+    this.nodes.delete(record.node);
     if (!gone) this.#store(record);
-    if (hadTopics || this.nodes.has(record.node)) this.#dependencies.changed(record.node);
+    if (before ?? this.nodes.get(record.node)) this.#dependencies.changed(record.node, before);
   }
 
   #store({ node, type = "hyphae", generation, topics }: DirectoryRecord): void {

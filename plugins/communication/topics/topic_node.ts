@@ -7,7 +7,7 @@ import {
   holders,
   inCleanContext,
   type IncomingExchange,
-  linkDown,
+  memberEvent,
   MycnetError,
   peerDown,
   peerUp,
@@ -22,15 +22,19 @@ import {
 import { hungAfterMs } from "../../shared/calls/hung_handlers.ts";
 import { listCulprits } from "../../shared/calls/suspects.ts";
 import { actorOf } from "../../shared/node/actors.ts";
-import { checkTopic } from "./access.ts";
+import { Tracing } from "../../shared/calls/tracing.ts";
+import { checkTopic, mayPublish } from "./access.ts";
+import { ArrivedValue } from "./backlog.ts";
+import { MemoryBudget } from "./memory_budget.ts";
 import type { TopicCounters } from "./counters.ts";
 import type { TopicsScope } from "./needs.ts";
 import { Notifier } from "./notifier.ts";
 import { Publisher } from "./publisher.ts";
 import { Receiver } from "./receiver.ts";
 import { SubscriptionTable } from "./subscription_table.ts";
-import { TopicDirectory } from "./topic_directory.ts";
+import { type NodeTopics, TopicDirectory } from "./topic_directory.ts";
 import {
+  type FiltersResponse,
   frameType,
   noBytes,
   readClose,
@@ -47,6 +51,7 @@ const lingerMs = 30_000;
 interface LastingState {
   readonly table: SubscriptionTable;
   readonly receiver: Receiver;
+  readonly tracing: Tracing;
   /** The instance that is running. */
   current?: TopicNode | undefined;
 }
@@ -62,52 +67,83 @@ export class TopicNode implements AsyncDisposable {
   readonly #notifier: Notifier;
   readonly #owned = new DisposableStack();
   /** The topics whose subscriptions have changed in this turn, and the announcement of that. */
-  #changes: { readonly topics: Set<number>; readonly announced: Promise<void> } | undefined;
+  #changes: { readonly topics: Set<number>; readonly announced: Promise<string[]> } | undefined;
   /** Resolves when the linked nodes have the latest topic in this node's record. */
   #advertised: Promise<void> | undefined;
   #linger: Disposable | undefined;
 
   constructor(scope: TopicsScope, counters: TopicCounters) {
-    const { host, needs: { peers, identity, policy, services, spores, latent } } = scope;
+    const { host, needs: { peers, identity, policy, services, settings, spores, latent } } = scope;
     const log = new RateLimitedLogger(host);
     const self = identity.self.id;
     this.#scope = scope;
     this.#self = self;
     this.#counters = counters;
     this.#state = scope.lasting("subscriptions", () => {
-      const table = new SubscriptionTable(host.id(), { host, log, counters });
-      return { table, receiver: new Receiver(table) };
+      const budget = new MemoryBudget(settings.memoryLimitBytes);
+      const tracing = new Tracing();
+      const table = new SubscriptionTable(host.id(), { host, log, counters, budget, tracing });
+      return { table, receiver: new Receiver(table), tracing };
     });
     this.#state.current = this;
-    const changed = (node: string) => this.#recordChanged(node);
+    scope.own(this.#state.tracing.follow(scope.needs.tracers));
+    const changed = (node: string, before?: NodeTopics) => this.#recordChanged(node, before);
+    const budget = new MemoryBudget(settings.memoryLimitBytes);
     const directory = new TopicDirectory({ host, self, services, spores, latent, changed });
     const published = () => directory.own.publishes;
     const owned = this.#owned;
     this.#directory = owned.use(directory);
     this.#publisher = owned.use(
-      new Publisher(directory, { host, peers, policy, log, counters, published }),
+      new Publisher(directory, { host, peers, policy, log, counters, budget, published }),
     );
-    this.#notifier = owned.use(new Notifier(host, peers, directory));
+    this.#notifier = owned.use(new Notifier({ ...this.#state, host, log, peers, directory }));
     owned.use(peers.handle(frameType, {
       request: (exchange, { route }, body) => {
         void this.#answer(exchange, route, body);
         return { item() {}, end() {}, writable() {}, closed() {} };
       },
     }));
-    owned.use(host.on(linkDown, ({ link }) => this.#publisher.linkDown(link)));
-    owned.use(host.on(policyChanged, () => this.#publisher.reapplyPolicy()));
-    owned.use(host.on(peerUp, ({ id }) => this.#notifier.linked(id)));
-    owned.use(host.on(peerDown, ({ peer, left }) => {
-      if (left) directory.forget(peer.id, peer.generation);
-      else this.#notifier.notify(peer.id);
-    }));
-    scope.contribute(healthSources, () => this.#health());
-    scope.contribute(holders, this.#holder());
+    this.#followNodes();
+    scope.contribute(healthSources, () => this.#handlerHealth());
+    scope.contribute(healthSources, () => this.#publisherHealth());
+    scope.contribute(holders, this.#subscriptionHolder());
+    scope.contribute(holders, this.#queueHolder());
     for (const name of this.#state.table.topics()) void this.#announce(name);
   }
 
+  #followNodes(): void {
+    const { host } = this.#scope;
+    const { receiver } = this.#state;
+    const owned = this.#owned;
+    owned.use(host.on(policyChanged, () => {
+      this.#publisher.reapplyPolicy();
+      for (const node of receiver.handlePolicyChange()) this.#notifier.notify(node);
+    }));
+    owned.use(host.on(peerUp, ({ id }) => this.#notifier.linked(id)));
+    owned.use(host.on(peerDown, ({ peer, left, stillRuns }) => {
+      if (left) return this.#directory.forget(peer.id, peer.generation);
+      if (!stillRuns) receiver.reportBreak(peer.id);
+      this.#notifier.notify(peer.id);
+    }));
+    // A publisher whose link was closed for being idle can fail too.
+    owned.use(host.on(memberEvent, ({ type, member }) => {
+      if (type === "failed") receiver.reportBreak(member.id);
+    }));
+  }
+
+  /** A stop sends the values that handlers and the program have published. */
+  #queueHolder(): Holder {
+    return {
+      stage: "output",
+      holdings: () => [],
+      handOver: async ({ operation, timeoutMs }) => {
+        if (operation !== "leave") await this.#publisher.flush(timeoutMs);
+      },
+    };
+  }
+
   /** Subscriptions last through a drain. A stop lets them finish the values that have arrived. */
-  #holder(): Holder {
+  #subscriptionHolder(): Holder {
     const { table } = this.#state;
     return {
       stage: "last",
@@ -121,7 +157,7 @@ export class TopicNode implements AsyncDisposable {
   }
 
   /** Names the topics whose handlers hang. */
-  #health(): HealthReport {
+  #handlerHealth(): HealthReport {
     const topics = this.#state.table.hungTopics().map((name) => `"${name}"`);
     if (topics.length === 0) return { status: "healthy" };
     const reason = `a handler of ${listCulprits(topics)} has not returned for ${
@@ -130,17 +166,30 @@ export class TopicNode implements AsyncDisposable {
     return { status: "degraded", reason, allowsDeploy: true };
   }
 
+  /** A node with a port does not report this, since the publisher can still dial it. */
+  #publisherHealth(): HealthReport {
+    const nodes = this.#notifier.unreached.map((it) => `"${it}"`);
+    const hasPort = this.#scope.needs.peers.addresses.length > 0;
+    if (nodes.length === 0 || hasPort) return { status: "healthy" };
+    const reason = `it cannot reach the publisher ${
+      listCulprits(nodes)
+    }; if neither has a port, add a relay`;
+    return { status: "degraded", reason, allowsDeploy: true };
+  }
+
   /** See `Topics.publish`. */
-  publish(subject: TopicSubject, value: Uint8Array): Promise<void> | undefined {
+  publish(subject: TopicSubject, bytes: Uint8Array): Promise<void> | undefined {
     this.#checkRunning();
     this.#checkOwn("publish", subject);
-    const pause = this.#publisher.publish(subject, value);
+    const { table, tracing } = this.#state;
+    const value = { subject, bytes, trace: tracing.outgoing() };
+    const pause = this.#publisher.publish(value);
     this.#counters.published++;
-    let copy: Uint8Array | undefined;
-    for (const it of this.#state.table.matching(subject)) {
-      copy ??= value.slice(); // A backlog must not retain the slab that holds the value.
-      it.enqueue(subject, copy, this.#self);
-    }
+    const matching = table.matching(subject);
+    if (matching.length === 0) return pause;
+    const arrived = new ArrivedValue(value, this.#self);
+    for (const it of matching) it.enqueue(arrived);
+    table.keepBudget();
     return pause;
   }
 
@@ -151,7 +200,7 @@ export class TopicNode implements AsyncDisposable {
     const state = this.#state;
     const { name } = subscriber.definition;
     const subscription = state.table.add(subscriber);
-    await this.#announce(name);
+    for (const node of await this.#announce(name)) state.receiver.noteLate(node, subscription.id);
     subscription.isEstablished = true;
     return {
       [Symbol.dispose]: () => {
@@ -189,22 +238,39 @@ export class TopicNode implements AsyncDisposable {
     const { policy } = this.#scope.needs;
     const publisher = actorOf(link);
     let refusal: string | undefined;
-    this.#state.receiver.handleValues(publisher.id, body, (subject) => {
+    const isAllowed = (subject: TopicFilter): boolean => {
       const reason = checkTopic(policy, publisher, "publish", subject);
       refusal ??= reason;
       return reason === undefined;
-    });
+    };
+    const { id, generation } = link.peer;
+    this.#state.receiver.handleValues({ id, generation, mayPublish: isAllowed }, body);
     return refusal;
   }
 
-  #recordChanged(node: string): void {
-    this.#publisher.review(node);
-    this.#notifier.notify(node);
-    if (!this.#directory.nodes.has(node)) this.#state.receiver.reportBreak(node);
+  #filtersFor({ link }: IncomingExchange, body: Uint8Array): FiltersResponse {
+    const publisher = actorOf(link);
+    const isAllowed = (it: TopicFilter) => mayPublish(this.#scope.needs.policy, publisher, it);
+    const { id, generation } = link.peer;
+    const sender = { id, generation, mayPublish: isAllowed };
+    return this.#state.receiver.handleFilters(sender, readFiltersRequest(body));
   }
 
-  /** Tells the publishers of a topic of the changes of this turn. */
-  #announce(name: string): Promise<void> {
+  #recordChanged(node: string, before: NodeTopics | undefined): void {
+    const record = this.#directory.nodes.get(node);
+    const goesOn = record?.generation === before?.generation && record?.publishes.size !== 0;
+    if (before !== undefined && before.publishes.size > 0 && !goesOn) {
+      this.#state.receiver.handleRecordEnd(node, before.generation, before.publishes);
+    }
+    this.#publisher.review(node);
+    this.#notifier.notify(node);
+  }
+
+  /**
+   * Tells the publishers of a topic of the changes of this turn.
+   * @returns the publishers that have not confirmed them.
+   */
+  #announce(name: string): Promise<string[]> {
     if (this.#changes === undefined) {
       const topics = new Set<number>();
       this.#changes = { topics, announced: inCleanContext(() => this.#announceAll(topics)) };
@@ -213,16 +279,16 @@ export class TopicNode implements AsyncDisposable {
     return this.#changes.announced;
   }
 
-  async #announceAll(topics: ReadonlySet<number>): Promise<void> {
+  async #announceAll(topics: ReadonlySet<number>): Promise<string[]> {
     await this.#scope.host.barrier();
     this.#changes = undefined;
-    if (this.#state.current !== this) return;
+    if (this.#state.current !== this) return this.#state.receiver.publishers();
     if (!topics.isSubsetOf(new Set(this.#directory.own.subscribes))) {
       this.#advertiseSubscriptions();
       this.#advertised = this.#directory.synchronize();
     }
     await this.#advertised;
-    await this.#notifier.notifyAll(topics);
+    return await this.#notifier.notifyAll(topics);
   }
 
   #withdraw(name: string): void {
@@ -253,7 +319,7 @@ export class TopicNode implements AsyncDisposable {
       else if (route === "refresh") {
         response = writeRefusal(await this.#publisher.refresh(from, readRefresh(body).topics));
       } else if (route === "filters") {
-        response = encode(receiver.handleFilters(from, readFiltersRequest(body)));
+        response = encode(this.#filtersFor(exchange, body));
       } else return exchange.reset("unhandled", "the request about topics is unknown");
       exchange.respond(response);
     } catch (error) {

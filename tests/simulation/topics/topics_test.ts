@@ -154,8 +154,8 @@ scenario("a publisher holds a bounded queue for a silent node", once, async (sim
   await sim.run(1000);
   sim.partition(["hub"], ["a"]);
   const sinceMs = sim.now;
-  for (const _ of range(12)) await hub.publish(blob, {}, new Uint8Array(1_000_000));
-  assert.ok(sim.now - sinceMs < 100);
+  for (const _ of range(24)) await hub.publish(blob, {}, new Uint8Array(1_000_000));
+  assert.ok(sim.now - sinceMs < 3000, "it waits only until the link is found to be silent");
   assert.ok(metric(hub, "values_lost") >= 2);
   await assert.rejects(hub.publish(blob, {}, new Uint8Array(2 << 20)), { code: "too_large" });
   sim.heal();
