@@ -18,6 +18,7 @@ class World {
   readonly nodes = [];
   readonly subscriptions = [];
   readonly published = [];
+  gapCount = 0;
   /** Orders events within one instant of virtual time. */
   #step = 0;
 
@@ -56,7 +57,10 @@ class World {
       assert.ok(!it.got.has(id), `${id} arrived twice`);
       it.got.set(id, from);
     };
-    const onGap = ({ from }) => it.gaps.push({ from, step: this.#step++ });
+    const onGap = ({ from }) => {
+      this.gapCount++;
+      it.gaps.push({ from, step: this.#step++ });
+    };
     node?.subscribe(it.topic, params, handler, { onGap }).then((handle) => {
       this.subscriptions.push({ ...it, handle, sinceStep: this.#step++ });
     }, () => {});
@@ -157,7 +161,7 @@ for (const size of [3, 30]) {
       const world = await World.start(sim, size);
       await world.work(12_000);
       await sim.run(3000);
-      assert.deepEqual(world.subscriptions.flatMap((it) => it.gaps), []);
+      assert.equal(world.gapCount, 0);
       assert.deepEqual(world.silentLosses(), []);
       assert.ok(world.subscriptions.some((it) => it.got.size > 3));
       world.assertOrder();
@@ -177,7 +181,7 @@ for (const size of [3, 30]) {
     }
     await sim.run(settleMs);
     assert.deepEqual(world.silentLosses(), []);
-    assert.ok(world.subscriptions.some((it) => it.gaps.length > 0));
+    assert.ok(world.gapCount > 0);
     world.assertOrder();
   });
 }
