@@ -27,7 +27,7 @@ type Context = Parameters<typeof AdminClient.open>[0] & {
 interface ServiceRules {
   readonly service: string;
   readonly rules: readonly ListedRule[];
-  /** After a change: how many nodes serve it, and the destinations that select none of them. */
+  /** After a change: how many nodes serve it, and the destinations and methods that none has. */
   readonly servers?: number;
   readonly unmatched?: readonly string[];
 }

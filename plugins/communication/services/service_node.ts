@@ -89,6 +89,7 @@ import { nameClash } from "./directory/name_clash.ts";
 import { RuleCounts } from "./rules/counts.ts";
 import { RuleRouter } from "./rules/method_routes.ts";
 import { checkedRules } from "./rules/schema.ts";
+import { UnknownMethodWarnings } from "./rules/unknown_methods.ts";
 import { FinishingWork } from "./server/finishing_work.ts";
 import { ServiceServer } from "./server/server.ts";
 import { SessionRouter } from "./sessions/session_router.ts";
@@ -149,6 +150,7 @@ export class ServiceNode implements Services, AsyncDisposable {
   readonly #routing: Routing;
   readonly #rules: RouteRules;
   readonly #clusterRules: ClusterRules;
+  readonly #unknownMethods = new UnknownMethodWarnings();
   readonly #guardedNames: GuardedNames;
   readonly #directory: Directory;
   readonly #deployCheck: MethodDeployCheck;
@@ -423,7 +425,7 @@ export class ServiceNode implements Services, AsyncDisposable {
     }
     const rules = rule.rules === undefined ? undefined : checkedRules(service, rule.rules);
     this.#rules.set(service, { ...rule, rules });
-    this.#routing.directoryChanged();
+    this.#routesChanged();
   }
 
   /** Returns the admin routes of routing rules. */
@@ -443,6 +445,12 @@ export class ServiceNode implements Services, AsyncDisposable {
 
   /** The configuration has changed: calls that wait for a server may have another route now. */
   reconfigured(): void {
+    this.#routesChanged();
+  }
+
+  /** The rules or the directory have changed. */
+  #routesChanged(): void {
+    this.#unknownMethods.check(this.#rules, this.#directory, this.#deps.host.log);
     this.#routing.directoryChanged();
   }
 
@@ -753,7 +761,7 @@ export class ServiceNode implements Services, AsyncDisposable {
   }
 
   #clusterRulesChanged(service: string): void {
-    this.#routing.directoryChanged();
+    this.#routesChanged();
     if (!this.#descriptions.has(service)) return;
     this.#publishAfterChange();
   }
@@ -823,7 +831,7 @@ export class ServiceNode implements Services, AsyncDisposable {
     if (!gone) this.#guardedNames.recordChanged(record);
     if (record.node !== this.#deps.identity.self.id) this.#hint(record, gone);
     this.#gossip.recordChanged(record.node);
-    this.#routing.directoryChanged();
+    this.#routesChanged();
   }
 
   /** Adds a record's addresses as a hint. The handshake still verifies the node that answers. */

@@ -6,6 +6,7 @@ import type { Offers } from "../directory/offers.ts";
 import type { RouteRules } from "../routing/route_rules.ts";
 import type { ClusterRules } from "./cluster_rules.ts";
 import { jsonRules } from "./schema.ts";
+import { unknownMethods } from "./unknown_methods.ts";
 import { typedGroup, typedRoute } from "../../../shared/http/router.ts";
 
 const path = "/api/v1/routing";
@@ -37,7 +38,15 @@ export function routingRoutes(
           version: it.version,
         }));
         const unmatched = new RuleTable(service, list).unmatched(servers);
-        return { service, rules: rules.listed(service), servers: servers.length, unmatched };
+        return {
+          service,
+          rules: rules.listed(service),
+          servers: servers.length,
+          unmatched: [
+            ...unmatched,
+            ...unknownMethods(list, offers.serving(service)).map((it) => `the method ${it}`),
+          ],
+        };
       },
     }),
   ]);
