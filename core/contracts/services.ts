@@ -748,6 +748,11 @@ export interface Candidate {
    * `node.capacity.cpus`, again with 1 for the heaviest candidate.
    */
   readonly capacityWeight?: number;
+  /**
+   * The share of the method's recent calls there that ended with any error, declared ones included,
+   * 0 to 1. A node that fails fast has few calls in flight, and must not be preferred for that.
+   */
+  readonly errorRate?: number;
   /** The trust level from its certificate, 0 to 100: the `trust` tag, or else by node type. */
   readonly trust?: number;
   /** The node's self-reported datacenter. */
@@ -766,6 +771,11 @@ export interface Selection {
   readonly method?: string;
   /** The key that groups related calls on one node. */
   readonly affinity?: string;
+  /**
+   * True for a hedge, or a retry after a server's error, of a call with an `affinity`. The key's
+   * node is left out of this attempt only, and keeps the key.
+   */
+  readonly keepsAffinity?: boolean;
   /** The call's priority. Absent means `normal`. */
   readonly priority?: Priority;
   /** The call's fencing token. */

@@ -151,8 +151,9 @@ import { hostWorkflow, runClient, runCollection } from "./methods/workflows.ts";
 /** Options of {@linkcode Node.serve}. */
 export interface NodeServeOptions extends ServeOptions {
   /**
-   * With `"quorum"`, calls fail with `no_quorum` unless this node can reach a majority of the
-   * cluster, so that only one side of a partition serves. Default: always serve.
+   * With `"quorum"`, this node refuses calls unless it can reach a majority of the cluster, so that
+   * only one side of a partition serves. A refused call goes to another server, or fails with
+   * `no_quorum`. Default: always serve.
    */
   readonly requires?: "quorum";
 }

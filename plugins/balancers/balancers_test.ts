@@ -112,6 +112,29 @@ Deno.test("consistent hash keeps an affinity on one node, and spreads the calls 
   assert.equal(started.value.among!({ subject: "work" }), "linked");
 });
 
+Deno.test("consistent hash bounds a node's load only if a bound is set", async () => {
+  const nodes = candidates(3);
+  const selection = { subject: "work", affinity: "cart 7" };
+  const owner = (await shares({ plugin: consistentHash }, nodes, selection)).indexOf(1200);
+  nodes[owner].inFlight = 100;
+  for (const [config, kept] of [[{}, 1200], [{ bound: 2 }, 0], [{ leastBound: 50 }, 0]] as const) {
+    assert.equal((await shares({ plugin: consistentHash, config }, nodes, selection))[owner], kept);
+  }
+});
+
+Deno.test("sticky has a node in each destination, and keeps the last when the rules are cleared", async () => {
+  await using started = await startBalancer({ plugin: sticky });
+  const all = candidates(20);
+  const choose = (nodes: readonly Candidate[], group?: string) =>
+    nodes[started.value.select(nodes, { subject: "shop", group, affinity: "cart 7" })];
+  const first = choose(all);
+  const others = all.filter((it) => it !== first);
+  const canary = choose(others, "canary");
+  assert.equal(choose(all, "default"), first);
+  assert.equal(choose(others, "canary"), canary);
+  assert.equal(choose(all), canary);
+});
+
 Deno.test("operation leaves each method to its balancer, and says which does not run", async () => {
   const entries = [{ plugin: "first", value: { id: "first", select: () => 0 } }, {
     plugin: "last",

@@ -1,9 +1,10 @@
 /**
- * A balancer that uses consistent hashing with bounded loads (`protocols/balancing/rendezvous.ts`).
+ * A balancer that uses consistent hashing (`protocols/balancing/rendezvous.ts`).
  *
- * All callers send calls with the same `affinity` key to the same node, unless that node is over
- * its load bound. The key stays there when other nodes join or leave. Calls without a key go to the
- * node with the fewest in-flight requests.
+ * All callers send calls with the same `affinity` key to the same node. A node that leaves gives up
+ * its keys, and one that joins takes its share; no other key moves. A load bound is optional, since
+ * it splits a busy key over several nodes. Calls without a key go to the node with the fewest
+ * in-flight requests.
  */
 import { AffinityTable, cheaperOfTwo } from "@mycnet/protocols/balancing";
 import { shareOf } from "@mycnet/protocols/health";
@@ -33,16 +34,19 @@ const plugin: Plugin<Balancer> = definePlugin({
   provides: balancer,
   needs: {},
   config: z.strictObject({
-    bound: z.number().min(1.05).max(100).default(1.25).describe(
+    bound: z.number().min(1.05).max(100).optional().describe(
       "Load bound, as a multiple of a node's fair share of in-flight requests. Above it, " +
-        "calls go to the next node.",
+        "calls go to the next node. Default: no bound, or 1.25 if leastBound is set.",
     ),
-    leastBound: z.int().min(1).default(8)
-      .describe("Minimum load bound: a node may always have this many requests in flight."),
+    leastBound: z.int().min(1).optional().describe(
+      "Minimum load bound: a node may always have this many requests in flight. Default: no " +
+        "bound, or 8 if bound is set.",
+    ),
     spillAbove,
   }).meta({ "x-remote": ["bound", "leastBound", "spillAbove"] }),
   setup({ id, config: { bound, leastBound, spillAbove }, host, contribute }): Balancer {
-    const tables = perSubjectState(256, () => new AffinityTable(bound, leastBound, givenWeight));
+    const least = bound === undefined && leastBound === undefined ? Infinity : leastBound;
+    const tables = perSubjectState(256, () => new AffinityTable(bound, least, givenWeight));
     const random = () => host.random();
     const hot = new HotSpots(spillAbove, () => host.now());
     contribute(metricsSources, hot.metrics);
@@ -51,6 +55,7 @@ const plugin: Plugin<Balancer> = definePlugin({
       among: ({ affinity }) => affinity === undefined ? "linked" : "all",
       select(candidates, { subject, group, affinity }) {
         if (affinity === undefined) return cheaperOfTwo(candidates, leastConnections, random);
+        if (candidates.length === 1) return 0;
         const table = tables(group ?? subject);
         const index = table.select(candidates, affinity);
         return hot.spills(candidates[index]) ? table.select(candidates, affinity, index) : index;

@@ -1,10 +1,9 @@
 /**
  * A balancer that keeps calls with the same `affinity` key on the node that served the first one.
  *
- * The first node is chosen as by `adaptive`, and keeps the key when other nodes join. If it is
- * lost, the key moves to another node. By default a key is forgotten an hour after its last call.
- * Each caller has its own table: use `consistent_hash` when several callers must pick the same
- * node.
+ * The first node is chosen as by `adaptive`, and keeps the key for as long as it can take the key's
+ * calls. By default a key is forgotten an hour after its last call. Each caller has its own table:
+ * use `consistent_hash` when several callers must pick the same node.
  */
 import { cheaperOfTwo } from "@mycnet/protocols/balancing";
 import { z } from "zod";
@@ -16,26 +15,46 @@ import {
   duration,
   metricsSources,
   type Plugin,
+  type Selection,
 } from "../../core/mod.ts";
 import { adaptiveExponents, HotSpots, spillAbove } from "../shared/calls/balancing.ts";
 import { LruCache } from "../shared/collections/lru_cache.ts";
 
-/** The node assigned to one affinity key for one service. */
+/** The node of an affinity key within one destination of a service's routing rules. */
 interface Assignment {
   readonly subject: string;
-  /** Empty before the first call. */
+  /** Undefined while the service has no rules. */
+  group: string | undefined;
   node: string;
   /**
    * The node's last index among the candidates. Avoids a search while the candidates are unchanged.
    */
   index: number;
+  /** The number of the last selection that used it. */
+  usedAt: number;
 }
 
-function assignmentOf(places: Assignment[], subject: string): Assignment {
-  for (const place of places) if (place.subject === subject) return place;
-  const place = { subject, node: "", index: 0 };
-  places.push(place);
-  return place;
+/** Returns a key's assignment for a call. A change of the rules alone moves no key. */
+function assignmentOf(
+  known: Assignment[],
+  candidates: readonly Candidate[],
+  { subject, group }: Selection,
+): Assignment {
+  if (group === undefined) mergeGroups(known, subject);
+  for (const it of known) if (it.subject === subject && it.group === group) return it;
+  const inherited = known.find((it) => it.subject === subject && indexOf(candidates, it.node) >= 0);
+  const created = { subject, group, node: inherited?.node ?? "", index: 0, usedAt: 0 };
+  known.push(created);
+  return created;
+}
+
+/** After a service's rules were cleared, keeps only the assignment that the key used last. */
+function mergeGroups(known: Assignment[], subject: string): void {
+  if (!known.some((it) => it.group !== undefined && it.subject === subject)) return;
+  const [last, ...older] = known.filter((it) => it.subject === subject)
+    .sort((a, b) => b.usedAt - a.usedAt);
+  last.group = undefined;
+  for (const it of older) known.splice(known.indexOf(it), 1);
 }
 
 function indexOf(candidates: readonly Candidate[], node: string): number {
@@ -66,16 +85,20 @@ const plugin: Plugin<Balancer> = definePlugin({
     contribute(metricsSources, hot.metrics);
     const random = () => host.random();
     const best = (nodes: readonly Candidate[]) => cheaperOfTwo(nodes, adaptiveExponents, random);
+    let selections = 0;
     return {
       id,
       among: ({ affinity }) => affinity === undefined ? "linked" : "all",
-      select(candidates, { subject, group, affinity }) {
+      select(candidates, selection) {
+        const { affinity, keepsAffinity } = selection;
         if (affinity === undefined) return best(candidates);
         const nowMs = host.now();
         const known = places.get(affinity, nowMs) ?? places.set(affinity, [], nowMs);
-        const place = assignmentOf(known, group ?? subject);
+        const place = assignmentOf(known, candidates, selection);
+        if (!keepsAffinity) place.usedAt = ++selections;
         if (candidates[place.index]?.id !== place.node) {
           const found = indexOf(candidates, place.node);
+          if (found < 0 && keepsAffinity) return best(candidates);
           place.index = found < 0 ? best(candidates) : found;
           place.node = candidates[place.index].id;
           if (found < 0) return place.index;

@@ -13,8 +13,15 @@
  * Two servers are drawn at random and the cheaper one is called (Mitzenmacher, "The power of two
  * choices in randomized load balancing", 2001). The longest queue then grows with log log n instead
  * of log n / log log n, and selection takes constant time. It also avoids herding, in which clients
- * with the same stale data all pick the cheapest server. Draws are proportional to weight, and
- * requests in flight are divided by weight, so half the weight means half the load.
+ * with the same stale data all pick the cheapest server.
+ *
+ * Draws are proportional to weight, and the first server drawn keeps the call unless the second is
+ * cheaper. Shares follow the weights if as many calls move from a light server to a heavy one as
+ * back. A light server is nearly always idle, so this takes two rules: the heavy server's requests
+ * and load are scaled down to the light one's weight, and {@linkcode moveChance} limits the moves.
+ *
+ * A server that fails fast has few requests in flight and little load, and would attract calls. So
+ * a server with more errors than the other is charged with part of the other's work.
  *
  * Latencies within 50 % plus 0.25 ms of each other count as equal. Otherwise noise would starve one
  * of several equal servers, because it would lose every comparison.
@@ -41,6 +48,8 @@ export interface Choosable {
   readonly weight: number;
   /** Its weight scaled by its capacity, with 1 for the heaviest server. Default: `weight`. */
   readonly capacityWeight?: number;
+  /** The share of its recent requests that ended with any error, 0 to 1. Default 0. */
+  readonly errorRate?: number;
 }
 
 /**
@@ -68,10 +77,17 @@ export interface Exponents {
 const unknownCost = 1e30;
 /** Round trips are quantized to this step. Smaller differences are scheduling noise. */
 const roundTripStepMs = 5;
-/**
- * Bounds the rejection sampling by weight, which would be slow if nearly all servers were light.
- */
+/** Bounds the rejection sampling by weight, which is slow if nearly all servers are light. */
 const maxDraws = 8;
+/** Latencies within this factor of each other count as equal. */
+const latencyNoise = 1.5;
+/** Queues within this factor of each other are no sign that a server is slow. */
+const queueNoise = 3;
+/**
+ * Throughputs below this many bytes a second count as equal. They show how few calls a server got,
+ * and preferring the higher one would starve a new server.
+ */
+const bandwidthNoise = 64 * 1024;
 
 /** A server that costs 1. */
 const unitCostServer: Choosable = {
@@ -86,24 +102,38 @@ const unitCostServer: Choosable = {
 /** Returns the cost of one more request. Costs are only meaningful relative to each other. */
 export function costOf(server: Choosable, exponents: Exponents): number {
   if (isUnknown(server, exponents)) return server.inFlight * unknownCost;
-  return costRatio(server, unitCostServer, exponents, true);
+  const queue = 1 + server.inFlight / weightOf(server, exponents);
+  return workRatio(queue, server.latencyMs, 1 + server.load, exponents) *
+    networkRatio(server, unitCostServer, exponents, 0);
 }
 
 function isUnknown(server: Choosable, exponents: Exponents): boolean {
   return server.latencyMs === 0 && exponents.latency !== 0;
 }
 
-/** Returns cost(a) / cost(b), which needs half as many exponentiations as computing both costs. */
-function costRatio(a: Choosable, b: Choosable, exponents: Exponents, byLatency: boolean): number {
-  const { connections, latency, load, distance, roundTrip = 0, bandwidth } = exponents;
-  const queueA = 1 + a.inFlight / weightOf(a, exponents);
-  let times = power(queueA / (1 + b.inFlight / weightOf(b, exponents)), connections);
-  if (latency !== 0 && byLatency) times *= power(a.latencyMs / b.latencyMs, latency);
-  if (load !== 0) times *= power((1 + a.load) / (1 + b.load), load);
+/** Combines the ratios of two servers' queues, latencies and loads into a ratio of costs. */
+function workRatio(queue: number, latency: number, load: number, exponents: Exponents): number {
+  let times = power(queue, exponents.connections);
+  if (exponents.latency !== 0) times *= power(latency, exponents.latency);
+  if (exponents.load !== 0) times *= power(load, exponents.load);
+  return times;
+}
+
+/** Returns the part of cost(a) / cost(b) that is due to the network. */
+function networkRatio(
+  a: Choosable,
+  b: Choosable,
+  exponents: Exponents,
+  leastBandwidth: number = bandwidthNoise,
+): number {
+  const { distance, roundTrip = 0, bandwidth } = exponents;
+  let times = 1;
   if (distance !== 0) times *= power(a.distance / b.distance, distance);
   if (roundTrip !== 0) times *= power(stepsTo(a) / stepsTo(b), roundTrip);
-  if (bandwidth !== 0) times *= power((1 + b.bandwidth) / (1 + a.bandwidth), bandwidth);
-  return times;
+  if (bandwidth === 0) return times;
+  const ofA = 1 + Math.max(a.bandwidth, leastBandwidth);
+  const ofB = 1 + Math.max(b.bandwidth, leastBandwidth);
+  return times * power(ofB / ofA, bandwidth);
 }
 
 function weightOf(server: Choosable, { byCapacity }: Exponents): number {
@@ -129,19 +159,95 @@ export function cheaperOfTwo(
   const other = draw(servers, index, exponents, random);
   const one = servers[index];
   const two = servers[other];
-  // Ties go to the first drawn, so that an idle cluster shares calls by weight.
-  if (isUnknown(one, exponents) || isUnknown(two, exponents)) {
+  if (isUnknown(one, exponents) !== isUnknown(two, exponents)) {
     return costOf(two, exponents) < costOf(one, exponents) ? other : index;
   }
-  return costRatio(two, one, exponents, !similarLatency(one, two)) < 1 ? other : index;
+  // Ties go to the first drawn, so that an idle cluster shares calls by weight.
+  if (one.errorRate === two.errorRate && weightOf(one, exponents) === weightOf(two, exponents)) {
+    const queue = (1 + two.inFlight) / (1 + one.inFlight);
+    const latency = latencyRatio(two.latencyMs, one.latencyMs);
+    const work = workRatio(queue, latency, (1 + two.load) / (1 + one.load), exponents);
+    return work * networkRatio(two, one, exponents) < 1 ? other : index;
+  }
+  return movesToSecond(servers, one, two, exponents, random) ? other : index;
 }
 
-/** True if the difference between two latencies is noise. */
-function similarLatency(
-  { latencyMs: oneMs }: Choosable,
-  { latencyMs: otherMs }: Choosable,
+/** Compares two servers that differ in weight or in error rate. */
+function movesToSecond(
+  servers: readonly Choosable[],
+  one: Choosable,
+  two: Choosable,
+  exponents: Exponents,
+  random: () => number,
 ): boolean {
-  return Math.abs(oneMs - otherMs) < 0.5 * Math.min(oneMs, otherMs) + 0.25;
+  const weightRatio = weightOf(two, exponents) / weightOf(one, exponents);
+  const chargeOne = errorCharge(one, two);
+  const chargeTwo = errorCharge(two, one);
+  const queueOne = scaledQueue(one, weightRatio, random);
+  const queueTwo = scaledQueue(two, 1 / weightRatio, random);
+  const queue = chargedRatio(queueTwo, chargeTwo, queueOne, chargeOne);
+  const loadOne = scaledLoad(one, two, weightRatio);
+  const loadTwo = scaledLoad(two, one, 1 / weightRatio);
+  const load = chargedRatio(loadTwo, chargeTwo, loadOne, chargeOne);
+  const latency = latencyRatio(
+    Math.max(two.latencyMs, chargeTwo * one.latencyMs),
+    Math.max(one.latencyMs, chargeOne * two.latencyMs),
+  );
+  // Errors also cancel an advantage in the network. Fast ones raise the observed bandwidth.
+  const uncharged = networkRatio(two, one, exponents);
+  const network = power(uncharged, 1 - (uncharged < 1 ? chargeTwo : chargeOne));
+  if (workRatio(queue, latency, load, exponents) * network >= 1) return false;
+  const isNearer = two.distance < one.distance || stepsTo(two) < stepsTo(one);
+  if (weightRatio >= 1 || (isNearer && network < 1)) return true;
+  // The limit fades as the first server proves to be slow.
+  const slowness = Math.max(1, 1 / (latency * latencyNoise), 1 / (queue * queueNoise));
+  return random() < moveChance(servers, one, two, exponents) * power(slowness, 3);
+}
+
+/**
+ * Returns the part of the other server's work that a server is charged with, 0 to 1. The excess of
+ * errors counts twice, because a moving average lags and never reaches 1.
+ */
+function errorCharge({ errorRate = 0 }: Choosable, other: Choosable): number {
+  return Math.min(1, 2 * Math.max(0, errorRate - (other.errorRate ?? 0)));
+}
+
+/** Returns (1 + a) / (1 + b), after each was charged with its part of the other. */
+function chargedRatio(a: number, chargeA: number, b: number, chargeB: number): number {
+  return (1 + a + chargeA * b) / (1 + b + chargeB * a);
+}
+
+/**
+ * Scales the heavier server's requests in flight down. They are rounded at random, because any
+ * fraction of a request would lose against an idle server.
+ */
+function scaledQueue({ inFlight }: Choosable, scale: number, random: () => number): number {
+  return scale >= 1 ? inFlight : Math.floor(inFlight * scale + random());
+}
+
+/** Takes off as much of the heavier server's extra load as its weight explains. */
+function scaledLoad({ load }: Choosable, other: Choosable, scale: number): number {
+  return Math.min(load, Math.max(load * scale, other.load));
+}
+
+/**
+ * Returns the chance that a call may move to a lighter server. A pair is drawn more often with the
+ * heavy server first, and this evens that out, as in the Metropolis-Hastings algorithm.
+ */
+function moveChance(
+  servers: readonly Choosable[],
+  heavy: Choosable,
+  light: Choosable,
+  exponents: Exponents,
+): number {
+  const total = totalWeight(servers, -1, exponents);
+  return (total - weightOf(heavy, exponents)) / (total - weightOf(light, exponents));
+}
+
+/** Returns a / b, or 1 if one is unknown or their difference is noise. */
+function latencyRatio(aMs: number, bMs: number): number {
+  const lowerMs = Math.min(aMs, bMs);
+  return lowerMs === 0 || Math.max(aMs, bMs) < latencyNoise * lowerMs + 0.25 ? 1 : aMs / bMs;
 }
 
 /** Draws a server's index by weight, excluding the index `except` (-1 for none). */
@@ -157,9 +263,22 @@ function draw(
     index = Math.floor(random() * count);
     if (except >= 0 && index >= except) index++;
     const weight = weightOf(servers[index], exponents);
-    if (weight >= 1 || random() < weight) break;
+    if (weight >= 1 || count === 1 || random() < weight) return index;
+  }
+  let left = random() * totalWeight(servers, except, exponents);
+  for (let at = 0; at < servers.length; at++) {
+    if (at !== except) left -= weightOf(servers[at], exponents);
+    if (left < 0) return at;
   }
   return index;
+}
+
+function totalWeight(servers: readonly Choosable[], except: number, exponents: Exponents): number {
+  let total = 0;
+  for (let at = 0; at < servers.length; at++) {
+    if (at !== except) total += weightOf(servers[at], exponents);
+  }
+  return total;
 }
 
 function power(base: number, exponent: number): number {

@@ -52,6 +52,37 @@ Deno.test("an idle cluster shares by weight", () => {
   }
 });
 
+Deno.test("equally fast servers share by weight, however busy they are", () => {
+  const tenLight = [1, ...Array(9).fill(0.01)];
+  for (const weights of [[1, 0.01], [1, 0.33], [1, 1, 0.5, 0.1], [0.02, 0.01], tenLight]) {
+    for (const users of [1, 2, 5, 50]) {
+      const random = seeded(7);
+      const servers = weights.map((weight) => server({ weight, load: weight / 2 }));
+      const open: TestServer[] = [];
+      const calls = 10_000;
+      for (let call = 0; call < calls; call++) {
+        if (open.length === users) open.shift()!.inFlight--;
+        const chosen = servers[cheaperOfTwo(servers, adaptive, random)];
+        chosen.inFlight++;
+        chosen.asked++;
+        open.push(chosen);
+      }
+      const total = weights.reduce((sum, it) => sum + it);
+      for (const { weight, asked } of servers) {
+        const expected = calls * weight / total;
+        const margin = 0.15 * expected + 3 * Math.sqrt(expected);
+        assert.ok(Math.abs(asked - expected) < margin, `${weights}, ${users} users: ${asked}`);
+      }
+    }
+  }
+});
+
+Deno.test("a heavy server that is slow loses its calls to a light one", () => {
+  const servers = [server({ latencyMs: 100 }), server({ latencyMs: 10, weight: 0.01 })];
+  const random = seeded(8);
+  for (let i = 0; i < 20; i++) assert.equal(cheaperOfTwo(servers, adaptive, random), 1);
+});
+
 Deno.test("as many requests as servers leave no server with more than four", () => {
   // With one choice the fullest would have 6 or 7, with two ln ln n / ln 2 + O(1): about 3.
   const servers = testServers(1000);

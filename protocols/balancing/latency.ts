@@ -42,9 +42,13 @@ export class PeakEwma {
     this.#tauMs = tauMs;
   }
 
-  /** Returns the average at `nowMs`; 0 if unknown. */
-  at(nowMs: number): number {
-    return this.#answers < warmupSamples ? 0 : this.#valueMs * this.#kept(nowMs);
+  /**
+   * Returns the average at `nowMs`; 0 if unknown.
+   * @param floorMs where the decay stops, so that a rarely called server does not seem fast.
+   */
+  at(nowMs: number, floorMs: number = 0): number {
+    if (this.#answers < warmupSamples) return 0;
+    return Math.max(this.#valueMs * this.#kept(nowMs), Math.min(this.#valueMs, floorMs));
   }
 
   /** Records a response that took `ms`. Returns the new average. */

@@ -14,8 +14,6 @@ export interface TurnTaker {
   readonly id: string;
 }
 
-/** The maximum rounds to search for one selection, in case all shares are small. */
-const idleRounds = 16;
 /** The golden ratio's fractional part. It staggers servers with equal shares across rounds. */
 const goldenFraction = 0.618033988749895;
 
@@ -42,18 +40,28 @@ export class RoundRobin<T extends TurnTaker> {
     let index = servers[this.#index]?.id === this.#last
       ? this.#index
       : countUpTo(servers, this.#last) - 1;
-    const most = idleRounds * servers.length;
-    for (let passed = 0; passed < most; passed++) {
+    // The heaviest server has a turn in every round, even if all shares are small.
+    const heaviest = this.#heaviest(servers);
+    for (let passed = 0; passed < servers.length; passed++) {
       index++;
       if (index >= servers.length) {
         index = 0;
         this.#round++;
       }
-      if (this.#takes(this.#share(servers[index]), index)) break;
+      if (this.#takes(this.#share(servers[index]) / heaviest, index)) break;
     }
     this.#index = index;
     this.#last = servers[index].id;
     return index;
+  }
+
+  /** Returns the largest share, at most 1. */
+  #heaviest(servers: readonly T[]): number {
+    let heaviest = 0;
+    for (let at = 0; at < servers.length && heaviest < 1; at++) {
+      heaviest = Math.max(heaviest, this.#share(servers[at]));
+    }
+    return Math.min(1, heaviest);
   }
 
   #takes(share: number, index: number): boolean {

@@ -12,6 +12,13 @@ const takers = (ids: string, weights: readonly number[] = []): Weighted[] =>
 const take = (turns: RoundRobin<Weighted>, servers: readonly Weighted[], count: number) =>
   Array.from({ length: count }, () => servers[turns.next(servers)].id).join("");
 
+Deno.test("servers that are all light take turns by their weights", () => {
+  const servers = [{ id: "a", share: 0.003 }, { id: "b", share: 0.001 }];
+  const turns = new RoundRobin<typeof servers[number]>((it) => it.share);
+  const toA = Array.from({ length: 400 }, () => turns.next(servers)).filter((it) => it === 0);
+  assert.equal(toA.length, 300);
+});
+
 Deno.test("every server has its turn, and then they start again", () => {
   assert.equal(take(new RoundRobin(), takers("abc"), 7), "abcabca");
   assert.equal(take(new RoundRobin(byWeight), takers("abc"), 7), "abcabca");

@@ -29,6 +29,11 @@ const tolerance = Math.log(1.25);
 const warmupSamples = 3;
 /** A server with more than `limit` excess failures has no prediction. */
 const failures = { limit: 2, cap: 5, toleratedRate: 0.01 };
+/**
+ * A server whose error rate is this far above the mean has no prediction either. Declared errors
+ * are no failures, but they empty its queue, so it would be predicted to be the fastest.
+ */
+const errorRateMargin = 0.2;
 
 interface Server {
   readonly model: LatencyModel;
@@ -42,6 +47,10 @@ interface Server {
 function isPredictable(server: Server | undefined): server is Server {
   return server !== undefined && server.model.samples >= warmupSamples &&
     server.excessFailures <= failures.limit;
+}
+
+function meanErrorRate(candidates: readonly Candidate[]): number {
+  return candidates.reduce((sum, { errorRate = 0 }) => sum + errorRate, 0) / candidates.length;
 }
 
 /** The models and the trial budget of one method. */
@@ -63,15 +72,20 @@ export class LearnedChooser {
   ): number {
     this.#refundUpTo = undefined;
     const usual = cheaperOfTwo(candidates, adaptiveExponents, random);
-    if (!isPredictable(this.#servers.get(candidates[usual].id))) return usual;
+    const maxErrorRate = meanErrorRate(candidates) + errorRateMargin;
+    const modelOf = ({ id, errorRate = 0 }: Candidate): LatencyModel | undefined => {
+      const server = this.#servers.get(id);
+      return isPredictable(server) && errorRate <= maxErrorRate ? server.model : undefined;
+    };
+    if (modelOf(candidates[usual]) === undefined) return usual;
     const size = this.#sizeOf(bytes);
     let limit = Infinity;
-    const lowerBounds = candidates.map(({ id, inFlight, load }) => {
-      const server = this.#servers.get(id);
-      if (!isPredictable(server)) return Infinity;
-      const features = { size, inFlight, load };
-      const latency = server.model.predict(features);
-      const margin = server.model.uncertainty(features);
+    const lowerBounds = candidates.map((candidate) => {
+      const model = modelOf(candidate);
+      if (model === undefined) return Infinity;
+      const features = { size, inFlight: candidate.inFlight, load: candidate.load };
+      const latency = model.predict(features);
+      const margin = model.uncertainty(features);
       limit = Math.min(limit, latency + margin + tolerance);
       return latency - margin;
     });

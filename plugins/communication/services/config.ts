@@ -55,6 +55,10 @@ export const config = z.strictObject({
     "Call rate from this node to one server above which that server counts as a hot spot, in " +
       "calls per second averaged over a minute.",
   ),
+  slowStart: duration(0, { maxMs: 3_600_000 }).describe(
+    "Time over which a new or restarted server's share of the calls grows from a tenth to " +
+      "all of it. Calls with an affinity key are not affected. 0 turns slow start off.",
+  ),
   breaker: z.strictObject({
     failureThreshold: boundedInt(1).default(defaultBreakerConfig.failureThreshold)
       .describe(
@@ -123,6 +127,7 @@ export function settingsOf(it: z.output<typeof config>) {
     routes: it.routes,
     subset: it.subset,
     hotSpotAbove: it.hotSpotAbove,
+    slowStartMs: it.slowStart,
     breaker: { ...breaker, timeoutMs: timeout },
     check: {
       intervalMs: it.check.interval,

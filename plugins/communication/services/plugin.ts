@@ -73,6 +73,7 @@ const plugin: Plugin<Services> = definePlugin({
       "routes",
       "subset",
       "hotSpotAbove",
+      "slowStart",
       "breaker",
       "check",
       "rates",

@@ -56,7 +56,9 @@ function guardedHandlers(
     if (typeof handler !== "function") continue;
     const own: AnyHandler = handler.bind(handlers);
     const isStream = stream !== undefined;
-    guarded[name] = withFencing(fences, quorum?.guard(own, isStream) ?? own, isStream);
+    const guard = (inner: AnyHandler): AnyHandler => quorum?.guard(inner, isStream) ?? inner;
+    // The check of a token may wait for the majority, so the quorum is checked before and after.
+    guarded[name] = guard(withFencing(fences, guard(own), isStream));
   }
   return guarded;
 }

@@ -1,7 +1,7 @@
 // `whenReady` of a served service, and `requires: "quorum"` just after `serve`.
 import assert from "node:assert/strict";
 import { z } from "zod";
-import { defineService } from "../../../mod.ts";
+import { CallError, defineService } from "../../../mod.ts";
 import { type Services, services } from "../../../plugin.ts";
 import { simulatedNode, type Simulation } from "../../../simulation.ts";
 import { cluster, once } from "../coordination/fixture.ts";
@@ -38,6 +38,36 @@ scenario("a service that requires a quorum answers from the start", { seeds: 3 }
     const answers = [sell(undefined, here), Array.fromAsync(seats(undefined, here))];
     assert.deepEqual(await Promise.all(answers), ["sold", [1, 2]]);
   }));
+});
+
+scenario("a call that one server refuses for lack of a quorum goes on", once, async (sim) => {
+  const nodes = await cluster(sim);
+  const ran: string[] = [];
+  let isLost = false;
+  for (const { name, value } of nodes.filter(({ name }) => name !== "user")) {
+    const sell = () => {
+      ran.push(name);
+      if (isLost) throw new CallError("no_quorum", "a write has failed");
+      return name;
+    };
+    value.serve(desk, { ...handlers, sell }, quorum);
+  }
+  const user = nodes.find(({ name }) => name === "user")!.value;
+  const { sell, seats } = user.client(desk, { balance: "round_robin" });
+  await sim.run(2000);
+  using _cut = sim.partition(["a"], ["b", "c"]);
+  await sim.run(20_000);
+  for (let call = 0; call < 12; call++) {
+    assert.notEqual(await sell(), "a");
+    assert.deepEqual(await Array.fromAsync(seats()), [1, 2]);
+  }
+  assert.equal(ran.length, 12);
+  const refusal = { code: "no_quorum", mayHaveRun: false };
+  await assert.rejects(sell(undefined, { node: "a" }), refusal);
+  await assert.rejects(sell(undefined, { node: "a", fencingEpoch: 1_000_000 }), refusal);
+  isLost = true;
+  await assert.rejects(sell(), { code: "no_quorum", mayHaveRun: true });
+  assert.equal(ran.length, 13, "a handler's own no_quorum is not retried");
 });
 
 scenario("without a quorum, calls fail fast and whenReady waits for it", once, async (sim) => {

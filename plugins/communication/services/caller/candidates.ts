@@ -1,7 +1,9 @@
 /** The servers that an outgoing call may still try. */
 import type { NodeRef } from "@mycnet/protocols/frame";
+import type { Selection } from "../../../../core/mod.ts";
 import type { CallArguments, CallDependencies, CallPlan, PinnedNode } from "./attempts.ts";
 import { CallRoute } from "./call_route.ts";
+import type { Reach } from "../routing/ranking.ts";
 import type { Choice } from "../routing/routing.ts";
 import type { Route } from "../rules/method_routes.ts";
 import type { ServerNode } from "../routing/server_node.ts";
@@ -21,6 +23,8 @@ export class Candidates {
   awaited: string | undefined;
   /** The nodes that have failed in this round. */
   excluded: Set<string> | undefined;
+  /** See `Selection.keepsAffinity`. */
+  keepsAffinity = false;
   readonly #deps: CallDependencies;
   readonly #plan: CallPlan;
   /** Shared by the calls with one idempotency key, unless their method is idempotent. */
@@ -32,6 +36,7 @@ export class Candidates {
     this.#plan = plan;
     if (first === undefined) return;
     this.excluded = new Set(first.asked);
+    this.keepsAffinity = true;
     this.#callRoute = CallRoute.inherit(first.route, plan);
   }
 
@@ -43,6 +48,13 @@ export class Candidates {
   /** The only node that may be tried, if there is one. */
   get only(): string | undefined {
     return this.bound?.id ?? this.#plan.node ?? this.awaited;
+  }
+
+  /** The balancer's input for the next attempt, if it differs from the target's default. */
+  get selection(): Selection | undefined {
+    const { selection } = this.#plan;
+    if (!this.keepsAffinity || selection?.affinity === undefined) return selection;
+    return { ...selection, keepsAffinity: true };
   }
 
   /** Binds the call to the node that an earlier call with its idempotency key went to, if any. */
@@ -90,15 +102,15 @@ export class Candidates {
   }
 
   /** True if an eligible node that is not excluded has the method. See `Routing.offered`. */
-  offered(excluded: ReadonlySet<string>, linked: boolean): boolean {
+  offered(excluded: ReadonlySet<string>, reach: Reach): boolean {
     const { routing, router, host } = this.#deps;
     return this.route === undefined
-      ? routing.offered(this.#plan.target.routing, excluded, linked)
-      : router.offered(this.route, host.now(), excluded, linked);
+      ? routing.offered(this.#plan.target.routing, excluded, reach)
+      : router.offered(this.route, host.now(), excluded, reach);
   }
 
   /** True if this round has a node left besides that one. */
-  hasOtherThan(node: string, linked: boolean): boolean {
-    return this.only === undefined && this.offered(new Set(this.excluded).add(node), linked);
+  hasOtherThan(node: string, reach: Reach): boolean {
+    return this.only === undefined && this.offered(new Set(this.excluded).add(node), reach);
   }
 }

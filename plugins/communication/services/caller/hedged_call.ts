@@ -57,7 +57,7 @@ export function hedgedCall(
     const leftMs = timeoutMs - (clock.now() - beganMs);
     if (server === undefined || leftMs <= 0) return;
     const asked = new Set([server]);
-    if (!first.offered(asked, true) || !hedges.spend(target.service)) return;
+    if (!first.offered(asked, "linked") || !hedges.spend(target.service)) return;
     if (target.isCounted) counts.hedged++;
     const again = { ...plan, timeoutMs: leftMs, attempts: 1, takeOver: undefined };
     const second = startUnaryCall(deps, again, args, body, { asked, route: first.route });

@@ -64,7 +64,7 @@ class AttemptObserver implements Balancer {
     const { balancer } = this.#plan;
     const index = balancer.select(candidates, selection);
     const chosen = candidates[index];
-    if (chosen === undefined) return index;
+    if (chosen === undefined || candidates.length === 1) return index;
     this.#server = chosen.id;
     this.#chosenAt = this.#deps.clock.now();
     this.#report = balancer.observeAttempt?.(chosen, selection);

@@ -11,6 +11,7 @@
  *   that budget.
  * - If a field would be lost on the node, nothing is sent, and the call tries each other node once.
  * - The same holds for a node that cannot check the call's fencing token.
+ * - If the node lacks the quorum that the service requires, the call tries each reachable node once.
  * - If the link was lost and the call has an idempotency key, it is retried on the same incarnation
  *   of the same node, which knows whether it ran. Later calls with that key go there too
  *   ({@linkcode PinnedNode}).
@@ -67,9 +68,10 @@ import { CallReport } from "./call_report.ts";
 import { CallWaits } from "./call_waits.ts";
 import { Candidates, type FirstAttempt } from "./candidates.ts";
 import { UploadSender } from "../items.ts";
+import type { Reach } from "../routing/ranking.ts";
 import type { Choice } from "../routing/routing.ts";
 import type { Route } from "../rules/method_routes.ts";
-import type { ServerNode } from "../routing/server_node.ts";
+import { serverFailures, type ServerNode } from "../routing/server_node.ts";
 import { lacksAuthorize } from "../authorization/call_check.ts";
 import type { FieldComparison } from "../fields/comparison.ts";
 import { decodeBody } from "../wire.ts";
@@ -85,6 +87,16 @@ function isFenceRefusal(failure: AttemptFailure): boolean {
 function needsOtherCode(failure: AttemptFailure): boolean {
   const reason = statedReason(failure);
   return reason === "newer_state" || reason === "incompatible_field" || isFenceRefusal(failure);
+}
+
+/** True if the node has no quorum, and has not run the handler. */
+function isQuorumRefusal({ code, mayHaveRun }: AttemptFailure): boolean {
+  return code === "no_quorum" && !mayHaveRun;
+}
+
+/** True if the node has failed this attempt, but still serves the method. */
+function isStillServing({ code, mayHaveRun }: AttemptFailure): boolean {
+  return code === "overloaded" || (mayHaveRun && code !== "link_lost");
 }
 
 /** An outgoing call, attempted on nodes until one responds or attempts or time run out. */
@@ -180,8 +192,8 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
   /**
    * Returns true if an eligible node that is not excluded has the method. See `Routing.offered`.
    */
-  offered(excluded: ReadonlySet<string>, linked: boolean): boolean {
-    return this.#candidates.offered(excluded, linked);
+  offered(excluded: ReadonlySet<string>, reach: Reach): boolean {
+    return this.#candidates.offered(excluded, reach);
   }
 
   /** The time since the call started. */
@@ -308,7 +320,7 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
     const held = plan.related && deps.related.node(plan.related);
     const node = this.#choose(now, {
       balancer: plan.balancer,
-      selection: plan.selection,
+      selection: this.#candidates.selection,
       only: this.#candidates.only ?? held,
       excluded: this.#candidates.excluded,
     });
@@ -429,7 +441,7 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
     const { exchange } = this;
     if (this.over || exchange === undefined || exchange.link.usable) return;
     const isRelayed = exchange.link.info.via !== undefined;
-    if (!isRelayed && !this.#candidates.hasOtherThan(this.#node!.id, true)) return;
+    if (!isRelayed && !this.#candidates.hasOtherThan(this.#node!.id, "linked")) return;
     const message = "the node is not responding";
     const failure = { code: "link_lost", message, mayHaveRun: true, sent: true } as const;
     if (!this.#mayRepeat(failure)) return;
@@ -439,10 +451,21 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
   }
 
   #attemptFailed(failure: AttemptFailure): void {
-    if (!needsOtherCode(failure)) this.#blame(failure.code);
+    const { code } = failure;
+    const isServersFault = serverFailures.has(code) && !needsOtherCode(failure);
+    if (isServersFault || isQuorumRefusal(failure)) this.#blame(code);
+    else if (code !== "link_lost") this.#recordDeclined();
     this.#leaveExchange();
     if (this.#mayRepeat(failure)) this.#repeat(failure);
     else this.#reject(failure);
+  }
+
+  /** Reports an error that opens no circuit breaker. */
+  #recordDeclined(): void {
+    if (this.exchange === undefined) return;
+    const now = this.deps.clock.now();
+    const { streaming, uploads } = this.plan.target;
+    this.#node!.declined(streaming || uploads ? undefined : now - this.#askedAt, now);
   }
 
   /** Reports the failed attempt to the server's circuit breaker and latency estimate. */
@@ -465,14 +488,15 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
     if (!this.#replayable || parking.closed) return false;
     // That node's directory record is stale, but other nodes may have the method.
     if (failure.code === "not_found" && !failure.mayHaveRun) {
-      return this.#candidates.hasOtherThan(this.#node!.id, false);
+      return this.#candidates.hasOtherThan(this.#node!.id, "any");
     }
+    if (isQuorumRefusal(failure)) return this.#candidates.hasOtherThan(this.#node!.id, "reachable");
     if (isFenceRefusal(failure) || (!failure.sent && needsOtherCode(failure))) {
       // A node that has failed for another reason may understand the call in the next round.
-      return this.#hasOtherFailure || this.#candidates.hasOtherThan(this.#node!.id, false);
+      return this.#hasOtherFailure || this.#candidates.hasOtherThan(this.#node!.id, "any");
     }
     const seeksNewerCode = this.plan.target.idempotent && needsOtherCode(failure);
-    if (seeksNewerCode && this.#candidates.hasOtherThan(this.#node!.id, false)) return true;
+    if (seeksNewerCode && this.#candidates.hasOtherThan(this.#node!.id, "any")) return true;
     return this.#retries.allowed(failure, host.now(), this.#link?.peer);
   }
 
@@ -489,6 +513,7 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
       this.#candidates.bound = { id: node, generation: this.#link!.peer.generation };
     } else if (!this.#staysWith(node, failure)) {
       this.#candidates.exclude(node);
+      this.#candidates.keepsAffinity ||= isStillServing(failure);
       if (failure.code === "link_lost") this.#candidates.excludeRackOf(this.#node!);
     }
     if (this.#accepted) {

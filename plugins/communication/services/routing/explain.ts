@@ -1,6 +1,7 @@
 /** Describes a ranked server for `Services.explain`. */
 import type { HealthStatistics, RouteCandidate } from "../../../../core/mod.ts";
 import { avoidedRank, lackingRank, type RankedNode, rankLabels } from "./ranking.ts";
+import { isWarming } from "./slow_start.ts";
 
 /** What routing knows of a server besides its rank. */
 interface RoutingFacts {
@@ -28,6 +29,7 @@ export function explainServer(
     leaving ? "it is draining" : undefined,
     givenWeight === 0 ? "its weight is 0" : undefined,
     ...breakers,
+    isWarming(node) ? "it is in its slow start" : undefined,
     node.connectionState.hotSpot.hot ? "it is a hot spot" : undefined,
     node.connectionState.failures === 0
       ? undefined

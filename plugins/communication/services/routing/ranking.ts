@@ -32,6 +32,8 @@ export interface RoutingTarget {
   reachable: readonly ServerNode[];
   /** True if a reachable node is linked, or has not failed its last dial. */
   isUsable: boolean;
+  /** True if one of `best` is in its slow start. */
+  hasWarming: boolean;
   rankedAt: number;
   revision: number;
 }
@@ -44,6 +46,7 @@ export function routingTarget(service: string, version: number, method?: string)
     best: [],
     reachable: [],
     isUsable: false,
+    hasWarming: false,
     rankedAt: -Infinity,
     revision: -1,
   };
@@ -58,6 +61,14 @@ export const unlinkedRank = 2;
 export const unhealthyRank = 3;
 export const avoidedRank = 4;
 export const lackingRank = 5;
+/** How far a call looks for another node: to linked ones, those worth dialling, or any. */
+export type Reach = "linked" | "reachable" | "any";
+/** The worst rank within each reach. */
+export const worstRanks: Readonly<Record<Reach, number>> = {
+  linked: heldBackRank,
+  reachable: unlinkedRank,
+  any: avoidedRank,
+};
 /** The label of each rank in an explanation, for nodes that are not candidates. */
 export const rankLabels: readonly string[] = [
   "spared", // There are enough other nodes, or nearer ones with spare capacity.

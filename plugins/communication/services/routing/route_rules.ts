@@ -12,6 +12,8 @@ export interface RouteSettings extends Required<Omit<RouteRule, "rules">> {
   readonly breaker: BreakerConfig;
   /** The calls per second to one server above which it is a hot spot. */
   readonly hotSpotAbove?: number;
+  /** The time over which a new server's share of the calls grows. Default 0. */
+  readonly slowStartMs?: number;
 }
 
 type SourcedRule = RoutingRule & Pick<ListedRule, "source">;
@@ -69,6 +71,10 @@ export class RouteRules {
 
   get hotSpotAbove(): number {
     return this.#settings().hotSpotAbove ?? defaultHotSpotRate;
+  }
+
+  get slowStartMs(): number {
+    return this.#settings().slowStartMs ?? 0;
   }
 
   /** The id of the balancer of a service. */

@@ -60,11 +60,13 @@ import {
   nearest,
   nearestForRetry,
   type RankedNode,
+  type Reach,
   reachableOf,
   type RoutingTarget,
   unhealthyRank,
   unlinkedRank,
   weighByCapacity,
+  worstRanks,
 } from "./ranking.ts";
 import type { RouteRules } from "./route_rules.ts";
 import { explainServer } from "./explain.ts";
@@ -76,6 +78,7 @@ import {
   ServerNode,
   ServiceUsage,
 } from "./server_node.ts";
+import { isWarming, warmEnough } from "./slow_start.ts";
 import { isRuntimeService } from "../runtime_services.ts";
 
 /** How long a balancer's failure degrades health, in ms. */
@@ -216,13 +219,9 @@ export class Routing {
     return !this.#rules.cluster.has(service) && offer.details().ruled.includes(service);
   }
 
-  /**
-   * Returns true if a node that is not excluded has the method, according to the last ranking.
-   * @param linked True to consider only nodes with a usable link.
-   */
-  offered({ able }: RoutingTarget, excluded: ReadonlySet<string>, linked: boolean): boolean {
-    const worst = linked ? unlinkedRank : lackingRank;
-    return able.some(({ node, rank }) => rank < worst && !excluded.has(node.id));
+  /** Returns true if a node that is not excluded has the method, according to the last ranking. */
+  offered({ able }: RoutingTarget, excluded: ReadonlySet<string>, reach: Reach): boolean {
+    return able.some(({ node, rank }) => rank <= worstRanks[reach] && !excluded.has(node.id));
   }
 
   /**
@@ -264,16 +263,21 @@ export class Routing {
     const { balancer, only, excluded, selection = target.selection } = choice;
     const everywhere = this.#isAmongAll(balancer, selection);
     if (only === undefined && excluded === undefined) {
-      const nodes = everywhere && target.reachable.length > 0 ? target.reachable : target.best;
+      if (everywhere && target.reachable.length > 0) {
+        return this.#selectAmongAll(balancer, target.reachable, selection);
+      }
+      const nodes = target.hasWarming && selection.affinity === undefined
+        ? warmEnough(target.best, this.#host.random())
+        : target.best;
       return this.#select(balancer, nodes, selection);
     }
     const left = target.able.filter(({ node }) =>
       (only === undefined || node.id === only) && !excluded?.has(node.id)
     );
     const lacking = left.every(({ rank }) => rank === lackingRank);
-    if (lacking && only === undefined && this.offered(target, new Set(), false)) return undefined;
-    const reachable = everywhere ? reachableOf(left) : [];
-    if (reachable.length > 0) return this.#select(balancer, reachable, selection);
+    if (lacking && only === undefined && this.offered(target, new Set(), "any")) return undefined;
+    const reachable = everywhere && only === undefined ? reachableOf(left) : [];
+    if (reachable.length > 0) return this.#selectAmongAll(balancer, reachable, selection);
     const tried = target.able.filter(({ node }) => excluded?.has(node.id));
     return this.#select(balancer, nearestForRetry(bestOf(left), tried), selection);
   }
@@ -283,7 +287,20 @@ export class Routing {
     nodes: readonly ServerNode[],
     selection: Selection,
   ): ServerNode | undefined {
-    if (nodes.length <= 1) return nodes[0];
+    return nodes.length <= 1 ? nodes[0] : this.#askBalancer(balancer, nodes, selection);
+  }
+
+  /** A balancer that remembers affinity keys must also see those that go to a sole server. */
+  #selectAmongAll(
+    balancer: Balancer,
+    nodes: readonly ServerNode[],
+    selection: Selection,
+  ): ServerNode | undefined {
+    if (selection.affinity === undefined) return this.#select(balancer, nodes, selection);
+    return this.#askBalancer(balancer, nodes, selection);
+  }
+
+  #askBalancer(balancer: Balancer, nodes: readonly ServerNode[], selection: Selection): ServerNode {
     try {
       const index = balancer.select(nodes, selection);
       const chosen = nodes[index];
@@ -429,6 +446,7 @@ export class Routing {
     target.able = able;
     target.reachable = reachable;
     target.best = this.#sharing(able, reachable, used);
+    target.hasWarming = target.best.some(isWarming);
     target.isUsable = reachable.some(({ connectionState }) =>
       connectionState.link !== undefined || connectionState.failures === 0
     );
@@ -509,11 +527,9 @@ export class Routing {
     const offers = this.#view.serving(target.service);
     const weights = this.#rules.weights(target.service);
     const group = this.#method(service, target.method, offers);
-    const { hotSpotAbove } = this.#rules;
+    const { hotSpotAbove, slowStartMs } = this.#rules;
     const able: RankedNode[] = [];
-    // The limit on open circuit breakers is a share of the usable servers, so that some always
-    // remain.
-    let present = 0;
+    const present: ServerNode[] = [];
     for (const offer of offers) {
       const { node: id, generation, version, methods, dialable, leaving, trouble } = offer;
       const node = this.#node(service, group, id);
@@ -526,7 +542,7 @@ export class Routing {
       }
       if (connectionState.hotSpot.sample(hotSpotAbove, now)) this.counts.hotSpots++;
       let rank = this.#linkRank(node, dialable, now);
-      if (rank !== undefined && rank < avoidedRank) present++;
+      if (rank !== undefined && rank < avoidedRank) present.push(node);
       if (rank === undefined || version < target.version) continue;
       if (this.lacksRules(target.service, offer)) continue;
       if (target.needsAuthorize && !offer.authorizes) continue;
@@ -537,10 +553,11 @@ export class Routing {
       const given = weights[id] ?? 1;
       const weight = (given || 1) * shareOf(node.health);
       if (given === 0 || !node.admits(now)) rank = avoidedRank;
+      if (rank <= unlinkedRank) node.usage.slowStart.update(generation, slowStartMs, now);
       const lacks = target.method !== undefined && !methods.has(target.method);
       able.push({ node, rank: lacks ? lackingRank : rank, weight, offer });
     }
-    group.breakers.servers = present;
+    group.setPresent(present);
     assumeLatencies(able);
     if (balanced(able)) this.counts.rebalanced++;
     weighByCapacity(able, Object.keys(weights).length === 0);

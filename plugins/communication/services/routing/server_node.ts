@@ -8,11 +8,13 @@
  *
  * A server-side failure counts as a slow response, and several in a row open the breaker. Overload
  * does not open it, because that would shift the load to the other servers. A lost link is not held
- * against the server: the next dial shows whether it is down.
+ * against the server: the next dial shows whether it is down. Any other error, such as a declared
+ * one, opens no breaker, but never counts as a fast response.
  */
 import { Breaker, type BreakerGroup, hashText, PeakEwma, score } from "@mycnet/protocols/balancing";
 import type { Candidate, HealthStatus, PeerLink } from "../../../../core/mod.ts";
 import { HotSpotDetector } from "./hot_spot.ts";
+import { SlowStart } from "./slow_start.ts";
 
 /** The value of the frame's load field for a fully loaded node. */
 export const fullLoad = 0xffff;
@@ -37,6 +39,9 @@ const leastTimeoutMs = 100;
 
 /** For how long a server counts as full after `overloaded`, in ms. It doubles until it answers. */
 const refusalMs = { initial: 250, cap: 4000 };
+
+/** The weight of one call in the error rate, and the rate that is rounded down to 0. */
+const errorRates = { step: 1 / 16, least: 0.01 };
 
 /** The distance of a node in another datacenter. */
 export const otherDatacenterDistance = 4;
@@ -93,6 +98,18 @@ export class MethodServers {
     this.method = method;
     this.breakers = breakers;
   }
+
+  /**
+   * Sets the servers that can be reached. The limit on open breakers is a share of those, so that
+   * some always remain, and a server that has gone must not use it up.
+   */
+  setPresent(present: readonly ServerNode[]): void {
+    this.breakers.servers = present.length;
+    if (this.breakers.open === 0) return;
+    for (const node of this.nodes.values()) {
+      if (node.breaker.state !== "closed" && !present.includes(node)) node.breaker.close();
+    }
+  }
 }
 
 /** This node's use of one service on one server, over all methods. */
@@ -104,6 +121,7 @@ export class ServiceUsage {
   asks = 0;
   /** The weight at the last ranking. */
   weight = 1;
+  readonly slowStart = new SlowStart();
 
   /** Counts calls for every method. Candidates hold plain numbers, since balancers may copy them. */
   addInFlight(count: number): void {
@@ -130,6 +148,7 @@ export class ServerNode implements Candidate {
   bandwidth = 0;
   weight = 1;
   capacityWeight = 1;
+  errorRate = 0;
   /** `node.capacity.cpus`; 0 if it declares none. */
   cpus = 0;
   trust = 0;
@@ -188,11 +207,14 @@ export class ServerNode implements Candidate {
       this.#latency.forget();
       this.breaker.close();
       this.#refusingUntil = 0;
+      this.errorRate = 0;
     }
     this.isRefusing = nowMs < this.#refusingUntil;
+    // A light server is rarely called. If its latency decayed to 0, it would seem the fastest.
+    const floorMs = (1 - this.capacityWeight) * (this.#group.usualMs ?? 0);
     this.latencyMs = this.#group.method === undefined
       ? this.#meanLatencyMs(nowMs)
-      : this.#latency.at(nowMs);
+      : this.#latency.at(nowMs, floorMs);
     this.load = nowMs - this.connectionState.loadAt < loadLastsMs ? this.connectionState.load : 0;
   }
 
@@ -256,21 +278,36 @@ export class ServerNode implements Candidate {
       const usualMs = this.#group.usualMs ?? tookMs;
       this.#group.usualMs = usualMs + (tookMs - usualMs) / 8;
     }
-    if (this.breaker.answered()) this.#changed();
+    this.serves();
   }
 
-  /** Records that a stream is being served. This counts as a success, without a latency sample. */
+  /** Records a success without a latency sample, such as a stream that is being served. */
   serves(): void {
+    const rate = this.errorRate;
+    if (rate > 0) this.errorRate = rate < errorRates.least ? 0 : rate * (1 - errorRates.step);
     if (this.breaker.answered()) this.#changed();
   }
 
   /**
-   * Records a failure after `tookMs` of a timeout of `timeoutMs`. Failures caused by the call
-   * itself are ignored.
+   * Records an error that is not the server's fault, such as a declared one.
+   * @param tookMs Undefined for a stream or an upload.
    */
+  declined(tookMs: number | undefined, nowMs: number): void {
+    this.#countError();
+    if (tookMs === undefined) return;
+    const sampleMs = Math.max(tookMs, this.#latency.at(nowMs), this.#group.usualMs ?? 0);
+    this.latencyMs = this.#latency.answered(sampleMs, nowMs);
+  }
+
+  #countError(): void {
+    this.errorRate += (1 - this.errorRate) * errorRates.step;
+  }
+
+  /** Records a failure of the server after `tookMs` of a timeout of `timeoutMs`. */
   failed(code: string, tookMs: number, timeoutMs: number, nowMs: number): void {
-    if (!serverFailures.has(code)) return;
-    this.latencyMs = this.#latency.failed(tookMs, timeoutMs, nowMs);
+    this.#countError();
+    const sampleMs = Math.max(tookMs, this.#group.usualMs ?? 0);
+    this.latencyMs = this.#latency.failed(sampleMs, timeoutMs, nowMs);
     if (code === "overloaded") return this.#refused(nowMs);
     if (!this.breaker.failed(nowMs)) {
       // Otherwise it would keep all calls of its datacenter or canary, while other servers work.

@@ -12,6 +12,7 @@ import type { Host } from "../../../../core/mod.ts";
 import type { Offer } from "../directory/offers.ts";
 import {
   type RankedNode,
+  type Reach,
   type RoutingTarget,
   routingTarget,
   unlinkedRank,
@@ -165,9 +166,9 @@ export class RuleRouter {
   }
 
   /** Like `Routing.offered`, for the pool that would take the next attempt. */
-  offered(route: Route, now: number, excluded: ReadonlySet<string>, linked: boolean): boolean {
+  offered(route: Route, now: number, excluded: ReadonlySet<string>, reach: Reach): boolean {
     const { pool } = this.stage(route, now, { excluded });
-    return this.#routing.offered(pool.target, excluded, linked);
+    return this.#routing.offered(pool.target, excluded, reach);
   }
 
   /** Returns how rules have left a call without a server, or undefined if they are not the cause. */

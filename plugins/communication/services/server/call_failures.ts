@@ -13,6 +13,7 @@ import {
 import { type DeclaredError, declaredErrorOf, howToDeclare } from "./declared_error.ts";
 import type { IncomingCall } from "./incoming_call.ts";
 import { hidesCause, meantForCaller } from "./handler_errors.ts";
+import { QuorumRefusal } from "./quorum_guard.ts";
 
 /** Returns the failure for a thrown value. It is late only if an error's schema is asynchronous. */
 export function failureOf(call: IncomingCall, error: unknown): Failure | Promise<Failure> {
@@ -53,7 +54,7 @@ export function undeclaredFailure(call: IncomingCall, error: unknown): Failure {
     return { code: "unavailable", message: "the service is restarting", mayHaveRun: false };
   }
   // The fencing check comes before the handler, but middleware may have called others by then.
-  const isRefusal = CannotFenceError.is(error) && !call.hasMadeCalls;
+  const isRefusal = QuorumRefusal.is(error) || (CannotFenceError.is(error) && !call.hasMadeCalls);
   const failure = meantForCaller(error, call.started && !isRefusal, inChain);
   if (failure === undefined) return internalFailure(call, line, errorFields(error));
   if (hidesCause(failure)) call.log.warn(line, { caller: call.caller.id, ...errorFields(error) });

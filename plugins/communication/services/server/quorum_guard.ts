@@ -18,6 +18,20 @@ export const noMajority = "this node cannot reach a majority of its cluster";
  */
 const firstLeaseMs = 1000;
 
+/** The guard's `no_quorum`. Unlike a handler's own, it cannot follow any effect. */
+export class QuorumRefusal extends CallError {
+  readonly #brand = true;
+
+  /** Unlike `instanceof`, this is safe for whatever a handler throws, such as a revoked proxy. */
+  static is(error: unknown): error is QuorumRefusal {
+    return typeof error === "object" && error !== null && #brand in error;
+  }
+
+  constructor() {
+    super("no_quorum", noMajority);
+  }
+}
+
 /** A handler of any method. */
 export type AnyHandler = (input: unknown, context: CallContext) => unknown;
 
@@ -45,7 +59,7 @@ export class QuorumGuard implements AsyncDisposable {
   /** Returns a handler that fails with `no_quorum` without a lease. */
   guard(handler: AnyHandler, isStream: boolean): AnyHandler {
     const checked: AnyHandler = (input, context) => {
-      if (!this.held) throw new CallError("no_quorum", noMajority);
+      if (!this.held) throw new QuorumRefusal();
       return handler(input, context);
     };
     return (input, context) => {
