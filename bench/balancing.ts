@@ -6,11 +6,11 @@
  * Real nodes run in virtual time, so that nothing else on the machine counts. A
  * server does one thing at a time, for 10 ms; calls come at random, as many as keep nine servers
  * busy for 60 % of the time, ten virtual seconds for each second. Then a tenth is there as well,
- * and takes ten times as long, or fails at once. Moleculer's strategies have the same to do, in
- * virtual time as well.
+ * and takes ten times as long, or fails at once: by a bug, or with a declared error, which opens no
+ * circuit breaker. Moleculer's strategies have the same to do in virtual time, but for the last.
  */
 import { z } from "zod";
-import { defineService } from "../mod.ts";
+import { defineService, serviceError } from "../mod.ts";
 import { simulate, simulatedNode, type Simulation } from "../simulation.ts";
 import type { BenchOptions } from "./lib/options.ts";
 import { PeerMissing, runPeer } from "./lib/comparison.ts";
@@ -22,11 +22,13 @@ const serviceMs = 10;
 const busy = 0.6;
 const servers = 9;
 const balancers = ["adaptive", "least_connections", "round_robin"] as const;
-const tenths = ["not there", "ten times as slow", "fails at once"] as const;
+const declines = "fails at once, declared";
+const tenths = ["not there", "ten times as slow", "fails at once", declines] as const;
 
 const work = defineService("work", {
   version: 1,
   methods: { run: { input: z.undefined(), output: z.undefined() } },
+  errors: { databaseDown: z.object({}) },
 });
 
 /** What callers felt. */
@@ -63,6 +65,7 @@ async function feel(
         async run() {
           if (bad) toTenth++;
           if (bad && tenth === "fails at once") throw new Error("broken");
+          if (bad && tenth === declines) throw serviceError(work, "databaseDown", {});
           const takesMs = bad ? 10 * serviceMs : serviceMs;
           await (turn = turn.then(() => host.sleep(takesMs)));
         },
@@ -95,10 +98,11 @@ async function feel(
 async function compared(
   balancer: string,
   feel: (tenth: typeof tenths[number]) => Promise<Felt>,
+  cases: readonly typeof tenths[number][] = tenths,
 ): Promise<Report["rows"]> {
   const rows: Report["rows"][number][] = [];
   let without = NaN;
-  for (const tenth of tenths) {
+  for (const tenth of cases) {
     const { took, toTenth } = await feel(tenth);
     const p99 = quantile(took, 0.99);
     const isThere = tenth !== "not there";
@@ -123,7 +127,8 @@ async function theirs(ms: number, install: boolean): Promise<Report["rows"]> {
         const argument = { strategy, tenth, servers, serviceMs, busy, ms };
         return await runPeer("moleculer_balancing.mjs", argument, install) as Felt;
       };
-      rows.push(...await compared(`Moleculer 0.15, ${strategy}`, run));
+      const cases = tenths.filter((it) => it !== declines);
+      rows.push(...await compared(`Moleculer 0.15, ${strategy}`, run, cases));
     }
   } catch (error) {
     if (!(error instanceof PeerMissing)) throw error;
@@ -154,7 +159,8 @@ export async function benchBalancing(
     bench: "balancing",
     what:
       "calls of 10 ms to nine servers that are busy for 60 % of the time, and a tenth (targets: " +
-      "p99 at most 1.2 times that without it, under 2 % of the calls to one that fails)",
+      "p99 at most 1.2 times that without it, under 2 % of the calls to one that fails, " +
+      "and at most its share if the error is declared)",
     columns: [
       { key: "balancer", title: "balancer" },
       { key: "tenth", title: "the tenth server" },
