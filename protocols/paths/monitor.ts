@@ -41,6 +41,8 @@ const maxPastChecks = 200;
 const connectGraceMs = 1000;
 /** A bandwidth measurement is a train of padded probes, sized to occupy the path for `ms`. */
 const train = { probes: 8, ms: 20, minPadding: 1024, maxPadding: 16 * 1024 };
+/** The padding of the probes after a stall: enough to fill a packet, even a jumbo frame. */
+const fullPacketPadding = 9000;
 /** The delay that one lost packet causes: the minimum retransmission timeout of TCP, in ms. */
 const retransmitMs = 200;
 /** The message size for which paths are compared, in bytes. */
@@ -65,6 +67,8 @@ export class PathMonitor {
    * is the only sign of a failure, because its channel may just be slow to connect.
    */
   hasSilentLink = false;
+  /** True from a stall of a link on this path until a large probe is answered. */
+  hasStalled = false;
   /** The number of echoes received. */
   echoes = 0;
   /** The median round trip of the last period, in ms. */
@@ -136,6 +140,14 @@ export class PathMonitor {
     this.#saturated = bytesPerSecond > Math.max(minSaturatingRate, (this.bandwidth ?? 0) / 2);
   }
 
+  /** Fails the path although it answers small probes. It may be dropping large packets. */
+  stall(): void {
+    this.failed = true;
+    this.hasStalled = true;
+    this.#unanswered = [];
+    this.#train = undefined;
+  }
+
   /** Records that the path has a channel for probes. */
   connected(): void {
     this.#connected = true;
@@ -155,6 +167,9 @@ export class PathMonitor {
   /** Returns the probes to send now. Call it once per check interval. */
   probes(nowMs: number): PathProbe[] {
     if (!this.#connected || this.#unanswered.length >= maxUnanswered) return [];
+    if (this.hasStalled) {
+      return this.#unanswered.length > 0 ? [] : [this.#probe(fullPacketPadding, nowMs)];
+    }
     const due = nowMs - this.#trainAtMs >= this.#settings.bandwidthInterval;
     const idle = this.usable && this.#unanswered.length === 0;
     const probes = [this.#probe(0, nowMs)];
@@ -188,6 +203,7 @@ export class PathMonitor {
     }
     this.echoes++;
     this.failed = false;
+    this.hasStalled = false;
     this.misses = 0;
     this.#heard = true;
   }

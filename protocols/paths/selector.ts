@@ -24,6 +24,8 @@ export interface PlacedLink {
   readonly ordered: boolean;
   /** True if it has lost its connection. */
   readonly detached: boolean;
+  /** True if its connection is open but makes no progress, while the peer answers probes. */
+  readonly stalled?: boolean;
 }
 
 /** An instruction to move a link. */
@@ -112,6 +114,11 @@ export class PathSelector {
     return true;
   }
 
+  /** Fails a path on which a link has stalled, unless the link has nowhere else to go. */
+  stalled(path: PathMonitor): void {
+    if (this.#usable().some((it) => it !== path)) path.stall();
+  }
+
   /** Returns the moves that bring the links to where they belong now. */
   plan<L extends PlacedLink>(links: readonly L[], nowMs: number): LinkMove<L>[] {
     const counts = new Map<string, number>();
@@ -122,11 +129,12 @@ export class PathSelector {
     for (const link of links.toSorted((a, b) => Number(a.ordered) - Number(b.ordered))) {
       const from = this.#paths.get(link.path);
       if (from === undefined) continue;
-      const forced = from.failed || link.detached;
+      const needsConnection = link.detached || link.stalled === true;
+      const forced = from.failed || needsConnection;
       const ready = (path: PathMonitor): boolean =>
         path.usable && path.misses === 0 && (on(path) + 1) / links.length <= path.allowance(nowMs);
       let to = this.#target(link, from, on);
-      if (to === undefined || !ready(to) || link.detached && to === from) {
+      if (to === undefined || !ready(to) || needsConnection && to === from) {
         to = forced ? this.#fallbackPath(from, on, nowMs) : undefined;
       }
       // A few echoes also acknowledge the bytes that were sent before buffering began.
@@ -142,7 +150,7 @@ export class PathSelector {
   report(path: PathMonitor, links: number, nowMs: number): PathReport {
     const { latencyMs: roundTripMs, loss, bandwidth } = path;
     const measurements = { roundTripMs, loss, bandwidth, links };
-    if (path.failed) return { ...measurements, state: "failed", reason: this.#failure() };
+    if (path.failed) return { ...measurements, state: "failed", reason: this.#failure(path) };
     if (path.allowance(nowMs) < 1) {
       const seconds = Math.ceil((path.recoveredAtMs - nowMs) / 1000);
       const reason = `it answers again; its links return within ${seconds} s`;
@@ -264,7 +272,10 @@ export class PathSelector {
     to: PathMonitor,
     nowMs: number,
   ): { cause: MoveCause; reason: string } {
-    if (from.failed) return { cause: "failover", reason: `the path failed: ${this.#failure()}` };
+    if (from.failed) {
+      return { cause: "failover", reason: `the path failed: ${this.#failure(from)}` };
+    }
+    if (link.stalled) return { cause: "failover", reason: "the link's connection has stalled" };
     if (link.detached) return { cause: "failover", reason: "the link's connection was closed" };
     if (nowMs - to.recoveredAtMs < attributionMs) {
       return { cause: "recovery", reason: "the path answers again" };
@@ -273,7 +284,8 @@ export class PathSelector {
     return { cause, reason: this.#whyActive(to) };
   }
 
-  #failure(): string {
+  #failure(path: PathMonitor): string {
+    if (path.hasStalled) return "a link stalled on it, and no large probe has been answered since";
     return `it missed ${this.#settings.failureThreshold} checks while another path answered`;
   }
 

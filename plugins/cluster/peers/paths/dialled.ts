@@ -16,6 +16,7 @@ import { moveLink } from "./move.ts";
 import { networksOf, pathKeyOf } from "./networks.ts";
 import { endsOf, Path } from "./path.ts";
 import { RelayTrials } from "./relays.ts";
+import { StallDetector } from "./stall.ts";
 
 /** The time between searches for new networks, and between reports to the acceptor. */
 const discoverMs = 30_000;
@@ -32,6 +33,7 @@ interface Placement {
   retryAtMs: number;
   /** The link's byte count at the last report. */
   bytes: number;
+  readonly stall: StallDetector;
 }
 
 type Placed = PlacedLink & { readonly member: ResumableLink };
@@ -205,6 +207,7 @@ export class DialledPaths implements Disposable {
     }
     if (this.#probed) return;
     this.#markSilentLinks();
+    this.#findStalledLinks();
     const optimized = this.#selector.check(nowMs);
     this.group.review();
     this.#place();
@@ -216,6 +219,18 @@ export class DialledPaths implements Disposable {
     const silent = [...this.group.links.values()].filter(({ link }) => link.health !== "healthy");
     for (const [key, { monitor }] of this.#paths) {
       monitor.hasSilentLink = silent.some((it) => this.#placement(it).path === key);
+    }
+  }
+
+  #findStalledLinks(): void {
+    const peerAnswers = [...this.#paths.values()].some(({ monitor }) => monitor.heard);
+    for (const member of this.group.links.values()) {
+      const { path, move, stall } = this.#placement(member);
+      const monitor = this.#paths.get(path)?.monitor;
+      if (monitor === undefined || move !== undefined) continue;
+      // A path that misses its probes fails by itself.
+      if (!this.group.answering || monitor.failed) stall.reset();
+      else if (peerAnswers && stall.check(monitor.latencyMs ?? 0)) this.#selector.stalled(monitor);
     }
   }
 
@@ -267,7 +282,7 @@ export class DialledPaths implements Disposable {
     const report = this.#selector.report(monitor, length, this.#context.host.now());
     // A standby is not ready for a link that is stuck on a failed path.
     const stuck = placements.find((it) =>
-      it.failedMove?.to === monitor.key && this.hasFailed(it.path)
+      it.failedMove?.to === monitor.key && (this.hasFailed(it.path) || it.stall.isStalled)
     );
     if (report.state !== "standby" || stuck?.failedMove === undefined) return report;
     const reason = reasonLine(`a link failed to move here: ${stuck.failedMove.reason}`);
@@ -277,7 +292,9 @@ export class DialledPaths implements Disposable {
   #placement(member: ResumableLink): Placement {
     let placement = this.#placements.get(member);
     if (placement === undefined) {
-      placement = { path: pathKeyOf(member.connection), failures: 0, retryAtMs: 0, bytes: 0 };
+      const path = pathKeyOf(member.connection);
+      const stall = new StallDetector(member, this.#context.config);
+      placement = { path, failures: 0, retryAtMs: 0, bytes: 0, stall };
       this.#placements.set(member, placement);
     }
     return placement;
@@ -286,12 +303,13 @@ export class DialledPaths implements Disposable {
   #placed(): Placed[] {
     const ordered = this.#context.peer(this.#id)?.ordered;
     return [...this.group.links.values()].filter((it) => it.connection.resumable).map((member) => {
-      const { path, move } = this.#placement(member);
+      const { path, move, stall } = this.#placement(member);
       return {
         member,
         path: move?.to.monitor.key ?? path,
         ordered: member.link === ordered,
         detached: move === undefined && member.connection.detached,
+        stalled: move === undefined && stall.isStalled,
       };
     });
   }
@@ -332,6 +350,7 @@ export class DialledPaths implements Disposable {
       const previous = this.#paths.get(placement.path);
       if (previous !== undefined) previous.connection ??= ends;
       Object.assign(placement, { path: key, failures: 0, retryAtMs: 0, failedMove: undefined });
+      placement.stall.reset();
       this.#changed({ peer: this.#id, from, to: member.connection.remoteAddress, cause, reason });
     } catch (error) {
       placement.failedMove = { to: key, reason: textOf(error) };

@@ -114,10 +114,12 @@ export class LinkGroup implements ConnectionSupervisor {
     if (message.type !== "probe" && message.type !== "echo" && message.type !== "ack") return;
     for (const [token, count] of Object.entries(message.counts ?? {})) {
       const connection = this.links.get(token)?.connection;
-      if (connection?.stream.acknowledge(count) === false) {
+      if (connection === undefined) continue;
+      if (!connection.stream.acknowledge(count)) {
         throw new RangeError("the peer acknowledged bytes that were never sent");
       }
-      connection?.pump();
+      connection.delivered = Math.max(connection.delivered, count);
+      connection.pump();
     }
   }
 

@@ -2,6 +2,7 @@ import assert from "node:assert/strict";
 import { type ChannelMessage, encodeChannelMessage } from "@mycnet/protocols/resume";
 import { seeded } from "../../../../protocols/testing.ts";
 import { connectionPair } from "../../../../tests/doubles/connections.ts";
+import type { Wire } from "../../../../tests/doubles/network.ts";
 import { TwoNetworks } from "../../../../tests/doubles/paths.ts";
 
 for (const direction of ["both", "to b", "to a"] as const) {
@@ -322,4 +323,56 @@ Deno.test("the acceptor dials a new link on a network that still answers", async
     assert.equal(dials[0]?.address, "a2");
     await pair.stop();
   }
+});
+
+for (const direction of ["both", "to b", "to a"] as const) {
+  Deno.test(`a link whose own connection is silent (${direction}) moves to a standby`, async () => {
+    const pair = await new TwoNetworks().start();
+    const { dialer, acceptor } = pair.wires("b")[0]!;
+    if (direction !== "to a") acceptor.pause();
+    if (direction !== "to b") dialer.pause();
+    await pair.traffic(8000);
+    assert.deepEqual(pair.changes, ["failover b2", "recovery b"]);
+    assert.ok(pair.longestMs < 1500, `a message took ${pair.longestMs} ms`);
+    await pair.checkDelivery();
+    await pair.stop();
+  });
+}
+
+Deno.test("a stalled link takes the standby of its own path if no other path works", async () => {
+  const pair = await new TwoNetworks().start();
+  pair.cut("b2");
+  await pair.traffic(1000);
+  pair.wires("b")[0]!.acceptor.pause();
+  await pair.traffic(2000);
+  assert.deepEqual(pair.changes, ["failover b"]);
+  await pair.checkDelivery();
+  await pair.stop();
+});
+
+Deno.test("a path that drops large packets gets no link back until it carries them", async () => {
+  const pair = await new TwoNetworks().start();
+  let maxBytes = 1000;
+  const dropLargeWrites = ({ dialer, acceptor }: Wire): void => {
+    const write = dialer.write.bind(dialer);
+    dialer.write = (bytes, written) => {
+      if (bytes.length > maxBytes) acceptor.pause();
+      write(bytes, written);
+    };
+  };
+  pair.wires("b").forEach(dropLargeWrites);
+  const { wires } = pair.net;
+  const push = wires.push.bind(wires);
+  wires.push = (wire) => {
+    if (wire.to === "b") dropLargeWrites(wire);
+    return push(wire);
+  };
+  await pair.traffic(20_000, 3000);
+  assert.deepEqual(pair.changes, ["failover b2"]);
+  assert.match(pair.paths[0]!.reason, /stalled/);
+  maxBytes = Infinity;
+  await pair.traffic(12_000, 3000);
+  assert.deepEqual(pair.changes, ["failover b2", "recovery b"]);
+  await pair.checkDelivery();
+  await pair.stop();
 });

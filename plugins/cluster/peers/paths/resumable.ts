@@ -31,6 +31,8 @@ export class ResumableConnection implements Connection {
   guardian: ConnectionSupervisor | undefined;
   /** The count of received bytes that the peer was last told. */
   acknowledged = 0;
+  /** The count of bytes that the peer last reported as received. */
+  delivered = 0;
   /** True once the peer has said that it closed the link. */
   peerEnded = false;
   /** True if the connection turned out to be a path channel, and was never a link. */
