@@ -14,6 +14,7 @@ import { QuicConnection, type QuicContext } from "./connection.ts";
 import { receiveGreeting } from "./greeting.ts";
 import { receiveVerdict, sendProof } from "./handshake.ts";
 import { maxStreams, quicOptions, Session } from "./session.ts";
+import { parkDialEndpoint, takeDialEndpoint } from "./socket.ts";
 import { MalformedHandshake } from "./stream.ts";
 
 /** Deno reports no ICMP errors, so an address counts as unreachable after this silence, in ms. */
@@ -81,7 +82,12 @@ export class QuicDialer implements AsyncDisposable {
     this.#stopping.abort(new Error("the transport has stopped"));
     const sessions = [...this.#sessions].map((it) => it.session);
     for (const session of sessions) session.close("the node is stopping");
-    for (const endpoint of this.#endpoints.values()) endpoint.close();
+    for (const [hostname, endpoint] of this.#endpoints) {
+      // Only closing its endpoint ends a connection attempt.
+      if (this.#attempts.size > 0) endpoint.close();
+      else parkDialEndpoint(hostname, endpoint);
+    }
+    this.#endpoints.clear();
     const closed = sessions.map((it) => it.closed);
     await Promise.allSettled([...closed, ...this.#attempts, ...this.#connecting.values()]);
     await this.#context.host.barrier(); // Lets Deno send the closing packets.
@@ -225,7 +231,7 @@ export class QuicDialer implements AsyncDisposable {
     // Loopback has its own endpoint, so that `--allow-net=127.0.0.1` is enough for a local cluster.
     const [loopback, wildcard] = isIPv6(host) ? ["::1", "::"] : ["127.0.0.1", "0.0.0.0"];
     const hostname = isLoopback(host) ? loopback : wildcard;
-    const endpoint = this.#endpoints.get(hostname) ?? new Deno.QuicEndpoint({ hostname });
+    const endpoint = this.#endpoints.get(hostname) ?? takeDialEndpoint(hostname);
     this.#endpoints.set(hostname, endpoint);
     return endpoint;
   }

@@ -85,30 +85,25 @@ export class QuicListener implements AsyncDisposable {
       endpoint.close();
     };
     using _ = this.#context.host.after(wakeMs, close);
-    let waker: Deno.QuicEndpoint | undefined;
-    try {
-      waker = new Deno.QuicEndpoint({ hostname });
-      const options = { ...quicOptions, hostname, port, serverName: bootstrapName };
-      Deno.connectQuic<false>({ ...options, endpoint: waker }).catch(() => {});
-    } catch {
-      close();
-    }
-    await this.#accepting;
-    waker?.close();
+    // From the listening endpoint itself, because Deno would keep the descriptor of a new one.
+    const options = { ...quicOptions, hostname, port, serverName: bootstrapName, endpoint };
+    const waking = Promise.try(() => Deno.connectQuic<false>(options)).catch(() => {});
+    await Promise.all([this.#accepting, waking]);
     if (isClosed) await this.#socket.close();
     else this.#socket.park();
     await this.#context.host.barrier();
   }
 
   async #accept(listener: Deno.QuicListener): Promise<void> {
-    while (!this.#isStopping) {
+    while (true) {
       // This fails only when the endpoint is closed.
       const incoming = await listener.incoming().catch(() => undefined);
       if (incoming === undefined) return;
       try {
-        if (this.#isStopping) incoming.refuse();
         // Only `zeroRtt` gives access to a connection during its TLS handshake, to count and close it.
-        else this.#admit(incoming.accept({ zeroRtt: true }));
+        if (!this.#isStopping) this.#admit(incoming.accept({ zeroRtt: true }));
+        // Reading the address refuses the attempt. That of `#stopAccepting` is the last.
+        else if (incoming.remoteAddr.port === this.bound.port) return;
       } catch (error) {
         this.#context.host.log.debug("QUIC handshake failed", { error: textOf(error) });
       }

@@ -1,5 +1,5 @@
 /**
- * Listening UDP sockets, and their reuse within one process.
+ * UDP sockets, and their reuse within one process.
  *
  * Deno frees the port of a closed `QuicEndpoint` only at some later garbage collection, and a closed
  * endpoint cannot listen again. A plugin that is reloaded would find its own port in use. So a
@@ -13,6 +13,21 @@ import { formatHostPort, type HostPort, listenAt } from "../../../core/mod.ts";
 /** The most sockets that stay parked. Above it, the oldest is left to the garbage collector. */
 const maxParked = 16;
 const parked = new Map<string, ListeningSocket>();
+/** The endpoints of stopped dialers, by local host. */
+const parkedDialEndpoints = new Map<string, Deno.QuicEndpoint[]>();
+
+/** Returns an endpoint to dial from. It is a parked one if possible, so a reload costs no socket. */
+export function takeDialEndpoint(hostname: string): Deno.QuicEndpoint {
+  return parkedDialEndpoints.get(hostname)?.pop() ?? new Deno.QuicEndpoint({ hostname });
+}
+
+/** Keeps an endpoint for the next dialer. No connection attempt may be pending. */
+export function parkDialEndpoint(hostname: string, endpoint: Deno.QuicEndpoint): void {
+  const endpoints = parkedDialEndpoints.get(hostname) ?? [];
+  parkedDialEndpoints.set(hostname, endpoints);
+  if (endpoints.length < maxParked) endpoints.push(endpoint);
+  else endpoint.close();
+}
 
 /** A bound endpoint. */
 export class ListeningSocket {

@@ -1,3 +1,4 @@
+import assert from "node:assert/strict";
 import { parseHostPort } from "../../../core/kit/address.ts";
 import { testAuthority } from "../../../tests/harness/test_ca.ts";
 import { bootstrapName } from "./certificate.ts";
@@ -36,4 +37,36 @@ Deno.test("connection attempts that wait during a reload do not crash the proces
   await using dialer = await startQuic(await cluster.credentials("b"), { listens: false });
   await using second = await startQuic(credentials, { config: { bindAddress: address } });
   await assertCarries(await pair(dialer, second));
+});
+
+Deno.test({
+  name: "a reload opens no new socket, for listening or for dialling",
+  async fn() {
+    await using cluster = await testAuthority(["a", "b"]);
+    const credentials = await cluster.credentials("a");
+    await using peer = await startQuic(await cluster.credentials("b"));
+    let bindAddress = `${hostname}:0`;
+    const run = async (): Promise<void> => {
+      await using node = await startQuic(credentials, { config: { bindAddress } });
+      bindAddress = node.address;
+      await assertCarries(await pair(node, peer));
+    };
+    // Counts constructions, because a garbage collection would hide a leaked descriptor.
+    let opened = 0;
+    const original = Deno.QuicEndpoint;
+    await run();
+    const counting = new Proxy(original, {
+      construct(target, [options]) {
+        opened++;
+        return new target(options);
+      },
+    });
+    Object.assign(Deno, { QuicEndpoint: counting });
+    try {
+      for (let reloads = 0; reloads < 3; reloads++) await run();
+    } finally {
+      Object.assign(Deno, { QuicEndpoint: original });
+    }
+    assert.equal(opened, 0);
+  },
 });
