@@ -85,6 +85,8 @@ export class FrameWriter {
   readonly #all: readonly OutputLane[];
   readonly #scheduler: LaneScheduler;
   readonly #waiting = (lane: number): boolean => !this.lanes[lane]!.empty;
+  readonly #waitingAboveLow = (lane: number): boolean =>
+    this.lanes[lane] !== this.#low && this.#waiting(lane);
   #pool: Uint8Array<ArrayBuffer>[] = [];
   // The length of the largest buffer returned since the last `settle`.
   #largest = 0;
@@ -145,14 +147,22 @@ export class FrameWriter {
     this.#closedBytes += frame.length;
   }
 
-  /** The next bytes to write, or undefined. The buffer is the caller's until given back. */
-  take(): Uint8Array<ArrayBuffer> | undefined {
+  /**
+   * The next bytes to write, or undefined. The buffer is the caller's until given back.
+   * @param holdsLow true to leave the lane of low priority queued.
+   */
+  take(holdsLow = false): Uint8Array<ArrayBuffer> | undefined {
     if (this.#epilogue.length > 0) this.#queueEpilogue();
     const bytes = this.bytes - this.#epilogueBytes;
     if (bytes === 0) return undefined;
-    if (bytes <= this.#chunkBytes) return this.#takeAll(bytes);
+    const skipsLow = holdsLow && !this.#low.empty;
+    if (bytes <= this.#chunkBytes && !skipsLow) return this.#takeAll(bytes);
     if (!this.control.empty) return this.#takeSlice(this.control);
-    const turn = this.#scheduler.next(this.#waiting);
+    if (skipsLow && this.#critical.empty && this.#high.empty && this.#normal.empty) {
+      // A slice of the empty control lane is the held-back tail.
+      return this.#tailBytes > 0 ? this.#takeSlice(this.control) : undefined;
+    }
+    const turn = this.#scheduler.next(skipsLow ? this.#waitingAboveLow : this.#waiting);
     const lane = this.lanes[turn]!;
     const { taken } = lane;
     const output = this.#takeSlice(lane);

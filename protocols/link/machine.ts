@@ -57,6 +57,7 @@ import {
   type Refusal,
   TypeCounters,
 } from "./types.ts";
+import { LowPriorityWindow } from "./pacing.ts";
 import { MessageValidator } from "./validation.ts";
 import { Violation } from "./violation.ts";
 
@@ -82,6 +83,8 @@ export class LinkMachine<Owner = undefined> extends DeprecatedLinkMembers<Owner>
   /** Defined only for a legacy handler, which has no `checked`. */
   readonly #legacy: LegacyLinkPolicy | undefined;
   readonly #writer: FrameWriter;
+  /** Undefined unless output of low priority is paced. */
+  readonly #lowWindow: LowPriorityWindow | undefined;
   readonly #reader: FrameReader;
   readonly #lookahead: CancellationLookahead = new CancellationLookahead();
   #state: LinkState = "handshake";
@@ -140,6 +143,9 @@ export class LinkMachine<Owner = undefined> extends DeprecatedLinkMembers<Owner>
       missedPings: 0,
     };
     this.#writer = new FrameWriter(limits.sliceBytes);
+    const lowLane = this.#writer.lanes.at(-1)!;
+    this.#lowWindow = options.pacingClock &&
+      new LowPriorityWindow(options.pacingClock, () => lowLane.taken);
     this.#reader = new FrameReader({
       frame: (version, type, bytes, start, end) => this.#frame(version, type, bytes, start, end),
       ...(options.enough && { enough: options.enough }),
@@ -378,8 +384,9 @@ export class LinkMachine<Owner = undefined> extends DeprecatedLinkMembers<Owner>
    * The caller owns the buffer until `giveBack`.
    */
   takeOutput(): Uint8Array<ArrayBuffer> | undefined {
-    let output = this.#writer.take();
+    let output = this.#writer.take(this.#lowWindow?.isFull === true && !this.#isClosed());
     if (output === undefined) return undefined;
+    this.#pingForWindow();
     if (this.#signer !== undefined) {
       const batch = output;
       output = this.#signer.sign(batch);
@@ -527,6 +534,8 @@ export class LinkMachine<Owner = undefined> extends DeprecatedLinkMembers<Owner>
       case messageTypes["link.pong"]: {
         needPayload("pong", start + 4, end);
         this.#peerClockMs = readPingClock(bytes, start, end);
+        this.#lowWindow?.answered(readU32(bytes, start));
+        this.#pingForWindow();
         const tookMs = this.#liveness!.pong(readU32(bytes, start), this.#nowMs);
         return tookMs === undefined ? undefined : this.#checkAnswered(tookMs);
       }
@@ -634,6 +643,13 @@ export class LinkMachine<Owner = undefined> extends DeprecatedLinkMembers<Owner>
   #sendPing(name: "link.ping" | "link.pong", id: number, unheard = false): void {
     const clockMs = this.#sharesClock ? this.#nowMs : undefined;
     writePing(this.#writer.control, this.#version, messageTypes[name], id, unheard, clockMs);
+    if (name === "link.ping") this.#lowWindow?.pinged(id);
+  }
+
+  #pingForWindow(): void {
+    const id = this.#lowWindow?.duePing();
+    if (id === undefined || this.#isClosed()) return;
+    this.#sendPing("link.ping", id, this.#liveness!.silent);
   }
 
   #sendRefuse(code: string, message: string, generation?: number): void {

@@ -278,6 +278,11 @@ export interface LinkOptions {
    */
   slowdown?(): number;
   /**
+   * Returns the time in ms. If given, output of low priority is paced by round trips, for a
+   * transport whose own buffer is so large that other output would wait behind it.
+   */
+  readonly pacingClock?: () => number;
+  /**
    * If true, a request (other than an upload) is not delivered to the handler when its cancellation
    * arrives in the same `handleBytes` call. Default false.
    */
