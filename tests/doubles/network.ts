@@ -151,6 +151,7 @@ export interface FakeNodeOptions {
   /** Returns gossip's suspicion level for other nodes. Default: unknown. */
   readonly phi?: () => number | undefined;
   readonly isDraining?: () => boolean;
+  readonly hostsShards?: boolean;
 }
 
 /** One node of the network. */
@@ -202,6 +203,7 @@ export class FakeNode {
       surpass: (generation) => options.surpass?.(generation, this.self),
       phi: () => options.phi?.(),
       isDraining: () => options.isDraining?.() === true,
+      hostsShards: () => options.hostsShards === true,
       doubt: (id) => void events.push(`doubt ${id}`),
     });
     this.#accepting = transport.accept((connection) => this.peers.accept(connection));

@@ -269,7 +269,7 @@ Deno.test("a client has no say in which start of a node is the latest", async ()
 Deno.test("links in all are bounded: one more is refused as full, and dials fail as overloaded", async () => {
   const net = new FakeNet();
   const a = new FakeNode(net, "a", { maxConnections: 3 });
-  const others = ["b", "c", "d", "e"].map((id) => new FakeNode(net, id));
+  const others = ["b", "c", "d", "e"].map((id) => new FakeNode(net, id, { type: "rhizomorph" }));
   for (const other of others.slice(0, 3)) {
     assert.equal(await outcome(net, other.peers.connect("memory://a")), undefined);
   }

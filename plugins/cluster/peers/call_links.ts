@@ -45,13 +45,13 @@ export class CallLinks {
 
   /** Returns the hello extension that offers call links: a version, then their number. */
   extensions(connection: Connection): Readonly<Record<string, string>> | undefined {
-    return this.#isQuic(connection) ? { spread: `1 ${this.#allowed()}` } : undefined;
+    return this.isQuic(connection) ? { spread: `1 ${this.#allowed()}` } : undefined;
   }
 
   /** Sets a new link's role. Call it before the link enters the peer table. */
   up(link: Link, hello: Hello): void {
     const offer = /^1 (\d)$/.exec(hello.extensions?.spread ?? "");
-    if (offer === null || !this.#isQuic(link.connection)) return;
+    if (offer === null || !this.isQuic(link.connection)) return;
     const { id } = link.peer;
     link.spread = () => this.#deps.peer(id)?.pickForCall();
     link.isCallLink = link.slot >= firstSlot;
@@ -84,7 +84,7 @@ export class CallLinks {
     const { peer: { id }, connection } = link;
     for (let slot = firstSlot; slot < firstSlot + count; slot++) {
       const peer = this.#deps.peer(id);
-      if (peer === undefined || !link.usable || !this.#isQuic(connection)) return;
+      if (peer === undefined || !link.usable || !this.isQuic(connection)) return;
       if (peer.up.length >= this.#setup.config.linksPerPeer || !this.#deps.room()) return;
       if (peer.up.some((it) => it.slot === slot)) continue;
       await this.#deps.dial(`quic://${connection.remoteAddress}`, id, slot);
@@ -101,7 +101,7 @@ export class CallLinks {
     return Math.max(0, Math.min(linksPerPeer - 2, maxCallLinks));
   }
 
-  #isQuic({ transport }: Connection): boolean {
+  isQuic({ transport }: Connection): boolean {
     return [...this.#setup.transports()].some((it) => it.id === transport && it.scheme === "quic");
   }
 }

@@ -66,8 +66,8 @@ export const peersConfig = z.strictObject({
   linksPerPeer: boundedInt(1, 64).default(4)
     .transform((it) => Math.min(it, 63)) // The last of the 64 slots is for private links.
     .describe(
-      "Maximum links per peer, plus one while a link is being replaced. The same number of " +
-        "replaced links may still be draining. 64 is treated as 63.",
+      "Maximum links per peer, plus one while a link is being replaced. Replaced links that " +
+        "are still draining do not count. 64 is treated as 63.",
     ),
   pool: z.strictObject({
     warm: boundedInt(1, 64).default(1)
@@ -305,6 +305,8 @@ export interface NodePeersSetup {
   stateOf?(id: string): NodeState | undefined;
   /** True if membership knows that a node, which may be this one, can only dial out. */
   dialsOut?(id: string): boolean;
+  /** True while this node hosts shards. */
+  hostsShards?(): boolean;
   /** True if the node runs a coordination plugin. */
   hasCoordination?(): boolean;
   /** True while the node drains, as it does before it stops. */

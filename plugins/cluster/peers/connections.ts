@@ -5,9 +5,9 @@
  * least progress are dropped (shared/network/listening.ts) without a reply, because a reply would
  * use the resources that the bound protects. A connection counts as a link only after the peer has
  * identified itself. At the limit on links, a new peer still gets a handshake, so that it can be
- * refused with `full`.
+ * refused with `full`, or admitted if its link is reserved (capacity.ts).
  */
-import type { NodeDescription } from "@mycnet/protocols/identity";
+import type { NodeDescription, NodeType } from "@mycnet/protocols/identity";
 import {
   type GoodbyeCode,
   type LinkCloseReason,
@@ -51,6 +51,7 @@ import { LatencyMeter } from "../../shared/network/latency.ts";
 import { type CompressionCounters, newCompressionCounters } from "./links/compression.ts";
 import { Link, type LinkEvents } from "./links/link.ts";
 import { privateSlot } from "./links/receiver.ts";
+import type { LinkCapacity } from "./capacity.ts";
 import { LinkTerms } from "./link_terms.ts";
 import type { LinkBounds } from "./config.ts";
 import type { ErrorCounts, NetworkMeasures } from "./metrics.ts";
@@ -71,6 +72,9 @@ interface ConnectionsSetup {
   readonly removals: Removals;
   /** The maximum number of links in total. */
   readonly maxConnections: number;
+  readonly capacity: LinkCapacity;
+  /** Returns the type of a node, if it is known. */
+  typeOf(id: string): NodeType | undefined;
   /** The maximum number of concurrent handshakes, separately for inbound connections and dials. */
   readonly maxHandshakes: number;
   readonly handlers: ReadonlyMap<number, MessageHandler>;
@@ -78,6 +82,8 @@ interface ConnectionsSetup {
   readonly paths: Paths;
   /** Further hello extensions for a link over this connection. */
   extensions?(connection: Connection): Hello["extensions"];
+  /** True if the transport accepts far more output than the network carries in a round trip. */
+  hidesBacklog(connection: Connection): boolean;
   /** This node's current listening addresses. */
   addresses(): readonly string[];
   /** This node's gossip address, if any. */
@@ -139,8 +145,6 @@ export class Connections {
   /** Dials whose link is not up yet. */
   readonly #dials: PendingHandshakes;
   readonly #stop = new DisposableStack();
-  /** The number of links that came up and are not closed yet. */
-  #established = 0;
   #turnedAway = 0;
   readonly #terms: LinkTerms;
   /** Set when the node is closing: the reason given to new connections. */
@@ -237,9 +241,10 @@ export class Connections {
     slot: number,
     handshakeMs: number,
   ): Promise<Link> {
-    const { maxConnections, maxHandshakes } = this.#setup;
+    const { maxConnections, maxHandshakes, capacity } = this.#setup;
+    const type = expected === undefined ? undefined : this.#setup.typeOf(expected);
     const checkRoom = () => {
-      if (this.#established < maxConnections) return;
+      if (capacity.mayDial(type)) return;
       throw new MycnetError(
         "overloaded",
         `the limit of ${maxConnections} links is reached (node.maxConnections)`,
@@ -322,6 +327,7 @@ export class Connections {
     let connection = given;
     for (const fault of this.#setup.faults()) connection = fault.connection(connection);
     const resumable = slot === privateSlot ? undefined : paths.wrap(connection, role);
+    const isPaced = slot !== privateSlot && this.#setup.hidesBacklog(connection);
     const nonce = host.randomBytes(16);
     const link = Link.start({
       id: `link-${++this.#count}`,
@@ -354,8 +360,10 @@ export class Connections {
         extensions: {
           ...resumable && paths.extensions,
           ...this.#setup.extensions?.(connection),
+          ...this.#setup.capacity.extensions,
           release: `${currentRelease}`,
         },
+        ...isPaced && { pacingClock: () => host.now() },
         nonce,
         digest: sha256,
         limits: { ...limits, handshakeTimeoutMs },
@@ -381,11 +389,11 @@ export class Connections {
     resumable: ResumableConnection | undefined,
     nonce: Uint8Array,
   ): LinkEvents {
-    const { events, paths } = this.#setup;
+    const { events, paths, capacity } = this.#setup;
     return {
       up: (link, hello) => {
         known();
-        this.#established++;
+        capacity.add(link, hello);
         const isPrivate = link.slot === privateSlot;
         if (resumable !== undefined && !isPrivate) paths.up(link, resumable, hello, nonce);
         events.up(link, hello);
@@ -412,7 +420,7 @@ export class Connections {
       gone: (link) => {
         this.#links.delete(link);
         paths.gone(link);
-        if (link.upAtMs !== undefined) this.#established--;
+        capacity.delete(link);
         add(this.#past, link.counters);
       },
     };
@@ -499,7 +507,7 @@ export class Connections {
     if (message !== undefined) {
       return { code: removals.isRemoved(names[0]!) ? "removed" : "unauthenticated", message };
     }
-    if (this.#established >= this.#setup.maxConnections) {
+    if (!this.#setup.capacity.admits(hello)) {
       return {
         code: "full",
         message: `this node has reached its limit of ${this.#setup.maxConnections} links ` +

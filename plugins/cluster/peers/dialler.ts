@@ -433,7 +433,7 @@ class RefusedError extends MycnetError {
   readonly by: "us" | "peer";
 
   constructor(refusal: string, message: string, by: "us" | "peer") {
-    super("refused", message);
+    super(refusal === "full" && by === "us" ? "overloaded" : "refused", message);
     this.refusal = refusal;
     this.by = by;
   }

@@ -7,6 +7,7 @@
  * - `Dialler`: opens a link to an address.
  * - `PendingDials` and `SeedReconnector`: dial on demand, and keep links to seeds.
  * - `Connections`: creates links within limits.
+ * - `LinkCapacity`: keeps room for the links between full nodes and hosts of shards.
  * - `PeerTable`: admits peers, and closes duplicate links.
  * - `PeerView`: describes the known nodes.
  * - `LinkPool`: adds further links to a peer.
@@ -45,6 +46,7 @@ import type { Link } from "./links/link.ts";
 import { privateSlot } from "./links/receiver.ts";
 import { AddressBook } from "./book.ts";
 import { CallLinks } from "./call_links.ts";
+import { LinkCapacity } from "./capacity.ts";
 import { healthLimits, linkBounds, type NodePeersSetup } from "./config.ts";
 import { Connections, TrustWatch } from "./connections.ts";
 import { PendingDials, SeedReconnector, Waiters } from "./pending_dials.ts";
@@ -101,6 +103,7 @@ export class NodePeers implements RelayedPeers, AsyncDisposable {
   readonly #table: PeerTable;
   readonly #view: PeerView;
   readonly #connections: Connections;
+  readonly #capacity: LinkCapacity;
   readonly #dialler: Dialler;
   readonly #seedReconnector: SeedReconnector;
   readonly #removedSeeds: RemovedSeeds;
@@ -132,6 +135,7 @@ export class NodePeers implements RelayedPeers, AsyncDisposable {
     const { transports, interfaces = () => [] } = setup;
     const listed = () => config.paths.addresses;
     this.#advertiser = new AddressAdvertiser({ host, transports, interfaces, listed });
+    this.#capacity = new LinkCapacity(setup);
     this.#paths = this.#createPaths();
     this.#book = new AddressBook(() => config.maxHints);
     this.#table = new PeerTable({
@@ -147,6 +151,7 @@ export class NodePeers implements RelayedPeers, AsyncDisposable {
         return slowdownOf(host) * (config.healthCheck.interval + config.healthCheck.timeout);
       },
       health: healthLimits(config),
+      isReserved: (hello) => this.#capacity.reservesPeer(hello, config.maxPeers),
       vitals: (peer) => this.#view.vitals(peer),
       hinted: (id) => this.#book.hinted(id),
       usable: (id) => this.#waiting.linked(id),
@@ -182,6 +187,9 @@ export class NodePeers implements RelayedPeers, AsyncDisposable {
       get maxHandshakes() {
         return config.maxHandshakes;
       },
+      capacity: this.#capacity,
+      typeOf: (id) => this.#view.get(id)?.type,
+      hidesBacklog: (connection) => callLinks.isQuic(connection),
       handlers: this.#handlers,
       paths: this.#paths,
       extensions: (connection) => callLinks.extensions(connection),
@@ -482,15 +490,16 @@ export class NodePeers implements RelayedPeers, AsyncDisposable {
   }
 
   /**
-   * Reports degraded while a seed is unreachable, and unhealthy if another machine has this node's
-   * id.
+   * Reports degraded while a seed is unreachable or links run short, and unhealthy if another
+   * machine has this node's id.
    */
   health(): HealthReport {
     if (this.#rivalled !== undefined) {
       const remedy = "delete this machine's state folder, and join under another id";
       return { status: "unhealthy", reason: `${this.#rivalled.reason}; ${remedy}` };
     }
-    const troubles = this.#seedReconnector.troubles();
+    const troubles = [this.#capacity.warning(), ...this.#seedReconnector.troubles()]
+      .filter((it) => it !== undefined);
     if (troubles.length === 0) return { status: "healthy" };
     const more = troubles.length > 3 ? `, and ${troubles.length - 3} more` : "";
     return { status: "degraded", reason: troubles.slice(0, 3).join("; ") + more };
@@ -589,6 +598,7 @@ export class NodePeers implements RelayedPeers, AsyncDisposable {
       get maxChannels() {
         return setup.maxConnections;
       },
+      isReserved: (id) => this.#capacity.reservesFor(id),
       transports: setup.transports,
       faults: () => setup.faults?.() ?? [],
       ownHosts: () => setup.interfaces?.().map(({ address }) => address) ?? [],

@@ -51,6 +51,8 @@ const keptGoneMs = 3_600_000;
 const healthLastsMs = 60_000;
 /** The maximum number of addresses kept from one hello. */
 const maxAnnounced = 16;
+/** How many links to a peer may drain without a time limit. A stream can keep one open for ever. */
+const maxDrainingLinks = 16;
 
 interface PeerTableSetup {
   readonly host: Host;
@@ -63,6 +65,8 @@ interface PeerTableSetup {
   /** How long an old incarnation's links have to respond when a newer one appears. */
   readonly probeMs: number;
   readonly health: PeerHealthLimits;
+  /** True if the sender of a hello is admitted beyond `maxPeers`. */
+  isReserved(hello: Hello): boolean;
   vitals(peer: Peer): HealthStatistics;
   /** Returns true for peers that have an address hint. They are never evicted. */
   hinted(id: string): boolean;
@@ -120,7 +124,7 @@ export class PeerTable implements Disposable {
     // A stronger claim: the other machine's generation and links do not apply to this one.
     if (rival !== undefined && rival < 0) peer = undefined;
     if (peer === undefined) {
-      return this.#peers.size < maxPeers || this.#forgetOne() ? undefined : {
+      return this.#hasRoomFor(hello) ? undefined : {
         code: "full",
         message: `this node has reached its limit of ${maxPeers} connected or configured peers`,
       };
@@ -177,7 +181,7 @@ export class PeerTable implements Disposable {
     // Check the limits again: many handshakes may have been admitted before the first completed.
     const full = peer?.description.generation === node.generation
       ? this.#isFull(peer, link.slot)
-      : peer === undefined && this.#peers.size >= this.#setup.maxPeers && !this.#forgetOne();
+      : peer === undefined && !this.#hasRoomFor(hello);
     if (full) {
       link.goodbye("superseded", "the link or peer limit is reached");
       return;
@@ -215,6 +219,11 @@ export class PeerTable implements Disposable {
     if (peer === undefined) return;
     this.#markGoodbye(peer, link, code);
     this.#refresh(peer, message, isRoutineGoodbye(link, code));
+    const draining = peer.links.filter(({ state }) => state === "draining");
+    const allowed = Math.max(maxDrainingLinks, this.#setup.linksPerPeer);
+    for (const oldest of draining.slice(0, -allowed)) {
+      void oldest.drain("too many replaced links are still draining");
+    }
   }
 
   /** Handles a change in a link's health. */
@@ -305,14 +314,20 @@ export class PeerTable implements Disposable {
     }
   }
 
+  #hasRoomFor(hello: Hello): boolean {
+    const { maxPeers, isReserved } = this.#setup;
+    return this.#peers.size < maxPeers || this.#forgetOne() || isReserved(hello);
+  }
+
   /**
    * Returns true if a peer may have no further link. One extra link in an occupied slot is
    * admitted: the peer may have lost the old link without this node noticing, or both sides may
-   * have dialled at once. Another `linksPerPeer` links may be draining.
+   * have dialled at once. Draining links count only if they pile up faster than the drain timeout
+   * closes the surplus.
    */
   #isFull({ links, up }: Peer, slot: number): boolean {
     const { linksPerPeer } = this.#setup;
-    if (links.length > 2 * linksPerPeer) return true;
+    if (links.length - up.length > 2 * Math.max(maxDrainingLinks, linksPerPeer)) return true;
     if (up.length !== linksPerPeer) return up.length > linksPerPeer;
     return up.filter((link) => link.slot === slot).length !== 1;
   }

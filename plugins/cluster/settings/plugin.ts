@@ -229,7 +229,8 @@ const nodeSettings = z.strictObject({
     .refine((it) => Object.keys(it).length <= 32, "must have at most 32 labels").default({})
     .describe("Free-form labels."),
   maxConnections: boundedInt(1, 100_000).default(1000).describe(
-    "Maximum total number of links.",
+    "Maximum total number of links. Links between full nodes and hosts of shards are always " +
+      "admitted, and displace others.",
   ),
   connectionTimeout: duration("5s").describe("Timeout for dialling and for the handshake."),
   stateDir: z.string().default(".mycnet")

@@ -14,6 +14,7 @@ import {
   type ReplicationLog,
   replicationLog,
 } from "../../../core/mod.ts";
+import { shardHosting } from "../../shared/network/shard_hosting.ts";
 import { deferOnClient } from "../../shared/node/deferred_part.ts";
 import { lazyModule } from "../../shared/node/lazy_module.ts";
 import type { LogWithLayouts } from "../../shared/shards/layout.ts";
@@ -50,6 +51,7 @@ const plugin: Plugin<ReplicationLog> = definePlugin({
       serverModule,
       (it) => it.startServer(scope, config, followed),
     );
+    contribute(shardHosting, () => (logs.current?.serving.size ?? 0) > 0);
     contribute(metricFamilies, followed.metric);
     contribute(healthSources, () => {
       const reason = followed.problems.slice(0, maxReasons).join("; ");

@@ -16,6 +16,8 @@ export interface PathsContext {
   readonly timeoutMs: number;
   /** The limit of inbound path channels of all peers together. */
   readonly maxChannels: number;
+  /** True for a peer whose channels are admitted beyond `maxChannels`. */
+  isReserved(id: string): boolean;
   transports(): Iterable<Transport>;
   faults(): Iterable<NetworkFault>;
   /** Returns the IP addresses of this machine. */

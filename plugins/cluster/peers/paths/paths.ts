@@ -249,7 +249,9 @@ export class Paths implements Disposable {
     if (refusal !== undefined) return refusal;
     let open = 0;
     for (const { group } of this.#accepted.values()) open += group.channels.size;
-    if (open >= context.maxChannels) return "too many path channels (node.maxConnections)";
+    if (open >= context.maxChannels && !context.isReserved(member.link.peer.id)) {
+      return "too many path channels (node.maxConnections)";
+    }
     let paths = this.#accepted.get(member.groupKey);
     if (paths === undefined) {
       paths = new AcceptedPaths(context, (change) => this.#changed(change));
