@@ -64,19 +64,24 @@ export class LinkCapacity {
     return this.#size < this.#setup.maxConnections || this.#isCore && type !== "hyphae";
   }
 
-  /** Counts a link that has come up. Above the limit, a reserved link displaces an ordinary one. */
+  /** Counts a link that has come up. */
   add(link: Link, hello: Hello): void {
-    if (!this.isReserved(hello)) {
-      this.#ordinary.add(link);
-      return;
-    }
-    this.#reserved.add(link);
+    if (this.isReserved(hello)) this.#reserved.add(link);
+    else this.#ordinary.add(link);
+  }
+
+  /**
+   * Drains one ordinary link if a new link has exceeded the limit. That may be an ordinary one too,
+   * because many handshakes can be admitted before the first completes.
+   */
+  makeRoomFor(link: Link): void {
     const { maxConnections } = this.#setup;
     if (this.#size <= maxConnections) return;
     const ordinary = [...this.#ordinary].filter(isUp);
     if (ordinary.length + [...this.#reserved].filter(isUp).length <= maxConnections) return;
-    const surplus = ordinary.findLast(({ peer }) => peer.type === "hyphae") ?? ordinary.at(-1);
-    void surplus?.drain("a full node or a host of shards needs the room (node.maxConnections)");
+    const newestClient = ordinary.findLast(({ peer }) => peer.type === "hyphae");
+    const surplus = this.#reserved.has(link) ? newestClient ?? ordinary.at(-1) : link;
+    void surplus?.drain(`the limit of ${maxConnections} links is reached (node.maxConnections)`);
   }
 
   delete(link: Link): void {

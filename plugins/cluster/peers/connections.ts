@@ -397,6 +397,7 @@ export class Connections {
         const isPrivate = link.slot === privateSlot;
         if (resumable !== undefined && !isPrivate) paths.up(link, resumable, hello, nonce);
         events.up(link, hello);
+        capacity.makeRoomFor(link);
         if (isPrivate && link.direction === "accepted") this.#bound(link);
         this.#terms.drainIfOutdated(link);
       },
