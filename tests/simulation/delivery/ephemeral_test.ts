@@ -104,3 +104,14 @@ scenario("a sender gives up a worker that it knows only from others", once, asyn
   await sim.run(1000);
   assertWaitsForNothing(sender);
 });
+
+scenario("an ephemeral worker delivers its outbox before it stops", once, async (sim) => {
+  const { a, pod } = await cluster(sim, seeds);
+  let handled = 0;
+  a.value.handle("custom.revoke", () => void handled++);
+  sim.link("a", "pod", { delay: { kind: "constant", ms: 20 } });
+  await broadcast(pod.value);
+  await sim.stop("pod");
+  await sim.run(1000);
+  assert.equal(handled, 1);
+});

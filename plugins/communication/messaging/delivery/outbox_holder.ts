@@ -10,12 +10,15 @@ export class OutboxHolder implements Holder {
   readonly stage = "output";
   readonly #host: Host;
   readonly #delivery: NodeDelivery;
+  readonly #isEphemeral: boolean;
   /** When a leave began. The node keeps sending, so later messages wait for the drain at its end. */
   #leaveMs = Infinity;
 
-  constructor(host: Host, delivery: NodeDelivery) {
+  /** @param isEphemeral true if the disk may not outlive a stop. */
+  constructor(host: Host, delivery: NodeDelivery, isEphemeral: boolean) {
     this.#host = host;
     this.#delivery = delivery;
+    this.#isEphemeral = isEphemeral;
   }
 
   holdings(absence: Absence): Holding[] {
@@ -23,7 +26,8 @@ export class OutboxHolder implements Holder {
   }
 
   async handOver({ operation, timeoutMs, signal }: Handover): Promise<void> {
-    if (operation === "drain") await this.#delivery.delivered(timeoutMs);
+    const mayNotReturn = operation === "drain" || (operation === "stop" && this.#isEphemeral);
+    if (mayNotReturn) await this.#delivery.delivered(timeoutMs);
     if (operation !== "leave") return;
     this.#leaveMs = this.#host.now();
     signal.addEventListener("abort", () => this.#leaveMs = Infinity);

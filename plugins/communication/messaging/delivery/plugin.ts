@@ -50,7 +50,7 @@ const plugin: Plugin<Delivery> = definePlugin({
     const { host, needs, own, contribute } = scope;
     const config = liveConfig(scope);
     const { identity, ...others } = needs;
-    const { id: self, type } = identity.self;
+    const { id: self, type, ephemeral = false } = identity.self;
     // Peers do not see a reload as a restart: they retransmit received messages that were not
     // acknowledged.
     const senders = scope.lasting("senders", newSenders);
@@ -65,7 +65,7 @@ const plugin: Plugin<Delivery> = definePlugin({
         node.waiting().some((it) => it.messages > 0) ? "undelivered messages" : undefined,
     });
     contribute(healthSources, () => node.health());
-    contribute(holders, new OutboxHolder(host, node));
+    contribute(holders, new OutboxHolder(host, node, ephemeral));
     return node;
   },
 });
