@@ -38,23 +38,37 @@ interface Assignment {
 function assignmentOf(
   known: Assignment[],
   candidates: readonly Candidate[],
+  selection: Selection,
+): Assignment {
+  for (const it of known) {
+    if (it.subject !== selection.subject) continue;
+    if (selection.group === undefined) return mergeGroups(known, it);
+    if (it.group === selection.group) return it;
+  }
+  return addAssignment(known, candidates, selection);
+}
+
+/** The key keeps a node that it has in another destination, if that is a candidate here too. */
+function addAssignment(
+  known: Assignment[],
+  candidates: readonly Candidate[],
   { subject, group }: Selection,
 ): Assignment {
-  if (group === undefined) mergeGroups(known, subject);
-  for (const it of known) if (it.subject === subject && it.group === group) return it;
   const inherited = known.find((it) => it.subject === subject && indexOf(candidates, it.node) >= 0);
   const created = { subject, group, node: inherited?.node ?? "", index: 0, usedAt: 0 };
   known.push(created);
   return created;
 }
 
-/** After a service's rules were cleared, keeps only the assignment that the key used last. */
-function mergeGroups(known: Assignment[], subject: string): void {
-  if (!known.some((it) => it.group !== undefined && it.subject === subject)) return;
-  const [last, ...older] = known.filter((it) => it.subject === subject)
-    .sort((a, b) => b.usedAt - a.usedAt);
-  last.group = undefined;
-  for (const it of older) known.splice(known.indexOf(it), 1);
+/** For a service without rules: merges its later assignments into `first`. The last used wins. */
+function mergeGroups(known: Assignment[], first: Assignment): Assignment {
+  for (let at = known.length - 1; known[at] !== first; at--) {
+    if (known[at].subject !== first.subject) continue;
+    const [other] = known.splice(at, 1);
+    if (other.usedAt > first.usedAt) Object.assign(first, other);
+  }
+  first.group = undefined;
+  return first;
 }
 
 function indexOf(candidates: readonly Candidate[], node: string): number {
