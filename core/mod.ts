@@ -309,6 +309,7 @@ export {
   type CallBox,
   callCancellation,
   currentCall,
+  isCancelled,
   makingCalls,
   type NestedCall,
   type ParentCall,
@@ -316,6 +317,7 @@ export {
   runInBox,
   serveOnStack,
   serveWithin,
+  withCallSignal,
   withoutCallContext,
 } from "./kit/call_context.ts";
 export { clientMembership } from "./kit/client_membership.ts";

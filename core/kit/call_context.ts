@@ -67,6 +67,29 @@ export function currentCall(): ParentCall | undefined {
   return ambient === undefined || ambient.finished ? undefined : ambient;
 }
 
+/** True if a call was cancelled, so that its nested calls fail at once. */
+export function isCancelled(call: ParentCall): boolean {
+  let wasCancelled = false;
+  const probe: NestedCall = { cancel: () => wasCancelled = true };
+  call.adopt(probe);
+  call.release(probe);
+  return wasCancelled;
+}
+
+const signalsOfCalls = new WeakMap<ParentCall, AbortSignal>();
+
+/** Returns a signal that also aborts with the current call, for nested work that is not a call. */
+export function withCallSignal(signal: AbortSignal | undefined): AbortSignal | undefined {
+  const call = currentCall();
+  if (call === undefined) return signal;
+  const ofCall = signalsOfCalls.getOrInsertComputed(call, () => {
+    const cancelled = new AbortController();
+    call.adopt({ cancel: () => cancelled.abort() });
+    return cancelled.signal;
+  });
+  return signal === undefined ? ofCall : AbortSignal.any([signal, ofCall]);
+}
+
 /**
  * Returns a signal that aborts when the current call is a cancelled stream whose handler does not
  * end. A watch ends with it, because a generator that waits for a quiet source cannot be closed from

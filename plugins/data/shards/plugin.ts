@@ -10,6 +10,7 @@ import { deferOnClient } from "../../shared/node/deferred_part.ts";
 import { lazyModule } from "../../shared/node/lazy_module.ts";
 import { shardOpener } from "./requests/client.ts";
 import { sessionClients } from "./requests/key_client.ts";
+import type { ReadDirectly } from "./requests/wire.ts";
 import { transactionalSessions } from "./transactions/branches.ts";
 import { type Shards, shards } from "./contract.ts";
 import { needs } from "./needs.ts";
@@ -28,8 +29,10 @@ const plugin: Plugin<Shards> = definePlugin({
     const { services, log, identity } = needs;
     const answerLocally = async (body: Uint8Array, ended: AbortSignal): Promise<Uint8Array> =>
       await (hosting.current ?? await hosting.get()).answer(identity.self, body, ended);
+    const readDirectly: ReadDirectly = async (request, ended) =>
+      await (hosting.current ?? await hosting.get()).readDirectly(request, ended);
     const deadlines = own(new Deadlines(host));
-    const open = shardOpener({ ...needs, host, deadlines, signal, answerLocally });
+    const open = shardOpener({ ...needs, host, deadlines, signal, answerLocally, readDirectly });
     contribute(sessionBranches, transactionalSessions({ host, services, log }));
     const hosting: Shards["hosting"] = await deferOnClient(
       scope,

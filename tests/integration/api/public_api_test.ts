@@ -125,6 +125,7 @@ Deno.test("the documents name no verb that a node does not have", async () => {
       const [verb, first, second] of text.matchAll(/\bnode\.([a-z]\w*)(?:\.([a-z]\w*))?[(`\]]/g)
     ) {
       if (first === "ts" || first === "json") continue; // A file.
+      if (first === "ephemeral") continue; // A setting.
       const part = (node as unknown as Record<string, unknown>)[first];
       assert.ok(first in node, `${path}: ${verb}`);
       if (second !== undefined) assert.ok(second in (part as object), `${path}: ${verb}`);

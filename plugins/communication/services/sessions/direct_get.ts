@@ -5,7 +5,12 @@
  * It does so only when nothing could tell the difference. A call with middleware, a trace, a rate limit
  * or a gateway's user takes the usual path, and so does one that has to wait.
  */
-import { type DirectRecord, type PeerLink, storedKeyOf } from "../../../../core/mod.ts";
+import {
+  type DirectRecord,
+  isCancelled,
+  type PeerLink,
+  storedKeyOf,
+} from "../../../../core/mod.ts";
 import type { CallArguments, CallPlan } from "../caller/attempts.ts";
 import type { MiddlewareChain } from "../middleware.ts";
 import type { SessionCallDependencies } from "./outgoing_session_call.ts";
@@ -39,6 +44,7 @@ export function getDirectly(
   const { key, transaction } = args.session!;
   if (transaction !== undefined || storedKeyOf(key) !== key) return undefined;
   if (signal?.aborted || timeoutMs <= 0 || parking.closed) return undefined;
+  if (ambient !== undefined && isCancelled(ambient)) return undefined;
   if (ambient === undefined && plainMetadata?.client !== undefined) return undefined;
   if (chain.wraps(target.service) || !tracing.idle(undefined)) return undefined;
   const { ownLink } = sessions;

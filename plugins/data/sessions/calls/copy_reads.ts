@@ -40,7 +40,7 @@ export async function readCopy(
   const { key, chain, isKeyMarked, stateVersion = type.stateVersion } = context.sessionCall;
   if (isKeyMarked || stateVersion !== type.stateVersion) throw reader.decline();
   const { id } = reader;
-  const confirming = reader.confirm(recordRow(key));
+  const confirming = reader.confirmRow(recordRow(key));
   if (confirming === false) throw reader.decline();
   await reader.copy.prefetch(recordRow(key));
   const found = await confirming ? findRecord(type, reader, id, key) : undefined;

@@ -11,6 +11,7 @@ import {
   type Sessions,
   type UndoOptions,
   validateStrictly,
+  withCallSignal,
 } from "../../../../core/mod.ts";
 import { runUndo } from "../../../shared/views/undo_views.ts";
 import { defaultTimeoutMs } from "../../shards/requests/client.ts";
@@ -50,7 +51,7 @@ function historyOf(
   return {
     async *history(key, options = {}) {
       validateStrictly<SessionQueryOptions>("history", options, queryRules);
-      const shards = await shardsFor(options);
+      const shards = await shardsFor({ ...options, signal: withCallSignal(options.signal) });
       const shard = shardOfValidKey(shards, key);
       for (let below = endPosition; below > 0;) {
         const page = await shards.ask(shard, "history", { key, below, limit: pageChanges });

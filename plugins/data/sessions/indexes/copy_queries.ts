@@ -3,18 +3,22 @@
  *
  * A copy declines wherever a primary would wait or act: while the index is built, while a changed
  * session has to be converted, and while a prepared transaction may change the result.
+ *
+ * Of the log entries that a copy has yet to apply, a query waits only for those that change the state
+ * of an index, an entry of its terms, or a session that it returns.
  */
-import { sessionOfRow } from "@mycnet/protocols/sessions";
+import { recordRow, sessionOfRow } from "@mycnet/protocols/sessions";
 import type { ConfirmedCopy, CopyReader } from "../../shards/reads/copy_reader.ts";
 import type { SessionType } from "../handlers/session_type.ts";
 import { committedIndexes, type ShardIndex } from "./catalog.ts";
 import { entriesOfRow } from "./shard_indexes.ts";
 import { answering, type Projection } from "./projections.ts";
 import { hasDiverged, readNewestVersion } from "./state_versions.ts";
-import { type EntriesInput, termsOf } from "./requests.ts";
+import { type EntriesInput, type HostPage, termsOf } from "./requests.ts";
 import { affectsReadiness, projectionMarks, rowsOfKind } from "./rows.ts";
-import { groupsOf, mayHaveTerm, type OpenQuery, type Part } from "./shard_queries.ts";
+import { allPending, mayHaveTerm, type OpenQuery, type Part } from "./shard_queries.ts";
 import { asStored } from "./spec.ts";
+import { TermGroups, TermHashes } from "./term_groups.ts";
 
 /** What the rows of a copy say of one of its indexes. */
 interface IndexStatus {
@@ -65,14 +69,39 @@ const indexesOfCopies = new WeakMap<CopyReader, CopyIndexes>();
 
 /** Returns what opens a query on some copies. */
 export function onCopies(type: SessionType, copies: readonly ConfirmedCopy[]): OpenQuery {
-  return (input) => ({
-    parts: copies.map((it) => partOfCopy(type, it, input)),
-    untilCurrent: () => undefined,
-    confirmed: [],
-  });
+  return (input) => {
+    const hashes = new TermHashes(input);
+    const parts = copies.map((it) => partOfCopy(type, it, input, hashes));
+    const untilCurrent = () =>
+      allPending(
+        copies,
+        (it, at) => it.hasSkipped ? it.untilCurrent(parts[at].groups.has) : undefined,
+      );
+    return {
+      parts,
+      untilCurrent,
+      untilSessionsCurrent: (page) => untilSessionsCurrent(copies, page),
+      confirmed: [],
+    };
+  };
 }
 
-function partOfCopy(type: SessionType, confirmed: ConfirmedCopy, input: EntriesInput): Part {
+function untilSessionsCurrent(
+  copies: readonly ConfirmedCopy[],
+  { items }: HostPage,
+): Promise<unknown> | undefined {
+  const behind = copies.filter((it) => it.hasSkipped);
+  if (behind.length === 0) return undefined;
+  const rows = new Set(items.map(([, [key]]) => recordRow(key)));
+  return allPending(behind, (it) => it.untilCurrent((row) => rows.has(row)));
+}
+
+function partOfCopy(
+  type: SessionType,
+  confirmed: ConfirmedCopy,
+  input: EntriesInput,
+  hashes: TermHashes,
+): Part {
   const { reader } = confirmed;
   const indexes = indexesOfCopies.getOrInsertComputed(reader, () => new CopyIndexes(reader));
   confirmed.check();
@@ -85,7 +114,7 @@ function partOfCopy(type: SessionType, confirmed: ConfirmedCopy, input: EntriesI
     shard: reader.shard,
     copy: reader.copy,
     index,
-    groups: groupsOf(index, input),
+    groups: new TermGroups(reader.copy, index, hashes),
     within,
     currentIndex() {
       confirmed.check();
@@ -109,9 +138,11 @@ function entriesFor(status: IndexStatus, input: EntriesInput): Part["within"] | 
 }
 
 function isChangedByPrepared(reader: CopyReader, part: Part, terms: readonly string[]): boolean {
+  const { prepared } = reader;
+  if (prepared.length === 0) return false;
   const matches = (value: Uint8Array | undefined): boolean =>
     mayHaveTerm(part, entriesOfRow(part.index, value), terms);
-  return reader.prepared.flatMap((it) => it.rows)
+  return prepared.flatMap((it) => it.rows)
     .filter((row) => sessionOfRow(row.key) !== undefined)
     .some((row) => matches(row.value) || matches(reader.copy.peek(row.key)));
 }

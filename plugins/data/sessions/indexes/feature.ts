@@ -4,11 +4,15 @@ import type { RequestRule, ShardFeature } from "../../shards/primary/feature.ts"
 import type { OpenShards } from "../../shards/requests/type_shards.ts";
 import type { IndexedPrimary } from "./primary_indexes.ts";
 import type { IndexHosts } from "./requests.ts";
-import { catalogRow } from "./rows.ts";
+import { affectsReadiness, catalogRow } from "./rows.ts";
 import { copyQueries, indexHandlers, indexWrites } from "./server.ts";
 import { TypeIndexes } from "./type_indexes.ts";
 
-const queried: RequestRule = { access: "read", reads: "queried an index" };
+const queried: RequestRule = {
+  access: "read",
+  reads: "queried an index",
+  waitsFor: affectsReadiness,
+};
 /** The hosts of a type maintain its indexes together, and may be workers. */
 const betweenHosts: RequestRule = { access: "host" };
 

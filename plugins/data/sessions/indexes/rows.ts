@@ -68,7 +68,8 @@ let recentHashes = new Map<string, string>();
 const maxRecentHashes = 1024;
 let lastHash = { secret: "", term: "", hashed: "" };
 
-function hashOf(secret: string, term: string): string {
+/** Returns the keyed hash of a term. */
+export function termHash(secret: string, term: string): string {
   if (lastHash.term !== term || lastHash.secret !== secret) {
     lastHash = { secret, term, hashed: recentHashOf(secret + term) };
   }
@@ -85,8 +86,13 @@ function recentHashOf(input: string): string {
 }
 
 /** Returns the key of a term's row. For entries, it is the start of their keys. */
-export function termRow({ id, secret }: RowSpace, kind: TermRowKind, term: string): string {
-  return catalogRow + id + kinds[kind] + hashOf(secret, term);
+export function termRow(space: RowSpace, kind: TermRowKind, term: string): string {
+  return kindPrefix(space, kind) + termHash(space.secret, term);
+}
+
+/** Returns the start of the rows of one kind, before their term. */
+export function kindPrefix({ id }: RowSpace, kind: TermRowKind): string {
+  return catalogRow + id + kinds[kind];
 }
 
 /** True for the catalog, and for the rows that tell whether an index's entries are complete. */

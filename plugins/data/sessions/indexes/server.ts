@@ -66,8 +66,10 @@ function queryHandlers<Target extends { readonly hosted: TypeIndexes }>(
   const handlerOf = <Input extends ScanInput, Result>(
     read: (open: OpenQuery, input: Input, step: QueryStep) => Promise<Result>,
   ) =>
-  (target: Target, input: Input, { runQuery }: RequestContext): Promise<Result> => {
-    parseCompiled(pageSchema, input);
+  (target: Target, given: Input, { isDirect, runQuery }: RequestContext): Promise<Result> => {
+    parseCompiled(pageSchema, given);
+    // Cutting a state saves only the network's time.
+    const input = isDirect && "fields" in given ? { ...given, fields: undefined } : given;
     const kind = `queries of ${labelOf(target.hosted.type.name, input)}`;
     return runQuery(kind, (step) => read(openOn(target), input, step));
   };

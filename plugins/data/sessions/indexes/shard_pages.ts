@@ -6,17 +6,8 @@ import type { ListedSession } from "../../shards/requests/requests.ts";
 import { byOrder } from "../../shards/rows/row_order.ts";
 import { isParked } from "../../shards/rows/stored_timers.ts";
 import type { PositionRange } from "./encoding.ts";
-import {
-  countScan,
-  type Entry,
-  isPresent,
-  mergeScans,
-  prefetchScans,
-  type Scan,
-  scanAfter,
-  walkPositions,
-  walkScan,
-} from "./entry_scans.ts";
+import { mergeScans } from "./entry_merge.ts";
+import { countScan, isPresent, prefetchScans, walkPositions, walkScan } from "./entry_scans.ts";
 import { cutState } from "./fields.ts";
 import type {
   EntriesInput,
@@ -31,6 +22,7 @@ import type {
   ShardSamples,
 } from "./requests.ts";
 import { sessionIn } from "./rows.ts";
+import { type Entry, type Scan, scanAfter } from "./scan.ts";
 import { allPending, checkUnchanged, type OpenQuery, type Part } from "./shard_queries.ts";
 import { labelOf } from "./spec.ts";
 
@@ -38,6 +30,8 @@ import { labelOf } from "./spec.ts";
 const pageBytes = 4 * 1024 * 1024;
 /** The most sessions that are read ahead, since each may have a megabyte. */
 const maxPrefetched = 64;
+/** The most cached groups that one step looks through. That takes about a millisecond. */
+const maxStepGroups = 32_768;
 
 type Place = Pick<Entry, "part" | "position">;
 
@@ -55,11 +49,17 @@ export async function readPage(
   input: PageInput,
   step: QueryStep,
 ): Promise<HostPage> {
-  const { parts, untilCurrent } = open(input);
+  const query = open(input);
+  const { parts } = query;
   const scans = scansOf(parts, input);
-  const page = input.terms === undefined
-    ? await pageOfTerm(scans, untilCurrent(), input, step)
-    : await pageOfTerms(scans, untilCurrent(), input, step);
+  let current = query.untilCurrent();
+  let page: HostPage;
+  do {
+    page = isQuickToMerge(scans, input)
+      ? await pageInOneStep(scans, current, input, step)
+      : await pageOfTerms(scans, current, input, step);
+    current = query.untilSessionsCurrent?.(page);
+  } while (current !== undefined);
   if (input.counted === undefined || page.total !== undefined) return page;
   return { ...page, total: await countIn(parts, input.counted, step) };
 }
@@ -89,7 +89,7 @@ export async function readPositions(
     return start === undefined ? scan : scanAfter(scan, start);
   });
   await Promise.all([prefetchScans(scans, step), untilCurrent()]);
-  const first = input.terms === undefined
+  const first = isQuickToMerge(scans, input)
     ? await step(() => mergeFirst(scans, input.limit))
     : await collectFirst(scans, input, step);
   return {
@@ -132,15 +132,28 @@ export async function fetchEntries(
   const entries = input.entries.map(([shard, position, term]) => (
     { part: parts.get(shard)!, position, term: terms.indexOf(term) }
   ));
-  await Promise.all([prefetchSessions(entries), query.untilCurrent()]);
-  return await step(() => {
-    for (const part of parts.values()) checkUnchanged(part);
-    return entries.every(isPresent) ? pageOf(entries, false, input) : null;
-  });
+  let current = query.untilCurrent();
+  let page: HostPage | null;
+  do {
+    await Promise.all([prefetchSessions(entries), current]);
+    page = await step(() => {
+      for (const part of parts.values()) checkUnchanged(part);
+      return entries.every(isPresent) ? pageOf(entries, false, input) : null;
+    });
+    current = page === null ? undefined : query.untilSessionsCurrent?.(page);
+  } while (current !== undefined);
+  return page;
+}
+
+/** True if the first entries of all shards can be found within one step. */
+function isQuickToMerge(scans: readonly Scan[], { terms }: ScanInput): boolean {
+  if (terms === undefined) return true;
+  return terms.length * scans.length <= maxStepGroups &&
+    scans.every((it) => it.part.groups.isInMemory);
 }
 
 /** The disk is read while the backups confirm, and again only if a shard has changed meanwhile. */
-async function pageOfTerm(
+async function pageInOneStep(
   scans: readonly Scan[],
   current: Promise<unknown> | undefined,
   input: PageInput,
@@ -148,14 +161,18 @@ async function pageOfTerm(
 ): Promise<HostPage> {
   const parts = scans.map((it) => it.part);
   const readEarly = async () => {
-    await prefetchScans(scans, step);
-    const early = await step(() => (
-      { first: mergeFirst(scans, input.limit), applied: parts.map(appliedOf) }
-    ));
-    await prefetchSessions(early.first.entries);
-    return early;
+    if (input.terms === undefined) await prefetchScans(scans, step);
+    return await step(() => {
+      const first = mergeFirst(scans, input.limit);
+      const reading = prefetchSessions(first.entries);
+      const isFinal = current === undefined && reading === undefined;
+      const page = isFinal ? pageOf(first.entries, first.hasMore, input) : undefined;
+      return { page, first, reading, applied: isFinal ? [] : parts.map(appliedOf) };
+    });
   };
-  const [, early] = await Promise.all([current, readEarly()]);
+  const [early] = await Promise.all([readEarly(), current]);
+  if (early.page !== undefined) return early.page;
+  await early.reading;
   return await step(() => {
     parts.forEach(checkUnchanged);
     const isCurrent = parts.every((it, at) => appliedOf(it) === early.applied[at]);
@@ -189,7 +206,7 @@ async function pageOfTerms(
 /** Merges the shards within one step. */
 function mergeFirst(scans: readonly Scan[], limit: number): FirstEntries {
   for (const { part } of scans) checkUnchanged(part);
-  const entries = [...mergeScans(scans).take(limit + 1)];
+  const entries = [...mergeScans(scans, limit + 1)];
   return { entries: entries.slice(0, limit), hasMore: entries.length > limit };
 }
 

@@ -10,10 +10,17 @@ import type { Entries } from "./entries.ts";
 import type { IndexedPrimary } from "./primary_indexes.ts";
 import { answering, maxProjections, needsConversion, type Projection } from "./projections.ts";
 import { obstacleTo } from "./readiness.ts";
-import { type Confirmed, type EntriesInput, type PageInput, termsOf } from "./requests.ts";
-import { affectsReadiness, termRow, termWithin } from "./rows.ts";
+import {
+  type Confirmed,
+  type EntriesInput,
+  type HostPage,
+  type PageInput,
+  termsOf,
+} from "./requests.ts";
+import { affectsReadiness } from "./rows.ts";
 import { entriesOfRow } from "./shard_indexes.ts";
 import { asStored, labelOf, levelIn, type StateLevel } from "./spec.ts";
+import { TermGroups, TermHashes } from "./term_groups.ts";
 
 /** How long one request waits for a prepared transaction, in ms. Its sender asks again. */
 const outcomesMs = 5000;
@@ -24,8 +31,7 @@ export interface Part {
   readonly shard: number;
   readonly copy: ShardCopy;
   readonly index: ShardIndex;
-  /** For each term of the query, the start of its entries' rows. */
-  readonly groups: readonly string[];
+  readonly groups: TermGroups;
   readonly within: Projection | "stored";
   /** Returns the index as it is now. @throws `unavailable` if the shard may no longer be read. */
   currentIndex(): ShardIndex;
@@ -44,6 +50,8 @@ export type OpenQuery = (input: QueryInput) => {
   readonly parts: readonly Part[];
   /** See {@linkcode untilCurrent}. */
   untilCurrent(): Promise<unknown> | undefined;
+  /** Returns a promise if the sessions that were read may have lacked a change. Read again then. */
+  untilSessionsCurrent?(page: HostPage): Promise<unknown> | undefined;
   /** What spares the query's later rounds a confirmation. */
   readonly confirmed: Confirmed;
 };
@@ -51,18 +59,14 @@ export type OpenQuery = (input: QueryInput) => {
 /** Returns what opens a query on some primaries. */
 export function onPrimaries(primaries: readonly IndexedPrimary[]): OpenQuery {
   return (input) => {
-    const parts = primaries.map((it) => partOf(it, input));
+    const hashes = new TermHashes(input);
+    const parts = primaries.map((it) => partOf(it, input, hashes));
     return {
       parts,
       untilCurrent: () => untilCurrent(parts, input),
       confirmed: primaries.map(({ term: { primary } }) => [primary.shard, primary.epoch]),
     };
   };
-}
-
-/** Returns `Part.groups`. */
-export function groupsOf(index: ShardIndex, input: EntriesInput): string[] {
-  return termsOf(input).map((it) => termRow(index, "entry", termWithin(input.partition, it)));
 }
 
 /** True if a query for some terms may find a session with these entries. */
@@ -99,7 +103,7 @@ export function indexFor(
 }
 
 /** @throws `unavailable` while the answer could be partial; `conflict` if waiting cannot help. */
-export function partOf(primary: IndexedPrimary, input: QueryInput): LedPart {
+function partOf(primary: IndexedPrimary, input: QueryInput, hashes: TermHashes): LedPart {
   const { type, term } = primary;
   const index = indexFor(primary, input.signature, input);
   if (input.partition !== undefined && !index.isPartitioned) {
@@ -116,7 +120,7 @@ export function partOf(primary: IndexedPrimary, input: QueryInput): LedPart {
       shard: term.primary.shard,
       copy: term.copy,
       index,
-      groups: groupsOf(index, input),
+      groups: new TermGroups(term.copy, index, hashes),
       within: answering(index, level) ?? "stored",
       currentIndex: () => indexOn(primary, input.signature),
     };
@@ -150,7 +154,7 @@ export function untilCurrent(
 /** Starts a wait for each item. Returns no promise if none has anything to wait for. */
 export function allPending<T>(
   items: readonly T[],
-  start: (item: T) => Promise<unknown> | undefined,
+  start: (item: T, at: number) => Promise<unknown> | undefined,
 ): Promise<unknown> | undefined {
   const waits = items.map(start).filter((it) => it !== undefined);
   return waits.length > 1 ? Promise.all(waits) : waits[0];

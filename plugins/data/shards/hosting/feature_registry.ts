@@ -25,10 +25,11 @@ const runtime: ShardFeature<Primary> = {
     isEmpty: { access: "read" },
     hasEngine: { access: "read" },
     total: { access: "read" },
-    countPartition: { access: "read" },
+    countPartition: { access: "read", waitsFor: () => false },
     list: {
       access: "read",
       reads: "listed sessions",
+      waitsFor: () => false,
       isOpenToHosts: (input) => Object(input).isSchemaCheck === true,
     },
     get: { access: "read", reads: "read a session" },

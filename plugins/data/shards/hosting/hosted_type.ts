@@ -213,10 +213,13 @@ export class HostedType implements StoredType, AsyncDisposable {
   }
 
   /** Like {@linkcode primaryAt}, for a read that any in-sync copy can answer. */
-  readerAt(shard: number, layout: number): CopyReader {
-    const reader = layout === this.#layout ? this.#shards[shard]?.reader : undefined;
-    if (reader === undefined) throw notOwner(`that node has no copy of shard ${shard}`, false);
-    return reader;
+  readersAt(shards: readonly number[], layout: number): CopyReader[] {
+    const hosted = layout === this.#layout ? this.#shards : [];
+    return shards.map((shard) => {
+      const reader = hosted[shard]?.reader;
+      if (reader === undefined) throw notOwner(`that node has no copy of shard ${shard}`, false);
+      return reader;
+    });
   }
 
   #notPrimary(message: string): CallError {

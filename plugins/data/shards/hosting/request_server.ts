@@ -27,7 +27,7 @@ import { holdsOwnRows, type RequestRule, type ShardFeature } from "../primary/fe
 import type { QueryScheduler, RunQuery } from "../queries/query_scheduler.ts";
 import { ConfirmedCopy } from "../reads/copy_reader.ts";
 import type { HostFacts } from "../requests/requests.ts";
-import { hostRequest, inspectRequest } from "../requests/wire.ts";
+import { type DirectRequest, hostRequest, inspectRequest } from "../requests/wire.ts";
 import type { FeatureRegistry } from "./feature_registry.ts";
 import type { HostedType } from "./hosted_type.ts";
 
@@ -60,7 +60,7 @@ const requestSchema = z.lazy(() =>
     client: z.string().max(512).optional(),
   })
 );
-type Request = z.infer<typeof requestSchema>;
+type Request = z.infer<typeof requestSchema> | DirectRequest;
 
 /** The node that asks. */
 type Sender = Principal & Actor & { readonly isOperator?: boolean };
@@ -104,7 +104,8 @@ export async function answer(
   signal: AbortSignal,
 ): Promise<Uint8Array> {
   try {
-    return encode({ results: await resultsOf(dependencies, from, body, signal) });
+    const request = parseCompiled(requestSchema, decodeViews(body));
+    return encode({ results: await resultsOf(dependencies, from, request, signal) });
   } catch (error) {
     const { remedy } = partsOf(error, "remedy");
     return encode({
@@ -116,17 +117,17 @@ export async function answer(
   }
 }
 
-async function resultsOf(
+/** Returns the result of each shard, or the host's. A direct request passes the same checks. */
+export async function resultsOf(
   dependencies: ServerDependencies,
   from: Sender,
-  body: Uint8Array,
-  signal: AbortSignal,
+  request: Request,
+  signal: AbortSignal | undefined,
 ): Promise<unknown[]> {
-  const request = parseCompiled(requestSchema, decodeViews(body));
   const { type, by, timeoutMs, client } = request;
   if (request.request === inspectRequest) return [inspect(dependencies, from, request)];
   const isForHost = request.request === hostRequest;
-  const name = isForHost ? request.operation : request.request;
+  const name = isForHost ? request.operation! : request.request;
   const feature = dependencies.hosting.features.ownerOf(name);
   const ofPrimaries = isForHost ? feature?.hostHandlers : feature?.handlers;
   const handlers = request.anyCopy ? feature?.copyHandlers : ofPrimaries;
@@ -140,7 +141,7 @@ async function resultsOf(
   if (!isOfHost) authorize(dependencies.policy, from, request, rule);
   const hostedType = findHosted(dependencies, type);
   const targets = request.anyCopy
-    ? [await copiesTarget(hostedType, feature, request)]
+    ? [await copiesTarget(hostedType, feature, request, rule)]
     : primaryTargets(hostedType, feature, request);
   if (!isOfHost) audit(dependencies.audits, from, request, rule);
   if (!hostedType.features.has(feature)) {
@@ -148,12 +149,14 @@ async function resultsOf(
     return targets.map(() => rule.otherwise!(type));
   }
 
+  const isDirect = "isAdmitted" in request;
   const runQuery: RunQuery = (kind, query) =>
     dependencies.queries.run(
       { kind, caller: from.id, client: client ?? by, timeoutMs, signal },
       query,
+      isDirect && request.isAdmitted,
     );
-  const context = { from: from.id, by: by ?? from.id, runQuery };
+  const context = { from: from.id, by: by ?? from.id, isDirect, runQuery };
   const { revision } = dependencies.policy;
   const results = await Promise.all(
     targets.map(async (it) => await handler(it as never, request.input as never, context)),
@@ -175,11 +178,12 @@ async function copiesTarget(
   type: HostedType,
   feature: ShardFeature,
   { shards, layout, request }: Request,
+  { waitsFor }: RequestRule,
 ): Promise<unknown> {
   if (request !== hostRequest && shards.length !== 1) {
     throw new MycnetError("invalid_argument", `shards: "${request}" reads one copy`);
   }
-  const copies = await ConfirmedCopy.all(shards.map((it) => type.readerAt(it, layout)));
+  const copies = await ConfirmedCopy.all(type.readersAt(shards, layout), waitsFor);
   return { type: type.type, hosted: type.features.get(feature), copies };
 }
 
@@ -232,11 +236,12 @@ function audit(
   { type, input, by }: Request,
   rule: RequestRule,
 ): void {
-  const isDryRun = rule.hasDryRun && input?.dryRun === true;
+  const { dryRun, key: givenKey } = Object(input);
+  const isDryRun = rule.hasDryRun && dryRun === true;
   const reason = isDryRun ? "listed sessions" : rule.writes ?? rule.reads;
   if (reason === undefined) return;
   const act = isDryRun || rule.writes === undefined ? "read" : "write";
-  const key = typeof input?.key === "string" ? `/${input.key.slice(0, 256)}` : "";
+  const key = typeof givenKey === "string" ? `/${givenKey.slice(0, 256)}` : "";
   const what = `sessions/${type}${key}`;
   for (const it of audits) {
     it.note({ node: from.id, type: from.type, act, what, reason, allowed: true, token: by });

@@ -1,4 +1,5 @@
 /** All types whose shards a node hosts, and the features that have registered with them. */
+import type { Principal } from "@mycnet/protocols/identity";
 import {
   type HealthReport,
   type Host,
@@ -13,11 +14,17 @@ import { parseGenerationName } from "../../../shared/shards/log_generation.ts";
 import type { EngineDefinition } from "../engines/engine.ts";
 import { engineCode } from "../engines/engine_runner.ts";
 import type { TypeCode } from "../primary/primary.ts";
+import type { ReadDirectly } from "../requests/wire.ts";
 import { ShardDatabases } from "../store/mod.ts";
 import type { ShardType } from "../term/shard_type.ts";
 import { FeatureRegistry } from "./feature_registry.ts";
 import { HostedType, type HostedTypeDependencies, type TypeStatistics } from "./hosted_type.ts";
-import { answer, type AnswerRequest, type ServerDependencies } from "./request_server.ts";
+import {
+  answer,
+  type AnswerRequest,
+  resultsOf,
+  type ServerDependencies,
+} from "./request_server.ts";
 
 /** How long a program gets to host a type, after it has started or stopped hosting one, in ms. */
 const settleMs = 20_000;
@@ -26,6 +33,7 @@ const settleMs = 20_000;
 export interface ShardHostDependencies
   extends Omit<HostedTypeDependencies, "store" | "features">, Omit<ServerDependencies, "hosting"> {
   readonly host: Host;
+  readonly self: () => Principal;
   /** See `Settings.memoryLimitBytes`. */
   readonly memoryLimitBytes?: number | undefined;
   /** False while the node or its application starts, reloads or drains. */
@@ -43,6 +51,7 @@ export class ShardHost implements AsyncDisposable {
   readonly #hosted = new Map<HostedType, Hosting>();
   /** Answers a request for the data of this node's shards. */
   readonly answer: AnswerRequest;
+  readonly readDirectly: ReadDirectly;
   /** True while the sessions plugin reports `health` under its own name, where programs look for it. */
   isReportedBySessions = false;
   #closed = false;
@@ -54,6 +63,7 @@ export class ShardHost implements AsyncDisposable {
     this.store = new ShardDatabases(node);
     const server = { ...node, hosting: this };
     this.answer = (from, body, signal) => answer(server, from, body, signal);
+    this.readDirectly = (request, signal) => resultsOf(server, node.self(), request, signal);
   }
 
   /** The types that this node hosts. */

@@ -1,7 +1,7 @@
 /** The contract of a feature that registers with the shards of a node. The README has an example. */
 import { MycnetError } from "../../../../core/mod.ts";
 import type { RunQuery } from "../queries/query_scheduler.ts";
-import type { ConfirmedCopy } from "../reads/copy_reader.ts";
+import type { ConfirmedCopy, RowFilter } from "../reads/copy_reader.ts";
 import type { HostFacts } from "../requests/requests.ts";
 import type { RequestAnswer, RequestInput } from "../requests/type_shards.ts";
 import type { ShardCopy } from "../store/mod.ts";
@@ -21,6 +21,11 @@ export interface RequestRule {
   readonly reads?: string;
   /** The same, for one that changes it. */
   readonly writes?: string;
+  /**
+   * The rows whose answered changes a copy must have before the handler starts. The handler calls
+   * `ConfirmedCopy.untilCurrent` for the others that it reads. Default: all rows.
+   */
+  readonly waitsFor?: RowFilter;
   /** True if it changes nothing when its input has `dryRun`. */
   readonly hasDryRun?: boolean;
   /** True for an input with which another host checks what it would be sent a copy of anyway. */
@@ -35,6 +40,8 @@ export interface RequestContext {
   readonly from: string;
   /** The admin token on whose behalf it asks, or else that node. */
   readonly by: string;
+  /** True if the answer stays in this process, and is not encoded. */
+  readonly isDirect: boolean;
   /** Runs a long read in turn with the host's other queries. */
   readonly runQuery: RunQuery;
 }

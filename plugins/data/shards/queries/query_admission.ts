@@ -18,6 +18,7 @@ import {
   onAbort,
   statedReason,
   type Timer,
+  withCallSignal,
 } from "../../../../core/mod.ts";
 import { LruCache } from "../../../shared/collections/lru_cache.ts";
 import { ConcurrencyLimit } from "./concurrency_limit.ts";
@@ -60,17 +61,18 @@ interface Gate {
 }
 
 /**
- * Returns the request for a query of this node's program.
+ * Returns the request for a query of this node's program. A handler's query is cancelled with it.
  * @param isContinued true for a later page. It goes first, or the earlier pages would be wasted.
  */
 export function ownQuery(
   kind: string,
   timeoutMs: number,
-  signal?: AbortSignal,
+  ownSignal?: AbortSignal,
   isContinued = false,
 ): QueryRequest {
   const call = currentCall();
   const client = call?.metadata.client;
+  const signal = withCallSignal(ownSignal);
   return { kind, caller: "", client, priority: call?.priority, isContinued, timeoutMs, signal };
 }
 

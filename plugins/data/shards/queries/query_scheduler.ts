@@ -5,7 +5,12 @@
  */
 import { abortedError, CallError, type Host } from "../../../../core/mod.ts";
 import { TimeSlicer } from "../../../shared/node/time_slicer.ts";
-import { QueryAdmission, type QueryRequest, tooManyQueries } from "./query_admission.ts";
+import {
+  type AdmittedQuery,
+  QueryAdmission,
+  type QueryRequest,
+  tooManyQueries,
+} from "./query_admission.ts";
 
 /**
  * Runs synchronous work in its turn. Anything may have changed by then.
@@ -29,8 +34,16 @@ export class QueryScheduler {
     this.#admission = new QueryAdmission(host);
   }
 
-  /** Admits a query, and runs it. @throws `overloaded`, `aborted`; `unavailable` at its deadline. */
-  run<T>(request: QueryRequest, query: (step: QueryStep) => Promise<T>): Promise<T> {
+  /**
+   * Admits a query, and runs it.
+   * @param isAdmitted true if this node has admitted it already, as its caller.
+   * @throws `overloaded`, `aborted`; `unavailable` at its deadline.
+   */
+  run<T>(
+    request: QueryRequest,
+    query: (step: QueryStep) => Promise<T>,
+    isAdmitted = false,
+  ): Promise<T> {
     const host = this.#host;
     const { caller, client = "", kind, priority, timeoutMs, signal } = request;
     const untilMs = host.now() + timeoutMs;
@@ -44,16 +57,17 @@ export class QueryScheduler {
       if (signal?.aborted) throw abortedError(signal);
       throw new CallError("unavailable", `the query did not finish within ${timeoutMs} ms`);
     };
-    return this.#admission.run(request, (admitted) =>
+    const start = (admitted?: AdmittedQuery): Promise<T> =>
       query((work, laterMs) => {
         const askedMs = host.now();
         return this.#slicer.run(share, () => {
           const nowMs = host.now();
           queuedMs += nowMs - askedMs;
-          admitted.noteProgress();
+          admitted?.noteProgress();
           checkWanted(nowMs);
           return work();
         }, laterMs);
-      }));
+      });
+    return isAdmitted ? start() : this.#admission.run(request, start);
   }
 }

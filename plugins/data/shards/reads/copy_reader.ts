@@ -4,17 +4,14 @@
  * A copy only answers what needs no decision. For the rest it _declines_, and the caller asks the
  * primary: a restore, a resharding, a repair, or a record that a prepared transaction changes.
  */
-import { decodeChange } from "@mycnet/protocols/sessions";
 import { type CallError, notOwner } from "../../../../core/mod.ts";
 import type { ShardLayout } from "../../../shared/shards/layout.ts";
 import { followsLoss } from "../../../shared/shards/lineage.ts";
 import type { EntryFilter, LocalCopy } from "../../../shared/shards/local_reads.ts";
-import { hasDifferences, isBulkEntry, readRepairState, type ShardCopy } from "../store/mod.ts";
+import { readRepairState, type ShardCopy } from "../store/mod.ts";
 import { readRestoreState } from "../term/restore_state.ts";
 import { type PreparedWork, readPreparedWork } from "../transactions/prepared_store.ts";
-
-/** A read of one row looks through so many bytes of entries, and waits for the rest. */
-const maxInspectedBytes = 32 * 1024;
+import { entriesWith, isRuntimeRow } from "./pending_entries.ts";
 
 /** What the runtime's own rows say of a copy. */
 interface Status {
@@ -53,9 +50,14 @@ export class CopyReader {
     return this.#currentStatus().prepared;
   }
 
-  /** See `LocalCopy.confirm`. @param row set if no other row is read. */
-  confirm(row?: string): boolean | Promise<boolean> {
-    return this.#local.confirm(row === undefined ? undefined : entriesAbout(row));
+  /** See `LocalCopy.confirm`. */
+  confirm(matters?: EntryFilter): boolean | Promise<boolean> {
+    return this.#local.confirm(matters);
+  }
+
+  /** Like `confirm`, for a read of one row. */
+  confirmRow(row: string): boolean | Promise<boolean> {
+    return this.#local.confirm(entriesAbout(row));
   }
 
   /** See `LocalCopy.isCurrent`. */
@@ -119,45 +121,69 @@ export class CopyReader {
   }
 }
 
-/** A copy whose rows had every answered change when a request began. */
+/** Selects rows by their keys. */
+export type RowFilter = (row: string) => boolean;
+
+/** A copy that was a member when a request began, and has the answered changes that it must. */
 export class ConfirmedCopy {
   readonly reader: CopyReader;
   readonly #id: number;
+  /** The rows of each entry that the confirmation has not waited for. */
+  #skipped: (readonly string[])[] = [];
 
   private constructor(reader: CopyReader) {
     this.reader = reader;
     this.#id = reader.id;
   }
 
-  /** Confirms some copies for one request. @throws if one of them declines. */
-  static async all(readers: readonly CopyReader[]): Promise<ConfirmedCopy[]> {
+  /**
+   * Confirms some copies for one request.
+   * @param waitsFor the rows whose changes they must have. See `untilCurrent` for the others.
+   * Default: all.
+   * @throws if one of them declines.
+   */
+  static async all(readers: readonly CopyReader[], waitsFor?: RowFilter): Promise<ConfirmedCopy[]> {
     const copies = readers.map((it) => new ConfirmedCopy(it));
-    const confirming = readers.map((it) => it.confirm());
-    for (const [at, isCurrent] of confirming.entries()) {
-      if (isCurrent !== true && !await isCurrent) throw readers[at].decline();
+    const confirming = copies.map((it) => it.reader.confirm(waitsFor && it.#skipping(waitsFor)));
+    for (let at = 0; at < confirming.length; at++) {
+      if (confirming[at] !== true && !await confirming[at]) throw readers[at].decline();
     }
     for (const copy of copies) copy.check();
     return copies;
+  }
+
+  /** True if some of its rows may lack an answered change. */
+  get hasSkipped(): boolean {
+    return this.#skipped.length > 0;
+  }
+
+  /**
+   * Returns a promise if some rows may have lacked an answered change. Read them after it.
+   * It rejects if the copy declines.
+   */
+  untilCurrent(isRead: RowFilter): Promise<void> | undefined {
+    if (!this.#skipped.some((rows) => rows.some(isRead))) return undefined;
+    return Promise.resolve(this.reader.confirm()).then((isCurrent) => {
+      if (!isCurrent) throw this.reader.decline();
+      this.#skipped = [];
+      this.check();
+    });
   }
 
   /** Call this in each turn that reads rows. @throws if the copy declines. */
   check(): void {
     if (!this.reader.canRead(this.#id)) throw this.reader.decline();
   }
-}
 
-/** True for the rows of a repair, a restore and prepared transactions. */
-function isRuntimeRow(key: string): boolean {
-  return key[0] === "l" || key[0] === "m" || key[0] === "t";
+  #skipping(waitsFor: RowFilter): EntryFilter {
+    return entriesWith((rows) => {
+      if (rows.some(waitsFor)) return true;
+      this.#skipped.push(rows);
+      return false;
+    });
+  }
 }
 
 function entriesAbout(row: string): EntryFilter {
-  let inspectedBytes = 0;
-  return (entry) => {
-    if (entry.length === 0) return false;
-    inspectedBytes += entry.length;
-    if (inspectedBytes > maxInspectedBytes) return true;
-    if (isBulkEntry(entry) || hasDifferences(entry)) return true;
-    return decodeChange(entry).rows.some(({ key }) => key === row || isRuntimeRow(key));
-  };
+  return entriesWith((rows) => rows.includes(row));
 }

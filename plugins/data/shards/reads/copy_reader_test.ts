@@ -38,7 +38,7 @@ function newReader(layout?) {
 function waitsFor(...entries: Uint8Array[]): boolean[] {
   const { reader, local } = newReader();
   local.confirm = (matters) => entries.map(matters);
-  return reader.confirm("sa");
+  return reader.confirmRow("sa");
 }
 
 Deno.test("a read of one row waits for changes of that row and of the runtime's rows", () => {

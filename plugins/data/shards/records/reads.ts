@@ -33,10 +33,10 @@ interface RecordSource {
   readonly type: ShardType;
   readonly copy: ShardCopy;
   /**
-   * Waits until the rows have every change that was answered before.
+   * Waits until the rows that start with a prefix have every change that was answered before.
    * @param isFirst false for a later page, which need not wait for prepared transactions again.
    */
-  untilCurrent(isFirst: boolean): Promise<void> | undefined;
+  untilCurrent(prefix: string, isFirst: boolean): Promise<void> | undefined;
   /** Call this in each turn that reads rows. @throws if they may no longer be read. */
   check(): void;
   migrate(key: string, record: SessionRecord): Promise<SessionRecord>;
@@ -47,7 +47,7 @@ function primarySource(primary: Primary): RecordSource {
   return {
     type,
     copy: term.copy,
-    untilCurrent: (isFirst) => isFirst ? untilCurrent(primary) : term.confirmRead(),
+    untilCurrent: (_prefix, isFirst) => isFirst ? untilCurrent(primary) : term.confirmRead(),
     check: () => checkReadable(primary),
     migrate: (key, record) => runner.migrate!(key, record),
   };
@@ -58,9 +58,10 @@ function copySource({ type, copies: [confirmed] }: CopiesTarget<unknown>): Recor
   return {
     type,
     copy: reader.copy,
-    untilCurrent(isFirst): undefined {
+    untilCurrent(prefix, isFirst) {
       confirmed.check();
       if (isFirst && reader.prepared.length > 0) throw reader.decline();
+      return confirmed.untilCurrent((row) => row.startsWith(prefix));
     },
     check: () => confirmed.check(),
     migrate: () => Promise.reject(reader.decline()),
@@ -88,7 +89,7 @@ function scanHandlers<Target>(
       const source = sourceOf(target);
       return runQuery(`listings of ${source.type.name}`, async (step) => {
         await source.copy.prefetchRange(rowPrefix(query.after || query.prefix), query.limit);
-        await source.untilCurrent(query.isFirst);
+        await source.untilCurrent(rowPrefix(query.prefix), query.isFirst);
         return await step(() => listPage(source, query));
       });
     },
@@ -124,7 +125,7 @@ async function total(
   step: QueryStep,
 ): Promise<number> {
   const { copy } = source;
-  await source.untilCurrent(true);
+  await source.untilCurrent("", true);
   const parts = of === "bytes" ? copy.totals("size", ["", "~"]) : copy.totals("count", recordRows);
   let total = 0;
   for await (const part of parts) {
@@ -142,7 +143,7 @@ async function countPartition(
   step: QueryStep,
 ): Promise<number> {
   const { copy } = source;
-  await source.untilCurrent(true);
+  await source.untilCurrent(rowPrefix(`${partition}/`), true);
   const before = rowPrefix(`${partition}0`); // The character after the slash.
   let total = 0;
   for (let after = rowPrefix(`${partition}/`);;) {

@@ -30,7 +30,14 @@ import { lossesOf } from "../../../shared/shards/lineage.ts";
 import { nearestHost, readableCopies } from "../../../shared/shards/local_reads.ts";
 import { shardIn } from "../../../shared/shards/placement.ts";
 import type { AnyHostOptions, HostAnswer, OpenAnyShards, ShardsOptions } from "./type_shards.ts";
-import { type DataRequest, type DataResponse, hostRequest, inspectRequest } from "./wire.ts";
+import {
+  type DataRequest,
+  type DataResponse,
+  type DirectRequest,
+  hostRequest,
+  inspectRequest,
+  type ReadDirectly,
+} from "./wire.ts";
 
 /** How long a request is retried by default, in ms. */
 export const defaultTimeoutMs = 30_000;
@@ -55,6 +62,7 @@ export interface ClientDependencies {
   readonly log: ReplicationLog;
   /** Answers a request for a shard that this node hosts. */
   readonly answerLocally: (body: Uint8Array, signal: AbortSignal) => Promise<Uint8Array>;
+  readonly readDirectly: ReadDirectly;
   readonly host: Host;
   readonly deadlines: Deadlines;
   readonly identity: Identity;
@@ -268,9 +276,9 @@ class ShardClient {
   #hostWithAll(shards: readonly number[]): string | undefined {
     const { host, identity: { self }, peers } = this.#dependencies;
     if (shards.length === 0 || this.ownerOf(shards[0]) === undefined) return undefined;
+    if (shards.every((it) => readableCopies(this.#routes, it).includes(self.id))) return self.id;
     const [first, ...others] = shards.map((it) => readableCopies(this.#routes, it));
     const hosts = first.filter((node) => others.every((it) => it.includes(node)));
-    if (hosts.includes(self.id)) return self.id;
     // Primaries spread the reads of single shards, and chance spreads the others.
     const start = others.length === 0 ? 0 : Math.floor(host.random() * hosts.length);
     return nearestHost([...hosts.slice(start), ...hosts.slice(0, start)], self.id, peers);
@@ -294,8 +302,11 @@ class ShardClient {
     const { timeoutMs = defaultTimeoutMs, query } = this.#options;
     const untilMs = host.now() + timeoutMs;
     try {
-      const request = { ...requestFor(shards, node), anyCopy: true };
-      const [result] = await this.#send(node, shards, request, Math.min(attemptMs, timeoutMs));
+      const request = requestFor(shards, node);
+      const limitMs = Math.min(attemptMs, timeoutMs);
+      const [result] = node === self.id
+        ? await this.#readOwnCopies(shards, request, limitMs)
+        : await this.#send(node, shards, { ...request, anyCopy: true }, limitMs);
       return { node, shards, result };
     } catch (error) {
       // Asking all primaries instead would only add to the load.
@@ -304,6 +315,37 @@ class ShardClient {
       if (host.now() >= untilMs) throw this.#unanswered(shards, timeoutMs, error);
       return undefined;
     }
+  }
+
+  /** Like `#send`. It need not watch the routes, since a copy declines once it is out of date. */
+  async #readOwnCopies(
+    shards: readonly number[],
+    { request, operation, input }: Request,
+    timeoutMs: number,
+  ): Promise<readonly unknown[]> {
+    this.#checkWanted();
+    const { deadlines, readDirectly } = this.#dependencies;
+    const { by, query, signal } = this.#options;
+    const direct: DirectRequest = {
+      type: this.type,
+      shards,
+      layout: this.layout,
+      request,
+      operation,
+      input,
+      anyCopy: true,
+      by,
+      timeoutMs,
+      client: query?.client,
+      isAdmitted: query !== undefined,
+    };
+    const { promise, resolve, reject } = Promise.withResolvers<readonly unknown[]>();
+    const giveUp = (): void =>
+      reject(new MycnetError("unavailable", "its own copy did not respond"));
+    using _deadline = deadlines.add(timeoutMs, giveUp);
+    using _caller = signal && onAbort(signal, giveUp);
+    withoutCallContext(() => readDirectly(direct, signal)).then(resolve, reject);
+    return await promise;
   }
 
   /** Asks the owner of each shard, and asks again for the shards of a host that has failed. */

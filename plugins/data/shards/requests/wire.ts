@@ -25,6 +25,21 @@ export interface DataRequest {
   readonly client?: string | undefined;
 }
 
+/** A read of this node's own copies. It is a function call, so nothing is encoded. */
+export interface DirectRequest extends DataRequest {
+  readonly layout: number;
+  readonly anyCopy: true;
+  readonly timeoutMs: number;
+  /** True if it is part of a query that has passed this node's admission as a whole. */
+  readonly isAdmitted: boolean;
+}
+
+/** Returns the results of a direct request. They may be views of rows, which nobody may change. */
+export type ReadDirectly = (
+  request: DirectRequest,
+  signal: AbortSignal | undefined,
+) => Promise<readonly unknown[]>;
+
 /** The result of each shard, or the first error. */
 export type DataResponse =
   | { readonly results: readonly unknown[] }

@@ -50,6 +50,23 @@ export function sortable(text: string): string {
   });
 }
 
+/** True if `<` compares a text with any other by code point. */
+export function hasPlainOrder(text: string): boolean {
+  return !highUnit.test(text);
+}
+
+/** Returns how many of some sorted keys come before a text. They must all have plain order. */
+export function placeAmong(keys: readonly string[], text: string): number {
+  let low = 0;
+  let high = keys.length;
+  while (low < high) {
+    const middle = (low + high) >>> 1;
+    if (keys[middle] < text) low = middle + 1;
+    else high = middle;
+  }
+  return low;
+}
+
 /** True if a key comes before another. */
 export function isBelow(key: string, other: string): boolean {
   return sortable(key) < sortable(other);

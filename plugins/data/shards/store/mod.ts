@@ -9,4 +9,5 @@ export { encodeBulk, encodeReceipts, isBulkEntry } from "./replication/bulk_entr
 export { ChangeBatch, entryBytesOf, type PendingChange } from "./replication/change_batch.ts";
 export { encodeWithDifferences, hasDifferences } from "./replication/differences.ts";
 export type { ShardCopy } from "./copy/shard_copy.ts";
+export type { GroupFamily } from "./memory/key_cache.ts";
 export { WriteHooks } from "./copy/write_hooks.ts";

@@ -19,6 +19,7 @@ import { type Host, MycnetError, textOf } from "../../../../../core/mod.ts";
 import { groupOfRange, type LiveRow, recordRows, type RowRange } from "../../rows/row_order.ts";
 import { RowCursor } from "../lsm/block.ts";
 import { CachingReader } from "../memory/caching_reader.ts";
+import { KeyCache } from "../memory/key_cache.ts";
 import { Memtable, rowsOf } from "../memory/memtable.ts";
 import type { RowBudget, RowBuffer } from "../memory/row_budget.ts";
 import { bulkContentOf, isBulkEntry } from "../replication/bulk_entry.ts";
@@ -64,6 +65,7 @@ export class ShardCopy implements Disposable {
   applied = 0;
   /** Why the last flush failed, until one succeeds. */
   problem: string | undefined;
+  readonly keyCache: KeyCache;
   readonly #stored: DecryptedRows;
   readonly #host: Pick<Host, "now" | "after">;
   readonly #budget: RowBudget;
@@ -114,6 +116,7 @@ export class ShardCopy implements Disposable {
     this.#budget = budget;
     this.#deferred = new ChangeBuffer(Math.min(budget.bytes / 2, deferredBytes));
     this.#cached = new CachingReader(budget.cache, stored);
+    this.keyCache = new KeyCache(budget.keys, (...scan) => this.scanKeys(...scan));
     // Rows without a sequence number are the remains of an interrupted snapshot.
     this.#storedIsStale = !checkpoint?.sequence;
     if (checkpoint !== undefined) {
@@ -127,6 +130,7 @@ export class ShardCopy implements Disposable {
   [Symbol.dispose](): void {
     for (const buffer of this.#buffers) this.#budget.delete(buffer);
     this.#budget.expanded.release(this);
+    this.keyCache.clear();
   }
 
   /** The estimated size of the rows that wait to be written, in bytes. */
@@ -506,6 +510,7 @@ export class ShardCopy implements Disposable {
   #forgetDerived(): void {
     this.#deleted.clear();
     this.#counted.clear();
+    this.keyCache.clear();
     for (const watch of this.#watches) watch.hasChanged = true;
   }
 
@@ -513,6 +518,7 @@ export class ShardCopy implements Disposable {
     for (const watch of this.#watches) watch.hasChanged ||= watch.matches(row.key);
     if (row.value !== undefined) this.#deleted.noteLiveRow(row.key);
     this.#counted.noteChange(row.key);
+    this.keyCache.apply(row);
     if (this.#snapshots.size > 0) this.#snapshots.forEach((it) => it.add(row));
     const before = this.#dirty.bytes;
     this.#dirty.set(row);

@@ -2,11 +2,12 @@
  * The memory that all shards of a host share for unwritten and cached rows.
  *
  * A busy shard may use what idle ones leave. When the budget is exceeded, the largest buffers are
- * released first, since one large write costs less than several small ones. The cache has a limit of
- * its own.
+ * released first, since one large write costs less than several small ones. The row cache and the
+ * key cache have limits of their own.
  */
 import { defaultBudgetBytes } from "../database/database.ts";
 import { ExpandedRows } from "./expanded_rows.ts";
+import { KeyCacheBudget } from "./key_cache.ts";
 import { RowCache } from "./row_cache.ts";
 
 /** Rows in memory that can be given up. */
@@ -19,6 +20,8 @@ export interface RowBuffer {
 const defaultCacheBytes = 60 * 1024 * 1024;
 /** The part of a memory limit that the buffers get, and the cache too. */
 const limitShare = 1 / 32;
+/** The size of the key cache, relative to that of the row cache. */
+const keyCacheShare = 1 / 2;
 /** Rows from differences get less, since reading, rebuilding and storing each makes several copies. */
 const expandedShare = 1 / 128;
 /** The buffers are measured whenever they have grown by this part of the budget. */
@@ -31,6 +34,7 @@ const maxSlack = 1 / 8;
 export class RowBudget {
   readonly bytes: number;
   readonly cache: RowCache;
+  readonly keys: KeyCacheBudget;
   readonly expanded: ExpandedRows;
   readonly #buffers = new Set<RowBuffer>();
   #grownBytes = 0;
@@ -43,6 +47,7 @@ export class RowBudget {
   ) {
     this.bytes = bytes;
     this.cache = new RowCache(cacheBytes);
+    this.keys = new KeyCacheBudget(cacheBytes * keyCacheShare);
     this.expanded = new ExpandedRows(expandedBytes);
   }
 

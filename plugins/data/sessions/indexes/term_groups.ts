@@ -1,0 +1,89 @@
+/** The groups of rows in which one shard has the entries of a query's terms. */
+import { groupLength, placeAmong } from "../../shards/rows/row_order.ts";
+import type { GroupFamily, ShardCopy } from "../../shards/store/mod.ts";
+import type { ShardIndex } from "./catalog.ts";
+import { allPositions, type PositionRange } from "./encoding.ts";
+import { type EntriesInput, termsOf } from "./requests.ts";
+import { kindPrefix, termHash, termWithin } from "./rows.ts";
+
+/** The hashes of a query's terms. Its shards mostly share their secret, and so these too. */
+export class TermHashes {
+  readonly #input: EntriesInput;
+  #secret: string | undefined;
+  #hashes: readonly string[] = [];
+
+  constructor(input: EntriesInput) {
+    this.#input = input;
+  }
+
+  of({ secret }: ShardIndex): readonly string[] {
+    if (secret === this.#secret) return this.#hashes;
+    const { partition } = this.#input;
+    this.#secret = secret;
+    this.#hashes = termsOf(this.#input).map((it) => termHash(secret, termWithin(partition, it)));
+    return this.#hashes;
+  }
+}
+
+const prefixes = new WeakMap<ShardIndex, string>();
+
+/** The groups of one shard, by the number of their term in the query. */
+export class TermGroups {
+  readonly length: number;
+  readonly #prefix: string;
+  readonly #hashes: readonly string[];
+  /** Undefined if only the values of the entries tell which are visible. */
+  readonly #cache: GroupFamily | undefined;
+
+  constructor(copy: ShardCopy, index: ShardIndex, hashes: TermHashes) {
+    this.#prefix = prefixes.getOrInsertComputed(index, (it) => kindPrefix(it, "entry"));
+    this.#hashes = hashes.of(index);
+    this.length = this.#hashes.length;
+    const isCached = index.lastProjection === undefined;
+    this.#cache = isCached ? copy.keyCache.family(this.#prefix) : undefined;
+  }
+
+  /** Returns the start of the rows of a term's entries. */
+  at(term: number): string {
+    return this.#prefix + this.#hashes[term];
+  }
+
+  /** True for the row of an entry of one of the terms. */
+  readonly has = (row: string): boolean =>
+    row.startsWith(this.#prefix) &&
+    this.#hashes.includes(row.slice(this.#prefix.length, groupLength));
+
+  /** Returns what reading a term takes: nothing, its whole group to cache it, or a scan. */
+  needsOf(term: number): "nothing" | "group" | "scan" {
+    if (this.#cache === undefined) return "scan";
+    const content = this.#cache.peek(this.#hashes[term]);
+    if (content === undefined) return "group";
+    return content === "large" ? "scan" : "nothing";
+  }
+
+  /** True if no term needs a row to be read. */
+  get isInMemory(): boolean {
+    for (let term = 0; term < this.length; term++) {
+      if (this.needsOf(term) !== "nothing") return false;
+    }
+    return true;
+  }
+
+  /** Returns a term's positions in a range, ascending. Undefined if they have to be scanned. */
+  positions(
+    term: number,
+    range: PositionRange,
+    isBackward: boolean,
+  ): readonly string[] | undefined {
+    const keys = this.#cache?.get(this.#hashes[term], isBackward);
+    if (keys === undefined || keys === "large") return undefined;
+    if (keys.length === 0 || isWhole(range)) return keys;
+    const start = placeAmong(keys, range[0]);
+    return keys.slice(keys[start] === range[0] ? start + 1 : start, placeAmong(keys, range[1]));
+  }
+}
+
+/** True if a range has all positions. */
+export function isWhole(range: PositionRange): boolean {
+  return range[0] === allPositions[0] && range[1] === allPositions[1];
+}
