@@ -105,13 +105,23 @@ Deno.test("a lease lasts for 160 ms from its question by both clocks, and for on
   assert.equal(hasLease(), false);
 });
 
-Deno.test("only the latest 64 rounds can bring a lease", () => {
+Deno.test("a round can bring a lease until it is too old, however many follow it", () => {
   const { ask, answer, hasLease } = backups();
-  const questions = Array.from({ length: 65 }, () => ask(readLeaseMs));
+  const questions = Array.from({ length: 1601 }, (_, tenths) => ask(readLeaseMs, tenths / 10));
   answer(questions[0]);
   assert.equal(hasLease(), false);
   answer(questions[1]);
-  assert.equal(hasLease(), true);
+  assert.equal(hasLease(at(160)), true);
+});
+
+Deno.test("a restarted host waits before it leads, unless the shard was handed to it", () => {
+  const { leases, shard } = hostOf(a, [a, b]);
+  leases.recall(0);
+  const waitAfter = (handover) => {
+    shard.record = { ...shard.record, epoch: 3, handover };
+    return leases.termWaitMs(0, 50);
+  };
+  assert.deepEqual([undefined, 2, 3].map(waitAfter), [150, 150, 0]);
 });
 
 Deno.test("a reader that gives up its leases uses none, and frees their grantor", () => {

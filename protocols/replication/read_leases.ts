@@ -17,7 +17,8 @@
  * - It drops a host only when its lease to that host has ended. It adds one only when all its leases
  *   have, since the new member has promised nothing.
  * - It does not lead under a record that lacks a host to which it has granted a lease. A write from
- *   before its restart may have made that record.
+ *   before its restart may have made that record. A handover needs no such wait: the primary that
+ *   made it has already waited for every host that the record lacks.
  * - After a restart it has forgotten its leases, and behaves as if it had just granted all.
  *
  * One question to each host covers all shards of a log. Writes never use a lease.
@@ -31,8 +32,6 @@ import type { ShardLeader } from "./primary.ts";
 export const readLeaseMs = 200;
 /** The part of it that a reader uses. The rest allows a grantor's clock to run 25% faster. */
 const usableMs = 0.8 * readLeaseMs;
-/** The most rounds whose answers can still bring a lease. */
-const maxOpenRounds = 64;
 
 /** A host's two clocks. The monotonic one stops in a suspend, and the wall clock can be set. */
 export interface LeaseTime {
@@ -245,6 +244,12 @@ export class ReadLeases {
     return record !== undefined && this.#changing[shard] === record.version;
   }
 
+  /** Returns how long this host must wait before it leads under a shard's record, in ms. */
+  termWaitMs(shard: number, nowMs: number): number {
+    const { handover, epoch, members } = this.#shards[shard].record!;
+    return handover === epoch ? 0 : this.grantedMs(shard, members, nowMs);
+  }
+
   /** Returns for how much longer a host that is not among some members may hold a lease, in ms. */
   grantedMs(shard: number, members: readonly ShardMember[], nowMs: number): number {
     let untilMs = this.#forgottenUntilMs;
@@ -297,10 +302,13 @@ export class ReadLeases {
     return isComplete ? "current" : "waiting";
   }
 
+  /** Notes when a round began, and forgets those that are too old to bring a usable lease. */
   #openRound(round: number, time: LeaseTime): void {
+    for (const [earlier, since] of this.#openRounds) {
+      if (time.nowMs - since.nowMs < usableMs) break;
+      this.#openRounds.delete(earlier);
+    }
     this.#openRounds.set(round, time);
-    if (this.#openRounds.size <= maxOpenRounds) return;
-    this.#openRounds.delete(this.#openRounds.keys().next().value!);
   }
 
   /** Forgets all leases, also those on their way, and returns the hosts that may have granted one. */

@@ -133,6 +133,8 @@ class Model {
     const { record, leader } = host;
     if (host.change || !isMember(host)) return;
     const others = record.members.filter((it) => it.node !== host.node);
+    const mayHandOver = leader !== undefined && others.length > 0 && this.handoverOdds > 0;
+    if (mayHandOver && this.#chance(this.handoverOdds)) return this.#planHandover(host);
     const kept = others.filter(({ node }) => !this.#isCut(node) && !this.#chance(this.#odds.drop));
     const isStuck = record.members[0].node === host.node ||
       others.some((it) => this.#isCut(it.node));
@@ -144,6 +146,13 @@ class Model {
     const { nowMs } = this.#clock(host);
     const dueMs = nowMs + host.leases.beginChange(0, members, nowMs);
     host.change = { next: { version: record.version + 1, epoch, members }, dueMs, isSent: false };
+  }
+
+  #planHandover(host: ModelHost): void {
+    const { version, epoch, members: [own, ...backups] } = host.record;
+    const members = [...backups, own];
+    const next = { version: version + 1, epoch: epoch + 1, handover: epoch + 1, members };
+    host.change = { next, dueMs: 0, isSent: false };
   }
 
   #propose(host: ModelHost): void {
@@ -159,15 +168,20 @@ class Model {
     const { epoch, members } = host.record;
     if (host.leader || members[0].node !== host.node) return;
     if (epoch <= host.copy.epoch || epoch < host.firstEpoch) return;
-    if (this.waitsToLead(host.leases, members, this.#clock(host).nowMs)) return;
+    if (this.waitsToLead(host.leases, this.#clock(host).nowMs)) return;
     host.leader = new ShardLeader(host.copy, epoch, 1);
     host.leader.setMinCopies(1);
     host.leader.setBackups(members.slice(1));
     host.writes.clear();
   }
 
-  waitsToLead(leases, members, nowMs: number): boolean {
-    return leases.grantedMs(0, members, nowMs) > 0;
+  waitsToLead(leases, nowMs: number): boolean {
+    return leases.termWaitMs(0, nowMs) > 0;
+  }
+
+  /** The chance that a primary's next change is a handover. */
+  get handoverOdds(): number {
+    return 0;
   }
 
   #write(host: ModelHost): void {
@@ -297,6 +311,18 @@ Deno.test("reads from any copy are linearizable under loss, pauses, drift and ch
     reads += model.history.filter((it) => "output" in it).length;
   }
   assert.ok(reads > 100 * seedCount);
+});
+
+class HandoverModel extends Model {
+  override get handoverOdds() {
+    return 0.4;
+  }
+}
+
+Deno.test("reads are linearizable although a handover waits for no lease", () => {
+  for (let seed = 1; seed <= seedCount; seed++) {
+    assert.equal(verdictOf(new HandoverModel(seed).run()), "linearizable", `seed ${seed}`);
+  }
 });
 
 class OneShardLeases extends ReadLeases {

@@ -320,7 +320,7 @@ export class ShardPlacer {
       if (best !== own) {
         return () => this.#write(record, { epoch: record.epoch + 1, members: ledBy(best, record) });
       }
-      const leasedMs = this.#leasedMs(record);
+      const leasedMs = this.#leasedMs();
       if (leasedMs > 0) return () => this.#pause(leasedMs);
       shard.lead(record, this.#previous);
       this.#previous = undefined;
@@ -330,9 +330,9 @@ export class ShardPlacer {
   }
 
   /** Returns for how much longer a host may read without hearing of a term that starts now, in ms. */
-  #leasedMs({ members }: ShardRecord): number {
+  #leasedMs(): number {
     const { host, replicator } = this.#context;
-    return replicator.reads.leases.grantedMs(this.shard.number, members, host.now());
+    return replicator.reads.leases.termWaitMs(this.shard.number, host.now());
   }
 
   /** After a change of members that has failed, only a new record lets this node vouch again. */
