@@ -15,6 +15,8 @@ export interface LocalCopy {
   readonly id: number;
   /** See `ShardPrimary.lineage`. */
   readonly lineage: number;
+  /** The `readOptions` of the shard's primary. Undefined if its host has not reported them. */
+  readonly primaryOptions: string | undefined;
   /**
    * Call this before a read. After true, the state has every change that was answered before the
    * call. After false, ask the primary. A promise never rejects.
@@ -28,6 +30,11 @@ export interface LocalCopy {
 
 /** A state that answers reads on backups too. */
 export interface ReadableState extends ShardState {
+  /**
+   * The options of this host's code that decide a read, as text. They are the same for all shards of
+   * a log, and differ between hosts during a deploy. Default: "".
+   */
+  readonly readOptions?: string;
   /** Called once, before the first entry is applied. */
   connect?(copy: LocalCopy): void;
 }

@@ -6,6 +6,7 @@
  * breaker. It moves as soon as the shard has another owner, even if the old one has not answered.
  *
  * A read that any copy can answer goes to the nearest one first, and to the owner if that fails.
+ * While the owner cannot be reached, it tries the other copies.
  *
  * The handler itself may be what kills the owners. So a call counts its losses (call_losses.ts), is
  * kept apart from other suspects after the second (suspect_turns.ts), and fails after the fourth.
@@ -107,8 +108,12 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
   #node: string | undefined;
   /** The directory's information on that node at the time. */
   #host: KnownHost | undefined;
-  /** Only a call's first attempt may go to a backup. */
+  /** The shard's owner at the latest review. */
+  #owner: string | undefined;
+  /** Whether the latest attempt went to a backup. Only the first prefers one to the owner. */
   #backup: "untried" | "asked" | "passed" = "untried";
+  /** The backups that were asked since the call last paused. */
+  #askedBackups: string[] | undefined;
   #attempts = 0;
   #pauses = 0;
   #mayHaveRun = false;
@@ -249,12 +254,15 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
       this.#problem = "the shard has no owner";
       return;
     }
-    if (this.#backup === "untried" && this.#askBackup(shard!)) return;
+    // A new owner may need a moment to start its term. The pauses for the old one are too long for that.
+    if (owner !== this.#owner) this.#pauses = 0;
+    this.#owner = owner;
+    if (this.#backup === "untried" && this.#askNearerBackup(shard!)) return;
     this.#backup = "passed";
     const { sessions } = this.deps;
     const { service, streaming } = this.plan.target;
     const link = sessions.link(owner, streaming);
-    if (typeof link === "string") return this.#wait(link);
+    if (typeof link === "string") return this.#askOtherCopyOrWait(link);
     const host = this.#host = sessions.hostOn(link, service);
     if (host.refusal !== undefined) {
       return this.#wait(`${link.peer.id} is denied by policy: ${host.refusal}`);
@@ -272,22 +280,56 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
     return routes.owner(shard) === this.#node;
   }
 
-  /** Sends a read to a backup that is nearer than the owner, if that has the caller's code. */
-  #askBackup(shard: number): boolean {
-    const { target, needsPrimary } = this.plan;
-    const { anyCopy, version } = target.session!;
-    if (!anyCopy || needsPrimary || this.args.session!.transaction !== undefined) return false;
+  get #mayReadBackup(): boolean {
+    return this.plan.target.session!.anyCopy && this.args.session!.transaction === undefined;
+  }
+
+  /** Sends a read to a backup that is nearer than the owner, if there is one. */
+  #askNearerBackup(shard: number): boolean {
+    if (!this.#mayReadBackup || this.plan.needsPrimary) return false;
+    const link = this.deps.sessions.nearerBackup(this.#type, shard);
+    return link !== undefined && this.#takesRead(link) && this.#askBackup(link);
+  }
+
+  #askOtherCopyOrWait(problem: string): void {
+    const link = this.#findOtherCopy();
+    this.#problem = problem;
+    if (link === undefined || !this.#askBackup(link)) this.#wait(problem);
+  }
+
+  /** Returns the link to a backup that may stand in for an unreachable owner. It dials the others. */
+  #findOtherCopy(): PeerLink | undefined {
+    const { routes } = this.#type;
+    if (!this.#mayReadBackup || routes === undefined || this.#shard === undefined) return undefined;
+    if (isolationOf(this.#losses?.nodes.length) !== undefined) return undefined;
+    for (const node of readableCopies(routes, this.#shard)) {
+      if (node === this.#owner || this.#askedBackups?.includes(node)) continue;
+      const link = this.deps.sessions.link(node, false);
+      if (typeof link !== "string" && this.#takesRead(link)) return link;
+    }
+    return undefined;
+  }
+
+  /** True if a backup has room for this read, and has the caller's code. */
+  #takesRead(link: PeerLink): boolean {
+    if (link.full) return false;
+    const { target } = this.plan;
     const { sessions, hostFields } = this.deps;
-    const link = sessions.nearerBackup(this.#type, shard);
-    if (link === undefined || link.full) return false;
-    const host = sessions.hostOn(link, target.service);
-    if (!host.isListed || host.refusal !== undefined || host.offer!.version < version) return false;
-    if (this.#wouldGoUnchecked(link, host.offer)) return false;
-    if (hostFields.differences(link, target) !== undefined) return false;
+    const { isListed, refusal, offer } = sessions.hostOn(link, target.service);
+    if (!isListed || refusal !== undefined || offer!.version < target.session!.version) {
+      return false;
+    }
+    if (this.#wouldGoUnchecked(link, offer)) return false;
+    return hostFields.differences(link, target) === undefined;
+  }
+
+  #askBackup(link: PeerLink): boolean {
     const body = this.body();
     if (body === undefined) return false;
-    this.#host = host;
+    this.#host = this.deps.sessions.hostOn(link, this.plan.target.service);
     this.#backup = "asked";
+    this.#askedBackups ??= [];
+    this.#askedBackups.push(link.peer.id);
     this.#send(link, body);
     return true;
   }
@@ -535,9 +577,14 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
 
   #wait(problem: string | undefined, then: () => void = () => this.review()): void {
     this.#problem = problem;
+    this.#askedBackups = undefined;
     this.#pause?.cancel();
-    const pauseMs = backoffMs(backoff, this.#pauses++, this.deps.host.random());
-    this.#pause = this.deps.deadlines.add(pauseMs, then);
+    const pauseMs = backoffMs(backoff, this.#pauses, this.deps.host.random());
+    // Only a whole pause lengthens the next. In a failover, each new record cuts one short.
+    this.#pause = this.deps.deadlines.add(pauseMs, () => {
+      this.#pauses++;
+      then();
+    });
   }
 
   #waitForRoom(link: PeerLink): void {
@@ -596,11 +643,11 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
     return this.plan.target.streaming;
   }
 
-  /** The owner may only be busy, so the attempt stays unless another link to it responds. */
+  /** The owner may only be busy, so the attempt stays unless another link or copy responds. */
   silent(): void {
     const { exchange } = this;
     if (this.over || exchange === undefined) return;
-    if (this.#backup === "asked") {
+    if (this.#backup === "asked" || this.#findOtherCopy() !== undefined) {
       this.#abandonAttempt(`${this.#node} is not responding`);
       return this.review();
     }

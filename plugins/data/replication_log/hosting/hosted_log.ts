@@ -99,6 +99,8 @@ export class LogHost implements HostedLog, LogContext {
       trustsClock: () => dependencies.config.readLeases !== false,
       isStaying: () => this.announced === "up",
       canAsk: (node) => canSend(node) && isRunning(hosts.stateOf(node, host.now())),
+      readOptionsOf: (node) =>
+        node === self ? this.readOptions : dependencies.monitor.readOptionsOf(node, this.id),
       planLater,
       diskShortage: (shard) => diskShortage(this, hosts, shard),
       isDiskShort: (node) => isDiskShort(this, node),
@@ -119,6 +121,10 @@ export class LogHost implements HostedLog, LogContext {
     // A journal with more shards cannot be opened, and only the mismatch has their number.
     return formatProblem(this.records) ?? this.#copies.mismatch ?? this.#copies.problem ??
       this.replicator.problem;
+  }
+
+  get readOptions(): string {
+    return this.replicator.readOptions;
   }
 
   /** True if the log was created with another definition. */

@@ -39,6 +39,8 @@ const statusSchema = z.lazy(() =>
     release: z.int().default(baseFormat),
     logs: z.array(z.tuple([z.string(), z.enum(["up", "stopping", "leaving"]).catch("up")])),
     versions: z.array(z.tuple([z.string(), z.number()])).default([]),
+    // Release 8 reports none.
+    readOptions: z.array(z.tuple([z.string(), z.string()])).optional(),
   })
 );
 
@@ -55,6 +57,7 @@ interface Tracked {
   logs: ReadonlyMap<string, OwnState> | undefined;
   release?: number;
   versions?: ReadonlyMap<string, number>;
+  readOptions?: ReadonlyMap<string, string> | undefined;
   isDiskShort?: boolean;
   isDown: boolean;
   /** True if silence was the first sign that it is down. */
@@ -159,6 +162,13 @@ export class HostMonitor implements Disposable {
   /** Returns the version of a log that a host named in its last status, or 0. */
   versionOf(node: string, log: string): number {
     return this.#tracked.get(node)?.versions?.get(log) ?? 0;
+  }
+
+  /** Returns the read options of a log that works on a host, if its last status had them. */
+  readOptionsOf(node: string, log: string): string | undefined {
+    const it = this.#tracked.get(node);
+    if (it?.readOptions === undefined || !it.logs?.has(log)) return undefined;
+    return it.readOptions.get(log) ?? "";
   }
 
   /** Notes that work waits for a host. */
@@ -342,7 +352,7 @@ export class HostMonitor implements Disposable {
   /** Handles a status that may say something new. */
   #read({ peer }: PeerLink, status: unknown, checksum: number): void {
     const { host, policy, changed } = this.#dependencies;
-    const { ping, release, logs, versions, isDiskShort } = statusSchema.parse(status);
+    const { ping, release, logs, versions, readOptions, isDiskShort } = statusSchema.parse(status);
     const nowMs = host.now();
     if (!this.#tracked.has(peer.id) && this.#status.isEmpty) {
       if (ping) this.#send(peer.id, this.#status.encode(false));
@@ -357,6 +367,7 @@ export class HostMonitor implements Disposable {
     it.release = release;
     it.isDiskShort = isDiskShort;
     it.versions = new Map(versions);
+    it.readOptions = readOptions && new Map(readOptions);
     it.logs = after;
     it.lastPing = ping ? { checksum, policy: policy.revision } : undefined;
     const names = new Set([...before?.keys() ?? [], ...after.keys()]);

@@ -14,6 +14,8 @@ export interface ReportedLog {
   /** Undefined while the log does not work. */
   readonly announced: OwnState | undefined;
   readonly definition: { readonly version: number };
+  /** See `ReadableState.readOptions`. It is settled before the log is announced. */
+  readonly readOptions: string;
 }
 
 /** Encodes this node's status. */
@@ -43,8 +45,11 @@ export class OwnStatus {
     const hosted = [...this.#hosted];
     const logs = hosted.flatMap(([name, it]) => it.announced ? [[name, it.announced]] : []);
     const versions = hosted.map(([name, it]) => [name, it.definition.version]);
+    const readOptions = hosted.flatMap(([name, it]) =>
+      it.readOptions ? [[name, it.readOptions]] : []
+    );
     const disk = this.isDiskShort && { isDiskShort: true };
-    return encode({ ping, release: currentRelease, logs, versions, ...disk });
+    return encode({ ping, release: currentRelease, logs, versions, readOptions, ...disk });
   }
 
   /** Returns the ping of a tick. A receiver that does not know its checksum asks for all of it. */

@@ -63,6 +63,8 @@ export interface ReplicatorDependencies
   readonly windows: CopyWindows;
   /** True if entries may be sent to a node now. */
   readonly canSend: (node: string) => boolean;
+  /** Returns a host's `ReadableState.readOptions`, if they are known. */
+  readonly readOptionsOf: (node: string) => string | undefined;
   /** Schedules a placement step for one shard, or for all. */
   planLater(shard?: Shard): void;
   /** See `ShardPrimary.requestNewerHost`. */
@@ -80,6 +82,8 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
   readonly shards: readonly Shard[];
   readonly snapshots: Snapshots;
   readonly reads: LocalReads;
+  /** See `ReadableState.readOptions`. */
+  readOptions = "";
   readonly #dependencies: ReplicatorDependencies;
   readonly #log: RateLimitedLogger;
   readonly #stopped = new AbortController();
@@ -368,7 +372,9 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
   }
 
   #attach(shard: Shard, state: ReadableState): void {
+    const { readOptionsOf } = this.#dependencies;
     shard.attach(state);
+    this.readOptions = state.readOptions ?? "";
     state.connect?.({
       shard: shard.number,
       get id() {
@@ -376,6 +382,9 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
       },
       get lineage() {
         return shard.copy.lineage;
+      },
+      get primaryOptions() {
+        return shard.record && readOptionsOf(shard.record.members[0].node);
       },
       confirm: (matters) => this.reads.confirm(shard, matters),
       isCurrent: (matters) => this.reads.isCurrent(shard, matters),

@@ -2,7 +2,8 @@
  * Runs a table's `get`, and the methods that are declared `anyCopy`, on any in-sync copy.
  *
  * Besides what `CopyReader` declines, the primary gets each read that needs its clock or other code:
- * one that ends or defers a record's life, and one of a record with another state version.
+ * one that ends or defers a record's life, one under other expiry options than the primary's, and one
+ * of a record with another state version.
  */
 import { recordRow, type SessionRecord, viewRecord } from "@mycnet/protocols/sessions";
 import { type DirectRecord, runInBox, type SessionCallContext } from "../../../../core/mod.ts";
@@ -75,5 +76,5 @@ function findRecord(
   if (stored === undefined) return { record: undefined };
   const record = viewRecord(stored);
   if (record.stateVersion !== type.stateVersion) return undefined;
-  return type.needsOwnersClock(record) ? undefined : { record };
+  return type.needsOwner(record, reader.primaryOptions) ? undefined : { record };
 }

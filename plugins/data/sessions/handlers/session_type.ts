@@ -147,6 +147,8 @@ export class SessionType implements ShardType {
   readonly indexing: StateIndexing | undefined;
   /** Tells hosts apart whose `migrate` has another source text. */
   readonly migrateHash: string;
+  /** The expiry options as text, by which a backup tells whether it would judge as the owner does. */
+  readonly readOptions: string;
   readonly #handlers: AnyHandlers;
   readonly #version: number;
   readonly #expireMs: number;
@@ -167,6 +169,7 @@ export class SessionType implements ShardType {
     this.#version = stateVersion;
     this.#expireMs = expireAfter === undefined ? Infinity : parseDuration(expireAfter);
     this.#expireFrom = expireFrom;
+    this.readOptions = this.expires ? `${this.#expireMs} ${expireFrom}` : "";
     const declared = Object.entries(definition.methods).filter(([name]) => name !== "subscribe");
     checkHandlers(definition, handlers);
     this.indexing = indexing;
@@ -304,10 +307,12 @@ export class SessionType implements ShardType {
   /**
    * True if only the owner can tell whether a read finds a session, or defers its expiry. A backup's
    * clock may be ahead of the owner's, or so far behind that it would never find a touch due.
+   * @param ownerOptions the owner's `readOptions`, if they are known. A deploy may have changed them.
    */
-  needsOwnersClock(record: SessionRecord): boolean {
-    // During a deploy, the owner may have an expiry that this code lacks.
-    if (!this.expires) return record.usedAt !== 0;
+  needsOwner(record: SessionRecord, ownerOptions: string | undefined): boolean {
+    if (ownerOptions === undefined) return this.expires || record.usedAt !== 0;
+    if (ownerOptions !== this.readOptions) return true;
+    if (!this.expires) return false;
     const time = this.host.wallTime();
     return time < record.usedAt || this.#isTouchDue(record, time) || this.hasExpired(record);
   }

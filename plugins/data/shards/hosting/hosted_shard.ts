@@ -55,6 +55,10 @@ export class HostedShard implements ReadableState {
     this.sequence = copy.applied;
   }
 
+  get readOptions(): string {
+    return this.#dependencies.code.type.readOptions ?? "";
+  }
+
   connect(local: LocalCopy): void {
     this.reader = new CopyReader(local.shard, this.copy, local, this.#layout);
   }

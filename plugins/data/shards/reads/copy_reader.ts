@@ -45,6 +45,11 @@ export class CopyReader {
     return this.#local.lineage;
   }
 
+  /** See `LocalCopy.primaryOptions`. */
+  get primaryOptions(): string | undefined {
+    return this.#local.primaryOptions;
+  }
+
   /** The transactions that are prepared here. They may have been answered already. */
   get prepared(): readonly PreparedWork[] {
     return this.#currentStatus().prepared;

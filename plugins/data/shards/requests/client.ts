@@ -29,6 +29,7 @@ import { isReplaced, layoutId, layoutsOf, resharded } from "../../../shared/shar
 import { lossesOf } from "../../../shared/shards/lineage.ts";
 import { nearestHost, readableCopies } from "../../../shared/shards/local_reads.ts";
 import { shardIn } from "../../../shared/shards/placement.ts";
+import { isReachable, watchForStandIns } from "./stand_ins.ts";
 import type { AnyHostOptions, HostAnswer, OpenAnyShards, ShardsOptions } from "./type_shards.ts";
 import {
   type DataRequest,
@@ -119,6 +120,9 @@ async function findLayout(log: ReplicationLog, type: string): Promise<Layout> {
 /** A request without its address. */
 type Request = Pick<DataRequest, "request" | "operation" | "input" | "anyCopy">;
 
+/** Whether a request is a read that any in-sync copy can answer, a bulk transfer, or neither. */
+type RequestKind = "read" | "bulk" | "other";
+
 /** Returns the request for the shards of one host. */
 type RequestFor = (shards: readonly number[], node: string) => Request;
 
@@ -185,7 +189,8 @@ class ShardClient {
   }
 
   async ask(shard: number, request: string, input: unknown): Promise<unknown> {
-    const [answer] = await this.#askOwners([shard], () => ({ request, input }), isBulk(request));
+    const kind = isBulk(request) ? "bulk" : "other";
+    const [answer] = await this.#askOwners([shard], () => ({ request, input }), kind);
     return answer.result;
   }
 
@@ -218,7 +223,7 @@ class ShardClient {
     operation: string,
     inputFor: (shards: readonly number[], node: string) => unknown,
   ): Promise<HostAnswer<unknown>[]> {
-    return this.#askOwners(shards, hostRequests(operation, inputFor), false);
+    return this.#askOwners(shards, hostRequests(operation, inputFor), "other");
   }
 
   readHosts(
@@ -288,33 +293,47 @@ class ShardClient {
   async #read(shards: readonly number[], requestFor: RequestFor): Promise<HostAnswer<unknown>[]> {
     const sinceMs = this.#dependencies.host.now();
     const answer = await this.#askCopies(shards, requestFor);
-    return answer ? [answer] : await this.#askOwners(shards, requestFor, false, sinceMs);
+    return answer ? [answer] : await this.#askOwners(shards, requestFor, "read", sinceMs);
   }
 
+  /** Asks the nearest host that has all the shards, and the next if that cannot be reached. */
   async #askCopies(
     shards: readonly number[],
     requestFor: RequestFor,
+    sinceMs: number = this.#dependencies.host.now(),
   ): Promise<HostAnswer<unknown> | undefined> {
     const node = this.#hostWithAll(shards);
     if (node === undefined) return undefined;
     const { host, identity: { self } } = this.#dependencies;
     if (node !== self.id && shards.every((it) => this.ownerOf(it) === node)) return undefined;
     const { timeoutMs = defaultTimeoutMs, query } = this.#options;
-    const untilMs = host.now() + timeoutMs;
+    const untilMs = sinceMs + timeoutMs;
     try {
       const request = requestFor(shards, node);
-      const limitMs = Math.min(attemptMs, timeoutMs);
+      const limitMs = Math.min(attemptMs, Math.max(0, untilMs - host.now()));
       const [result] = node === self.id
         ? await this.#readOwnCopies(shards, request, limitMs)
-        : await this.#send(node, shards, { ...request, anyCopy: true }, limitMs);
+        : await this.#send(node, shards, { ...request, anyCopy: true }, limitMs, "read");
       return { node, shards, result };
     } catch (error) {
       // Asking all primaries instead would only add to the load.
       if (codeOf(error) === "overloaded" && query !== undefined) throw error;
       this.#checkWanted();
       if (host.now() >= untilMs) throw this.#unanswered(shards, timeoutMs, error);
-      return undefined;
+      if (isReachable(this.#dependencies, node)) return undefined;
+      return await this.#askCopies(shards, requestFor, sinceMs);
     }
+  }
+
+  /** Asks other copies for the shards of an owner that cannot be reached. Some may get no answer. */
+  async #askStandIns(
+    shards: readonly number[],
+    requestFor: RequestFor,
+    sinceMs: number,
+  ): Promise<HostAnswer<unknown>[]> {
+    const groups = Map.groupBy(shards, (it) => this.#hostWithAll([it])).values();
+    const answers = await Promise.all(groups.map((it) => this.#askCopies(it, requestFor, sinceMs)));
+    return answers.filter((it) => it !== undefined);
   }
 
   /** Like `#send`. It need not watch the routes, since a copy declines once it is out of date. */
@@ -352,20 +371,26 @@ class ShardClient {
   async #askOwners(
     shards: readonly number[],
     requestFor: RequestFor,
-    isBulk: boolean,
+    kind: RequestKind,
     sinceMs: number = this.#dependencies.host.now(),
   ): Promise<HostAnswer<unknown>[]> {
-    const { host, signal } = this.#dependencies;
-    const { timeoutMs = isBulk ? bulkMs : defaultTimeoutMs } = this.#options;
+    const { host } = this.#dependencies;
+    const { timeoutMs = kind === "bulk" ? bulkMs : defaultTimeoutMs } = this.#options;
     const untilMs = sinceMs + timeoutMs;
     const answers: HostAnswer<unknown>[] = [];
     const ask = async (node: string | undefined, shards: readonly number[], failures: number) => {
+      if (kind === "read" && node !== undefined && !isReachable(this.#dependencies, node)) {
+        const ofCopies = await this.#askStandIns(shards, requestFor, sinceMs);
+        answers.push(...ofCopies);
+        shards = shards.filter((shard) => !ofCopies.some((it) => it.shards.includes(shard)));
+        if (shards.length === 0) return;
+      }
       try {
         this.#checkWanted();
         if (node === undefined) throw noOwner();
         const leftMs = Math.max(Math.min(timeoutMs, 1000), untilMs - host.now());
-        const limitMs = Math.min(isBulk ? bulkMs : attemptMs, leftMs);
-        const [result] = await this.#send(node, shards, requestFor(shards, node), limitMs);
+        const limitMs = Math.min(kind === "bulk" ? bulkMs : attemptMs, leftMs);
+        const [result] = await this.#send(node, shards, requestFor(shards, node), limitMs, kind);
         answers.push({ node, shards, result });
       } catch (error) {
         this.#checkWanted();
@@ -377,8 +402,9 @@ class ShardClient {
         const isShed = codeOf(error) === "overloaded" && untilMs - host.now() < 0.6 * timeoutMs;
         if (isShed && this.#options.query !== undefined) throw error;
         if (host.now() >= untilMs) throw this.#unanswered(shards, timeoutMs, error);
-        await backOff(host, retries, failures, signal);
-        await askAll(shards, failures + 1);
+        const hasMoved = (): boolean => shards.some((it) => this.ownerOf(it) !== node);
+        await this.#pause(failures, hasMoved);
+        await askAll(shards, hasMoved() ? 0 : failures + 1);
       }
     };
     const askAll = (shards: readonly number[], failures: number): Promise<unknown> => {
@@ -390,12 +416,25 @@ class ShardClient {
     return answers;
   }
 
+  /** Waits before a retry. The failures of a former owner do not delay the attempt on a new one. */
+  async #pause(failures: number, hasMoved: () => boolean): Promise<void> {
+    const { host, signal } = this.#dependencies;
+    if (signal.aborted) return;
+    const ended = new AbortController();
+    using _stop = onAbort(signal, () => ended.abort());
+    using _watch = this.#routes.onChange(() => {
+      if (hasMoved()) ended.abort();
+    });
+    await backOff(host, retries, hasMoved() ? 0 : failures, ended.signal);
+  }
+
   /** Makes one attempt on the owner of some shards. It ends as soon as they have another. */
   async #send(
     owner: string,
     shards: readonly number[],
     request: Request,
     timeoutMs: number,
+    kind: RequestKind = "other",
   ): Promise<readonly unknown[]> {
     this.#checkWanted();
     const { by, query, signal } = this.#options;
@@ -403,6 +442,10 @@ class ShardClient {
     const end = (why: string): void => ended.abort(new Error(why));
     using _deadline = this.#dependencies.deadlines.add(timeoutMs, () => end("it did not respond"));
     using _caller = signal && onAbort(signal, () => end("aborted"));
+    const read = { routes: this.#routes, node: owner, shards };
+    using _link = kind === "read"
+      ? watchForStandIns(this.#dependencies, read, () => end("it cannot be reached"))
+      : undefined;
     const hasShard = (shard: number): boolean =>
       request.anyCopy
         ? readableCopies(this.#routes, shard).includes(owner)

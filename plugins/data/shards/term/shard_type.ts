@@ -9,6 +9,8 @@ export interface ShardType {
   readonly host: Host;
   /** True if its records are the rows of an engine, which depend on each other. */
   readonly hasEngine: boolean;
+  /** See `ReadableState.readOptions`. */
+  readonly readOptions?: string;
   /** Returns the write that stores a record, with the time at which it is due. */
   write(key: string, record: SessionRecord, allocate?: (bytes: number) => Uint8Array): Row;
 }
