@@ -27,6 +27,7 @@ import {
   identity,
   live,
   maybe,
+  memberStates,
   memoryExchange,
   messenger,
   metricFamilies,
@@ -40,8 +41,10 @@ import {
   type Replication,
   replication,
   settings,
+  spores,
   store,
 } from "../../core/mod.ts";
+import { seemsToRun } from "./replication/departed_holders.ts";
 import { auditLogs } from "../shared/node/audit.ts";
 import type { ReplicationDependencies } from "./replication/dependencies.ts";
 import { RegionHosts } from "./replication/hosting.ts";
@@ -73,6 +76,8 @@ const plugin: Plugin<Replication> = definePlugin({
     store: maybe(store),
     settings: live(settings),
     auditLogs: live(auditLogs),
+    memberStates: live(memberStates),
+    spores: live(spores),
   },
   config: z.strictObject({
     maxRegionBytes: z.int().min(0).default(2 ** 32)
@@ -108,6 +113,7 @@ const plugin: Plugin<Replication> = definePlugin({
       ask,
       needsRemoteBackup,
       isRemoved: (node) => scope.needs.nodeRemoval.plan(node).isRemoved,
+      seemsToRun: (node) => seemsToRun(scope.needs, node),
     };
     const suspension = own(new Suspension(dependencies, scope.needs.store));
     await suspension.scan();

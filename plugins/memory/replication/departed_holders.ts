@@ -4,7 +4,7 @@
  * This node may be the one that is cut off. So the time counts only while it keeps reading the
  * memory's record from the coordination store, and finds no holder each time.
  */
-import type { Host } from "../../../core/mod.ts";
+import type { Host, MemberStates, Peers, Spores } from "../../../core/mod.ts";
 import { LruCache } from "../../shared/collections/lru_cache.ts";
 import type { MemoryRecord } from "./records.ts";
 
@@ -13,6 +13,20 @@ const departedAfterMs = 60_000;
 /** A longer pause between two searches starts the wait again, in ms. */
 const maxPauseMs = 30_000;
 const maxMemories = 10_000;
+
+/** What a node knows of others without a link to them. */
+interface Witnesses {
+  readonly peers: Peers;
+  readonly memberStates: Iterable<MemberStates>;
+  readonly spores: Iterable<Spores>;
+}
+
+/** Asks gossip. Without that, a node's directory record lasts while any node hears from it. */
+export function seemsToRun({ peers, memberStates, spores }: Witnesses, node: string): boolean {
+  if (peers.get(node)?.state === "alive") return true;
+  if ([...memberStates].length > 0) return false;
+  return [...spores].some((it) => it.table.tier("latent").get(`services/${node}`) !== undefined);
+}
 
 /** The searches that have found no holder of one version of a record. */
 interface Absence {

@@ -6,6 +6,8 @@ import type { Records } from "./records.ts";
 
 /** The dependencies shared by the classes of this plugin. */
 export interface ReplicationDependencies {
+  /** True if a node that this one cannot reach may be running, as far as others have said. */
+  seemsToRun(node: string): boolean;
   readonly host: Host;
   readonly self: NodeDescription;
   readonly peers: Peers;

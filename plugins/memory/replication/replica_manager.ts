@@ -202,10 +202,10 @@ export class ReplicaManager implements AsyncDisposable {
 
   /**
    * Asks a record's nodes for their replicas. A node that was removed has none.
-   * @returns `departed` if the only silent nodes are ephemeral ones that gossip has lost too.
+   * @returns `departed` if the only silent nodes are ephemeral ones that other nodes have lost too.
    */
   async probe(record: MemoryRecord): Promise<"held" | "unreachable" | "departed" | "gone"> {
-    const { ask, isRemoved, peers } = this.#dependencies;
+    const { ask, isRemoved, seemsToRun } = this.#dependencies;
     const { name, primary, backup } = record;
     const silent: ReplicaName[] = [];
     for (const holder of backup ? [primary, backup] : [primary]) {
@@ -220,7 +220,7 @@ export class ReplicaManager implements AsyncDisposable {
       }
     }
     if (silent.length === 0) return "gone";
-    if (silent.every((it) => it.ephemeral && peers.get(it.node)?.state !== "alive")) {
+    if (silent.every((it) => it.ephemeral && !seemsToRun(it.node))) {
       return "departed";
     }
     this.#departed.notePresent(record);

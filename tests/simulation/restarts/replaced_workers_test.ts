@@ -7,7 +7,7 @@ import { scenario } from "../harness.ts";
 import { logged } from "../queues/fixture.ts";
 
 const once = { seeds: 1, runs: 1, transport: { authentication: "fiat" } } as const;
-const plugins = {
+const basePlugins = {
   static: { seeds: ["a:7000"] },
   policy: { allow: [{ types: ["rhizomorph"], hold: ["*"], serve: ["*"] }] },
   file: {},
@@ -19,7 +19,7 @@ class Deployment {
   readonly nodes = {};
   readonly cache;
 
-  constructor(readonly sim, ifLost, readonly ephemeral) {
+  constructor(readonly sim, ifLost, readonly ephemeral, readonly plugins) {
     this.cache = defineSession("cache", {
       version: 1,
       shards: 2,
@@ -30,8 +30,9 @@ class Deployment {
     });
   }
 
-  static async start(sim, { ifLost = "empty", ephemeral = true } = {}) {
-    const it = new Deployment(sim, ifLost, ephemeral);
+  static async start(sim, { ifLost = "empty", ephemeral = true, hasGossip = false } = {}) {
+    const plugins = { ...basePlugins, ...hasGossip && { swim: { insecure: true } } };
+    const it = new Deployment(sim, ifLost, ephemeral, plugins);
     const own = { raft: { found: true }, replication: { maxRegionBytes: 0 } };
     it.nodes.a = await sim.node("a", simulatedNode({ plugins: { ...plugins, ...own } }));
     await it.add("old1", "old2");
@@ -45,7 +46,7 @@ class Deployment {
     for (const name of names) {
       this.nodes[name] = await this.sim.node(
         name,
-        simulatedNode({ node, plugins: { ...plugins, ...own } }),
+        simulatedNode({ node, plugins: { ...this.plugins, ...own } }),
       );
       this.nodes[name].value.host(this.cache, { create: () => 0, hit: (_, it) => ++it.state });
     }
@@ -67,7 +68,8 @@ const ends = {
 
 for (const [how, end] of Object.entries(ends)) {
   scenario(`a cache and a region start empty after their workers ${how}`, once, async (sim) => {
-    const it = await Deployment.start(sim);
+    const hasGossip = how !== "crash";
+    const it = await Deployment.start(sim, { hasGossip });
     const options = { bytes: 4096, ifLost: "empty", requireBackup: true };
     const openOn = (name) =>
       new Promise((resolve) => it.nodes[name].value.hostRegion("tally", options, resolve));
@@ -82,7 +84,7 @@ for (const [how, end] of Object.entries(ends)) {
     await sim.run(30_000);
     assert.equal(await it.hit(), 1);
     assert.equal((await opened).bytes[0], 0);
-    assert.ok(sim.now - sinceMs < 120_000);
+    assert.ok(sim.now - sinceMs < (hasGossip ? 120_000 : 450_000));
     await sim.until(
       () => ["a", "new1", "new2"].every((name) => it.health(name).status === "healthy"),
       60_000,
@@ -156,3 +158,22 @@ scenario("an ephemeral worker that stops does not claim to be expected back", on
   assert.deepEqual(logged(sim, /counts on this node to return/), []);
   assert.match(logged(sim, /ephemeral node stops/)[0].holdings, /shards? of "cache"/);
 });
+
+scenario(
+  "a worker that is cut off from a region's holders does not empty it",
+  once,
+  async (sim) => {
+    const it = await Deployment.start(sim);
+    const options = { bytes: 4096, ifLost: "empty", requireBackup: true };
+    const held = await new Promise((resolve) =>
+      it.nodes.old1.value.hostRegion("tally", options, resolve)
+    );
+    sim.partition(["new1"], ["old1", "old2"]);
+    await it.add("new1");
+    let isOpened = false;
+    it.nodes.new1.value.hostRegion("tally", options, () => isOpened = true);
+    await sim.run(480_000);
+    assert.equal(isOpened, false);
+    await held.commit();
+  },
+);
