@@ -142,3 +142,20 @@ scenario("a program that sends an event and stops at once is heard", once, async
   await sim.run(5000);
   assert.deepEqual(got, { a: [1], b: [1] });
 });
+
+for (const reliability of ["best-effort", "high", "guaranteed"] as const) {
+  scenario(
+    `a first ${reliability} send does not overtake the broadcast before it`,
+    once,
+    async (sim) => {
+      const { got } = await receivers(sim, gossip);
+      const { value: sender } = await sim.node("sender", running("rhizomorph", gossip, () => {}));
+      await Promise.all([
+        sender.broadcast("custom.note", Uint8Array.of(1), { reliability }),
+        sender.send("a", "custom.note", Uint8Array.of(2), { reliability }),
+      ]);
+      await sim.run(5000);
+      assert.deepEqual(got.a, [1, 2]);
+    },
+  );
+}

@@ -102,6 +102,8 @@ interface Start {
    */
   readonly known: ReadonlySet<string>;
   readonly ended: Promise<void>;
+  /** True once a broadcast waits for it. */
+  holdsBroadcast: boolean;
 }
 
 type Sender = (node: string, options: SendOptions) => Promise<void>;
@@ -186,6 +188,10 @@ export class NodeMessenger implements Messenger, Disposable {
       checkBytes(bytes);
       checkRelation(options);
       this.#finder.check(options.signal);
+      const start = this.#starting;
+      if (start?.holdsBroadcast && !start.known.has(node)) {
+        return this.#sendAfterStart(start, node, name, copyOf(bytes), options);
+      }
       const link = this.#peers.link(node);
       const level = options.reliability ?? (link === undefined ? undefined : this.#levelOf(link));
       if (level === undefined || level === "high" && this.#awaitedLinks.has(node)) {
@@ -257,6 +263,7 @@ export class NodeMessenger implements Messenger, Disposable {
     if (start !== undefined && bytes instanceof Uint8Array) {
       const copy = copyOf(bytes);
       const sinceMs = this.#host.now();
+      start.holdsBroadcast = true;
       await start.ended;
       const waitedMs = this.#host.now() - sinceMs;
       sendTo(
@@ -377,8 +384,21 @@ export class NodeMessenger implements Messenger, Disposable {
     const ended = orAborted(learning, this.#stop.signal).catch(() => {}).then(() => {
       this.#starting = undefined;
     });
-    this.#starting = { known: new Set(this.#peers.ids()), ended };
+    this.#starting = { known: new Set(this.#peers.ids()), ended, holdsBroadcast: false };
     return this.#starting;
+  }
+
+  /** Keeps a message behind an earlier broadcast. */
+  async #sendAfterStart(
+    { ended }: Start,
+    node: string,
+    name: string,
+    bytes: Uint8Array,
+    options: SendOptions,
+  ): Promise<void> {
+    const sinceMs = this.#host.now();
+    await ended;
+    await this.send(node, name, bytes, afterWaiting(options, this.#host.now() - sinceMs));
   }
 
   /** Waits for the start, but for at most half of a request's time. Returns what is left of it. */
