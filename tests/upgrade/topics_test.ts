@@ -27,3 +27,22 @@ Deno.test("either release gets the values that match its filter from the other",
     }
   });
 });
+
+Deno.test("the previous release gets a gap for a subscription that it made in an outage", async () => {
+  await using release = await Runtime.of(previousRelease);
+  const previous = await import(`file://${release.path}simulation.ts`);
+  await simulate({ seed: 1, runs: 1, stopNodes: false }, async (sim) => {
+    const { value: old } = await sim.node<Node>("old", previous.simulatedNode(options));
+    const { value: current } = await sim.node("current", simulatedNode(options));
+    await old.subscribe(reading, { device: "a" }, () => {});
+    await current.publish(reading, { device: "a" }, 1);
+    await sim.run(3000);
+    const cut = sim.partition(["old"], ["current"]);
+    await sim.run(25_000);
+    let gaps = 0;
+    await old.subscribe(reading, { device: "b" }, () => {}, { onGap: () => gaps++ });
+    await current.publish(reading, { device: "b" }, 2);
+    cut[Symbol.dispose]();
+    await sim.until(() => gaps > 0, 60_000);
+  });
+});

@@ -77,6 +77,11 @@ export class Backlog {
     this.#budget = budget;
   }
 
+  /** True if there is neither a value nor a gap. */
+  get isEmpty(): boolean {
+    return this.length === 0 && this.#dropped === 0 && this.#trailingGaps === undefined;
+  }
+
   /** The memory that it would use if it shared no value, in bytes. */
   get weight(): number {
     return this.bytes + this.length * (valueOverheadBytes + entryBytes);

@@ -13,6 +13,8 @@ import type { Feed } from "./feed.ts";
 const maxSlowdown = 4;
 /** A subscriber's rate is judged only after values have waited for so long, in ms. */
 const judgedAfterMs = 500;
+/** It is compared with those that were sent values of the topic so recently before a wait, in ms. */
+const recentMs = 1000;
 /** How often a wait checks whether a feed has begun to lag, in ms. */
 export const checkMs = 100;
 /** A wait ends at this fill, so that the next values come in a burst that shows each link's rate. */
@@ -24,6 +26,7 @@ export class Backpressure {
   readonly #topic: string;
   readonly #feeds: ReadonlySet<Feed>;
   #waiting: Promise<void> | undefined;
+  #waitingSinceMs = 0;
 
   /** @param feeds the feeds that carry the topic. The set may change. */
   constructor(clock: Pick<Host, "now">, topic: string, feeds: ReadonlySet<Feed>) {
@@ -34,37 +37,45 @@ export class Backpressure {
 
   /** Call this when a value has gone into a full queue. Returns what its publisher should await. */
   waitFor(feed: Feed): Promise<void> | undefined {
-    if (feed.isLagging) return undefined;
-    if (this.#waiting === undefined && this.#holdsUp(feed)) this.#waiting = this.#wait();
+    if (feed.laggingTopics.has(this.#topic)) return undefined;
+    if (this.#waiting !== undefined) return this.#waiting;
+    this.#waitingSinceMs = this.#clock.now();
+    if (this.#isAwaited(feed)) this.#waiting = this.#wait(feed);
     return this.#waiting;
   }
 
-  async #wait(): Promise<void> {
-    let awaited = this.#awaitedFeeds();
-    do {
-      const [feed] = awaited;
-      await feed!.waitFor(() => this.#hasRoom(feed!), checkMs);
-      awaited = this.#awaitedFeeds();
-    } while (awaited.length > 0);
+  async #wait(first: Feed): Promise<void> {
+    let next: Feed | undefined = first;
+    while (next !== undefined) {
+      const feed = next;
+      await feed.waitFor(() => this.#hasRoom(feed), checkMs);
+      next = [...this.#feeds].filter((it) => this.#isAwaited(it)).at(0);
+    }
     this.#waiting = undefined;
-  }
-
-  #awaitedFeeds(): Feed[] {
-    return [...this.#feeds].filter((it) => !this.#hasRoom(it) && this.#holdsUp(it));
   }
 
   #hasRoom({ queue }: Feed): boolean {
     return queue.fillOf(this.#topic) < resumeFill;
   }
 
-  /** Returns true if a full feed is worth waiting for. Otherwise marks it as lagging. */
-  #holdsUp(feed: Feed): boolean {
-    feed.isLagging ||= feed.isStalled || this.#isOutpaced(feed);
-    return !feed.isLagging;
+  /** Returns true if a feed is full, and worth waiting for. If it is not worth that, it lags. */
+  #isAwaited(feed: Feed): boolean {
+    if (this.#hasRoom(feed) || feed.laggingTopics.has(this.#topic)) return false;
+    const isLagging = feed.isStalled || this.#isOutpaced(feed);
+    if (isLagging) feed.laggingTopics.add(this.#topic);
+    return !isLagging;
   }
 
   #isOutpaced({ pace: { rate }, backloggedSinceMs = Infinity }: Feed): boolean {
     if (rate === 0 || this.#clock.now() - backloggedSinceMs < judgedAfterMs) return false;
-    return this.#feeds.values().some((it) => !it.isLagging && it.pace.rate > maxSlowdown * rate);
+    return this.#feeds.values().some((it) =>
+      it.pace.rate > maxSlowdown * rate && this.#isActive(it)
+    );
+  }
+
+  /** True if a wait would hold up values for a feed. */
+  #isActive({ laggingTopics, sentAtMs }: Feed): boolean {
+    const lastMs = sentAtMs.get(this.#topic) ?? -Infinity;
+    return lastMs >= this.#waitingSinceMs - recentMs && !laggingTopics.has(this.#topic);
   }
 }

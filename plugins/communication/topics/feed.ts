@@ -22,7 +22,7 @@ import {
   type TopicSubject,
 } from "../../../core/mod.ts";
 import { checkTopic, mayReceive } from "./access.ts";
-import type { TopicValue } from "./batch.ts";
+import { Batch, type TopicValue } from "./batch.ts";
 import type { TopicCounters } from "./counters.ts";
 import type { MemoryBudget } from "./memory_budget.ts";
 import { Pace } from "./pace.ts";
@@ -32,8 +32,8 @@ import { readFiltersResponse, readRefusal, sendRequest, topicHash } from "./wire
 
 /** The most bytes that wait for a subscriber that lags. */
 const maxLaggingBytes = 8 * 1024 * 1024;
-/** The most bytes that wait for any subscriber while the node's budget is exceeded: two values. */
-const maxOverBudgetBytes = 2.5 * 1024 * 1024;
+/** So many bytes may wait for any subscriber while the node's budget is exceeded: two values. */
+const overBudgetBytes = 2.5 * 1024 * 1024;
 /** How long a feed waits for a link before it counts as stalled, in ms. A client has to dial in. */
 const connectMs = 3000;
 /** How long values wait for a node that cannot be reached, in ms. */
@@ -63,8 +63,10 @@ export class Feed implements Disposable {
   subscriber: Actor;
   /** Why the policy has refused one of the filters, until the subscriber is told. */
   refusal: string | undefined;
-  /** True if `publish` has stopped waiting for it. Its next confirmation clears that. */
-  isLagging = false;
+  /** The topics whose `publish` has stopped waiting for it. Its next confirmation clears that. */
+  readonly laggingTopics: Set<string> = new Set();
+  /** When values of each topic were last sent, in monotonic ms. */
+  readonly sentAtMs: Map<string, number> = new Map();
   /** Since when values have waited without a pause, in monotonic ms. */
   backloggedSinceMs: number | undefined;
   readonly #id: string;
@@ -135,9 +137,13 @@ export class Feed implements Disposable {
 
   /** Queues a value. Returns true if the queue of its topic is full. */
   push(value: TopicValue): boolean {
-    const isFull = this.queue.push(value);
-    if (this.#dependencies.budget.isExceeded) this.queue.shrinkTo(maxOverBudgetBytes);
-    else if (this.isLagging) this.queue.shrinkTo(maxLaggingBytes);
+    const { queue, laggingTopics } = this;
+    const { budget } = this.#dependencies;
+    const isFull = queue.push(value);
+    if (isFull && laggingTopics.has(value.subject[0]!)) queue.shrinkTo(maxLaggingBytes);
+    if (budget.isExceeded) {
+      queue.shrinkTo(Math.max(overBudgetBytes, queue.bytes - budget.excessBytes));
+    }
     if (!this.#isSendDue) this.#sendAfter(this.#dependencies.host.barrier());
     return isFull;
   }
@@ -211,11 +217,12 @@ export class Feed implements Disposable {
     const { batch, lost } = this.queue.take();
     const body = batch.toBody({ feed: this.#id, sequence: ++this.#sequence, lost });
     const open = this.pace.open(batch, host.now());
+    for (const topic of batch.topics) this.sentAtMs.set(topic, open.sentMs);
     counters.sent += batch.count;
     try {
       const reason = readRefusal(await sendRequest(link, "values", body));
       this.pace.confirm(open, host.now());
-      this.isLagging = false;
+      if (this.laggingTopics.size > 0) this.laggingTopics.clear();
       if (reason !== undefined) {
         log.say("warn", "A subscriber refused values.", { node: link.peer.id, reason }, "refused");
       }
@@ -271,7 +278,10 @@ export class Feed implements Disposable {
     const response = readFiltersResponse(await sendRequest(link, "filters", request));
     this.pace.noteRoundTrip(host.now() - sentMs, link !== this.#link);
     this.#filters.apply(response);
-    this.#checkFilters(response.changes.flatMap(([, filter]) => filter ? [filter] : []));
+    const added = response.changes.flatMap(([, filter]) => filter ? [filter] : []);
+    this.#checkFilters(added);
+    const followsOutage = table !== "" && link !== this.#link;
+    if (followsOutage && !response.reportsLate) this.#reportLate(added);
     for (const topic of missed) this.#missed.delete(topic);
     for (const topic of unfiltered) this.#unfiltered.delete(topic);
     if (unfiltered.length > 0) this.queue.retain(this.wants);
@@ -288,6 +298,13 @@ export class Feed implements Disposable {
     await this.#until(() => this.pace.isIdle);
     this.#blockedSinceMs ??= host.now();
     return await peers.connect(this.subscriber.id, { signal: this.#ended.signal });
+  }
+
+  /** A subscriber of release 8 does not notice that the filters have lacked a subscription. */
+  #reportLate(filters: readonly TopicFilter[]): void {
+    const published = new Set(this.#dependencies.published());
+    const names = filters.map(([name]) => name ?? "");
+    this.queue.lose(new Batch(), names.filter((it) => published.has(topicHash(it))));
   }
 
   /** Notes a new filter that can match no allowed value. */

@@ -12,6 +12,10 @@ export class MemoryBudget {
     this.limitBytes = Math.min(maxBytes, memoryLimitBytes / 8);
   }
 
+  get excessBytes(): number {
+    return Math.max(0, this.usedBytes - this.limitBytes);
+  }
+
   get isExceeded(): boolean {
     return this.usedBytes > this.limitBytes;
   }

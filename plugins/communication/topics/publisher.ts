@@ -25,6 +25,8 @@ interface PublishedTopic {
   readonly backpressure: Backpressure;
   /** Set until this node has looked for the topic's subscribers. */
   search: Search | undefined;
+  /** True if values of it were lost in a reload. */
+  hasLostValues: boolean;
 }
 
 /** The first values of a topic, which wait until its subscribers are known. */
@@ -70,6 +72,18 @@ export class Publisher implements Disposable {
     return this.#pause;
   }
 
+  /** The topics of which a subscriber may lack values, without knowing it. */
+  get unflushedTopics(): string[] {
+    const isUnflushed = ({ search, feeds }: PublishedTopic): boolean =>
+      search !== undefined || feeds.values().some((it) => !it.isFlushed);
+    return [...this.#topics.values()].filter(isUnflushed).map((it) => it.name);
+  }
+
+  /** Reports a gap to the subscribers of a topic that the previous instance has left unflushed. */
+  resume(name: string): void {
+    this.#addTopic(name).hasLostValues = true;
+  }
+
   /** Opens, updates or ends the feed to a node, according to its record. */
   review(node: string): void {
     if (this.#isDisposed) return;
@@ -92,7 +106,8 @@ export class Publisher implements Disposable {
       feed.subscriber = record.actor;
       this.#feeds.set(node, feed);
       for (const topic of shared) {
-        if (!topic.feeds.has(feed)) feed.addTopic(topic.name, topic.search === undefined);
+        const hasMissed = topic.search === undefined || topic.hasLostValues;
+        if (!topic.feeds.has(feed)) feed.addTopic(topic.name, hasMissed);
         topic.feeds.add(feed);
       }
     }
@@ -184,7 +199,14 @@ export class Publisher implements Disposable {
     const hash = topicHash(name);
     const feeds = new Set<Feed>();
     const backpressure = new Backpressure(this.#dependencies.host, name, feeds);
-    const topic: PublishedTopic = { name, hash, feeds, backpressure, search: undefined };
+    const topic: PublishedTopic = {
+      name,
+      hash,
+      feeds,
+      backpressure,
+      search: undefined,
+      hasLostValues: false,
+    };
     this.#topics.set(name, topic);
     topic.search = { values: [], bytes: 0, done: inCleanContext(() => this.#search(topic)) };
     return topic;

@@ -83,7 +83,7 @@ export class Receiver {
       return isAllowed;
     };
     const name = `${this.#policyVersion}.${topicHash(request.topics.join())}`;
-    return this.#table.changesSince(request, { name, topics, isShown });
+    return { ...this.#table.changesSince(request, { name, topics, isShown }), reportsLate: true };
   }
 
   /** Delivers a batch. @throws if it is malformed, or was overtaken on another link. */
@@ -164,6 +164,19 @@ export class Receiver {
     feed.late = { first: 0, last: 0 };
   }
 
+  /**
+   * Handles a record in which a node publishes nothing. If its feed has lapsed, it may have restarted
+   * or reloaded in an outage that ends only now.
+   * @param lost the topics of which it says that it has lost values.
+   */
+  handleIdleRecord(node: string, lost: readonly number[]): void {
+    const feed = this.#feeds.get(node);
+    const hasLapsed = feed?.state === "lapsed";
+    if (hasLapsed) this.#feeds.delete(node);
+    if (feed?.state === "closed") return;
+    this.#reportGaps(node, new Set([...lost, ...hasLapsed ? feed.topics : []]));
+  }
+
   /** Returns the state of the feed that a request names, and reports a gap if that is due. */
   #feedFor({ id: node, generation }: Sender, request: FiltersRequest): IncomingFeed {
     const before = this.#feeds.get(node);
@@ -171,7 +184,9 @@ export class Receiver {
     // A feed that already has filters, but is unknown here, may have outdated ones.
     if (before === undefined && request.table !== "") {
       this.reportBreak(node, new Set(request.topics));
-    } else this.reportBreak(node);
+    } else if (before?.state === "open" || before?.state === "lapsed") {
+      this.#reportGaps(node, before.topics);
+    }
     return {
       id: request.feed,
       generation,

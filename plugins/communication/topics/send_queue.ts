@@ -12,6 +12,8 @@ import type { MemoryBudget } from "./memory_budget.ts";
 
 /** The lanes share so many bytes equally. One that has more is full. */
 const fullBytes = 4 * 1024 * 1024;
+/** The least share of a lane, and what all share once half of the node's budget is used. */
+const minFullBytes = 2 * batchBytes;
 /** The key of the batch that all topics share. No topic has an empty name. */
 const shared = "";
 
@@ -49,7 +51,11 @@ export class SendQueue {
 
   /** Returns how much of its share a topic's lane uses. It is full at 1. */
   fillOf(topic: string): number {
-    return this.#fill(this.#lanes.get(topic)?.bytes ?? 0);
+    const lanes = this.#lanes.size;
+    const shareBytes = this.#budget.isHalfUsed
+      ? minFullBytes / lanes
+      : Math.max(minFullBytes, fullBytes / lanes);
+    return (this.#lanes.get(topic)?.bytes ?? 0) / shareBytes;
   }
 
   /** Adds a value. Returns true if its topic's lane is full. */
@@ -63,7 +69,8 @@ export class SendQueue {
     const before = batch.bytes;
     batch.add(value);
     this.#resize(lane, batch.bytes - before);
-    return lane.bytes > batchBytes && this.#fill(lane.bytes) >= 1;
+    const mayBeFull = lane.bytes > batchBytes || this.#budget.isHalfUsed;
+    return mayBeFull && this.fillOf(value.subject[0]!) >= 1;
   }
 
   /** Takes the next batch, which may be empty, and the topics that have lost values before it. */
@@ -126,11 +133,6 @@ export class SendQueue {
   #releaseLosses(): void {
     for (const topic of this.#lostAfterShared) this.#lostTopics.add(topic);
     this.#lostAfterShared.clear();
-  }
-
-  #fill(laneBytes: number): number {
-    const shareBytes = this.#budget.isHalfUsed ? 0 : fullBytes / this.#lanes.size;
-    return laneBytes / Math.max(2 * batchBytes, shareBytes);
   }
 
   #shift(topic: string, lane: Lane): Batch {

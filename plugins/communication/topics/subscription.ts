@@ -74,6 +74,12 @@ export class Subscription {
       this.#dependencies.host.now() - this.#handlingSinceMs >= hungAfterMs;
   }
 
+  /** True if its backlog has exactly half of the values that it may. */
+  get isHalfFull(): boolean {
+    const { backlog: maxLength = defaultBacklog } = this.subscriber;
+    return this.#backlog.length === Math.ceil(maxLength / 2);
+  }
+
   /** See `Backlog.weight`. */
   get weight(): number {
     return this.#backlog.weight;
@@ -82,8 +88,11 @@ export class Subscription {
   /** Handles a value now if possible. Call it in a clean context. */
   receive(value: ArrivedValue): void {
     if (this.#phase !== "idle") return this.enqueue(value);
+    this.#phase = "busy"; // The handler may publish to its own topic.
     const running = this.#handle(value);
-    if (running !== undefined) this.#startDraining(running);
+    const isDone = running === undefined && this.#phase === "busy" && this.#backlog.isEmpty;
+    if (isDone) this.#phase = "idle";
+    else this.#drained = this.#drain(running);
   }
 
   /** Adds a value to the backlog. */
@@ -125,10 +134,10 @@ export class Subscription {
     this.#dependencies.counters.droppedByBacklog++;
   }
 
-  #startDraining(running?: Promise<unknown>): void {
+  #startDraining(): void {
     if (this.#phase !== "idle") return;
     this.#phase = "busy";
-    this.#drained = inCleanContext(() => this.#drain(running));
+    this.#drained = inCleanContext(() => this.#drain(undefined));
   }
 
   async #drain(running: Running): Promise<void> {

@@ -35,6 +35,8 @@ interface DirectoryDependencies {
   readonly latent: LatentExchange | undefined;
   /** Called when a node's topics may have changed, with those that it had before. */
   readonly changed: (node: string, before: NodeTopics | undefined) => void;
+  /** Called for a record in which a node publishes nothing. See `RecordedTopics.lost`. */
+  readonly idle: (node: string, lost: readonly number[]) => void;
 }
 
 /** The topics of the nodes that have any, and this node's own. */
@@ -85,6 +87,8 @@ export class TopicDirectory implements Disposable {
     const before = this.nodes.get(record.node);
     this.nodes.delete(record.node);
     if (!gone) this.#store(record);
+    const { publishes = [], lost = [] } = record.topics ?? {};
+    if (!gone && publishes.length === 0) this.#dependencies.idle(record.node, lost);
     if (before ?? this.nodes.get(record.node)) this.#dependencies.changed(record.node, before);
   }
 

@@ -52,6 +52,8 @@ interface LastingState {
   readonly table: SubscriptionTable;
   readonly receiver: Receiver;
   readonly tracing: Tracing;
+  /** See `Publisher.unflushedTopics`. It is set when an instance stops. */
+  unflushedTopics?: readonly string[];
   /** The instance that is running. */
   current?: TopicNode | undefined;
 }
@@ -89,7 +91,10 @@ export class TopicNode implements AsyncDisposable {
     scope.own(this.#state.tracing.follow(scope.needs.tracers));
     const changed = (node: string, before?: NodeTopics) => this.#recordChanged(node, before);
     const budget = new MemoryBudget(settings.memoryLimitBytes);
-    const directory = new TopicDirectory({ host, self, services, spores, latent, changed });
+    const idle = (node: string, lost: readonly number[]) => {
+      if (node !== self) this.#state.receiver.handleIdleRecord(node, lost);
+    };
+    const directory = new TopicDirectory({ host, self, services, spores, latent, changed, idle });
     const published = () => directory.own.publishes;
     const owned = this.#owned;
     this.#directory = owned.use(directory);
@@ -109,6 +114,7 @@ export class TopicNode implements AsyncDisposable {
     scope.contribute(holders, this.#subscriptionHolder());
     scope.contribute(holders, this.#queueHolder());
     for (const name of this.#state.table.topics()) void this.#announce(name);
+    for (const name of this.#state.unflushedTopics ?? []) this.#publisher.resume(name);
   }
 
   #followNodes(): void {
@@ -190,7 +196,8 @@ export class TopicNode implements AsyncDisposable {
     const arrived = new ArrivedValue(value, this.#self);
     for (const it of matching) it.enqueue(arrived);
     table.keepBudget();
-    return pause;
+    // One turn lets a quick handler catch up.
+    return pause ?? (matching.some((it) => it.isHalfFull) ? this.#scope.host.barrier() : undefined);
   }
 
   /** See `Topics.subscribe`. */
@@ -215,10 +222,14 @@ export class TopicNode implements AsyncDisposable {
     this.#linger?.[Symbol.dispose]();
     if (this.#scope.closing.aborted) this.#state.table.clear();
     await this.#publisher.close();
+    const { unflushedTopics } = this.#publisher;
+    this.#state.unflushedTopics = unflushedTopics;
     this.#owned.dispose();
     const { subscribes, publishes } = this.#directory.own;
     if (subscribes.length + publishes.length === 0) return;
-    this.#directory.advertise({ subscribes: [], publishes: [] });
+    const tellsLoss = this.#scope.closing.aborted && unflushedTopics.length > 0;
+    const lost = tellsLoss ? { lost: unflushedTopics.map(topicHash) } : {};
+    this.#directory.advertise({ subscribes: [], publishes: [], ...lost });
   }
 
   #checkRunning(): void {

@@ -38,6 +38,8 @@ export interface FiltersResponse {
   /** True if the changes replace all earlier filters. */
   readonly isSnapshot: boolean;
   readonly changes: readonly FilterChange[];
+  /** True if the subscriber reports a gap to a subscription that a publisher has learnt of late. */
+  readonly reportsLate?: boolean | undefined;
 }
 
 /** The first part of the body of `values`. */
@@ -71,6 +73,7 @@ export const readFiltersResponse: (body: Uint8Array) => FiltersResponse = reader
   version: z.int(),
   isSnapshot: z.boolean(),
   changes: z.array(z.tuple([z.int(), filter.nullable()])).max(maxSubscriptions),
+  reportsLate: z.boolean().optional(),
 }));
 export const readHeader: (body: Uint8Array) => BatchHeader = reader(z.object({
   feed: id,

@@ -94,7 +94,11 @@ const recordSchema = z.object({
   addresses: z.array(stringUpTo(255)).max(maxAddresses)
     .transform((all) => all.filter(isFullAddress)),
   brokenCalls: z.array(brokenCall).max(maxBrokenCalls).optional().catch(undefined),
-  topics: z.object({ subscribes: topicHashes, publishes: topicHashes }).optional().catch(undefined),
+  topics: z.object({
+    subscribes: topicHashes,
+    publishes: topicHashes,
+    lost: topicHashes.optional(),
+  }).optional().catch(undefined),
   policy: stringUpTo(64).optional().catch(undefined),
   troubles: z.record(stringUpTo(63), trouble).optional().catch(undefined),
 });

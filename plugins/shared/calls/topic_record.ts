@@ -8,6 +8,8 @@ export const maxTopics = 1024;
 export interface RecordedTopics {
   readonly subscribes: readonly number[];
   readonly publishes: readonly number[];
+  /** Set by a stop: the topics of which some subscriber lacks values, and could not be told. */
+  readonly lost?: readonly number[] | undefined;
 }
 
 /** Emitted when this node's topics change. */

@@ -2,38 +2,12 @@
 import assert from "node:assert/strict";
 import { z } from "zod";
 import { defineService, defineTopic } from "../../../mod.ts";
-import { simulatedNode } from "../../../simulation.ts";
 import { scenario } from "../harness.ts";
+import { any, blob, blobs, client, count, linkOf, noise, once, start, worker } from "./fixture.ts";
 
-const once = { seeds: 1, runs: 1, stopNodes: false };
-const blob = defineTopic("blob.{key}", z.instanceof(Uint8Array));
 const alarm = defineTopic("alarm", z.number());
-const any = { key: "any" };
-const client = { type: "hyphae", bindAddress: false } as const;
-const linkOf = (megabits, ms) => ({
-  bytesPerSecond: megabits * 125_000,
-  delay: { kind: "constant", ms },
-});
-
-async function start(sim, name, node = {}, plugins = {}) {
-  const options = { node, plugins: { static: { seeds: ["hub:7000"] }, ...plugins } };
-  return (await sim.node(name, simulatedNode(options))).value;
-}
-
-/** Returns bytes that do not compress. */
-function noise(length) {
-  const bytes = new Uint8Array(length);
-  for (let at = 0; at < length; at += 65_536) {
-    crypto.getRandomValues(bytes.subarray(at, at + 65_536));
-  }
-  return bytes;
-}
-
-async function count(node, params = {}) {
-  const seen = { values: 0, gaps: 0 };
-  await node.subscribe(blob, params, () => seen.values++, { onGap: () => seen.gaps++ });
-  return seen;
-}
+/** Gives a budget of 32 MiB. */
+const small = { memoryLimit: "256Mi" };
 
 for (const [values, bytes, megabits] of [[3000, 4000, 100], [12, 1_000_000, 1]]) {
   scenario(
@@ -190,5 +164,108 @@ scenario(
     await hub.publish(alarm, {}, 2);
     await sim.run(3000);
     assert.deepEqual(seen, [{ reason: "schema", from: "hub" }, 2]);
+  },
+);
+
+for (const topicCount of [1, 40]) {
+  scenario(
+    `a burst on ${topicCount} topics loses only what exceeds the budget`,
+    once,
+    async (sim) => {
+      const hub = await start(sim, "hub", small);
+      const topics = Array.from({ length: topicCount }, (_, n) => blobs(`t${n}`));
+      const seen = await count(await start(sim, "a"), {}, topics);
+      for (const it of topics) await hub.publish(it, any, noise(1));
+      await sim.run(3000);
+      const publish = (_, n) => hub.publish(topics[n % topicCount], any, new Uint8Array(1_000_000));
+      await Promise.all(Array.from({ length: 40 }, publish));
+      await sim.run(10_000);
+      assert.equal(seen.values - topicCount, 33);
+    },
+  );
+}
+
+scenario(
+  "an awaited loop over many topics and nodes stays within the budget",
+  once,
+  async (sim) => {
+    const hub = await start(sim, "hub", small);
+    const topics = Array.from({ length: 80 }, (_, n) => blobs(`t${n}`));
+    const all = [];
+    for (const name of "abcdef") {
+      all.push(await count(await start(sim, name, worker), {}, topics));
+      sim.link("hub", name, linkOf(100, 1));
+    }
+    for (const it of topics) await hub.publish(it, any, noise(1));
+    await sim.run(3000);
+    const value = noise(20_000);
+    for (let n = 0; n < 480; n++) await hub.publish(topics[n % 80], any, value);
+    await sim.run(20_000);
+    assert.deepEqual(all, Array(6).fill({ values: 80 + 480, gaps: 0 }));
+  },
+);
+
+scenario("a fast node that takes no values does not make another lag", once, async (sim) => {
+  const hub = await start(sim, "hub");
+  await count(await start(sim, "idle"), { key: "other" });
+  const seen = await count(await start(sim, "taker"), any);
+  sim.link("hub", "idle", linkOf(1000, 1));
+  sim.link("hub", "taker", linkOf(20, 5));
+  const value = noise(40_000);
+  await hub.publish(blob, { key: "other" }, value);
+  await sim.run(5000);
+  for (let n = 0; n < 500; n++) await hub.publish(blob, any, value);
+  await sim.run(10_000);
+  assert.deepEqual(seen, { values: 500, gaps: 0 });
+});
+
+scenario("a node that lags on one topic is still waited for on another", once, async (sim) => {
+  const rows = blobs("rows");
+  const hub = await start(sim, "hub");
+  await count(await start(sim, "fast"));
+  const slow = await start(sim, "slow");
+  await count(slow);
+  const seen = await count(slow, {}, [rows]);
+  sim.link("hub", "fast", linkOf(120, 1));
+  sim.link("hub", "slow", linkOf(20, 5));
+  const value = noise(40_000);
+  let isOver = false;
+  const keepBusy = async () => {
+    while (!isOver) await hub.publish(blob, any, value);
+  };
+  const busy = keepBusy();
+  await sim.run(1500);
+  for (let n = 0; n < 200; n++) await hub.publish(rows, any, value);
+  isOver = true;
+  await busy;
+  await sim.run(10_000);
+  assert.deepEqual(seen, { values: 200, gaps: 0 });
+});
+
+scenario("a quick handler on the publisher's node gets all of a loop", once, async (sim) => {
+  const hub = await start(sim, "hub");
+  let values = 0;
+  await hub.subscribe(alarm, {}, () => values++, { backlog: 100 });
+  for (let n = 0; n < 5000; n++) await hub.publish(alarm, {}, n);
+  await sim.run(1000);
+  assert.equal(values, 5000);
+});
+
+scenario(
+  "a handler that publishes to its own topic gets one value at a time",
+  once,
+  async (sim) => {
+    const hub = await start(sim, "hub");
+    const a = await start(sim, "a");
+    const steps = [];
+    await a.subscribe(alarm, {}, async (n) => {
+      steps.push(`start ${n}`);
+      if (n === 1) await a.publish(alarm, {}, 2);
+      await new Promise((resolve) => setTimeout(resolve, 100 / n));
+      steps.push(`end ${n}`);
+    });
+    await hub.publish(alarm, {}, 1);
+    await sim.run(8000);
+    assert.deepEqual(steps, ["start 1", "end 1", "start 2", "end 2"]);
   },
 );

@@ -1,0 +1,42 @@
+// A value that is lost in an outage has its gap, although its publisher ends before the outage does.
+import assert from "node:assert/strict";
+import { restartPlugins } from "../../harness/reload.ts";
+import { scenario } from "../harness.ts";
+import { any, blob, client, count, machine, noise, once, start, worker } from "./fixture.ts";
+
+const gossip = { swim: { insecure: true } };
+const ends = {
+  stop: (publisher, sim) => sim.stop(publisher.name),
+  reload: (publisher) => restartPlugins(publisher.value),
+  async restart(publisher) {
+    publisher.crash();
+    await publisher.start();
+  },
+};
+
+for (
+  const [end, isKnown] of [["stop", false], ["reload", false], ["reload", true], ["restart", true]]
+) {
+  const outage = isKnown ? "has outlasted its record" : "began before its first value";
+  scenario(`a publisher's ${end} in an outage that ${outage}`, once, async (sim) => {
+    await start(sim, "hub", {}, gossip);
+    const seen = await count(await start(sim, "cache", worker, gossip));
+    const publisher = end === "stop"
+      ? await machine(sim, "publisher", client)
+      : await machine(sim, "publisher", worker, gossip);
+    if (isKnown) await publisher.value.publish(blob, any, noise(1));
+    await sim.run(5000);
+    const cut = sim.partition([isKnown ? "publisher" : "cache"], [
+      "hub",
+      isKnown ? "cache" : "publisher",
+    ]);
+    if (isKnown) await sim.run(400_000);
+    const before = seen.values + seen.gaps;
+    await publisher.value.publish(blob, any, noise(1));
+    await ends[end](publisher, sim);
+    await sim.run(5000);
+    cut[Symbol.dispose]();
+    await sim.until(() => seen.values + seen.gaps > before, 90_000);
+    assert.ok(seen.gaps > 0);
+  });
+}
