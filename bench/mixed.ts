@@ -7,7 +7,8 @@
  *
  * A table with default settings has a twentieth of `--size` records with ten fields of 100 bytes,
  * chosen by a Zipfian distribution. Workload A is half updates of one field, B has 5% updates, C only
- * reads, and a page is 20 records of one owner. The callers are in a client process, or in one of the
+ * reads, and a page is 20 records of one owner. "page B" has 5% updates among the pages.
+ * The callers are in a client process, or in one of the
  * hosts. Each cluster has three host processes, mutual TLS and three copies. PostgreSQL has one
  * synchronous standby and no TLS.
  *
@@ -28,7 +29,13 @@ import { runBenches } from "./lib/run.ts";
 import { startPeer } from "./sessions.ts";
 
 const programPath = "bench/programs/mixed_table.ts";
-const callersOf = { A: [1, 16, 256], B: [1, 4, 16, 64, 256], C: [1, 16, 256], page: [1, 16] };
+const callersOf = {
+  A: [1, 16, 256],
+  B: [1, 4, 16, 64, 256],
+  C: [1, 16, 256],
+  page: [1, 16],
+  "page B": [1, 16],
+};
 const warmUp = { inFlight: 64, ms: 2000 };
 /** The unmeasured start of each turn, in ms. */
 const leadInMs = 100;

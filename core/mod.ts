@@ -415,6 +415,7 @@ export {
   bindSession,
   checkSessionType,
   controlMethod,
+  type DirectRead,
   type DirectRecord,
   feedInterrupted,
   isFeedInterrupted,

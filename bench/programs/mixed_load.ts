@@ -63,7 +63,17 @@ export function mixedCommands(
     if ((await store.page(below(owners))).length !== pageSize) throw new Error("a short page");
     done();
   };
-  const starts = { A: mix(0.5), B: mix(0.05), C: mix(0), update: mix(1), page, ...further };
+  const update = mix(1);
+  const pageB: Start = (done) => Math.random() < 0.05 ? update(done) : page(done);
+  const starts = {
+    A: mix(0.5),
+    B: mix(0.05),
+    C: mix(0),
+    update,
+    page,
+    "page B": pageB,
+    ...further,
+  };
   let filled = 0;
   return {
     /** Stores some more records. Returns true once all are there. */

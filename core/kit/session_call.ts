@@ -137,6 +137,9 @@ export interface DirectRecord {
   readonly pause: Promise<void> | undefined;
 }
 
+/** The outcome of a read without a call. Undefined means that it needs a call. */
+export type DirectRead = DirectRecord | undefined | Promise<DirectRecord | undefined>;
+
 /** What a session type's host decides about a call before it passes through middleware. */
 export interface SessionAdmission {
   /** True if the caller's next call should wait on this node for this one, and not be refused. */
@@ -151,9 +154,10 @@ export interface SessionAdmission {
   ownerOf?(key: string): string | undefined;
   /**
    * Answers a table's `get` from this node's copy, with the whole record in the host's layout.
-   * Returns undefined if that would have to wait, or needs the primary.
+   * Gives undefined if that needs the disk or the primary.
+   * @param mayWait allows a promise, which never rejects, while the copy catches up.
    */
-  getAtOnce?(key: string): DirectRecord | undefined;
+  getAtOnce?(key: string, mayWait: boolean): DirectRead;
 }
 
 /** The key of the {@linkcode SessionAdmission} among the handlers that `services.serve` gets. */

@@ -63,11 +63,19 @@ export class Declared {
       const { items } = this;
       return mapItems(value, (it) => items.pick(it, keepsItems));
     }
-    const field = this.fieldsOf(value);
-    const picked: Record<string, unknown> = {};
+    const [only, other] = this.#partsFor(value);
+    const sureFields = other === undefined ? only?.fields : undefined;
+    let field: ReturnType<Declared["fieldsOf"]> | undefined;
+    // Most fields stay as they are, and a clone is much faster than adding them one by one.
+    const picked = { ...value };
     for (const name of Object.keys(value)) {
+      const isKept = typeof value[name] !== "object" && sureFields &&
+        Object.hasOwn(sureFields, name);
+      if (isKept) continue;
+      field ??= this.fieldsOf(value);
       const declared = field(name);
-      if (declared !== undefined) picked[name] = declared.pick(value[name], keepsItems);
+      if (declared === undefined) delete picked[name];
+      else picked[name] = declared.pick(value[name], keepsItems);
     }
     return picked;
   }

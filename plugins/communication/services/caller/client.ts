@@ -19,6 +19,7 @@ import {
   controlMethod,
   currentCall,
   defaultTimeoutMs,
+  type DirectRecord,
   type ErrorCode,
   type ErrorSchemas,
   kindOf,
@@ -260,9 +261,25 @@ export class Caller {
   }
 
   #beginInSession(plan: CallPlan, args: CallArguments): Promise<unknown> {
-    const table = plan.target.session?.table;
     const local = getDirectly(this.#deps, plan, args);
+    if (!(local instanceof Promise)) return this.#finishInSession(plan, args, local);
+    const { clock } = this.#deps;
+    const untilMs = clock.now() + plan.timeoutMs;
+    return local.then((found) => {
+      const rest = found ? plan : { ...plan, timeoutMs: Math.ceil(untilMs - clock.now()) };
+      return this.#finishInSession(rest, args, found);
+    });
+  }
+
+  /** Returns the record that was read directly, or else makes the call. */
+  #finishInSession(
+    plan: CallPlan,
+    args: CallArguments,
+    local: DirectRecord | undefined,
+  ): Promise<unknown> {
+    const table = plan.target.session?.table;
     if (local !== undefined) {
+      this.#deps.counts.made++;
       const resultOf = (): unknown => table!.resultOf(args, local.record);
       return local.pause?.then(resultOf) ?? Promise.resolve(resultOf());
     }

@@ -19,6 +19,7 @@ import {
   type CachedClock,
   type Deadlines,
   describeService,
+  type DirectRead,
   type DirectRecord,
   encodeFailure,
   type ErrorCode,
@@ -301,7 +302,8 @@ export class ServiceServer implements ServedCallOwner<ServedCall>, MessageHandle
     key: string,
     caller: CallerVersions,
     link: Pick<CallerLink, "peer" | "tags">,
-  ): DirectRecord | undefined {
+    mayWait: boolean,
+  ): DirectRead {
     const route = this.#routes.get(name);
     if (route === undefined) return undefined;
     const { owner, service, definition, admission, meter } = route;
@@ -311,17 +313,20 @@ export class ServiceServer implements ServedCallOwner<ServedCall>, MessageHandle
     if (this.#denied(route, link, key) !== undefined) return undefined;
     const times = meter.enter(this.clock.now());
     const sinceMs = times > 0 ? this.host.now() : 0;
-    let found: DirectRecord | undefined;
+    const count = (found: DirectRecord | undefined): DirectRecord | undefined => {
+      if (found === undefined) return void meter.forget();
+      meter.leave(undefined);
+      if (times > 0) meter.time(sinceMs, this.host.now(), times);
+      this.counts.served++;
+      return found;
+    };
+    let read: DirectRead;
     try {
-      found = admission?.getAtOnce?.(key);
+      read = admission?.getAtOnce?.(key, mayWait);
     } catch {
       // The call that follows reports the error.
     }
-    if (found === undefined) return void meter.forget();
-    meter.leave(undefined);
-    if (times > 0) meter.time(sinceMs, this.host.now(), times);
-    this.counts.served++;
-    return found;
+    return read instanceof Promise ? read.then(count) : count(read);
   }
 
   /** Returns the statistics of each method. */

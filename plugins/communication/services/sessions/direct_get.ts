@@ -3,18 +3,16 @@
  * encoding.
  *
  * It does so only when nothing could tell the difference. A call with middleware, a trace, a rate limit
- * or a gateway's user takes the usual path, and so does one that has to wait.
+ * or a gateway's user takes the usual path, and so does one that waits for the disk.
  */
-import {
-  type DirectRecord,
-  isCancelled,
-  type PeerLink,
-  storedKeyOf,
-} from "../../../../core/mod.ts";
+import { type DirectRead, isCancelled, type PeerLink, storedKeyOf } from "../../../../core/mod.ts";
 import type { CallArguments, CallPlan } from "../caller/attempts.ts";
 import type { MiddlewareChain } from "../middleware.ts";
 import type { SessionCallDependencies } from "./outgoing_session_call.ts";
 import type { SessionTarget } from "./session_target.ts";
+
+/** A copy catches up or declines within a second. A call with less time needs its timer, in ms. */
+const minWaitingTimeoutMs = 2000;
 
 /** The code that a caller has of a table. */
 export type CallerVersions = Pick<SessionTarget, "version" | "stateVersion">;
@@ -29,16 +27,17 @@ export interface DirectGetDependencies extends SessionCallDependencies {
       key: string,
       caller: CallerVersions,
       link: PeerLink,
-    ): DirectRecord | undefined;
+      mayWait: boolean,
+    ): DirectRead;
   };
 }
 
 /** Returns the whole record, or undefined if the call has to take the usual path. */
 export function getDirectly(
-  { chain, tracing, parking, server, counts, sessions }: DirectGetDependencies,
+  { chain, tracing, parking, server, sessions }: DirectGetDependencies,
   { target, signal, timeoutMs, plainMetadata, ambient }: CallPlan,
   args: CallArguments,
-): DirectRecord | undefined {
+): DirectRead {
   const session = target.session!;
   if (session.table === undefined || !session.anyCopy) return undefined;
   const { key, transaction } = args.session!;
@@ -48,7 +47,6 @@ export function getDirectly(
   if (ambient === undefined && plainMetadata?.client !== undefined) return undefined;
   if (chain.wraps(target.service) || !tracing.idle(undefined)) return undefined;
   const { ownLink } = sessions;
-  const found = ownLink && server.getAtOnce(target.route, key, session, ownLink);
-  if (found !== undefined) counts.made++;
-  return found;
+  const mayWait = signal === undefined && timeoutMs >= minWaitingTimeoutMs;
+  return ownLink && server.getAtOnce(target.route, key, session, ownLink, mayWait);
 }

@@ -6,7 +6,12 @@
  * of a record with another state version.
  */
 import { recordRow, type SessionRecord, viewRecord } from "@mycnet/protocols/sessions";
-import { type DirectRecord, runInBox, type SessionCallContext } from "../../../../core/mod.ts";
+import {
+  type DirectRead,
+  type DirectRecord,
+  runInBox,
+  type SessionCallContext,
+} from "../../../../core/mod.ts";
 import { decodeState } from "../../../shared/encoding/stored_state.ts";
 import type { CopyReader } from "../../shards/reads/copy_reader.ts";
 import { Effects } from "../handlers/draft.ts";
@@ -23,10 +28,25 @@ export function getAtOnce(
   type: SessionType,
   reader: CopyReader,
   key: string,
-): DirectRecord | undefined {
+  mayWait: boolean,
+): DirectRead {
   const row = recordRow(key);
-  if (!reader.isCurrent(row) || reader.copy.prefetch(row) !== undefined) return undefined;
-  const found = findRecord(type, reader, reader.id, key);
+  const { id } = reader;
+  const isCurrent = reader.isCurrent(row);
+  if (!(isCurrent || mayWait) || reader.copy.prefetch(row) !== undefined) return undefined;
+  if (isCurrent) return directRecord(type, reader, id, key);
+  return Promise.resolve(reader.confirmRow(row))
+    .then((isConfirmed) => isConfirmed ? directRecord(type, reader, id, key) : undefined)
+    .catch(() => undefined); // The call that follows reports the error.
+}
+
+function directRecord(
+  type: SessionType,
+  reader: CopyReader,
+  id: number,
+  key: string,
+): DirectRecord | undefined {
+  const found = findRecord(type, reader, id, key);
   if (found === undefined) return undefined;
   return { record: found.record && decodeState(found.record.state), pause: reader.pace() };
 }

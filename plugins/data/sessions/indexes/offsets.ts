@@ -5,6 +5,8 @@
  * 2. The hosts send the positions that follow, which tells the entries of the page.
  * 3. The hosts of those entries send their sessions.
  *
+ * A query with a total counts first. It then reaches a page in the second half from the other end.
+ *
  * On primaries, only the first round is confirmed, unless a shard moves.
  */
 import { indexLimits } from "../../../../core/mod.ts";
@@ -15,6 +17,7 @@ import {
   type MergedPage,
   mergePages,
   mergeSorted,
+  queryCount,
   queryPage,
   type SortedPrefix,
   totalOf,
@@ -64,10 +67,37 @@ class OffsetQuery {
   }
 
   async read(): Promise<MergedPage> {
-    const mayHaveItems = this.#offset < minSampledOffset || await this.#skipSamples();
-    const found = mayHaveItems ? await this.#findEntries() : { items: [], hasMore: false };
+    const { counted, range } = this.#input;
+    const countsFirst = this.#offset >= minSampledOffset && counted === range;
+    const total = countsFirst ? await queryCount(this.#hosts, this.#input) : undefined;
+    this.#total = total;
+    const isNearEnd = total !== undefined && 2 * this.#offset > total;
+    const found = isNearEnd ? await this.#findFromEnd(total) : await this.#findFromStart();
     const page = await this.#fetch(found) ?? await this.#readAgain();
     return { ...page, total: this.#total };
+  }
+
+  async #findFromStart(): Promise<SortedPrefix<number>> {
+    const mayHaveItems = this.#offset < minSampledOffset || await this.#skipSamples();
+    return mayHaveItems ? await this.#findEntries() : { items: [], hasMore: false };
+  }
+
+  async #findFromEnd(total: number): Promise<SortedPrefix<number>> {
+    const { limit, isBackward } = this.#input;
+    const length = Math.min(limit, total - this.#offset);
+    if (length <= 0) return { items: [], hasMore: false };
+    const following = total - this.#offset - length;
+    // The extra entry is the one before the page.
+    const input = {
+      ...this.#input,
+      isBackward: !isBackward,
+      limit: length + 1,
+      counted: undefined,
+    };
+    const found = await new OffsetQuery(this.#hosts, input, following).#findFromStart();
+    const [before, ...items] = found.items.toReversed();
+    this.#skippedTo = before?.[0];
+    return { items, hasMore: following > 0 };
   }
 
   /** The input of the next round. Only the first one counts. */

@@ -48,7 +48,7 @@ export function sessionCode(
       const method = type.methods.get(name);
       return method?.anyCopy ? readCopy(type, reader, { method, input, context }) : undefined;
     },
-    getAtOnce: (reader, key) => getAtOnce(type, reader, key),
+    getAtOnce: (reader, key, mayWait) => getAtOnce(type, reader, key, mayWait),
     start: (primary) => new SessionRunner(primary, dependencies),
   };
 }

@@ -6,7 +6,7 @@ import {
   CallError,
   type Databases,
   Deadlines,
-  type DirectRecord,
+  type DirectRead,
   type HostedLog,
   type HostSessionOptions,
   type LogRoutes,
@@ -288,7 +288,7 @@ export class HostedType implements StoredType, AsyncDisposable {
         const shard = this.#shardOf(key);
         return shard === undefined ? undefined : this.#routes.owner(shard);
       },
-      getAtOnce: (key) => this.#getAtOnce(key),
+      getAtOnce: (key, mayWait) => this.#getAtOnce(key, mayWait),
       hasResult: async (method, call) =>
         await this.#primaryOf(call.key).runner.hasResult?.(method, call) ?? false,
     };
@@ -362,9 +362,9 @@ export class HostedType implements StoredType, AsyncDisposable {
     return reading;
   }
 
-  #getAtOnce(key: string): DirectRecord | undefined {
+  #getAtOnce(key: string, mayWait: boolean): DirectRead {
     const reader = this.#findShard(key)?.reader;
-    const found = reader && this.#code.getAtOnce?.(reader, key);
+    const found = reader && this.#code.getAtOnce?.(reader, key, mayWait);
     if (found !== undefined) this.#hotKeys.count(key, this.#clock.now());
     return found;
   }

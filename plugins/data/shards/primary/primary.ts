@@ -2,7 +2,7 @@
 import type { SessionRecord } from "@mycnet/protocols/sessions";
 import {
   CallError,
-  type DirectRecord,
+  type DirectRead,
   MycnetError,
   raceTimeout,
   type SessionCall,
@@ -84,7 +84,7 @@ export interface TypeCode<Type extends ShardType = ShardType> {
     context: SessionCallContext,
   ): Promise<unknown> | undefined;
   /** See `SessionAdmission.getAtOnce`. */
-  getAtOnce?(reader: CopyReader, key: string): DirectRecord | undefined;
+  getAtOnce?(reader: CopyReader, key: string, mayWait: boolean): DirectRead;
   /** Called when this node becomes a shard's primary. Work starts with `TermPart.resume`. */
   start(primary: PrimaryBase<Type>): CallRunner;
 }

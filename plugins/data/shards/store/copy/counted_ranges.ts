@@ -23,7 +23,7 @@ interface CountedRange {
 /** The live rows of a copy. */
 export interface CountableRows {
   /** A row is valid only until the next one is taken. */
-  scan(range: RowRange): Iterable<{ readonly key: string }>;
+  scan(range: RowRange, isBackward?: boolean): Iterable<{ readonly key: string }>;
   has(key: string): boolean;
 }
 
@@ -87,7 +87,10 @@ export class CountedRanges {
           : this.#readThrough(after, next.after);
         reads++;
         rows += read.rows;
-        if (read.last === undefined) return { rows, last: undefined };
+        if (read.last === undefined) {
+          this.#rememberEnd(ranges, at, [after, before], read.rows);
+          return { rows, last: undefined };
+        }
         this.#remember(ranges, at, { after, last: read.last, rows: read.rows });
         after = read.last;
       }
@@ -112,6 +115,13 @@ export class CountedRanges {
     const read = this.#read([after, last]);
     if (read.last !== undefined) return read;
     return { rows: read.rows + (this.#rows.has(last) ? 1 : 0), last };
+  }
+
+  /** Remembers the last rows of a count, which are fewer than those of a whole range. */
+  #rememberEnd(ranges: CountedRange[], at: number, range: RowRange, rows: number): void {
+    if (rows < minRangeRows) return;
+    const [lastRow] = Iterator.from(this.#rows.scan(range, true)).map((it) => it.key);
+    this.#remember(ranges, at, { after: range[0], last: lastRow, rows });
   }
 
   /** Inserts a range at its place, unless it is small, overlaps another or finds no room. */

@@ -10,11 +10,12 @@ class Groups {
   readonly counted = new CountedRanges(this);
   rowsRead = 0;
 
-  *scan([after, before]: readonly [string, string]) {
+  *scan([after, before]: readonly [string, string], isBackward = false) {
     const group = after.slice(0, 24);
     const end = placeOf(before);
-    for (let at = placeOf(after) + 1; at < end; at++) {
-      const key = keyOf(group, at);
+    const start = placeOf(after) + 1;
+    for (let at = start; at < end; at++) {
+      const key = keyOf(group, isBackward ? start + end - 1 - at : at);
       this.rowsRead++;
       if (this.has(key)) yield { key };
     }
@@ -60,5 +61,12 @@ Deno.test("a new group takes the memory of the one that was counted longest ago"
   groups.count(second, 2560);
   assert.deepEqual(groups.count(second, 2560), { total: 2560, rowsRead: 0 });
   groups.delete(first, 5);
-  assert.deepEqual(groups.count(first, 2560), { total: 2559, rowsRead: 2560 });
+  assert.deepEqual(groups.count(first, 2560), { total: 2559, rowsRead: 2561 });
+});
+
+Deno.test("the rows after the last whole range are not read again", () => {
+  const groups = new Groups();
+  groups.count(first, 400);
+  assert.deepEqual(groups.count(first, 400), { total: 400, rowsRead: 0 });
+  assert.deepEqual(groups.count(first, 410), { total: 410, rowsRead: 10 });
 });

@@ -84,7 +84,7 @@ export class ShardCopy implements Disposable {
   readonly #cached: CachingReader;
   readonly #deleted = new DeletedRanges();
   readonly #counted = new CountedRanges({
-    scan: (range) => this.scanKeys(range, false),
+    scan: (range, isBackward = false) => this.scanKeys(range, isBackward),
     has: (key) => this.peek(key) !== undefined,
   });
   /** True if a call has asked for a row since the last flush, which then keeps its rows cached. */
