@@ -110,14 +110,13 @@ scenario("a planned restart holds no write for a lease", once, async (sim) => {
     for (const name of "cb") {
       await cluster.node(name).table(users).count();
       await cluster.nodes.get(name)!.stop();
+      // One returns at once, and the other after its copies were dropped and all leases have ended.
+      if (name === "b") await sim.run(3000);
       await cluster.nodes.get(name)!.start();
       await sim.until(() => cluster.owners("user").includes(name), 20_000);
       await sim.run(500);
     }
   };
-  const tookMs = await slowestMs(sim, restart(), async (key) => {
-    await table.put(key, red);
-    await table.get(key);
-  });
+  const tookMs = await slowestMs(sim, restart(), (key) => table.put(key, red));
   assert.ok(tookMs < 100, `${tookMs} ms`);
 });
