@@ -40,7 +40,7 @@ const connectMs = 3000;
 const holdMs = 5000;
 export const redialBackoff: BackoffConfig = { initial: 100, cap: 5000, least: 0.5 };
 export const unreachableRemedy =
-  "If neither node has a port that the other can reach, add a relay.";
+  "If that node runs, and neither has a port that the other can reach, add a relay.";
 
 /** What all feeds of a node share. */
 export interface FeedDependencies {

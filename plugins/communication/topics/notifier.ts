@@ -166,20 +166,24 @@ export class Notifier implements Disposable {
   }
 
   #isUnreached(node: string): boolean {
-    const { directory, receiver, peers } = this.#dependencies;
+    const state = this.#dependencies.peers.get(node)?.state;
+    return this.#isUnheard(node) && state !== "dead" && state !== "left";
+  }
+
+  #isUnheard(node: string): boolean {
+    const { directory, receiver } = this.#dependencies;
     const record = directory.nodes.get(node);
-    if (record === undefined || receiver.hasHeardFrom(node, record.generation)) return false;
-    const state = peers.get(node)?.state;
-    return state !== "dead" && state !== "left";
+    return record !== undefined && !receiver.hasHeardFrom(node, record.generation);
   }
 
   /** The loss of a publisher that was reached before is a broken link, which has its own reports. */
   #reportUnreached(node: string, notice: Notice, error: unknown): void {
-    if (notice.isReported || !this.#isUnreached(node)) return;
+    if (notice.isReported || !this.#isUnheard(node)) return;
     const { log, receiver } = this.#dependencies;
     notice.isReported = true;
+    receiver.reportBreak(node, new Set(this.#sharedTopics(node)));
+    if (!this.#isUnreached(node)) return;
     const fields = { node, error: textOf(error), remedy: unreachableRemedy };
     log.say("warn", "Cannot reach a publisher, so its values do not arrive.", fields, node);
-    receiver.reportBreak(node, new Set(this.#sharedTopics(node)));
   }
 }

@@ -79,6 +79,11 @@ export class Publisher implements Disposable {
     return [...this.#topics.values()].filter(isUnflushed).map((it) => it.name);
   }
 
+  /** Returns a promise while this node looks for a topic's subscribers. */
+  searchOf(name: string): Promise<void> | undefined {
+    return this.#topics.get(name)?.search?.done;
+  }
+
   /** Reports a gap to the subscribers of a topic that the previous instance has left unflushed. */
   resume(name: string): void {
     this.#addTopic(name).hasLostValues = true;

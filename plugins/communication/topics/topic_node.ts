@@ -179,7 +179,7 @@ export class TopicNode implements AsyncDisposable {
     if (nodes.length === 0 || hasPort) return { status: "healthy" };
     const reason = `it cannot reach the publisher ${
       listCulprits(nodes)
-    }; if neither has a port, add a relay`;
+    }; unless that has just crashed, add a relay`;
     return { status: "degraded", reason, allowsDeploy: true };
   }
 
@@ -189,7 +189,7 @@ export class TopicNode implements AsyncDisposable {
     this.#checkOwn("publish", subject);
     const { table, tracing } = this.#state;
     const value = { subject, bytes, trace: tracing.outgoing() };
-    const pause = this.#publisher.publish(value);
+    const pause = this.#publisher.publish(value) ?? this.#untilAnnounced(subject);
     this.#counters.published++;
     const matching = table.matching(subject);
     if (matching.length === 0) return pause;
@@ -198,6 +198,12 @@ export class TopicNode implements AsyncDisposable {
     table.keepBudget();
     // One turn lets a quick handler catch up.
     return pause ?? (matching.some((it) => it.isHalfFull) ? this.#scope.host.barrier() : undefined);
+  }
+
+  /** A script may exit right after `publish`. Subscribers then have its record, and report a gap. */
+  #untilAnnounced([name]: TopicSubject): Promise<void> | undefined {
+    const isClient = this.#scope.needs.identity.self.type === "hyphae";
+    return isClient ? this.#publisher.searchOf(name!) : undefined;
   }
 
   /** See `Topics.subscribe`. */

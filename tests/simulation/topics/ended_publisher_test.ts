@@ -40,3 +40,14 @@ for (
     assert.ok(seen.gaps > 0);
   });
 }
+
+scenario("a script that exits right after its publish leaves a gap", once, async (sim) => {
+  const hub = await start(sim, "hub", {}, gossip);
+  const all = [await count(hub), await count(await start(sim, "cache", worker, gossip))];
+  const script = await machine(sim, "script", client);
+  await sim.run(3000);
+  await script.value.publish(blob, any, noise(1));
+  sim.crash("script", { connections: "reset" });
+  await sim.until(() => all.every((it) => it.values + it.gaps > 0), 10_000);
+  assert.doesNotMatch(hub.health().reasons.join(), /publisher/);
+});
