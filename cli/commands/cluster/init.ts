@@ -5,7 +5,7 @@
 import { dirname, relative, resolve } from "node:path";
 import { nodeTypes } from "@mycnet/protocols/identity";
 import type { NodeType } from "@mycnet/protocols/identity";
-import { didYouMean, MycnetError, parseHostPort } from "../../../core/mod.ts";
+import { didYouMean, MycnetError } from "../../../core/mod.ts";
 import { clusterPaths, ignoreFolder } from "../../../plugins/shared/storage/state_files.ts";
 import { hasKeys, hostId } from "../../../plugins/cluster/settings/plugin.ts";
 import {
@@ -22,6 +22,7 @@ import {
   withSettings,
   writeConfig,
 } from "../../config_edit.ts";
+import { advertisedHost } from "./advertise.ts";
 import { withOwnRuntime } from "../../new/link.ts";
 import { startOptions } from "../../port_offset.ts";
 import { declaredNode, stateDirOf } from "../../state_folder.ts";
@@ -110,7 +111,7 @@ function namesOf({ host, advertise, nodes }: Options): readonly string[] {
   if (nodes !== undefined) {
     throw usage("--advertise cannot be combined with --nodes: it is the address of one node");
   }
-  return [...new Set([...host, parseHostPort(advertise, "--advertise").host])];
+  return [...new Set([...host, advertisedHost(advertise)])];
 }
 
 /** Returns the nodes that the options ask for, with defaults from the configuration. */

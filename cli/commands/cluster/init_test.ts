@@ -172,6 +172,7 @@ Deno.test("--advertise goes into the configuration and the certificate of one no
     const several = await init(folder, "--nodes", "2", "--advertise", "web.example.com:7000");
     assert.equal(several.code, exitCodes.usage);
     assert.match((await init(folder, "--advertise", "no-port")).err, /--advertise: "no-port"/);
+    assert.match((await init(folder, "--advertise", "0.0.0.0:7000")).err, /names no machine/);
 
     assert.equal((await init(folder, "--id", "a", "--advertise", "web.example.com:7000")).code, 0);
     const { mycnet } = JSON.parse(await Deno.readTextFile(join(folder, "deno.json")));

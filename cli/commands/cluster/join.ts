@@ -14,7 +14,6 @@ import {
   formatHostPort,
   MycnetError,
   parseDuration,
-  parseHostPort,
   type Permissions,
   readText,
   textOf,
@@ -46,6 +45,7 @@ import { hasStateKey, keyPathVariable } from "../../../plugins/shared/storage/se
 import { serviceUnit } from "../../joining/service.ts";
 import { writableFolders } from "../../joining/writable_folders.ts";
 import { moduleSpecifier, refuseSecondApp } from "../../module.ts";
+import { advertisedHost } from "./advertise.ts";
 import { withOwnRuntime } from "../../new/link.ts";
 import { printable } from "../../output.ts";
 import { declaredNode, stateDirOf } from "../../state_folder.ts";
@@ -320,7 +320,7 @@ async function run(context: Context): Promise<number> {
       `--id ${options.id}: expected 1 to 63 characters of a-z 0-9 . _ -`,
     );
   }
-  if (options.advertise !== undefined) parseHostPort(options.advertise, "--advertise");
+  if (options.advertise !== undefined) advertisedHost(options.advertise);
   if (module !== undefined) refuseSecondApp(module, runtime.app);
   const specifier = module === undefined ? undefined : await moduleSpecifier(module, io.cwd);
   const file = await editableConfig(io, options.config);
