@@ -70,6 +70,32 @@ scenario("a call that one server refuses for lack of a quorum goes on", once, as
   assert.equal(ran.length, 13, "a handler's own no_quorum is not retried");
 });
 
+scenario("a refused call stays put once its middleware has made calls", once, async (sim) => {
+  const nodes = await cluster(sim);
+  const meter = defineService("meter", {
+    version: 1,
+    methods: { charge: { input: z.void(), output: z.int() } },
+  });
+  const user = nodes.find(({ name }) => name === "user")!.value;
+  let charges = 0;
+  user.serve(meter, { charge: () => ++charges });
+  for (const { value } of nodes.filter(({ name }) => name !== "user")) {
+    value.serve(desk, handlers, quorum);
+    value.use(async (call, next) => {
+      if (call.side === "server") await value.client(meter).charge();
+      return next();
+    });
+  }
+  await sim.run(2000);
+  using _cut = sim.partition(["a"], ["b", "c"]);
+  await sim.run(20_000);
+  const { sell } = user.client(desk, { balance: "round_robin" });
+  const errors: CallError[] = [];
+  for (let call = 0; call < 12; call++) await sell().catch((error) => errors.push(error));
+  assert.equal(charges, 12);
+  assert.ok(errors.length > 0 && errors.every((it) => it.code === "no_quorum" && it.mayHaveRun));
+});
+
 scenario("without a quorum, calls fail fast and whenReady waits for it", once, async (sim) => {
   const [, { value: node }] = await cluster(sim);
   const cut = sim.partition(["a"], ["b", "c", "user"]);

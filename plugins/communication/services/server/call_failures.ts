@@ -53,8 +53,8 @@ export function undeclaredFailure(call: IncomingCall, error: unknown): Failure {
   if (NeverRunError.is(error) && !call.hasMadeCalls) {
     return { code: "unavailable", message: "the service is restarting", mayHaveRun: false };
   }
-  // The fencing check comes before the handler, but middleware may have called others by then.
-  const isRefusal = QuorumRefusal.is(error) || (CannotFenceError.is(error) && !call.hasMadeCalls);
+  // These checks come before the handler, but middleware may have called others by then.
+  const isRefusal = (QuorumRefusal.is(error) || CannotFenceError.is(error)) && !call.hasMadeCalls;
   const failure = meantForCaller(error, call.started && !isRefusal, inChain);
   if (failure === undefined) return internalFailure(call, line, errorFields(error));
   if (hidesCause(failure)) call.log.warn(line, { caller: call.caller.id, ...errorFields(error) });
