@@ -5,10 +5,13 @@
  * a link between two core nodes, which are full nodes and hosts of shards, is reserved: it is
  * always admitted, and an ordinary link drains in its place. Reserved links are bounded by
  * `maxPeers` and `linksPerPeer`.
+ *
+ * The further links of a pool only add throughput. They displace nothing, and are the first to go.
  */
 import type { NodeDescription, NodeType } from "@mycnet/protocols/identity";
 import { type Hello, offersExtension } from "@mycnet/protocols/negotiation";
 import type { Link } from "./links/link.ts";
+import { privateSlot } from "./links/receiver.ts";
 
 /** The hello extension of a worker that hosts shards. */
 const hostExtension = "host";
@@ -56,7 +59,8 @@ export class LinkCapacity {
   }
 
   admits(hello: Hello): boolean {
-    return this.#size < this.#setup.maxConnections || this.isReserved(hello);
+    if (this.#size < this.#setup.maxConnections) return true;
+    return this.isReserved(hello) && !this.#isFurther(hello.node.id, hello.slot);
   }
 
   /** True if a dial may find room. Only the peer's hello shows whether it is a core node. */
@@ -71,16 +75,18 @@ export class LinkCapacity {
   }
 
   /**
-   * Drains one ordinary link if a new link has exceeded the limit. That may be an ordinary one too,
+   * Drains one link if a new link has exceeded the limit. The new one may be ordinary too,
    * because many handshakes can be admitted before the first completes.
    */
   makeRoomFor(link: Link): void {
     const { maxConnections } = this.#setup;
     if (this.#size <= maxConnections) return;
     const ordinary = [...this.#ordinary].filter(isUp);
-    if (ordinary.length + [...this.#reserved].filter(isUp).length <= maxConnections) return;
+    const reserved = [...this.#reserved].filter(isUp);
+    if (ordinary.length + reserved.length <= maxConnections) return;
+    const further = reserved.findLast(({ peer, slot }) => this.#isFurther(peer.id, slot));
     const newestClient = ordinary.findLast(({ peer }) => peer.type === "hyphae");
-    const surplus = this.#reserved.has(link) ? newestClient ?? ordinary.at(-1) : link;
+    const surplus = this.#reserved.has(link) ? further ?? newestClient ?? ordinary.at(-1) : link;
     void surplus?.drain(`the limit of ${maxConnections} links is reached (node.maxConnections)`);
   }
 
@@ -96,6 +102,12 @@ export class LinkCapacity {
     if (this.#size < Math.max(1, threshold)) return undefined;
     return `${this.#size} of ${maxConnections} links are in use, and clients and workers are ` +
       "refused at the limit: raise node.maxConnections";
+  }
+
+  /** True for a slot of the pool other than the first, while the first has a working link. */
+  #isFurther(id: string, slot: number): boolean {
+    if (slot === 0 || slot === privateSlot) return false;
+    return this.#reserved.values().some((it) => it.peer.id === id && it.slot === 0 && it.usable);
   }
 
   get #size(): number {

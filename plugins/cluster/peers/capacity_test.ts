@@ -83,3 +83,21 @@ Deno.test("replaced links leave room for a new one, and only the newest drain fo
   assert.equal(a.peers.get("b")!.links.length, 16);
   await stop(net, a, b);
 });
+
+Deno.test("a full node's further links displace no client, and are the first to go", async () => {
+  for (const clients of [4, 1]) {
+    const net = new FakeNet();
+    const a = new FakeNode(net, "a", { maxConnections: 5 });
+    const others = await crowd(net, clients, { type: "hyphae" });
+    const b = new FakeNode(net, "b", { config: { pool: { warm: 4 } } });
+    await net.settled(b.peers.connect("memory://a"));
+    await net.host.advance(5000);
+    assert.equal(a.peers.get("b")!.links.length, 5 - clients);
+    const c = new FakeNode(net, "c", fullNode);
+    await net.settled(c.peers.connect("memory://a"));
+    await net.host.advance(5000);
+    assert.ok(a.linked("b") && a.linked("c"));
+    assert.equal(others.filter((it) => it.linked("a")).length, Math.min(3, clients));
+    await stop(net, a, b, c, ...others);
+  }
+});

@@ -229,8 +229,8 @@ const nodeSettings = z.strictObject({
     .refine((it) => Object.keys(it).length <= 32, "must have at most 32 labels").default({})
     .describe("Free-form labels."),
   maxConnections: boundedInt(1, 100_000).default(1000).describe(
-    "Maximum total number of links. Links between full nodes and hosts of shards are always " +
-      "admitted, and displace others.",
+    "Maximum total number of links. Full nodes and hosts of shards always get a link to each " +
+      "other, which displaces another.",
   ),
   connectionTimeout: duration("5s").describe("Timeout for dialling and for the handshake."),
   stateDir: z.string().default(".mycnet")
