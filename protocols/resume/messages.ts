@@ -51,6 +51,10 @@ export type ChannelMessage =
     readonly type: "probe" | "echo";
     readonly id: number;
     readonly counts?: ReceivedCounts | undefined;
+    /** In a probe: true if the echo must fill a packet, to test the way back. */
+    readonly wantsPadding?: boolean | undefined;
+    /** In an echo: the tokens of the links from which the sender has stopped reading for now. */
+    readonly paused?: readonly string[] | undefined;
   }
   | { readonly type: "ack"; readonly counts: ReceivedCounts }
   | { readonly type: "report" } & PathReport
@@ -77,6 +81,8 @@ const recordOf = (check: Check): Check => (it) => {
   const values = Object.values(it);
   return values.length <= maxEntries && values.every(check);
 };
+const listOf = (check: Check): Check => (it) =>
+  Array.isArray(it) && it.length <= maxEntries && it.every(check);
 const token = text(128);
 const probe = { id: count, counts: optional(recordOf(count)) };
 
@@ -84,8 +90,8 @@ const shapes: ReadonlyMap<unknown, readonly (readonly [string, Check])[]> = new 
   Object.entries<Record<string, Check>>({
     join: { token, ackBytes: count, proofs: optional(recordOf(text(4096))) },
     joined: { ackBytes: count },
-    probe,
-    echo: probe,
+    probe: { ...probe, wantsPadding: optional(oneOf(true, false)) },
+    echo: { ...probe, paused: optional(listOf(token)) },
     ack: { counts: recordOf(count) },
     report: {
       state: oneOf("active", "standby", "recovering", "failed"),

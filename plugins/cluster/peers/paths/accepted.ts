@@ -11,6 +11,8 @@ import { pathKeyOf } from "./networks.ts";
 const maxChannels = 12;
 /** A channel that is silent for this long is closed, in ms. */
 const silenceMs = 15_000;
+/** The padding of an echo on request: enough to fill a packet, even a jumbo frame. */
+const echoPadding = 9000;
 const reviewMs = 250;
 /** A path whose channel is silent for this long is shown as failed, in ms. */
 const reportLastsMs = 2500;
@@ -97,7 +99,9 @@ export class AcceptedPaths implements Disposable {
     const { group } = this;
     group.heard(channel, message);
     if (message.type === "probe") {
-      channel.send({ type: "echo", id: message.id, counts: message.counts && group.counts() });
+      const counts = message.counts && group.counts();
+      const padding = message.wantsPadding ? echoPadding : 0;
+      channel.send({ type: "echo", id: message.id, counts, paused: group.paused() }, padding);
     } else if (message.type === "report") {
       const { state, roundTripMs, loss, bandwidth, links, reason } = message;
       if (channel.open) {

@@ -119,6 +119,9 @@ export class LinkGroup implements ConnectionSupervisor {
         throw new RangeError("the peer acknowledged bytes that were never sent");
       }
       connection.delivered = Math.max(connection.delivered, count);
+      if (message.type === "echo") {
+        connection.isPeerPaused = message.paused?.includes(token);
+      }
       connection.pump();
     }
   }
@@ -130,6 +133,12 @@ export class LinkGroup implements ConnectionSupervisor {
       counts[token] = connection.acknowledged = connection.stream.received;
     }
     return counts;
+  }
+
+  /** Returns the tokens of the links that are not reading. */
+  paused(): string[] {
+    const paused = [...this.links.values()].filter(({ connection }) => connection.paused);
+    return paused.map(({ token }) => token);
   }
 
   acknowledge(): void {

@@ -101,7 +101,8 @@ export class Path {
   probe(nowMs: number): void {
     for (const { id, padding } of this.monitor.probes(nowMs)) {
       const counts = padding === 0 ? this.#group.counts() : undefined;
-      this.send({ type: "probe", id, counts }, padding);
+      const wantsPadding = this.monitor.hasStalled || undefined;
+      this.send({ type: "probe", id, counts, wantsPadding }, padding);
     }
   }
 

@@ -350,29 +350,66 @@ Deno.test("a stalled link takes the standby of its own path if no other path wor
   await pair.stop();
 });
 
-Deno.test("a path that drops large packets gets no link back until it carries them", async () => {
-  const pair = await new TwoNetworks().start();
-  let maxBytes = 1000;
-  const dropLargeWrites = ({ dialer, acceptor }: Wire): void => {
-    const write = dialer.write.bind(dialer);
-    dialer.write = (bytes, written) => {
-      if (bytes.length > maxBytes) acceptor.pause();
-      write(bytes, written);
+for (const direction of ["to b", "to a"] as const) {
+  Deno.test(`a path that drops large packets ${direction} gets no link back until that ends`, async () => {
+    const pair = await new TwoNetworks().start();
+    let maxBytes = 1000;
+    const dropLargeWrites = ({ dialer, acceptor }: Wire): void => {
+      const sender = direction === "to b" ? dialer : acceptor;
+      const receiver = direction === "to b" ? acceptor : dialer;
+      const write = sender.write.bind(sender);
+      sender.write = (bytes, written) => {
+        if (bytes.length > maxBytes) receiver.pause();
+        write(bytes, written);
+      };
     };
-  };
-  pair.wires("b").forEach(dropLargeWrites);
-  const { wires } = pair.net;
-  const push = wires.push.bind(wires);
-  wires.push = (wire) => {
-    if (wire.to === "b") dropLargeWrites(wire);
-    return push(wire);
-  };
-  await pair.traffic(20_000, 3000);
-  assert.deepEqual(pair.changes, ["failover b2"]);
-  assert.match(pair.paths[0]!.reason, /stalled/);
-  maxBytes = Infinity;
-  await pair.traffic(12_000, 3000);
-  assert.deepEqual(pair.changes, ["failover b2", "recovery b"]);
+    pair.wires("b").forEach(dropLargeWrites);
+    const { wires } = pair.net;
+    const push = wires.push.bind(wires);
+    wires.push = (wire) => {
+      if (wire.to === "b") dropLargeWrites(wire);
+      return push(wire);
+    };
+    await pair.traffic(20_000, 3000);
+    assert.deepEqual(pair.changes, ["failover b2"]);
+    assert.match(pair.paths[0]!.reason, /stalled/);
+    maxBytes = Infinity;
+    await pair.traffic(12_000, 3000);
+    assert.deepEqual(pair.changes, ["failover b2", "recovery b"]);
+    await pair.checkDelivery();
+    await pair.stop();
+  });
+}
+
+Deno.test("a link does not move while its peer works off a backlog of input", async () => {
+  const pair = await new TwoNetworks().start();
+  const { connection } = pair.b.link("a")!;
+  for (let round = 0; round < 3; round++) {
+    connection.pause();
+    await pair.traffic(1500);
+    connection.resume();
+    await pair.traffic(100);
+  }
+  assert.deepEqual(pair.changes, []);
+  await pair.checkDelivery(/link down|refused/);
+  await pair.stop();
+});
+
+Deno.test("a peer that does not report its backlog keeps a link that is healthy", async () => {
+  const pair = await new TwoNetworks({ checkInterval: "20ms" }).start();
+  for (const { acceptor } of pair.net.open) {
+    const write = acceptor.write.bind(acceptor);
+    acceptor.write = (bytes, written) => {
+      const field = String.fromCharCode(...bytes).indexOf('"paused"');
+      // The dialler ignores a field that it does not know.
+      write(field < 0 ? bytes : bytes.with(field + 1, "x".charCodeAt(0)), written);
+    };
+  }
+  const { connection } = pair.b.link("a")!;
+  connection.pause();
+  await pair.traffic(300);
+  connection.resume();
+  assert.deepEqual(pair.changes, []);
   await pair.checkDelivery();
   await pair.stop();
 });

@@ -33,6 +33,8 @@ export class ResumableConnection implements Connection {
   acknowledged = 0;
   /** The count of bytes that the peer last reported as received. */
   delivered = 0;
+  /** True if the peer is not reading, according to its last echo. Release 8 does not say. */
+  isPeerPaused: boolean | undefined;
   /** True once the peer has said that it closed the link. */
   peerEnded = false;
   /** True if the connection turned out to be a path channel, and was never a link. */
@@ -95,6 +97,11 @@ export class ResumableConnection implements Connection {
   /** True while it has no carrier, and waits for a new one. */
   get detached(): boolean {
     return this.#carrier === undefined && !this.#over;
+  }
+
+  /** True while the link is not reading. */
+  get paused(): boolean {
+    return this.#paused;
   }
 
   /** True until either end has finished with the link. */

@@ -31,8 +31,10 @@ export class StallDetector {
    * Returns true if a stall begins.
    */
   check(roundTripMs: number): boolean {
-    const { link, connection: { delivered, stream } } = this.#member;
-    const isUndelivered = delivered === this.#delivered && delivered < stream.sent;
+    const { link, connection: { delivered, stream, isPeerPaused } } = this.#member;
+    // A peer with a backlog of input reads nothing for a while, and would not on another path either.
+    const mayBePaused = isPeerPaused ?? link.health === "healthy";
+    const isUndelivered = !mayBePaused && delivered === this.#delivered && delivered < stream.sent;
     // The peer does not say how much it has sent, so only a missed ping shows that bytes are due.
     const isSilent = stream.received === this.#received && link.health !== "healthy";
     this.#checksUndelivered = isUndelivered ? this.#checksUndelivered + 1 : 0;
