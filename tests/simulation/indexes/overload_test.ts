@@ -41,6 +41,14 @@ scenario(
   },
 );
 
+scenario("a host's own long queries keep their turn until they end", once, async (sim) => {
+  const { ada } = await start(sim, "a", 32);
+  // A count takes 1.3 s, so 46 fit into a minute.
+  using _steps = slowSteps(40);
+  const outcomes = await offer(sim, 2, 60, () => ada(0).count());
+  assert.ok(outcomes.answered >= 35, JSON.stringify(outcomes));
+});
+
 scenario("a count stops at its deadline, or when its caller aborts", once, async (sim) => {
   const { ada } = await start(sim, "ab", 12);
   using steps = slowSteps(100);

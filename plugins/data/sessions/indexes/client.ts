@@ -30,6 +30,7 @@ import {
 import { eachPage } from "../../../shared/shards/paging.ts";
 import { inVersion } from "../requests/state_conversion.ts";
 import {
+  type AdmittedQuery,
   ownQuery,
   type QueryAdmission,
   type QueryRequest,
@@ -194,18 +195,19 @@ export class IndexClient {
     const query = ownQuery(kind, parseDuration(timeout ?? defaultTimeoutMs), signal);
     return this.#dependencies.admission.run(
       query,
-      async ({ leftMs }) => await ask(await this.#open(name, query, leftMs)),
+      async (admitted) => await ask(await this.#open(name, query, admitted)),
     );
   }
 
   /** Waits for the type's first host, because the programs of a new cluster start in any order. */
-  async #open(name: string, query: QueryRequest, timeoutMs: number): Promise<IndexHosts> {
+  async #open(name: string, query: QueryRequest, admitted: AdmittedQuery): Promise<IndexHosts> {
     const { host, open, signal: stopped } = this.#dependencies;
     const { signal } = query;
+    let timeoutMs = admitted.leftMs;
     const untilMs = host.now() + timeoutMs;
     for (let failures = 0;; failures++) {
       try {
-        return await open(name, { signal, timeoutMs, query });
+        return await open(name, { signal, timeoutMs, query, admitted });
       } catch (error) {
         if (codeOf(error) !== "not_found" || host.now() >= untilMs) throw error;
       }

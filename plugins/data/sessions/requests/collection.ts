@@ -12,6 +12,7 @@ import {
   validateStrictly,
 } from "../../../../core/mod.ts";
 import {
+  type AdmittedQuery,
   ownQuery,
   type QueryAdmission,
   type QueryRequest,
@@ -52,10 +53,12 @@ export function collectionOf(
     isContinued = false,
   ) =>
     ownQuery(`${what} of ${name}`, parseDuration(timeout ?? defaultTimeoutMs), signal, isContinued);
-  const shardsFor = (query: QueryRequest, timeoutMs = query.timeoutMs) =>
-    open(name, { signal: query.signal, timeoutMs, query });
+  const shardsFor = (query: QueryRequest, admitted?: AdmittedQuery) => {
+    const timeoutMs = admitted?.leftMs ?? query.timeoutMs;
+    return open(name, { signal: query.signal, timeoutMs, query, admitted });
+  };
   const run = <T>(query: QueryRequest, ask: (shards: TypeShards) => Promise<T>): Promise<T> =>
-    admission.run(query, async ({ leftMs }) => await ask(await shardsFor(query, leftMs)));
+    admission.run(query, async (admitted) => await ask(await shardsFor(query, admitted)));
   const total =
     (method: string, ask: (shards: TypeShards) => Promise<number>) => async (options = {}) => {
       validateStrictly(method, options, queryRules);

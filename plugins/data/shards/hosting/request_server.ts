@@ -149,12 +149,12 @@ export async function resultsOf(
     return targets.map(() => rule.otherwise!(type));
   }
 
-  const isDirect = "isAdmitted" in request;
+  const isDirect = "admitted" in request;
   const runQuery: RunQuery = (kind, query) =>
     dependencies.queries.run(
       { kind, caller: from.id, client: client ?? by, timeoutMs, signal },
       query,
-      isDirect && request.isAdmitted,
+      isDirect ? request.admitted : undefined,
     );
   const context = { from: from.id, by: by ?? from.id, isDirect, runQuery };
   const { revision } = dependencies.policy;

@@ -36,13 +36,13 @@ export class QueryScheduler {
 
   /**
    * Admits a query, and runs it.
-   * @param isAdmitted true if this node has admitted it already, as its caller.
+   * @param slot set if this node has admitted it already, as its caller.
    * @throws `overloaded`, `aborted`; `unavailable` at its deadline.
    */
   run<T>(
     request: QueryRequest,
     query: (step: QueryStep) => Promise<T>,
-    isAdmitted = false,
+    slot?: AdmittedQuery,
   ): Promise<T> {
     const host = this.#host;
     const { caller, client = "", kind, priority, timeoutMs, signal } = request;
@@ -57,17 +57,17 @@ export class QueryScheduler {
       if (signal?.aborted) throw abortedError(signal);
       throw new CallError("unavailable", `the query did not finish within ${timeoutMs} ms`);
     };
-    const start = (admitted?: AdmittedQuery): Promise<T> =>
+    const start = (admitted: AdmittedQuery): Promise<T> =>
       query((work, laterMs) => {
         const askedMs = host.now();
         return this.#slicer.run(share, () => {
           const nowMs = host.now();
           queuedMs += nowMs - askedMs;
-          admitted?.noteProgress();
+          admitted.noteProgress();
           checkWanted(nowMs);
           return work();
         }, laterMs);
       });
-    return isAdmitted ? start() : this.#admission.run(request, start);
+    return slot ? start(slot) : this.#admission.run(request, start);
   }
 }

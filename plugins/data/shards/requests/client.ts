@@ -344,7 +344,7 @@ class ShardClient {
   ): Promise<readonly unknown[]> {
     this.#checkWanted();
     const { deadlines, readDirectly } = this.#dependencies;
-    const { by, query, signal } = this.#options;
+    const { admitted, by, query, signal } = this.#options;
     const direct: DirectRequest = {
       type: this.type,
       shards,
@@ -356,7 +356,7 @@ class ShardClient {
       by,
       timeoutMs,
       client: query?.client,
-      isAdmitted: query !== undefined,
+      admitted,
     };
     const { promise, resolve, reject } = Promise.withResolvers<readonly unknown[]>();
     const giveUp = (): void =>

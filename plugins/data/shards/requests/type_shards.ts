@@ -1,6 +1,7 @@
 /** The client of a type's shards. A feature declares each of its requests as a method of an interface. */
 import type { LogRoutes } from "../../../../core/mod.ts";
 import type { LayoutRoutes } from "../../../shared/shards/layout.ts";
+import type { AdmittedQuery } from "../queries/query_admission.ts";
 import type { HostFacts, ShardRequests } from "./requests.ts";
 
 /** The input of a request. */
@@ -129,6 +130,8 @@ export interface ShardsOptions {
    * client for whom it asks.
    */
   readonly query?: { readonly client?: string | undefined } | undefined;
+  /** The slot of that query on this node. Reads of this node's own copies run within it. */
+  readonly admitted?: AdmittedQuery | undefined;
   /** Reaches the shards of a plan instead of those that serve. */
   readonly planned?: LayoutRoutes | undefined;
   /** The admin token on whose behalf this node asks, for the audit log. */

@@ -1,5 +1,6 @@
 /** The messages of the frame type `sessions.data`. */
 import type { ErrorCode, ErrorReason } from "../../../../core/mod.ts";
+import type { AdmittedQuery } from "../queries/query_admission.ts";
 
 /** The name under which every request of a `HostAsker` is sent. */
 export const hostRequest = "index";
@@ -30,8 +31,8 @@ export interface DirectRequest extends DataRequest {
   readonly layout: number;
   readonly anyCopy: true;
   readonly timeoutMs: number;
-  /** True if it is part of a query that has passed this node's admission as a whole. */
-  readonly isAdmitted: boolean;
+  /** Set if it is part of a query that has passed this node's admission as a whole. */
+  readonly admitted: AdmittedQuery | undefined;
 }
 
 /** Returns the results of a direct request. They may be views of rows, which nobody may change. */
