@@ -250,3 +250,40 @@ scenario("every read of a handler fails once its call is cancelled", options, as
   await sim.run(300);
   assert.equal(ended, reads.length);
 });
+
+scenario("records that are added after a numbered page do not shift it", options, async (sim) => {
+  const { hosts: [{ value: a }], remote } = await World.start(sim);
+  let count = 0;
+  const append = () => {
+    const rank = count++;
+    return a.table(post).put(keyOf(rank), { author: "ada", tags: [], rank, likes: 0 }, patient);
+  };
+  await Promise.all(Array.from({ length: 620 }, append));
+  sim.network.setDefault({ delay: { kind: "constant", ms: 5 } });
+  let isWriting = true;
+  const writers = Array.from({ length: 4 }, async () => {
+    while (isWriting) await append();
+  });
+  const oldestFirst = remote.value.table(post).index("newest", {});
+  for (let round = 0; round < 5; round++) {
+    const { items } = await oldestFirst.page({ offset: 600, limit: 3, count: true });
+    assert.deepEqual(items.map((it) => it.state.rank), [600, 601, 602]);
+  }
+  isWriting = false;
+  await Promise.all(writers);
+});
+
+scenario("a get waits for its own copy only once", options, async (sim) => {
+  const { hosts } = await World.start(sim);
+  const tables = hosts.map((it) => it.value.table(post));
+  const postOf = (likes) => ({ author: "ada", tags: [], rank: 0, likes });
+  await tables[0].put("p/1", postOf(0));
+  for (const it of tables) await it.get("p/1");
+  for (const it of sim.nodes) it.disk.delayMs = 200;
+  const writing = tables[0].put("p/1", postOf(1));
+  await sim.run(20);
+  const sinceMs = sim.now;
+  await Promise.all(tables.map((it) => it.get("p/1")));
+  assert.ok(sim.now - sinceMs < 45, `${sim.now - sinceMs} ms`);
+  await writing;
+});

@@ -266,8 +266,10 @@ export class Caller {
     const { clock } = this.#deps;
     const untilMs = clock.now() + plan.timeoutMs;
     return local.then((found) => {
-      const rest = found ? plan : { ...plan, timeoutMs: Math.ceil(untilMs - clock.now()) };
-      return this.#finishInSession(rest, args, found);
+      if (found !== undefined) return this.#finishInSession(plan, args, found);
+      // This node's copy has declined, and asking it again would only repeat the wait.
+      const timeoutMs = Math.ceil(untilMs - clock.now());
+      return this.#finishInSession({ ...plan, timeoutMs, needsPrimary: true }, args, undefined);
     });
   }
 

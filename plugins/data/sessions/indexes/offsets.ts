@@ -5,7 +5,8 @@
  * 2. The hosts send the positions that follow, which tells the entries of the page.
  * 3. The hosts of those entries send their sessions.
  *
- * A query with a total counts first. It then reaches a page in the second half from the other end.
+ * A query with a total counts first. It then reaches a page in the second half from the other end,
+ * unless a second count shows that entries were added or deleted meanwhile.
  *
  * On primaries, only the first round is confirmed, unless a shard moves.
  */
@@ -72,7 +73,8 @@ class OffsetQuery {
     const total = countsFirst ? await queryCount(this.#hosts, this.#input) : undefined;
     this.#total = total;
     const isNearEnd = total !== undefined && 2 * this.#offset > total;
-    const found = isNearEnd ? await this.#findFromEnd(total) : await this.#findFromStart();
+    const fromEnd = isNearEnd ? await this.#findFromEnd(total) : undefined;
+    const found = fromEnd ?? await this.#findFromStart();
     const page = await this.#fetch(found) ?? await this.#readAgain();
     return { ...page, total: this.#total };
   }
@@ -82,7 +84,8 @@ class OffsetQuery {
     return mayHaveItems ? await this.#findEntries() : { items: [], hasMore: false };
   }
 
-  async #findFromEnd(total: number): Promise<SortedPrefix<number>> {
+  /** Returns undefined if the total has changed, since entries after the page would shift it. */
+  async #findFromEnd(total: number): Promise<SortedPrefix<number> | undefined> {
     const { limit, isBackward } = this.#input;
     const length = Math.min(limit, total - this.#offset);
     if (length <= 0) return { items: [], hasMore: false };
@@ -95,6 +98,8 @@ class OffsetQuery {
       counted: undefined,
     };
     const found = await new OffsetQuery(this.#hosts, input, following).#findFromStart();
+    this.#total = await queryCount(this.#hosts, this.#input);
+    if (this.#total !== total) return undefined;
     const [before, ...items] = found.items.toReversed();
     this.#skippedTo = before?.[0];
     return { items, hasMore: following > 0 };
