@@ -13,6 +13,7 @@ const post = defineTable("post", {
     tags: z.array(z.string()),
     rank: z.int(),
     likes: z.int(),
+    body: z.string().optional(),
   }),
   indexes: {
     byAuthor: { on: ["author"], orderBy: "rank" },
@@ -196,7 +197,7 @@ scenario("all queries match a map, through a failover and a restore", options, a
 
 scenario("a page waits for no disk that other records' writes keep busy", options, async (sim) => {
   const { hosts: [{ value: a }, { value: b }] } = await World.start(sim);
-  const postOf = (author, likes) => ({ author, tags: [], rank: 0, likes });
+  const postOf = (author, likes, body?) => ({ author, tags: [], rank: 0, likes, body });
   for (const it of partitions) await a.table(post).put(`${it}/ada`, postOf("ada", 0));
   const reads = [
     () => a.table(post).index("byAuthor", { author: "ada" }).page({ count: true }),
@@ -205,9 +206,11 @@ scenario("a page waits for no disk that other records' writes keep busy", option
   for (const read of reads) await read();
   for (const it of sim.nodes) it.disk.delayMs = 15;
   let isWriting = true;
-  const writers = partitions.map(async (partition) => {
+  const writers = partitions.map(async (partition, at) => {
+    // The change of a large record is sent as a difference.
+    const body = "x".repeat(at % 2 === 0 ? 10 : 5000);
     for (let likes = 0; isWriting; likes++) {
-      await b.table(post).put(`${partition}/eve`, postOf("eve", likes));
+      await b.table(post).put(`${partition}/eve`, postOf("eve", likes, body));
     }
   });
   for (let round = 0; round < 20; round++) {

@@ -48,9 +48,17 @@ Deno.test("a read of one row waits for changes of that row and of the runtime's 
 
 Deno.test("a read of one row waits for entries that would be slow to inspect", () => {
   const large = rowOf(`"b"`, 20 * 1024);
-  const differences = encodeWithDifferences({ time: 0, rows: [large] }, () => large.value);
-  assert.deepEqual(waitsFor(encodeBulk([rowOf("sb")]), differences), [true, true]);
+  assert.deepEqual(waitsFor(encodeBulk([rowOf("sb")])), [true]);
   assert.deepEqual(waitsFor(changeOf(large), changeOf(large)), [false, true]);
+});
+
+Deno.test("a read waits for a difference only if that changes its row", () => {
+  const large = rowOf(`"b"`, 20 * 1024);
+  const entry = encodeWithDifferences({ time: 0, rows: [large] }, () => large.value);
+  const { reader, local } = newReader();
+  local.confirm = (matters) => matters(entry);
+  assert.ok(entry.length < 1024);
+  assert.deepEqual([reader.confirmRow(`"a"`), reader.confirmRow(`"b"`)], [false, true]);
 });
 
 Deno.test("a copy declines once it has been replaced or closed", () => {

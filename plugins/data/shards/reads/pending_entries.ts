@@ -1,7 +1,6 @@
 /** Tells which log entries a read must wait for, of those that its copy has yet to apply. */
-import { decodeChange } from "@mycnet/protocols/sessions";
 import type { EntryFilter } from "../../../shared/shards/local_reads.ts";
-import { hasDifferences, isBulkEntry } from "../store/mod.ts";
+import { changedKeys, isBulkEntry } from "../store/mod.ts";
 
 /** A read decodes so many bytes of entries that no other has inspected, and waits for the rest. */
 const maxDecodedBytes = 32 * 1024;
@@ -33,7 +32,7 @@ export function entriesWith(matters: (rows: readonly string[]) => boolean): Entr
 }
 
 function changedRows(entry: Uint8Array): ChangedRows {
-  if (isBulkEntry(entry) || hasDifferences(entry)) return undefined;
-  const keys = decodeChange(entry).rows.map((it) => it.key);
+  if (isBulkEntry(entry)) return undefined;
+  const keys = changedKeys(entry);
   return keys.some(isRuntimeRow) ? undefined : keys;
 }

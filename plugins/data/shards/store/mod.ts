@@ -7,7 +7,7 @@ export { type CopySource, ShardDatabases, type StoredType } from "./databases.ts
 export * from "./repair/loss_rows.ts";
 export { encodeBulk, encodeReceipts, isBulkEntry } from "./replication/bulk_entry.ts";
 export { ChangeBatch, entryBytesOf, type PendingChange } from "./replication/change_batch.ts";
-export { encodeWithDifferences, hasDifferences } from "./replication/differences.ts";
+export { changedKeys, encodeWithDifferences } from "./replication/differences.ts";
 export type { ShardCopy } from "./copy/shard_copy.ts";
 export type { GroupFamily } from "./memory/key_cache.ts";
 export { WriteHooks } from "./copy/write_hooks.ts";

@@ -49,7 +49,7 @@ export function decodeWithDifferences(entry: Uint8Array, read: ReadRow): Resolve
   const change = decodeChange(entry.subarray(1));
   let unmatched: string | undefined;
   const rows = change.rows.flatMap((row): Row[] => {
-    if (!row.key.startsWith(`${prefix}"`)) return [row];
+    if (!isDifference(row)) return [row];
     const key = row.key.slice(prefix.length);
     const base = read(key);
     const [checksum, ...parts] = decode(row.value!) as [number, ...Part[]];
@@ -60,6 +60,17 @@ export function decodeWithDifferences(entry: Uint8Array, read: ReadRow): Resolve
     return [{ key, value: joinParts(base, parts), due: row.due }];
   });
   return { ...change, rows, unmatched };
+}
+
+/** Returns the keys of the rows that an entry changes, whether or not it holds differences. */
+export function changedKeys(entry: Uint8Array): string[] {
+  if (!hasDifferences(entry)) return decodeChange(entry).rows.map((it) => it.key);
+  const { rows } = decodeChange(entry.subarray(1));
+  return rows.map((it) => isDifference(it) ? it.key.slice(prefix.length) : it.key);
+}
+
+function isDifference({ key }: Row): boolean {
+  return key.startsWith(`${prefix}"`);
 }
 
 /** Returns true for a write that may be sent as a difference. */
