@@ -10,6 +10,7 @@
  * stack, which allocates nothing.
  */
 import type { Priority } from "@mycnet/protocols/frame";
+import { MycnetError } from "../kernel/errors.ts";
 import type { Host } from "../kernel/host.ts";
 import { contextVariable } from "./context_variable.ts";
 import type { GatewayTerms } from "./gateway_call.ts";
@@ -84,10 +85,16 @@ export function withCallSignal(signal: AbortSignal | undefined): AbortSignal | u
   if (call === undefined) return signal;
   const ofCall = signalsOfCalls.getOrInsertComputed(call, () => {
     const cancelled = new AbortController();
-    call.adopt({ cancel: () => cancelled.abort() });
+    call.adopt({ cancel: () => cancelled.abort(cancellationOf(call)) });
     return cancelled.signal;
   });
   return signal === undefined ? ofCall : AbortSignal.any([signal, ofCall]);
+}
+
+function cancellationOf(call: ParentCall): MycnetError {
+  return call.deadline() > 0
+    ? new MycnetError("aborted", "the call that this handler serves was cancelled")
+    : new MycnetError("deadline_exceeded", "the call that this handler serves has timed out");
 }
 
 /**

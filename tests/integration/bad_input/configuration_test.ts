@@ -275,7 +275,7 @@ Deno.test("a plugin that hangs in its set-up is named once its time is over", as
     await assert.rejects(started, (failure: Failure) => {
       assert.equal(failure.code, "plugin_setup_timeout");
       assert.match(failure.message, /"hanging" did not start within \d+ ms/);
-      assert.match(failure.remedy, /what the plugin's setup is waiting for/);
+      assert.match(failure.remedy, /what the plugin's setup waits for/);
       return true;
     });
   });

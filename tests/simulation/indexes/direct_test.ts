@@ -290,3 +290,20 @@ scenario("a get waits for its own copy only once", options, async (sim) => {
   assert.ok(sim.now - sinceMs < 45, `${sim.now - sinceMs} ms`);
   await writing;
 });
+
+scenario("a query of a handler whose call has timed out says so", options, async (sim) => {
+  const { hosts: [{ value: a }] } = await World.start(sim);
+  const late = defineService("late", {
+    version: 1,
+    methods: { count: { input: z.void(), output: z.void() } },
+  });
+  const outcome = Promise.withResolvers();
+  a.serve(late, {
+    async count() {
+      await new Promise((resolve) => setTimeout(resolve, 2000));
+      outcome.resolve(a.table(post).index("newest", {}).count());
+    },
+  });
+  a.client(late).count(undefined, { timeout: 1000 }).catch(() => {});
+  await assert.rejects(outcome.promise, { code: "deadline_exceeded", message: /handler serves/ });
+});
