@@ -1,5 +1,5 @@
 /**
- * Supervises the work that the node asks of a plugin, whoever wrote that plugin.
+ * Supervises the work that the node asks of a plugin, built-in or not.
  *
  * A failure is logged, degrades the plugin's health until the work succeeds, and is retried. The
  * backoff is jittered, so that a recovering server is not hit by all nodes at once. Work that

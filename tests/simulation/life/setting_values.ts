@@ -9,7 +9,7 @@ export const workerRights = [
 /** The settings that no reload changes. */
 export const excluded: readonly RegExp[] = [
   // They differ between nodes, or make a node another one.
-  /^node\.(id|type|cluster|rack|machine|supervised)$|Address$|\.(addresses|seeds|join|bootstrap|found)$/,
+  /^node\.(id|type|cluster|rack|machine|supervised|ephemeral)$|Address$|\.(addresses|seeds|join|bootstrap|found)$/,
   // They need real files, keys or servers.
   /(Path|Dir|Key)$|\.(folder|dir|root|token|backups|insecure|verifyClient|encryption|tracking)$/,
   // The WAN profile refuses them.
@@ -38,6 +38,7 @@ export const examples: readonly (readonly [RegExp, ...unknown[]])[] = [
   [/databases\.reserve$/, "1Gi", 0],
   [/raft\.voters$/, 3, 5, 7],
   [/services\.balancer$/, "round_robin"],
+  [/services\.slowStart$/, "5s"],
   [/services\.weights$/, { n1: 2 }],
   [/services\.(routes|rates)$/, {}],
   [/services\.max(Records|DirectoryBytes)$|swim\.maxStreamBytes$/, 1_000_000],
