@@ -331,14 +331,15 @@ export class LogHost implements HostedLog, LogContext {
 
   /**
    * True if a shard is out of service until a member is repaired or given up. Waiting for its copy
-   * would block the rollout that repairs it, and the other types too. A silent member counts only if
-   * gossip has lost it as well: this node may be cut off from it.
+   * would block the rollout that repairs it, and the other types too. This node may be cut off from a
+   * silent member, so that counts only for a shard in memory, and if gossip has lost it as well.
    */
   #awaitsRepair({ shard, health }: ShardPlacer): boolean {
     if (!health.awaitsAbsentMember) return false;
     const { monitor, channel } = this.dependencies;
     const members = shard.record?.members ?? [];
     if (members.some((it) => monitor.answersWithout(it.node, this.id))) return true;
+    if (shard.record?.durability !== "memory") return false;
     return members.every((it) => it.lost || !channel.isAlive(it.node));
   }
 
