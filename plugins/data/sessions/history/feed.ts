@@ -110,6 +110,9 @@ export class Feed {
   /** The state of this node's call of `onListed` or `onResumed`. `offered`: it is the next to run. */
   #announcement: "wanted" | "offered" | "done" = "wanted";
   readonly #announcementLosses = new FeedLosses();
+  /** Tells this feed's reports from those of an earlier feed of the same claim. */
+  #firstReportMs: number | undefined;
+  #reportCount = 0;
 
   constructor(dependencies: FeedDependencies) {
     this.#dependencies = dependencies;
@@ -161,8 +164,11 @@ export class Feed {
 
   /** Returns what a claimed shard should store. The first also holds the failure, for operators. */
   progressOf(shard: FeedShard): ConsumerClaim & ConsumerProgress {
+    this.#firstReportMs ??= this.#dependencies.host.now();
+    this.#reportCount++;
     return {
       ...this.#dependencies.claim,
+      report: [this.#firstReportMs, this.#reportCount],
       listing: this.#dependencies.claims.listing,
       cursor: shard.cursor!,
       handled: shard.handled,

@@ -45,6 +45,8 @@ export interface ConsumerClaim {
 
 /** What a consumer has done. */
 export interface ConsumerProgress {
+  /** Orders the reports of one feed, which can overtake each other. It is not stored. */
+  readonly report?: readonly [feed: number, number: number] | undefined;
   readonly listing: string;
   readonly cursor: FeedCursor;
   /** The number of this shard's sessions and changes that it has handled in this listing. */

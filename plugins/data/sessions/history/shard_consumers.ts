@@ -52,6 +52,8 @@ interface KnownConsumer {
 /** The consumers that one term knows. Writes throw as `Term.append`. */
 export class ShardConsumers {
   readonly #history: ShardHistory;
+  /** The latest report of each consumer. */
+  readonly #reports = new Map<string, ConsumerProgress["report"]>();
   readonly #known = new Map<string, KnownConsumer>();
 
   constructor(history: ShardHistory) {
@@ -140,8 +142,12 @@ export class ShardConsumers {
   }
 
   /** Notes a consumer's progress in memory. Returns false if it must start again. */
-  advance(progress: ConsumerClaim & ConsumerProgress): boolean {
+  advance({ report, ...progress }: ConsumerClaim & ConsumerProgress): boolean {
     if (!this.canContinue(progress)) return false;
+    const last = this.#reports.get(progress.name);
+    const isOvertaken = report && last && report[0] === last[0] && report[1] < last[1];
+    if (isOvertaken) return true;
+    this.#reports.set(progress.name, report);
     const known = this.#known.get(progress.name)!;
     const { origin, isListed, cursor, mayKeepDeleted } = known.latest;
     const listedAt = cursor.listedKey === progress.cursor.listedKey
@@ -218,6 +224,7 @@ export class ShardConsumers {
   drop(name: string): void {
     this.#history.term.write([deletionOf(consumerRows[0] + name)]);
     this.#known.delete(name);
+    this.#reports.delete(name);
   }
 
   /** Names the consumers that have not handled the change at a position. */

@@ -28,6 +28,7 @@ const claimSchema = z.lazy(() =>
 const progressSchema = z.lazy(() =>
   claimSchema.unwrap().required().extend({
     cursor: z.object({ position: z.int().min(0), listedKey: keySchema.optional() }),
+    report: z.tuple([z.number(), z.int()]).optional(),
     handled: z.int().min(0),
     isListed: z.boolean(),
     failure: z.string().max(500).optional(),
