@@ -40,13 +40,14 @@ export function getDirectly(
 ): DirectRead {
   const session = target.session!;
   if (session.table === undefined || !session.anyCopy) return undefined;
-  const { key, transaction } = args.session!;
+  const { key, transaction, batch } = args.session!;
   if (transaction !== undefined || storedKeyOf(key) !== key) return undefined;
   if (signal?.aborted || timeoutMs <= 0 || parking.closed) return undefined;
   if (ambient !== undefined && isCancelled(ambient)) return undefined;
   if (ambient === undefined && plainMetadata?.client !== undefined) return undefined;
   if (chain.wraps(target.service) || !tracing.idle(undefined)) return undefined;
   const { ownLink } = sessions;
-  const mayWait = signal === undefined && timeoutMs >= minWaitingTimeoutMs;
+  // The reads of a batch share one request, which they would miss by waiting.
+  const mayWait = batch === undefined && signal === undefined && timeoutMs >= minWaitingTimeoutMs;
   return ownLink && server.getAtOnce(target.route, key, session, ownLink, mayWait);
 }
