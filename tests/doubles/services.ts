@@ -48,6 +48,7 @@ import type { LayerSettings } from "../../plugins/communication/services/config.
 
 /** The settings of a test node. */
 const testSettings: LayerSettings = {
+  slowStartMs: 0,
   maxConcurrentCalls: 1000,
   maxEndlessStreams: 1000,
   rates: new Map(),
