@@ -20,13 +20,13 @@
  * A state key encrypts rows' values but not their keys. So `<hash>` is a keyed hash of the term,
  * whose secret is in the catalog's value.
  */
-import { hash } from "node:crypto";
 import { encode } from "@mycnet/protocols/codec";
 import type { Row } from "@mycnet/protocols/sessions";
 import { partitionOf } from "../../../shared/shards/placement.ts";
 import { groupedRowsMark, groupLength, type RowRange } from "../../shards/rows/row_order.ts";
 import { allPositions, decodeText, encodeText, type PositionRange } from "./encoding.ts";
 import type { Entries, Places } from "./entries.ts";
+import { termHash } from "./term_hashes.ts";
 
 export const catalogRow: string = groupedRowsMark;
 export const idLength = 6;
@@ -46,8 +46,6 @@ const kinds = {
 } as const;
 /** The length of a row's key up to its kind. */
 const headLength = catalogRow.length + idLength + 1;
-/** 96 bits. With them, the entries of one term are one group of rows. */
-const hashLength = groupLength - headLength;
 /** The value of a row that only has to exist. */
 export const present: Uint8Array = Uint8Array.of(1);
 
@@ -61,28 +59,6 @@ export interface RowSpace {
   readonly id: string;
   readonly secret: string;
   readonly isPartitioned?: boolean | undefined;
-}
-
-/** A query needs a hash for many shards that share their secret, and a claim for several rows. */
-let recentHashes = new Map<string, string>();
-const maxRecentHashes = 1024;
-let lastHash = { secret: "", term: "", hashed: "" };
-
-/** Returns the keyed hash of a term. */
-export function termHash(secret: string, term: string): string {
-  if (lastHash.term !== term || lastHash.secret !== secret) {
-    lastHash = { secret, term, hashed: recentHashOf(secret + term) };
-  }
-  return lastHash.hashed;
-}
-
-function recentHashOf(input: string): string {
-  const known = recentHashes.get(input);
-  if (known !== undefined) return known;
-  if (recentHashes.size >= maxRecentHashes) recentHashes = new Map();
-  const hashed = hash("sha256", input, "base64url").slice(0, hashLength);
-  recentHashes.set(input, hashed);
-  return hashed;
 }
 
 /** Returns the key of a term's row. For entries, it is the start of their keys. */

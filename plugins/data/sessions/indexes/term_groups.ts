@@ -4,24 +4,21 @@ import type { GroupFamily, ShardCopy } from "../../shards/store/mod.ts";
 import type { ShardIndex } from "./catalog.ts";
 import { allPositions, type PositionRange } from "./encoding.ts";
 import { type EntriesInput, termsOf } from "./requests.ts";
-import { kindPrefix, termHash, termWithin } from "./rows.ts";
+import { kindPrefix, termWithin } from "./rows.ts";
+import { termHash } from "./term_hashes.ts";
 
-/** The hashes of a query's terms. Its shards mostly share their secret, and so these too. */
+/** The hashes of a query's terms. Shards whose index one host has built share them. */
 export class TermHashes {
-  readonly #input: EntriesInput;
-  #secret: string | undefined;
-  #hashes: readonly string[] = [];
+  readonly #terms: readonly string[];
+  readonly #bySecret = new Map<string, readonly string[]>();
 
   constructor(input: EntriesInput) {
-    this.#input = input;
+    this.#terms = termsOf(input).map((it) => termWithin(input.partition, it));
   }
 
   of({ secret }: ShardIndex): readonly string[] {
-    if (secret === this.#secret) return this.#hashes;
-    const { partition } = this.#input;
-    this.#secret = secret;
-    this.#hashes = termsOf(this.#input).map((it) => termHash(secret, termWithin(partition, it)));
-    return this.#hashes;
+    const hashAll = (): string[] => this.#terms.map((it) => termHash(secret, it));
+    return this.#bySecret.getOrInsertComputed(secret, hashAll);
   }
 }
 
