@@ -141,6 +141,11 @@ export const usualAuthorityDays = 3650;
 export const usualIntermediateDays = 1095;
 /** Maximum nodes created by one call. */
 const maxNodes = 10_000;
+/**
+ * The `founder` file of a new cluster, until it has a full node. A folder that was put together from
+ * an existing cluster's files lacks it, so its nodes never start an empty Raft group.
+ */
+const nextFullNode = "*";
 /** Random bytes in an admin token; written in hexadecimal. */
 const tokenBytes = 32;
 /** Bytes of a gossip key: AES-256. */
@@ -214,8 +219,8 @@ export async function initCluster(options: InitOptions): Promise<InitResult> {
     );
   }
   const founder = nodes.find((it) => it.created && it.type === "sclerotia");
-  if (founder !== undefined && await readTextIfExists(paths.founder) === undefined) {
-    await writeNew(paths.founder, founder.id, publicMode);
+  if (founder !== undefined && await readTextIfExists(paths.founder) === nextFullNode) {
+    await writeFileAtomic(paths.founder, founder.id, publicMode, host.randomBytes(4).toHex());
   }
   return {
     cluster,
@@ -331,6 +336,7 @@ async function createAuthority(
   const suffix = host.randomBytes(4).toHex();
   await writeSecret(paths.authorityKey, privateKey, host);
   await writeFileAtomic(paths.authority, certificate, publicMode, suffix);
+  await writeFileAtomic(paths.founder, nextFullNode, publicMode, suffix);
   await writeFileAtomic(paths.cluster, clusterJson(cluster), publicMode, suffix);
 }
 

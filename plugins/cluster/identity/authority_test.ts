@@ -26,6 +26,20 @@ async function modeOf(path: string): Promise<number> {
   return (await Deno.stat(path)).mode! & 0o777;
 }
 
+Deno.test("only the first full node of a new cluster bootstraps its Raft group", async () => {
+  await inFolder(async (stateDir) => {
+    const founder = join(stateDir, "founder");
+    await init(stateDir, { nodes: [{ id: "fern", type: "rhizomorph" }] });
+    await init(stateDir, { nodes: [{ id: "oak", type: "sclerotia" }] });
+    await init(stateDir, { nodes: [{ id: "elm", type: "sclerotia" }] });
+    assert.equal(await Deno.readTextFile(founder), "oak");
+
+    await Deno.remove(founder); // As in a folder with copies of the cluster's files.
+    await init(stateDir, { nodes: [{ id: "yew", type: "sclerotia" }] });
+    await assert.rejects(Deno.stat(founder), Deno.errors.NotFound);
+  });
+});
+
 Deno.test("init makes a cluster whose private files are private", async () => {
   await inFolder(async (stateDir) => {
     const result = await init(stateDir, { cluster: "prod" });

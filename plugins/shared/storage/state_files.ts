@@ -243,7 +243,7 @@ export interface ClusterPaths {
   readonly gossipKeyring: string;
   /** The parent of the nodes' folders. */
   readonly nodes: string;
-  /** The id of the node that bootstraps the Raft group. Empty once the group exists. */
+  /** The id of the node that bootstraps the Raft group: `*` until there is one, empty afterwards. */
   readonly founder: string;
   /** The private key for this machine's join request, kept until it has joined. */
   readonly joiningKey: string;
