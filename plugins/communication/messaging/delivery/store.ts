@@ -38,6 +38,7 @@ import {
   MessageColumns,
   selectedContents,
 } from "./contents.ts";
+import { keepEarlierEpoch, nextInEarlierEpoch, trimEarlierEpochs } from "./earlier_epochs.ts";
 
 /** How long deletions wait to be batched with another transaction. */
 const deleteDelayMs = 50;
@@ -322,16 +323,20 @@ export class DeliveryStore implements Disposable {
 
   /** Returns the progress of a sender's lane, if it is known for this epoch. */
   handled(node: string, lane: number, epoch: bigint): LaneProgress | undefined {
-    const row = this.#statements.handled.get(node, lane) as
-      | LaneProgress & { epoch: Uint8Array }
-      | undefined;
-    if (row === undefined && ++this.#newSenders % trimAfter === 0) trimInbox(this.#database);
-    return row === undefined || toEpoch(row.epoch) !== epoch ? undefined : row;
+    const latest = this.#latestProgress(node, lane);
+    if (latest === undefined && ++this.#newSenders % trimAfter === 0) trimInbox(this.#database);
+    if (latest === undefined || latest.epoch === epoch) return latest;
+    const next = nextInEarlierEpoch(this.#database, node, lane, epoch);
+    return next === undefined ? undefined : { next, failures: 0 };
   }
 
   /** Stores the progress of a sender's lane. Must be called from a `beforeCommit` callback. */
   setHandled(node: string, lane: number, epoch: bigint, { next, failures }: LaneProgress): void {
     const now = Math.floor(this.#host.wallTime());
+    const latest = this.#latestProgress(node, lane);
+    if (latest !== undefined && latest.epoch !== epoch) {
+      keepEarlierEpoch(this.#database, node, lane, latest);
+    }
     this.#statements.setHandled.run(node, lane, fromEpoch(epoch), next, now, failures);
   }
 
@@ -401,6 +406,13 @@ export class DeliveryStore implements Disposable {
     this.#deletion?.[Symbol.dispose]();
     this.commits[Symbol.dispose]();
     this.#opened[Symbol.dispose]();
+  }
+
+  #latestProgress(node: string, lane: number): LaneProgress & { epoch: bigint } | undefined {
+    const row = this.#statements.handled.get(node, lane) as
+      | LaneProgress & { epoch: Uint8Array }
+      | undefined;
+    return row && { ...row, epoch: toEpoch(row.epoch) };
   }
 
   /** Returns the database's clock at the time of opening. */
@@ -498,7 +510,7 @@ function fromEpoch(epoch: bigint): Uint8Array {
 //   database's clock and the wall-clock time at which it was stored, in ms; the id of the
 //   encryption key (contents.ts); when each dead letter with a `ttl` expires (dead_letters.ts);
 //   which messages were broadcast to a client (client_broadcasts.ts); which nodes exist or
-//   have left (server_records.ts).
+//   have left (server_records.ts); the progress in senders' earlier epochs (earlier_epochs.ts).
 // - outgoing: the next sequence number for each node and lane.
 // - outbox: unacknowledged messages, each with its epoch: 64 random bits that are drawn each time
 //   the database is opened.
@@ -568,6 +580,7 @@ function trim(database: SqlDatabase): void {
 function trimInbox(database: SqlDatabase): void {
   database.exec(`DELETE FROM inbox WHERE (node, lane) IN
     (SELECT node, lane FROM inbox ORDER BY at DESC LIMIT -1 OFFSET ${maxInbox})`);
+  trimEarlierEpochs(database);
 }
 
 type StatementName =
