@@ -119,6 +119,11 @@ export interface ShardPrimary {
   readonly epoch: number;
   /** The id of the shard's history. It changes only when the shard has lost data. */
   readonly lineage?: number;
+  /**
+   * The revision at which the coordination store was last recovered, or 0. It may rise during the
+   * term. The shard may have gone back to an older copy of its disks before that, unnoticed.
+   */
+  readonly recovery?: number;
   /** Aborts when the term ends. Discard whatever depends on uncommitted entries then. */
   readonly signal: AbortSignal;
   /**

@@ -5,6 +5,7 @@
  * deleted session of its shard has used, so that a key never uses a number twice.
  *
  * A restore moves a session's events to higher numbers, past all that the lost cluster may have used.
+ * After a recovery or a loss, the session's next event does the same.
  * Subscribers still see the restored events under their old numbers, so for them the numbers jump.
  */
 import { decode, decodeViews, encode, encodeShared } from "../codec/mod.ts";
@@ -195,7 +196,10 @@ function encodeRecord(record: SessionRecord, allocate?: (bytes: number) => Uint8
   return value;
 }
 
-/** Adds to `rows` the writes that append events and drop the oldest, and returns the new range. */
+/**
+ * Adds to `rows` the writes that append events and drop the oldest, and returns the new range.
+ * @param floor a number up to which lost events may have been published. The new ones follow it.
+ */
 export function appendEvents(
   key: string,
   range: EventRange | undefined,
@@ -203,8 +207,14 @@ export function appendEvents(
   retention: Retention,
   read: ReadRow,
   rows: Row[],
+  floor = 0,
 ): EventRange {
-  const start = range?.[0] ?? eventFloor(read);
+  if (range !== undefined && range[2] < floor) {
+    const retained = takeEvents(key, range, read, rows);
+    const moved = emptyRangeAbove(range, floor);
+    return appendEvents(key, moved, [...retained, ...events], retention, read, rows);
+  }
+  const start = range?.[0] ?? Math.max(eventFloor(read), floor);
   let [, dropped, last, bytes] = range ?? [start, start, start, 0];
   const stored = last;
   for (const value of events) {
@@ -218,6 +228,26 @@ export function appendEvents(
   }
   const restored = range?.[4];
   return restored ? [start, dropped, last, bytes, restored] : [start, dropped, last, bytes];
+}
+
+/** Returns a session's retained events, and adds to `rows` the writes that delete them. */
+function takeEvents(key: string, range: EventRange, read: ReadRow, rows: Row[]): Uint8Array[] {
+  const [, dropped, last] = range;
+  const events: Uint8Array[] = [];
+  for (let sequence = dropped + 1; sequence <= last; sequence++) {
+    const row = eventRow(key, sequence);
+    events.push(read(row)!);
+    rows.push({ key: row, value: undefined, due: 0 });
+  }
+  return events;
+}
+
+/** Returns the range to which the retained events are appended to keep their published numbers. */
+function emptyRangeAbove(range: EventRange, floor: number): EventRange {
+  const [start, dropped, last] = range;
+  const distance = floor + 1 - start;
+  const restored = [last + distance, last + distance - publishedNumber(range, last)] as const;
+  return [start + distance, dropped + distance, dropped + distance, 0, restored];
 }
 
 /** Adds to `rows` the writes that delete a session with its events. */

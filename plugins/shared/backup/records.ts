@@ -5,7 +5,7 @@ import { tryDecode } from "../encoding/decoding.ts";
 export const backupsTable = "mycnet.backups";
 /** Exists while a restore replaces the stores, which then do not answer. */
 export const storesClosed = { table: backupsTable, key: "stores-closed" } as const;
-/** Holds the number above which the last restore from another cluster has raised all epochs. */
+/** Holds the number above which the last recovery, or restore from another cluster, has raised all epochs. */
 export const floorRecord = { table: backupsTable, key: "floor" } as const;
 
 /** Returns the number in {@linkcode floorRecord}, or 0 if there is none. */

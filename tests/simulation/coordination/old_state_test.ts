@@ -147,7 +147,7 @@ scenario("an old copy that has a client's session commits nothing for it", once,
 });
 
 scenario(
-  "a client and its watch follow a new group that counts from the start",
+  "a client and its watch follow a group that an operator has bootstrapped",
   once,
   async (sim) => {
     const { user, hub, watched } = await hubWithCopy(sim);

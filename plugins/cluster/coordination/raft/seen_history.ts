@@ -3,8 +3,10 @@
  *
  * A leader that runs on an old copy of its disk looks healthy, but has lost writes and gives out
  * fencing tokens again. A linearizable read shows it: its revision is below one that the client had
- * seen before it asked. A recovery or a restore starts a group with a new id, and is accepted.
+ * seen before it asked. A recovery or a restore starts a group with a new id and higher revisions,
+ * and is accepted. A copy from before that has another id too, but lower revisions.
  */
+import { restoreFloor } from "@mycnet/protocols/coordination";
 import { CallError, type HealthReport, type Host } from "../../../../core/mod.ts";
 import type { ReadSource, SeenRevision } from "./service.ts";
 
@@ -64,7 +66,7 @@ export class SeenHistory {
   checkRead(before: SeenRevision | undefined, revision: number, source?: ReadSource): void {
     if (source === undefined) return;
     if (source.run === this.#refused?.source.run) this.throwIfRefused();
-    if (source.group === before?.group && revision < before.revision) {
+    if (before !== undefined && revision < before.revision && mustExceed(source, before)) {
       this.#refuse(source, revision, before.revision);
       this.throwIfRefused();
     }
@@ -84,4 +86,12 @@ export class SeenHistory {
     });
     this.#onRefusal();
   }
+}
+
+/**
+ * True if a leader's revision must be at least one that was seen. Only a cluster that has never been
+ * recovered may count from the start again, as one in memory does after a restart.
+ */
+function mustExceed(source: ReadSource, seen: SeenRevision): boolean {
+  return source.group === seen.group || seen.revision >= restoreFloor(0);
 }

@@ -14,7 +14,6 @@ import {
   encodeSnapshot,
   hasRoom,
   nextMembers,
-  recoveredSnapshot,
 } from "@mycnet/protocols/coordination";
 import {
   decodeRaftMessage,
@@ -42,17 +41,12 @@ import type { GroupClient } from "./client.ts";
 import { DialBackoff } from "./dial_backoff.ts";
 import { RaftDisk } from "./disk.ts";
 import type { MembershipView, RaftParticipant } from "./formation.ts";
-import {
-  bootstrapRecords,
-  checkBackupFormat,
-  firstRecords,
-  keepFormat,
-  type Records,
-} from "./format.ts";
+import { checkBackupFormat, firstRecords } from "./format.ts";
 import { Forwarding } from "./forwarding.ts";
 import { coordinationHandlers } from "./handlers.ts";
 import { Handover, rolesOf } from "./handover.ts";
 import { loadState, Member } from "./member.ts";
+import { bootstrappedState, recoveredState } from "./new_history.ts";
 import { OtherGroups } from "./other_groups.ts";
 import { Placement, type PlacementSetup } from "./placement.ts";
 import { isDamage, noQuorumRemedy, Repair } from "./repair.ts";
@@ -506,13 +500,13 @@ export class RaftSupervisor implements RaftParticipant, AsyncDisposable {
       this.#searchingSinceMs = undefined;
       await this.#requestToJoin(member);
     } else if (bootstraps && isNew && !signal.aborted) {
-      await this.#bootstrapGroup(firstRecords(this.#setup.peers));
+      const records = firstRecords(this.#setup.peers);
+      await this.#bootstrapGroup({ group: host.id(), recoveries: 0, sessions: [], ...records });
     } else this.#searchingSinceMs ??= host.now() - timeoutMs;
   }
 
-  async #bootstrapGroup(records: Records): Promise<void> {
+  async #bootstrapGroup(first: CoordinationSnapshot): Promise<void> {
     const { host, identity } = this.#setup;
-    const first = { group: host.id(), recoveries: 0, sessions: [], ...records };
     await this.#restartWith((disk) => disk.begin(identity.self.id, encodeSnapshot(first)));
     this.#searchingSinceMs = undefined;
     host.log.info("Bootstrapping the cluster's Raft group");
@@ -544,7 +538,7 @@ export class RaftSupervisor implements RaftParticipant, AsyncDisposable {
       self: identity.self.id,
     });
     refuseSecondGroup();
-    await this.#bootstrapGroup(bootstrapRecords());
+    await this.#bootstrapGroup(bootstrappedState(host));
     await this.#updateService();
   }
 
@@ -641,13 +635,7 @@ export class RaftSupervisor implements RaftParticipant, AsyncDisposable {
         if (index <= disk.snapshot.index || kind !== "command") continue;
         for (const command of decodeCommands(payload)) state.apply(command);
       }
-      const present = state.snapshot();
-      const begun = recoveredSnapshot(
-        keepFormat(backup ?? present, present),
-        present,
-        host.id(),
-        host.wallTime(),
-      );
+      const begun = recoveredState(host, state.snapshot(), backup);
       host.log.warn("Recovering the Raft group from this node", {
         revision: begun.revision,
         recoveries: begun.recoveries,

@@ -94,6 +94,7 @@ export class LogHost implements HostedLog, LogContext {
       sampler: new CommitSampler(host, (sample) => this.#judgeCopies(sample)),
       budgets: dependencies.budgets,
       canSend,
+      recovery: () => records.recovery,
       windows: dependencies.windows,
       isHosting: () => !this.signal.aborted,
       trustsClock: () => dependencies.config.readLeases !== false,

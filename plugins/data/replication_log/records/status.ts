@@ -26,7 +26,7 @@ export function copiesOf({ members }: ShardRecord): CopyStatus[] {
 
 /** Says what to do about copies that will not return. A backup comes first, since it keeps the data. */
 export function lossRemedy(name: string): string {
-  return 'load a backup with `mycnet restore <file> --overwrite` (see "Disaster recovery" in ' +
+  return 'load a backup with `mycnet restore <file> --lost` (see "Disaster recovery" in ' +
     `the manual), or give up what only they had with \`mycnet sessions accept-loss ${name}\``;
 }
 

@@ -49,7 +49,7 @@ export interface LogStorage {
 
 /** The dependencies of {@linkcode Replicator}. */
 export interface ReplicatorDependencies
-  extends ReadSettings, Pick<ShardOwner, "diskShortage" | "isDiskShort"> {
+  extends ReadSettings, Pick<ShardOwner, "diskShortage" | "isDiskShort" | "recovery"> {
   readonly host: Host;
   readonly self: string;
   readonly name: string;
@@ -190,6 +190,10 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
     this.#disk?.useFormat(format).catch((error) =>
       this.#fail("its journal cannot be written", error)
     );
+  }
+
+  recovery(): number {
+    return this.#dependencies.recovery();
   }
 
   refusal(): MycnetError | undefined {

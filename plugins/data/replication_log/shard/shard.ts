@@ -39,6 +39,8 @@ export interface ShardOwner {
   planLater(shard: Shard): void;
   /** See `ShardPrimary.requestNewerHost`. */
   requestNewerHost(shard: Shard): boolean;
+  /** See `ShardPrimary.recovery`. */
+  recovery(): number;
   /** See `ShardPrimary.diskShortage`. */
   diskShortage(shard: Shard): string | undefined;
   /** True while a host's free disk space is below its reserve. */
@@ -248,6 +250,7 @@ export class Shard {
       leader,
       previous,
       epochOffset: record.epochOffset,
+      recovery: () => this.#owner.recovery(),
       refusal: () => this.refusal ?? this.#owner.refusal(),
       changed: () => {
         this.#owner.flushLater(this);

@@ -31,6 +31,7 @@ class Fixture {
     flushLater: () => this.#note("flush"),
     planLater: () => this.#note("plan"),
     written: () => this.#slowly("written"),
+    recovery: () => 0,
     refusal: () => undefined,
     confirmPrimary: () => undefined,
   };

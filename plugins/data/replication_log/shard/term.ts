@@ -15,6 +15,8 @@ export interface TermDependencies {
   readonly previous: ShardPrimary["previous"];
   /** See `ShardRecord.epochOffset`. */
   readonly epochOffset?: number | undefined;
+  /** See `ShardPrimary.recovery`. */
+  recovery(): number;
   /** Returns the error with which appends are refused for now, if any. */
   refusal(): MycnetError | undefined;
   /** Schedules a flush. */
@@ -54,6 +56,10 @@ export class Term implements ShardPrimary {
     this.lineage = dependencies.copy.lineage;
     this.previous = dependencies.previous;
     this.signal = this.#ended.signal;
+  }
+
+  get recovery(): number {
+    return this.#dependencies.recovery();
   }
 
   /** True if nothing waits for the backups. */

@@ -19,6 +19,7 @@ function newTerm(overrides = {}) {
     copy,
     leader,
     previous: undefined,
+    recovery: () => 0,
     refusal: () => undefined,
     changed: () => flushes.count++,
     confirm: () => undefined,

@@ -99,7 +99,9 @@ export class Calls {
     using _claims = outcome.claims;
     staging.checkLive();
     this.#outbox.checkRoom(effects.sent);
-    const rows = this.#type.writesOf(invocation, outcome, this.#type.host.wallTime(), staging.read);
+    const time = this.#type.host.wallTime();
+    const { lostEventFloor } = this.#term;
+    const rows = this.#type.writesOf(invocation, outcome, time, staging.read, lostEventFloor);
     this.#credit.charge(invocation, rows, staging.read);
     const { result, state } = outcome;
     const { events = [], lastEvent, deleted } = effects;
@@ -203,7 +205,8 @@ export class Calls {
   #append(invocation: Invocation, outcome: Outcome, context: SessionCallContext | undefined): void {
     const time = this.#type.host.wallTime();
     this.#outbox.checkRoom(invocation.effects.sent);
-    const rows = this.#type.writesOf(invocation, outcome, time, this.#term.read);
+    const { read, lostEventFloor } = this.#term;
+    const rows = this.#type.writesOf(invocation, outcome, time, read, lostEventFloor);
     if (rows.length === 0) return;
     if (outcome.state === undefined) return this.#tryAppend({ time, rows });
     this.#credit.charge(invocation, rows, this.#term.read);

@@ -265,15 +265,24 @@ export class SessionType implements ShardType {
     return andThen(state, (it) => this.#runOn(it, invocation, call));
   }
 
-  /** Returns the writes that store an outcome. A read has none, unless it defers the expiry. */
-  writesOf(invocation: Invocation, { state }: Outcome, time: number, read: ReadRow): Row[] {
+  /**
+   * Returns the writes that store an outcome. A read has none, unless it defers the expiry.
+   * @param eventFloor see `Term.lostEventFloor`.
+   */
+  writesOf(
+    invocation: Invocation,
+    { state }: Outcome,
+    time: number,
+    read: ReadRow,
+    eventFloor: number,
+  ): Row[] {
     const { key, record, effects } = invocation;
     if (state === undefined) return this.touchOf(key, record, time);
     const rows = effects.sent?.rows(this.host, read) ?? [];
     const usedAt = this.#usedAtAfterChange(invocation, time);
     const events = effects.events === undefined
       ? record?.events
-      : appendEvents(key, record?.events, effects.events, retention, read, rows);
+      : appendEvents(key, record?.events, effects.events, retention, read, rows, eventFloor);
     effects.lastEvent = events?.[2] ?? 0;
     if (effects.deleted) deleteSession(key, events, read, rows);
     else {

@@ -39,6 +39,8 @@ const inherited = "inherited";
 interface StoredConsumer extends ConsumerClaim, ConsumerProgress, ConsumerTasks {
   /** See `ShardHistory.origin`. */
   readonly origin: string;
+  /** The epoch in which its listing began. Releases before 9 do not store it. */
+  readonly firstEpoch?: number | undefined;
   /** When its listing has last advanced. */
   readonly listedAt: number;
 }
@@ -76,7 +78,8 @@ export class ShardConsumers {
   claim(claim: ConsumerClaim): ConsumerProgress | null {
     const latest = this.#find(claim)?.latest;
     if (latest === undefined || this.#isOutdated(latest)) return null;
-    return this.#store({ ...latest, ...claim, failure: undefined });
+    const { firstEpoch = latest.epoch } = latest;
+    return this.#store({ ...latest, ...claim, firstEpoch, failure: undefined });
   }
 
   /** Starts a consumer with a listing. @throws `too_large`. */
@@ -93,6 +96,7 @@ export class ShardConsumers {
     return this.#store({
       ...claim,
       origin,
+      firstEpoch: claim.epoch,
       listedAt,
       listing,
       cursor,
@@ -149,7 +153,7 @@ export class ShardConsumers {
     if (isOvertaken) return true;
     this.#reports.set(progress.name, report);
     const known = this.#known.get(progress.name)!;
-    const { origin, isListed, cursor, mayKeepDeleted } = known.latest;
+    const { origin, firstEpoch, isListed, cursor, mayKeepDeleted } = known.latest;
     const listedAt = cursor.listedKey === progress.cursor.listedKey
       ? known.latest.listedAt
       : this.#history.type.host.wallTime();
@@ -157,6 +161,7 @@ export class ShardConsumers {
       ...progress,
       ...tasksLeft(known.latest, progress),
       origin,
+      firstEpoch,
       listedAt,
       mayKeepDeleted,
       isListed: isListed || progress.isListed,
@@ -273,7 +278,9 @@ export class ShardConsumers {
     return consumer.origin !== inherited && this.#isOutdated(consumer);
   }
 
-  #isOutdated({ origin, cursor }: StoredConsumer): boolean {
+  #isOutdated({ origin, cursor, epoch, firstEpoch = epoch }: StoredConsumer): boolean {
+    // The shard may have gone back to a snapshot, so the consumer may have changes that it lacks.
+    if (firstEpoch < (this.#history.term.primary.recovery ?? 0)) return true;
     return origin !== this.#history.origin || cursor.position < this.#history.settings.expired;
   }
 

@@ -328,13 +328,13 @@ export class EngineRunner implements CallRunner, TermPart {
     events: readonly Uint8Array[],
     rows: Row[],
   ): () => void {
-    const { read } = this.#term;
+    const { read, lostEventFloor } = this.#term;
     const stored = this.#term.recordOf(key)?.events;
     if (state === undefined) {
       deleteSession(key, stored, read, rows);
       return () => this.#subscriptions.end(key);
     }
-    const range = appendEvents(key, stored, events, retention, read, rows);
+    const range = appendEvents(key, stored, events, retention, read, rows, lostEventFloor);
     const [, , last] = range;
     rows.push(this.#rowOf(key, state, range));
     return () => this.#subscriptions.publish(key, last, events);

@@ -145,12 +145,14 @@ export class ShardRepair {
     const state = readRepairState(term.read);
     const wasEmpty = state?.lineage === lineage && state.wasEmpty;
     participant.restoreHeader();
+    // The numbers that the lost changes have used are unknown.
+    const unused = restoreEventFloor(type.host.wallTime());
     if (type.definition.session.events !== undefined) {
-      // The numbers that lost sessions have used are unknown.
-      const floor = Math.max(eventFloor(term.read), restoreEventFloor(type.host.wallTime()));
+      const floor = Math.max(eventFloor(term.read), unused);
       this.#rows.write({ key: eventFloorRow, value: encode(floor), due: 0 });
     }
-    this.#rows.write(repairStateRow({ lineage, wasEmpty, isDone: true }));
+    this.#rows.write(repairStateRow({ lineage, wasEmpty, isDone: true, eventFloor: unused }));
+    term.repairedEventFloor = unused;
     term.needsRepair = false;
   }
 }

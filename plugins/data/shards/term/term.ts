@@ -78,6 +78,8 @@ export class Term implements PrimaryTerm {
   restore: RestoreState;
   /** True after an accepted loss, until the rows are consistent again. Nothing is served then. */
   needsRepair: boolean;
+  /** See `RepairState.eventFloor`. */
+  repairedEventFloor: number;
   readonly hooks: WriteHooks<Cause> = new WriteHooks();
   /** True if changes are recorded in a history, which needs their causes. */
   keepsHistory = false;
@@ -110,6 +112,7 @@ export class Term implements PrimaryTerm {
     const repair = followsLoss(primary.lineage) ? readRepairState(this.read) : undefined;
     const isRepaired = repair?.isDone && repair.lineage === primary.lineage;
     this.needsRepair = followsLoss(primary.lineage) && !isRepaired;
+    this.repairedEventFloor = repair?.eventFloor ?? 0;
     this.growth = new GrowthLimit(type.name, primary, () => this.keepsHistory);
     this.locks = new KeyLocks(type.name);
     this.handlers = new RunningHandlers(type.host, deadlines);
@@ -212,6 +215,12 @@ export class Term implements PrimaryTerm {
   /** True unless the shard is new or was handed over. A node's own restart counts too. */
   get mayFollowCrash(): boolean {
     return this.primary.epoch > 1 && !this.primary.previous?.planned;
+  }
+
+  /** The number up to which events may have been published that the shard has lost since. */
+  get lostEventFloor(): number {
+    // A recovery's revision is a `restoreFloor`, of which `restoreEventFloor` is a quarter.
+    return Math.max(Math.floor((this.primary.recovery ?? 0) / 4), this.repairedEventFloor);
   }
 
   /** Returns the latest record of a session. */

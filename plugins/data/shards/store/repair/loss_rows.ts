@@ -29,6 +29,8 @@ export interface RepairState {
   /** True if the history started without any rows. */
   readonly wasEmpty: boolean;
   readonly isDone: boolean;
+  /** The number above which the events of the remaining sessions continue. */
+  readonly eventFloor?: number;
 }
 
 /** Reads the state, if the shard has ever been repaired. */

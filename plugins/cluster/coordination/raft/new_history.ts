@@ -1,0 +1,39 @@
+/**
+ * The first state of a Raft group that an operator starts in place of another.
+ *
+ * Running nodes and outside systems remember the numbers of the former group, so those of the new
+ * one continue above them.
+ */
+import { encode } from "@mycnet/protocols/codec";
+import { type CoordinationSnapshot, recoveredSnapshot } from "@mycnet/protocols/coordination";
+import type { Host } from "../../../../core/mod.ts";
+import { floorRecord } from "../../../shared/backup/records.ts";
+import { bootstrapRecords, keepFormat } from "./format.ts";
+
+/** Returns the state after a recovery from the present state, or after the restore of a backup. */
+export function recoveredState(
+  host: Host,
+  present: CoordinationSnapshot,
+  backup: CoordinationSnapshot = present,
+): CoordinationSnapshot {
+  const kept = keepFormat(backup, present);
+  const state = recoveredSnapshot(kept, present, host.id(), host.wallTime());
+  const { revision } = state;
+  // The epochs of replication logs are no revisions. They follow this record.
+  const floor = {
+    ...floorRecord,
+    value: encode(revision),
+    created: revision,
+    revision,
+    session: 0,
+  };
+  const others = state.entries.filter((it) => it.table !== floor.table || it.key !== floor.key);
+  return { ...state, entries: [...others, floor] };
+}
+
+/** Returns the state after `mycnet coordination bootstrap`, which may follow the loss of a group. */
+export function bootstrappedState(host: Host): CoordinationSnapshot {
+  const empty = { group: "", recoveries: 0, sessions: [], ...bootstrapRecords() };
+  // A group that was only down must not yield to an empty one, as it would to a recovered one.
+  return { ...recoveredState(host, empty), recoveries: 0 };
+}
