@@ -111,8 +111,8 @@ async function runUntilDisaster(site: StepContext): Promise<void> {
   await run(site, "oak", 'call shop/register "Ada" --timeout 60s');
   await run(site, "oak", 'call shop/flag "sale" --target oak');
   say("tea is ordered, Ada is a customer, and oak sets the flag sale in a latent store");
-  await show(site, "oak", "coordination backup raft.backup");
   await show(site, "oak", "backup data.backup");
+  await show(site, "oak", "coordination backup raft.backup");
   const ordered = await run(site, "oak", 'call shop/order ["jam","oil"] --timeout 60s');
   say("jam and oil are ordered");
   await cluster.until(
@@ -149,7 +149,7 @@ async function recover(site: StepContext): Promise<string> {
   await untilConverged(site, newNodes);
   await cluster.until("yew has the flag", () => yew()!.isFlagOnDisk);
   say("yew, fir and box form a Raft group, and fern has found them");
-  await show(site, "yew", "restore data.backup --overwrite");
+  await show(site, "yew", "restore data.backup --lost");
   for (const id of lostNodes) {
     say(`$ mycnet remove ${id} --unknown --yes`);
     await run(site, "yew", `remove ${id} --unknown --yes`);

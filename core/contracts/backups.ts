@@ -43,6 +43,13 @@ export interface RestoreOptions extends BackupOptions {
   readonly types?: readonly string[] | undefined;
   /** Restores only this session of the one type in `types`, while the others keep answering. */
   readonly key?: string | undefined;
+  /**
+   * Restores only the types that have lost every copy of every shard, and no stores. A shard that
+   * waits for a lost node, but has a copy on a running one, continues from that copy.
+   */
+  readonly lost?: boolean | undefined;
+  /** Restores only the primary-tier stores and the cron jobs. */
+  readonly stores?: boolean | undefined;
   /** Replaces existing data. Default false: the restore is refused. */
   readonly overwrite?: boolean | undefined;
   /** Keeps timers, the expiry of sessions, and cron jobs from running until `unpause`. */

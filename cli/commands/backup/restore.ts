@@ -51,6 +51,8 @@ export const restore: Command = defineCommand({
   usage: [
     "restore <file> [--overwrite] [--paused] [--dry-run]",
     "restore <file> --type TYPE [--key KEY] [--overwrite] [--dry-run]",
+    "restore <file> --lost [--paused] [--dry-run]",
+    "restore <file> --stores [--overwrite] [--dry-run]",
     "restore --unpause",
   ],
   details:
@@ -68,6 +70,8 @@ export const restore: Command = defineCommand({
       description: "Restore only this session type. May be repeated.",
     },
     key: { type: "string", value: "KEY", description: "With --type: restore only this session." },
+    lost: { type: "boolean", description: "Restore only the types of which no copy is left." },
+    stores: { type: "boolean", description: "Restore only primary-tier stores and cron jobs." },
     overwrite: { type: "boolean", description: "Replace existing data." },
     paused: { type: "boolean", description: "Keep timers and cron jobs from firing." },
     "dry-run": { type: "boolean", description: "Only show the checks, and what would change." },
@@ -75,8 +79,11 @@ export const restore: Command = defineCommand({
   },
   async run(context) {
     const { out, signal, positionals: [file] } = context;
-    const { type, key, overwrite, paused, unpause, "dry-run": dryRun } = context.options;
-    const hasMore = type.length > 0 || overwrite || paused || dryRun || (file ?? key) !== undefined;
+    const { type, key, lost, stores, overwrite, paused, unpause, "dry-run": dryRun } =
+      context.options;
+    const flags = { lost, stores, overwrite, paused, dryRun };
+    const hasFlag = Object.values(flags).some(Boolean);
+    const hasMore = type.length > 0 || hasFlag || (file ?? key) !== undefined;
     if (unpause ? hasMore : !file) {
       throw new MycnetError("usage", "restore: expected a file, or only --unpause");
     }
@@ -93,7 +100,7 @@ export const restore: Command = defineCommand({
     }
     const bar = progressBar(context, "Checking the file…");
     const types = type.length === 0 ? undefined : type;
-    const options = { types, key, overwrite, paused, dryRun, signal, onProgress: bar.onProgress };
+    const options = { types, key, ...flags, signal, onProgress: bar.onProgress };
     const size = await sizeOf(context, file);
     const restored = await upload(client, chunksOf(context, file), options, size)
       .finally(bar[Symbol.dispose]);

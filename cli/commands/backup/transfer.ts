@@ -53,16 +53,19 @@ export async function* download(
 export async function upload(
   client: AdminClient,
   file: AsyncIterable<Uint8Array>,
-  { types, key, overwrite = false, paused = false, dryRun, onProgress, signal }: RestoreOptions =
-    {},
+  options: RestoreOptions = {},
   size?: number,
 ): Promise<RestoreReport> {
+  const { types, key, overwrite = false, paused = false, dryRun, onProgress, signal } = options;
   const query: QueryOf<"POST /api/v1/backup/restore"> = {
     overwrite,
     paused,
     dryRun,
     key,
     types: types?.join(","),
+    // Release 8 refuses a parameter that it does not know.
+    ...options.lost && { lost: true },
+    ...options.stores && { stores: true },
   };
   // A node that refuses an upload may close the connection before its reason can be read.
   await client.call("GET /api/v1/backup/restore", { query })

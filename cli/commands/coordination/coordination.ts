@@ -96,7 +96,7 @@ async function restore(client: AdminClient, out: Output, file: string): Promise<
   printLostWrites(out, await client.call("GET /api/v1/spores"), restored);
   out.note(
     "This file has no sessions, tables, queues or workflows. If their hosts are lost too, start " +
-      "your program and run `mycnet restore <file> --overwrite` with a file of `mycnet backup`.",
+      "your program and run `mycnet restore <file> --lost` with a file of `mycnet backup`.",
   );
   return exitCodes.ok;
 }
@@ -121,7 +121,10 @@ async function bootstrap(client: AdminClient, out: Output, yes: boolean): Promis
   }
   const answer = await client.call("POST /api/v1/coordination/state/bootstrap");
   if (out.json) out.value(answer);
-  else out.note("Bootstrapped the Raft group on this node. The other full nodes join it.");
+  else {
+    out.note("Bootstrapped the Raft group on this node. The other full nodes join it.");
+    out.note("Locks and elections are blocked for about 15 s, in case an earlier group had any.");
+  }
   return exitCodes.ok;
 }
 
@@ -184,6 +187,10 @@ export const coordination: Command = defineCommand({
     out.note(
       "This recovers no sessions, tables, queues or workflows. If a host has started from an old " +
         "folder, they may lack writes made since that copy: check them.",
+    );
+    out.note(
+      "Snapshots of several machines are not one moment, and may hold half of a transaction. If " +
+        "more than one host was involved, run `mycnet restore <file> --overwrite` before you serve.",
     );
     if (out.json) out.value(recovered);
     return exitCodes.ok;

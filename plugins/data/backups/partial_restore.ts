@@ -50,7 +50,7 @@ export async function separatedTypes(
 }
 
 /** A new cluster's program often has further types, which are empty. */
-async function mayHaveData(run: Run, type: string): Promise<boolean> {
+export async function mayHaveData(run: Run, type: string): Promise<boolean> {
   const target = await findTarget(run, type);
   if (target === undefined || !isHosted(target)) return false;
   if (lostShards(target).length > 0) return true;

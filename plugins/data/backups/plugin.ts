@@ -37,6 +37,8 @@ const restoreRules: OptionRules<RestoreOptions> = {
   ...takeRules,
   types: { ...option.strings, accepts: (it) => Array.isArray(it) && option.strings.accepts(it) },
   key: option.string,
+  lost: option.boolean,
+  stores: option.boolean,
   overwrite: option.boolean,
   paused: option.boolean,
   dryRun: option.boolean,

@@ -10,18 +10,19 @@ import {
   type RestoreReport,
   textOf,
 } from "../../../core/mod.ts";
-import { readBlocks } from "../../shared/backup/file.ts";
+import { type FileBlock, readBlocks } from "../../shared/backup/file.ts";
 import { cronPaused } from "../../shared/coordination/cron_records.ts";
 import { Checklist } from "./checklist.ts";
+import { findLosses, resumeWaiting } from "./losses.ts";
 import { raiseNumbers } from "./numbers.ts";
 import { Precautions, separatedTypes } from "./partial_restore.ts";
 import { checkRestore, hasData } from "./restore_checks.ts";
-import { checkSelection, planRestore } from "./restore_plan.ts";
+import { checkSelection, planRestore, type RestorePlan, selectTypes } from "./restore_plan.ts";
 import { checkNotInterrupted, isHalfLoaded } from "./restore_progress.ts";
 import { Restore, type RestoreParts } from "./restore_run.ts";
 import { findScope } from "./restore_scope.ts";
 import { lostShards } from "./restore_targets.ts";
-import { type BackupDependencies, findTypes, type RunOptions, startRun } from "./run.ts";
+import { type BackupDependencies, findTypes, type Run, type RunOptions, startRun } from "./run.ts";
 import { commit } from "./tables.ts";
 
 /** See `Backups.restore`. */
@@ -31,15 +32,30 @@ export async function restoreBackup(
   options: RestoreOptions & RunOptions,
 ): Promise<RestoreReport> {
   checkSelection(options);
-  const { dryRun = false } = options;
   const read = async () => readBlocks(await open(), "the file", dependencies.host);
   const [newComparison] = dependencies.comparisons;
   const plan = await planRestore(await read(), options, newComparison).catch(explainMissingKey);
   await using run = await startRun(
     dependencies,
-    dryRun ? "dry run of a restore" : "restore",
+    options.dryRun ? "dry run of a restore" : "restore",
     options,
   );
+  if (!options.lost) return await restorePlan(run, plan, read, options);
+  const losses = await findLosses(run, plan.summary);
+  const types = losses.lost;
+  const selection = { ...options, types, overwrite: true };
+  const report = await restorePlan(run, selectTypes(plan, types), read, selection);
+  if (!options.dryRun) await resumeWaiting(run, losses);
+  return { ...report, warnings: [...report.warnings, ...losses.warnings] };
+}
+
+async function restorePlan(
+  run: Run,
+  plan: RestorePlan,
+  read: () => Promise<AsyncIterable<FileBlock>>,
+  options: RestoreOptions,
+): Promise<RestoreReport> {
+  const { dryRun = false } = options;
   const checklist = new Checklist(dryRun, run.signal);
   checklist.pass("the file", "it is whole");
   const scope = await findScope(run, plan, options);
@@ -49,7 +65,7 @@ export async function restoreBackup(
   const warnings = scopeWarnings(parts);
   if (dryRun) {
     if (checklist.checks.every((it) => it.outcome !== "failed")) await precautions.compare();
-  } else {
+  } else if (scope.isWhole || scope.targets.length > 0) {
     const restoring = plan.image ? restoreSession(parts) : new Restore(parts).perform(read);
     warnings.push(...await restoring);
     const { id: backup, cluster, takenAt } = plan.summary;

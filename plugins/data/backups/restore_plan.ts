@@ -55,15 +55,47 @@ export interface RestorePlan {
 }
 
 /** @throws `invalid_argument` for options that do not go together. */
-export function checkSelection({ types, key, paused }: RestoreOptions): void {
-  const problem = types?.length === 0
-    ? "types: name at least one, or leave it out to restore everything"
-    : key !== undefined && types?.length !== 1
-    ? "key: needs exactly one type"
-    : key !== undefined && paused
-    ? "paused: applies to whole types, so it cannot go with a key"
-    : undefined;
+export function checkSelection(options: RestoreOptions): void {
+  const problem = selectionProblem(options);
   if (problem !== undefined) throw new MycnetError("invalid_argument", problem);
+}
+
+function selectionProblem(options: RestoreOptions): string | undefined {
+  const { types, key, paused, lost, stores, overwrite } = options;
+  if (types?.length === 0) return "types: name at least one, or leave it out to restore everything";
+  if (key !== undefined && types?.length !== 1) return "key: needs exactly one type";
+  if (key !== undefined && paused) {
+    return "paused: applies to whole types, so it cannot go with a key";
+  }
+  if (lost && (types !== undefined || stores || overwrite)) {
+    return "lost: selects the data by itself, so it cannot go with types, stores or overwrite";
+  }
+  if (stores && types !== undefined) return "stores: cannot go with types; restore them separately";
+}
+
+/** Returns the part of a whole file's plan that has only these types. */
+export function selectTypes(plan: RestorePlan, types: readonly string[]): RestorePlan {
+  const all = plan.summary.types;
+  const selected = all.filter((it) => types.includes(it.name));
+  return {
+    ...plan,
+    summary: { ...plan.summary, types: selected, stores: [], cronJobs: 0, routingRules: 0 },
+    otherTypes: all.map((it) => it.name).filter((it) => !types.includes(it)),
+    tables: [],
+    tableBytes: new Map(),
+    latent: [],
+    emptyStores: [],
+  };
+}
+
+/** Returns the part of a whole file's plan that has only the primary tier. */
+function selectStores(plan: RestorePlan): RestorePlan {
+  const { tables, tableBytes, summary: { cronJobs } } = plan;
+  const stores = plan.summary.stores.filter((it) => tables.includes(`store/${it.name}`));
+  const emptyStores = plan.emptyStores.filter((it) => it.tier === "primary");
+  const rest = selectTypes(plan, []);
+  const summary = { ...rest.summary, stores, cronJobs };
+  return { ...rest, summary, tables, tableBytes, emptyStores };
 }
 
 /** @throws as `readBlocks`; `not_found` if the file lacks a type or the key. */
@@ -81,7 +113,9 @@ export async function planRestore(
     if (block.kind === "header") found.addHeader(block);
   });
   const { contents, tableBytes, latent, emptyStores, undonePeriods, comparisons, image } = found;
-  const common = {
+  const plan = {
+    summary: whole,
+    otherTypes: [],
     contents,
     tables: [...tableBytes.keys()],
     tableBytes,
@@ -90,17 +124,15 @@ export async function planRestore(
     undonePeriods,
     comparisons,
   };
-  if (types === undefined) return { ...common, summary: whole, otherTypes: [] };
+  if (types === undefined) return options.stores ? selectStores(plan) : plan;
   const names = whole.types.map((it) => it.name);
   const missing = types.find((it) => !names.includes(it));
   if (missing !== undefined) throw lacks(`type "${missing}"${didYouMean(missing, names)}`);
   if (key !== undefined && !image) throw lacks(`session ${JSON.stringify(key)} of "${types[0]}"`);
-  const selected = whole.types.filter((it) => types.includes(it.name))
-    .map((it) => image ? { ...it, sessions: 1 } : it);
-  const summary = { ...whole, types: selected, stores: [], cronJobs: 0, routingRules: 0 };
-  const otherTypes = names.filter((it) => !types.includes(it));
+  const selection = selectTypes(plan, types);
+  const counted = selection.summary.types.map((it) => image ? { ...it, sessions: 1 } : it);
   const results = found.resultBytes > maxResultBytes ? undefined : found.results;
-  return { ...common, summary, otherTypes, image, results };
+  return { ...selection, summary: { ...selection.summary, types: counted }, image, results };
 }
 
 /** Gathers the parts of a plan from a file's blocks. */

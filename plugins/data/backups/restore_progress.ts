@@ -22,6 +22,8 @@ export interface RestoreProgress {
   readonly phase: "closing" | "loading" | "opening";
   /** The primary-tier tables that it replaces. An older record has none of the following fields. */
   readonly tables?: readonly string[] | undefined;
+  /** True if it restores the primary tier and no types. */
+  readonly hasOnlyStores?: boolean | undefined;
   readonly isPaused?: boolean | undefined;
   /** The types whose undelivered messages it leaves as they are. */
   readonly keptOutboxes?: readonly string[] | undefined;

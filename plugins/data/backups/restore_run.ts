@@ -74,6 +74,7 @@ export class Restore {
       types: this.#types.map((it) => it.type),
       isWhole: scope.isWhole,
       tables: scope.tables,
+      hasOnlyStores: options.stores ?? false,
       isPaused: options.paused ?? false,
     };
   }

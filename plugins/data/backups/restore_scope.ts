@@ -50,12 +50,13 @@ export async function findScope(
   options: RestoreOptions,
 ): Promise<RestoreScope> {
   const isWhole = options.types === undefined;
+  const isEverything = isWhole && !options.stores;
   const unfinished = await readProgress(run);
   const inFile = plan.summary.types.map((it) => it.name);
   const { targets, unhosted } = await findTargets(run, inFile, options);
   const hasLostShards = targets.some((it) => lostShards(it).length > 0);
   const resumed = unfinished.find((it) =>
-    isSameRestore(it, plan, isWhole) &&
+    isSameRestore(it, plan, isWhole) && !it.hasOnlyStores === !options.stores &&
     // Complete data is loaded again only if some of it is lost since, and may be overwritten.
     !(it.phase === "opening" && hasLostShards && options.overwrite)
   );
@@ -63,7 +64,7 @@ export async function findScope(
   const halfLoaded = unfinished.filter((it) =>
     it.phase === "loading" && isWhole && (options.overwrite || it === resumed)
   );
-  for (const type of new Set(halfLoaded.flatMap((it) => it.types))) {
+  for (const type of new Set(isEverything ? halfLoaded.flatMap((it) => it.types) : [])) {
     const target = targets.some((it) => it.shards.type === type)
       ? undefined
       : await findTarget(run, type);
@@ -118,13 +119,13 @@ function isSameRestore(progress: RestoreProgress, plan: RestorePlan, isWhole: bo
 async function findTargets(
   run: Run,
   inFile: readonly string[],
-  { types, dryRun }: RestoreOptions,
+  { types, stores, dryRun }: RestoreOptions,
 ): Promise<{ targets: Target[]; unhosted: string[] }> {
   const names = new Set(inFile);
   for (const [type, { marker }] of internalTypes) {
     const isEnabled = (await run.engine.read(marker.table)).entries.length > 0;
     // Rows that are newer than the backup would stand for changes that it undoes.
-    if (isEnabled && types === undefined) names.add(type);
+    if (isEnabled && types === undefined && !stores) names.add(type);
     if (isEnabled || !names.has(type)) continue;
     if (dryRun) names.delete(type);
     else await commit(run, [{ ...marker, value: new Uint8Array() }]);

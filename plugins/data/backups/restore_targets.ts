@@ -60,11 +60,19 @@ export function countOpenShards({ hosts }: Target): number {
 }
 
 /** Returns the shards that will not answer unless their loss is accepted, or a node comes back. */
-export function lostShards({ status, hosts }: Target): number[] {
+export function lostShards(target: Target): number[] {
+  const withoutCopy = shardsWithoutCopy(target);
+  return target.status.shards
+    .filter(({ shard, problem }) => problem?.includes("accept-loss") || withoutCopy.includes(shard))
+    .map((it) => it.shard);
+}
+
+/** Returns the shards of which no running host has an in-sync copy. */
+export function shardsWithoutCopy({ status, hosts }: Target): number[] {
   const running = new Set(hosts.filter((it) => it.isRunning).map((it) => it.node));
-  return status.shards.filter(({ copies, problem }) => {
+  return status.shards.filter(({ copies }) => {
     const hasCopy = copies.some((it) => it.role !== "lost" && running.has(it.node));
-    return problem?.includes("accept-loss") || (copies.length > 0 && !hasCopy);
+    return copies.length > 0 && !hasCopy;
   }).map((it) => it.shard);
 }
 

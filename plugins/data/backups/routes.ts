@@ -30,6 +30,8 @@ const restoreQuery = z.lazy(() =>
   z.strictObject({
     types: z.string().optional().describe("Session types, separated by commas."),
     key: z.string().optional(),
+    lost: z.enum(["true", "false"]).optional(),
+    stores: z.enum(["true", "false"]).optional(),
     overwrite: z.enum(["true", "false"]).optional(),
     paused: z.enum(["true", "false"]).optional(),
     dryRun: z.enum(["true", "false"]).optional(),
@@ -126,9 +128,11 @@ async function regionNames({ engine, signal }: BackupDependencies): Promise<stri
 
 function selectionOf(
   dependencies: BackupDependencies,
-  { types, key, overwrite, paused, dryRun }: z.output<typeof restoreQuery>,
+  { types, key, lost, stores, overwrite, paused, dryRun }: z.output<typeof restoreQuery>,
 ): RestoreOptions {
   const flags = {
+    lost: lost === "true",
+    stores: stores === "true",
     overwrite: overwrite === "true",
     paused: paused === "true",
     dryRun: dryRun === "true",
