@@ -19,6 +19,7 @@ import { adviceRows, applicationRows } from "./status_application.ts";
 import { formatTimeSpan } from "../../time_span.ts";
 import type { ResultOf } from "../../../plugins/catalog/admin_api.ts";
 
+type Health = ResultOf<"GET /api/v1/network/health">;
 type Stats = ResultOf<"GET /api/v1/network/stats">;
 
 /** The colour of a status. */
@@ -50,6 +51,12 @@ function statusText(out: Output, status: HealthStatus, report: NodeReport | unde
   }
   const label = report?.awaitsRedundancy ? "cannot be spared" : "catching up";
   return `${out.style("yellow", label)}: it has yet ${printable(waitingFor)}`;
+}
+
+/** What `/readyz` answers. */
+function readyText({ ready, status }: Health["node"]): string {
+  if (!ready) return "no";
+  return status === "unhealthy" ? "no: /readyz answers 503 while the node is unhealthy" : "yes";
 }
 
 function capacityText({ cpus, memoryBytes, diskBytes }: NodeCapacity = {}): string {
@@ -117,7 +124,7 @@ export const status: Command = defineCommand({
       ["node", `${stats.node} (${stats.type}) of ${stats.cluster}`],
       ["status", statusText(out, health.status, report)],
       ...pendingRows(health.node.pendingRestart),
-      ["ready", health.node.ready ? "yes" : "no"],
+      ["ready", readyText(health.node)],
       ...holdingRows(report),
       ["uptime", formatTimeSpan(stats.uptimeMs)],
       ["version", stats.version],

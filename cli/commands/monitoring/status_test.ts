@@ -82,3 +82,16 @@ Deno.test("status shows each advice on shards once", async () => {
   const out = await statusWith(undefined, undefined, undefined, undefined, logs);
   assert.match(out, /shards +label it\n +add shards\n/);
 });
+
+Deno.test("status does not call an unhealthy node ready, since /readyz does not", async () => {
+  const node = { ready: true, status: "unhealthy" };
+  const health = { status: "unhealthy", reasons: [], node, members: {}, unavailable: [], logs: [] };
+  const stats = { uptimeMs: 0, addresses: [], links: { averageRoundTripMs: null } };
+  await using server = Deno.serve(
+    { hostname: "127.0.0.1", port: 0, onListen() {} },
+    ({ url }) => Response.json(url.endsWith("/stats") ? stats : health),
+  );
+  const admin = `http://127.0.0.1:${server.addr.port}`;
+  const { out } = await cli(["status", "--admin", admin, "--token", "t"]);
+  assert.match(out, /^ready +no: \/readyz answers 503/m);
+});

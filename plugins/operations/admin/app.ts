@@ -23,7 +23,7 @@ import {
   MycnetError,
   type NodeControl,
 } from "../../../core/mod.ts";
-import { isReady } from "../../shared/node/readiness.ts";
+import { isServing } from "../../shared/node/readiness.ts";
 import { unservedPath } from "./absent_routes.ts";
 import type { Access, Grant } from "./access.ts";
 import { isMountable, isServed, isUnder } from "./mounts.ts";
@@ -101,10 +101,7 @@ function build(
   });
 
   app.get("/livez", () => new Response(null, { status: 200 }));
-  app.get("/readyz", () => {
-    const serving = isReady(control) && control.health().status !== "unhealthy";
-    return new Response(null, { status: serving ? 200 : 503 });
-  });
+  app.get("/readyz", () => new Response(null, { status: isServing(control) ? 200 : 503 }));
   for (const path of ["/livez", "/readyz"]) app.all(path, () => notAllowed("GET"));
 
   app.use("*", async ({ req }, next) => {

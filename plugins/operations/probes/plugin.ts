@@ -29,7 +29,7 @@ import {
 } from "../../../core/mod.ts";
 import { catchUpCondition } from "../../../core/node/handover.ts";
 import { AdminServer } from "../../shared/http/server.ts";
-import { isReady } from "../../shared/node/readiness.ts";
+import { isReady, isServing } from "../../shared/node/readiness.ts";
 import { judge, type Observation, type Verdict } from "./admission.ts";
 
 /** The running probe server. */
@@ -80,8 +80,7 @@ const plugin: Plugin<Probes> = definePlugin({
       if (path !== "/livez" && path !== "/readyz") return 404;
       if (method !== "GET" && method !== "HEAD") return 405;
       if (path === "/livez") return 200;
-      const serves = isReady(control) && control.health().status !== "unhealthy";
-      return serves && typeof start.verdict === "string" ? 200 : 503;
+      return isServing(control) && typeof start.verdict === "string" ? 200 : 503;
     };
     const answer = (request: Request) => {
       const status = statusOf(request);

@@ -9,6 +9,11 @@ export function isReady(control: Pick<NodeControl, "ready" | "starting">): boole
   return control.ready && control.starting === undefined;
 }
 
+/** True if `/readyz` sends traffic to the node: it is ready, and not unhealthy. */
+export function isServing(control: Pick<NodeControl, "ready" | "starting" | "health">): boolean {
+  return isReady(control) && control.health().status !== "unhealthy";
+}
+
 /**
  * Holds back a node's first announcements until its application has registered its services.
  * Otherwise every other node hears of it twice: without services, and with them.

@@ -9,7 +9,7 @@ import {
 } from "../../../../core/mod.ts";
 import { requestError } from "../../../shared/http/body.ts";
 import { isInternal, problemOf, problemResponse } from "../../../shared/http/problem.ts";
-import { isReady } from "../../../shared/node/readiness.ts";
+import { isServing } from "../../../shared/node/readiness.ts";
 import type { HttpCalls } from "../http/calls.ts";
 import { pathOf } from "../http/routes.ts";
 import { cookieDigest } from "../socket/handshake.ts";
@@ -52,8 +52,7 @@ export class Requests {
   readonly answer = async (request: Request, peer: Peer, closed?: Error): Promise<Response> => {
     const { host, control, calls, access } = this.#deps;
     if (request.method !== "POST" && pathOf(request.url) === "/readyz") {
-      const serving = closed === undefined && isReady(control) &&
-        control.health().status !== "unhealthy";
+      const serving = closed === undefined && isServing(control);
       return new Response(null, { status: serving ? 200 : 503 });
     }
     const requestId = host.id();
