@@ -19,6 +19,8 @@ export interface AdminOperation {
   readonly body?: Schema<unknown, unknown>;
   /** The schema of the query parameters, as an object. */
   readonly query?: Schema<unknown, unknown>;
+  /** The schema of the JSON that the route answers with. It is published, and not enforced. */
+  readonly response?: Schema<unknown, unknown>;
   /** For a parameterless JSON GET: the view name under which any token reads it on any node. */
   readonly view?: string;
   /** The largest request body, in bytes. Default: 1 MiB, or none with `unboundedBodies`. */

@@ -43,12 +43,14 @@ import type { sporeRoutes } from "../spores/plugin.ts";
 import type { CertificatesRoute } from "../cluster/identity/renewal/plugin.ts";
 import type { builtInViews } from "../operations/admin/views/local_node.ts";
 import type {
+  EventOf,
   ItemsOf,
   JsonOf,
   NoQuery,
   ParamNames,
   RoutesOf,
   RouteType,
+  ValueOf,
 } from "../shared/http/route_types.ts";
 
 type PluginRoute =
@@ -112,6 +114,12 @@ type ViewRoute<Name = PluginRoute["name"]> = Name extends `${infer Start}/:view`
   : never;
 
 type Routes = { [Route in PluginRoute | GatewayRoute | ViewRoute as Route["name"]]: Route };
+
+/** What each route sends as JSON. `deno task generate` makes the response schemas of these. */
+export type ResponseBodies = { [Route in PluginRoute as Route["name"]]: ValueOf<Route["result"]> };
+
+/** What each route sends as the items of an event stream. */
+export type ResponseItems = { [Route in PluginRoute as Route["name"]]: EventOf<Route["result"]> };
 
 /** The method and path of a route. */
 export type RouteName = keyof Routes;

@@ -129,7 +129,7 @@ async function regionNames({ engine, signal }: BackupDependencies): Promise<stri
 function selectionOf(
   dependencies: BackupDependencies,
   { types, key, lost, stores, overwrite, paused, dryRun }: z.output<typeof restoreQuery>,
-): RestoreOptions {
+): Omit<RestoreOptions, "signal" | "onProgress"> {
   const flags = {
     lost: lost === "true",
     stores: stores === "true",

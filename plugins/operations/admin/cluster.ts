@@ -16,6 +16,7 @@ import { actionSchema } from "./views/wire.ts";
 import { type Access, accountOf } from "./access.ts";
 import { maxListeners } from "./events.ts";
 import { event, eventHeaders, eventResponse } from "../../shared/http/event_stream.ts";
+import { invalidFields } from "../../shared/http/body.ts";
 import { json, problemOf } from "../../shared/http/problem.ts";
 import { historyRoute } from "./history.ts";
 import { clusterSessions } from "./sessions.ts";
@@ -43,10 +44,15 @@ const tail = count.default(100).describe("The number of past entries to send fir
 const pageQuery = z.lazy(() =>
   z.strictObject({
     limit: count.min(1).default(100).describe("The maximum number of nodes in a page."),
-    after: z.string().default("").describe("The id of the last node on the previous page."),
+    after: z.string().regex(/^[^/]*$/, "must be a node's id; `next` is a whole path to request")
+      .default("").describe("The id of the last node on the previous page."),
   })
 );
-const after = z.string().max(64).optional().describe("Only events after the one with this id.");
+/** A cursor of the timeline, or nothing. */
+const eventIdPattern = /^([0-9a-z]{1,20}-\d{1,20})?$/;
+const eventIdRule = "must be the id of an event";
+const after = z.string().regex(eventIdPattern, eventIdRule).optional()
+  .describe("Only events after the one with this id.");
 const eventsQuery = z.strictObject({ tail, follow, after });
 const watchQuery = z.lazy(() =>
   z.strictObject({
@@ -71,6 +77,12 @@ const logsQuery = z.lazy(() =>
       .optional().describe("Only the lines of the gateway's request with this id."),
   })
 );
+
+function lastEventId({ headers }: Request): string | undefined {
+  const id = headers.get("last-event-id") ?? undefined;
+  if (id === undefined || eventIdPattern.test(id)) return id;
+  throw invalidFields([{ field: "Last-Event-ID", message: eventIdRule }]);
+}
 
 function requireViews(deps: ClusterRoutesDependencies): Views {
   const views = deps.views();
@@ -135,7 +147,7 @@ function streamRoutes(deps: ClusterRoutesDependencies) {
       summary: "Lists or streams the events of all nodes. A stream resumes after Last-Event-ID.",
       query: eventsQuery,
       async handler({ request, query: { follow, tail, ...query } }) {
-        const after = request.headers.get("last-event-id") ?? query.after;
+        const after = lastEventId(request) ?? query.after;
         const views = requireViews(deps);
         if (!follow) return json({ events: await Array.fromAsync(views.events({ after, tail })) });
         return stream<ClusterEvent>(request, async function* (follow) {
@@ -160,7 +172,7 @@ function streamRoutes(deps: ClusterRoutesDependencies) {
       summary: "Streams the cluster state once per second, as server-sent events.",
       query: watchQuery,
       handler({ request, query: { events: tail, ...query } }) {
-        let after = request.headers.get("last-event-id") ?? query.after;
+        let after = lastEventId(request) ?? query.after;
         const views = requireViews(deps);
         return stream<ClusterView>(request, async function* (signal) {
           for await (const cluster of views.watch(signal)) {

@@ -29,14 +29,31 @@ const problem = {
 };
 const failure = { $ref: "#/components/responses/problem" };
 
+/** The schemas of what the built-in routes answer, as `deno task generate` derives them. */
+export interface ResponseSchemas {
+  /** Of JSON answers, by method and path, such as `GET /api/v1/queues/:queue`. */
+  readonly bodies: Readonly<Record<string, JsonSchema>>;
+  /** Of the items of event streams, by method and path. */
+  readonly items: Readonly<Record<string, JsonSchema>>;
+  /** The schemas that those refer to, by name. */
+  readonly components: Readonly<Record<string, JsonSchema>>;
+}
+
+/** Loads them only when they are asked for, which spares every node's start and memory. */
+export async function loadResponseSchemas(): Promise<ResponseSchemas> {
+  const { default: text } = await import("./response_schemas.json", { with: { type: "text" } });
+  return JSON.parse(text);
+}
+
 /** Returns the document. */
 export function openApi(
   version: string,
   operations: readonly AdminOperation[],
   services: readonly ServiceListing[],
+  builtIn: ResponseSchemas,
 ): object {
   const paths: Record<string, Record<string, object>> = {};
-  const schemas: Record<string, unknown> = {};
+  const schemas: Record<string, unknown> = { ...builtIn.components };
   /** Registers a schema as a component, and rebases its references to that location. */
   const content = (name: string, schema: JsonSchema = {}, type = "application/json") => {
     const key = name.replace(/[^\w.-]/g, "_");
@@ -51,6 +68,9 @@ export function openApi(
     const item = paths[it.path.replace(/:(\w+)/g, "{$1}")] ??= {};
     if (method in item) continue; // The first declaration handles the request.
     const operationId = claimId(ids, [method, ...words].join("_"));
+    const answer = it.response === undefined
+      ? builtInContent(builtIn, `${it.method} ${it.path}`)
+      : content(`${operationId}.response`, jsonSchemaOf(it.response));
     item[method] = {
       operationId,
       summary: it.summary,
@@ -58,7 +78,7 @@ export function openApi(
       security: it.scope === "open" ? [] : [{ token: [scopeOf(it)] }],
       parameters: parametersOf(it),
       requestBody: it.body && { content: content(operationId, jsonSchemaOf(it.body)) },
-      responses: { "2XX": { description: "Success." }, default: failure },
+      responses: { "2XX": { description: "Success.", content: answer }, default: failure },
     };
   }
   for (const { service } of services) {
@@ -92,6 +112,14 @@ export function openApi(
   // Relative to the document, so that it also holds under an application's prefix.
   const servers = [{ url: "." }];
   return { openapi: "3.1.0", info, servers, paths, components };
+}
+
+function builtInContent({ bodies, items }: ResponseSchemas, route: string): object | undefined {
+  if (!(route in bodies || route in items)) return undefined;
+  return {
+    ...route in bodies && { "application/json": { schema: bodies[route] } },
+    ...route in items && { "text/event-stream": { schema: items[route] } },
+  };
 }
 
 /** Adds an id to `taken`, with a number appended if it is there already, and returns it. */

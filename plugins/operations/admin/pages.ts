@@ -4,7 +4,7 @@ import { z } from "zod";
 import { type AdminRoutes, MycnetError } from "../../../core/mod.ts";
 import type { Access } from "./access.ts";
 import { servedOperations } from "./mounts.ts";
-import { openApi } from "./openapi.ts";
+import { loadResponseSchemas, openApi } from "./openapi.ts";
 import { json } from "../../shared/http/problem.ts";
 import type { NodeView } from "./summaries.ts";
 import {
@@ -94,7 +94,7 @@ export function pageRoutes(
     }),
     typedRoute("GET", "/openapi.json", {
       summary: "Returns this API description as OpenAPI 3.1.",
-      handler(): JsonResponse<object> {
+      async handler(): Promise<JsonResponse<object>> {
         const all = [
           ...table.map(operationOf),
           ...routes.map(operationOf),
@@ -102,7 +102,8 @@ export function pageRoutes(
         ];
         const hasGateway = [...groups].some(({ path }) => path === "/services");
         const services = hasGateway ? view.services()?.list() ?? [] : [];
-        return json(openApi(view.control.runtimeVersion, all, services));
+        const responses = await loadResponseSchemas();
+        return json(openApi(view.control.runtimeVersion, all, services, responses));
       },
     }),
   ];

@@ -57,7 +57,11 @@ export interface NetworkHealth {
   /** This node's own status; degraded at best while a member is not alive and healthy. */
   readonly status: HealthStatus;
   readonly reasons: readonly string[];
-  readonly node: NodeHealth & { readonly id: string; readonly ready: boolean };
+  readonly node: NodeHealth & {
+    readonly id: string;
+    /** True once the node has started, until it drains. `/readyz` also needs it not unhealthy. */
+    readonly ready: boolean;
+  };
   /** Members by health, this node included. */
   readonly members: Readonly<Record<HealthStatus, number>>;
   readonly unhealthyNodes: readonly string[];
@@ -126,10 +130,10 @@ export function networkHealth(view: NodeView, cluster?: ClusterView): NetworkHea
 }
 
 /** The health of one node: this one's reports, or what is known of a peer. */
-export async function nodeHealth(view: EndpointView, id: string): Promise<Record<string, unknown>> {
+export async function nodeHealth(view: EndpointView, id: string) {
   const { settings, control } = view;
   if (id === settings.id) {
-    return { id, state: "alive", ready: isReady(control), ...control.health() };
+    return { id, state: "alive" as const, ready: isReady(control), ...control.health() };
   }
   const peer = peerNamed(view, id);
   const { state, vitals, lastSeen, links } = peer;
@@ -139,7 +143,7 @@ export async function nodeHealth(view: EndpointView, id: string): Promise<Record
     state,
     status: reported.statusOf(peer),
     reasons: state === "alive"
-      ? [vitals?.reason, ...reported.reasonsOf(peer)].filter(Boolean)
+      ? [vitals?.reason, ...reported.reasonsOf(peer)].filter((it) => it !== undefined)
       : [`the node is ${state}`],
     vitals,
     lastSeen,
@@ -155,7 +159,7 @@ export function peerNamed({ peers }: NodeView, id: string): PeerInfo {
 }
 
 /** One edge of the topology. */
-function edge(from: string, to: string, link: LinkInfo): Record<string, unknown> {
+function edge(from: string, to: string, link: LinkInfo) {
   return {
     id: link.id,
     from: link.direction === "dialled" ? from : to,
@@ -177,7 +181,7 @@ export function clusterSize(view: NodeView): number {
 }
 
 /** Returns the members, this node's links to them, and reachability across the cluster. */
-export async function topology(view: EndpointView): Promise<Record<string, unknown>> {
+export async function topology(view: EndpointView) {
   const cluster = await view.views()?.cluster();
   const { reach = {}, halfConnected = [], links = [] } = cluster ?? {};
   const reported = new ReportedHealth(cluster);

@@ -1,11 +1,9 @@
 /** The admin routes that count or change many jobs or runs. One request works for a bounded time. */
 import { z } from "zod";
 import type { Host } from "../../../core/mod.ts";
-import { accessEntry, type Audit, type Visit } from "./data_routes.ts";
+import { accessEntry, type Audit, cursorField, type Visit } from "./data_routes.ts";
 import { typedRoute } from "./router.ts";
 
-/** A cursor of runs has a part for each shard of their workflow. */
-const maxCursorLength = 12_000;
 /** A request starts no further page after this time, in ms. */
 export const bulkWorkMs = 2000;
 
@@ -48,6 +46,8 @@ export interface BulkRouteOptions<
   readonly noun: "jobs" | "runs";
   /** The states to which each action applies. */
   readonly states: Readonly<Record<Action | "count", readonly State[]>>;
+  /** Matches each `next` of a page. */
+  readonly cursor: RegExp;
   /** The schema of `key`, if there are keys. */
   readonly key?: () => z.ZodType<string>;
   readonly host: Pick<Host, "now">;
@@ -97,8 +97,9 @@ export function bulkRoutes<Action extends string, State extends string, Path ext
 }
 
 function selectionSchema<State extends string>(
-  { noun, states, key }: Pick<BulkRouteOptions<never, State>, "noun" | "states" | "key">,
+  options: Pick<BulkRouteOptions<never, State>, "noun" | "states" | "key" | "cursor">,
 ) {
+  const { noun, states, key, cursor } = options;
   const isTime = (text: string) => isoTime.test(text) && !Number.isNaN(Date.parse(text));
   const time = z.string().refine(isTime, "must be a time such as 2030-01-31T12:00Z")
     .transform((it) => Date.parse(it)).optional();
@@ -110,9 +111,7 @@ function selectionSchema<State extends string>(
     version: (noun === "runs" ? z.coerce.number().int().min(1) : unsupported).optional(),
     since: time.describe(`Only those whose \`${at}\` is at or after this time.`),
     until: time.describe(`Only those whose \`${at}\` is before this time.`),
-    after: z.string().max(maxCursorLength).default("").describe(
-      "The `next` of the previous answer.",
-    ),
+    after: cursorField(cursor),
   });
 }
 

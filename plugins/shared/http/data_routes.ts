@@ -13,14 +13,26 @@ export type Audit = (entry: Omit<AuditEntry, "node" | "type">) => void;
 /** An id is in the query and not in the path, because it may be `..`. */
 export const idQuery: z.ZodType<{ id: string }> = z.lazy(() => z.strictObject({ id: z.string() }));
 
-/** Returns the query of a paged listing of one state. */
+/** A cursor of runs has a part for each shard of their workflow. */
+const maxCursorLength = 12_000;
+
+/** Returns the schema of a cursor. Other text would start a listing at an arbitrary place. */
+export function cursorField(pattern: RegExp): z.ZodType<string> {
+  const isCursor = (text: string): boolean =>
+    text === "" || (text.length <= maxCursorLength && pattern.test(text));
+  return z.string().refine(isCursor, "must be the `next` of the previous page").default("")
+    .describe("The `next` of the previous page.");
+}
+
+/** Returns the query of a paged listing of one state. @param cursor matches each `next`. */
 export function listQuery<State extends string>(
   states: readonly State[],
+  cursor: RegExp,
 ): z.ZodType<{ state: State; after: string; limit: number }> {
   return z.lazy(() =>
     z.strictObject({
       state: z.enum(states),
-      after: z.string().default("").describe("The `next` of the previous page."),
+      after: cursorField(cursor),
       limit: z.coerce.number().int().min(1).max(1000).default(100),
     })
   );

@@ -47,14 +47,20 @@ export type AsJson<T> = unknown extends T ? T
   : T extends object ? { [Key in keyof T]: AsJson<T[Key]> }
   : T;
 
-/** The JSON that a client gets for a handler's result. */
-export type JsonOf<Result> = Result extends JsonResponse<infer Value> ? AsJson<Value>
+/** The value that is sent as JSON for a handler's result. */
+export type ValueOf<Result> = Result extends JsonResponse<infer Value> ? Value
   : Result extends Response ? never
   : Result extends void ? undefined
-  : AsJson<Result>;
+  : Result;
+
+/** The JSON that a client gets for a handler's result. */
+export type JsonOf<Result> = AsJson<ValueOf<Result>>;
+
+/** The value that is sent in each event for a handler's result. */
+export type EventOf<Result> = Result extends EventResponse<infer Item> ? Item : never;
 
 /** The items that a client gets for a handler's result. */
-export type ItemsOf<Result> = Result extends EventResponse<infer Item> ? AsJson<Item> : never;
+export type ItemsOf<Result> = AsJson<EventOf<Result>>;
 
 /** A path without the `{pattern}` of its parameters. */
 export type PlainPath<Path extends string> = Path extends `${infer Start}{${string}}${infer Rest}`

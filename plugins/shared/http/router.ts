@@ -35,7 +35,7 @@ export interface AdminRouteInput<Body = unknown, Query = unknown> {
 
 /** A route's description, schemas and handler. */
 export interface AdminRouteOptions<Body = unknown, Query = unknown>
-  extends Pick<AdminOperation, "summary" | "scope" | "view" | "maxBodyBytes"> {
+  extends Pick<AdminOperation, "summary" | "scope" | "view" | "maxBodyBytes" | "response"> {
   /** The schema of the JSON body. An invalid body is answered with 400. */
   readonly body?: Schema<unknown, Body>;
   /** The schema of the query parameters, as an object. An invalid query is answered with 400. */

@@ -136,6 +136,16 @@ clusterTest("OpenAPI lists the routes that are served, with unique ids", async (
   assert.deepEqual([paths["/outside"], paths["/{unmounted}"]], [undefined, undefined]);
 });
 
+clusterTest("OpenAPI has the response schema of a plugin's route", async () => {
+  const response = z.object({ hits: z.int() });
+  await using it = await start(
+    routeGroup("/n", [route("GET", "/n", { summary, response, handler: () => ({ hits: 1 }) })]),
+  );
+  const { paths, components } = (await it.ask("/openapi.json")).body;
+  const { $ref } = paths["/n"].get.responses["2XX"].content["application/json"].schema;
+  assert.deepEqual(components.schemas[$ref.split("/").at(-1)].required, ["hits"]);
+});
+
 clusterTest("OpenAPI marks the query parameters that a route requires", async () => {
   const query = z.object({ key: z.string(), tier: z.string().default("primary") });
   await using it = await start(

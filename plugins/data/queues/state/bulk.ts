@@ -54,6 +54,11 @@ export interface Cursor {
   readonly bound: number;
 }
 
+/** A listing's cursor: the end of an index row, which ends with a position, and the bound. */
+export const listCursorPattern: RegExp = /^.*[0-9a-z]{11}~\d+$/s;
+/** A bulk operation's cursor: a place in an index, and the bound. */
+export const bulkCursorPattern: RegExp = /^[a-z]+\/.*~\d+$/s;
+
 /** Reads a cursor. One without a bound starts a walk. */
 export function parseCursor(text: string, { meta }: Queue): Cursor {
   const [, after = text, bound = meta.sequence] = /^(.*)~(\d+)$/s.exec(text) ?? [];

@@ -15,6 +15,9 @@ import { wholeShardKeyOf } from "../state/shard_keys.ts";
 /** The pause after a page of a busy shard, in ms. */
 const busyMs = 250;
 
+/** Matches the text of the cursors of all shards. */
+export const bulkCursorPattern: RegExp = /^\d+\.\d+\.[0-9a-z]+(_\d+\.\d+\.[0-9a-z]+)*$/;
+
 /** How far the walk through one shard is. */
 interface ShardCursor extends Pick<BulkRequest, "after" | "bound"> {
   readonly shard: number;
