@@ -46,6 +46,7 @@ export const builtInCommands: Commands = {
   "transactions": () => import("./sessions/transactions.ts").then((it) => it.transactions),
   "certs": () => import("./security/certs.ts").then((it) => it.certs),
   "gateway-token": () => import("./security/gateway_token.ts").then((it) => it.gatewayToken),
+  "state-key": () => import("./security/state_key.ts").then((it) => it.stateKey),
   "authorize": () => import("./security/authorize.ts").then((it) => it.authorize),
   "vm": () => import("./memory/vm.ts").then((it) => it.vm),
   "keyring": () => import("./cluster/gossip.ts").then((it) => it.keyring),

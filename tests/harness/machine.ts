@@ -24,7 +24,7 @@ export class Machine implements AsyncDisposable {
   }
 
   /** Brings there what the node needs, and not the root's key. */
-  static async create({ stateDir }: TestAuthority, id: string): Promise<Machine> {
+  static async create({ stateDir }: Pick<TestAuthority, "stateDir">, id: string): Promise<Machine> {
     const machine = new Machine(id, await Deno.makeTempDir({ prefix: "mycnet-test-" }));
     await Deno.mkdir(nodePaths(machine.stateDir, id).dir, { recursive: true });
     const files = [...Deno.readDirSync(nodePaths(stateDir, id).dir)].map((it) => it.name);

@@ -16,6 +16,7 @@ import { type Cell, exitCodes, type Output, printable, type Style } from "../../
 import type { UpgradeStatus } from "../../../plugins/shared/node/cluster_format.ts";
 import { currentRelease } from "../../../plugins/shared/node/release.ts";
 import { adviceRows, applicationRows } from "./status_application.ts";
+import { encryptionRows } from "./status_encryption.ts";
 import { formatTimeSpan } from "../../time_span.ts";
 import type { ResultOf } from "../../../plugins/catalog/admin_api.ts";
 
@@ -95,7 +96,7 @@ export const status: Command = defineCommand({
   async run(context) {
     const { out } = context;
     const client = await AdminClient.open(context);
-    const [health, stats, upgrade, application, advice] = await Promise.all([
+    const [health, stats, upgrade, application, advice, stateKeys] = await Promise.all([
       client.call("GET /api/v1/network/health"),
       client.call("GET /api/v1/network/stats"),
       // Nodes without coordination lack the route. Without a quorum it times out.
@@ -104,6 +105,8 @@ export const status: Command = defineCommand({
       // It answers within 2 s, and names what it could not read.
       client.call("GET /api/v1/cluster/application", { limitMs: 3000 }).catch(() => null),
       readShardAdvice(client),
+      // An older release lacks the route.
+      client.call("GET /api/v1/state-keys", { limitMs: 3000 }).catch(() => undefined),
     ]);
     const report = await client.call("GET /api/v1/network/upkeep/:id", {
       params: { id: stats.node },
@@ -114,7 +117,8 @@ export const status: Command = defineCommand({
     const code = health.status === "unhealthy" ? exitCodes.failed : exitCodes.ok;
     if (out.json) {
       const maintenance = { waitingFor, holdings, leaveProgress, advice };
-      out.value({ admin: client.address, health, stats, upgrade, ...maintenance, application });
+      const node = { admin: client.address, health, stats, stateKeys };
+      out.value({ ...node, upgrade, ...maintenance, application });
       return code;
     }
     const { links } = stats;
@@ -133,14 +137,7 @@ export const status: Command = defineCommand({
       ["admin", client.address],
       ["resources", capacityText(stats.resources)],
       ["capacity", capacityText(stats.capacity)],
-      [
-        "on disk",
-        stats.recordsEncrypted
-          ? "secrets, messages, sessions, Raft files and spores are encrypted"
-          : stats.encryptedAtRest
-          ? "only secrets and messages are encrypted"
-          : "not encrypted; readable only by the file owner",
-      ],
+      ...encryptionRows(stats, stateKeys),
       ["members", `${healthy} healthy, ${degraded} degraded, ${unhealthy} unhealthy`],
       ["links", `${links.up} up${trip === null ? "" : `, ${trip.toFixed(2)} ms round trip`}`],
       [

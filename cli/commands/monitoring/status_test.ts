@@ -21,6 +21,7 @@ async function statusWith(
     { hostname: "127.0.0.1", port: 0, onListen() {} },
     ({ url }) => {
       if (url.endsWith("/application")) return application;
+      if (url.endsWith("/state-keys")) return new Response(null, { status: 404 });
       if (url.endsWith("/shards")) return Response.json({ logs });
       if (url.endsWith("/upgrade") && upgrade) return upgrade;
       return Response.json(url.endsWith("/stats") ? stats : health);

@@ -46,6 +46,7 @@ import {
   sealSecrets,
   secretPaths,
 } from "../../shared/storage/state_files.ts";
+import { hiddenKeyWarning } from "../../shared/storage/sealing.ts";
 import { dateProblem, validFrom } from "../../shared/certificates/chain.ts";
 import {
   credentialPaths,
@@ -196,6 +197,8 @@ async function encryptSecrets(
   { stateDir, id }: Settings,
   host: Host,
 ): Promise<HealthReport | undefined> {
+  const hidden = hiddenKeyWarning();
+  if (hidden !== undefined) host.log.warn("The state folder is not encrypted", { reason: hidden });
   try {
     await sealSecrets(secretPaths(stateDir, id), host);
     return undefined;
@@ -203,7 +206,9 @@ async function encryptSecrets(
     // A mycnet error code means that the configured key is unavailable. System errors have other
     // codes.
     if (Object.hasOwn(errorCodes, codeOf(error) ?? "")) throw error;
-    const reason = `secrets in ${stateDir} are not encrypted yet: ${textOf(error)}`;
+    const reason = `secrets in ${stateDir} are not rewritten under the state key yet: ${
+      textOf(error)
+    }`;
     host.log.error("Failed to encrypt secrets; will retry at the next start", { reason });
     return { status: "degraded", reason };
   }

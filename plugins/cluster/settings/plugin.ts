@@ -397,11 +397,11 @@ export const settingsPlugin: Plugin<Settings> = definePlugin({
   }),
   permissions({ node, baseDir }) {
     const stateDir = resolve(baseDir, node.stateDir);
-    const { read = [], env } = keyPermissions();
+    const { read, env } = keyPermissions();
     return {
       read: [stateDir, ...read],
       write: [stateDir],
-      ...(env === undefined ? {} : { env }),
+      env,
       ...(node.id === undefined ? { sys: ["hostname"] } : {}),
     };
   },

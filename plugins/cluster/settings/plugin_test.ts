@@ -183,10 +183,22 @@ Deno.test("the settings ask for the state folder, and for the host's name only w
     assert.ok(parsed.ok);
     return settingsPlugin.permissions(parsed.value);
   };
-  assert.deepEqual(permissions({ id: "a" }), { read: ["/srv/.mycnet"], write: ["/srv/.mycnet"] });
+  // Also when they are not set: the node could not notice a state key that is set later.
+  const env = [
+    "MYCNET_STATE_KEY",
+    "MYCNET_STATE_KEY_PATH",
+    "CREDENTIALS_DIRECTORY",
+    "MYCNET_STATE_SECRETS_ONLY",
+  ];
+  assert.deepEqual(permissions({ id: "a" }), {
+    read: ["/srv/.mycnet"],
+    write: ["/srv/.mycnet"],
+    env,
+  });
   assert.deepEqual(permissions({ stateDir: "/keys" }), {
     read: ["/keys"],
     write: ["/keys"],
+    env,
     sys: ["hostname"],
   });
 });

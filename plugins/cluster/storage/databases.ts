@@ -24,8 +24,10 @@ import {
   privatePaths,
   type Sealer,
   settings,
+  type SqlDatabase,
   stringUpTo,
 } from "../../../core/mod.ts";
+import type { InspectableDatabases } from "../../shared/storage/database_keys.ts";
 import { defaultReserveBytes } from "../../shared/storage/disk_reserve.ts";
 import {
   checkFormat,
@@ -91,11 +93,13 @@ const plugin: Plugin<Databases> = definePlugin({
 
 export default plugin;
 
-class FolderDatabases implements Databases {
+class FolderDatabases implements Databases, InspectableDatabases {
   readonly sealer: Sealer | undefined;
   configuredReserveBytes: number | undefined;
   readonly #folder: string;
   readonly #log: Logger;
+  /** The open databases by name. Some are locked against any other connection. */
+  readonly #connections = new Map<string, SqlDatabase>();
   #isUsable: boolean;
   /** The size of the disk when it was last measured. */
   #diskBytes: number | undefined;
@@ -164,6 +168,14 @@ class FolderDatabases implements Databases {
     return new WorkerDatabase(this.#open(name, "NORMAL"), this);
   }
 
+  inspect<T>(name: string, read: (database: SqlDatabase) => T): T | undefined {
+    if (!this.exists(name)) return undefined;
+    using opened = this.#connections.has(name) ? undefined : this.#open(name, "NORMAL");
+    const database = opened?.database ?? this.#connections.get(name)!;
+    const hasTables = database.prepare("SELECT 1 FROM sqlite_schema").get() !== undefined;
+    return hasTables ? read(database) : undefined;
+  }
+
   remove(name: string): void {
     const path = join(this.#folder, name);
     for (const part of ["-wal", "-shm", ""]) ifPresent(() => Deno.removeSync(path + part));
@@ -215,7 +227,12 @@ class FolderDatabases implements Databases {
       database.exec("BEGIN IMMEDIATE; COMMIT");
       reportDamage(database, path);
       const opened = database;
-      return { database, path, [Symbol.dispose]: () => opened.close() };
+      this.#connections.set(name, opened);
+      const close = (): void => {
+        if (this.#connections.get(name) === opened) this.#connections.delete(name);
+        opened.close();
+      };
+      return { database, path, [Symbol.dispose]: close };
     } catch (error) {
       database?.close();
       throw isFormatTooNew(error) ? error : unusable(path, error);

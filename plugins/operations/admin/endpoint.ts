@@ -1,6 +1,6 @@
 /** Assembles the admin application from the built-in routes and the plugins' groups. */
 import { type HostPort, type LiveList, memberState } from "../../../core/mod.ts";
-import { hasStateKey, isSecretsOnly } from "../../shared/storage/sealing.ts";
+import { isEncrypting, isSecretsOnly } from "../../shared/storage/sealing.ts";
 import { Access } from "./access.ts";
 import { AdminApp } from "./app.ts";
 import { clusterRoutes } from "./cluster.ts";
@@ -9,6 +9,7 @@ import { pageRoutes } from "./pages.ts";
 import type { AdminPluginScope } from "./needs.ts";
 import { routes } from "./routes.ts";
 import { hostCheck } from "../../shared/http/server.ts";
+import { reportStateKeys } from "./state_keys.ts";
 import type { EndpointView } from "./summaries.ts";
 
 /** How long a join request waits for gossip membership to learn of the cluster, in ms. */
@@ -28,12 +29,18 @@ export function startApp(scope: AdminPluginScope, access: Access, bind: HostPort
     control: needs.control,
     wallTime: () => host.wallTime(),
     resources: () => host.resources?.(needs.settings.stateDir),
-    encrypted: hasStateKey,
+    encrypted: isEncrypting,
     secretsOnly: isSecretsOnly,
     peers: () => first(needs.peers),
     services: () => first(needs.services),
     delivery: () => first(needs.delivery),
     views: () => first(needs.views),
+    stateKeys: () =>
+      reportStateKeys({
+        settings: needs.settings,
+        store: first(needs.store),
+        databases: first(needs.databases),
+      }),
     addresses: () => first(needs.peers)?.addresses ?? [],
     stalls: () => first(needs.stalls)?.summary(host.now()),
     introduced: async (id) => {

@@ -1,6 +1,7 @@
 /** The dependencies of the `admin` plugin. */
 import {
   adminRoutes,
+  databases,
   delivery,
   live,
   memberStates,
@@ -9,6 +10,7 @@ import {
   type Scope,
   services,
   settings,
+  store,
   views,
 } from "../../../core/mod.ts";
 import { deferredParts } from "../../shared/node/deferred_part.ts";
@@ -23,6 +25,8 @@ export const needs = {
   services: live(services),
   delivery: live(delivery),
   views: live(views),
+  store: live(store),
+  databases: live(databases),
   routes: live(adminRoutes),
   parts: live(deferredParts),
   states: live(memberStates),

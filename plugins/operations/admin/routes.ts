@@ -198,6 +198,10 @@ export function routes(view: EndpointView, log: Logger) {
       body: leaveBody,
       handler: ({ body }) => leave(view, log, body.reason),
     }),
+    typedRoute("GET", "/api/v1/state-keys", {
+      summary: "Lists this node's state keys, and the data that needs each.",
+      handler: () => view.stateKeys(),
+    }),
     typedRoute("GET", "/api/v1/services", {
       summary: "Lists services with their schemas and the nodes that serve them.",
       handler: () => ({ services: requireServices(view).list() }),

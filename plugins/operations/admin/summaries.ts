@@ -18,6 +18,7 @@ import type { StallSummary } from "../../shared/node/loop_stalls.ts";
 import { isReady } from "../../shared/node/readiness.ts";
 import { currentRelease } from "../../shared/node/release.ts";
 import { ReportedHealth } from "./reported_health.ts";
+import type { StateKeyReport } from "./state_keys.ts";
 
 /**
  * The node state that the routes read. Plugins can be replaced, so they are looked up on each use.
@@ -29,7 +30,7 @@ export interface NodeView {
   wallTime(): number;
   /** True if the node's files are encrypted at rest. */
   encrypted(): boolean;
-  /** True if the key is used only for secrets and messages. */
+  /** True if the key is not used for journals, Raft files and spores. */
   secretsOnly(): boolean;
   peers(): Peers | undefined;
   services(): Services | undefined;
@@ -45,6 +46,8 @@ export interface NodeView {
 export interface EndpointView extends NodeView {
   delivery(): Delivery | undefined;
   views(): Views | undefined;
+  /** Reads which state keys the node's data needs. */
+  stateKeys(): Promise<StateKeyReport>;
   /**
    * Resolves once membership knows a newly linked node, and through it the others, or after two
    * seconds.

@@ -9,9 +9,9 @@
  */
 import { crc32 } from "node:zlib";
 import { joinBytes, sameBytes } from "@mycnet/protocols/bytes";
-import { codeOf, type Host, MycnetError, partsOf, textOf } from "../../../core/mod.ts";
+import { codeOf, type Host, MycnetError, partsOf, type Sealer, textOf } from "../../../core/mod.ts";
 import { checkFormat, type Format, formatVersions } from "../storage/formats.ts";
-import { keyMissing, sealerFor } from "../storage/sealing.ts";
+import { keyMissing, openerFor, sealerFor } from "../storage/sealing.ts";
 import { type Block, type PackedBlock, unpackBlock } from "./blocks.ts";
 import { isBlock } from "./validation.ts";
 
@@ -52,6 +52,11 @@ const maxPayloadBytes = 16 * 1024 * 1024;
 const kinds = { block: 1, end: 2, failure: 3 } as const;
 const purpose = "backups";
 const nothing = new Uint8Array();
+
+/** True if the first bytes of a file say that it is encrypted. */
+export function isEncryptedFile(start: Uint8Array): boolean {
+  return start[magic.length + 1] !== 0;
+}
 
 /** Returns the parts of a file, in the order of the calls. */
 export class BackupWriter {
@@ -238,21 +243,21 @@ export async function* readPayloads(
   type: FileType,
 ): AsyncGenerator<FilePayload> {
   let start: Uint8Array | undefined;
-  let sealer: ReturnType<typeof sealerFor>;
+  let opener: Pick<Sealer, "open"> | undefined;
   let frames = 0;
   for await (const { bytes } of readParts(chunks, name, type)) {
     if (start === undefined) {
       start = bytes;
       continue;
     }
-    const encrypted = start[magic.length + 1] !== 0;
+    const encrypted = isEncryptedFile(start);
     if (encrypted) {
-      sealer ??= sealerFor(purpose, host);
-      if (sealer === undefined) throw keyMissing(name);
+      opener ??= sealerFor(purpose, host) ?? openerFor(purpose);
+      if (opener === undefined) throw keyMissing(name);
     }
     const kind = bytes[0];
     const stored = payloadOf(bytes);
-    const payload = sealer?.open(labelOf(start, frames, kind), stored, name) ?? stored;
+    const payload = opener?.open(labelOf(start, frames, kind), stored, name) ?? stored;
     const isFirst = frames === 0;
     frames++;
     if (kind === kinds.end && !isFirst) continue;

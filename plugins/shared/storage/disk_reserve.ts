@@ -71,6 +71,12 @@ export function diskRefusal(message: string): CallError {
   });
 }
 
+/** Refuses to start work whose temporary data would use the reserve. @throws `unavailable`. */
+export function checkRoom(disk: Disk | undefined, bytes: number): void {
+  const lacking = bytes - spareBytes(disk);
+  if (lacking > 0) throw diskRefusal(`it needs ${megabytes(lacking)} more free disk space`);
+}
+
 /** Formats a size for a message. */
 export function megabytes(bytes: number): string {
   return `${Math.ceil(bytes / 1e6)} MB`;

@@ -6,18 +6,23 @@
  * page freed once: first those that are free already, then those of each table and its indexes.
  */
 import type { SqlDatabase } from "../../../core/mod.ts";
+import { checkRoom, type Disk } from "./disk_reserve.ts";
 
 const scratch = "mycnet_erase";
 /** The most free pages that one row takes up. */
 const pagesPerRow = 1024;
 
+/** A file this small may be rewritten within the disk's reserve, so that a new one always is. */
+const smallFileBytes = 256 * 1024;
+
 const quoted = (name: unknown): string => `"${String(name).replaceAll('"', '""')}"`;
 
 /**
  * Rewrites a database in one transaction, and empties its write-ahead log. The file does not shrink.
- * @throws if the disk lacks room for that, or another connection is using the database.
+ * @throws if that would use the disk's reserve, or another connection is using the database.
  */
-export function eraseOldData(database: SqlDatabase): void {
+export function eraseOldData(database: SqlDatabase, disk?: Disk): void {
+  checkRewriteRoom(database, disk);
   const [secureDelete, foreignKeys] = ["secure_delete", "foreign_keys"]
     .map((name) => pragma(database, name));
   database.exec("PRAGMA secure_delete = 1; PRAGMA foreign_keys = 0");
@@ -32,6 +37,7 @@ export function eraseOldData(database: SqlDatabase): void {
     } catch {
       // After some errors, such as a full disk, SQLite has rolled back already.
     }
+    database.exec("PRAGMA wal_checkpoint(TRUNCATE)"); // The attempt may have filled the disk.
     throw error;
   } finally {
     database.exec(`PRAGMA secure_delete = ${secureDelete}; PRAGMA foreign_keys = ${foreignKeys}`);
@@ -39,6 +45,18 @@ export function eraseOldData(database: SqlDatabase): void {
   if (database.prepare("PRAGMA wal_checkpoint(TRUNCATE)").get()!.busy !== 0) {
     throw new Error("the write-ahead log is locked by another connection");
   }
+}
+
+/** Checks that a transaction over all pages fits beside the reserve. @throws `unavailable`. */
+export function checkRewriteRoom(database: SqlDatabase, disk: Disk | undefined): void {
+  const pageBytes = pragma(database, "page_size");
+  const fileBytes = pragma(database, "page_count") * pageBytes;
+  if (fileBytes <= smallFileBytes) return;
+  const liveBytes = fileBytes - pragma(database, "freelist_count") * pageBytes;
+  // The file grows to hold its data twice, and each of its pages goes through the write-ahead log.
+  const grownBytes = Math.max(fileBytes, 2 * liveBytes);
+  const overhead = 1.05;
+  checkRoom(disk, (grownBytes - fileBytes + grownBytes) * overhead);
 }
 
 function pragma(database: SqlDatabase, name: string): number {

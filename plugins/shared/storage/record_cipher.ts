@@ -8,7 +8,8 @@
 import { codeOf, type Host, type MycnetError, type Sealer } from "../../../core/mod.ts";
 import { isSecretsOnly, keyIdOf, KeyOpener, sealBytes, sealerFor } from "./sealing.ts";
 
-const mark = Uint8Array.of(0xc1, 0x4d, 0x59, 0x45);
+/** The first bytes of an encrypted record. */
+export const mark: Uint8Array = Uint8Array.of(0xc1, 0x4d, 0x59, 0x45);
 const purpose = "records";
 
 /** The length of the mark that starts an encrypted record. */

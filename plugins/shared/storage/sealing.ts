@@ -4,7 +4,8 @@
  * The key is at least 32 random bytes in base64. It comes from the environment, from a file that
  * the environment names, or from systemd's credentials. Previous keys may follow it. The first key
  * encrypts and all keys decrypt, so a key is rotated by prepending a new one. An old key must stay
- * until its data has been re-encrypted, which nodes do at startup.
+ * until its data has been re-encrypted, which nodes do at startup. The word `none` in place of the
+ * first key turns encryption off in the same way: data is decrypted, and written plain.
  *
  * The cipher is ChaCha20-Poly1305 (RFC 8439), which Deno computes several times faster than
  * AES-GCM. Nonces are 96 random bits, so one key is good for 2^32 messages. The configured key
@@ -31,7 +32,7 @@ import { checkFormat, formatVersions } from "./formats.ts";
 export const keyVariable = "MYCNET_STATE_KEY";
 /** The variable that names the key file. */
 export const keyPathVariable = "MYCNET_STATE_KEY_PATH";
-/** The variable that limits encryption to secrets and messages, as release 2 has it. */
+/** The variable that leaves the data of `record_cipher.ts` in plaintext. */
 export const secretsOnlyVariable = "MYCNET_STATE_SECRETS_ONLY";
 /**
  * The key's name among systemd's credentials, whose folder {@linkcode credentialsVariable} names.
@@ -39,6 +40,9 @@ export const secretsOnlyVariable = "MYCNET_STATE_SECRETS_ONLY";
 export const credentialName = "mycnet.key";
 /** Set by systemd for a service that has credentials. */
 const credentialsVariable = "CREDENTIALS_DIRECTORY";
+const keyVariables = [keyVariable, keyPathVariable, credentialsVariable];
+/** Stands for plaintext, as the first line of a key file and in reports. */
+export const noKey = "none";
 
 const algorithm = "chacha20-poly1305";
 const version = formatVersions["encrypted data"];
@@ -59,6 +63,14 @@ export interface StateKey {
   /** A hexadecimal identifier that reveals nothing about the key. */
   readonly id: string;
   readonly secret: Uint8Array;
+}
+
+/** The configured keys. */
+export interface KeyList {
+  /** The keys that decrypt. */
+  readonly keys: readonly StateKey[];
+  /** The key that encrypts. Undefined if new data is written plain. */
+  readonly current: StateKey | undefined;
 }
 
 /** The origin and text of the configured keys. */
@@ -97,12 +109,21 @@ function findSource(): Source | undefined {
   }
 }
 
-/** Parses a list of keys. @throws `config_invalid`. */
-export function parseKeys({ place, text }: Source): readonly StateKey[] {
+/** Parses a list of keys, which may start with {@linkcode noKey}. @throws `config_invalid`. */
+export function parseKeyList({ place, text }: Source): KeyList {
   const words = text.split(/\s+/).map((it) => it.replaceAll(/^["']|["']$/g, "")).filter((it) =>
     it !== ""
   );
-  const keys = words.map((word, at) => {
+  if (words.length === 0) {
+    throw new MycnetError("config_invalid", `${place} is empty: it must contain the key`);
+  }
+  if (words[0] === noKey) return { keys: decodeKeys(place, words.slice(1)), current: undefined };
+  const keys = decodeKeys(place, words);
+  return { keys, current: keys[0] };
+}
+
+function decodeKeys(place: string, words: readonly string[]): StateKey[] {
+  return words.map((word, at) => {
     let secret: Uint8Array | undefined;
     try {
       secret = Uint8Array.fromBase64(word);
@@ -113,13 +134,20 @@ export function parseKeys({ place, text }: Source): readonly StateKey[] {
       throw new MycnetError(
         "config_invalid",
         `${place}: key ${at + 1} must be at least ${minKeyBytes} bytes in base64`,
-        { remedy: "Generate one with `openssl rand -base64 32`." },
+        { remedy: "Generate one with `mycnet state-key add`." },
       );
     }
-    return { secret, id: derive(secret, new Uint8Array(0), "id", idBytes).toHex() };
+    return stateKeyOf(secret);
   });
-  if (keys.length > 0) return keys;
-  throw new MycnetError("config_invalid", `${place} is empty: it must contain the key`);
+}
+
+function stateKeyOf(secret: Uint8Array): StateKey {
+  return { secret, id: derive(secret, new Uint8Array(0), "id", idBytes).toHex() };
+}
+
+/** Returns a new random key. */
+export function generateKey(host: Pick<Host, "randomBytes">): StateKey {
+  return stateKeyOf(host.randomBytes(minKeyBytes));
 }
 
 /** The label is fixed: a key keeps its id in later versions of the format. */
@@ -128,13 +156,18 @@ function derive(secret: Uint8Array, salt: Uint8Array, purpose: string, length: n
 }
 
 /** Caches the parsed keys, which are requested often and rarely change. */
-let latest: (Source & { readonly keys: readonly StateKey[] }) | undefined;
+let latest: (Source & { readonly list: KeyList }) | undefined;
+
+/** Returns the keys that are set now. @throws `state_key_missing`, `config_invalid`. */
+export function configuredKeys(): KeyList {
+  const source = findSource();
+  if (source === undefined) return { keys: [], current: undefined };
+  if (latest?.text !== source.text) latest = { ...source, list: parseKeyList(source) };
+  return latest.list;
+}
 
 function stateKeys(): readonly StateKey[] {
-  const source = findSource();
-  if (source === undefined) return [];
-  if (latest?.text !== source.text) latest = { ...source, keys: parseKeys(source) };
-  return latest.keys;
+  return configuredKeys().keys;
 }
 
 /**
@@ -145,17 +178,32 @@ export function sealerFor(
   purpose: string,
   host: Pick<Host, "randomBytes">,
 ): Sealer | undefined {
-  const [first, ...former] = stateKeys();
-  return first && new KeySealer(purpose, [first, ...former], host);
+  const { current, keys } = configuredKeys();
+  return current && new KeySealer(purpose, [current, ...keys.slice(1)], host);
 }
 
-/** True if a state key is configured, so that the node's files are encrypted. */
+/** Returns what decrypts data of one purpose, also while encryption is off. Undefined without keys. */
+export function openerFor(purpose: string): KeyOpener | undefined {
+  const keys = stateKeys();
+  return keys.length === 0 ? undefined : new KeyOpener(purpose, keys);
+}
+
+/** True if new data is encrypted. */
+export function isEncrypting(): boolean {
+  try {
+    return configuredKeys().current !== undefined;
+  } catch {
+    return true; // A key is named but unusable. Writers fail, and write no plaintext.
+  }
+}
+
+/** True if a list of state keys is configured. */
 export function hasStateKey(): boolean {
   return findSource() !== undefined;
 }
 
 /**
- * Whether Raft files, backups, spores and seed files are written plain even though a key is set.
+ * Whether journals, Raft files, spores and seed files are written plain even though a key is set.
  * @throws `config_invalid`.
  */
 export function isSecretsOnly(): boolean {
@@ -196,18 +244,31 @@ export function keyIdOf(sealed: Uint8Array): string {
   return Uint8Array.from(sealed.subarray(-1 - idBytes, -1)).toHex();
 }
 
-/** Returns the permissions that a node needs to read the currently configured key. */
+/** Returns the last bytes of all data that a key has sealed. */
+export function trailerOf(keyId: string): Uint8Array {
+  return Uint8Array.of(...Uint8Array.fromHex(keyId), version);
+}
+
+/**
+ * Returns the permissions that a node needs to read its key. They include variables that are not
+ * set, because a node cannot notice a key that is later put into a variable that it may not read.
+ */
 export function keyPermissions(): {
-  readonly env?: readonly string[];
-  readonly read?: readonly string[];
+  readonly env: readonly string[];
+  readonly read: readonly string[];
 } {
-  const names = [keyVariable, keyPathVariable, credentialsVariable, secretsOnlyVariable]
-    .filter(readEnvIfGranted);
   const path = readEnvIfGranted(keyVariable) === undefined ? keyFile() : undefined;
-  return {
-    ...(names.length === 0 ? {} : { env: names }),
-    ...(path === undefined ? {} : { read: [path] }),
-  };
+  return { env: [...keyVariables, secretsOnlyVariable], read: path === undefined ? [] : [path] };
+}
+
+/** Says that a key may be set without this process knowing, if that is so. */
+export function hiddenKeyWarning(): string | undefined {
+  const denied = keyVariables.filter((variable) =>
+    Deno.permissions.querySync({ name: "env", variable }).state !== "granted"
+  );
+  if (denied.length === 0 || hasStateKey()) return undefined;
+  return `this node may not read ${denied.join(", ")}, and ignores a state key that is set ` +
+    "there: grant it the output of `mycnet schema --permissions`";
 }
 
 /** Decrypts data that was sealed for one purpose, with any configured key. */
@@ -305,7 +366,7 @@ export class KeySealer extends KeyOpener implements Sealer {
   #drawKey(): void {
     const salt = this.#host.randomBytes(saltBytes);
     this.#key = this.keyOf(this.#first, salt);
-    this.#trailer = Uint8Array.of(...salt, ...Uint8Array.fromHex(this.keyId), version);
+    this.#trailer = Uint8Array.of(...salt, ...trailerOf(this.keyId));
     this.#uses = 0;
   }
 }

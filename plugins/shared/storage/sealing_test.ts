@@ -1,14 +1,14 @@
 import assert from "node:assert/strict";
 import fc from "fast-check";
 import type { MycnetError } from "../../../core/kernel/errors.ts";
-import { KeyOpener, KeySealer, parseKeys, sealBytes, type StateKey } from "./sealing.ts";
+import { KeyOpener, KeySealer, parseKeyList, sealBytes, type StateKey } from "./sealing.ts";
 
 const host = { randomBytes: (length: number) => crypto.getRandomValues(new Uint8Array(length)) };
 const made = (...seeds: number[]) =>
-  parseKeys({
+  parseKeyList({
     place: "a test",
     text: seeds.map((it) => new Uint8Array(32).fill(it).toBase64()).join("\n"),
-  }) as [StateKey, ...StateKey[]];
+  }).keys as [StateKey, ...StateKey[]];
 const bytes = (text: string) => new TextEncoder().encode(text);
 
 Deno.test("what is sealed opens again, as what it was and as nothing else", () => {
@@ -73,7 +73,7 @@ Deno.test("no derived key is used more often than its bound", () => {
 
 Deno.test("a key that is too short, no base64 or not there is refused with what helps", () => {
   for (const text of ["correct horse battery staple", btoa("short"), " \n"]) {
-    assert.throws(() => parseKeys({ place: "/etc/key", text }), {
+    assert.throws(() => parseKeyList({ place: "/etc/key", text }), {
       code: "config_invalid",
       message: /^\/etc\/key/,
     });

@@ -7,7 +7,14 @@
  */
 import { basename, dirname, join } from "node:path";
 import { codeOf, type Host, readText } from "../../../core/mod.ts";
-import { checkSealFormat, keyIdOf, KeyOpener, sealerFor } from "./sealing.ts";
+import {
+  checkSealFormat,
+  configuredKeys,
+  keyIdOf,
+  KeyOpener,
+  noKey,
+  sealerFor,
+} from "./sealing.ts";
 
 /** Readable and writable by the owner alone. */
 export const privateMode = 0o600;
@@ -146,6 +153,11 @@ export function checkSecretFormat(path: string, text: string): void {
   if (text.startsWith(sealedMark)) checkSealFormat(path, sealedIn(text));
 }
 
+/** Returns the id of the key that a secret's file content needs, or {@linkcode noKey}. */
+export function keyOfSecret(text: string): string {
+  return text.startsWith(sealedMark) ? keyIdOf(sealedIn(text)) : noKey;
+}
+
 /** Returns the sealed bytes of an encrypted file, or no bytes if it is damaged. */
 function sealedIn(text: string): Uint8Array {
   try {
@@ -156,7 +168,7 @@ function sealedIn(text: string): Uint8Array {
 }
 
 /**
- * Re-encrypts secrets that are plain or use an older key. Does nothing without a state key. Each
+ * Rewrites secrets under the current key, or plain if that is `none`. Does nothing without keys. Each
  * file is replaced atomically, and temporary files of interrupted writes are removed. A file that
  * cannot be decrypted is left for its reader to report.
  */
@@ -164,8 +176,8 @@ export async function sealSecrets(
   paths: readonly string[],
   host: Pick<Host, "randomBytes">,
 ): Promise<void> {
-  const keyId = sealerFor("files", host)?.keyId;
-  if (keyId === undefined) return;
+  const { keys, current } = configuredKeys();
+  if (keys.length === 0) return;
   for (const path of paths) {
     const text = await readTextIfExists(path);
     if (text === undefined) continue;
@@ -173,7 +185,7 @@ export async function sealSecrets(
       const isLeft = name.startsWith(`${basename(path)}.`) && name.endsWith(".tmp");
       if (isLeft) await Deno.remove(join(dirname(path), name)).catch(() => {});
     }
-    if (text.startsWith(sealedMark) && keyIdOf(sealedIn(text)) === keyId) continue;
+    if (keyOfSecret(text) === (current?.id ?? noKey)) continue;
     try {
       await writeSecret(path, opened(path, text), host);
     } catch (error) {

@@ -75,6 +75,7 @@ const runs = {
   "transactions": ["transactions"],
   "certs": ["certs", "certs request --node a"],
   "gateway-token": ["gateway-token create till --print-only"],
+  "state-key": [{ line: "state-key rewrite-ca none.key", refusal: /does not exist/ }],
   "authorize": ["authorize"],
   "vm": [{ line: "vm list", refusal: /virtual machines are not enabled/ }],
   "keyring": ["keyring list"],

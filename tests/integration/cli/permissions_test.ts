@@ -120,6 +120,12 @@ clusterTest("the set names no more than the configuration calls for", async () =
   await using cluster = await TestCluster.create([{ id: "a", type: "sclerotia" }]);
   await cluster.declare("a", []);
   assert.deepEqual(await printed(cluster.configPath("a")), {
+    env: [
+      "CREDENTIALS_DIRECTORY",
+      "MYCNET_STATE_KEY",
+      "MYCNET_STATE_KEY_PATH",
+      "MYCNET_STATE_SECRETS_ONLY",
+    ],
     net: true, // Who will dial in is not known beforehand.
     read: [cluster.stateDir, cluster.configPath("a"), `${rootPath}tests/harness/plugins`].sort(),
     write: [cluster.stateDir],

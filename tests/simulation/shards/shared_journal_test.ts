@@ -147,6 +147,13 @@ Deno.test("a state key encrypts the shared journal and parked logs", async () =>
     await world.fill("busy", 10);
     assert.ok((await world.files("x")).some((it) => it.endsWith(".parked")));
     assert.deepEqual(await world.filesWith("x", "value "), []);
+    // A rotation covers the parked log, although it is not hosted.
+    const [former, next] = [7, 8].map((it) => new Uint8Array(32).fill(it).toBase64());
+    for (const keys of [`${next} ${former}`, next]) {
+      Deno.env.set("MYCNET_STATE_KEY", keys);
+      await powerCycle(world);
+      await world.assertIntact();
+    }
     world.unstorable.clear();
     world.host("quiet");
     await world.assertIntact();

@@ -8,7 +8,7 @@ import { createHost } from "../../../../core/kernel/real_host.ts";
 import { decodeGroup, GroupWriter } from "../../../shared/journal/group.ts";
 import { MemoryStore } from "../../storage/memory_store.ts";
 import { RecordCipher } from "../../../shared/storage/record_cipher.ts";
-import { KeyOpener, KeySealer, parseKeys } from "../../../shared/storage/sealing.ts";
+import { KeyOpener, KeySealer, parseKeyList } from "../../../shared/storage/sealing.ts";
 import { packParts, unpackParts } from "./backup.ts";
 import { RaftDisk } from "./disk.ts";
 import { checkRaftFormats } from "./disk_formats.ts";
@@ -29,7 +29,7 @@ const segmentWith = (start: Uint8Array) => Buffer.concat([start], 4 << 20);
 
 function keys(...seeds: number[]) {
   const text = seeds.map((it) => new Uint8Array(32).fill(it).toBase64()).join("\n");
-  return seeds.length === 0 ? [] : parseKeys({ place: "test", text });
+  return seeds.length === 0 ? [] : parseKeyList({ place: "test", text }).keys;
 }
 
 /** Encrypts with the first key, and decrypts with all. */

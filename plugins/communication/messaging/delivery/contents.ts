@@ -5,24 +5,30 @@
  * bytes of ciphertext as the body had, and `seal` holds the rest, so size limits work without the
  * key. The node, the message name and the time stay in plaintext, because queries use them.
  *
- * A database has one key at a time. A node that starts with a new key re-encrypts all rows in one
- * transaction. It then has SQLite rewrite the file, because deleted rows leave their bytes behind.
- * The `unclean` marker stays set until the rewrite is done, so the next start finishes it after a
- * crash.
+ * A node that starts with a new key re-encrypts all rows in one transaction, if the disk has room.
+ * It then has SQLite rewrite the file, because deleted rows leave their bytes behind. The `unclean`
+ * marker stays set until the rewrite is done, so the next start finishes it after a crash.
  */
 import { joinBytes } from "@mycnet/protocols/bytes";
 import { decode, encode } from "@mycnet/protocols/codec";
 import {
+  type Databases,
   type DeliveredFields,
-  type Host,
   type OpenedDatabase,
   type Sealer,
+  type SqlDatabase,
   type SqlRow,
   type SqlValue,
   textOf,
 } from "../../../../core/mod.ts";
-import { eraseOldData } from "../../../shared/storage/erase_old_data.ts";
-import { keyMissing } from "../../../shared/storage/sealing.ts";
+import {
+  hasOldMessageData,
+  keysInNote,
+  messageKeyNote,
+  noteWithKey,
+} from "../../../shared/storage/database_keys.ts";
+import { checkRewriteRoom, eraseOldData } from "../../../shared/storage/erase_old_data.ts";
+import { configuredKeys, keyMissing, openerFor } from "../../../shared/storage/sealing.ts";
 import { readText, selectText } from "./text_columns.ts";
 
 /** The stored part of a message. */
@@ -40,11 +46,13 @@ export const selectedContents: string = contentColumns.replace(/route|affinity/g
 /** Converts between a message and its columns. */
 export class MessageColumns {
   readonly #sealer: Sealer | undefined;
+  readonly #opener: Pick<Sealer, "open"> | undefined;
   readonly #path: string;
 
   /** @param path The database's path, for error messages. */
   constructor(sealer: Sealer | undefined, path: string) {
     this.#sealer = sealer;
+    this.#opener = sealer ?? openerFor("databases");
     this.#path = path;
   }
 
@@ -67,9 +75,9 @@ export class MessageColumns {
     let { metadata } = row;
     let affinity = readText(row.affinity);
     if (row.seal !== null) {
-      if (this.#sealer === undefined) throw keyMissing(this.#path);
+      if (this.#opener === undefined) throw keyMissing(this.#path);
       const sealed = joinBytes([body, row.seal as Uint8Array]);
-      const plain = this.#sealer.open(nameOf(node, type, route), sealed, this.#path);
+      const plain = this.#opener.open(nameOf(node, type, route), sealed, this.#path);
       const rest = plain.subarray(body.length);
       body = plain.subarray(0, body.length);
       if (rest.length > 0) {
@@ -92,51 +100,62 @@ function nameOf(node: string, type: number, route: string | null): string {
 }
 
 /**
- * Encrypts all messages in a database with the current key.
+ * Brings all messages in a database under the current key, or into plaintext if there is none.
+ * @returns why the rewrite is unfinished, if it is. The database can be used all the same.
  * @throws `state_key_missing` if the database uses a key that is not configured. Nothing is changed
  * in that case.
  */
-export function encryptContents(
-  { database, path }: OpenedDatabase,
-  sealer: Sealer | undefined,
-  host: Pick<Host, "log">,
-): void {
-  const noted = (key: string) =>
-    database.prepare("SELECT value FROM meta WHERE key = ?").get(key)?.value;
-  const present = noted("sealed");
-  if (sealer === undefined) {
-    if (present === undefined) return;
-    throw keyMissing(path);
-  }
-  if (present !== sealer.keyId) {
-    const columns = new MessageColumns(sealer, path);
-    database.exec("BEGIN IMMEDIATE");
+export function encryptContents(opened: OpenedDatabase, databases: Databases): string | undefined {
+  const { database, path } = opened;
+  const keyId = databases.sealer?.keyId ?? "";
+  const note = messageKeyNote(database);
+  const unfinished = (error: unknown): string =>
+    `${path} is not fully rewritten for the state key, and may hold plaintext or data under a ` +
+    `former key: ${textOf(error)}; restart the node when that is fixed`;
+  if (note !== keyId) {
+    if (keyId === "" && configuredKeys().keys.length === 0) throw keyMissing(path);
     try {
-      for (const table of ["outbox", "dead"]) encryptRows(database, table, columns);
-      database.prepare(
-        "INSERT INTO meta VALUES ('sealed', ?), ('unclean', 1) " +
-          "ON CONFLICT DO UPDATE SET value = excluded.value",
-      ).run(sealer.keyId);
-      database.exec("COMMIT");
+      checkRewriteRoom(database, databases);
     } catch (error) {
-      if (database.isTransaction) database.exec("ROLLBACK");
-      throw error;
+      checkKeysPresent(note, path);
+      setKeyNote(database, noteWithKey(note, keyId));
+      return unfinished(error);
     }
+    rewriteRows(opened, databases.sealer);
   }
-  if (noted("unclean") === undefined) return;
+  if (!hasOldMessageData(database)) return undefined;
   try {
-    eraseOldData(database);
+    if (keyId !== "") eraseOldData(database, databases);
     database.exec("DELETE FROM meta WHERE key = 'unclean'");
+    return undefined;
   } catch (error) {
-    host.log.error(
-      "Plaintext of messages stored before encryption was enabled may remain in the database",
-      {
-        path,
-        error: textOf(error),
-        remedy:
-          "Free enough disk space for three copies of the file. The cleanup is retried at the next start.",
-      },
-    );
+    return unfinished(error);
+  }
+}
+
+function checkKeysPresent(note: string, path: string): void {
+  const present = ["", ...configuredKeys().keys.map((it) => it.id)];
+  if (!keysInNote(note).every((it) => present.includes(it))) throw keyMissing(path);
+}
+
+function setKeyNote(database: SqlDatabase, note: string): void {
+  if (note === "") return database.exec("DELETE FROM meta WHERE key = 'sealed'");
+  database.prepare(
+    "INSERT INTO meta VALUES ('sealed', ?), ('unclean', 1) " +
+      "ON CONFLICT DO UPDATE SET value = excluded.value",
+  ).run(note);
+}
+
+function rewriteRows({ database, path }: OpenedDatabase, sealer: Sealer | undefined): void {
+  const columns = new MessageColumns(sealer, path);
+  database.exec("BEGIN IMMEDIATE");
+  try {
+    for (const table of ["outbox", "dead"]) encryptRows(database, table, columns);
+    setKeyNote(database, sealer?.keyId ?? "");
+    database.exec("COMMIT");
+  } catch (error) {
+    if (database.isTransaction) database.exec("ROLLBACK");
+    throw error;
   }
 }
 

@@ -1,7 +1,7 @@
 import { messageTypes } from "@mycnet/protocols/frame";
 import assert from "node:assert/strict";
 import type { ArrivedMessage } from "../../../../core/contracts/messenger.ts";
-import { KeySealer, parseKeys, type StateKey } from "../../../shared/storage/sealing.ts";
+import { KeySealer, parseKeyList, type StateKey } from "../../../shared/storage/sealing.ts";
 import { bytes, text } from "../../../../tests/doubles/connections.ts";
 import { FakeNet } from "../../../../tests/doubles/network.ts";
 import { DeliveryNode, MemoryDatabases, outcome } from "../../../../tests/doubles/delivery.ts";
@@ -10,7 +10,7 @@ const host = { randomBytes: (length: number) => crypto.getRandomValues(new Uint8
 /** What seals with the first of these keys. */
 function sealer(...seeds: number[]): KeySealer {
   const words = seeds.map((it) => new Uint8Array(32).fill(it).toBase64()).join(" ");
-  const keys = parseKeys({ place: "a test", text: words }) as [StateKey, ...StateKey[]];
+  const keys = parseKeyList({ place: "a test", text: words }).keys as [StateKey, ...StateKey[]];
   return new KeySealer("databases", keys, host);
 }
 
@@ -65,4 +65,30 @@ Deno.test("messages and dead letters are encrypted on disk, over changes of the 
   }
   await a.stop();
   await b.stop();
+});
+
+Deno.test("a disk without room for the rewrite still takes messages, and health says so", async () => {
+  const net = new FakeNet();
+  const databases = new MemoryDatabases();
+  const send = (a: DeliveryNode, body: Uint8Array) =>
+    outcome(
+      net,
+      a.delivery.send("b", "guaranteed", messageTypes.custom, {}, body, { toUnknown: true }),
+    );
+  const clear = new DeliveryNode(net, "a", { databases });
+  assert.equal(await send(clear, bytes("secret ".repeat(100_000))), undefined);
+  await clear.crash();
+
+  databases.sealer = sealer(1);
+  databases.setFreeBytes(databases.reserveBytes() + 1_000_000);
+  const short = new DeliveryNode(net, "a", { databases });
+  assert.match(short.delivery.health().reason!, /may hold plaintext.*needs \d MB more/);
+  assert.equal(await send(short, bytes("secret two")), undefined);
+  await short.crash();
+
+  databases.setFreeBytes(undefined);
+  const roomy = new DeliveryNode(net, "a", { databases });
+  assert.equal(roomy.delivery.health().status, "healthy");
+  assert.doesNotMatch(dump(databases), /secret/);
+  await roomy.stop();
 });

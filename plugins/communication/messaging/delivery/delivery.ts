@@ -350,7 +350,10 @@ export class NodeDelivery implements Delivery, Disposable {
       slowFrom.length > 0 && `guaranteed messages from ${named(slowFrom)} are not being handled`,
       dead > 0 && `${dead} guaranteed message${dead === 1 ? " was" : "s were"} dead-lettered`,
     ].filter((it) => typeof it === "string");
-    if (reasons.length === 0) return { status: "healthy" };
+    if (reasons.length === 0) {
+      const reason = this.#store?.unfinishedRewrite;
+      return reason ? { status: "degraded", reason, allowsDeploy: true } : { status: "healthy" };
+    }
     const help = reasons.length > (problem === undefined ? 0 : 1) ? "; see `mycnet outbox`" : "";
     return { status: "degraded", reason: reasons.join("; ") + help };
   }

@@ -91,6 +91,8 @@ export class DeliveryStore implements Disposable {
   problem: MycnetError | undefined;
   /** True if a dead letter may have a `ttl`. It then needs the clock, as pending messages do. */
   hasExpiringLetters = false;
+  /** Why the database is not wholly under the current state key, if it is not. */
+  readonly unfinishedRewrite: string | undefined;
   readonly columns: MessageColumns;
   /** Keeps the outbox and the dead letters out of the reserve of free space. */
   readonly allowance: WriteAllowance;
@@ -135,7 +137,7 @@ export class DeliveryStore implements Disposable {
     this.columns = new MessageColumns(databases.sealer, this.#opened.path);
     try {
       prepareTables(this.#opened, host);
-      encryptContents(this.#opened, databases.sealer, host);
+      this.unfinishedRewrite = encryptContents(this.#opened, databases);
       this.#statements = prepareStatements(this.#database);
       this.#clockAheadMs = this.#readClock() - host.now();
       for (const { node, rows, bytes } of this.#statements.sizes.all()) {

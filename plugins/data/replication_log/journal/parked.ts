@@ -3,11 +3,12 @@
  * group with one record, and is replaced atomically.
  */
 import type { CopyWrite } from "@mycnet/protocols/replication";
-import { type Host, MycnetError, type Store } from "../../../../core/mod.ts";
+import { errorFields, type Host, MycnetError, type Store } from "../../../../core/mod.ts";
 import { decodeGroup, GroupWriter } from "../../../shared/journal/group.ts";
 import { recordLabel } from "../../../shared/journal/reencode.ts";
 import { checkFormat } from "../../../shared/storage/formats.ts";
 import { RecordCipher } from "../../../shared/storage/record_cipher.ts";
+import { configuredKeys } from "../../../shared/storage/sealing.ts";
 import { logFileVersion, parkedFile } from "./files.ts";
 import { decodeSections, encodeSections } from "./sections.ts";
 
@@ -50,6 +51,36 @@ export async function writeParked(
   await store.write(parkedFile(name), group.finish(0n, 0));
 }
 
+/**
+ * Brings the parked files among these under the current state key. Their logs may never be opened
+ * again. A file that cannot be read is left for its log to report.
+ */
+export async function reencodeParked(
+  host: Host,
+  store: Store,
+  files: Iterable<string>,
+): Promise<void> {
+  if (configuredKeys().keys.length === 0) return;
+  const cipher = RecordCipher.of(host);
+  for (const file of files) {
+    if (!file.endsWith(parkedFile(""))) continue;
+    const bytes = await store.read(file);
+    const stored = bytes && recordIn(bytes);
+    if (stored === undefined || cipher.isCurrent(stored)) continue;
+    try {
+      const record = cipher.encode(recordLabel, cipher.decode(recordLabel, stored, file));
+      await store.write(file, new GroupWriter().add(record).finish(0n, 0));
+    } catch (error) {
+      const fields = { path: store.locate(file), ...errorFields(error) };
+      host.log.warn("Could not rewrite the journal of a log for the state key.", fields);
+    }
+  }
+}
+
+function recordIn(file: Uint8Array): Uint8Array | undefined {
+  return decodeGroup(file, new DataView(file.buffer, file.byteOffset), 0)?.records?.[0];
+}
+
 /** Reads a log, if it is parked. @throws `state_key_missing`, `format_too_new`. */
 export async function readParked(
   host: Host,
@@ -59,7 +90,7 @@ export async function readParked(
   const bytes = await store.read(parkedFile(name));
   if (bytes === undefined) return undefined;
   const place = store.locate(parkedFile(name));
-  const stored = decodeGroup(bytes, new DataView(bytes.buffer, bytes.byteOffset), 0)?.records?.[0];
+  const stored = recordIn(bytes);
   if (stored === undefined) {
     return { writes: [], damage: new MycnetError("corrupted", `${place} is corrupted`) };
   }

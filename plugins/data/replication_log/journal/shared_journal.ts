@@ -27,7 +27,14 @@ import {
   segmentPattern,
   sharedName,
 } from "./files.ts";
-import { isParked, park, readParked, type StoredLog, writeParked } from "./parked.ts";
+import {
+  isParked,
+  park,
+  readParked,
+  reencodeParked,
+  type StoredLog,
+  writeParked,
+} from "./parked.ts";
 import { decodeSections, encodeSections, type Section } from "./sections.ts";
 import { checkpointSegments, ShardJournal } from "./shard_journal.ts";
 
@@ -352,7 +359,10 @@ export class SharedJournal implements AsyncDisposable {
   async #openExisting(): Promise<void> {
     if (this.journal !== undefined) return;
     const pattern = segmentPattern(sharedName);
-    this.#knownFiles ??= new Set(await this.#store.list());
+    if (this.#knownFiles === undefined) {
+      this.#knownFiles = new Set(await this.#store.list());
+      await reencodeParked(this.#host, this.#store, this.#knownFiles);
+    }
     if (this.#knownFiles.values().some((it) => pattern.test(it))) await this.#open();
   }
 

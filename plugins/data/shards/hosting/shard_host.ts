@@ -147,7 +147,10 @@ export class ShardHost implements AsyncDisposable {
         `${whyNoDisk}; run \`mycnet init\``;
       return { status: "degraded", reason };
     }
-    const reason = joinProblems([...this.#hosted.keys()].flatMap((it) => it.warnings));
+    const warnings = [...this.#hosted.keys()].flatMap((it) => it.warnings);
+    const { unfinishedRewrite } = this.store;
+    if (unfinishedRewrite !== undefined) warnings.unshift(unfinishedRewrite);
+    const reason = joinProblems(warnings);
     return reason ? { status: "degraded", reason, allowsDeploy: true } : { status: "healthy" };
   }
 

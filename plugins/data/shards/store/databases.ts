@@ -5,7 +5,7 @@ import { ShardCopy } from "./copy/shard_copy.ts";
 import { fileName, openInMemory, type ShardDatabase } from "./database/database.ts";
 import { compact } from "./files/compaction.ts";
 import { DiskFile } from "./files/disk_file.ts";
-import { encryptAll } from "./files/encryption.ts";
+import { KeyRewrite } from "./files/encryption.ts";
 import { MemoryFile } from "./files/memory_file.ts";
 import { Shrinker } from "./files/shrinker.ts";
 import { RowBudget } from "./memory/row_budget.ts";
@@ -54,6 +54,7 @@ export class ShardDatabases implements AsyncDisposable {
   /** The database of durable types, and its stand-in on a node that has no folder. */
   #file: DiskFile | undefined;
   #standIn: { readonly database: ShardDatabase; readonly reason: string } | undefined;
+  #rewrite: KeyRewrite | undefined;
   #isStopping = false;
 
   constructor(node: DatabaseDependencies) {
@@ -78,9 +79,14 @@ export class ShardDatabases implements AsyncDisposable {
     return this.#file?.conversion?.shardsLeft ?? 0;
   }
 
-  /** See `Conversion.progress`. */
+  /** The progress of a conversion to this release's format, or to the current state key. */
   get conversionProgress(): string | undefined {
-    return this.#file?.conversion?.progress;
+    return this.#file?.conversion?.progress ?? this.#rewrite?.progress;
+  }
+
+  /** See `KeyRewrite.problem`. */
+  get unfinishedRewrite(): string | undefined {
+    return this.#rewrite?.problem;
   }
 
   /** Why the file cannot be used or converted, if it cannot. */
@@ -107,7 +113,7 @@ export class ShardDatabases implements AsyncDisposable {
       open: async (name, shard) => {
         const file = own === undefined ? this.#file : undefined;
         const database = await file?.whenConverted(type.stopping) ?? current();
-        await encryptAll(database, host.log);
+        if (file !== undefined) await this.#whenRewritten(database);
         const stored = new DecryptedRows(database, name, shard);
         if (type.isReadByKey) stored.expectReadsByKey();
         return new ShardCopy(stored, await stored.open(), host, this.#budget, changed);
@@ -126,14 +132,14 @@ export class ShardDatabases implements AsyncDisposable {
 
   /** Deletes the durable copies that are stored under some names. */
   async erase(isErased: (name: string) => boolean): Promise<void> {
-    const { host, databases } = this.#node;
+    const { databases } = this.#node;
     if (!(this.#file ?? this.#standIn) && !databases.exists(fileName)) return;
     const current = this.#openDurable();
     const conversion = this.#file?.problem === undefined ? this.#file?.conversion : undefined;
     await conversion?.attempted;
     if (conversion?.isDone === false) return await conversion.erase(isErased);
     const database = current();
-    await encryptAll(database, host.log); // It would write rows back.
+    if (this.#file) await this.#whenRewritten(database); // It would write rows back.
     await eraseIn(database, isErased, this.#shrinker.changed);
   }
 
@@ -167,11 +173,19 @@ export class ShardDatabases implements AsyncDisposable {
     return () => file.current();
   }
 
+  /** Starts the rewrite of the file for the state key, once for each file, and waits for its end. */
+  #whenRewritten(database: ShardDatabase): Promise<void> {
+    if (this.#rewrite?.database !== database) {
+      this.#rewrite = new KeyRewrite(database, this.#node.host.log, this.#node.databases);
+    }
+    return this.#rewrite.ended;
+  }
+
   async #shrink(isIdle: boolean): Promise<void> {
     // A repair writes a compact file anyway.
     if (this.#file?.problem !== undefined || !this.#file?.conversion?.isDone) return;
     const database = this.#file.current();
-    await encryptAll(database, this.#node.host.log); // It needs the file to itself.
+    await this.#whenRewritten(database); // It needs the file to itself.
     for (const type of this.#durable) await type.flushDeletions();
     try {
       const isThorough = isIdle || isNearReserve(this.#node.databases);

@@ -12,7 +12,7 @@ import {
   textOf,
   withTimeout,
 } from "../../../../core/mod.ts";
-import { hasStateKey, isSecretsOnly } from "../../../shared/storage/sealing.ts";
+import { isEncrypting, isSecretsOnly } from "../../../shared/storage/sealing.ts";
 import type { OwnEvent, Recorder } from "../../../../core/node/recorder.ts";
 import type { needs } from "./needs.ts";
 import type { Counters, Sampler } from "./sampler.ts";
@@ -176,7 +176,7 @@ export function builtInViews(
     control,
     wallTime: () => host.wallTime(),
     resources: () => host.resources?.(settings.stateDir),
-    encrypted: hasStateKey,
+    encrypted: isEncrypting,
     secretsOnly: isSecretsOnly,
     peers: () => peers,
     services: () => services,

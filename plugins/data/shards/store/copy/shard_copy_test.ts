@@ -18,7 +18,7 @@ import {
   ShardDatabase,
 } from "../database/database.ts";
 import { DecryptedRows } from "../stored/decrypted_rows.ts";
-import { encryptAll } from "../files/encryption.ts";
+import { KeyRewrite } from "../files/encryption.ts";
 import { RowBudget } from "../memory/row_budget.ts";
 import { encodeBulk } from "../replication/bulk_entry.ts";
 import { inKeyOrder } from "../../rows/row_order.ts";
@@ -391,7 +391,9 @@ Deno.test("values are encrypted, and encrypted again when the state key changes"
   put(copy, "a", encode("secret"));
   await copy.checkpoint(1);
   for (const sealer of [sealerOf(1, [1]), sealerOf(2, [1, 2]), sealerOf(2, [2])]) {
-    const reopened = await open(new ShardDatabase(plain.file, sealer));
+    const database = new ShardDatabase(plain.file, sealer);
+    await new DecryptedRows(database, "type", 0).rewrite(() => {});
+    const reopened = await open(database);
     assert.deepEqual(reopened.get("a"), encode("secret"));
     const [{ value }] = await storedRows(plain.file.database);
     assert.deepEqual(value, sealer.seal("", encode("secret")));
@@ -420,7 +422,7 @@ Deno.test("a state key leaves no plaintext in a tree or in free pages", async ()
   }
   const flip = (_what: string, bytes: Uint8Array) => bytes.map((it) => ~it);
   await using database = openWith({ keyId: "1", seal: flip, open: flip } as never);
-  await encryptAll(database, { warn: assert.fail } as never);
+  await new KeyRewrite(database, { warn: (message) => assert.fail(message) }).ended;
   for (const file of [path, `${path}-wal`]) {
     assert.ok(!new TextDecoder().decode(await Deno.readFile(file)).includes("secret"), file);
   }

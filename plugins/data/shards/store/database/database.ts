@@ -16,6 +16,7 @@ import {
   textOf,
 } from "../../../../../core/mod.ts";
 import { checkFormat } from "../../../../shared/storage/formats.ts";
+import { openerFor } from "../../../../shared/storage/sealing.ts";
 import type { Shrinkable } from "../../../../shared/storage/shrinkable.ts";
 import { remedyFor, showsDamage } from "../../../../shared/storage/sqlite_errors.ts";
 import { isSchemaIntact, schema, versionOf } from "./schema.ts";
@@ -51,6 +52,10 @@ export function unlessDamaged<T>(read: () => T): T | undefined {
 export class ShardDatabase implements AsyncDisposable {
   readonly file: BackgroundDatabase & Partial<Shrinkable>;
   readonly sealer: Sealer | undefined;
+  /** Decrypts rows, also while encryption is being turned off. */
+  readonly opener: Pick<Sealer, "open"> | undefined;
+  /** The id of the key that encrypts new rows, or "". */
+  readonly keyId: string;
   /** The shards whose rows are intact but do not fit their log, as `type/shard`. */
   readonly diverged: Set<string> = new Set();
   /** The size from which those of the caches are derived, in bytes. */
@@ -67,6 +72,8 @@ export class ShardDatabase implements AsyncDisposable {
     this.file = file;
     this.cacheBytes = cacheBytes;
     this.sealer = sealer;
+    this.opener = sealer ?? openerFor("databases");
+    this.keyId = sealer?.keyId ?? "";
     const version = versionOf(file.database);
     checkFormat(fileName, file.path, version);
     if (version === 0) this.changeSchema(schema.base + schema.checksums + schema.trees);

@@ -5,7 +5,7 @@
 import type { SqlDatabase } from "../../../../../core/mod.ts";
 import { formatVersions } from "../../../../shared/storage/formats.ts";
 
-/** The checkpoints. A shard's `key_id` names the state key of all its rows, or is empty. */
+/** The checkpoints. A shard's `key_id` is a note of its state keys, as in `database_keys.ts`. */
 const baseSchema = `
   CREATE TABLE shards (
     type TEXT, shard INTEGER, sequence INTEGER, key_id TEXT, receipts BLOB, sealed INTEGER,

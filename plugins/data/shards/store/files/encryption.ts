@@ -1,35 +1,75 @@
-/** Brings the whole database under the current state key. */
-import { hashText } from "@mycnet/protocols/balancing";
-import { errorFields, type Logger } from "../../../../../core/mod.ts";
+/** Brings the whole database under the current state key, or into plaintext if that is `none`. */
+import { errorFields, type Logger, textOf } from "../../../../../core/mod.ts";
+import {
+  hasOldShardData,
+  markShardDataErased,
+  shardKeyNotes,
+} from "../../../../shared/storage/database_keys.ts";
+import { checkRoom, type Disk, megabytes } from "../../../../shared/storage/disk_reserve.ts";
 import { eraseOldData } from "../../../../shared/storage/erase_old_data.ts";
-import type { ShardDatabase } from "../database/database.ts";
+import { fileName, type ShardDatabase } from "../database/database.ts";
 import { DecryptedRows } from "../stored/decrypted_rows.ts";
 
-const started = new WeakMap<ShardDatabase, Promise<void>>();
+/** A page is written and then merged, each time to the write-ahead log and to the file. */
+const copiesOfPage = 4;
 
 /**
- * Encrypts the shards of all types, hosted or not, and then erases the old contents from the file's
- * free pages. It runs once for each database, and never rejects.
+ * Rewrites the shards of all types, hosted or not, and then erases the old contents from the file's
+ * free pages. If it fails, the shards are used as they are, and the next start tries again.
  */
-export function encryptAll(database: ShardDatabase, log: Logger): Promise<void> {
-  return started.getOrInsertComputed(database, () =>
-    encrypt(database).catch((error) => {
+export class KeyRewrite {
+  readonly database: ShardDatabase;
+  /** Resolves when the rewrite no longer needs the file to itself. Never rejects. */
+  readonly ended: Promise<void>;
+  /** How far it has come, while it runs. */
+  progress: string | undefined;
+  /** Why it is unfinished, if it has failed. */
+  problem: string | undefined;
+  readonly #disk: Disk | undefined;
+
+  constructor(database: ShardDatabase, log: Pick<Logger, "warn">, disk?: Disk) {
+    this.database = database;
+    this.#disk = disk;
+    this.ended = this.#run().catch((error) => {
+      if (database.isClosed) return;
+      const { path } = database.file;
+      this.problem = `${path} is not fully rewritten for the state key, and may hold plaintext ` +
+        `or data under a former key: ${textOf(error)}; restart the node when that is fixed`;
       log.warn("Sessions that were stored without the current state key may remain in the file.", {
-        path: database.file.path,
+        path,
         ...errorFields(error),
       });
-    }));
-}
-
-async function encrypt(shards: ShardDatabase): Promise<void> {
-  const { sealer, file: { database } } = shards;
-  if (sealer === undefined) return;
-  // SQLite's application id marks the key under which the old contents were last erased.
-  const mark = hashText(sealer.keyId) | 1;
-  if (database.prepare("PRAGMA application_id").get()!.application_id === mark) return;
-  for (const { type, shard } of database.prepare("SELECT type, shard FROM shards").all()) {
-    await new DecryptedRows(shards, type as string, shard as number).open();
+    }).finally(() => this.progress = undefined);
   }
-  eraseOldData(database);
-  database.exec(`PRAGMA application_id = ${mark}`);
+
+  async #run(): Promise<void> {
+    const { opener, keyId, file: { database } } = this.database;
+    if (opener === undefined) return;
+    const isCurrent = shardKeyNotes(database).every((it) => it === keyId);
+    if (isCurrent && !hasOldShardData(database, keyId)) return;
+    // The mark of a former key would be wrong if the rotation were called off.
+    markShardDataErased(database, "");
+    await this.#rewriteShards();
+    if (keyId === "") return;
+    eraseOldData(database, this.#disk);
+    markShardDataErased(database, keyId);
+  }
+
+  /** Tries every shard, so that one with a missing key does not hold up the others. */
+  async #rewriteShards(): Promise<void> {
+    const shards = this.database.all("SELECT type, shard FROM shards");
+    const errors: unknown[] = [];
+    let doneBytes = 0;
+    for (const [at, { type, shard }] of shards.entries()) {
+      const beforePage = (bytes: number): void => {
+        checkRoom(this.#disk, copiesOfPage * bytes);
+        this.progress = `${fileName} is being rewritten for the state key: ` +
+          `${at} of ${shards.length} shards and ${megabytes(doneBytes)} are done`;
+        doneBytes += bytes;
+      };
+      const rows = new DecryptedRows(this.database, `${type}`, Number(shard));
+      await rows.rewrite(beforePage).catch((error) => errors.push(error));
+    }
+    if (errors.length > 0) throw errors[0];
+  }
 }

@@ -7,7 +7,7 @@ import { tempFolder } from "../../../../../tests/harness/processes.ts";
 import { sessionsIn, storedRows } from "../../../../../tests/harness/session_rows.ts";
 import { inKeyOrder } from "../../rows/row_order.ts";
 import { isDamage, openInMemory, type ShardDatabase } from "../database/database.ts";
-import { encryptAll } from "../files/encryption.ts";
+import { KeyRewrite } from "../files/encryption.ts";
 import { scrub } from "../repair/scrub.ts";
 import { DecryptedRows } from "../stored/decrypted_rows.ts";
 import { StoredRows } from "../stored/stored_rows.ts";
@@ -209,7 +209,7 @@ Deno.test("a new state key leaves no plaintext of a converted table", async () =
   const flip = (_what: string, bytes: Uint8Array) => bytes.map((it) => ~it);
   const database = sessionsIn(file, { keyId: "1", seal: flip, open: flip } as never);
   await convert(database).settled();
-  await encryptAll(database, { warn: assert.fail } as never);
+  await new KeyRewrite(database, { warn: (message) => assert.fail(message) }).ended;
   assert.ok(!new TextDecoder().decode(Deno.readFileSync(path)).includes("secret"));
   const [{ key, value }] = small[0].rows;
   assert.deepEqual(new DecryptedRows(database, "t", 0).get(key), value);

@@ -2,6 +2,7 @@
 import { decode, encode } from "@mycnet/protocols/codec";
 import type { Row } from "@mycnet/protocols/sessions";
 import { copyOf, MycnetError } from "../../../../../core/mod.ts";
+import { noteWithKey } from "../../../../shared/storage/database_keys.ts";
 import type { RowCursor } from "../lsm/block.ts";
 import type { DueRow } from "../lsm/due_rows.ts";
 import type { LiveRow, RowRange } from "../../rows/row_order.ts";
@@ -21,14 +22,17 @@ export interface Checkpoint {
 export class DecryptedRows {
   readonly #database: ShardDatabase;
   readonly #rows: StoredRows;
+  /** The keys that the stored rows may need. See `database_keys.ts`. */
+  #keyNote: string;
 
   constructor(database: ShardDatabase, type: string, shard: number) {
     this.#database = database;
+    this.#keyNote = database.keyId;
     this.#rows = StoredRows.of(database, type, shard);
   }
 
   /**
-   * Returns the last checkpoint, if any. Encrypts the shard again if the state key has changed.
+   * Returns the last checkpoint, if any, and notes that rows may now be under the current key.
    * @throws `state_key_missing`, `corrupted`, `unavailable`.
    */
   async open(): Promise<Checkpoint | undefined> {
@@ -37,14 +41,28 @@ export class DecryptedRows {
     if (found === undefined) return undefined;
     const receipts = decode(this.#unseal(found)) as Uint8Array[];
     const checkpoint = { sequence: found.due, receipts };
-    if (found.key_id !== (this.#database.sealer?.keyId ?? "")) {
-      for (let page = await this.page(""); page !== undefined; page = await this.page(page.last)) {
-        await this.#rows.write(page.rows.map((it) => this.#writeOf(it)));
-      }
-      await this.#rows.purge();
-      await this.write([], checkpoint, false);
-    }
+    if (found.key_id !== "" && this.#database.opener === undefined) throw this.#keyMissing();
+    this.#keyNote = noteWithKey(`${found.key_id}`, this.#database.keyId);
+    if (this.#keyNote !== found.key_id) await this.write([], checkpoint, false);
     return checkpoint;
+  }
+
+  /**
+   * Brings all rows under the current key. Nothing else may use the shard meanwhile.
+   * @param beforePage gets the size of each page in bytes, and throws to end the rewrite.
+   * @throws as {@linkcode open}.
+   */
+  async rewrite(beforePage: (bytes: number) => void): Promise<void> {
+    const checkpoint = await this.open();
+    if (checkpoint === undefined || this.#keyNote === this.#database.keyId) return;
+    for (let page = await this.page(""); page !== undefined; page = await this.page(page.last)) {
+      beforePage(page.rows.reduce((sum, it) => sum + it.key.length + it.value.length, 0));
+      await this.#rows.write(page.rows.map((it) => this.#writeOf(it)));
+      await this.#rows.purge(); // At once, so that the disk never holds the shard twice.
+    }
+    await this.#rows.purge();
+    this.#keyNote = this.#database.keyId;
+    await this.write([], checkpoint, false);
   }
 
   /** As {@linkcode StoredRows.expectReadsByKey}. */
@@ -146,7 +164,7 @@ export class DecryptedRows {
     const checkpoint = this.#seal("", sequence, encode(receipts));
     return this.#rows.write(
       Iterator.from(rows).map((it) => this.#writeOf(it)),
-      this.#rows.checkpoint.put(checkpoint, this.#database.sealer?.keyId ?? ""),
+      this.#rows.checkpoint.put(checkpoint, this.#keyNote),
       replace,
       blocks,
     );
@@ -169,13 +187,15 @@ export class DecryptedRows {
   }
 
   #unseal({ key, value, sealed }: StoredRow): Uint8Array {
-    const { sealer, file } = this.#database;
+    const { opener, file } = this.#database;
     if (!sealed) return value;
-    if (sealer !== undefined) return sealer.open(this.#labelOf(key), value, file.path);
-    throw new MycnetError(
-      "state_key_missing",
-      `${file.path} is encrypted, but no state key is set`,
-    );
+    if (opener !== undefined) return opener.open(this.#labelOf(key), value, file.path);
+    throw this.#keyMissing();
+  }
+
+  #keyMissing(): MycnetError {
+    const { path } = this.#database.file;
+    return new MycnetError("state_key_missing", `${path} is encrypted, but no state key is set`);
   }
 
   #tryUnseal(row: StoredRow): Row | undefined {
