@@ -125,5 +125,5 @@ export type S3CredentialProvider = () => Promise<{
   readonly expiration?: Date | undefined;
 }>;
 
-/** Provide this capability to give scheduled backups keys that are renewed. */
+/** Provide this capability to give scheduled backups and seed files keys that are renewed. */
 export const s3Credentials: Capability<S3CredentialProvider> = capability("mycnet.s3-credentials");

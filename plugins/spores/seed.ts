@@ -30,7 +30,11 @@ import {
   MycnetError,
   type Peers,
   peers,
+  type Permissions,
   type Plugin,
+  privatePaths,
+  readEnvIfGranted,
+  s3Credentials,
   SerialQueue,
   settings,
   type SporeExchange,
@@ -41,6 +45,8 @@ import {
   spores,
   textOf,
 } from "../../core/mod.ts";
+import { keyPaths, s3Config, s3Permissions } from "../shared/backup/s3/config.ts";
+import { isS3Url } from "../shared/backup/s3/location.ts";
 import { HttpClient, httpPermissions, readSecret, tlsFields } from "../shared/http/client.ts";
 import { isKeyMissing, RecordCipher } from "../shared/storage/record_cipher.ts";
 import { hasher } from "./kinds.ts";
@@ -54,19 +60,26 @@ const dialMs = 2000;
 const missingKeyRemedy =
   "Add that key to this node's state keys, or set plugins.seed.encrypt to false on every node. " +
   "If the key is lost, delete the seed files; they will be rewritten.";
+const deniedProblem = "reading it returns HTTP 403: no full node has written it yet, or this " +
+  "node may not read it";
 
 const isUrl = (location: string) => location.includes("://");
+
+function isLocation(text: string): boolean {
+  if (isS3Url(text)) return /^s3:\/\/[^/@:]+\/.*[^/]$/i.test(text);
+  return !isUrl(text) || URL.canParse(text) && /^https?:\/\/[^/@?#]+\/[^?#]+$/.test(text);
+}
 
 const config = z.strictObject({
   location: z.string().min(1)
     .refine(
-      (it) => !isUrl(it) || URL.canParse(it) && /^https?:\/\/[^/@?#]+\/[^?#]+$/.test(it),
-      "must be a path, or an http:// or https:// URL with a file name and no credentials or " +
-        "query",
+      isLocation,
+      "must be a path, or an http://, https:// or s3:// URL with a file name and no " +
+        "credentials or query",
     )
     .describe(
-      "Location of the seed file: a path, or a URL that supports GET and PUT. Copies are " +
-        "written next to it.",
+      "Location of the seed file: a path, s3://bucket/key, or a URL that supports GET and PUT. " +
+        "Copies are written next to it.",
     ),
   interval: duration("30s", { minMs: 100 }).describe(
     "How often the seed file is read, and rewritten if anything has changed.",
@@ -83,7 +96,15 @@ const config = z.strictObject({
     "Environment variable with the bearer token for the URL, as an alternative to tokenPath.",
   ),
   ...tlsFields,
+  s3: s3Config.prefault({}).describe("How to reach the bucket of an s3:// location."),
 });
+
+function storagePermissions(settings: z.output<typeof config>): Permissions {
+  const { location, tokenPath, tokenEnv, caCertPath, certPath, keyPath } = settings;
+  if (isS3Url(location)) return s3Permissions(settings.s3);
+  if (!isUrl(location)) return { read: [dirname(location)], write: [dirname(location)] };
+  return httpPermissions([location], [tokenPath, caCertPath, certPath, keyPath], tokenEnv);
+}
 
 /** The seed file plugin. */
 const plugin: Plugin<SporeExchange> = definePlugin({
@@ -91,14 +112,19 @@ const plugin: Plugin<SporeExchange> = definePlugin({
   summary: "Maintains a signed seed file outside the cluster, so that nodes can find the cluster " +
     "without a known address.",
   provides: sporeExchange,
-  needs: { spores, identity, peers, settings, engine: maybe(coordination) },
+  needs: {
+    spores,
+    identity,
+    peers,
+    settings,
+    engine: maybe(coordination),
+    keys: maybe(s3Credentials),
+  },
   config: config.meta({
     "x-remote": ["location", "interval", "keep", "maxAge"],
   }),
-  permissions: ({ location, tokenPath, tokenEnv, caCertPath, certPath, keyPath }) => ({
-    ...isUrl(location)
-      ? httpPermissions([location], [tokenPath, caCertPath, certPath, keyPath], tokenEnv)
-      : { read: [dirname(location)], write: [dirname(location)] },
+  permissions: (config) => ({
+    ...storagePermissions(config),
     net: true, // The nodes' addresses are only known from the file.
   }),
   async setup({ id, config, host, own, contribute, signal, needs }) {
@@ -107,9 +133,28 @@ const plugin: Plugin<SporeExchange> = definePlugin({
     const token = () => readSecret({ fields: ["tokenPath", "tokenEnv"], path, env, baseDir });
     await token();
     const cipher = RecordCipher.of(host, config.encrypt);
-    const storage = isUrl(location)
-      ? httpStorage(location, own(await HttpClient.open(host, config, baseDir)), token, cipher)
-      : folderStorage(resolve(baseDir, location), host, cipher);
+    for (const path of keyPaths(config.s3)) contribute(privatePaths, resolve(baseDir, path));
+    const openStorage = async (): Promise<SeedStorage> => {
+      if (!isUrl(location)) return folderStorage(resolve(baseDir, location), host, cipher);
+      if (!isS3Url(location)) {
+        return httpStorage(
+          location,
+          own(await HttpClient.open(host, config, baseDir)),
+          token,
+          cipher,
+        );
+      }
+      const { bucketStorage } = await import("./seed/bucket.ts");
+      const options = {
+        host,
+        config: config.s3,
+        env: readEnvIfGranted,
+        baseDir,
+        provider: needs.keys,
+      };
+      return await bucketStorage(location, options, cipher);
+    };
+    const storage = await openStorage();
     const file = new SeedFile({
       host,
       spores,
@@ -206,7 +251,8 @@ class SeedExchange implements SporeExchange {
 
   health(): HealthReport {
     const { file, storage } = this.#dependencies;
-    const problem = this.#problem ?? file.flaw?.reason ?? file.neglect;
+    const denial = storage.isDenied?.() ? deniedProblem : undefined;
+    const problem = this.#problem ?? file.flaw?.reason ?? denial ?? file.neglect;
     const reason = this.#contest ?? (problem && `the seed file ${storage.location}: ${problem}`);
     return reason === undefined ? { status: "healthy" } : { status: "degraded", reason };
   }

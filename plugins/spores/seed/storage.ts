@@ -1,5 +1,5 @@
 /**
- * Storage for seed files: a folder, or a URL that supports GET and PUT.
+ * Storage for seed files: a folder, or a server that supports GET and PUT.
  *
  * A file holds the spores of one signer, as JSON. With a state key that JSON is encrypted and
  * stored in the field `encrypted` of an outer object.
@@ -18,7 +18,13 @@ import {
   withTimeout,
 } from "../../../core/mod.ts";
 import { checkFormat, formatVersions } from "../../shared/storage/formats.ts";
-import { type HttpClient, maxAnswerBytes } from "../../shared/http/client.ts";
+import { LruCache } from "../../shared/collections/lru_cache.ts";
+import {
+  type HttpClient,
+  type JsonRequest,
+  type JsonResponse,
+  maxAnswerBytes,
+} from "../../shared/http/client.ts";
 import { RecordCipher } from "../../shared/storage/record_cipher.ts";
 import { publicMode, writeFileAtomic } from "../../shared/storage/state_files.ts";
 
@@ -35,9 +41,14 @@ export interface SeedStorage {
   write(suffix: string, spores: readonly SignedSpore[], signal: AbortSignal): Promise<void>;
   /** Rewrites a readable file that is not in the configured form, or has a former key. */
   reencode(suffix: string, signal: AbortSignal): Promise<void>;
+  /** True if the last read of the main file has left open whether it is missing or forbidden. */
+  isDenied?(): boolean;
 }
 
-const timeoutMs = 10_000;
+/** The time limit of one read or write, in ms. */
+export const timeoutMs = 10_000;
+/** More than the files that one exchange reads. */
+const maxDenied = 1000;
 /**
  * How long an aborted operation is still awaited, so that a stopped node does not write afterwards.
  */
@@ -145,6 +156,58 @@ export function folderStorage(
   });
 }
 
+/** The objects of a server, by suffix. A method throws for a status that it does not list. */
+export interface SeedObjects {
+  /** Returns an object's JSON, or null if it is torn. */
+  get(suffix: string, signal: AbortSignal): Promise<{ readonly value: unknown } | 403 | 404>;
+  /** Returns 412 if the headers' condition fails, and 501 if the server does not support it. */
+  put(
+    suffix: string,
+    value: object,
+    headers: Readonly<Record<string, string>>,
+    signal: AbortSignal,
+  ): Promise<412 | 501 | undefined>;
+}
+
+/**
+ * Stores the files as objects of a server.
+ *
+ * S3 answers 403 for a missing object unless the caller may list the bucket. Such a file counts as
+ * missing, but it may also be another cluster's. So it is created only if it does not exist, and
+ * then read back.
+ */
+export function objectStorage(
+  location: string,
+  objects: SeedObjects,
+  cipher: RecordCipher,
+): SeedStorage {
+  /** The files whose last read was answered with 403. */
+  const denied = new LruCache<boolean>(maxDenied);
+  const get: JsonFiles["get"] = async (suffix, signal) => {
+    const answer = await objects.get(suffix, signal);
+    denied.set(suffix, answer === 403);
+    return typeof answer === "number" ? undefined : answer.value;
+  };
+  const replace: JsonFiles["put"] = async (suffix, value, signal) => {
+    const status = await objects.put(suffix, value, {}, signal);
+    if (status === undefined) return;
+    throw new MycnetError("unavailable", `PUT ${location}${suffix} returned HTTP ${status}`);
+  };
+  const put: JsonFiles["put"] = async (suffix, value, signal) => {
+    if (!denied.get(suffix)) return await replace(suffix, value, signal);
+    const status = await objects.put(suffix, value, { "if-none-match": "*" }, signal);
+    if (status === 501) await replace(suffix, value, signal);
+    await get(suffix, signal);
+    if (denied.get(suffix)) {
+      const problem = `${location}${suffix} exists, but GET returned HTTP 403: allow reading it`;
+      throw new MycnetError("permission_denied", problem);
+    }
+    if (status !== 412) return;
+    throw new MycnetError("conflict", `another node has just created ${location}${suffix}`);
+  };
+  return { ...storageOf(location, cipher, { get, put }), isDenied: () => denied.get("") === true };
+}
+
 /** Stores the files on an HTTP server. @param token Returns the bearer token, if any. */
 export function httpStorage(
   location: string,
@@ -153,28 +216,31 @@ export function httpStorage(
   cipher: RecordCipher,
 ): SeedStorage {
   const ask = async (
-    method: "GET" | "PUT",
     suffix: string,
-    signal: AbortSignal,
-    body?: unknown,
-  ) => {
+    request: Pick<JsonRequest, "method" | "headers" | "body" | "signal">,
+    expected: readonly number[],
+  ): Promise<JsonResponse> => {
     const secret = await token();
-    const headers = { ...secret !== undefined && { authorization: `Bearer ${secret}` } };
+    const bearer = secret === undefined ? undefined : { authorization: `Bearer ${secret}` };
     const url = location + suffix;
-    const answer = await client.ask({ url, method, headers, body, timeoutMs, signal });
-    if (answer.status < 300 || method === "GET" && answer.status === 404) return answer;
-    throw new MycnetError("unavailable", `${method} ${url} returned HTTP ${answer.status}`);
+    const headers = { ...request.headers, ...bearer };
+    const answer = await client.ask({ ...request, url, headers, timeoutMs });
+    if (answer.status < 300 || expected.includes(answer.status)) return answer;
+    throw new MycnetError("unavailable", `${request.method} ${url} returned HTTP ${answer.status}`);
   };
-  return storageOf(location, cipher, {
+  return objectStorage(location, {
     async get(suffix, signal) {
       try {
-        const { status, body } = await ask("GET", suffix, signal);
-        return status === 404 ? undefined : body ?? null;
+        const { status, body } = await ask(suffix, { method: "GET", signal }, [403, 404]);
+        return status === 403 || status === 404 ? status : { value: body ?? null };
       } catch (error) {
-        if (codeOf(error) === "too_large") return null;
+        if (codeOf(error) === "too_large") return { value: null };
         throw error;
       }
     },
-    put: async (suffix, value, signal) => void await ask("PUT", suffix, signal, value),
-  });
+    async put(suffix, body, headers, signal) {
+      const { status } = await ask(suffix, { method: "PUT", headers, body, signal }, [412, 501]);
+      return status === 412 || status === 501 ? status : undefined;
+    },
+  }, cipher);
 }

@@ -1,4 +1,4 @@
-/** The `s3` settings of `mycnet.backups`. What they leave out comes from the `AWS_*` variables. */
+/** The `s3` settings of backups and seed files. What they leave out comes from the `AWS_*` variables. */
 import { z } from "zod";
 import { boundedInt, nonEmptyString, type Permissions } from "../../../../core/mod.ts";
 

@@ -34,7 +34,7 @@ export async function readCredentials(
     const [missing] = accessKeyId === undefined ? variables.accessKeyId : variables.secretAccessKey;
     throw new MycnetError("config_invalid", `S3 needs keys, and ${missing} is not set`, {
       remedy: "Set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or s3.accessKeyIdPath and " +
-        "s3.secretAccessKeyPath of mycnet.backups. For a role, provide s3Credentials.",
+        "s3.secretAccessKeyPath. For a role, provide s3Credentials.",
     });
   }
   return { accessKeyId, secretAccessKey, sessionToken: await read("sessionToken") };

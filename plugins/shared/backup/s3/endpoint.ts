@@ -45,7 +45,7 @@ export function resolveEndpoint(config: S3Config, env: ReadEnv): Endpoint {
   const isLocal = isLoopback(url.hostname.replace(/^\[|\]$/g, ""));
   if (url.protocol === "http:" && !isLocal && find("insecure")?.value !== "true") {
     throw invalid(
-      `${endpoint.field}: http:// would send backups to another machine unencrypted: use ` +
+      `${endpoint.field}: http:// would send data to another machine unencrypted: use ` +
         "https://, or set s3.insecure or MYCNET_S3_INSECURE to true on a trusted network",
     );
   }
