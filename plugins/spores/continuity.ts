@@ -21,6 +21,9 @@ const activeStepMs = 3_600_000;
 /** How long old values are still checked after a separation, while other nodes drop theirs. */
 const settlingMs = 86_400_000;
 
+/** The `continuousSince` of a table that can be no witness. */
+export const neverContinuous = Number.MAX_SAFE_INTEGER;
+
 const timesSchema = z.lazy(() =>
   z.object({
     /** Since then, this table or one that it was filled from has had no long absence. */
@@ -32,6 +35,8 @@ const timesSchema = z.lazy(() =>
     sharedBefore: z.number(),
     /** What `sharedBefore` was at `leftAt`. Later deliveries may not have reached a witness yet. */
     sharedWhenLeft: z.number(),
+    /** Every write of this node from before then has reached the cluster. Release 8 omits it. */
+    deliveredAt: z.number().optional(),
     /** The start of a long separation, until it has settled. */
     leftAt: z.number().nullable(),
     /** The end of that separation. */
@@ -111,11 +116,24 @@ export class Continuity {
     this.change({ sharedBefore: before, activeAt: this.#host.wallTime() });
   }
 
+  /** True if a write of this node is known to have reached the cluster. */
+  isDelivered({ clock }: Spore): boolean {
+    const { deliveredAt, sharedBefore } = this.#times;
+    return clock / 1000 < (deliveredAt ?? sharedBefore);
+  }
+
+  /** True if every full node has been heard from since a write. */
+  hasReachedAllSince({ clock }: Spore): boolean {
+    return clock / 1000 < this.#times.reachedAllAt;
+  }
+
   /** A value that arrives late, or after the clock was set back, must not pass for a shared one. */
   noteWritten(spore: Spore): void {
     const writtenAt = spore.clock / 1000;
     const { sharedBefore, sharedWhenLeft } = this.#times;
-    if (writtenAt >= sharedBefore || !outlivesWriter(spore)) return;
+    if (!outlivesWriter(spore)) return;
+    if (this.isDelivered(spore)) this.change({ deliveredAt: writtenAt });
+    if (writtenAt >= sharedBefore) return;
     this.change({ sharedBefore: writtenAt, sharedWhenLeft: Math.min(sharedWhenLeft, writtenAt) });
   }
 

@@ -89,12 +89,15 @@ class CustomExchange implements Disposable {
   /** The table's revision at the start of the last complete session. */
   #delivered = 0;
   #isConfirming = false;
+  /** A session that starts before the disk was read delivers nothing from there. */
+  #isLoaded = false;
   /** Set while a handover waits for a session. */
   #pending: Holding | undefined;
 
   constructor(dependencies: Dependencies, exchange: SporeExchange) {
     const { host, self, spores, hasGossip, ttlMs } = this.#dependencies = dependencies;
     this.#exchange = exchange;
+    void spores.loaded.then(() => this.#isLoaded = true);
     this.#owned.use(host.on(sporeChanged, ({ held: { spore, revision }, gone }) => {
       if (!gone && spore.origin === self && outlivesWriter(spore)) this.#written = revision;
     }));
@@ -128,6 +131,7 @@ class CustomExchange implements Disposable {
   #tick(): void {
     const { spores, hasGossip, isThere } = this.#dependencies;
     if (hasGossip()) return;
+    spores.renew("custom");
     spores.table.sweep(spores.now, isThere);
     // Background sessions report nothing. Without this one, a stop would wait for old writes too.
     if (this.#isConfirming || this.#written <= this.#delivered) return;
@@ -161,7 +165,11 @@ class CustomExchange implements Disposable {
 
   /** Runs a session. @returns the reason if that fails. */
   async #attempt(ms: number, signal: AbortSignal): Promise<string | undefined> {
-    const { host, spores: { table: { revision } } } = this.#dependencies;
+    const { host, spores } = this.#dependencies;
+    spores.renew("custom");
+    const { revision } = spores.table;
+    const startedAt = host.wallTime();
+    const wasLoaded = this.#isLoaded;
     const what = `the exchange "${this.#exchange.id}"`;
     try {
       await withTimeout(
@@ -169,6 +177,8 @@ class CustomExchange implements Disposable {
         (late) => orAborted(this.#exchange.exchange(late), late),
       );
       this.#delivered = Math.max(this.#delivered, revision);
+      const hasAll = wasLoaded && this.#written <= revision;
+      if (hasAll) spores.continuity.change({ deliveredAt: startedAt });
       return undefined;
     } catch (error) {
       return `${what} has not taken its latent values: ${textOf(error)}`;

@@ -1,6 +1,7 @@
-/** Finds out when every full node was last in reach. */
+/** Finds out when every full node was last in reach, except those that have left. */
 import type { Host, Peers, Spores } from "../../core/mod.ts";
 import type { PingedLink } from "../shared/network/pinged_link.ts";
+import type { NodeEntry } from "./kinds.ts";
 
 /** How long other nodes may take to notice that a node is cut off, in ms. */
 const detectionMs = 30_000;
@@ -38,8 +39,9 @@ export class FullNodeContact {
   completeRound(): number | undefined {
     const { host, spores } = this.#dependencies;
     let silenceMs = 0;
-    for (const { spore } of spores.table.tier("latent").values()) {
+    for (const { spore, value } of spores.table.tier("latent").values()) {
       if (spore.kind !== "node" || spore.type !== "sclerotia") continue;
+      if ((value as NodeEntry).hasLeft) continue;
       silenceMs = Math.max(silenceMs, this.#silenceMs(spore.origin));
     }
     const afterStartMs = host.now() - silenceMs - this.#startedMs;

@@ -50,6 +50,8 @@ const nodeEntry = z.object({
   rack: label,
   capacity: z.object({ cpus: amount, memoryBytes: amount, diskBytes: amount }).optional(),
   ephemeral: z.boolean().optional(),
+  /** Set by a full node that leaves, so that no node waits to hear from it again. */
+  hasLeft: z.boolean().optional(),
 });
 /** The body of a spore of the kind `node`. */
 export type NodeEntry = z.output<typeof nodeEntry>;

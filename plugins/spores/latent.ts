@@ -209,7 +209,7 @@ export class LinkExchange implements LatentExchange, Disposable {
       spores.table.heard(link.peer.id, 0, spores.now);
       this.#forget(link);
     }));
-    this.#stop.use(repeatEvery(host, () => config().interval, () => gossip.handleBeat(spores.now)));
+    this.#stop.use(repeatEvery(host, () => config().interval, () => this.#beat()));
     for (const link of peers.links()) gossip.exchange(link);
   }
 
@@ -226,6 +226,15 @@ export class LinkExchange implements LatentExchange, Disposable {
   /** Returns the usable links, except to peers that do not gossip. */
   links(): PeerLink[] {
     return this.#dependencies.peers.links().filter((it) => !this.#declined.has(it));
+  }
+
+  #beat(): void {
+    this.#renew();
+    this.#gossip.handleBeat(this.#dependencies.spores.now);
+  }
+
+  #renew(): void {
+    (this.#dependencies.spores as Partial<NodeSpores>).renew?.("gossip");
   }
 
   #begin(link: PeerLink): void {
@@ -256,6 +265,7 @@ export class LinkExchange implements LatentExchange, Disposable {
       ...this.#dependencies,
       continuity: (spores as Partial<NodeSpores>).continuity ?? new Continuity(host),
       links: () => this.links(),
+      renew: () => this.#renew(),
       send: (link, body) => trySend(link, continuityFields, body),
       synchronize: async (link, signal = this.#ended.signal) => {
         // A session that is under way may have passed the latest changes.

@@ -60,9 +60,10 @@ export class LatentHolder implements Holder {
   }
 
   async handOver({ operation, timeoutMs, signal }: Handover): Promise<void> {
-    const { host, self, deletions } = this.#dependencies;
+    const { host, self, type, deletions } = this.#dependencies;
     if (operation === "leave") {
       if (this.#hasValues()) await this.#deliver(anySignal(signal, this.#dependencies.signal));
+      else if (type === "sclerotia") await this.#attemptBriefly(stopMs, signal); // For its entry.
       return;
     }
     const unshared = deletions.unshared();
@@ -71,7 +72,12 @@ export class LatentHolder implements Holder {
     if (unshared.some((it) => it.origin === self) && await this.#expectsPeer()) {
       return await withTimeout(limit, (late) => this.#deliver(late));
     }
-    await withTimeout({ ...limit, ms: Math.min(stopMs, timeoutMs) }, (late) => this.#attempt(late))
+    await this.#attemptBriefly(Math.min(stopMs, timeoutMs), signal);
+  }
+
+  async #attemptBriefly(ms: number, signal: AbortSignal): Promise<void> {
+    const limit = { host: this.#dependencies.host, ms, what: "a peer", signal };
+    await withTimeout(limit, (late) => this.#attempt(late))
       .catch(() => {}); // Peers may be stopping too.
   }
 

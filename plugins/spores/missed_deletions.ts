@@ -26,15 +26,13 @@ import {
   type Spores,
 } from "../../core/mod.ts";
 import { tryDecodeAs } from "../shared/encoding/decoding.ts";
-import { type Continuity, outlivesWriter } from "./continuity.ts";
+import { type Continuity, neverContinuous, outlivesWriter } from "./continuity.ts";
 import { exchangeEnded } from "./first_exchange.ts";
 import { FullNodeContact } from "./full_node_contact.ts";
 
 /** How often changed values are confirmed as shared, in ms. */
 const periodMs = 20_000;
 const keysPerQuestion = 400;
-/** The `since` of a table that can be no witness. */
-const neverContinuous = Number.MAX_SAFE_INTEGER;
 
 const messageSchema = z.lazy(() => {
   const keys = z.array(z.string()).max(keysPerQuestion).optional();
@@ -75,6 +73,8 @@ interface Dependencies {
   /** Returns the links to peers that gossip. */
   links(): readonly PeerLink[];
   send(link: PeerLink, body: Uint8Array): void;
+  /** Extends the tombstones that are still to be delivered, before they can pass for delivered. */
+  renew(): void;
   /** Resolves once a peer has received every spore that it lacked. */
   synchronize(link: PeerLink, signal?: AbortSignal): Promise<void>;
 }
@@ -133,13 +133,15 @@ export class MissedDeletions implements Disposable {
 
   /** Gives a peer all values, and notes that. @throws if the link fails. */
   async share(link: PeerLink, signal?: AbortSignal): Promise<void> {
-    const { host, synchronize } = this.#dependencies;
+    const { host, continuity, synchronize } = this.#dependencies;
     const startedAt = host.wallTime();
     const sent = this.unshared();
     await synchronize(link, signal);
     if (!this.#countsAsCluster(link)) return;
     for (const it of sent) if (this.#unshared.get(it.key) === it) this.#unshared.delete(it.key);
     this.#deliveredAt = startedAt;
+    const undelivered = this.unshared().map((it) => it.clock / 1000);
+    continuity.change({ deliveredAt: undelivered.reduce((a, b) => Math.min(a, b), startedAt) });
     if (this.#phase === "filling") this.#phase = "filled";
     this.#confirmDelivered();
   }
@@ -353,6 +355,7 @@ export class MissedDeletions implements Disposable {
 
   #tick(): void {
     const { host, type, continuity } = this.#dependencies;
+    this.#dependencies.renew();
     const links = this.#dependencies.links().filter((it) => this.#countsAsCluster(it));
     continuity.check(type === "sclerotia" || links.length > 0);
     if (links.length === 0 && type !== "sclerotia") return;

@@ -10,7 +10,8 @@ import { isFormatTooNew } from "../shared/storage/formats.ts";
 import { isKeyMissing, RecordCipher } from "../shared/storage/record_cipher.ts";
 import { continuityChanged, continuityFile } from "./continuity.ts";
 import { type Change, type Entry, snapshotFile, SporeFiles } from "./spore_files.ts";
-import { type NodeSpores, sporesPerTurn } from "./spores.ts";
+import { sporesPerTurn } from "./resigner.ts";
+import type { NodeSpores } from "./spores.ts";
 
 /** The delay from a change to its write. */
 const delayMs = 1000;
@@ -32,6 +33,7 @@ export class SporePersistence implements AsyncDisposable {
   readonly #changed = new Set<string>();
   readonly #listening = new DisposableStack();
   #haveTimesChanged = false;
+  #hasSeenTombstone = false;
   #work: Promise<void>;
   #timer: Timer | undefined;
   /**
@@ -83,7 +85,7 @@ export class SporePersistence implements AsyncDisposable {
     await this.#work;
   }
 
-  #note({ tier, kind, key, bound, origin }: Spore, gone: boolean): void {
+  #note({ tier, kind, key, bound, origin, body }: Spore, gone: boolean): void {
     if (tier !== "latent") return;
     // When a node's services expire, the last-seen time in its entry is worth saving.
     const changed = kind === "services" && gone ? `node/${origin}` : key;
@@ -91,6 +93,11 @@ export class SporePersistence implements AsyncDisposable {
     if (bound || gone) this.#kept.delete(key);
     else this.#kept.add(key);
     this.#changed.add(changed);
+    // Only the times tell the next run whether a tombstone was delivered.
+    if (body.length === 0 && !this.#hasSeenTombstone) {
+      this.#hasSeenTombstone = true;
+      this.#haveTimesChanged = true;
+    }
     this.#plan(delayMs);
   }
 

@@ -32,7 +32,7 @@ import { servedStoreEngines } from "../shared/stores/served_engines.ts";
 import { CustomExchanges, linkGossip } from "./custom_exchanges.ts";
 import { Divergence } from "./divergence.ts";
 import { SporeNames } from "./last_names.ts";
-import { followNodeEntry } from "./node_entry.ts";
+import { followNodeEntry, LeaveNotice } from "./node_entry.ts";
 import type { SporePersistence } from "./persistence.ts";
 import { hasRenewed } from "./renewed_peers.ts";
 import { NodeSpores } from "./spores.ts";
@@ -138,7 +138,11 @@ const plugin: Plugin<Spores> = definePlugin({
       node.loaded = persistence.loaded;
       return persistence;
     }));
-    own(networks.each((peers) => followNodeEntry({ host, node, identity, peers, transports })));
+    const leave = new LeaveNotice(host);
+    contribute(holders, leave);
+    own(
+      networks.each((peers) => followNodeEntry({ host, node, identity, peers, transports, leave })),
+    );
     const custom = new CustomExchanges({
       host,
       self: identity.self.id,

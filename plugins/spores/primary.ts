@@ -29,7 +29,7 @@ import {
 } from "../../core/mod.ts";
 import { hasher } from "./kinds.ts";
 import { contest, nodeDrafts, ownHistory, standAsWriter } from "./registry.ts";
-import { adoptionMs } from "./spores.ts";
+import { adoptionMs } from "./signers.ts";
 import { tryDecode } from "../shared/encoding/decoding.ts";
 
 const table = "spores";

@@ -4,11 +4,6 @@
  * A node's spores about itself use its generation as their clock and count up by sequence, so a
  * later run beats everything from an earlier one, which may still be running. A bound value has the
  * generation as its sequence, since its clock may have been wrong or may follow another writer's.
- *
- * A spore is verifiable only while its certificate is valid. A node therefore re-signs its spores
- * when it gets a new certificate. Full nodes adopt the values of writers that were removed, are
- * long gone or have lost their permission: they sign the same body and clock with the next
- * sequence, which beats only the original.
  */
 import { encode } from "@mycnet/protocols/codec";
 import { trustOf } from "@mycnet/protocols/policy";
@@ -49,21 +44,15 @@ import {
 } from "../../core/mod.ts";
 import { signerOf } from "../shared/node/actors.ts";
 import { compareWithSigner, ownNames } from "../shared/node/removed_nodes.ts";
-import { Continuity } from "./continuity.ts";
+import { Continuity, neverContinuous } from "./continuity.ts";
 import { FirstExchange } from "./first_exchange.ts";
-import { hasher, sporeKinds, storeWriteRefusal } from "./kinds.ts";
+import { hasher, type NodeEntry, sporeKinds, storeWriteRefusal } from "./kinds.ts";
+import { type Carrier, highestSequence, isAdoptable, Resigner, sporesPerTurn } from "./resigner.ts";
+import { oncePerSigner, orphanMs } from "./signers.ts";
+import { tryDecode } from "../shared/encoding/decoding.ts";
 import { checkSize, deletionMs, isPresencePage } from "../shared/stores/latent_tables.ts";
 
-/** Higher sequences are implausible: at a thousand a second they would take 278 years. */
-const highestSequence = 2 ** 43;
-/** Maximum spores verified or signed in one event loop turn. */
-export const sporesPerTurn = 32;
 const hourMs = 3_600_000;
-/** How long before its certificate expires a spore is re-signed by other nodes. */
-export const adoptionMs = 48 * hourMs;
-/** How long the value of a removed writer waits to be adopted, in ms. */
-const orphanMs = 60_000;
-
 interface SporesDependencies {
   readonly host: Host;
   readonly identity: Identity;
@@ -89,12 +78,11 @@ export class NodeSpores implements Spores, Disposable {
   trust: number;
   readonly #dependencies: SporesDependencies;
   readonly #kinds: ReadonlyMap<string, SporeKind>;
+  readonly #resigner: Resigner;
   readonly #stop = new DisposableStack();
   /** The bound values that this run has written and no other node has replaced, by key. */
   readonly #bound = new Map<string, Spore>();
   readonly #signedHere = new WeakSet<Spore>();
-  /** Values waiting to be re-signed, by key. */
-  readonly #due = new Map<string, Spore>();
   /** The certificates that came with the last signature. */
   #chain: Proof["chain"] = [];
   #warnedOfDuplicate = false;
@@ -118,6 +106,15 @@ export class NodeSpores implements Spores, Disposable {
         if (!gone) this.#disown(held);
       },
       contested: (spore) => this.#contested(spore),
+      awaitsSignature: (spore) => this.#resigner.awaitsSignature(spore),
+    });
+    this.#resigner = new Resigner({
+      ...dependencies,
+      table: this.table,
+      continuity: this.continuity,
+      closed: this.closed,
+      sign: (draft, clock, sequence) => this.#signed("latent", draft, clock, sequence),
+      isDenied: (spore) => this.#isDenied(spore),
     });
     const log = new RateLimitedLogger(host);
     this.#stop.use(host.on(sporeRefused, ({ isFault, ...fields }) => {
@@ -125,9 +122,10 @@ export class NodeSpores implements Spores, Disposable {
       const isTrouble = isFault || fields.check === "room" || fields.check === "temporal";
       log.say(isTrouble ? "warn" : "info", "Rejected a spore.", fields, fields.from);
     }));
-    this.#stop.use(identity.onCredentials(() => {
+    this.#stop.use(identity.onCredentials((credentials) => {
       this.trust = this.#certifiedTrust();
       this.#signAgain(({ spore }) => spore.origin === self.id);
+      this.#resigner.followAuthorities(credentials);
     }));
     this.#stop.use(host.on(selfChanged, () => {
       this.#signAgain(({ spore }) => this.#isOwn(spore) && spore.clock !== self.generation * 1000);
@@ -135,7 +133,7 @@ export class NodeSpores implements Spores, Disposable {
     }));
     this.#stop.use(host.on(nodesRemoved, () => this.#dropRemoved()));
     this.#stop.use(host.on(policyChanged, () => this.#applyPolicy()));
-    this.#stop.use(host.every(hourMs, () => this.#adopt()));
+    this.#stop.use(host.every(hourMs, () => this.#resigner.adoptDenied()));
   }
 
   get now(): SporeTime {
@@ -235,20 +233,28 @@ export class NodeSpores implements Spores, Disposable {
   }
 
   /**
-   * Restores a spore that this node verified in an earlier run. A full node adopts a value whose
-   * signer has since become invalid or lost its permission, because no node may have been running
-   * to do so in time.
+   * Restores a spore that this node verified in an earlier run. It signs a value again whose signer
+   * has since become invalid or lost its permission, and an undelivered tombstone that has expired,
+   * because no node may have been running to do so in time.
    * @returns False if the spore is dated in the future and must be retried.
    */
   restore(spore: Spore, ageMs: number): boolean {
     const { table, now } = this;
+    // The cluster has not waited for this node since it left, so it may lack any value.
+    if (this.#isOwnLeave(spore)) this.continuity.change({ continuousSince: neverContinuous });
+    if (this.#resigner.restoreTombstone(spore)) return true;
     const fate = table.merge(spore.signed, "latent", now, ageMs);
-    if (fate === undefined || !("check" in fate) || fate.isFault) return true;
-    const mayAdopt = this.#dependencies.identity.self.type === "sclerotia" && isAdoptable(spore);
+    if (fate === undefined || !("check" in fate)) return true;
     const isOrphan = fate.check === "cryptographic" ||
       fate.check === "trust" && this.#isDenied(spore);
-    if (isOrphan && mayAdopt) this.#signValue(spore);
+    if (isOrphan) this.#resigner.restoreOrphan(spore);
     return fate.check !== "temporal" || spore.clock / 1000 <= now.wallMs;
+  }
+
+  /** Signs again what a sweep of the table would soon drop. It must precede each sweep. */
+  renew(carrier: Carrier): void {
+    this.#resigner.extendTombstones(carrier);
+    this.#resigner.adoptExpiring();
   }
 
   [Symbol.dispose](): void {
@@ -301,46 +307,20 @@ export class NodeSpores implements Spores, Disposable {
   }
 
   #signAgain(isDue: (held: HeldSpore) => boolean): void {
-    const wasIdle = this.#due.size === 0;
+    const values: Spore[] = [];
     for (const { spore } of this.table.tier("latent").values().filter(isDue).toArray()) {
       // An entry whose trust differs from the certificate's would be rejected. Its writer publishes
       // a new one.
       if (spore.kind === "node" && spore.trust !== this.trust) continue;
       if (this.#isOwn(spore)) this.publish(spore);
-      else this.#due.set(spore.key, spore);
+      else values.push(spore);
     }
-    if (wasIdle) this.#signDue();
+    this.#resigner.enqueue(values);
   }
 
-  /**
-   * Re-signs a few values per turn: ten thousand at once would stall every full node at the same
-   * moment.
-   */
-  #signDue(): void {
-    if (this.closed.aborted) return;
-    for (const [key, spore] of this.#due.entries().take(sporesPerTurn)) {
-      this.#due.delete(key);
-      if (this.table.tier("latent").get(key)?.spore === spore) this.#signValue(spore);
-    }
-    if (this.#due.size > 0) this.#dependencies.host.after(0, () => this.#signDue());
-  }
-
-  #signValue(spore: Spore): void {
-    const { bound, clock, sequence } = spore;
-    if (!bound && sequence >= highestSequence) return;
-    const anew = bound
-      ? this.#signed("latent", spore, clock + 1, sequence)
-      : this.#signed("latent", spore, clock, sequence + 1);
-    this.table.put({ spore: anew, value: undefined, provableUntil: Infinity });
-  }
-
-  #adopt(): void {
-    const { host, identity } = this.#dependencies;
-    if (identity.self.type !== "sclerotia") return;
-    const soon = host.wallTime() + adoptionMs;
-    this.#signAgain(({ spore, provableUntil }) =>
-      isAdoptable(spore) && (provableUntil < soon || this.#isDenied(spore))
-    );
+  #isOwnLeave({ key, body }: Spore): boolean {
+    if (key !== `node/${this.#dependencies.identity.self.id}`) return false;
+    return (tryDecode(body) as Partial<NodeEntry> | undefined)?.hasLeft === true;
   }
 
   #writeRefusal(spore: Spore): string | undefined {
@@ -357,19 +337,13 @@ export class NodeSpores implements Spores, Disposable {
       const isBoundValue = spore.kind === "store" && spore.bound;
       if (isBoundValue && this.#isDenied(spore)) this.table.drop("latent", spore.key);
     }
-    this.#adopt();
+    this.#resigner.adoptDenied();
   }
 
   /** Drops the spores signed by removed nodes, or by nodes that they certified. */
   #dropRemoved(): void {
     const { table, now } = this;
-    // Verify one signature per certificate chain, since there may be many thousands of spores.
-    const standing = new Map<string, boolean>();
-    const stands = ({ signed, origin }: Spore) => {
-      const signer = `${origin} ${signed[2].map(hasher)}`;
-      if (!standing.has(signer)) standing.set(signer, this.#verify(signed, origin).ok);
-      return standing.get(signer);
-    };
+    const stands = oncePerSigner(({ signed, origin }) => this.#verify(signed, origin).ok);
     for (const held of sporeTiers.flatMap((it) => [...table.tier(it).values()])) {
       const { spore } = held;
       if (spore.tier === "latent" && this.#isOwn(spore)) continue;
@@ -378,7 +352,7 @@ export class NodeSpores implements Spores, Disposable {
       if (isAdoptable(spore)) table.put({ ...held, provableUntil: now.wallMs + orphanMs });
       else table.drop(spore.tier, spore.key);
     }
-    this.#adopt();
+    this.#resigner.adoptExpiring();
   }
 
   /**
@@ -421,8 +395,4 @@ export class NodeSpores implements Spores, Disposable {
       );
     }
   }
-}
-
-function isAdoptable(spore: Spore): boolean {
-  return spore.kind === "store" && !spore.bound && !isPresencePage(spore);
 }

@@ -88,6 +88,8 @@ export interface SporeTableSetup extends SporeRules {
    * merged.
    */
   contested(spore: Spore): void;
+  /** True for a spore that this node is going to sign again, so that a sweep must not drop it. */
+  awaitsSignature?(spore: Spore): boolean;
 }
 
 /**
@@ -317,7 +319,8 @@ export class SporeTable {
           spore.expiresAt || Infinity,
           spore.bound ? Infinity : provableUntil,
         );
-        if (ageMs > ttlMs || endsAt <= wallMs) this.drop(spore.tier, spore.key);
+        const hasEnded = endsAt <= wallMs && this.#setup.awaitsSignature?.(spore) !== true;
+        if (ageMs > ttlMs || hasEnded) this.drop(spore.tier, spore.key);
         else if (ageMs > ttlMs / 3) unheard.add(spore.origin);
       }
     }

@@ -20,7 +20,7 @@ import { codeOf, type Host, type Spores } from "../../../core/mod.ts";
 import { tryDecode } from "../../shared/encoding/decoding.ts";
 import { hasher, type NetworkEntry, type NodeEntry } from "../kinds.ts";
 import { type History, latestNodes, nodeDrafts, ofKind } from "../registry.ts";
-import { sporesPerTurn } from "../spores.ts";
+import { sporesPerTurn } from "../resigner.ts";
 import { isFormatTooNew } from "../../shared/storage/formats.ts";
 import { isKeyMissing } from "../../shared/storage/record_cipher.ts";
 import type { SeedStorage } from "./storage.ts";

@@ -1,27 +1,9 @@
 // Latent values and records when nodes run briefly, leave, or stay away for long.
 import assert from "node:assert/strict";
-import { z } from "zod";
 import { spores } from "../../../core/mod.ts";
 import { simulatedNode } from "../../../simulation.ts";
 import { scenario } from "../harness.ts";
-
-const once = { seeds: 1, runs: 1, maxVirtualMs: 7_200_000 } as const;
-const flagsOf = ({ value }) => value.store("flags", z.int(), { tier: "latent" });
-const keysOf = async (node) => (await flagsOf(node).list()).map((it) => it.key).sort();
-const dayMs = 86_400_000;
-
-function start(sim, id, type = "rhizomorph", more = {}) {
-  // With that skew, a step of a day does not count as a faulty clock.
-  const plugins = { file: {}, static: { seeds: ["hub:7000"] }, spores: { maxSkew: "2d" }, ...more };
-  return sim.node(id, simulatedNode({ node: { type }, plugins }));
-}
-
-async function passNineDays(sim, nodes) {
-  for (let day = 0; day < 9; day++) {
-    for (const it of nodes) it.clock.step(dayMs);
-    await sim.run(25_000);
-  }
-}
+import { dayMs, flagsOf, keysOf, once, passDays, start } from "./long_absences.ts";
 
 for (const type of ["sclerotia", "rhizomorph"]) {
   scenario(`a ${type} that stops right after its start delivers its write`, once, async (sim) => {
@@ -48,7 +30,7 @@ for (const [type, isOff] of [["sclerotia", true], ["rhizomorph", true], ["rhizom
     await sim.run(3000);
     if (isOff) sim.crash("away");
     for (const key of ["own", ...deleted]) await flagsOf(hub).delete(key);
-    await passNineDays(sim, [hub, away]);
+    await passDays(sim, [hub, away]);
     await hub.stop(); // A restart does not make it any less of a witness.
     await hub.start();
     sim.heal();
@@ -64,7 +46,7 @@ scenario("after all nodes were off, one old disk brings every value back", once,
   await flagsOf(hub).set("kept", 1);
   await sim.run(30_000);
   for (const it of [hub, worker]) await it.stop();
-  await passNineDays(sim, [hub, worker]);
+  await passDays(sim, [hub, worker]);
   for (const it of [hub, worker]) await it.start();
   await sim.run(30_000);
   assert.deepEqual(await keysOf(hub), ["kept"]);
@@ -94,7 +76,7 @@ scenario("a site that was cut off and then off keeps what it wrote", once, async
   await sim.run(30_000);
   for (const it of site) await it.stop();
   await flagsOf(hub).delete("deleted");
-  await passNineDays(sim, [hub, ...site]);
+  await passDays(sim, [hub, ...site]);
   for (const it of site) await it.start();
   await sim.run(30_000);
   sim.heal();
@@ -110,7 +92,7 @@ scenario("a node that has lost its values is no witness of their deletion", once
   for (const it of [worker, hub]) await it.stop();
   await sim.run(60_000);
   await hub.start();
-  await passNineDays(sim, [hub, worker]);
+  await passDays(sim, [hub, worker]);
   await worker.start();
   await sim.run(30_000);
   assert.deepEqual(await keysOf(hub), ["kept"]);
@@ -139,7 +121,7 @@ for (const hasNewWorker of [false, true]) {
     if (hasNewWorker) {
       nodes.push(await start(sim, "new", "rhizomorph", { static: { seeds: ["full:7000"] } }));
     }
-    await passNineDays(sim, nodes);
+    await passDays(sim, nodes);
     await full.stop();
     await full.start();
     sim.heal();
@@ -163,7 +145,7 @@ scenario("an old write that reaches one site during a long cut is kept", once, a
   await sim.run(60_000);
   assert.deepEqual(await keysOf(full), ["kept", "old"]);
   await worker.stop();
-  await passNineDays(sim, [hub, full]);
+  await passDays(sim, [hub, full]);
   sim.heal();
   await sim.run(90_000);
   for (const it of [hub, full]) assert.deepEqual(await keysOf(it), ["kept", "old"]);
@@ -178,7 +160,7 @@ scenario("a node without room makes nobody drop values while a host is lost", on
   const small = await start(sim, "small", "rhizomorph", {
     spores: { maxSkew: "2d", maxRecords: 200 },
   });
-  await passNineDays(sim, [hub, small]);
+  await passDays(sim, [hub, small]);
   assert.ok((await keysOf(small)).length < 300);
   assert.equal((await keysOf(hub)).length, 300);
 });
@@ -201,7 +183,7 @@ for (const bridgeMs of [0, 60_000]) {
     await flagsOf(full).delete("deleted-there");
     await sim.run(60_000);
     await worker.stop();
-    await passNineDays(sim, [hub, full]);
+    await passDays(sim, [hub, full]);
     if (bridgeMs === 0) sim.heal();
     const seeds = ["hub:7000", "full:7000"];
     const plugins = { file: {}, static: { seeds }, spores: { maxSkew: "2d" } };

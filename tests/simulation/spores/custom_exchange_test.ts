@@ -5,6 +5,7 @@ import { definePlugin, repeatEvery, sporeExchange, spores } from "../../../core/
 import { defineService } from "../../../mod.ts";
 import { simulatedNode } from "../../../simulation.ts";
 import { scenario } from "../harness.ts";
+import { passDays } from "./long_absences.ts";
 
 const once = { seeds: 1, runs: 1, maxVirtualMs: 7_200_000 } as const;
 const flagsOf = ({ value }) => value.store("flags", z.int(), { tier: "latent" });
@@ -39,7 +40,11 @@ function boardExchange(tier = "latent") {
     },
   });
   const start = (sim, id, type = "rhizomorph") => {
-    const plugins = { latent: false, spores: { ttl: "60s" }, board: { use, config: { self: id } } };
+    const plugins = {
+      latent: false,
+      spores: { ttl: "60s", maxSkew: "2d" },
+      board: { use, config: { self: id } },
+    };
     return sim.node(id, simulatedNode({ node: { type }, plugins }));
   };
   return { board, start };
@@ -96,6 +101,22 @@ scenario("a short job reads at once, and its write outlasts an outage", once, as
   await stopping;
   await sim.run(10_000);
   assert.equal(await flagsOf(hub).get("done"), 1);
+});
+
+scenario("a deletion outlasts an outage of nine days, and then expires", once, async (sim) => {
+  const { board, start } = boardExchange();
+  const nodes = [await start(sim, "hub", "sclerotia"), await start(sim, "site")];
+  const [hub, site] = nodes;
+  await flagsOf(hub).set("deleted", 1);
+  await sim.run(20_000);
+  board.isDown = true;
+  await flagsOf(site).delete("deleted");
+  await passDays(sim, nodes);
+  board.isDown = false;
+  await sim.run(30_000);
+  assert.equal(await flagsOf(hub).get("deleted"), undefined);
+  await passDays(sim, nodes);
+  assert.deepEqual(site.value.get(spores).table.about("store/flags/deleted"), []);
 });
 
 scenario("health names the remedy if no exchange carries the latent tier", once, async (sim) => {

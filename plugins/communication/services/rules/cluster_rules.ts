@@ -23,12 +23,12 @@ import {
   type Spores,
 } from "../../../../core/mod.ts";
 import { formatVersions } from "../../../shared/storage/formats.ts";
+import { routingStore } from "../../../shared/stores/reserved_stores.ts";
 import { maxRoutes, type RouteRules } from "../routing/route_rules.ts";
 import { jsonRules, serviceProblem } from "./schema.ts";
 
 const kind = "store";
-const store = "mycnet.routing";
-const prefix = `${kind}/${store}/`;
+const prefix = `${kind}/${routingStore}/`;
 const format = formatVersions["routing rules"];
 const stored = z.object({ format: z.literal(format), rules: jsonRules.nullable() });
 
@@ -83,7 +83,7 @@ export class ClusterRules implements Disposable {
 
   #publish(service: string, rules: readonly RoutingRule[] | null): void {
     const body = encode({ format, rules });
-    this.#deps.spores.publish({ kind, subject: `${store}/${service}`, body });
+    this.#deps.spores.publish({ kind, subject: `${routingStore}/${service}`, body });
   }
 
   #arrived(spore: Spore, gone: boolean): void {
