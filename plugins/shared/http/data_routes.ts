@@ -17,7 +17,7 @@ export const idQuery: z.ZodType<{ id: string }> = z.lazy(() => z.strictObject({ 
 const maxCursorLength = 12_000;
 
 /** Returns the schema of a cursor. Other text would start a listing at an arbitrary place. */
-export function cursorField(pattern: RegExp): z.ZodType<string, string | undefined> {
+export function cursorField(pattern: RegExp): z.ZodDefault<z.ZodString> {
   const isCursor = (text: string): boolean =>
     text === "" || (text.length <= maxCursorLength && pattern.test(text));
   return z.string().refine(isCursor, "must be the `next` of the previous page").default("")
