@@ -1,8 +1,8 @@
 /**
  * Finds what a cluster has lost, for a restore that must not take surviving data back in time.
  *
- * A type is restored wholly or not at all, because its undelivered messages, child workflows and
- * unique indexes span its shards. If only some shards are gone, the operator has to choose.
+ * A type is restored wholly or not at all, because its undelivered messages and unique indexes span
+ * its shards. If only some shards are gone, the operator has to choose.
  */
 import type { BackupSummary } from "../../../core/mod.ts";
 import { internalTypes } from "../../shared/shards/internal_types.ts";
