@@ -434,7 +434,7 @@ export {
 } from "./kit/session_call.ts";
 export { checkTable, noRecord, type TableCalls, tableRecords } from "./kit/table_client.ts";
 export { editOf, recordChanged, type RecordEdit } from "./kit/record_edit.ts";
-export type { TableCaller } from "./kit/session_call.ts";
+export type { RecordToCheck, TableCaller } from "./kit/session_call.ts";
 export { givenFields, hasRecordRules, schemaOfFields } from "./kit/table_fields.ts";
 export { shortLived } from "./kit/short_lived.ts";
 export { allocate, copyOf, maxSlabMessageBytes, ownedBytes, stagedOf } from "./kit/slab.ts";

@@ -12,6 +12,8 @@ export interface RecordEdit {
   before?: unknown;
   /** See `TableCaller.removed`. */
   removed?: readonly string[];
+  /** See `TableCaller.defaults`. The `get` sets it. */
+  defaults?: Readonly<Record<string, unknown>> | undefined;
   /** See `TableCaller.expected`. The `get` sets it. */
   expected?: string;
 }

@@ -58,6 +58,20 @@ export interface TableCaller {
   readonly removed?: readonly string[] | undefined;
   /** The digest that the whole record must still have. */
   readonly expected?: string | undefined;
+  /** The fields to which the caller has added defaults. A default may differ each time it is made. */
+  readonly defaults?: Readonly<Record<string, unknown>> | undefined;
+  /**
+   * Set if the caller's schema has rules for the whole record: the digest of the record with which
+   * it has checked an update, or "". The host answers any other with a {@linkcode RecordToCheck}.
+   */
+  readonly checked?: string | undefined;
+}
+
+/** The `details` of the failure with which a host has its caller check an update, and repeat it. */
+export interface RecordToCheck {
+  /** The encoded record, in the caller's layout. */
+  readonly recordToCheck: Uint8Array;
+  readonly digest: string;
 }
 
 /** The first item of each attempt of a subscription. */

@@ -1,5 +1,6 @@
 /** Reads which fields a table's schema declares, and which of them a record may lack. */
 import { type AnySchema, approximateSchema, isPlain } from "../../../core/mod.ts";
+import { fieldsOf, hasDefault, isZodSchema } from "../records/zod_structure.ts";
 import { counterparts, type FieldPath, itemsOf, shapesOfField } from "./gaps.ts";
 import { Shape, type Variant } from "./shape.ts";
 
@@ -27,7 +28,7 @@ export function withRemovals(schema: AnySchema, changes: Fields, stored: Fields 
   const inputs = variantsOf([shapeOf(schema, "input")], record);
   const outputs = variantsOf([shapeOf(schema, "output")], record);
   const entries = Object.entries(changes).map(([name, value]) => {
-    const isRemoved = value === null && isRemovable(name, inputs, outputs);
+    const isRemoved = value === null && isRemovable(schema, name, inputs, outputs);
     return [name, isRemoved ? undefined : value];
   });
   return Object.fromEntries(entries);
@@ -112,14 +113,22 @@ function findStripped(value: unknown, parsed: unknown, allowed: Shape[]): FieldP
 
 /** A field with a default is not removable, since that would silently reset it. */
 function isRemovable(
+  schema: AnySchema,
   name: string,
   inputs: readonly Variant[],
   outputs: readonly Variant[],
 ): boolean {
   const allowed = shapesOfField(inputs, name);
-  if (allowed.length === 0 || allowed.some((it) => it.allowsNull || it.hasDefault)) return false;
+  if (allowed.length === 0 || allowed.some((it) => it.allowsNull)) return false;
+  if (allowed.some((it) => it.hasDefault) && !staysMissing(schema, name)) return false;
   const isOptional = (variant: Variant): boolean => !variant.required.includes(name);
   return inputs.some(isOptional) && (outputs.length === 0 || outputs.some(isOptional));
+}
+
+/** True if a field is known to have no default. JSON Schema shows the value of a `.catch` as one. */
+function staysMissing(schema: AnySchema, name: string): boolean {
+  const field = isZodSchema(schema) ? new Map(fieldsOf(schema)).get(name) : undefined;
+  return field !== undefined && !hasDefault(field);
 }
 
 function variantsOf(allowed: readonly Shape[], value: unknown): Variant[] {

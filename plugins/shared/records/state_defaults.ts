@@ -9,6 +9,7 @@
  * the schemas of other libraries. There a copy of the value is parsed, and only the missing fields
  * are taken from the result.
  */
+import { isDeepStrictEqual } from "node:util";
 import { decode, encode } from "@mycnet/protocols/codec";
 import { type AnySchema, isPlain, jsonSchema, parseValue } from "../../../core/mod.ts";
 import {
@@ -32,6 +33,18 @@ const fillers = new WeakMap<object, Filler>();
 /** Adds the missing defaults to a decoded state, in place. Returns true if it added any. */
 export function fillDefaults(schema: AnySchema, state: unknown): boolean {
   return fillerOf(schema)(state, false);
+}
+
+/** Like {@linkcode fillDefaults}, and returns a copy of the top-level fields that got a default. */
+export function takeDefaults(
+  schema: AnySchema,
+  state: unknown,
+): Record<string, unknown> | undefined {
+  if (!isPlain(state) || !fillerOf(schema)(state, true)) return undefined;
+  const before = structuredClone(state);
+  if (!fillDefaults(schema, state)) return undefined;
+  const filled = Object.entries(state).filter(([name, it]) => !isDeepStrictEqual(it, before[name]));
+  return structuredClone(Object.fromEntries(filled));
 }
 
 /** True if a top-level field gets the same defaults whatever other fields the state has. */
@@ -207,7 +220,7 @@ function parsingFiller(schema: AnySchema | ZodSchema, check: Filler): Filler {
 }
 
 /** Adds the fields that only the parsed form of a value has. Returns true if there were any. */
-function addMissingFields(value: unknown, parsed: unknown): boolean {
+export function addMissingFields(value: unknown, parsed: unknown): boolean {
   let hasAdded = false;
   if (isPlain(value) && isPlain(parsed)) {
     for (const name of Object.keys(parsed)) {

@@ -4,12 +4,13 @@
  * A stored state is the output of its schema. Parsing it again would hash a hash, or refuse the date
  * that was made from a string. So each transform of a zod schema gets a guard. A first pass over the
  * stored state tells each guard its stored values, and the guard then lets those pass as they are.
- * It goes by value, so that an item of a list may move.
+ * It goes by value, so that an item of a list may move. A `.catch` gets a guard too: see catch_guard.ts.
  */
-import { isDeepStrictEqual } from "node:util";
 import { z } from "zod";
 import { type AnySchema, isPlain, parseValue, type SchemaResult } from "../../../core/mod.ts";
 import { andThen, type Eventual, runSteps, settled, type Steps } from "./eventual.ts";
+import { CatchGuard } from "./catch_guard.ts";
+import { type Basis, collect, type Pass, type Payload, run } from "./guard_pass.ts";
 import { refused, repairOutput, type Rerun } from "./transformed_objects.ts";
 import {
   definitionOf,
@@ -20,27 +21,7 @@ import {
   type ZodSchema,
 } from "./zod_structure.ts";
 
-type Payload = z.core.ParsePayload;
 type Check = z.core.$ZodCheck<never>;
-
-/** The stored state that a value was made from. */
-export interface Basis {
-  readonly stored: unknown;
-  /** The top-level fields that a caller has sent as input, which are transformed in any case. */
-  readonly inputFields?: readonly string[] | undefined;
-  /** True if an earlier schema has stored it, which may have lacked a transform. */
-  readonly isMigrated?: boolean | undefined;
-}
-
-/** What zod passes from one part of a schema to the next. */
-interface Pass extends z.core.ParseContextInternal {
-  /** `check` takes every value for a stored one. `probe` also runs the transforms of objects. */
-  readonly mode: "collect" | "edit" | "check" | "probe";
-  readonly basis?: Basis;
-  /** The stored state without `inputFields`. */
-  readonly unchanged?: unknown;
-  readonly storedValues?: Map<Guard, StoredValues>;
-}
 
 const maxSearchedSchemas = 2000;
 const unsafeMessage = "the schema's transform would convert a stored value again; " +
@@ -56,11 +37,11 @@ let harmlessOverwrites: ReadonlySet<string> | undefined;
 export function mayTransform(schema: AnySchema | ZodSchema): boolean {
   return transforming.getOrInsertComputed(
     schema,
-    () => !isZodSchema(schema) || contains(schema, isTransform),
+    () => !isZodSchema(schema) || contains(schema, (it) => isTransform(it) || isCatch(it)),
   );
 }
 
-/** True for a schema that is known to have a transform. */
+/** True for a schema that is known to have a transform or a catch. */
 export function hasTransforms(schema: AnySchema): boolean {
   return isZodSchema(schema) && mayTransform(schema);
 }
@@ -82,7 +63,10 @@ export function parseEdited(
   const unchanged = isPlain(stored) && inputFields.length > 0
     ? Object.fromEntries(Object.entries(stored).filter(([it]) => !inputFields.includes(it)))
     : stored;
-  if (!isZodSchema(schema)) return runSteps(parseForeign(schema, value, stored, unchanged));
+  if (!isZodSchema(schema)) {
+    if (stored === undefined) return parseValue(schema, value);
+    return runSteps(parseForeign(schema, value, stored, unchanged));
+  }
   const pass = { basis, unchanged, storedValues: new Map() };
   const collected = runGuarded(schema, unchanged, { ...pass, mode: "collect" });
   return andThen(collected, () => runGuarded(schema, value, { ...pass, mode: "edit" }));
@@ -152,7 +136,9 @@ function guard(schema: ZodSchema, parents: ReadonlyMap<ZodSchema, () => ZodSchem
     if (isOwnFunction(part) || !mayTransform(part)) return part;
     return isKey ? guardOfKeys(guard(part, chain)) : guard(part, chain);
   });
-  const guarded = isTransform(schema) ? new Guard(inner).schema : inner;
+  const feedsTransform = parents.keys().some((it) => definitionOf(it).type === "pipe");
+  const caught = isCatch(schema) ? new CatchGuard(inner, feedsTransform).schema : inner;
+  const guarded = isTransform(schema) ? new Guard(caught).schema : caught;
   return guarded;
 }
 
@@ -166,31 +152,6 @@ function guardOfKeys(guarded: ZodSchema): ZodSchema {
     return andThen(result, () => ({ value, issues: [] }));
   };
   return keys;
-}
-
-/** The values that a stored state has at one transform. */
-class StoredValues {
-  readonly objects: unknown[] = [];
-  readonly #scalars = new Set<unknown>();
-
-  add(value: unknown): void {
-    if (typeof value === "object") this.objects.push(value);
-    else this.#scalars.add(value);
-  }
-
-  has(value: unknown): boolean {
-    if (typeof value !== "object") return this.#scalars.has(value);
-    return this.objects.some((it) => isDeepStrictEqual(it, value));
-  }
-
-  /** Returns the object that has the most fields in common with a changed one. */
-  closestTo(value: unknown): unknown {
-    const common = (stored: unknown): number =>
-      Object.entries(Object(stored))
-        .filter(([name, it]) => isDeepStrictEqual(it, Object(value)[name])).length;
-    const counts = this.objects.map(common);
-    return this.objects[counts.indexOf(counts.reduce((a, b) => Math.max(a, b), 0))];
-  }
 }
 
 /** Stands in for one transform. */
@@ -243,13 +204,11 @@ class Guard {
     return { value, issues: [{ code: "custom", message: unsafeMessage, input: value, path }] };
   }
 
-  /** Its issue makes a union try its other options too, whose guards need their values. */
   *#collect({ value }: Payload, pass: Pass): Steps<Payload> {
-    pass.storedValues!.getOrInsertComputed(this, () => new StoredValues()).add(value);
     for (const part of [this.#input, this.#storedForm]) {
       if (part !== undefined && mayTransform(part)) yield* run(part, value, pass);
     }
-    return { value, issues: [{ code: "custom", input: value }] };
+    return collect(this, value, pass);
   }
 
   /** A migrated value is no output if the transform turns it into another kind of value. */
@@ -277,10 +236,6 @@ class Guard {
   }
 }
 
-function run(schema: ZodSchema, value: unknown, pass: Pass): Steps<Payload> {
-  return settled(schema._zod.run({ value, issues: [] }, pass));
-}
-
 function outputOf(schema: ZodSchema, value: unknown, pass: Pass): Eventual<unknown> {
   const outputIn = (it: Payload): unknown => it.issues.length === 0 ? it.value : refused;
   try {
@@ -299,6 +254,10 @@ function kindOf(value: unknown): string {
 function isTransform(schema: ZodSchema): boolean {
   const { type, checks = [] } = definitionOf(schema);
   return type === "pipe" || type === "transform" || type === "success" || checks.some(isOverwrite);
+}
+
+function isCatch(schema: ZodSchema): boolean {
+  return definitionOf(schema).type === "catch";
 }
 
 function isOverwrite({ _zod: { def } }: Check): boolean {

@@ -12,12 +12,27 @@ type Fields = Record<string, unknown>;
 /** A kind of field: its schema, an input made from a number, and the value that is stored for it. */
 interface Kind {
   readonly schema: z.ZodType;
-  input(number: number): unknown;
+  /** The newer version's, if it differs. */
+  readonly newerSchema?: z.ZodType;
+  input(number: number, isNewer: boolean): unknown;
   stored?(input): unknown;
   readonly byDefault?: unknown;
 }
 
+let lastToken = 0;
+
 const kinds: Record<string, Kind> = {
+  status: {
+    schema: z.enum(["active", "legacy"]).catch("active").optional(),
+    newerSchema: z.enum(["active", "banned"]).catch("active").optional(),
+    input: (it, isNewer) => it % 3 === 0 ? "junk" : isNewer ? "banned" : "legacy",
+    stored: (it) => it === "junk" ? "active" : it,
+  },
+  token: {
+    schema: z.string().default(() => `default ${++lastToken}`),
+    input: (it) => `token ${it}`,
+    byDefault: "default",
+  },
   note: { schema: z.string().optional(), input: (it) => `note ${it}` },
   credits: { schema: z.int().default(7), input: (it) => it, byDefault: 7 },
   price: {
@@ -39,6 +54,22 @@ const kinds: Record<string, Kind> = {
 const places = ["top", "inner", "item"] as const;
 const keys = [..."stuvwx"];
 
+/** Compares records, whatever number a default token has. */
+function assertSame(actual: unknown, expected: unknown, message?: string): void {
+  const plain = (it) =>
+    typeof it === "string"
+      ? it.replace(/^default \d+$/, "default")
+      : Array.isArray(it)
+      ? it.map(plain)
+      : it?.constructor === Object
+      ? Object.fromEntries(Object.entries(it).map(([name, value]) => [name, plain(value)]))
+      : it;
+  assert.deepEqual(plain(actual), expected, message);
+}
+
+/** The one id that a version with a rule refuses. It depends on a field that the host may lack. */
+const forbiddenId = ({ credits = 0 }) => -1 - credits;
+
 /** The kinds of field that a version declares at the top, in an object, and in a list's items. */
 type Layout = Record<(typeof places)[number], string[]>;
 
@@ -46,21 +77,29 @@ type Layout = Record<(typeof places)[number], string[]>;
 class Version {
   readonly type;
 
-  constructor(readonly layout: Layout, version: number, isStrict: boolean) {
+  constructor(
+    readonly layout: Layout,
+    version: number,
+    isStrict: boolean,
+    readonly hasRule: boolean,
+    readonly isNewer = false,
+  ) {
+    const schemaOf = (name: string) => isNewer && kinds[name].newerSchema || kinds[name].schema;
     const object = (names: string[], fixed: z.ZodRawShape) => {
-      const shape = { ...fixed, ...Object.fromEntries(names.map((it) => [it, kinds[it].schema])) };
+      const shape = { ...fixed, ...Object.fromEntries(names.map((it) => [it, schemaOf(it)])) };
       return isStrict ? z.strictObject(shape) : z.object(shape);
     };
     const id = z.int();
+    const fields = object(layout.top, {
+      id,
+      inner: object(layout.inner, { id }),
+      items: z.array(object(layout.item, { id })),
+    });
     this.type = defineTable("item", {
       version,
       shards: 2,
       history: "1h",
-      state: object(layout.top, {
-        id,
-        inner: object(layout.inner, { id }),
-        items: z.array(object(layout.item, { id })),
-      }),
+      state: hasRule ? fields.refine((it) => it.id !== forbiddenId(it), "forbidden id") : fields,
       methods: { touch: { input: z.int(), output: z.void() } },
       indexes: { all: { on: [], orderBy: "id" } },
     });
@@ -119,7 +158,9 @@ class Workload {
   input(version: Version): Fields {
     return version.map({ inner: {}, items: [{}, {}] }, (_, names) => ({
       id: this.next(),
-      ...Object.fromEntries(this.some(names).map((it) => [it, kinds[it].input(this.next())])),
+      ...Object.fromEntries(
+        this.some(names).map((it) => [it, kinds[it].input(this.next(), version.isNewer)]),
+      ),
     }));
   }
 
@@ -132,21 +173,21 @@ class Workload {
     if (after === undefined) this.records.delete(key);
     else this.records.set(key, after);
     const seen = await step.table.get(key, patient);
-    assert.deepEqual(seen, version.seen(after), `after ${name}`);
+    assertSame(seen, version.seen(after), `after ${name}`);
   }
 
   async checkReads(node, version: Version): Promise<void> {
     const table = node.table(version.type);
     const expected = keys.map((key) => version.seen(this.records.get(key)));
     const byKey = (entries) => keys.map((key) => entries.find((it) => it.key === key)?.state);
-    assert.deepEqual(await table.getMany(keys, patient), expected);
-    assert.deepEqual(await Promise.all(keys.map((it) => table.get(it, patient))), expected);
+    assertSame(await table.getMany(keys, patient), expected);
+    assertSame(await Promise.all(keys.map((it) => table.get(it, patient))), expected);
     const inTransaction = await node.transaction((tx) => tx.table(version.type).getMany(keys));
-    assert.deepEqual(inTransaction, expected);
-    assert.deepEqual(byKey(await Array.fromAsync(table.list(patient))), expected);
-    assert.deepEqual(byKey((await table.index("all", {}).page(patient)).items), expected);
+    assertSame(inTransaction, expected);
+    assertSame(byKey(await Array.fromAsync(table.list(patient))), expected);
+    assertSame(byKey((await table.index("all", {}).page(patient)).items), expected);
     for await (const items of table.index("all", {}).watch()) {
-      assert.deepEqual(byKey(items), expected);
+      assertSame(byKey(items), expected);
       break;
     }
   }
@@ -174,7 +215,7 @@ const changes = {
       ...stored,
       ...Object.fromEntries(Object.keys(given).map((it) => [it, whole[it]])),
     };
-    assert.deepEqual(await table.update(key, given, patient), version.seen(after));
+    assertSame(await table.update(key, given, patient), version.seen(after));
     return after;
   },
   async removeField({ table, version, key, stored }) {
@@ -187,6 +228,30 @@ const changes = {
     const change = (it) => ({ ...it, inner: { ...it.inner, id }, items: it.items.toReversed() });
     await table.update(key, change, patient);
     return change(stored);
+  },
+  async updateKeepsDefault({ table, version, key, stored }, id: number) {
+    const tokensOf = (record) =>
+      version.map(record, (it, names) => names.includes("token") ? { token: it.token } : {});
+    let seen;
+    await table.update(key, (it) => (seen = tokensOf(it), { id }), patient);
+    assert.deepEqual(tokensOf(await table.get(key, patient)), seen);
+    return { ...stored, id };
+  },
+  async breakRule({ node, table, version, key, stored }, number: number) {
+    if (!version.hasRule) return stored;
+    const id = forbiddenId(version.seen(stored));
+    const writes = [
+      () => table.update(key, { id }, patient),
+      () => table.update(key, () => ({ id }), patient),
+      () => node.transaction((tx) => tx.table(version.type).update(key, { id })),
+      () => table.updateMany({ prefix: key }, (it) => void (it.id = id)),
+    ];
+    await assert.rejects(writes[number % writes.length], /forbidden id/);
+    return stored;
+  },
+  async updatesInOrder({ table, key, stored }, id: number) {
+    await Promise.all([0, 1, id].map((it) => table.update(key, { id: it }, patient)));
+    return { ...stored, id };
   },
   async method({ node, version, key, stored }, id: number) {
     await node.session(version.type, key).touch(id, patient);
@@ -209,9 +274,14 @@ const changes = {
 
 scenario("a table loses no field between two versions", { ...once, seeds: 2 }, async (sim) => {
   const work = new Workload(() => sim.random.float());
-  const draw = () => Object.fromEntries(places.map((it) => [it, work.some(Object.keys(kinds))]));
-  const older = new Version(draw(), 1, work.random() < 0.3);
-  const newer = new Version(draw(), work.pick([1, 2]), work.random() < 0.3);
+  const draw = (names = Object.keys(kinds)) =>
+    Object.fromEntries(places.map((it) => [it, work.some(names)]));
+  const older = new Version(draw(), 1, work.random() < 0.3, work.random() < 0.5);
+  const version = work.pick([1, 2]);
+  // A caller with a higher version waits for a new host if a field's JSON Schema has changed.
+  const names = Object.keys(kinds).filter((it) => version === 1 || !/status|token/.test(it));
+  const layout = draw(names);
+  const newer = new Version(layout, version, work.random() < 0.3, work.random() < 0.7, true);
   const hosting = ({ type }: Version) => (node) =>
     node.host(type, { touch: (id, { state }) => void (state.id = id) });
   const cluster = await ProgramCluster.start(sim, "abcw", hosting(older), "abc");

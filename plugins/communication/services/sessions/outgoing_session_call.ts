@@ -29,6 +29,7 @@ import {
   type NestedCall,
   onAbort,
   type PeerLink,
+  type RecordToCheck,
   type SessionCall,
   sessionLimits,
   statedReason,
@@ -56,6 +57,7 @@ import type { KnownHost, SessionRouter, SessionType } from "./session_router.ts"
 import { canAnswer, canStore } from "./session_versions.ts";
 import { decodeSessionCall, encodeSessionCall, noChain, withPredecessor } from "./session_wire.ts";
 import { Turn } from "./suspect_turns.ts";
+import { recordToCheckIn } from "./update_check.ts";
 
 const callType = messageTypes["service.call"];
 const backoff = { initial: 10, cap: 200, least: 0.5 };
@@ -147,8 +149,8 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
   protected abstract answered(body: Uint8Array): void;
   /** The call has failed. */
   protected abstract failed(error: CallError): void;
-  /** The owner has another schema of the table, and asks for the caller's. */
-  protected describeFields(): void {}
+  /** The owner has another schema of the table, and asks for the caller's, or for its check. */
+  protected describeFields(_shown: RecordToCheck | undefined): void {}
   /** The call is over and will not be retried. */
   protected finished(): void {}
 
@@ -676,8 +678,9 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
     if (this.over) return;
     const failure = decodeFailure(body);
     const { code, mayHaveRun, details, hadTurn } = failure;
-    const isAsked = !mayHaveRun && Object(details).needsFields === true;
-    if (isAsked) this.describeFields();
+    const shown = this.plan.target.session!.table && recordToCheckIn(details);
+    const isAsked = shown !== undefined || (!mayHaveRun && Object(details).needsFields === true);
+    if (isAsked) this.describeFields(shown);
     if (isAsked || (this.#isAhead && !mayHaveRun && !hadTurn)) return this.#awaitTurn();
     const isDeclined = isNotOwner(details) || (!mayHaveRun && backupFailures.includes(code));
     if (isDeclined && this.#backup === "asked") {

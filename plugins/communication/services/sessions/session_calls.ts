@@ -5,6 +5,7 @@ import {
   codeOf,
   feedInterrupted,
   isMarker,
+  type RecordToCheck,
   type SessionEvent,
   sourceOf,
   sourceOnDemand,
@@ -26,6 +27,8 @@ export class UnarySessionCall extends OutgoingSessionCall {
   #body: Uint8Array;
   /** Whether the body has the fields of a table's caller. See table_call.ts. */
   #fields: "absent" | "wanted" | "parsing" | "sent" = "absent";
+  /** The record that the owner of a table has last shown for a check. */
+  #shown: RecordToCheck | undefined;
   #resolve!: (value: unknown) => void;
   #reject!: (error: CallError) => void;
 
@@ -53,9 +56,10 @@ export class UnarySessionCall extends OutgoingSessionCall {
     return this.#fields === "parsing" ? undefined : this.#body;
   }
 
-  protected override describeFields(): void {
+  protected override describeFields(shown: RecordToCheck | undefined): void {
     this.plan.target.session!.table!.describesFields = true;
-    if (this.#fields === "absent") this.#fields = "wanted";
+    this.#shown = shown ?? this.#shown;
+    if (this.#fields === "absent" || shown !== undefined) this.#fields = "wanted";
   }
 
   /** The call keeps its place among those to its key while an asynchronous schema runs. */
@@ -77,7 +81,7 @@ export class UnarySessionCall extends OutgoingSessionCall {
         })
       );
     try {
-      const described = this.plan.target.session!.table!.describe(this.args, input);
+      const described = this.plan.target.session!.table!.describe(this.args, input, this.#shown);
       if (described instanceof Promise) described.then(add).then(() => this.review(), refuse);
       else add(described);
     } catch (error) {

@@ -36,6 +36,8 @@ const tableCallerSchema = z.lazy(() =>
     isEdit: z.boolean().optional(),
     removed: z.array(z.string()).optional(),
     expected: z.string().optional(),
+    defaults: z.record(z.string(), z.unknown()).optional(),
+    checked: z.string().optional(),
   })
 );
 

@@ -3,7 +3,8 @@
  *
  * A host returns whole records, and the caller's schema picks what the program sees. A write names
  * that schema by its digest. A host with another schema asks for more: the caller then repeats the
- * call with the fields that it declares, and with the input as its own schema parses it.
+ * call with the fields that it declares, and with the input as its own schema parses it. If that
+ * schema has rules for the whole record, the host also shows the record, for the caller to check.
  */
 import { isDeepStrictEqual } from "node:util";
 import { z } from "zod";
@@ -11,21 +12,25 @@ import {
   type AnySchema,
   editOf,
   givenFields,
+  hasRecordRules,
   inputError,
   isPlain,
   parseValue,
   type RecordEdit,
+  type RecordToCheck,
   schemaOfFields,
   type SchemaResult,
   type TableCaller,
 } from "../../../../core/mod.ts";
 import { withRemovals } from "../../../shared/fields/record_fields.ts";
-import { andThen, type Eventual } from "../../../shared/records/eventual.ts";
+import { andThen, type Eventual, runSteps } from "../../../shared/records/eventual.ts";
 import { maskOf } from "../../../shared/records/field_mask.ts";
 import { fingerprintOf } from "../../../shared/records/fingerprint.ts";
+import { takeDefaults } from "../../../shared/records/state_defaults.ts";
 import { parseEdited } from "../../../shared/records/stored_values.ts";
 import { parseKnown, recordDigest, visibleRecord } from "../../../shared/records/unknown_parts.ts";
 import { definitionOf, isZodSchema } from "../../../shared/records/zod_structure.ts";
+import { checkUpdate } from "./update_check.ts";
 
 /** What is needed of a call's arguments. */
 interface TableCall {
@@ -53,14 +58,27 @@ export class TableMethod {
     const { digest } = fingerprintOf(this.#schema);
     const edit = this.#name === "update" ? editOf(options) : undefined;
     if (edit === undefined) return { digest };
-    const { removed = [], expected } = edit;
-    return { digest, isEdit: true, removed, ...expected && { expected } };
+    const { removed = [], expected, defaults } = edit;
+    return {
+      digest,
+      isEdit: true,
+      removed,
+      ...expected && { expected },
+      ...defaults && { defaults },
+    };
   }
 
   /** Returns what a host with another schema needs too. @throws `invalid_argument`. */
-  describe(args: TableCall, input: unknown): Eventual<TableCaller> {
+  describe(args: TableCall, input: unknown, shown?: RecordToCheck): Eventual<TableCaller> {
     const caller = { ...this.callerOf(args), mask: maskOf(this.#schema, "input") };
-    if (this.#name === "update") return this.#describeUpdate(caller, input, editOf(args.options));
+    if (this.#name === "update") {
+      return andThen(this.#describeUpdate(caller, input, editOf(args.options)), (described) => {
+        if (shown !== undefined) {
+          return runSteps(checkUpdate(this.#schema, described, input, shown));
+        }
+        return hasRecordRules(this.#schema) ? { ...described, checked: "" } : described;
+      });
+    }
     const parsed = parseKnown(this.#schema, input, (it) => parseValue(this.#schema, it));
     return andThen(parsed, (it) => withParsed(caller, input, it));
   }
@@ -70,6 +88,7 @@ export class TableMethod {
     if (record === undefined) return undefined;
     const edit = this.#name === "get" ? editOf(options) : undefined;
     if (edit?.isOptimistic) edit.expected = recordDigest(record);
+    if (edit !== undefined) edit.defaults = takeDefaults(this.#schema, record);
     return visibleRecord(this.#schema, record, edit !== undefined);
   }
 

@@ -14,6 +14,7 @@ import {
   textOf,
   validateStrictly,
 } from "../../../../core/mod.ts";
+import { runSteps } from "../../../shared/records/eventual.ts";
 import { maskOf } from "../../../shared/records/field_mask.ts";
 import { keyPart } from "../requests/collection.ts";
 import { wholeEntryOf } from "../requests/listing.ts";
@@ -32,7 +33,7 @@ import {
   selectedPages,
   type Selection,
 } from "./selection.ts";
-import { encodeState, parsedForHost, planUpdate } from "./update.ts";
+import { checkedWrite, planUpdate } from "./update.ts";
 import { BulkWriter, type PlannedWrite } from "./writer.ts";
 
 /** An import holds at most about so much in memory. */
@@ -235,14 +236,13 @@ async function* roundsOf(
   sessions: Parameters<SessionBulk["importMany"]>[0],
   definition: SessionDefinition,
 ): AsyncGenerator<PlannedWrite[]> {
-  const { stateVersion = 1 } = definition.session;
   let writes: PlannedWrite[] = [];
   let bytes = 0;
   for await (const { key, state: given } of sessions) {
     try {
-      const state = encodeState(given);
-      writes.push({ key, stateVersion, state, parsed: await parsedForHost(definition, state) });
-      bytes += state.length;
+      const write = await runSteps(checkedWrite(definition, key, given));
+      writes.push(write);
+      if (!("reason" in write)) bytes += write.state!.length;
     } catch (error) {
       writes.push({ key, reason: textOf(error) });
     }

@@ -17,7 +17,9 @@ export interface SessionWrite {
   readonly stateVersion?: number | undefined;
   /** True if the state was exported, so that its values have passed their transforms. */
   readonly isStored?: boolean | undefined;
-  /** For a table with transforms: the state as the caller's schema parses it. */
+  /** See `VersionedState.isValidated`. */
+  readonly isValidated?: boolean | undefined;
+  /** If that schema has transforms or catches: the state as it parses it. */
   readonly parsed?: Uint8Array | undefined;
   /** Default: those that the session has. */
   readonly timers?: readonly StoredTimer[] | undefined;

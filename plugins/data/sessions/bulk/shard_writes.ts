@@ -69,7 +69,7 @@ async function apply(
   const record = term.recordOf(key);
   if (expected && !isSameState(expected, record)) return "conflict";
   try {
-    const given = state && { stateVersion, state };
+    const given = state && { stateVersion, state, isValidated: batch.writes[at].isValidated };
     const basis = batch.writes[at].isStored ? given : name === "update" ? record : undefined;
     const namesUnknownFields = batch.unknownFields !== undefined;
     const options = { dryRun: batch.dryRun, namesUnknownFields, basis };

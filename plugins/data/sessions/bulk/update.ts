@@ -3,14 +3,18 @@ import { sameBytes } from "@mycnet/protocols/bytes";
 import { decode, encodeShared } from "@mycnet/protocols/codec";
 import {
   copyOf,
+  formatIssues,
   isPlain,
   isTable,
   type SessionBulk,
   type SessionDefinition,
+  textOf,
 } from "../../../../core/mod.ts";
 import { unknownFieldsOf } from "../../../shared/encoding/unknown_fields.ts";
 import { retiredIn } from "../../../shared/fields/gaps.ts";
-import { hasTransforms, parseEdited } from "../../../shared/records/stored_values.ts";
+import { issuesOfChange } from "../../../shared/records/caller_rules.ts";
+import { runSteps, settled, type Steps } from "../../../shared/records/eventual.ts";
+import { hasTransforms, mayTransform, parseEdited } from "../../../shared/records/stored_values.ts";
 import { parseKnown, withUnretiredFields } from "../../../shared/records/unknown_parts.ts";
 import type { PlannedWrite } from "./writer.ts";
 
@@ -19,17 +23,31 @@ export function encodeState(state: unknown): Uint8Array {
   return copyOf(encodeShared(state, "state"));
 }
 
-/** Returns `SessionWrite.parsed`. The host reports an invalid state. */
-export async function parsedForHost(
+/**
+ * Returns the write of a state, or why the caller's schema refuses it. A host's may be another.
+ * @param before the stored state that it was made from.
+ */
+export function* checkedWrite(
   definition: SessionDefinition,
-  state: Uint8Array,
+  key: string,
+  given: unknown,
   before?: Uint8Array,
-): Promise<Uint8Array | undefined> {
-  const schema = definition.session.state;
-  if (!isTable(definition) || !hasTransforms(schema)) return undefined;
-  const basis = { stored: before && decode(before) };
-  const result = await parseKnown(schema, decode(state), (it) => parseEdited(schema, it, basis));
-  return result.issues === undefined ? encodeState(result.value) : undefined;
+): Steps<PlannedWrite> {
+  const { state: schema, stateVersion = 1 } = definition.session;
+  const state = encodeState(given);
+  const stored = before && decode(before);
+  // A transform may change its input in place.
+  const input = mayTransform(schema) ? decode(state) : given;
+  const result = yield* settled(
+    parseKnown(schema, input, (it) => parseEdited(schema, it, { stored })),
+  );
+  if (result.issues === undefined) {
+    const parsed = hasTransforms(schema) ? encodeState(result.value) : undefined;
+    return { key, stateVersion, state, parsed, isValidated: true };
+  }
+  const issues = yield* issuesOfChange(schema, result.issues, stored, given);
+  if (issues.length === 0) return { key, stateVersion, state };
+  return { key, reason: `the state does not match its schema: ${formatIssues(issues)}` };
 }
 
 /** Returns the write for a session, or undefined if `update` leaves it as it is. */
@@ -39,7 +57,7 @@ export async function planUpdate(
   key: string,
   state: unknown,
 ): Promise<PlannedWrite | undefined> {
-  const { state: schema, stateVersion = 1 } = definition.session;
+  const schema = definition.session.state;
   const before = encodeState(state);
   const session = { key, state };
   const result = await update(state, session);
@@ -58,12 +76,8 @@ export async function planUpdate(
   const stored = unknown?.length ? await unknownFieldsOf(schema, decode(before)) : undefined;
   const added = stored && unknown?.find((it) => !stored.includes(it));
   if (added !== undefined) return { key, reason: `the schema has no field "${added}"` };
-  return {
-    key,
-    stateVersion,
-    state: after,
-    parsed: await parsedForHost(definition, after, before),
-  };
+  return await Promise.try(runSteps, checkedWrite(definition, key, decode(after), before))
+    .catch((error) => ({ key, reason: textOf(error) }));
 }
 
 function isCopyOf(state: unknown, result: unknown): boolean {

@@ -247,7 +247,8 @@ export class SessionType implements ShardType {
     }
     const current = basis && this.isOlder(basis) ? this.migrate(key, basis) : basis;
     return andThen(current, (stored) => {
-      const origin = { kind, state: given.state, basis: stored?.state } as const;
+      const { state, isValidated } = given;
+      const origin = { kind, state, basis: stored?.state, isValidated } as const;
       return this.#encodeState(decodeState(given.state), "the state", origin);
     });
   }

@@ -22,6 +22,8 @@ export interface Origin {
   readonly state: Uint8Array;
   /** The state whose values are stored ones. Default: `state`. */
   readonly basis?: Uint8Array | undefined;
+  /** See `Basis.isValidated`. */
+  readonly isValidated?: boolean | undefined;
 }
 
 /** Returns a state as it is to be stored. @throws {TypeError} if the schema refuses it. */
@@ -55,12 +57,13 @@ export function validated(schema: AnySchema, value: unknown, what: string): Even
 
 function parserOf(
   schema: AnySchema,
-  { kind, state, basis = state }: Origin,
+  { kind, state, basis = state, isValidated }: Origin,
 ): (value: unknown) => Eventual<SchemaResult<unknown>> {
-  if (kind === "imported" || !mayTransform(schema)) return (it) => parseValue(schema, it);
-  const stored = decodeState(basis);
+  const isPlainInput = kind === "imported" && !isValidated;
+  if (isPlainInput || !mayTransform(schema)) return (it) => parseValue(schema, it);
+  const stored = kind === "imported" ? undefined : decodeState(basis);
   fillDefaults(schema, stored);
-  return (it) => parseEdited(schema, it, { stored, isMigrated: kind === "migrated" });
+  return (it) => parseEdited(schema, it, { stored, isMigrated: kind === "migrated", isValidated });
 }
 
 /** Puts back the stored unknown fields that the new state still had before parsing. */

@@ -6,6 +6,8 @@ import type { HostAsker, TypeShards } from "../../shards/requests/type_shards.ts
 export interface VersionedState {
   readonly stateVersion: number;
   readonly state: Uint8Array;
+  /** True for a supplied state that its caller's schema has accepted. No `.catch` replaces its values. */
+  readonly isValidated?: boolean | undefined;
 }
 
 /** A stored state. */

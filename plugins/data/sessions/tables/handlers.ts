@@ -5,14 +5,15 @@
  * Nothing converts the other way, so it can read and update only the records that are still stored so.
  */
 import { isDeepStrictEqual } from "node:util";
+import { encode } from "@mycnet/protocols/codec";
 import type { SessionRecord } from "@mycnet/protocols/sessions";
 import {
   CallError,
   givenFields,
   isPlain,
   noRecord,
-  parseValue,
   recordChanged,
+  type RecordToCheck,
   schemaOfFields,
   type SessionCallContext,
   type TableCaller,
@@ -29,7 +30,8 @@ import {
   type Steps,
 } from "../../../shared/records/eventual.ts";
 import { Declared } from "../../../shared/records/field_mask.ts";
-import { fillDefaults } from "../../../shared/records/state_defaults.ts";
+import { fingerprintOf } from "../../../shared/records/fingerprint.ts";
+import { addMissingFields, fillDefaults } from "../../../shared/records/state_defaults.ts";
 import { parseEdited } from "../../../shared/records/stored_values.ts";
 import {
   parseKnown,
@@ -114,6 +116,8 @@ function* update(type: SessionType, changes: unknown, draft: Draft): Steps<unkno
   const before = yield* settled(read(type, draft.key, record, stateVersion));
   if (!isPlain(before)) throw hasNoFields(type, draft.key);
   checkExpected(type, draft, before);
+  requireCallersCheck(type, draft, record, before);
+  addMissingFields(before, callerOf(draft).defaults);
   if (stateVersion < type.stateVersion) return yield* updateOlder(type, changes, draft, before);
   const schema = type.definition.session.state;
   const { isEdit = false, removed = [], parsed } = callerOf(draft);
@@ -160,6 +164,28 @@ function checkExpected(type: SessionType, draft: Draft, before: Fields): void {
   throw new CallError("conflict", message, { remedy, details: recordChanged });
 }
 
+/** Has a caller with other rules for the whole record check its update against this very record. */
+function requireCallersCheck(
+  type: SessionType,
+  draft: Draft,
+  record: SessionRecord,
+  before: Fields,
+): void {
+  const { checked, digest: schemaDigest } = callerOf(draft);
+  const isSameSchema = schemaDigest === fingerprintOf(type.definition.session.state).digest;
+  if (checked === undefined || isSameSchema) return;
+  const digest = recordDigest(record.state);
+  if (checked === digest) return;
+  const message = `the host of "${type.name}" has another schema, so the caller has to check ` +
+    "this update against the whole record";
+  if (Draft.subjectOf(draft).call.sessionCall?.hidesRecord) {
+    const remedy = "Finish the deploy, or use put.";
+    throw new CallError("unavailable", `${message}, which it may not read`, { remedy });
+  }
+  const details: RecordToCheck = { recordToCheck: encode(before, "state"), digest };
+  throw new CallError("conflict", message, { details });
+}
+
 /** @throws `unavailable` if the caller's code is newer than this host's. */
 function layoutOfCaller(type: SessionType, draft: Draft): number {
   const stateVersion = Draft.subjectOf(draft).call.sessionCall?.stateVersion ?? type.stateVersion;
@@ -193,10 +219,11 @@ function* store(type: SessionType, given: unknown, draft: Draft): Steps<void> {
   const isOlder = layoutOfCaller(type, draft) < type.stateVersion;
   if (isOlder) return yield* storeOlder(type, given, draft);
   const write = writeOf(type, draft, given);
-  const { schema, declared } = write;
+  const { schema, declared, parsedByCaller } = write;
+  const basis = { stored: undefined, isValidated: parsedByCaller !== undefined };
   const parsed = declared === undefined
     ? given
-    : yield* recordOf(parseKnown(schema, given, (it) => parseValue(schema, it)));
+    : yield* recordOf(parseKnown(schema, given, (it) => parseEdited(schema, it, basis)));
   yield* settled(checkRecord(type, draft, parsed));
   draft.state = yield* replacedRecord(write, parsed, yield* replacedState(type, draft));
 }

@@ -82,7 +82,7 @@ export function* changedRecord(write: Write, stored: Fields, isEdit: boolean): S
   const changes = write.sent as Fields;
   const whole = withChanges(stored, changes);
   checkParsable(write, whole);
-  const parsed = yield* parseChanged(schema, stored, changes, isEdit);
+  const parsed = yield* parseChanged(write, stored, isEdit);
   if (!isPlain(parsed)) return parsed;
   const known = yield* settled(knownPart(schema, stored));
   const after = { ...withUnknownFields(parsed, stored, known) as Fields };
@@ -136,15 +136,13 @@ function withChanges(stored: Fields, changes: Fields): Fields {
 }
 
 /** Returns the changed record as the host's schema parses it. @throws `invalid_argument`. */
-function* parseChanged(
-  schema: AnySchema,
-  stored: Fields,
-  changes: Fields,
-  isEdit: boolean,
-): Steps<unknown> {
+function* parseChanged(write: Write, stored: Fields, isEdit: boolean): Steps<unknown> {
+  const { schema, parsedByCaller } = write;
+  const changes = write.sent as Fields;
   const values = givenFields(changes);
   const whole = withChanges(stored, changes);
-  const basis = { stored, inputFields: isEdit ? undefined : Object.keys(changes) };
+  const inputFields = isEdit ? undefined : Object.keys(changes);
+  const basis = { stored, inputFields, isValidated: parsedByCaller !== undefined };
   const parse = (schema: AnySchema, record: unknown): Eventual<SchemaResult<unknown>> =>
     parseKnown(schema, record, (it) => parseEdited(schema, it, basis));
   const result = yield* settled(parse(schema, whole));

@@ -1,0 +1,38 @@
+/** Judges a write by its caller's schema, whose rules a host of another version does not know. */
+import { isDeepStrictEqual } from "node:util";
+import type { AnySchema, SchemaResult } from "../../../core/mod.ts";
+import { settled, type Steps } from "./eventual.ts";
+import { parseStored } from "./stored_values.ts";
+import { parseKnown } from "./unknown_parts.ts";
+
+type Issues = NonNullable<SchemaResult<unknown>["issues"]>;
+
+/**
+ * Returns the issues of a changed state for which the change is to blame. A field that it leaves as
+ * it was may hold a value that only another version accepts, and must not keep others from changing.
+ */
+export function* issuesOfChange(
+  schema: AnySchema,
+  issues: Issues,
+  before: unknown,
+  after: unknown,
+): Steps<Issues> {
+  if (before === undefined) return issues;
+  const stored = yield* settled(parseKnown(schema, before, (it) => parseStored(schema, it)));
+  const isOld = (issue: Issues[number]): boolean =>
+    isDeepStrictEqual(valueAt(before, issue), valueAt(after, issue)) &&
+    (stored.issues ?? []).some((it) => isSameIssue(it, issue));
+  return issues.filter((it) => !isOld(it));
+}
+
+function keysOf({ path = [] }: Issues[number]): PropertyKey[] {
+  return path.map((it) => typeof it === "object" ? it.key : it);
+}
+
+function valueAt(state: unknown, issue: Issues[number]): unknown {
+  return keysOf(issue).reduce((value: unknown, key) => Object(value)[key], state);
+}
+
+function isSameIssue(a: Issues[number], b: Issues[number]): boolean {
+  return a.message === b.message && isDeepStrictEqual(keysOf(a), keysOf(b));
+}
