@@ -58,6 +58,7 @@ import {
 } from "../../shared/etcd/client.ts";
 import { encodeFormat, formatRecord } from "../../shared/node/cluster_format.ts";
 import { isFinal, isNoSpace } from "../../shared/etcd/errors.ts";
+import { operationsOf } from "./etcd/branches.ts";
 import { Compactor, SpaceMonitor } from "./etcd/maintenance.ts";
 import { EtcdMonitor } from "./etcd/monitor.ts";
 import { EtcdRevisions, raiseDelay, raisesTable } from "./etcd/revisions.ts";
@@ -123,26 +124,6 @@ interface Setup {
 
 type Write = Transaction["then"][number];
 
-/** etcd's default `--max-txn-ops`, less one for the guard's transaction around them. */
-const maxFlatWrites = 127;
-const writesPerGroup = 64;
-
-/**
- * Returns the operations of a branch. etcd limits the length of each list, plus those of the lists
- * around it, so many writes go into nested transactions. They still commit at one revision. The
- * first write of each table stays outside, since etcd 3.4 checks no roles in nested transactions.
- */
-function operationsOf(writes: readonly Write[], operationOf: (write: Write) => object): object[] {
-  if (writes.length <= maxFlatWrites) return writes.map(operationOf);
-  const byTable = [...Map.groupBy(writes, (it) => it.table).values()];
-  const operations = byTable.map(([first]) => operationOf(first));
-  const others = byTable.flatMap((it) => it.slice(1)).map(operationOf);
-  while (others.length > 0) {
-    operations.push({ request_txn: { success: others.splice(0, writesPerGroup) } });
-  }
-  return operations;
-}
-
 /** An etcd lease with its guard key. */
 class EtcdLease extends LocalLease {
   /** The last known revision of the guard key, or 0 if the key does not exist yet. */
@@ -193,14 +174,16 @@ class EtcdCoordination implements Coordination, AsyncDisposable {
         const put = { key: name, value: value.toBase64(), ...bound && { lease: lease.id } };
         return { request_put: put };
       };
+      const isGuarded = [...then, ...other].some((it) => it.bound);
+      const limits = { comparisons: compared.length, isGuarded };
       const request = {
         compare: await Promise.all(compared.map((it) => this.#comparisonOf(it, signal))),
-        success: operationsOf(then, operationOf),
-        failure: operationsOf(other, operationOf),
+        success: operationsOf(then, operationOf, limits),
+        failure: operationsOf(other, operationOf, limits),
       };
       await this.#finalizeIfNew(signal);
       await this.#fenceUnanswered(lease, signal);
-      const { header, succeeded = false } = [...then, ...other].some((it) => it.bound)
+      const { header, succeeded = false } = isGuarded
         ? await this.#guarded(request, lease, signal)
         : await this.#unguarded(request, signal);
       const revision = Number(header.revision);

@@ -220,3 +220,18 @@ etcdTest(
     }
   },
 );
+
+etcdTest("many writes fit beside many comparisons", async (version) => {
+  await using server = await EtcdServer.start({ version });
+  await using started = await start(server.endpoint);
+  const sizes = [[80, 160, false], [125, 250, false], [128, 128, false], [80, 160, true]] as const;
+  for (const [round, [comparisons, writes, bound]] of sizes.entries()) {
+    const keys = Array.from({ length: writes }, (_, i) => `${round}/${i}`);
+    const absent = keys.slice(0, comparisons).map((key) => ({ table, key, revision: 0 }));
+    const transaction = { if: absent, then: keys.map((key) => ({ ...put(key), bound })) };
+    assert.equal((await started.value.commit(transaction)).held, true);
+    assert.equal((await started.value.commit(transaction)).held, false);
+    const { entries } = await started.value.read(table, { prefix: `${round}/` });
+    assert.equal(entries.length, writes);
+  }
+});
