@@ -53,6 +53,8 @@ export interface ShardRecord {
   readonly unverified?: boolean | undefined;
   /** True while another host asks whether any member still runs. One that does clears it. */
   readonly doubted?: boolean | undefined;
+  /** True while a new shard waits for its first backups, and has answered nothing. */
+  readonly unused?: boolean | undefined;
   /** True if an operator has given up the members. */
   readonly abandoned?: boolean | undefined;
 }

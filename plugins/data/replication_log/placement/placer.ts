@@ -23,6 +23,7 @@ import {
 import { MycnetError, raceTimeout } from "../../../../core/mod.ts";
 import { planForDepartedMembers } from "./departed_members.ts";
 import { DropWait } from "./drop_wait.ts";
+import { hasFirstBackups } from "./first_backups.ts";
 import { MoveWait } from "./move_wait.ts";
 import { OutdatedCopy } from "./outdated_copy.ts";
 import type { PlacementContext } from "./context.ts";
@@ -353,7 +354,7 @@ export class ShardPlacer {
     const members = record.members.map((it) =>
       it === own ? { ...it, lost: lost || undefined } : it
     );
-    return () => this.#write(record, { members });
+    return () => this.#write(record, { members, unused: record.unused });
   }
 
   #planAsBackup(
@@ -403,7 +404,7 @@ export class ShardPlacer {
     const learners = [...wanted, ...substituteHosts(view, shard, this.#context.replicator)];
     leader.setLearners(learners.filter((node) => node !== view.self && isUp(node)));
     const expected = wanted.filter((node) => isRunning(view.stateOf(node)));
-    shard.mayLead ||= hasFirstBackups(view, record);
+    shard.mayLead ||= !record.unused && hasFirstBackups(view, record);
     const problem = shortage(view, record);
     const isHopeless = problem !== undefined && !canCommit(view, record, expected);
     shard.refusal = isHopeless && waited("copies") >= refuseAfterMs
@@ -446,6 +447,7 @@ export class ShardPlacer {
         return this.#write(record, { members });
       };
     }
+    if (record.unused && hasFirstBackups(view, record)) return () => this.#write(record, {});
     // An offset takes effect with the next term.
     const isBelowFloor = (record.epochOffset ?? 0) < this.#context.records.epochFloor;
     if (isBelowFloor) return () => this.#handOver(record, own);
@@ -520,6 +522,7 @@ export class ShardPlacer {
       ...record,
       unverified: undefined,
       doubted: undefined,
+      unused: undefined,
       ...change,
       version: records.versionAfter(record),
     };
@@ -529,13 +532,6 @@ export class ShardPlacer {
     const peak = Math.max(next.peak, next.members.length);
     return await records.write(this.shard.number, { ...next, peak }, signal);
   }
-}
-
-/** A new shard does not answer from one copy while its first backups are on their way. */
-function hasFirstBackups(view: PlacementView, { epoch, peak }: ShardRecord): boolean {
-  if (epoch > 1) return true;
-  const expected = wantedHosts(view).filter((node) => isRunning(view.stateOf(node)));
-  return peak >= Math.min(view.minCopies, expected.length);
 }
 
 /** Returns a record's members with one of them as the primary. */

@@ -13,6 +13,7 @@ import {
 } from "@mycnet/protocols/replication";
 import { lineageAfterLoss } from "../../../shared/shards/lineage.ts";
 import type { PlacementChange, PlacementContext } from "./context.ts";
+import { hasFirstBackups } from "./first_backups.ts";
 import { randomId, type Shard } from "../shard/shard.ts";
 
 /**
@@ -76,7 +77,8 @@ export class ShardRecovery {
     }
     if (records.isUnconfirmed(stored)) return this.#confirm(view, stored, isTick);
     const own = stored.members.find((it) => it.node === view.self);
-    if (definition.ifLost !== "empty" || own?.copy === this.#shard.copy.id) return undefined;
+    const mayRestart = definition.ifLost === "empty" || stored.unused;
+    if (!mayRestart || own?.copy === this.#shard.copy.id) return undefined;
     const isDue = this.#isDue(view, waited("empty"), restartStaggerMs);
     return isDue ? () => this.#restart(view) : undefined;
   }
@@ -154,16 +156,19 @@ export class ShardRecovery {
   }
 
   /** Starts a new history with this node as its only member. */
-  async #restart({ self }: PlacementView, keepsCopy = false): Promise<boolean> {
+  async #restart(view: PlacementView, keepsCopy = false): Promise<boolean> {
     const { host, records, replicator, signal, definition } = this.#context;
     const shard = this.#shard;
     const stored = records.get(shard.number);
     const epoch = Math.max(stored?.epoch ?? 0, shard.copy.epoch) + 1;
+    // An abandoned record may be from an old backup of the store, and the shard used since.
+    const wasUsed = stored !== undefined && (!stored.unused || stored.abandoned === true);
+    const isUnused = !wasUsed && !hasFirstBackups(view, { epoch, peak: 1, unused: true });
     // A write that failed may still take effect. With another copy, the new shard would be lost.
     const isRetry = stored === undefined && shard.copy.id === this.#createdCopy;
     const { id, lineage } = isRetry
       ? shard.copy
-      : await this.#startHistory(stored !== undefined, epoch, keepsCopy);
+      : await this.#startHistory(wasUsed, epoch, keepsCopy);
     this.#createdCopy = stored === undefined ? id : undefined;
     if (records.get(shard.number) !== stored || shard.copy.id !== id) return false;
     // The lost copies may have granted a lease.
@@ -173,13 +178,14 @@ export class ShardRecovery {
       epoch: Math.max(epoch, shard.copy.epoch + 1),
       epochOffset: Math.max(stored?.epochOffset ?? 0, records.epochFloor) || undefined,
       lineage,
-      members: [{ node: self, copy: id }],
+      members: [{ node: view.self, copy: id }],
       peak: 1,
+      unused: isUnused || undefined,
       shards: definition.shards,
       durability: definition.durability,
       ...definition.partitioned && { partitioned: true },
     }, signal);
-    if (isWritten && stored !== undefined) {
+    if (isWritten && wasUsed) {
       host.log.warn("Restarted a shard whose in-sync copies were lost.", {
         log: definition.name,
         shard: shard.number,
@@ -191,13 +197,13 @@ export class ShardRecovery {
 
   /** Gives this node's copy a new history, and returns the ids of both. */
   async #startHistory(
-    hadRecord: boolean,
+    wasUsed: boolean,
     epoch: number,
     keepsCopy: boolean,
   ): Promise<{ id: number; lineage: number }> {
     const { host, replicator } = this.#context;
     const shard = this.#shard;
-    const isLoss = hadRecord && replicator.isDurable;
+    const isLoss = wasUsed && replicator.isDurable;
     const lineage = isLoss ? lineageAfterLoss(randomId(host)) : randomId(host);
     const id = keepsCopy ? shard.copy.id : randomId(host);
     const { log } = shard.copy;

@@ -58,6 +58,7 @@ const recordSchema = z.object({
   restored: z.boolean().optional(),
   unverified: z.boolean().optional(),
   doubted: z.boolean().optional(),
+  unused: z.boolean().optional(),
   abandoned: z.boolean().optional(),
 });
 /** The stored record of a partitioned log names its number of shards differently. */
@@ -241,7 +242,8 @@ export class LogRecords implements LayoutRoutes {
 
   isLost(shard: number): boolean {
     const record = this.get(shard);
-    return record !== undefined && !record.abandoned && record.members.every((it) => it.lost);
+    if (record === undefined || record.abandoned || record.unused) return false;
+    return record.members.every((it) => it.lost);
   }
 
   describe(shard: number | undefined): string {

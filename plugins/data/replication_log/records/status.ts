@@ -41,6 +41,9 @@ export function recordProblem(view: RecordView, shard: number): string | undefin
   if (record === undefined) return "it has not been created yet";
   if (record.abandoned) return "its loss was accepted, and no host has restarted it yet";
   if (record.members.every((it) => it.lost)) {
+    if (record.unused && !view.isUnconfirmed(record)) {
+      return "its first copy was lost before any use, and no host has created it again yet";
+    }
     if (record.durability === "memory") {
       return `all its in-sync copies are gone (they were in the memory of ${nodesOf(record)}); ` +
         `run \`mycnet sessions accept-loss ${view.name}\`, or define it with ifLost: "empty" to ` +
