@@ -3,15 +3,17 @@ import assert from "node:assert/strict";
 import { z } from "zod";
 import { coordination } from "../../../core/contracts/coordination.ts";
 import { replicationLog } from "../../../core/contracts/replication_log.ts";
-import { defineMessage, defineTable, type Node } from "../../../mod.ts";
+import { defineMessage, defineSession, defineTable, type Node } from "../../../mod.ts";
 import { decodeFloor, floorRecord } from "../../../plugins/shared/backup/records.ts";
 import type { SimNode, Simulation } from "../../../simulation.ts";
 import { raftFiles, storeOf } from "../coordination/damage.ts";
 import { changeGroup, cluster } from "../coordination/fixture.ts";
 import { copyFolder, type FolderCopy, putFolderBack } from "../folder_copy.ts";
 import { scenario } from "../harness.ts";
+import { Cluster } from "../queues/fixture.ts";
 import { Copy, hosting, note } from "../sessions/history_fixture.ts";
 import { account, Bank, numbered, once, patient } from "./fixture.ts";
+import { account as buyer, hostAccounts, mails } from "./shop.ts";
 
 const orders = defineTable("order", { state: z.object({ n: z.int() }), shards: 4 });
 
@@ -109,6 +111,55 @@ scenario("event numbers do not repeat after a recovery from a snapshot", once, a
   await assert.rejects(eventsOf(bank, "ada", 3, 1), { code: "not_found" });
   const [[ofNewSession]] = await eventsOf(bank, "bob", 0, 1);
   assert.ok(ofNewSession > 1);
+});
+
+scenario(
+  "a transaction publishes to sessions with many events after a recovery",
+  once,
+  async (sim) => {
+    const room = defineSession("room", {
+      version: 1,
+      shards: 1,
+      state: z.int(),
+      events: z.string(),
+      methods: { say: { input: z.int(), output: z.void() } },
+    });
+    const { node } = await Bank.start(sim, "a");
+    node.host(room, { create: () => 0, say: (bytes, { publish }) => publish("x".repeat(bytes)) });
+    const keys = numbered(4);
+    for (const key of keys) {
+      for (let round = 0; round < 16; round++) await node.session(room, key).say(60_000, patient);
+    }
+    await changeGroup(node, "recover");
+    await sim.run(20_000);
+    await node.transaction(async (tx) => {
+      for (const key of keys) for (const bytes of [0, 1]) await tx.session(room, key).say(bytes);
+    });
+
+    const events = node.session(room, keys[3]).subscribe({ after: 15 })[Symbol.asyncIterator]();
+    assert.equal((await events.next()).value.sequence, 16);
+    const { sequence } = (await events.next()).value;
+    assert.ok(sequence > 17);
+    assert.deepEqual((await events.next()).value, { sequence: sequence + 1, value: "x" });
+    await events.return!();
+  },
+);
+
+scenario("a shard from a snapshot loses no job that it sends afterwards", once, async (sim) => {
+  const sent: unknown[] = [];
+  const cluster = await Cluster.start(sim, "a", (node) => node.work(mails, (it) => sent.push(it)));
+  const worker = await cluster.add("w", hostAccounts);
+  const order = async (id: number) => {
+    await cluster.node.session(buyer, "ada").order(id, patient);
+    await sim.run(10_000);
+  };
+  await order(1);
+  const snapshot = await copyFolder(worker);
+  for (const id of [2, 3]) await order(id);
+  await goBack(worker, snapshot);
+  await changeGroup(cluster.node, "recover");
+  for (const id of [4, 5, 6]) await order(id);
+  assert.deepEqual(sent, [1, 2, 3, 4, 5, 6]);
 });
 
 scenario("the outbox of a snapshot repeats no message", once, async (sim) => {

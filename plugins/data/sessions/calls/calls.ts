@@ -90,6 +90,10 @@ export class Calls {
     const { key } = context.sessionCall;
     if (hasOutsideEffects(method) && term.isChanging(key)) await term.answer(null);
     staging.checkLive();
+    if (!method.readOnly && this.#moveEvents(key, staging)) {
+      await term.answer(null);
+      staging.checkLive();
+    }
     const stored = staging.read(recordRow(key));
     const record = stored && decodeRecord(stored);
     const effects = new Effects(record?.timers ?? []);
@@ -114,6 +118,19 @@ export class Calls {
       cause: hasCause ? causeOfTransaction(invocation, staging.cause) : undefined,
     });
     return result;
+  }
+
+  /**
+   * Renumbers a session's events after a recovery, ahead of a transaction that holds its key. As a
+   * part of it, those of a few sessions would exceed its size limit. Returns true if that was due.
+   */
+  #moveEvents(key: string, staging: Staging): boolean {
+    const term = this.#term;
+    const { read, lostEventFloor } = term;
+    if (lostEventFloor === 0 || staging.hasChanged(recordRow(key))) return false;
+    const rows = this.#type.moveOfEvents(key, term.recordOf(key), read, lostEventFloor);
+    term.write(rows);
+    return rows.length > 0;
   }
 
   /** True if a call that is sent ahead of its turn may start now. */

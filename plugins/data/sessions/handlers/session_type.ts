@@ -294,6 +294,19 @@ export class SessionType implements ShardType {
     return rows;
   }
 
+  /** Returns the writes that move a session's events above a floor, if they are below it. */
+  moveOfEvents(
+    key: string,
+    record: SessionRecord | undefined,
+    read: ReadRow,
+    floor: number,
+  ): Row[] {
+    if (record?.events === undefined || record.events[2] >= floor) return [];
+    const rows: Row[] = [];
+    const events = appendEvents(key, record.events, [], retention, read, rows, floor);
+    return [...rows, this.write(key, { ...record, events })];
+  }
+
   /** Returns the time from which a session's expiry counts after a change. */
   #usedAtAfterChange({ record, method, keepsExpiry }: Invocation, time: number): number {
     if (!this.expires) return 0;

@@ -36,6 +36,9 @@ const retries = { initial: 100, cap: 5000, least: 0.5 };
 /** With this many calls' messages undelivered, handlers cannot send more to that destination. */
 const maxBacklog = 10_000;
 
+/** The sequence numbers that a sender may use in one ms, without overtaking the clock. */
+const sequencesPerMs = 1000;
+
 /** A restore or a loss of data starts a new `history`, in which the sequence may repeat. */
 type Sender = [history: string, id: string, sequence: number];
 
@@ -167,13 +170,19 @@ export class Outbox implements TermPart {
     return batch;
   }
 
+  /**
+   * Sequence numbers follow the clock. A shard that has gone back to a copy of its disk would
+   * otherwise use some again, and their receivers would skip the new messages as repeats.
+   */
   #nextSender(): Sender {
     const term = this.#term;
+    const { host } = this.#type;
     const history = `${term.primary.lineage}/${term.restore.run}`;
     const stored = term.read(senderRow);
     const last = stored && decode(stored) as Sender;
+    const byClock = Math.floor(host.wallTime()) * sequencesPerMs;
     return last?.[0] === history
-      ? [history, last[1], last[2] + 1]
-      : [history, this.#type.host.id(), 1];
+      ? [history, last[1], Math.max(last[2] + 1, byClock)]
+      : [history, host.id(), byClock];
   }
 }

@@ -14,7 +14,7 @@ export interface Destination {
   readonly key: string;
 }
 
-/** Numbers a batch. Its receiver must ignore a sequence number that it has seen from that sender. */
+/** Numbers a batch, with gaps. Its receiver must ignore one that is not above that sender's last. */
 export type BatchNumber = readonly [sender: string, sequence: number];
 
 /** Counts messages against the size of one delivery. */

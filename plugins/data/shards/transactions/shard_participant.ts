@@ -325,6 +325,7 @@ export class ShardParticipant {
       id: branch.id,
       cause: branch.cause,
       read: (row) => this.#read(branch, row),
+      hasChanged: (row) => branch.rows.has(row),
       checkLive: () => this.#checkLive(branch),
       stage: (call) => this.#stage(branch, call),
     });

@@ -20,6 +20,8 @@ export interface Staging {
   readonly cause: Cause | undefined;
   /** Reads a row, with the transaction's earlier changes. */
   readonly read: ReadRow;
+  /** True if the transaction has changed a row. */
+  hasChanged(row: string): boolean;
   /** Throws if it has ended. Call it after each wait. */
   checkLive(): void;
   /** Records the call as successful. @throws `too_large`. */
