@@ -218,10 +218,7 @@ export async function initCluster(options: InitOptions): Promise<InitResult> {
       await issue(await completeNode(node, renewed, options), cluster, authority, options),
     );
   }
-  const founder = nodes.find((it) => it.created && it.type === "sclerotia");
-  if (founder !== undefined && await readTextIfExists(paths.founder) === nextFullNode) {
-    await writeFileAtomic(paths.founder, founder.id, publicMode, host.randomBytes(4).toHex());
-  }
+  await markFounder(paths, nodes.filter((it) => it.created), options);
   return {
     cluster,
     stateDir,
@@ -309,6 +306,23 @@ export async function readClusterId(stateDir: string): Promise<string | undefine
     `${paths.cluster} is corrupted: expected {"version": 1, "cluster": "<id>"}. Restore it, ` +
       "or delete the folder and start again",
   );
+}
+
+/**
+ * Lets the first full node bootstrap the Raft group. If it starts on another machine, the mark stays
+ * in this folder, and must not pass to a new node that replaces it under the same id.
+ */
+async function markFounder(
+  paths: ClusterPaths,
+  created: readonly IssuedNode[],
+  { host }: InitOptions,
+): Promise<void> {
+  const marked = await readTextIfExists(paths.founder);
+  const mark = (id: string): Promise<void> =>
+    writeFileAtomic(paths.founder, id, publicMode, host.randomBytes(4).toHex());
+  const first = created.find((it) => it.type === "sclerotia");
+  if (marked === nextFullNode && first !== undefined) await mark(first.id);
+  else if (created.some((it) => it.id === marked)) await mark("");
 }
 
 async function createAuthority(

@@ -40,6 +40,20 @@ Deno.test("only the first full node of a new cluster bootstraps its Raft group",
   });
 });
 
+Deno.test("a node that replaces the first full node under its id does not bootstrap", async () => {
+  await inFolder(async (stateDir) => {
+    const nodes = [{ id: "oak", type: "sclerotia" }] as const;
+    const founder = join(stateDir, "founder");
+    await init(stateDir, { nodes });
+    await init(stateDir, { nodes, renew: true });
+    assert.equal(await Deno.readTextFile(founder), "oak");
+
+    await Deno.remove(join(stateDir, "nodes", "oak"), { recursive: true }); // It has moved away.
+    await init(stateDir, { nodes });
+    assert.equal(await Deno.readTextFile(founder), "");
+  });
+});
+
 Deno.test("init makes a cluster whose private files are private", async () => {
   await inFolder(async (stateDir) => {
     const result = await init(stateDir, { cluster: "prod" });
