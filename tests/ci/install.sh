@@ -32,6 +32,8 @@ install_packages() {
   command -v faketime >/dev/null || wanted+=(faketime)
   ldconfig -p | grep -F liblz4.so.1 >/dev/null || wanted+=(liblz4-1)
   command -v dnsmasq >/dev/null || wanted+=(dnsmasq-base) # Without its service.
+  command -v mariadbd >/dev/null || wanted+=(mariadb-server-core) # Without its service.
+  command -v mariadb >/dev/null || wanted+=(mariadb-client-core)
   [ "${#wanted[@]}" -gt 0 ] || return 0
   echo "Installing ${wanted[*]} for the tests."
   command -v apt-get >/dev/null || return 1

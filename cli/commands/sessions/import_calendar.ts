@@ -18,7 +18,7 @@ const formatsByOrder: Readonly<Record<DateOrder, readonly string[]>> = {
 };
 const orders = Object.keys(formatsByOrder) as DateOrder[];
 const timeFormats = ["H:mm", "H:mm:ss", "H:mm:ss.u", "h:mm a", "h:mm:ss a"];
-const timeOfDay = /(?:T|,? )(?<time>\d\d?:[\d:.]+(?: [AP]M)?) ?(?<offset>Z|[+-][\d:]+)?$/i;
+const timeOfDay = /(?:T|,? )(?<time>\d\d?:[\d:.]+(?: [AP]M)?) ?(?<offset>Z|UTC|GMT|[+-][\d:]+)?$/i;
 const shortYear = /^\d\d?[./-]\w+[./-]\d\d$/;
 const maxLength = 64;
 const maxRememberedDays = 10_000;
@@ -76,6 +76,10 @@ export class Calendar {
     const day = this.#dayOf(text.replace(timeOfDay, ""), order);
     const { time, offset = "" } = timeOfDay.exec(text)?.groups ?? {};
     if (day === undefined || time === undefined) return day;
+    // The parser would wrap such an hour around, and leave the day as it is.
+    const hour = parseInt(time);
+    if (hour > 12 && /[AP]M$/i.test(time)) return undefined;
+    if (hour > 23) return `${day}T${time}${offset}`;
     for (const format of timeFormats) {
       const read = this.#parse(time, format);
       if (read !== undefined) return `${day}T${read.time}${offset}`;

@@ -112,6 +112,20 @@ export class Columns {
     return this.#columns.map(({ field }) => field === undefined ? undefined : shape.field(field));
   }
 
+  /** @throws unless a cell `NULL` or `null` is not stored, or is JSON. */
+  refuseNullWord(at: number, word: string): void {
+    const { name = "", field } = this.#columns[at] ?? {};
+    if (field === undefined && at !== this.#keyAt) return;
+    if (word === "null" && field !== undefined && this.#rules.shape.field(field).allows("object")) {
+      return;
+    }
+    throw new Error(
+      `${
+        labelOf(name)
+      } is ${word}; set --null ${word} to read that as null, or --null '\\N' to keep it`,
+    );
+  }
+
   /** Returns the line for a row of CSV. @throws with the column of a bad cell. */
   lineOfCells(cells: readonly (string | null)[], conventions: Conventions): string {
     const named = this.#columns.findLastIndex((it) => it.name !== "") + 1;

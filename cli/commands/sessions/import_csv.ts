@@ -1,14 +1,23 @@
 /** Reads CSV of any length as the lines of an import. */
 import { Buffer, isUtf8 } from "node:buffer";
+import type { Writable } from "node:stream";
 import { MycnetError, type TextLine, textOf } from "../../../core/mod.ts";
 import { checkNamedColumns, Columns, hasKeyColumn, type RowRules } from "./import_columns.ts";
 import { type Dialect, dialectOf, type TableOptions, unescapeCell } from "./import_dialect.ts";
 import { encodingHint } from "./import_encodings.ts";
 import { withEvidence } from "./import_evidence.ts";
+import { withoutObjectId } from "./import_mongo.ts";
+import { withHexEscapes } from "./import_mysql.ts";
 
 /** The parser gets bytes as Latin-1, so that a cell which is not UTF-8 fails alone. */
 type Cells = (string | null)[];
-type Row = { readonly number: number } & ({ readonly cells: Cells } | { readonly problem: string });
+type Row = { readonly number: number } & (ParsedRow | { readonly problem: string });
+
+interface ParsedRow {
+  readonly cells: Cells;
+  /** The places of the cells that may stand for null, or be a text. */
+  readonly unclearNulls: readonly number[];
+}
 
 /** The rows in so many bytes show a file's conventions, before the first row is read. */
 const sampleBytes = 4 * 1024 * 1024;
@@ -38,7 +47,7 @@ export async function* csvLines(
     const { sample, isWhole } = await takeSample(rows);
     const given = {
       ...rules.conventions,
-      decimal: rules.conventions.decimal ?? (dialect.format === "postgres" ? "." : undefined),
+      decimal: rules.conventions.decimal ?? (isOfDatabase(dialect) ? "." : undefined),
       mayGroupWithPoint: dialect.delimiter === ";" || dialect.delimiter === "\t",
     };
     const conventions = withEvidence(given, {
@@ -49,6 +58,7 @@ export async function* csvLines(
     const lineOf = (row: Row): TextLine => {
       if ("problem" in row) return row;
       try {
+        for (const at of row.unclearNulls) columns.refuseNullWord(at, row.cells[at]!);
         return { number: row.number, text: columns.lineOfCells(row.cells, conventions) };
       } catch (error) {
         return { number: row.number, problem: textOf(error) };
@@ -59,6 +69,10 @@ export async function* csvLines(
   } finally {
     await rows.return(undefined);
   }
+}
+
+function isOfDatabase({ format }: Dialect): boolean {
+  return format === "postgres" || format === "mysql";
 }
 
 async function takeSample(rows: AsyncIterator<Row>): Promise<{ sample: Row[]; isWhole: boolean }> {
@@ -98,7 +112,7 @@ async function* decoded(rows: AsyncIterable<Row>, dialect: Dialect): AsyncGenera
     const isEndMarker = cells.length === 1 && cells[0] === "\\.";
     if (isEndMarker || cells.every((it) => !it?.trim())) continue;
     try {
-      yield { number, cells: cells.map((it, at) => it && decodeCell(it, at, dialect)) };
+      yield { ...row, cells: cells.map((it, at) => it && decodeCell(it, at, dialect)) };
     } catch (error) {
       yield { number, problem: textOf(error) };
     }
@@ -109,7 +123,7 @@ function decodeCell(cell: string, at: number, dialect: Dialect): string {
   try {
     // What converts a file's line endings converts those within its cells too.
     const text = unescapeCell(dialect.hasCrlf ? cell.replaceAll("\r\n", "\n") : cell, dialect);
-    if (!/[\x80-\xff]/.test(text)) return text;
+    if (!/[\x80-\xff]/.test(text)) return withoutObjectId(text);
     const bytes = Buffer.from(text, "latin1");
     if (isUtf8(bytes)) return bytes.toString();
     throw new Error(`is not valid UTF-8; ${encodingHint}`);
@@ -121,41 +135,23 @@ function decodeCell(cell: string, at: number, dialect: Dialect): string {
 /** A syntax error is the last row, since nobody can tell where the next one starts. */
 async function* rowsOf(
   chunks: AsyncIterable<Uint8Array>,
-  { delimiter, isPadded, preamble, format, nullText, mayHaveEscapes }: Dialect,
+  dialect: Dialect,
   maxRowBytes: number,
 ): AsyncGenerator<Row> {
-  const { parse } = await import("csv-parse");
   const rows: Row[] = [];
-  let number = 1 + (preamble.match(lineBreak)?.length ?? 0);
-  const isCopy = format === "postgres";
-  const nulls = isCopy ? ["\\N"] : [""];
-  if (nullText !== undefined) nulls.push(Buffer.from(nullText).toString("latin1"));
-  const parser = parse({
-    delimiter,
-    encoding: "latin1",
-    record_delimiter: ["\r\n", "\n", "\r"],
-    quote: isCopy ? false : '"',
-    ltrim: isPadded,
-    relax_column_count: true,
-    max_record_size: maxRowBytes,
-    cast: (cell, { quoting }) =>
-      (quoting ? cell === "" && nullText === "" : nulls.includes(cell)) ? null : cell,
-    // The parser's own stream drops the rows that it still holds at an error.
-    on_record(cells: Cells) {
-      rows.push({ number, cells });
-      number++;
-      for (const cell of cells) number += cell?.match(lineBreak)?.length ?? 0;
-      return null;
-    },
+  let number = 1 + (dialect.preamble.match(lineBreak)?.length ?? 0);
+  const breakInCell = dialect.format === "mysql" ? /\n|\\x0a/g : lineBreak;
+  const parser = await parserOf(dialect, maxRowBytes, (row) => {
+    rows.push({ number, ...row });
+    number++;
+    for (const cell of row.cells) number += cell?.match(breakInCell)?.length ?? 0;
   });
-  parser.on("error", () => {}); // The callback of each write gets it too.
   const feed = (chunk?: Uint8Array): Promise<unknown> =>
     new Promise((resolve) => chunk ? parser.write(chunk, resolve) : parser.end(resolve));
+  const table = withoutStart(chunks, dialect.preamble.length);
   let error: unknown;
-  let unwanted = preamble.length;
-  for await (const chunk of chunks) {
-    error = await feed(chunk.subarray(unwanted));
-    unwanted = Math.max(0, unwanted - chunk.length);
+  for await (const chunk of dialect.format === "mysql" ? withHexEscapes(table) : table) {
+    error = await feed(chunk);
     yield* rows.splice(0);
     if (error) break;
   }
@@ -163,10 +159,58 @@ async function* rowsOf(
   yield* rows;
   if (!error) return;
   const { code, index } = error as { code: string; index: number };
-  const problem = syntaxProblems[code] ?? strayQuote;
-  const hint = mayHaveEscapes ? " (a file of PostgreSQL's COPY needs --format postgres)" : "";
-  yield {
-    number,
-    problem: `column ${index + 1}: ${problem}${hint}. The rest of the file was not read`,
-  };
+  const problem = `${syntaxProblems[code] ?? strayQuote}${formatHint(dialect)}`;
+  yield { number, problem: `column ${index + 1}: ${problem}. The rest of the file was not read` };
+}
+
+function formatHint({ mayHaveEscapes, possibleEscapes }: Dialect): string {
+  if (mayHaveEscapes) {
+    return " (PostgreSQL's COPY needs --format postgres, and MySQL --format mysql)";
+  }
+  return possibleEscapes === undefined ? "" : " (a file of MySQL needs --format mysql)";
+}
+
+async function* withoutStart(
+  chunks: AsyncIterable<Uint8Array>,
+  bytes: number,
+): AsyncGenerator<Uint8Array> {
+  let unwanted = bytes;
+  for await (const chunk of chunks) {
+    yield chunk.subarray(unwanted);
+    unwanted = Math.max(0, unwanted - chunk.length);
+  }
+}
+
+async function parserOf(
+  dialect: Dialect,
+  maxRowBytes: number,
+  onRow: (row: ParsedRow) => void,
+): Promise<Writable> {
+  const { parse } = await import("csv-parse");
+  const { delimiter, isPadded, nullText, hasQuotes, isNullUnclear } = dialect;
+  const nulls = isOfDatabase(dialect) ? ["\\N"] : [""];
+  if (nullText !== undefined) nulls.push(Buffer.from(nullText).toString("latin1"));
+  let unclearNulls: number[] = [];
+  const parser = parse({
+    delimiter,
+    encoding: "latin1",
+    record_delimiter: [...dialect.lineEndings],
+    quote: hasQuotes && '"',
+    ltrim: isPadded,
+    relax_column_count: true,
+    max_record_size: maxRowBytes,
+    cast(cell, { quoting, index }) {
+      if (quoting) return cell === "" && nullText === "" ? null : cell;
+      if (isNullUnclear && (cell === "NULL" || cell === "null")) unclearNulls.push(index);
+      return nulls.includes(cell) ? null : cell;
+    },
+    // The parser's own stream drops the rows that it still holds at an error.
+    on_record(cells: Cells) {
+      onRow({ cells, unclearNulls });
+      unclearNulls = [];
+      return null;
+    },
+  });
+  parser.on("error", () => {}); // The callback of each write gets it too.
+  return parser;
 }

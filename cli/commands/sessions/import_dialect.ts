@@ -1,11 +1,12 @@
 /** Recognizes how a table is written: where its header is, its delimiter, and its escapes. */
 import { Buffer } from "node:buffer";
 import { hasKeyColumn, type RowRules } from "./import_columns.ts";
+import { isEnclosed, mysqlEscapes, unescapeMysql } from "./import_mysql.ts";
 
 /** What the user has said about a table's syntax. */
 export interface TableOptions {
-  /** `postgres` is the text format of `COPY`, which has backslash escapes and no quotes. */
-  readonly format: "csv" | "postgres" | undefined;
+  /** `postgres` is the text format of `COPY`. It and `mysql` have backslash escapes. */
+  readonly format: "csv" | "postgres" | "mysql" | undefined;
   /** The text of a cell that stands for null. */
   readonly nullText: string | undefined;
 }
@@ -14,12 +15,20 @@ export interface TableOptions {
 export interface Dialect extends TableOptions {
   readonly delimiter: string;
   readonly hasCrlf: boolean;
+  /** What ends a row. */
+  readonly lineEndings: readonly string[];
   /** True if a space follows each delimiter of the header. */
   readonly isPadded: boolean;
   /** What precedes the header, such as a title or `sep=;`. */
   readonly preamble: string;
   /** True if nothing shows whether a backslash starts an escape. */
   readonly mayHaveEscapes: boolean;
+  /** Set if nothing shows that the file is not MySQL's: finds the escapes that it would have then. */
+  readonly possibleEscapes: RegExp | undefined;
+  /** False if a quote is a character like any other. */
+  readonly hasQuotes: boolean;
+  /** True if nothing shows whether a cell `NULL` without quotes is a text. */
+  readonly isNullUnclear: boolean;
 }
 
 const delimiters = [",", ";", "\t", "|"];
@@ -56,15 +65,31 @@ export function dialectOf(head: string, rules: RowRules, options: TableOptions):
   const mayBeCopy = options.format === undefined && delimiter === "\t" &&
     !rows[headerAt].includes('"') && !hasOtherBackslash(head.replace(/\\$/, ""));
   const isCopy = mayBeCopy && options.nullText === undefined && head.search(copyNull) >= 0;
+  const format = isCopy ? "postgres" : options.format;
+  const escapes = mysqlEscapes(delimiter, delimiter === "\t" && !rows[headerAt].includes('"'));
+  const mayBeMysql = format === undefined && !unlikeCopy.test(head) &&
+    !head.replace(escapes, "").includes("\\");
+  // MySQL's server writes \N, but its client writes NULL.
+  const showsNull = format === "mysql" ? /(?<!\\)\\N/.test(head) : format !== undefined;
   return {
-    format: isCopy ? "postgres" : options.format,
+    format,
     nullText: options.nullText,
     delimiter,
     hasCrlf: header.endsWith("\r\n"),
+    lineEndings: lineEndingsOf(header, format),
     isPadded: isPadded && delimiter !== "\t",
     preamble: rows.slice(0, headerAt).join(""),
     mayHaveEscapes: mayBeCopy && !isCopy && !unlikeCopy.test(head),
+    possibleEscapes: mayBeMysql ? escapes : undefined,
+    hasQuotes: format === "mysql" ? isEnclosed(head, delimiter) : format !== "postgres",
+    isNullUnclear: options.nullText === undefined && !showsNull,
   };
+}
+
+/** MySQL escapes only its own line ending. It leaves a CR in a text as it is. */
+function lineEndingsOf(header: string, format: Dialect["format"]): string[] {
+  if (format === "mysql") return [header.endsWith("\r\n") ? "\r\n" : "\n"];
+  return header.endsWith("\n") ? ["\r\n", "\n"] : ["\r\n", "\n", "\r"];
 }
 
 /** The header is the first row that has the keys' column, if the rows above it are narrower. */
@@ -103,16 +128,35 @@ function hasOtherBackslash(text: string): boolean {
 }
 
 /** Resolves the escapes of a cell. @throws if it is not clear whether it has any. */
-export function unescapeCell(cell: string, { format, nullText, mayHaveEscapes }: Dialect): string {
+export function unescapeCell(cell: string, dialect: Dialect): string {
+  const { format, nullText, mayHaveEscapes, possibleEscapes } = dialect;
   if (format === "csv" || !cell.includes("\\")) return cell;
-  if (format === "postgres") return cell.replace(/\\([0-7]{1,3}|x[\da-f]{1,2}|.)/gis, unescaped);
+  if (format === "mysql") return unescapeMysql(cell);
+  if (format === "postgres") return unescapeCopy(cell);
   if (mayHaveEscapes && !hasOtherBackslash(cell)) {
-    throw new Error("may have an escape of PostgreSQL's COPY; set --format to postgres or csv");
+    throw new Error(
+      "may have an escape of PostgreSQL's COPY or of MySQL; set --format to postgres, mysql or csv",
+    );
   }
   if (cell === "\\N" && nullText === undefined) {
-    throw new Error("is \\N; set --null '\\N' to read that as null, or --format csv to keep it");
+    throw new Error(
+      "is \\N; set --format mysql or --null '\\N' to read that as null, or --format csv to keep it",
+    );
+  }
+  // A quote that no backslash precedes was doubled, as only CSV does.
+  if (possibleEscapes !== undefined && !/[\\"]/.test(cell.replace(possibleEscapes, ""))) {
+    throw new Error("may have an escape of MySQL; set --format to mysql or csv");
   }
   return cell;
+}
+
+function unescapeCopy(cell: string): string {
+  if (cell.replace(/\\./gs, "").endsWith("\\")) {
+    throw new Error(
+      "ends in a backslash, as MySQL writes a tab or a line break; set --format mysql",
+    );
+  }
+  return cell.replace(/\\([0-7]{1,3}|x[\da-f]{1,2}|.)/gis, unescaped);
 }
 
 function unescaped(_escape: string, code: string): string {

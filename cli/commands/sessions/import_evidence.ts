@@ -5,6 +5,8 @@ import type { Shape } from "./import_shapes.ts";
 
 /** Such as `1.234,50`. Only that shows a mark in a text column, where `1.10` may be a version. */
 const hasBothMarks = /\d\.\d{3},\d|\d,\d{3}\.\d/;
+/** In a text column or a skipped one, such as `12,50`. It shows no mark, but raises a doubt. */
+const mayHaveDecimalComma = /^[+-]?\d+,\d\d?$/;
 /** So many numbers with three decimals each, and no other, are no grouped thousands. */
 const minFixedPointCells = 100;
 
@@ -21,6 +23,7 @@ export interface Sample {
 export function withEvidence(given: Conventions, { rows, shapes, isWhole }: Sample): Conventions {
   const marks = new Set<"." | "," | undefined>();
   let hasFixedPointColumn = false;
+  let hasDoubtfulComma = false;
   const orders = new Set<DateOrder | undefined>();
   for (const [at, shape] of shapes.entries()) {
     const isNumber = shape?.allows("number", "integer", "bigint") && !shape.allows("string");
@@ -28,20 +31,22 @@ export function withEvidence(given: Conventions, { rows, shapes, isWhole }: Samp
       type === "date" || format === "date" || format === "date-time"
     );
     const texts = rows.map((cells) => cells[at]?.trim() ?? "").filter((it) => it !== "");
-    if (isNumber && isFixedPoint(texts)) hasFixedPointColumn = true;
+    if (isNumber && shape!.allows("number") && isFixedPoint(texts)) hasFixedPointColumn = true;
     for (const text of texts) {
       if (isNumber || hasBothMarks.test(text)) marks.add(decimalMarkOf(text));
+      else if (mayHaveDecimalComma.test(text)) hasDoubtfulComma = true;
       if (isDate) orders.add(given.calendar.orderOf(text));
     }
   }
   marks.delete(undefined);
   orders.delete(undefined);
-  const isUndecided = !isWhole && !given.mayGroupWithPoint && marks.size === 0;
+  const mayGroupWithPoint = given.mayGroupWithPoint || hasDoubtfulComma;
+  const isUndecided = !isWhole && !mayGroupWithPoint && marks.size === 0;
   if (isUndecided && hasFixedPointColumn) marks.add(".");
   return {
     ...given,
     shownDecimal: onlyOne(marks),
-    mayGroupWithPoint: given.mayGroupWithPoint || marks.has(",") || !isWhole,
+    mayGroupWithPoint: mayGroupWithPoint || marks.has(",") || !isWhole,
     dateOrder: onlyOne(orders),
   };
 }

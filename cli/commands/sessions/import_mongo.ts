@@ -16,6 +16,11 @@ export function wrappedText(json: unknown): string | undefined {
     : undefined;
 }
 
+/** Returns the id in a cell `ObjectId(…)` of `mongoexport --type csv`, or any other cell as it is. */
+export function withoutObjectId(cell: string): string {
+  return /^ObjectI[dD]\("?([\da-f]{24})"?\)$/.exec(cell)?.[1] ?? cell;
+}
+
 /**
  * Turns ids and numbers into text, which is read exactly later, and dates and bytes into an import's
  * own wrappers. Where the schema takes an object, ids, numbers and bytes stay. It changes `json`.

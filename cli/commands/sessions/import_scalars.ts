@@ -28,6 +28,9 @@ const groupingSpace = /(?<=^[+-]?\d{1,3}(?:\s\d{3})*)\s(?=\d{3}(?!\d))/g;
 /** How a spreadsheet shows a long number, after rounding it. */
 const roundedInteger = /^-?\d(?:[.,]\d+)?E\+\d\d$/;
 const isoTime = /^\d{4}-\d\d-\d\d(?<time>[T ]\d\d:\d\d[\d:.]*(?<offset> ?(?:Z|[+-][\d:]+))?)?$/i;
+const utcSuffix = /(?<=:\d\d(?:\.\d+)?(?: [AP]M)?) ?(?:UTC|GMT)$/i;
+/** The time 24:00, which is the start of the next day. */
+const endOfDay = /^(\d{4}-\d\d-\d\d)[T ]24:00(?::00(?:\.0+)?)?(?![\d:.])/i;
 /** True and false, as PostgreSQL writes them, Excel in its European languages, and people. */
 const truthPairs = [
   ...["t f", "true false", "y n", "yes no", "1 0", "wahr falsch", "vrai faux", "vero falso"],
@@ -117,8 +120,21 @@ export function readBoolean(text: string): boolean | undefined {
 }
 
 /** Returns a date, with its time if it has one, in ISO 8601. Undefined if the text is no date. */
-export function isoTextOf(text: string, { calendar, dateOrder }: Conventions): string | undefined {
-  return isoTime.test(text) ? text : calendar.toIso(text, dateOrder);
+export function isoTextOf(
+  written: string,
+  { calendar, dateOrder }: Conventions,
+): string | undefined {
+  const text = written.replace(utcSuffix, "Z");
+  const iso = isoTime.test(text) ? text : calendar.toIso(text, dateOrder);
+  return iso?.replace(endOfDay, (_match, day) => `${dayAfter(day)}T00:00:00`);
+}
+
+function dayAfter(day: string): Temporal.PlainDate {
+  try {
+    return Temporal.PlainDate.from(day).add({ days: 1 });
+  } catch (error) {
+    throw new UnclearValue(`is not one moment in time: ${textOf(error)}`);
+  }
 }
 
 /** Returns undefined if the text is no date. A day alone starts in UTC by default. */

@@ -59,7 +59,7 @@ export const sourceOptions = {
   "format": {
     type: "string",
     value: "FORMAT",
-    description: "With import: csv, or postgres for the text format of COPY.",
+    description: "With import: csv, postgres for the text format of COPY, or mysql.",
   },
   "null": {
     type: "string",
@@ -116,8 +116,8 @@ const rowOptions = ["key", "rename", "skip", "time-zone", "date-format"];
 export async function openSource(input: ImportInput): Promise<ImportSource> {
   const { options } = input;
   const { encoding, format } = options;
-  if (format !== undefined && format !== "csv" && format !== "postgres") {
-    throw new MycnetError("usage", `--format: expected csv or postgres, not "${format}"`);
+  if (format !== undefined && format !== "csv" && format !== "postgres" && format !== "mysql") {
+    throw new MycnetError("usage", `--format: expected csv, postgres or mysql, not "${format}"`);
   }
   const { head, chunks } = await peek(
     encoding === undefined ? asUtf8(input.chunks) : transcoded(input.chunks, encoding),

@@ -443,3 +443,51 @@ Deno.test("a long table whose numbers all have three decimals needs no option", 
   assert.match(all.pop().problem, /of earlier rows; check those/);
   assert.ok(all.every((it) => it.text?.includes("1.799")));
 });
+
+Deno.test("a bare NULL is null or a text only if an option says which", async () => {
+  const field = z.string().nullable();
+  for (const word of ["NULL", "null"]) {
+    assert.match(await readCell(field, word), new RegExp(`"v" is ${word}; set --null ${word} `));
+    assert.equal(await readCell(field, word, { null: word }), null);
+    assert.equal(await readCell(field, word, { null: "\\N" }), word);
+    assert.equal(await readCell(field, word, { format: "csv" }), word);
+    assert.equal(await readCell(field, `"${word}"`), word);
+  }
+  assert.match(await readCell(z.int().nullable(), "NULL"), /--null NULL/);
+  const options = { schema: z.object({ v: field }), skip: ["w"] };
+  assert.deepEqual((await read("key,v,w\nk,a,NULL\n", options))[0].state, { v: "a" });
+});
+
+Deno.test("a point before three digits is unclear in a whole number, or beside a comma", async () => {
+  for (const field of [z.int(), z.bigint()]) {
+    assert.match(await readCell(field, "2.000", {}, ","), /may be 2.000 or 2000; set --decimal/);
+    assert.equal(Number(await readCell(field, "2.000", { decimal: "," }, ",")), 2000);
+    assert.equal(Number(await readCell(field, "2.0", {}, ",")), 2);
+  }
+  const options = { schema: z.object({ v: z.number() }), skip: ["w"] };
+  assert.match((await read('key,v,w\nk,2.000,"12,50"\n', options))[0], /set --decimal/);
+});
+
+Deno.test("24:00 starts the next day, and UTC is an offset", async () => {
+  const times = [
+    ["31.01.2026 24:00", "2026-01-31T23:00:00.000Z"],
+    ["2026-12-31 24:00:00", "2026-12-31T23:00:00.000Z"],
+    ["2026-01-31T24:00Z", "2026-02-01T00:00:00.000Z"],
+    ["2026-01-31 09:30:00.123456 UTC", "2026-01-31T09:30:00.123Z"],
+    ["1/31/2026 1:30 PM UTC", "2026-01-31T13:30:00.000Z"],
+  ];
+  const options = { "time-zone": "Europe/Berlin" };
+  for (const [cell, iso] of times) {
+    assert.deepEqual(await readCell(z.date(), cell, options), new Date(iso), cell);
+  }
+  for (const cell of ["31.01.2026 24:30", "31.01.2026 13:00 AM", "2026-02-31 24:00"]) {
+    assert.match(await readCell(z.date(), cell, options), /^line 2: /, cell);
+  }
+});
+
+Deno.test("an ObjectId in mongoexport's CSV is its id, as in JSON", async () => {
+  const id = "65b9f1c2a4d3e5f60718293a";
+  const text = `_id,owner\nObjectId(${id}),ObjectId(${id})\n`;
+  const [row] = await read(text, { schema: z.object({ owner: z.string() }), key: "_id" });
+  assert.deepEqual([row.key, row.state], [id, { owner: id }]);
+});

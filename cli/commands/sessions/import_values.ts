@@ -128,8 +128,12 @@ function readScalar(
   }
   const trimmed = text.trim();
   if (type === "integer" || type === "bigint") checkNotRounded(trimmed);
-  if (type === "number" || type === "integer") return readNumber(trimmed, conventions);
-  if (type === "bigint") return readBigint(trimmed, conventions);
+  // A whole number has no need of three decimals, so its point may well group thousands.
+  const ofNumber = shape.allows("number")
+    ? conventions
+    : { ...conventions, mayGroupWithPoint: true };
+  if (type === "number" || type === "integer") return readNumber(trimmed, ofNumber);
+  if (type === "bigint") return readBigint(trimmed, ofNumber);
   if (type === "date") return readDate(trimmed, conventions);
   if (type === "bytes") return readBytes(trimmed);
   if (type !== "boolean") return undefined;
