@@ -20,6 +20,11 @@ export interface HealthReport {
    * shards. It stops a rolling restart, and keeps a starting node's `/readyz` probe at 503.
    */
   readonly blocksDeploy?: boolean;
+  /**
+   * True if the problem makes the cluster refuse writes, and has outlasted an ordinary failover.
+   * The cluster's status is then unhealthy. This node's status and probes follow `status` alone.
+   */
+  readonly refusesWrites?: boolean;
 }
 
 /** Returns a health report on each health query. It must be cheap and must not throw. */

@@ -17,6 +17,8 @@ export interface FailingCheck {
   readonly status: HealthStatus;
   /** The reason for the failure. */
   readonly reason: string;
+  /** True if the failure makes the cluster refuse writes. */
+  readonly refusesWrites?: boolean | undefined;
 }
 
 /** One node's statistics for one method. Rates are measured between its last two reports. */

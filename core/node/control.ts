@@ -12,6 +12,7 @@ import {
   type HealthSource,
   healthSources,
   type HealthStatus,
+  type Host,
   live,
   type LiveList,
   type MetricsSource,
@@ -25,6 +26,7 @@ import {
 } from "../mod.ts";
 import { adaptDeprecatedSlots, deprecatedSlots } from "./deprecated_slots.ts";
 import { restartCondition } from "./handover.ts";
+import { healthCheckMs, HealthLog } from "./health_log.ts";
 import { type Recorder, recorders } from "./recorder.ts";
 
 const severity: readonly HealthStatus[] = ["healthy", "degraded", "unhealthy"];
@@ -74,14 +76,37 @@ function mergeReports(a: HealthReport, b: HealthReport): HealthReport {
   if (b.status === "healthy") return a;
   if (a.status === "healthy") return b;
   const status = worse(a.status, b.status);
-  const worst = [a, b].filter((it) => it.status === status);
+  const worst = [a, b].filter((it) => it.status === status || it.refusesWrites);
   const reasons = new Set(worst.flatMap((it) => it.reason ?? []));
   return {
     status,
     ...reasons.size > 0 && { reason: [...reasons].join("; ") },
     ...a.allowsDeploy && b.allowsDeploy && { allowsDeploy: true },
     ...(a.blocksDeploy || b.blocksDeploy) && { blocksDeploy: true },
+    ...(a.refusesWrites || b.refusesWrites) && { refusesWrites: true },
   };
+}
+
+/**
+ * Returns a function that reads health and logs its changes, and calls it regularly. Logging begins
+ * with the first such call, because a node that has just started has yet to find its cluster.
+ */
+function watchHealth(
+  host: Host,
+  sources: LiveList<HealthSource>,
+  own: (timer: Disposable) => unknown,
+): () => NodeHealth {
+  let log: HealthLog | undefined;
+  const read = (): NodeHealth => {
+    const health = aggregateHealth(sources);
+    log?.observe(health.reports);
+    return health;
+  };
+  own(host.every(healthCheckMs, () => {
+    log ??= new HealthLog(host);
+    read();
+  }));
+  return read;
 }
 
 function pendingRestart(recorder: Recorder | undefined): Pick<NodeHealth, "pendingRestart"> {
@@ -144,7 +169,8 @@ export function controlPlugin(facts: ControlDependencies): Plugin<NodeControl> {
       metrics: live(metricsSources),
     },
     config: z.strictObject({}),
-    setup: ({ needs, host, contribute }): NodeControl => {
+    setup: ({ needs, host, contribute, own }): NodeControl => {
+      const readHealth = watchHealth(host, needs.health, own);
       if (facts.configPath !== undefined) {
         contribute(privatePaths, facts.configPath);
         contribute(
@@ -179,7 +205,7 @@ export function controlPlugin(facts: ControlDependencies): Plugin<NodeControl> {
         },
         health: () =>
           defined({
-            ...aggregateHealth(needs.health),
+            ...readHealth(),
             ...pendingRestart(facts.recorder),
             waitingFor: restartCondition(needs.holders),
           }),

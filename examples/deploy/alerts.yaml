@@ -14,6 +14,18 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.node_id }} is not healthy; run `mycnet status` on it for the reason."
+      - alert: MycnetWritesRefused
+        expr: mycnet_writes_refused > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.node_id }} finds that the cluster refuses writes; run `mycnet status` on it for the reason."
+      - alert: MycnetClockWrong
+        expr: abs(mycnet_clock_offset_seconds) > 10
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "The clock of {{ $labels.node_id }} differs from the other nodes' by {{ $value | humanizeDuration }}; check its time synchronization."
       - alert: MycnetCallsFail
         # Errors defined by a service and caller errors are normal responses, so they do not count.
         expr: |
@@ -45,31 +57,31 @@ groups:
         for: 15m
         labels: { severity: warning }
         annotations:
-          summary: "The backlog of guaranteed messages is growing on {{ $labels.node_id }}; see `mycnet outbox`."
+          summary: "The backlog of guaranteed messages is growing on {{ $labels.node_id }}; run `mycnet outbox` on it."
       - alert: MycnetDeadLetters
         expr: mycnet_communication_dead_letters > 0
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.node_id }} has dead-lettered messages that it could not handle."
+          summary: "{{ $labels.node_id }} has dead-lettered messages that it could not handle; `mycnet outbox` on it has the reasons."
       - alert: MycnetShardsUnavailable
         # Every host of a shard reports it, so the hosts are not summed.
         expr: max by (log) (mycnet_shards_unavailable) > 0
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "Shards of {{ $labels.log }} do not answer; see `mycnet sessions {{ $labels.log }}`."
+          summary: "Shards of {{ $labels.log }} do not answer; `mycnet status` on a node that hosts or calls it has the reason."
       - alert: MycnetShardsShortOfCopies
         expr: max by (log) (mycnet_shards_short_of_copies) > 0
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $value }} shards of {{ $labels.log }} lack a copy; `mycnet status` names them."
+          summary: "{{ $value }} shards of {{ $labels.log }} lack a copy; `mycnet status` on a node that hosts it names them."
       - alert: MycnetShardsUnderReplicated
         expr: sum by (log) (mycnet_shards_under_replicated) > 0
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $value }} shards of {{ $labels.log }} have a copy that is not catching up."
+          summary: "{{ $value }} shards of {{ $labels.log }} have a copy that is not catching up; `mycnet status` on a node that hosts it names the copy."
       - alert: MycnetBackupFails
         # Every node with the schedule reports the same number.
         expr: max(mycnet_backup_consecutive_failures) > 0
@@ -83,4 +95,4 @@ groups:
         for: 5m
         labels: { severity: critical }
         annotations:
-          summary: "The last good backup is {{ $value | humanizeDuration }} old; see `mycnet cron`."
+          summary: "The last good backup is {{ $value | humanizeDuration }} old; `mycnet status` has the reason, and `mycnet cron run mycnet.backups` takes one."

@@ -8,6 +8,10 @@ tests:
         values: 1x10 0 1x8 0x30 # A restart must not fire the alert.
       - series: mycnet_node_health
         values: 0x20 1x30
+      - series: mycnet_writes_refused
+        values: 0x10 1 0x8 1x30
+      - series: mycnet_clock_offset_seconds
+        values: 0.2x20 -600x30
       - series: mycnet_service_calls_total{service="shop"}
         values: 0+100x50
       - series: mycnet_service_errors_total{service="shop",code="application"}
@@ -44,4 +48,4 @@ tests:
         exp_samples: []
       - expr: count(count by (alertname) (ALERTS{alertstate="firing"}))
         eval_time: 50m
-        exp_samples: [{ labels: "{}", value: 12 }]
+        exp_samples: [{ labels: "{}", value: 14 }]

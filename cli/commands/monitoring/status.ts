@@ -76,6 +76,12 @@ function holdingRows(report: NodeReport | undefined): [string, string][] {
   return report?.holdings === undefined ? [] : [["holds", printable(report.holdings)]];
 }
 
+function outageRows({ writesRefusedOn }: Health): [string, string][] {
+  if (writesRefusedOn === undefined) return [];
+  const nodes = printable(writesRefusedOn.slice(0, 5).join(", "));
+  return [["writes", `refused, according to ${nodes}; the reasons are below`]];
+}
+
 function pendingRows(keys: readonly string[] | undefined): [string, string][] {
   if (keys === undefined) return [];
   return [["config", `waits for a restart: ${printable(keys.join(", "))}`]];
@@ -91,7 +97,7 @@ async function readShardAdvice(client: AdminClient): Promise<string[] | undefine
 export const status: Command = defineCommand({
   summary: "Show the status of a running node and its cluster.",
   usage: ["status [options]"],
-  details: "Exits with 1 if the cluster is unhealthy from this node's view.",
+  details: "Exits with 1 if this node is unhealthy, or if the cluster refuses writes.",
   options: adminOptions,
   async run(context) {
     const { out } = context;
@@ -127,6 +133,7 @@ export const status: Command = defineCommand({
     const rows: readonly (readonly [string, string])[] = [
       ["node", `${stats.node} (${stats.type}) of ${stats.cluster}`],
       ["status", statusText(out, health.status, report)],
+      ...outageRows(health),
       ...pendingRows(health.node.pendingRestart),
       ["ready", readyText(health.node)],
       ...holdingRows(report),

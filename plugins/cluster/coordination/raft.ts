@@ -24,6 +24,7 @@ import { deferOnClient } from "../../shared/node/deferred_part.ts";
 import { lazyModule } from "../../shared/node/lazy_module.ts";
 import { servedStoreEngines } from "../../shared/stores/served_engines.ts";
 import { GroupClient } from "./raft/client.ts";
+import { healthOfFullNodes } from "./raft/full_nodes_lost.ts";
 import { followOffers, offersGroup } from "./raft/offers.ts";
 import { config } from "./raft/config.ts";
 import { needs, type RaftScope } from "./raft/needs.ts";
@@ -48,6 +49,9 @@ const plugin: Plugin<Coordination> = definePlugin({
     });
     contribute(servedStoreEngines, { tier: "primary", engine: client, signal: scope.signal });
     contribute(healthSources, () => client.seen.health());
+    if (identity.self.type === "rhizomorph") {
+      contribute(healthSources, () => healthOfFullNodes(needs.peers, scope.host.wallTime()));
+    }
     if (identity.self.type !== "sclerotia") return client;
     if (store === undefined) {
       contribute(healthSources, () => healthWithoutStore(needs.services));

@@ -12,6 +12,7 @@ import {
   settings,
   spores,
 } from "../../../core/mod.ts";
+import { clockChecks } from "../../shared/node/cluster_clock.ts";
 import { auditLogs } from "../../shared/node/audit.ts";
 import { shards } from "../shards/contract.ts";
 import { outboxReceivers } from "../shards/outbox/receiver.ts";
@@ -19,6 +20,7 @@ import { restoreComparisons } from "../shared/partial_restores.ts";
 import type { BackupsConfig } from "./config.ts";
 
 export const needs = {
+  clocks: live(clockChecks),
   settings,
   identity,
   spores,

@@ -15,6 +15,7 @@ import { BackupWriter } from "../../shared/backup/file.ts";
 import { backupName, isNameOf } from "../../shared/backup/names.ts";
 import { followKey } from "../../shared/coordination/follow_key.ts";
 import { startRun } from "../../shared/coordination/manual_runs.ts";
+import type { ClusterClock } from "../../shared/node/cluster_clock.ts";
 import type { Destination } from "./destination.ts";
 import type { BackupDependencies } from "./run.ts";
 import { takeBackup } from "./take.ts";
@@ -24,6 +25,8 @@ const jobName = "mycnet.backups";
 const retries = { initial: 30_000, cap: 3_600_000, least: 0.5 };
 /** After so many failures in a row, only the schedule starts further backups. */
 const maxFailures = 10;
+/** A backup dated further in the future was taken by a clock that was ahead, in ms. */
+const maxSkewMs = 60_000;
 
 /** The settings of scheduled backups. */
 export interface ScheduleConfig {
@@ -31,6 +34,8 @@ export interface ScheduleConfig {
   readonly schedule: string;
   readonly keep: number | "all";
   readonly maxAge: number;
+  /** Dates the backups. */
+  readonly clock: ClusterClock;
 }
 
 /** It is stored, so that all nodes agree and no restart makes a missing backup look recent. */
@@ -62,7 +67,7 @@ export class ScheduledBackups implements AsyncDisposable {
   constructor(dependencies: BackupDependencies, cron: Cron, config: ScheduleConfig) {
     const { host, engine, identity } = this.#dependencies = dependencies;
     this.#config = config;
-    this.#status = { scheduledAt: host.wallTime() };
+    this.#status = { scheduledAt: config.clock.now() };
     let isDrained = false;
     this.#job = cron.schedule(
       { engine, owner: identity.self.id, drains: () => isDrained },
@@ -116,7 +121,7 @@ export class ScheduledBackups implements AsyncDisposable {
 
   get #ageMs(): number {
     const { scheduledAt, takenAt = scheduledAt } = this.#status;
-    return Math.max(0, this.#dependencies.host.wallTime() - takenAt);
+    return Math.max(0, this.#config.clock.now() - takenAt);
   }
 
   get #failures(): number {
@@ -135,7 +140,7 @@ export class ScheduledBackups implements AsyncDisposable {
     this.#retry?.[Symbol.dispose]();
     const { takenAt = -Infinity, startedAt = Infinity } = this.#status;
     // Another backup would not help if only the deletion of older ones has failed.
-    const wasSaved = takenAt >= startedAt;
+    const wasSaved = takenAt >= startedAt && takenAt <= this.#config.clock.now() + maxSkewMs;
     if (this.#failures === 0 || wasSaved || failures >= maxFailures || this.#owned.disposed) return;
     this.#retry = host.after(backoffMs(retries, failures - 1, host.random()), () => {
       startRun({ host, engine, signal }, jobName).catch(() => this.#planRetry(failures + 1));
@@ -144,7 +149,7 @@ export class ScheduledBackups implements AsyncDisposable {
 
   async #take(signal: AbortSignal): Promise<void> {
     const { host, identity: { self } } = this.#dependencies;
-    const time = host.wallTime();
+    const time = this.#config.clock.now();
     let saved: Pick<Status, "takenAt"> = {};
     let omitted: Pick<Status, "omittedTypes"> = {};
     let isLoaded = false;
@@ -194,11 +199,10 @@ export class ScheduledBackups implements AsyncDisposable {
     const { cluster } = this.#dependencies.identity.self;
     try {
       const names = await destination.names(signal);
-      // The new backup stays even if a wrong clock has given others a later name.
+      // Backups that a wrong clock has dated later must not displace those taken since. They stay,
+      // because this clock may be the wrong one.
       const newName = backupName(cluster, time, this.#scheduleId);
-      const others = names.filter((it) =>
-        it !== newName && isNameOf(cluster, it, this.#scheduleId)
-      );
+      const others = names.filter((it) => it < newName && isNameOf(cluster, it, this.#scheduleId));
       for (const name of others.sort().reverse().slice(keep - 1)) {
         await destination.remove(name, signal);
       }

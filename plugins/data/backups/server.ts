@@ -12,6 +12,7 @@ import {
 import { BackupWriter } from "../../shared/backup/file.ts";
 import type { S3Options } from "../../shared/backup/s3/client.ts";
 import { isS3Url, parseS3Url } from "../../shared/backup/s3/location.ts";
+import { ClusterClock } from "../../shared/node/cluster_clock.ts";
 import type { Destination } from "./destination.ts";
 import { folderDestination } from "./folder.ts";
 import type { BackupsScope } from "./needs.ts";
@@ -57,7 +58,7 @@ export async function startSchedule(
     baseDir,
     provider: needs.credentials,
   }, dependencies.disks);
-  const schedule = { ...config, destination };
+  const schedule = { ...config, destination, clock: new ClusterClock(host, needs.clocks) };
   const scheduled = own(new ScheduledBackups(dependencies, needs.cron, schedule));
   if (!isS3Url(folder)) contribute(privatePaths, resolve(baseDir, folder));
   contribute(healthSources, () => scheduled.health());

@@ -12,8 +12,9 @@
  * attempt adds its registration to the run's `startedBy`. One that outlives its attempt, after a
  * partition or when it stops, removes itself again. Those that remain are the losses.
  *
- * Clocks decide when a job starts, never how often: a node with a fast clock runs it early, and no
- * node runs those times again. The wall clock is read again each minute, because it may be set.
+ * Jobs follow the cluster's clock, which is read again each minute, because it may be set. A clock
+ * that is ahead may still run a job early, and leave its last due time in the future. That time is
+ * then set back, or the job would wait for it. Only an idempotent job repeats a recorded run.
  */
 import { encode } from "@mycnet/protocols/codec";
 import {
@@ -53,6 +54,7 @@ import {
 } from "../../shared/coordination/cron_requests.ts";
 import type { Schedule } from "./schedule.ts";
 import { type JobEntries, watchJob } from "./watch.ts";
+import { ClusterClock } from "../../shared/node/cluster_clock.ts";
 import { untilEnd } from "../../shared/coordination/ending.ts";
 import {
   isolationOf,
@@ -66,6 +68,8 @@ import {
 const lateMs = 60_000;
 /** The longest sleep between two readings of the wall clock, in ms. */
 const pollIntervalMs = 60_000;
+/** How long a due time stays in the future, in ms. A node finds out sooner that its clock is wrong. */
+const rewindAfterMs = 30_000;
 /** How long a stopping node waits to record that it has abandoned a run, in ms. */
 const abandonMs = 1000;
 /** The backoff after a coordination error. */
@@ -82,6 +86,8 @@ export interface CronSetup {
   readonly monitor?: JobMonitor;
   /** Keeps runs apart that may have killed a process. Without it, they are only counted. */
   readonly suspects?: Suspects;
+  /** Default: this node's own clock. */
+  readonly clock?: ClusterClock;
 }
 
 /**
@@ -126,7 +132,10 @@ class Job implements CronJob, MonitoredJob {
   /** Distinguishes this registration from those on other nodes and from earlier ones. */
   readonly #id: string;
   /** When this node registered the job, in ms since the epoch. */
-  readonly #declaredAt: number;
+  #declaredAt: number;
+  readonly #clock: ClusterClock;
+  /** Since when the record's last due time has been in the future, in monotonic ms. */
+  #aheadSinceMs: number | undefined;
   /** Times up to this one are known to be handled, even if a restored backup says otherwise. */
   #passed = 0;
   #known: JobState | undefined;
@@ -156,7 +165,8 @@ class Job implements CronJob, MonitoredJob {
     this.#setup = setup;
     this.name = name;
     this.#id = setup.host.id();
-    this.#declaredAt = setup.host.wallTime();
+    this.#clock = setup.clock ?? new ClusterClock(setup.host, []);
+    this.#declaredAt = this.#clock.now();
     this.#pattern = pattern;
     this.#options = options;
     this.#handler = handler;
@@ -171,7 +181,7 @@ class Job implements CronJob, MonitoredJob {
   }
 
   get next(): Date | undefined {
-    const after = Math.max(this.#known?.record.last ?? 0, this.#setup.host.wallTime());
+    const after = Math.max(this.#known?.record.last ?? 0, this.#clock.now());
     const next = this.#schedule.after(after);
     return next === undefined ? undefined : new Date(next);
   }
@@ -181,11 +191,11 @@ class Job implements CronJob, MonitoredJob {
       return { kind: "never", reason: `never runs: "${this.#pattern}" matches no date` };
     }
     if (this.#isPaused) return { kind: "paused", reason: "is paused by `mycnet restore`" };
-    const nowMs = this.#setup.host.wallTime();
+    const nowMs = this.#clock.now();
     const { last = 0, runs: [run] = [] } = this.#known?.record ?? {};
-    // It is unknown which clock is wrong, and going back would repeat runs.
-    if (last - nowMs > lateMs) {
-      return { kind: "clock", reason: `will not run until after ${iso(last)}: a clock is wrong` };
+    if (last - nowMs > lateMs && this.#clock.isDisputed) {
+      const reason = `will not run until after ${iso(last)}, or until the nodes' clocks agree`;
+      return { kind: "clock", reason };
     }
     const due = this.#schedule.after(Math.max(last, this.#passed, this.#declaredAt));
     if (due !== undefined && nowMs - due > lateMs) {
@@ -286,7 +296,7 @@ class Job implements CronJob, MonitoredJob {
     const entry = entries.get(`job:${this.name}`);
     const mark = entries.get(`run:${this.name}`);
     this.#known = entry && {
-      record: readCronRecord(entry) ?? this.#record({ last: this.#setup.host.wallTime() }),
+      record: readCronRecord(entry) ?? this.#record({ last: this.#clock.now() }),
       revision: entry.revision,
       runner: mark?.session ? new TextDecoder().decode(mark.value) : undefined,
       request: openRequest(this.name, entries.values(), entry.revision),
@@ -313,8 +323,8 @@ class Job implements CronJob, MonitoredJob {
 
   /** Takes the next step. @returns the ms until the next check, unless the record changes first. */
   async #step(): Promise<number> {
-    const { host } = this.#setup;
-    const nowMs = host.wallTime();
+    const nowMs = this.#clock.now();
+    this.#forgetFuture(nowMs);
     const known = this.#known;
     if (known === undefined) {
       await this.#write(undefined, { last: nowMs, runs: [] });
@@ -342,6 +352,39 @@ class Job implements CronJob, MonitoredJob {
       else await this.#recordLost(known, run, setAsideReason(losses));
       return pollIntervalMs;
     }
+    if (record.last - nowMs <= lateMs) this.#aheadSinceMs = undefined;
+    else if (known.request === undefined) return await this.#rewind(known, nowMs);
+    return await this.#startDueRun(known, nowMs);
+  }
+
+  /** Forgets the times that this node has noted while its clock was ahead. */
+  #forgetFuture(nowMs: number): void {
+    const limit = nowMs + lateMs;
+    if (this.#passed > limit) this.#passed = 0;
+    if (this.#declaredAt > limit) this.#declaredAt = nowMs;
+    if ((this.#skipped ?? 0) > limit) this.#skipped = undefined;
+  }
+
+  /** Sets a last due time in the future back to now. @returns the ms until the next check. */
+  async #rewind(known: JobState, nowMs: number): Promise<number> {
+    const { host } = this.#setup;
+    this.#aheadSinceMs ??= host.now();
+    const leftMs = this.#aheadSinceMs + rewindAfterMs - host.now();
+    if (leftMs > 0) return Math.max(1, leftMs);
+    if (this.#clock.isDisputed) return rewindAfterMs;
+    this.#aheadSinceMs = undefined;
+    if (await this.#write(known, { last: nowMs }) === undefined) return rewindAfterMs;
+    host.log.warn("A job's schedule was set back to now, because a clock had been ahead", {
+      job: this.name,
+      from: iso(known.record.last),
+    });
+    return rewindAfterMs;
+  }
+
+  /** Starts or skips what is due, while no run is in progress. @returns the ms until the next check. */
+  async #startDueRun(known: JobState, nowMs: number): Promise<number> {
+    const { record } = known;
+    const [run] = record.runs;
     // Times before the pattern was registered do not count as missed.
     const isChanged = record.pattern !== this.#pattern || record.timeZone !== this.#timeZone;
     const passed = Math.max(this.#passed, isChanged ? this.#declaredAt : 0);
@@ -355,7 +398,11 @@ class Job implements CronJob, MonitoredJob {
       const next = this.#schedule.after(Math.max(record.last, nowMs));
       return next === undefined
         ? pollIntervalMs
-        : Math.min(pollIntervalMs, Math.max(1, next - host.wallTime()));
+        : Math.min(pollIntervalMs, Math.max(1, next - this.#clock.now()));
+    }
+    if (!this.#options.idempotent && record.runs.some((it) => it.at === due)) {
+      await this.#write(known, { last: due }); // A clock that was ahead has run it early.
+      return pollIntervalMs;
     }
     // A time that came during a manual run is late only from the end of that run.
     const freeAt = run !== undefined && isManual(run) ? run.startedAt + (run.tookMs ?? 0) : 0;
@@ -406,7 +453,7 @@ class Job implements CronJob, MonitoredJob {
 
   /** Tries to claim a run, and starts it on success. */
   async #begin(known: JobState, at: number, attempt: number, request?: RunRequest): Promise<void> {
-    const { host, owner, drains, suspects } = this.#setup;
+    const { owner, drains, suspects } = this.#setup;
     const { record: { last, runs } } = known;
     const lostBy = runs[0]?.state === "running" ? this.#othersOf(runs[0]) : [];
     const isolation = isolationOf(lostBy.length);
@@ -417,7 +464,7 @@ class Job implements CronJob, MonitoredJob {
     const run: StoredRun = {
       at,
       node: owner,
-      startedAt: host.wallTime(),
+      startedAt: this.#clock.now(),
       state: "running",
       attempt,
       startedBy: [...lostBy, this.#id],

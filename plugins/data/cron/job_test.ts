@@ -240,14 +240,25 @@ Deno.test("neither times that are none nor a mark without a lease keep a job fro
   }
 });
 
-Deno.test("a job that a wrong clock has put off for a year says so, once", async () => {
-  const { host, join, step } = cluster();
+Deno.test("a job that a wrong clock has put off for a year goes on, and says so once", async () => {
+  const { host, ran, join, step } = cluster();
   step(9000 * hourMs);
-  join("a");
+  const { monitor } = join("a");
   await host.advance(1000);
   step(-9000 * hourMs);
-  await host.advance(hourMs);
+  await host.advance(2 * hourMs);
+  assert.deepEqual(ran, ["a 23:00 #1", "a 00:00 #1"]);
   assert.equal(host.lines.filter((it) => /clock/.test(it.message)).length, 1);
+  assert.equal(monitor.health().status, "healthy");
+});
+
+Deno.test("an idempotent job runs again at the times that a wrong clock ran early", async () => {
+  const { host, ran, join, step } = cluster();
+  join("a", { idempotent: true });
+  await host.advance(2 * hourMs);
+  step(-2 * hourMs);
+  await host.advance(2 * hourMs);
+  assert.deepEqual(ran, ["a 23:00 #1", "a 00:00 #1", "a 23:00 #1", "a 00:00 #1"]);
 });
 
 Deno.test("a listener that throws when its job is disposed of is logged", async () => {

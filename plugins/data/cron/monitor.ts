@@ -13,7 +13,8 @@ const logLines = {
   },
   clock: {
     message: "A job's last scheduled time is in the future by this node's clock",
-    remedy: "Synchronize the clocks. To run the job before that time, rename it.",
+    remedy:
+      "Synchronize the clocks; `mycnet status` names those that differ. The job then goes on.",
   },
   blocked: {
     message: "A job is overdue: its previous run has not ended",

@@ -5,29 +5,32 @@ import {
   definePlugin,
   emptyConfig,
   healthSources,
+  live,
   metricFamilies,
   metricsSources,
   type Plugin,
 } from "../../../core/mod.ts";
 import { suspects } from "../../shared/calls/suspects.ts";
+import { clockChecks, ClusterClock } from "../../shared/node/cluster_clock.ts";
 import { runCron } from "./job.ts";
 import { JobMonitor } from "./monitor.ts";
 
-/** Its one dependency has no settings, so its counters outlive every reload. */
+/** Its one required dependency has no settings, so its counters outlive every reload. */
 const plugin: Plugin<Cron> = definePlugin({
   name: "mycnet.cron",
   summary: "Cron jobs that run once in the cluster, on any coordination plugin.",
   provides: cron,
-  needs: { suspects },
+  needs: { suspects, clocks: live(clockChecks) },
   config: emptyConfig,
-  setup({ host, needs: { suspects }, contribute }): Cron {
+  setup({ host, needs: { suspects, clocks }, contribute }): Cron {
+    const clock = new ClusterClock(host, clocks);
     const monitor = new JobMonitor();
     contribute(healthSources, () => monitor.health());
     contribute(metricsSources, monitor.metrics);
     contribute(metricFamilies, monitor.family);
     return {
       schedule: (contender, name, pattern, options, handler) =>
-        runCron({ ...contender, host, monitor, suspects }, name, pattern, options, handler),
+        runCron({ ...contender, host, monitor, suspects, clock }, name, pattern, options, handler),
     };
   },
 });

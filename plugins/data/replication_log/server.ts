@@ -14,6 +14,7 @@ import { BusyHolders } from "./node/busy_holders.ts";
 import { Logs } from "./node/logs.ts";
 import type { LogScope } from "./needs.ts";
 import {
+  growthHealth,
   logFamilies,
   logHealth,
   logHoldings,
@@ -37,6 +38,7 @@ export function startServer(scope: LogScope, config: LogConfig, followed: Follow
   contribute(healthSources, () => logHealth(logs, config));
   const usesDisk = (): boolean => logs.hosted.values().some((it) => it.replicator.isDurable);
   contribute(healthSources, () => diskHealth(usesDisk() ? needs.disk : undefined));
+  contribute(healthSources, () => growthHealth(logs));
   contribute(adminRoutes, logRoutes(logs));
   for (const family of logFamilies(logs)) contribute(metricFamilies, family);
   followed.hostedSamples = () => unavailableShards(logs);

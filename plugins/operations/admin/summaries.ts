@@ -15,6 +15,7 @@ import {
   type Views,
 } from "../../../core/mod.ts";
 import type { StallSummary } from "../../shared/node/loop_stalls.ts";
+import { nodesInOutage, refusesWrites } from "../../shared/node/outage.ts";
 import { isReady } from "../../shared/node/readiness.ts";
 import { currentRelease } from "../../shared/node/release.ts";
 import { ReportedHealth } from "./reported_health.ts";
@@ -57,8 +58,13 @@ export interface EndpointView extends NodeView {
 
 /** The health of the network as this node sees it. */
 export interface NetworkHealth {
-  /** This node's own status; degraded at best while a member is not alive and healthy. */
+  /**
+   * Unhealthy while the cluster refuses writes. Otherwise this node's own status, and degraded at
+   * best while a member is not alive and healthy.
+   */
   readonly status: HealthStatus;
+  /** The nodes that find that the cluster refuses writes. Absent if there is none. */
+  readonly writesRefusedOn?: readonly string[];
   readonly reasons: readonly string[];
   readonly node: NodeHealth & {
     readonly id: string;
@@ -120,8 +126,12 @@ export function networkHealth(view: NodeView, cluster?: ClusterView): NetworkHea
     ...list.flatMap((peer) => reportedProblem(peer, reported) ?? []),
     ...serviceProblems(view, list),
   ];
+  const refusing = nodesInOutage(cluster).filter((id) => id !== settings.id);
+  if (Object.values(own.reports).some(refusesWrites)) refusing.unshift(settings.id);
+  const usual = own.status === "healthy" && troubles.length > 0 ? "degraded" : own.status;
   return {
-    status: own.status === "healthy" && troubles.length > 0 ? "degraded" : own.status,
+    status: refusing.length > 0 ? "unhealthy" : usual,
+    ...refusing.length > 0 && { writesRefusedOn: refusing },
     reasons: [...own.reasons, ...troubles],
     node: { id: settings.id, ready: isReady(control), ...own },
     members,

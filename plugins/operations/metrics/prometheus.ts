@@ -33,6 +33,7 @@ import { notAllowed, problem, problemOf, problemResponse } from "../../shared/ht
 import { AdminServer, tokenCheck } from "../../shared/http/server.ts";
 import { deferOnClient } from "../../shared/node/deferred_part.ts";
 import { lazyModule } from "../../shared/node/lazy_module.ts";
+import { healthFamilies } from "./health_families.ts";
 
 // Import single files: the admin plugin as a whole would load its router even when it is off.
 
@@ -65,8 +66,6 @@ const config = z.strictObject({
 
 /** The most distinct warnings about skipped metrics. Each is logged once. */
 const maxWarnings = 100;
-
-const healthLevels = { healthy: 0, degraded: 1, unhealthy: 2 };
 
 const expositionModule = lazyModule(() => import("./exposition.ts"));
 
@@ -113,19 +112,13 @@ const plugin: Plugin<AdminRoutes> = definePlugin({
         return [{ labels: { node_id, cluster, type, version }, value: 1 }];
       },
     };
-    const health: MetricFamily = {
-      name: "mycnet_node_health",
-      help: "This node's health: 0 healthy, 1 degraded, 2 unhealthy.",
-      type: "gauge",
-      read: () => [{ labels: { node_id }, value: healthLevels[needs.control.health().status] }],
-    };
     const exposition = await deferOnClient(scope, needs.settings, expositionModule, (it) => it);
     const page: Page = async (request) => {
       if (request.method !== "GET" && request.method !== "HEAD") return notAllowed("GET, HEAD");
       const { categoryFamilies, collect, renderText, textType } = await exposition.get();
       const all = [
         info,
-        health,
+        ...healthFamilies(node_id, needs.control.health()),
         ...needs.families,
         ...categoryFamilies(needs.sources, node_id, skipped),
       ];

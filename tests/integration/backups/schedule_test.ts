@@ -49,8 +49,8 @@ async function startCluster({ endpoint }, keep, cwd) {
   for await (const { entries } of setup.engine.watch("cron", setup.signal)) {
     if (entries.length > 0) break;
   }
-  async function backUp() {
-    skippedMs += 60_000;
+  async function backUp(laterMs = 60_000) {
+    skippedMs += laterMs;
     const { at } = await startRun(setup, "mycnet.backups");
     return await awaitRun(setup, "mycnet.backups", at, 30_000);
   }
@@ -68,5 +68,14 @@ clusterTest("a failed backup is retried, and only its own cluster may delete it"
   const [retried] = bucket.keys;
   for (const cluster of [drill, drill, drill, production]) await cluster.backUp();
   assert.ok(bucket.keys.has(retried));
+  assert.equal(bucket.keys.size, 3);
+});
+
+clusterTest("a backup that a wrong clock has dated ahead displaces none taken since", async () => {
+  await using folder = await tempFolder();
+  await using bucket = startBucket();
+  await using cluster = await startCluster(bucket, 2, folder.path);
+  const aheadMs = 1_800_000;
+  for (const laterMs of [aheadMs, -aheadMs, 60_000, 60_000]) await cluster.backUp(laterMs);
   assert.equal(bucket.keys.size, 3);
 });

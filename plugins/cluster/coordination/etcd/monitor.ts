@@ -53,7 +53,7 @@ export class EtcdMonitor implements AsyncDisposable {
     if (this.#failures >= maxFailures) {
       const reason = `etcd cannot be used, so locks, jobs and stores are unavailable: ` +
         `${this.#failure}. Check its members, and plugins.etcd-coordination.endpoints`;
-      return { status: "degraded", reason };
+      return { status: "degraded", reason, refusesWrites: true };
     }
     const restore = this.#restore;
     if (restore === undefined || this.#host.now() > restore.untilMs) return { status: "healthy" };

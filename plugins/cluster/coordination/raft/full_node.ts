@@ -91,7 +91,7 @@ export async function startFullNode(
   contribute(holders, voteHolder({ node, supervisor, peers, quorumProblem }));
   own(new KeptLease(host, client, (isHeld) => quorum.changed(isHeld)));
   own(sweepExpiredKeys({ host, engine: client, owner: node }));
-  contribute(healthSources, () => supervisor.health());
+  contribute(healthSources, () => quorum.markOutage(supervisor.health()));
   contribute(healthSources, () => quorum.health());
   contribute(healthSources, () => supervisor.presence.health());
 }

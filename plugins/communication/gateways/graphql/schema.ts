@@ -13,6 +13,7 @@ import {
   type NodeControl,
   type Views,
 } from "../../../../core/mod.ts";
+import { refusesWrites } from "../../../shared/node/outage.ts";
 import { typeDefs } from "./type_defs.ts";
 
 /** The dependencies of the resolvers. */
@@ -75,9 +76,11 @@ function queries(sources: Sources) {
       const all = await nodes((it) => it.state !== "left");
       const counts = { healthy: 0, degraded: 0, unhealthy: 0 };
       for (const { health } of all) counts[health]++;
+      const shared = Object.entries(counts).find(([, count]) => count === all.length)?.[0];
+      const isOutage = all.some(({ failing }) => failing.some(refusesWrites));
       return {
         ...counts,
-        status: Object.entries(counts).find(([, count]) => count === all.length)?.[0] ?? "degraded",
+        status: isOutage ? "unhealthy" : shared ?? "degraded",
         reasons: all.flatMap(({ id, failing }) => failing.map((it) => `${id}: ${it.reason}`)),
       };
     },

@@ -112,7 +112,7 @@ export const typeDefs = /* GraphQL */ `
   }
 
   type ClusterHealth {
-    "healthy if all nodes are, unhealthy if all are, otherwise degraded."
+    "healthy if all nodes are, unhealthy if all are or writes are refused, otherwise degraded."
     status: Health!
     healthy: Int!
     degraded: Int!

@@ -41,10 +41,29 @@ export function logHealth(logs: Logs, { copies }: LogConfig): HealthReport {
   const more = reasons.length > maxReasons ? [`and ${reasons.length - maxReasons} more`] : [];
   const reason = [...reasons.slice(0, maxReasons), ...more].join("; ");
   const blocksDeploy = [...logs.serving].some(([, log]) => log.hasOtherDefinition);
-  if (blocksDeploy) return { status: "degraded", reason, blocksDeploy };
-  if (reasons.length > warnings.length) return { status: "degraded", reason };
+  const outage = [...logs.serving].some(([, log]) => hasOutage(log)) && { refusesWrites: true };
+  if (blocksDeploy) return { status: "degraded", reason, blocksDeploy, ...outage };
+  if (reasons.length > warnings.length) return { status: "degraded", reason, ...outage };
   // A new type gets its second copy from the next node of the deploy.
   return { status: "degraded", reason, allowsDeploy: true };
+}
+
+/** True if a shard that exists is out of service, and no failover is about to end that. */
+function hasOutage(log: LogHost): boolean {
+  if (log.problem === undefined) return log.placers.some((it) => it.health.isOutage);
+  return log.placers.some((it) => log.records.get(it.shard.number) && isUnavailable(log, it));
+}
+
+/** Reports the logs that take no more data. A deploy may be the remedy, so it is not held up. */
+export function growthHealth(logs: Logs): HealthReport {
+  const reasons = [...logs.serving].flatMap(([name, { placers, replicator }]) => {
+    const shortages = placers.flatMap(({ shard }) => replicator.diskShortage(shard) ?? []);
+    if (shortages.length === 0) return [];
+    return `"${name}" takes no more data in ${count(shortages.length)}: ${shortages[0]}`;
+  });
+  if (reasons.length === 0) return { status: "healthy" };
+  const reason = reasons.slice(0, maxReasons).join("; ");
+  return { status: "degraded", reason, allowsDeploy: true, refusesWrites: true };
 }
 
 function problemsOf(name: string, log: LogHost): string[] {

@@ -24,6 +24,8 @@ const slowdownGapMs = 5000;
 export class ShardHealth {
   /** Why the shard does not answer. */
   problem: string | undefined;
+  /** True once a shard that exists has not answered for longer than a failover or restart takes. */
+  isOutage = false;
   /** True while the shard is out of service until a member that seems not to run comes back. */
   awaitsAbsentMember = false;
   /** True while the shard has fewer running in-sync copies than it has had, or could have. */
@@ -39,6 +41,7 @@ export class ShardHealth {
   #slowdown: { node: string; readonly sinceMs: number; lastMs: number } | undefined;
   #stalledSinceMs: number | undefined;
   #shortSinceMs: number | undefined;
+  #problemSinceMs: number | undefined;
   /** The commit position at the last review, if entries were waiting then. */
   #waitingAt: number | undefined;
 
@@ -54,6 +57,7 @@ export class ShardHealth {
     const { record } = this.#shard;
     this.problem = recordProblem;
     this.unplacedSinceMs = record === undefined ? this.unplacedSinceMs ?? nowMs : undefined;
+    this.isOutage = false;
     if (record === undefined) return;
     const running = runningMembers(view, record);
     const tooFew = shortage(view, record);
@@ -61,6 +65,8 @@ export class ShardHealth {
     this.#stalledSinceMs = stall === undefined ? undefined : this.#stalledSinceMs ?? nowMs;
     if (record.members.some((it) => it.node === view.self)) this.problem ??= tooFew;
     if (nowMs - (this.#stalledSinceMs ?? nowMs) >= stalledAfterMs) this.problem ??= stall;
+    this.#problemSinceMs = this.problem === undefined ? undefined : this.#problemSinceMs ?? nowMs;
+    this.isOutage = nowMs - (this.#problemSinceMs ?? nowMs) >= shortAfterMs;
     const hasNoneToCompare = record.unverified === true && running.length === 1;
     const needsAbsentMember = running.length === 0 || hasNoneToCompare;
     this.awaitsAbsentMember = needsAbsentMember && this.problem !== undefined;

@@ -56,6 +56,10 @@ function verdict(nodes) {
       "→",
     )
   );
+  if (unwell.some(({ failing }) => failing.some((it) => it.refusesWrites))) {
+    const title = `The cluster refuses writes: ${counts.join(", ")}`;
+    return h("section.verdict.unhealthy", h("h2", title), rows);
+  }
   return h(`section.verdict.${unwell[0].health}`, h("h2", counts.join(", ")), rows);
 }
 

@@ -122,11 +122,17 @@ function nodeOf(
   const failing = state === "left"
     ? []
     : [...seenFailing(known, told, apart), ...latest?.failing ?? []]
-      .sort((a, b) => Number(b.status === "unhealthy") - Number(a.status === "unhealthy"));
+      .sort((a, b) => gravityOf(b) - gravityOf(a));
   const health = failing[0]?.status ?? "healthy";
   const own = latest && ownOf(latest, told.earlier);
   const node = { id, type, state, health, failing, address, datacenter, rack, version, release };
   return told.lacksViews ? { ...node, own, lacksViews: true } : { ...node, own };
+}
+
+/** Summaries show only a node's first check, so an outage comes before other degraded ones. */
+function gravityOf({ status, refusesWrites }: FailingCheck): number {
+  if (status === "unhealthy") return 2;
+  return refusesWrites ? 1 : 0;
 }
 
 /** Yields a node's failing checks as observed by other nodes. */

@@ -2,6 +2,8 @@
 import { z } from "zod";
 import { networkHealth, type NodeView, stats } from "../summaries.ts";
 import {
+  type FailingCheck,
+  type HealthReport,
   type Host,
   type LinkInfo,
   MycnetError,
@@ -56,7 +58,7 @@ export function digest(deps: ViewsDependencies, after: string | undefined): Dige
     supervised: control.supervised,
     logLevel: recorder.level ?? "info",
     failing: reports.filter(([, it]) => it.status !== "healthy").slice(0, 100)
-      .map(([check, { status, reason }]) => ({ check, status, reason: reason ?? status })),
+      .map(([check, report]) => failingCheck(check, report)),
     methods: services.statistics!().filter(({ calls }) => calls > 0).slice(0, maxListed).map(
       (it) => {
         const { service, method, calls, p50Ms, p99Ms } = it;
@@ -77,6 +79,13 @@ export function digest(deps: ViewsDependencies, after: string | undefined): Dige
     tables: [...deps.tables],
     events: { ...events, items: events.items.map(forTimeline) },
   };
+}
+
+function failingCheck(
+  check: string,
+  { status, reason, refusesWrites }: HealthReport,
+): FailingCheck {
+  return { check, status, reason: reason ?? status, ...refusesWrites && { refusesWrites } };
 }
 
 /** Renames a failover's `id`, because the timeline has its own, and drops the list of moves. */

@@ -11,8 +11,10 @@ import {
   didYouMean,
   encodeFailure,
   failureOf,
+  healthSources,
   type IncomingExchange,
   type LogLine,
+  metricFamilies,
   MycnetError,
   textOf,
   type Views,
@@ -23,19 +25,28 @@ import { historyLength, levels } from "../../../../core/node/recorder.ts";
 import type { ViewsScope } from "./needs.ts";
 import { type Sample, Sampler, stepMs } from "./sampler.ts";
 import { digestMs, maxPolledPerRound, roundMs, servesViews, Survey } from "./survey.ts";
-import { digestSchema, latestThatFit, linesSchema, type Question, questionSchema } from "./wire.ts";
+import { ClockMonitor, clockTickMs } from "./clock_monitor.ts";
+import { clockChecks } from "../../../shared/node/cluster_clock.ts";
+import {
+  clockSchema,
+  digestSchema,
+  latestThatFit,
+  linesSchema,
+  type Question,
+  questionSchema,
+} from "./wire.ts";
 import { currentRelease } from "../../../shared/node/release.ts";
 import { maxAnswerBytes } from "./limits.ts";
 
 const name = "node.views";
 /** How long another node has to answer, in ms. */
-const timeouts = { digest: digestMs, lines: 2000, view: 12_000, action: 30_000 };
+const timeouts = { digest: digestMs, clock: 2000, lines: 2000, view: 12_000, action: 30_000 };
 /** The most nodes that a notice among log lines names. */
 const maxNamedNodes = 20;
 
 /** Starts the part. @param noted what the plugin has noted since its start. */
 export function startViews(
-  { needs, host, signal, own, lasting }: ViewsScope,
+  { needs, host, signal, own, lasting, contribute }: ViewsScope,
   noted: Pick<ViewsDependencies, "missed" | "tables">,
 ): NodeViews {
   const [recorder] = needs.recorders;
@@ -43,7 +54,14 @@ export function startViews(
     ? undefined
     : new Sampler(host, () => counters(needs), lasting("samples", (): Sample[] => []));
   if (sampler !== undefined) own(host.every(stepMs, () => sampler.sample()));
-  return new NodeViews({ ...needs, ...noted, host, signal, recorder, sampler });
+  const views = new NodeViews({ ...needs, ...noted, host, signal, recorder, sampler });
+  if (needs.settings.type === "hyphae") return views;
+  const { clock } = views;
+  own(host.every(clockTickMs, () => void clock.tick()));
+  contribute(clockChecks, clock);
+  contribute(healthSources, () => clock.health());
+  contribute(metricFamilies, clock.family);
+  return views;
 }
 
 function encode(value: unknown): Uint8Array {
@@ -92,12 +110,22 @@ function isOfRequest({ fields }: Pick<LogLine, "fields">, request: string | unde
 
 /** Answers requests about this node, and asks other nodes. */
 export class NodeViews implements Views {
+  readonly clock: ClockMonitor;
   readonly #deps: ViewsDependencies;
   readonly #survey: Survey;
   readonly #rate = new RateLimiter({ perSecond: 200, burst: 400 });
 
   constructor(deps: ViewsDependencies) {
     const { host, peers, settings } = this.#deps = deps;
+    this.clock = new ClockMonitor({
+      host,
+      self: settings.id,
+      peers,
+      readClock: async (id) => {
+        const question = { ask: "clock", at: host.wallTime() } as const;
+        return (await this.#ask(id, question, clockSchema)).at;
+      },
+    });
     let hasRoom = true;
     this.#survey = new Survey({
       host,
@@ -266,6 +294,9 @@ export class NodeViews implements Views {
     switch (question.ask) {
       case "digest":
         return digest(deps, question.after);
+      case "clock":
+        this.clock.noteTimeOfPeer(question.at);
+        return { at: deps.host.wallTime() };
       case "action":
         return act(deps, deps.settings.id, question.action, question.by);
       case "lines": {

@@ -65,6 +65,7 @@ export const questionSchema = z.lazy(() =>
       level,
       request: name.optional(),
     }),
+    z.object({ ask: z.literal("clock"), at: time }),
     z.object({ ask: z.literal("view"), view: name }),
     z.object({ ask: z.literal("action"), action: actionSchema, by: name }),
   ])
@@ -75,6 +76,9 @@ export type Question = z.infer<typeof questionSchema>;
 function historyPageOf<T>(item: z.ZodType<T>, most: number) {
   return z.object({ items: z.array(item).max(most).readonly(), last: name, dropped: z.number() });
 }
+
+/** The response to `clock`. */
+export const clockSchema = z.lazy(() => z.object({ at: time }));
 
 /** The response to `lines`. */
 export const linesSchema = z.lazy(() =>
@@ -93,7 +97,14 @@ export const digestSchema = z.lazy(() =>
     draining: z.boolean(),
     supervised: z.boolean(),
     logLevel: level,
-    failing: z.array(z.object({ check: label, status: health, reason: text })).max(100),
+    failing: z.array(
+      z.object({
+        check: label,
+        status: health,
+        reason: text,
+        refusesWrites: z.boolean().optional(),
+      }),
+    ).max(100),
     methods: z.array(z.object({
       service: label,
       method: label,

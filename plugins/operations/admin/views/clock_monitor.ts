@@ -1,0 +1,159 @@
+/**
+ * Compares this node's wall clock with those of a few other nodes. Each node judges only itself, by
+ * the median, so a wrong clock is reported on the node that has it.
+ *
+ * Regular requests would keep idle links open. So a node compares clocks only after its start, when
+ * its clock is set, when a peer's request shows another time, while its own differs, and once an
+ * hour for drift.
+ */
+import type { HealthReport, Host, MetricFamily, PeerInfo, Peers } from "../../../../core/mod.ts";
+import type { ClockCheck } from "../../../shared/node/cluster_clock.ts";
+import { servesViews } from "./survey.ts";
+
+/** How often a node looks whether a comparison is due, in ms. */
+export const clockTickMs = 10_000;
+/** The most by which clocks may differ, in ms. */
+const toleranceMs = 10_000;
+/** A smaller change of the clock does not count as setting it, in ms. */
+const minStepMs = 1000;
+/** The pause after a comparison that found nothing wrong, and after one that nobody answered. */
+const pausesMs = { agreed: 3_600_000, unanswered: 60_000 };
+/** A slower answer says too little about the time, in ms. */
+const maxRoundTripMs = 2000;
+const maxCompared = 4;
+
+/** The dependencies of {@linkcode ClockMonitor}. */
+export interface ClockDependencies {
+  readonly host: Host;
+  readonly self: string;
+  readonly peers: Pick<Peers, "list" | "link">;
+  /** Requests a node's wall-clock time. Settles in bounded time. */
+  readClock(id: string): Promise<number>;
+}
+
+/** A node's wall clock minus this node's monotonic time. It stays valid if this node's clock is set. */
+interface Reading {
+  readonly id: string;
+  readonly originMs: number;
+}
+
+/** Finds out whether this node's clock is wrong. */
+export class ClockMonitor implements ClockCheck {
+  readonly #deps: ClockDependencies;
+  #readings: readonly Reading[] = [];
+  /** This node's own origin at the last comparison. */
+  #comparedOriginMs = 0;
+  #dueMs = 0;
+  #isComparing = false;
+
+  constructor(deps: ClockDependencies) {
+    this.#deps = deps;
+  }
+
+  readonly family: MetricFamily = {
+    name: "mycnet_clock_offset_seconds",
+    help: "How far this node's clock is ahead of the median of the nodes that it compared it with.",
+    type: "gauge",
+    read: () => [{ labels: { node_id: this.#deps.self }, value: this.#offsets().farMs / 1000 }],
+  };
+
+  get errorMs(): number {
+    const { nearMs } = this.#offsets();
+    return exceedsTolerance(nearMs) ? Math.round(nearMs) : 0;
+  }
+
+  get isDisputed(): boolean {
+    const { nearMs, farMs } = this.#offsets();
+    return exceedsTolerance(farMs) && !exceedsTolerance(nearMs);
+  }
+
+  /** A restart does not set a clock, so a wrong one does not hold up a deploy. */
+  health(): HealthReport {
+    const { farMs } = this.#offsets();
+    if (!exceedsTolerance(farMs)) return { status: "healthy" };
+    const others = this.#readings.filter((it) => this.#differs(it)).map(({ id }) => `"${id}"`);
+    const relation = farMs > 0 ? "ahead of" : "behind";
+    const remedy = this.isDisputed
+      ? "too few nodes answer to tell which is wrong, so check the time synchronization of each"
+      : "check this machine's time synchronization";
+    const reason = `this node's clock is ${Math.round(Math.abs(farMs) / 1000)} s ${relation} ` +
+      `the time on ${others.join(", ")}; ${remedy}`;
+    return { status: "degraded", reason, allowsDeploy: true };
+  }
+
+  /** Plans a comparison if a peer's time differs: this node's clock may be the one left behind. */
+  noteTimeOfPeer(wallMs: number): void {
+    if (exceedsTolerance(this.#deps.host.wallTime() - wallMs)) this.#dueMs = 0;
+  }
+
+  /** Compares the clocks if that is due. Never rejects. */
+  async tick(): Promise<void> {
+    const { host } = this.#deps;
+    if (this.#isComparing || (host.now() < this.#dueMs && !this.#wasSet)) return;
+    this.#isComparing = true;
+    const originMs = this.#originMs;
+    const candidates = this.#candidates();
+    const linked = candidates.filter((id) => this.#deps.peers.link(id) !== undefined);
+    let readings = await this.#read(linked);
+    // Links are opened only to settle a difference.
+    if (readings.some((it) => this.#differs(it))) readings = await this.#read(candidates);
+    this.#readings = readings;
+    this.#comparedOriginMs = originMs;
+    this.#isComparing = false;
+    const pauseMs = readings.length === 0 ? pausesMs.unanswered : pausesMs.agreed;
+    this.#dueMs = exceedsTolerance(this.#offsets().farMs) ? 0 : host.now() + pauseMs;
+  }
+
+  get #originMs(): number {
+    return this.#deps.host.wallTime() - this.#deps.host.now();
+  }
+
+  get #wasSet(): boolean {
+    return Math.abs(this.#originMs - this.#comparedOriginMs) > minStepMs;
+  }
+
+  #differs({ originMs }: Reading): boolean {
+    return exceedsTolerance(this.#originMs - originMs);
+  }
+
+  /**
+   * Returns how far this clock is ahead of the median. An even number of clocks has two medians.
+   * Once this clock is set, nothing is known until the next comparison: all may have been set.
+   */
+  #offsets(): { readonly nearMs: number; readonly farMs: number } {
+    if (this.#readings.length === 0 || this.#wasSet) return { nearMs: 0, farMs: 0 };
+    const offsets = this.#readings.map((it) => this.#comparedOriginMs - it.originMs);
+    const sorted = [0, ...offsets].sort((a, b) => a - b);
+    const low = sorted[(sorted.length - 1) >> 1];
+    const high = sorted[sorted.length >> 1];
+    return Math.abs(low) < Math.abs(high)
+      ? { nearMs: low, farMs: high }
+      : { nearMs: high, farMs: low };
+  }
+
+  /** Returns the nodes that can be asked. Full nodes come first, so that all judge by the same. */
+  #candidates(): string[] {
+    const rank = ({ type }: PeerInfo): number => type === "sclerotia" ? 0 : 1;
+    return this.#deps.peers.list().filter((it) => servesViews(it) && it.state === "alive")
+      .sort((a, b) => rank(a) - rank(b)).map(({ id }) => id);
+  }
+
+  /** Reads the clocks of the first few nodes, and leaves out those that do not answer in time. */
+  async #read(ids: readonly string[]): Promise<Reading[]> {
+    const { host, readClock } = this.#deps;
+    const answers = await Promise.all(
+      ids.slice(0, maxCompared).map(async (id): Promise<Reading[]> => {
+        const sentMs = host.now();
+        const wallMs = await readClock(id).catch(() => undefined);
+        const roundTripMs = host.now() - sentMs;
+        if (wallMs === undefined || roundTripMs > maxRoundTripMs) return [];
+        return [{ id, originMs: wallMs - (sentMs + roundTripMs / 2) }];
+      }),
+    );
+    return answers.flat();
+  }
+}
+
+function exceedsTolerance(offsetMs: number): boolean {
+  return Math.abs(offsetMs) > toleranceMs;
+}

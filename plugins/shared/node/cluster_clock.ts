@@ -1,0 +1,36 @@
+/** The time on which most nodes agree, for schedules that one wrong clock must not disturb. */
+import { type Host, type Slot, slot } from "../../../core/mod.ts";
+
+/** What a comparison with other nodes' clocks has found. */
+export interface ClockCheck {
+  /** How far this node's clock is ahead of the majority's, in ms. 0 unless it is known to be wrong. */
+  readonly errorMs: number;
+  /** True while clocks differ, and no majority says which is right. */
+  readonly isDisputed: boolean;
+}
+
+/** The slot to which the node's comparison is contributed. Clients have none. */
+export const clockChecks: Slot<ClockCheck> = slot("mycnet.clock_checks");
+
+/** This node's wall clock, corrected if the other nodes outvote it. */
+export class ClusterClock {
+  readonly #host: Pick<Host, "wallTime">;
+  readonly #checks: Iterable<ClockCheck>;
+
+  constructor(host: Pick<Host, "wallTime">, checks: Iterable<ClockCheck>) {
+    this.#host = host;
+    this.#checks = checks;
+  }
+
+  /** Returns the time in ms since the epoch. */
+  now(): number {
+    const [check] = this.#checks;
+    return this.#host.wallTime() - (check?.errorMs ?? 0);
+  }
+
+  /** See {@linkcode ClockCheck.isDisputed}. */
+  get isDisputed(): boolean {
+    const [check] = this.#checks;
+    return check?.isDisputed ?? false;
+  }
+}
