@@ -96,3 +96,152 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "The last good backup is {{ $value | humanizeDuration }} old; `mycnet status` has the reason, and `mycnet cron run mycnet.backups` takes one."
+  # The application's work, when it fails or waits.
+  - name: mycnet-work
+    rules:
+      - alert: MycnetCallsUnanswered
+        # Counted by the callers, so it also fires if no node serves the service.
+        expr: |
+          sum by (service, method) (rate(mycnet_client_errors_total{code=~"unavailable|unreachable|link_lost|overloaded|deadline_exceeded|no_quorum"}[5m]))
+            / sum by (service, method) (rate(mycnet_client_calls_total[5m])) > 0.05
+        for: 10m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $value | humanizePercentage }} of {{ $labels.service }}/{{ $labels.method }} calls get no result; `mycnet services` shows which nodes serve it."
+      - alert: MycnetJobsFailed
+        # The second line finds failures before the first scrape of a counter, which increase() misses.
+        expr: |
+          sum by (queue) (increase(mycnet_queue_failed_total[15m])) > 0
+            or sum by (queue) (mycnet_queue_failed_total unless mycnet_queue_failed_total offset 15m) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "Jobs of {{ $labels.queue }} have failed for good in the last 15 minutes; see `mycnet queues list {{ $labels.queue }} failed`."
+      - alert: MycnetJobAttemptsFail
+        # Retries can go on for hours before a job fails for good.
+        expr: |
+          sum by (queue) (rate(mycnet_queue_failed_attempts_total[10m]))
+            > sum by (queue) (rate(mycnet_queue_completed_total[10m]))
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "Most attempts of {{ $labels.queue }} fail; `mycnet queues list {{ $labels.queue }} delayed` has the jobs that wait for a retry, and `mycnet queues get {{ $labels.queue }} <id>` their errors."
+      - alert: MycnetQueueWithoutWorker
+        expr: |
+          sum by (queue) (mycnet_queue_jobs{state="waiting"}) > 0
+            and on (queue) mycnet_queue_workers == 0
+            unless on (queue) mycnet_queue_paused == 1
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $value }} jobs of {{ $labels.queue }} wait, and no node works on it; start one that calls node.work() for it."
+      - alert: MycnetJobsWait
+        expr: |
+          max by (queue) (mycnet_queue_oldest_waiting_seconds) > 15 * 60
+            and on (queue) mycnet_queue_workers > 0
+            unless on (queue) mycnet_queue_paused == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "A job of {{ $labels.queue }} has waited {{ $value | humanizeDuration }}; see `mycnet queues list {{ $labels.queue }} running`, and add workers or raise its limits."
+      - alert: MycnetRunsFailed
+        expr: |
+          sum by (workflow) (increase(mycnet_workflow_finished_total{state="failed"}[15m])) > 0
+            or sum by (workflow) (mycnet_workflow_finished_total{state="failed"} unless mycnet_workflow_finished_total{state="failed"} offset 15m) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "Runs of {{ $labels.workflow }} have failed in the last 15 minutes; see `mycnet workflows list {{ $labels.workflow }} failed`."
+      - alert: MycnetStepsFail
+        expr: |
+          sum by (workflow) (rate(mycnet_workflow_attempts_total{outcome="failed"}[10m]))
+            > sum by (workflow) (rate(mycnet_workflow_attempts_total{outcome="completed"}[10m]))
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "Most step attempts of {{ $labels.workflow }} fail; `mycnet workflows list {{ $labels.workflow }} waiting` has the runs that wait for a retry, and `mycnet workflows show {{ $labels.workflow }} <id>` their errors."
+      - alert: MycnetRunsStuck
+        # A run that sleeps or waits for a signal is neither.
+        expr: sum by (workflow, state) (mycnet_workflow_runs{state=~"stuck|blocked"}) > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $value }} runs of {{ $labels.workflow }} are {{ $labels.state }}; see `mycnet workflows list {{ $labels.workflow }} {{ $labels.state }}`."
+      - alert: MycnetCronJobFails
+        # Every node with the job reports the same number. Backups have their own alert.
+        expr: max by (cron_job) (mycnet_cron_consecutive_failures{cron_job!="mycnet.backups"}) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The last {{ $value }} runs of {{ $labels.cron_job }} failed; `mycnet cron '{{ $labels.cron_job }}'` has the errors, and `mycnet cron run '{{ $labels.cron_job }}'` tries again."
+      - alert: MycnetCronJobOffSchedule
+        expr: max by (cron_job, reason) (mycnet_job_problem) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.cron_job }} is off schedule ({{ $labels.reason }}); `mycnet logs --level warn` on a node with the job has the remedy."
+      - alert: MycnetTimersFail
+        expr: |
+          sum by (type) (rate(mycnet_sessions_timers_failed_total[10m]))
+            > 0.05 * sum by (type) (rate(mycnet_sessions_timers_fired_total[10m]))
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "Timers of {{ $labels.type }} keep failing; `mycnet sessions timers {{ $labels.type }}` lists them, and the log of their host has the errors."
+      - alert: MycnetTimersStopped
+        expr: |
+          sum by (type) (increase(mycnet_sessions_timers_stopped_total[15m])) > 0
+            or sum by (type) (mycnet_sessions_timers_stopped_total unless mycnet_sessions_timers_stopped_total offset 15m) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "Timers of {{ $labels.type }} have used up their attempts in the last 15 minutes; the log of their host has the keys and errors."
+      - alert: MycnetTimersLate
+        expr: max by (type) (mycnet_sessions_timer_lag_seconds) > 5 * 60
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "A timer of {{ $labels.type }} is {{ $value | humanizeDuration }} late; see `mycnet sessions timers {{ $labels.type }}`. After a paused restore, run `mycnet restore --unpause`."
+      - alert: MycnetMessageHandlersFail
+        # Guaranteed messages are retried, and then fire MycnetDeadLetters.
+        expr: |
+          rate(mycnet_communication_messages_failed_total[5m]) > 0
+            or rate(mycnet_communication_requests_failed_total[5m]) > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "Message handlers keep failing on {{ $labels.node_id }}; `mycnet logs --level error` on it has their names and errors."
+      - alert: MycnetTopicHandlersFail
+        expr: |
+          rate(mycnet_communication_topic_handler_errors_total[5m]) > 0
+            or rate(mycnet_communication_topic_values_invalid_total[5m]) > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "Subscriptions on {{ $labels.node_id }} keep failing, or get values of another schema; `mycnet logs --level warn` on it names the topics."
+      - alert: MycnetTopicValuesDropped
+        expr: |
+          rate(mycnet_communication_topic_values_dropped_total[5m])
+            > 0.05 * rate(mycnet_communication_topic_values_delivered_total[5m])
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "A subscription on {{ $labels.node_id }} is too slow, and drops values; make its handler faster, or publish less."
+      - alert: MycnetTopicValuesLost
+        # A subscriber that restarts loses some values too, but not for this long.
+        expr: |
+          rate(mycnet_communication_topic_values_lost_total[5m])
+            > 0.05 * rate(mycnet_communication_topic_values_sent_total[5m])
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "Values that {{ $labels.node_id }} publishes do not reach a subscribed node; look for a slow or unreachable one in `mycnet status`."
+      - alert: MycnetFeedFails
+        expr: sum by (type, consumer) (rate(mycnet_sessions_consumer_failures_total[5m])) > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "The consumer {{ $labels.consumer }} of {{ $labels.type }} keeps failing; see `mycnet sessions consumers {{ $labels.type }}`."
+      - alert: MycnetFeedLags
+        expr: max by (type, consumer) (mycnet_sessions_consumer_lag_seconds) > 5 * 60
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The consumer {{ $labels.consumer }} of {{ $labels.type }} is {{ $value | humanizeDuration }} behind; `mycnet sessions consumers {{ $labels.type }}` shows which node ran it last."

@@ -163,7 +163,7 @@ prometheusTest(
     const told = await page(server, scrapeToken);
     const asked = grafana + await Deno.readTextFile(`${cwd}/alerts.yaml`);
     for (const name of asked.match(/\b(mycnet|networking)_\w+/g)!) {
-      assert.ok(told.includes(`# TYPE ${name.replace(/_bucket$/, "")} `), name);
+      assert.ok(told.includes(`# TYPE ${name.replace(/_(bucket|sum)$/, "")} `), name);
     }
   },
 );

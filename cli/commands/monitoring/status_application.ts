@@ -31,6 +31,7 @@ export function applicationRows(
   return [
     ...titled("jobs", [...jobLines(out, status), ...unknown("queues")]),
     ...titled("runs", [...runLines(out, status), ...unknown("workflows")]),
+    ...titled("cron", [...cronLines(out, status), ...unknown("cron")]),
     ...titled("history", historyLines(status)),
     ...titled("feeds", [...consumerLines(out, status), ...unknown("sessions")]),
     ...titled("backup", [...backupLines(status, now), ...unknown("backups")]),
@@ -66,6 +67,15 @@ function runLines(out: Output, { troubledRuns }: ApplicationStatus): string[] {
     )
   );
   return capped(lines, "mycnet workflows");
+}
+
+function cronLines(out: Output, { failingCronJobs = [] }: ApplicationStatus): string[] {
+  const lines = failingCronJobs.map(({ job, count }) => {
+    const runs = count === 1 ? "run" : `${count} runs`;
+    const argument = /^[\w.:/-]+$/.test(job) ? job : JSON.stringify(job);
+    return finding(out, "red", `the last ${runs} of ${job} failed`, `mycnet cron ${argument}`);
+  });
+  return capped(lines, "mycnet cron");
 }
 
 function historyLines({ histories = [] }: ApplicationStatus): string[] {

@@ -69,10 +69,12 @@ Deno.test("status shows a few failures of each kind, and what it could not read"
   const text = await withApplication({
     failedJobs: [..."abcdefg"].map((queue) => ({ queue, count: 2 })),
     troubledRuns: [{ workflow: "order", state: "stuck", count: 1 }],
+    failingCronJobs: [{ job: "tidy", count: 3 }],
     unavailable: [{ part: "workflows", name: "mail", reason: "no\u001b[2J host" }],
   });
   assert.match(text, /2 failed in e: .*\n +and 2 more: `mycnet queues`\n/);
   assert.match(text, /^runs +1 stuck in order: `mycnet workflows list order stuck`$/m);
+  assert.match(text, /^cron +the last 3 runs of tidy failed: `mycnet cron tidy`$/m);
   assert.match(text, /^ +unknown in mail: no\P{Cc}+ host$/mu);
   assert.match(await withApplication({ code: "internal", detail: "" }, 500), /^jobs +unknown/m);
   assert.doesNotMatch(await statusWith(undefined), /^(jobs|runs|backup)/m);

@@ -138,7 +138,7 @@ const plugin: Plugin<Services> = definePlugin({
     scope.own(scope.needs.logs.each((log) => node.routeSessionsBy(log)));
     scope.contribute(adminRoutes, node.routingRoutes());
     scope.contribute(adminRoutes, node.authorizeRoutes());
-    scope.contribute(metricFamilies, node.ruleMetric());
+    for (const family of node.callerMetrics()) scope.contribute(metricFamilies, family);
     scope.contribute(uncheckedNames, node.isUnchecked);
     scope.contribute(gossipTags, node.tag);
     scope.contribute(reloadGuards, {

@@ -86,6 +86,7 @@ import { routingRoutes } from "./rules/admin_routes.ts";
 import { ClusterRules } from "./rules/cluster_rules.ts";
 import { servedMethodsChanged } from "../../shared/calls/served_methods.ts";
 import { nameClash } from "./directory/name_clash.ts";
+import { CallOutcomes } from "./caller/outcomes.ts";
 import { RuleCounts } from "./rules/counts.ts";
 import { RuleRouter } from "./rules/method_routes.ts";
 import { checkedRules } from "./rules/schema.ts";
@@ -189,7 +190,7 @@ export class ServiceNode implements Services, AsyncDisposable {
     const deadlines = this.#deadlines = new Deadlines(host);
     const clock = new CachedClock(host, () => this.#server.turnOver());
     const memory = this.#memory = deps.memory ?? new ServiceMemory(() => host.now());
-    const { keys, places, allowance } = memory;
+    const { keys, places, allowance, outcomes } = memory;
     const rules = this.#rules = new RouteRules(settings, memory.routes, memory.clusterRules);
     places.limits = () => settings().results;
     const base = { host, clock, deadlines, chain: this.#chain, limits: settings, keys, tracing };
@@ -221,17 +222,16 @@ export class ServiceNode implements Services, AsyncDisposable {
       left: (id) => this.#stateOf(id) === "left",
     });
     this.#sessions = new SessionRouter({ host, peers, policy, directory, self: self.id, server });
+    const shared = { deadlines, routing, guardedNames, outcomes };
     const caller = this.#caller = new Caller({
+      ...shared,
       host,
       clock,
-      deadlines,
-      routing,
       router: new RuleRouter({ host, routing, rules, counts: memory.ruleCounts }),
       hostFields: new HostFields(directory, (it) => this.#deployCheck.addCalled(it)),
       counts: this.#calls,
       sessions: this.#sessions,
       server,
-      guardedNames,
       parking: this.#parking,
       places,
       allowance,
@@ -244,7 +244,7 @@ export class ServiceNode implements Services, AsyncDisposable {
       balancers,
       rules,
     });
-    this.#byName = new CallsByName({ caller, directory, guardedNames, routing, deadlines });
+    this.#byName = new CallsByName({ ...shared, caller, directory });
     this.#followEvents();
     this.#stop.use(peers.handle(messageTypes["service.call"], this.#server));
     this.#gossip = new DirectoryGossip({ host, peers, directory, exchange, cluster: self.cluster });
@@ -438,9 +438,10 @@ export class ServiceNode implements Services, AsyncDisposable {
     return authorizeRoutes(this.#guardedNames, this.#deps.host.log);
   }
 
-  /** Returns the metric of calls by routing rule and destination. */
-  ruleMetric(): MetricFamily {
-    return this.#memory.ruleCounts.family(this.#deps.identity.self.id);
+  /** Returns the metrics of this node's calls: by routing rule, and by outcome. */
+  callerMetrics(): MetricFamily[] {
+    const { id } = this.#deps.identity.self;
+    return [this.#memory.ruleCounts.family(id), ...this.#memory.outcomes.families(id)];
   }
 
   /** The configuration has changed: calls that wait for a server may have another route now. */
@@ -885,6 +886,7 @@ export class ServiceMemory {
   /** The last valid routing rules of the cluster, by service. */
   readonly clusterRules = new Map<string, readonly RoutingRule[]>();
   readonly ruleCounts: RuleCounts = new RuleCounts();
+  readonly outcomes: CallOutcomes = new CallOutcomes();
   /** True once this node has started to drain. */
   drains = false;
 

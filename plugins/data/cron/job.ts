@@ -40,6 +40,7 @@ import { parseJob } from "./arguments.ts";
 import { callHandler } from "./handler.ts";
 import { JobMonitor, type JobProblem, type MonitoredJob } from "./monitor.ts";
 import {
+  consecutiveFailures,
   cronTable as table,
   keptRuns,
   readCronRecord,
@@ -184,6 +185,10 @@ class Job implements CronJob, MonitoredJob {
     const after = Math.max(this.#known?.record.last ?? 0, this.#clock.now());
     const next = this.#schedule.after(after);
     return next === undefined ? undefined : new Date(next);
+  }
+
+  get consecutiveFailures(): number {
+    return consecutiveFailures(this.#known?.record.runs ?? []);
   }
 
   problem(): JobProblem | undefined {

@@ -401,7 +401,11 @@ Deno.test("a job is reported as overdue when coordination fails or hangs", async
     else engine.cut();
     await host.advance(hourMs);
     assert.match(monitor.health().reason!, hangs ? /not responding/ : /no_quorum/);
-    assert.deepEqual([...monitor.family.read()][0].labels, { job: "nightly", reason: "overdue" });
+    assert.deepEqual([...monitor.family.read()][0].labels, {
+      job: "nightly",
+      cron_job: "nightly",
+      reason: "overdue",
+    });
     assert.ok(host.lines.some((it) => /overdue/.test(it.message)));
   }
 });

@@ -46,6 +46,8 @@ export interface MonitoredJob {
   readonly name: string;
   /** Undefined while the job is on schedule. */
   problem(): JobProblem | undefined;
+  /** See `consecutiveFailures` of the job's record. */
+  readonly consecutiveFailures: number;
 }
 
 /** Checks the jobs of one node on its own timer, so it also reports a job whose scheduler is stuck. */
@@ -84,7 +86,20 @@ export class JobMonitor {
     type: "gauge",
     read: () =>
       this.#problems().slice(0, maxLabelled)
-        .map(({ job, kind }) => ({ labels: { job, reason: kind }, value: 1 })),
+        // Prometheus renames `job` to `exported_job`. It stays for the rules that read that.
+        .map(({ job, kind }) => ({ labels: { job, cron_job: job, reason: kind }, value: 1 })),
+  };
+
+  /** Has the failing jobs first, so that the limit drops those that succeed. */
+  readonly failures: MetricFamily = {
+    name: "mycnet_cron_consecutive_failures",
+    help: "A cron job's runs that have failed or were lost since its last success, on any node.",
+    type: "gauge",
+    read: () => {
+      const byName = new Map(this.#jobs.keys().map((it) => [it.name, it.consecutiveFailures]));
+      return Array.from(byName, ([cron_job, value]) => ({ labels: { cron_job }, value }))
+        .sort((a, b) => b.value - a.value).slice(0, maxLabelled);
+    },
   };
 
   /** Monitors a job until disposed. */

@@ -1,5 +1,6 @@
 /** The `mycnet.cron` plugin: jobs that run at set times, once in the cluster. */
 import {
+  coordination,
   type Cron,
   cron,
   definePlugin,
@@ -12,6 +13,8 @@ import {
 } from "../../../core/mod.ts";
 import { suspects } from "../../shared/calls/suspects.ts";
 import { clockChecks, ClusterClock } from "../../shared/node/cluster_clock.ts";
+import { applicationSources } from "../../shared/views/application_status.ts";
+import { cronSource } from "./application.ts";
 import { runCron } from "./job.ts";
 import { JobMonitor } from "./monitor.ts";
 
@@ -20,14 +23,16 @@ const plugin: Plugin<Cron> = definePlugin({
   name: "mycnet.cron",
   summary: "Cron jobs that run once in the cluster, on any coordination plugin.",
   provides: cron,
-  needs: { suspects, clocks: live(clockChecks) },
+  needs: { suspects, clocks: live(clockChecks), engines: live(coordination) },
   config: emptyConfig,
-  setup({ host, needs: { suspects, clocks }, contribute }): Cron {
+  setup({ host, needs: { suspects, clocks, engines }, contribute }): Cron {
     const clock = new ClusterClock(host, clocks);
     const monitor = new JobMonitor();
     contribute(healthSources, () => monitor.health());
     contribute(metricsSources, monitor.metrics);
     contribute(metricFamilies, monitor.family);
+    contribute(metricFamilies, monitor.failures);
+    contribute(applicationSources, cronSource(clock, engines));
     return {
       schedule: (contender, name, pattern, options, handler) =>
         runCron({ ...contender, host, monitor, suspects, clock }, name, pattern, options, handler),

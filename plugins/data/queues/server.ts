@@ -13,6 +13,7 @@ import { applicationSources } from "../../shared/views/application_status.ts";
 import { queuesSource } from "./admin/application.ts";
 import { queueRoutes } from "./admin/routes.ts";
 import type { PublishedQueues } from "./client/published_queues.ts";
+import { JobCounts } from "./host/job_counts.ts";
 import { QueueHost } from "./host/queue_host.ts";
 import type { Connection } from "./requests/connection.ts";
 import { JobStarts } from "./worker/job_starts.ts";
@@ -37,7 +38,7 @@ export function startServer(
 ): QueueServer {
   const { id: node, type } = needs.identity.self;
   const held = own(new HeldCalls(host));
-  const hosting = new QueueHost({ ...needs, host, held });
+  const hosting = new QueueHost({ ...needs, host, held, counts: new JobCounts() });
   const starts = new JobStarts(host);
   const isShortOfMemory = (): boolean => [...needs.shortages].some((it) => it());
   const workers = new Set<Worker>();

@@ -11,7 +11,13 @@ import { nativeMemory } from "../../shared/node/memory_shortage.ts";
 import { isReady } from "../../shared/node/readiness.ts";
 import { dropRoutes } from "./admin/drop.ts";
 import { lossRoutes } from "./admin/losses.ts";
-import { conversionMetric, diskMetric, sessionMetrics, sessionRoutes } from "./admin/telemetry.ts";
+import {
+  conversionMetric,
+  diskMetric,
+  sessionMetrics,
+  sessionRoutes,
+  timerLagMetric,
+} from "./admin/telemetry.ts";
 import { dataHandler } from "./hosting/request_server.ts";
 import { ShardHost } from "./hosting/shard_host.ts";
 import { outboxReceivers } from "./outbox/receiver.ts";
@@ -54,6 +60,7 @@ export function startServer(scope: ShardsScope, open: OpenShards): ShardHost {
   contribute(adminRoutes, sessionRoutes(statistics, () => store.diskBytes));
   contribute(metricFamilies, diskMetric(() => store.diskBytes));
   contribute(metricFamilies, conversionMetric(() => store.shardsToConvert));
+  contribute(metricFamilies, timerLagMetric(() => hosting.timerLags()));
   for (const family of sessionMetrics(statistics)) contribute(metricFamilies, family);
   return hosting;
 }

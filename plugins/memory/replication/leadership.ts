@@ -120,6 +120,7 @@ export class Leadership implements Primary {
   /** The node that a program, an operator or a handover has asked for. It may share this machine. */
   #chosenBackup: string | undefined;
   #number: number;
+  readonly #firstNumber: number;
   /** Resolves when the latest checkpoint, and so every earlier one, is released. */
   #released: Promise<unknown> = Promise.resolve();
   #writing: Promise<unknown> = Promise.resolve();
@@ -142,6 +143,7 @@ export class Leadership implements Primary {
     this.#name = setup.record.name;
     this.#id = setup.record.primary.id;
     this.#number = setup.checkpoint;
+    this.#firstNumber = setup.checkpoint;
     this.search = new BackupSearch(dependencies, () => this.#record, this.signal);
     this.search.favourite = setup.favourite;
     this.search.suspect = setup.suspect;
@@ -173,6 +175,11 @@ export class Leadership implements Primary {
   /** The number of the latest checkpoint. */
   get number(): number {
     return this.#number;
+  }
+
+  /** The checkpoints of this term. Their numbers go on from those of the previous primary. */
+  get checkpointsTaken(): number {
+    return this.#number - this.#firstNumber;
   }
 
   /** False as soon as the backup is lost, though the record still names it. */

@@ -92,7 +92,11 @@ export function memoryFamilies(replicas: ReplicaManager, lost: LostMemories): Me
       "1 if the memory has a backup that can take over, otherwise 0.",
       (_, it) => it.backup ? 1 : 0,
     ),
-    family("checkpoints_total", "Checkpoints taken.", (it) => it.checkpoint),
+    family(
+      "checkpoints_total",
+      "Checkpoints taken since this node became the primary.",
+      (_, it) => it.checkpointsTaken,
+    ),
     family(
       "lag_seconds",
       "Age of the oldest unacknowledged checkpoint, in seconds.",

@@ -15,6 +15,7 @@ import {
   bindField,
   type Capability,
   capability,
+  databases,
   definePlugin,
   healthSources,
   live,
@@ -68,6 +69,7 @@ const config = z.strictObject({
 const maxWarnings = 100;
 
 const expositionModule = lazyModule(() => import("./exposition.ts"));
+const processModule = lazyModule(() => import("./process_metrics.ts"));
 
 /** Serves Prometheus metrics at `/metrics`. */
 const plugin: Plugin<AdminRoutes> = definePlugin({
@@ -79,6 +81,7 @@ const plugin: Plugin<AdminRoutes> = definePlugin({
     control: nodeControl,
     sources: live(metricsSources),
     families: live(metricFamilies),
+    disks: live(databases),
   },
   config: config.meta({ "x-remote": [] }),
   permissions: ({ tokenPath, bindAddress }) => ({
@@ -113,6 +116,12 @@ const plugin: Plugin<AdminRoutes> = definePlugin({
       },
     };
     const exposition = await deferOnClient(scope, needs.settings, expositionModule, (it) => it);
+    const processMetrics = await deferOnClient(
+      scope,
+      needs.settings,
+      processModule,
+      (it) => scope.own(new it.ProcessMetrics(host, node_id, needs.disks)),
+    );
     const page: Page = async (request) => {
       if (request.method !== "GET" && request.method !== "HEAD") return notAllowed("GET, HEAD");
       const { categoryFamilies, collect, renderText, textType } = await exposition.get();
@@ -121,6 +130,7 @@ const plugin: Plugin<AdminRoutes> = definePlugin({
         ...healthFamilies(node_id, needs.control.health()),
         ...needs.families,
         ...categoryFamilies(needs.sources, node_id, skipped),
+        ...(await processMetrics.get()).families(),
       ];
       const text = renderText(collect(all, skipped));
       return new Response(request.method === "HEAD" ? null : text, {

@@ -70,7 +70,7 @@ Deno.test("the page shows families and categories, with help, type and the node'
   assert.equal(response.status, 200);
   assert.equal(response.headers.get("content-type"), "text/plain; version=0.0.4; charset=utf-8");
   assert.equal(
-    await response.text(),
+    (await response.text()).split("\n# HELP mycnet_process_")[0],
     [
       "# HELP mycnet_node_info Information about this node, as labels. The value is always 1.",
       "# TYPE mycnet_node_info gauge",

@@ -46,6 +46,13 @@ export async function cronRecords(
     .sort((a, b) => a.name < b.name ? -1 : 1);
 }
 
+/** Counts the runs that have failed or were lost since the last success, among the kept runs. */
+export function consecutiveFailures(runs: readonly CronRun[]): number {
+  const ended = runs.filter((it) => it.state !== "running");
+  const lastSuccess = ended.findIndex((it) => it.state === "done");
+  return lastSuccess === -1 ? ended.length : lastSuccess;
+}
+
 const time = z.number().min(0).max(Date.UTC(9999, 0));
 const recordSchema = z.object({
   name: z.string(),

@@ -31,6 +31,8 @@ export interface ApplicationStatus {
     readonly state: typeof troubledStates[number];
     readonly count: number;
   }[];
+  /** The cron jobs with runs that have failed or were lost since their last success, if any. */
+  readonly failingCronJobs?: readonly { readonly job: string; readonly count: number }[];
   /** The last complete backup, with its time in ms since the epoch. Null if none is recorded. */
   readonly lastBackup?: { readonly takenAt: number; readonly isScheduled: boolean } | null;
   /** The types that keep a history, each with the estimated size of one copy. */
@@ -51,7 +53,7 @@ export interface ApplicationStatus {
 
 /** A plugin's part of the status. */
 export interface ApplicationSource {
-  readonly part: "queues" | "workflows" | "backups" | "sessions";
+  readonly part: "queues" | "workflows" | "backups" | "sessions" | "cron";
   /** @param options has the time limit of each request, in ms. */
   read(
     options: { readonly signal: AbortSignal; readonly timeout: number },

@@ -58,7 +58,7 @@ scenario("without a quorum, the status says in time what it cannot read", once, 
   statusOf(node).then((it) => status = it);
   await sim.run(2000);
   const parts = status.unavailable.map((it) => it.part);
-  assert.deepEqual(parts.sort(), ["backups", "queues", "sessions", "workflows"]);
+  assert.deepEqual(parts.sort(), ["backups", "cron", "queues", "sessions", "workflows"]);
   assert.deepEqual(Object.keys(status), ["unavailable"]);
 });
 

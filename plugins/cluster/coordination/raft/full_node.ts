@@ -3,6 +3,7 @@ import {
   adminRoutes,
   healthSources,
   holders,
+  metricFamilies,
   metricsSources,
   type ReloadGuard,
   reloadGuards,
@@ -84,6 +85,12 @@ export async function startFullNode(
   );
   contribute(adminRoutes, stateRoutes(supervisor, cipher));
   for (const guard of guardsOf(supervisor)) contribute(reloadGuards, guard);
+  contribute(metricFamilies, {
+    name: "mycnet_raft_leader",
+    help: "1 on the Raft leader, and 0 on the other full nodes.",
+    type: "gauge",
+    read: () => [{ labels: { node_id: node }, value: Number(supervisor.isLeader) }],
+  });
   contribute(raftParticipants, supervisor);
   const missing = () => supervisor.voters.filter((it) => !hears(it));
   const quorum = own(new QuorumMonitor(host, missing));

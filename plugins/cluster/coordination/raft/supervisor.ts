@@ -275,6 +275,11 @@ export class RaftSupervisor implements RaftParticipant, AsyncDisposable {
     return this.#member?.leader !== undefined;
   }
 
+  /** True while this node's member leads. */
+  get isLeader(): boolean {
+    return this.#member?.raft.role === "leader";
+  }
+
   /** True if this node is a voter. */
   get votes(): boolean {
     return !this.#hasLeft && this.voters.includes(this.#setup.identity.self.id);

@@ -68,6 +68,8 @@ export class Handlers implements Disposable {
   dropped = 0;
   /** One-way messages whose handler failed, and that will not be redelivered. */
   lost = 0;
+  /** Requests whose handler failed with an error that has no known code. */
+  failedRequests = 0;
   readonly #peers: Peers;
   readonly #host: Pick<Host, "now">;
   readonly #types = new Map<number, TypeHandlers>();
@@ -108,6 +110,7 @@ export class Handlers implements Disposable {
       done: (invocation) => this.#invocations.delete(invocation),
       handled: ({ from, name, places }) => this.#handled.give(from.id, name, places),
       lost: () => void this.lost++,
+      failedRequest: () => void this.failedRequests++,
     };
     this.#receiving = delivery.receive((message) => this.#acknowledged(message));
   }

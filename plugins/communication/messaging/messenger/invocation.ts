@@ -49,6 +49,8 @@ export interface InvocationSetup {
   done(invocation: Invocation): void;
   /** Called when a handler fails and no sender will learn of it. */
   lost(): void;
+  /** Called when the handler of a request fails with an error that has no known code. */
+  failedRequest(): void;
   /** Called when the handler returns, which may be long after `done`. */
   handled(invocation: Invocation): void;
 }
@@ -289,7 +291,9 @@ export class Invocation implements MessageContext, IncomingHandlers, IntrusiveSe
     const isLost = this.#exchange === undefined &&
       (this.reliability !== "guaranteed" || this.#noted);
     if (isLost) this.#setup.lost();
-    if (isLost || this.#exchange !== undefined && !known) this.#logFailure(error);
+    const isUnexpected = this.#exchange !== undefined && !known;
+    if (isUnexpected) this.#setup.failedRequest();
+    if (isLost || isUnexpected) this.#logFailure(error);
     const failure = failureOf(error, `the handler of "${this.name}" failed`);
     this.#exchange?.fail(encodeFailure(failure));
     this.failure = error ?? "nothing";

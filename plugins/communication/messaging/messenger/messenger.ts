@@ -360,8 +360,13 @@ export class NodeMessenger implements Messenger, Disposable {
    * Returns the counts of failed sends and requests, and of messages that were dropped or failed.
    */
   metrics(): Readonly<Record<string, number>> {
-    const { dropped, lost } = this.#handlers;
-    return { failed_sends: this.#failed, messages_dropped: dropped, messages_failed: lost };
+    const { dropped, lost, failedRequests } = this.#handlers;
+    return {
+      failed_sends: this.#failed,
+      messages_dropped: dropped,
+      messages_failed: lost,
+      requests_failed: failedRequests,
+    };
   }
 
   /** True while the application awaits a response, or one of its handlers runs. */

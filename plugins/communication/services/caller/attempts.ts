@@ -28,6 +28,7 @@ import {
 import type { LruCache } from "../../../shared/collections/lru_cache.ts";
 import type { Tracing } from "../../../shared/calls/tracing.ts";
 import type { TakeOver } from "../../../../core/node/program.ts";
+import type { CallOutcomes, CountedMethod } from "./outcomes.ts";
 import type { RelatedCalls } from "./failover.ts";
 import type { RoutingTarget } from "../routing/ranking.ts";
 import type { Routing } from "../routing/routing.ts";
@@ -86,6 +87,7 @@ export interface CallDependencies {
   readonly router: RuleRouter;
   readonly hostFields: HostFields;
   readonly counts: CallCounts;
+  readonly outcomes: CallOutcomes;
   readonly parking: ParkingLot;
   /** The nodes that calls with an idempotency key were sent to, by method and key. */
   readonly places: LruCache<PinnedNode>;
@@ -104,12 +106,11 @@ export interface OpenStream {
 }
 
 /** A method as the target of a client's calls. */
-export interface MethodTarget extends RoutedMethod {
-  readonly service: string;
-  readonly method: string;
-  readonly route: string;
+export interface MethodTarget extends RoutedMethod, CountedMethod {
   /** False for the runtime's own services, whose calls the metrics leave out. */
   readonly isCounted: boolean;
+  /** See `isLongPoll`. */
+  isLongPoll: boolean;
   readonly kind: MethodDescription["kind"];
   readonly idempotent: boolean;
   readonly streaming: boolean;

@@ -3,11 +3,13 @@ import type { TraceContext } from "@mycnet/protocols/frame";
 import {
   type CallError,
   callRetried,
+  controlMethod,
   type ErrorCode,
   type Span,
   tookOver,
 } from "../../../../core/mod.ts";
 import type { CallDependencies, CallPlan } from "./attempts.ts";
+import type { MethodOutcomes } from "./outcomes.ts";
 
 /** Reports one call. Create it in the caller's async context, because attempts may start in another. */
 export class CallReport {
@@ -17,10 +19,12 @@ export class CallReport {
   readonly #target: CallPlan["target"];
   /** Undefined for the runtime's own calls. */
   readonly #counts: CallDependencies["counts"] | undefined;
+  /** Undefined too for a part of a hedged call, which counts as a whole. */
+  readonly #outcomes: MethodOutcomes | undefined;
   #span: Span | undefined;
   #isOpen = true;
 
-  constructor(deps: CallDependencies, { target, node }: CallPlan, isCounted: boolean) {
+  constructor(deps: CallDependencies, { target, node, hedge }: CallPlan, isCounted: boolean) {
     const { tracing, counts } = deps;
     this.#deps = deps;
     this.#target = target;
@@ -28,6 +32,9 @@ export class CallReport {
       this.#counts = counts;
       counts.made++;
       counts.open++;
+    }
+    if (target.isCounted && hedge === undefined && target.method !== controlMethod) {
+      this.#outcomes = deps.outcomes.of(target);
     }
     if (tracing.active) {
       const { service, method } = target;
@@ -54,14 +61,18 @@ export class CallReport {
     this.#deps.host.emit(tookOver, { from, kind: "calls", name, to, tentative: true });
   }
 
-  failed(): void {
+  failed(code: string): void {
     if (this.#counts !== undefined) this.#counts.failed++;
+    if (this.#target.isLongPoll && code === "deadline_exceeded") return;
+    this.#outcomes?.addError(code);
   }
 
   /** The call makes no more attempts. */
   closed(): void {
-    if (this.#isOpen && this.#counts !== undefined) this.#counts.open--;
+    if (!this.#isOpen) return;
     this.#isOpen = false;
+    if (this.#counts !== undefined) this.#counts.open--;
+    if (this.#outcomes !== undefined) this.#outcomes.calls++;
   }
 
   /** Ends the span, once. */

@@ -16,6 +16,9 @@ import {
 } from "../../../../core/mod.ts";
 import type { CallArguments, MethodTarget } from "./attempts.ts";
 import type { Directory } from "../directory/directory.ts";
+import { isLongPoll } from "../long_polls.ts";
+import { isRuntimeService } from "../runtime_services.ts";
+import type { CallOutcomes } from "./outcomes.ts";
 import type { Routing } from "../routing/routing.ts";
 import { namedSessionTarget } from "../sessions/session_target.ts";
 import {
@@ -34,6 +37,7 @@ interface CallsByNameDependencies {
   readonly directory: Directory;
   readonly guardedNames: GuardedNames;
   readonly routing: Routing;
+  readonly outcomes: CallOutcomes;
   readonly deadlines: Deadlines;
 }
 
@@ -232,6 +236,7 @@ export class CallsByName {
     if (able.length === 0) {
       const names = new Set(offers.flatMap((it) => it.methods.map(({ name }) => name)));
       const message = `${service} has no method ${method}; it has ${[...names].join(", ")}`;
+      if (!isRuntimeService(service)) this.#deps.outcomes.addUnserved(service, method, "not_found");
       throw new CallError("not_found", message, {
         service,
         method,
@@ -248,8 +253,10 @@ export class CallsByName {
     const target = session
       ? methodTarget(service, version, method, kind, idempotent, timeoutMs, session)
       : this.#target(service, method, version, least, kind, idempotent, timeoutMs, needsAuthorize);
+    const isWorkflow = offers.some((it) => it.workflow);
+    target.isLongPoll = isLongPoll(service, method, isWorkflow);
     // A run has a version of its own, whose schemas the directory does not have.
-    const isCompared = target.isCounted && !offers.some((it) => it.workflow);
+    const isCompared = target.isCounted && !isWorkflow;
     if (isCompared) target.fields = this.#fieldsOf(target);
     return target;
   }
@@ -298,6 +305,7 @@ export class CallsByName {
         remedy?: string,
       ) => {
         finish();
+        if (!isRuntimeService(service)) this.#deps.outcomes.addUnserved(service, method, code);
         reject(failure(code, `${service}/${method}: ${message}`, service, method, remedy));
       };
       const look = () => {

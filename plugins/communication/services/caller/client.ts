@@ -49,6 +49,7 @@ import type { MiddlewareChain } from "../middleware.ts";
 import { routingTarget } from "../routing/ranking.ts";
 import { RouteProbe } from "../routing/route_probe.ts";
 import type { RouteRules } from "../routing/route_rules.ts";
+import { isLongPollOf } from "../long_polls.ts";
 import { isRuntimeService } from "../runtime_services.ts";
 import { type DirectGetDependencies, getDirectly } from "../sessions/direct_get.ts";
 import { readInBatch } from "../sessions/read_batch.ts";
@@ -86,6 +87,7 @@ export function makeClient<M extends Methods, E extends ErrorSchemas>(
     const kind = kindOf(method);
     const session = options?.keyed ? sessionTarget(definition, name) : undefined;
     const target = methodTarget(service, version, name, kind, idempotent, timeoutMs, session);
+    target.isLongPoll = isLongPollOf(definition, name);
     if (hasUserSchemas && name !== controlMethod) {
       target.fields = CallerFields.ofDefinition(name, method);
     }
@@ -124,6 +126,8 @@ export function methodTarget(
     method,
     route: `${service}/${method}`,
     isCounted: !isRuntimeService(service),
+    isLongPoll: false,
+    outcomes: undefined,
     kind,
     idempotent,
     streaming: kind === "stream" || kind === "duplex",
@@ -282,6 +286,7 @@ export class Caller {
     const table = plan.target.session?.table;
     if (local !== undefined) {
       this.#deps.counts.made++;
+      this.#deps.outcomes.of(plan.target).calls++;
       const resultOf = (): unknown => table!.resultOf(args, local.record);
       return local.pause?.then(resultOf) ?? Promise.resolve(resultOf());
     }

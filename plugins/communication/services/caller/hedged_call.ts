@@ -37,6 +37,7 @@ export function hedgedCall(
   // Related calls must stay on one node.
   const afterMs = plan.related === undefined ? hedgeMs : undefined;
   const { promise, resolve, reject } = Promise.withResolvers<unknown>();
+  const outcomes = target.isCounted ? deps.outcomes.of(target) : undefined;
   const calls = new Set([first]);
   const follow = (call: UnaryCall) =>
     call.result.then((answer) => {
@@ -45,11 +46,14 @@ export function hedgedCall(
       timer?.cancel();
       calls.delete(call);
       for (const other of calls) other.drop();
+      if (outcomes !== undefined) outcomes.calls++;
       resolve(answer);
     }, (error) => {
       calls.delete(call);
       if (calls.size > 0) return;
       timer?.cancel();
+      if (outcomes !== undefined) outcomes.calls++;
+      outcomes?.addError(error.code);
       reject(error);
     });
   const timer = afterMs === undefined ? undefined : deadlines.add(afterMs, () => {

@@ -222,7 +222,7 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
 
   /** Returns the error for a response that cannot be decoded. */
   protected unreadable(): CallError {
-    this.#report?.failed();
+    this.#report?.failed("internal");
     this.#mayHaveRun = true;
     const error = this.#error("internal", "the response could not be decoded");
     this.#endSpan(error);
@@ -665,7 +665,7 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
     this.#endSpan(error);
     if (reset !== undefined) exchange?.reset(reset);
     if (error === undefined) return;
-    this.#report?.failed();
+    this.#report?.failed(error.code);
     this.failed(error);
   }
 

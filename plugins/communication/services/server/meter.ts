@@ -26,6 +26,12 @@ export class MethodMeter {
   #timed = 0;
   #skipped = 0;
   #longestMs: number | undefined;
+  readonly #isLongPoll: boolean;
+
+  /** @param isLongPoll true if the method waits on purpose, so that its duration is no latency. */
+  constructor(isLongPoll = false) {
+    this.#isLongPoll = isLongPoll;
+  }
 
   /**
    * Counts an admitted call. @returns The weight of its duration sample; 0 if it is not to be
@@ -63,12 +69,14 @@ export class MethodMeter {
   /** Counts a call that failed. */
   fail(code: string): void {
     this.#calls++;
+    if (this.#isLongPoll && code === "deadline_exceeded") return;
     this.#errors[code] = (this.#errors[code] ?? 0) + 1;
   }
 
   /** Records a duration sample with the weight `times`. */
   time(sinceMs: number, nowMs: number, times: number): void {
     this.#longestMs = Math.max(this.#longestMs ?? 0, nowMs - sinceMs);
+    if (this.#isLongPoll) return;
     this.#durations ??= { all: new Histogram(), recent: new RecentDurations() };
     this.#durations.all.record(nowMs - sinceMs, times);
     this.#durations.recent.record(nowMs - sinceMs, nowMs, times);

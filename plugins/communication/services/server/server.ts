@@ -17,6 +17,7 @@ import type { AllowedCaller } from "@mycnet/protocols/policy";
 import {
   admissionKey,
   type CachedClock,
+  controlMethod,
   type Deadlines,
   describeService,
   type DirectRead,
@@ -64,6 +65,7 @@ import { ServedCall } from "./served_call.ts";
 import { isEndless, type ServedMethod } from "./served_method.ts";
 import { TurnServer } from "../sessions/suspect_turns.ts";
 import { decodeMetadata, encodeBody, noMetadata } from "../wire.ts";
+import { isLongPollOf } from "../long_polls.ts";
 import { isRuntimeService } from "../runtime_services.ts";
 import { LoadMeter } from "./load_meter.ts";
 import { enterKeyed } from "./keyed_call.ts";
@@ -373,7 +375,7 @@ export class ServiceServer implements ServedCallOwner<ServedCall>, MessageHandle
       }
       return {
         owner: service,
-        meter: new MethodMeter(),
+        meter: new MethodMeter(method === controlMethod || isLongPollOf(definition, method)),
         service: definition,
         name: method,
         definition: declared,

@@ -815,7 +815,7 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
     );
     // A job or a step that lets this error escape would otherwise repeat the call.
     if (failure.details === processLost) Object.assign(error, { nonRetryable: true });
-    this.#report?.failed();
+    this.#report?.failed(error.code);
     this.over = true;
     // Before the next call of the key starts, so that a reload takes them over in order.
     this.failed(error);

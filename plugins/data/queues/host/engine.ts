@@ -22,6 +22,7 @@ import type { HeldCalls } from "../../shards/engines/held_calls.ts";
 import type { JobBatch } from "../../shared/jobs.ts";
 import type { OutcomeRequest } from "../../shared/watched_jobs.ts";
 import { HostedQueue } from "./hosted_queue.ts";
+import type { JobCounts } from "./job_counts.ts";
 import { prefetchFor } from "./prefetch.ts";
 import { requests } from "./requests.ts";
 
@@ -47,6 +48,7 @@ const remedies = {
 export interface EngineDependencies {
   readonly host: Host;
   readonly held: HeldCalls;
+  readonly counts: JobCounts;
   readonly policy: Policy;
   readonly peers: Peers;
 }

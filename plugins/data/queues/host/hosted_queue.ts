@@ -15,6 +15,7 @@ import { Table } from "../../shards/engines/table.ts";
 import type { HeldCalls } from "../../shards/engines/held_calls.ts";
 import { arrivalMs } from "../requests/wire.ts";
 import { FailureLog } from "./failure_log.ts";
+import { type JobCounts, totalsOf } from "./job_counts.ts";
 import { OutcomePolls } from "./outcome_polls.ts";
 import { Waiters } from "./waiters.ts";
 import type { Step } from "./step.ts";
@@ -46,18 +47,24 @@ export class HostedQueue {
   readonly #shard: EngineShard;
   readonly #timer: LazyTimer;
   readonly #failures: FailureLog;
+  readonly #counts: JobCounts;
   readonly #openedMs: number;
   /** The rows of committed transactions, in the order of their commits. */
   readonly #staged = new Set<string>();
   /** Undefined after a failed step, which leaves it ahead of its rows. */
   #queue: Queue | undefined;
 
-  constructor({ host, held }: { host: Host; held: HeldCalls }, shard: EngineShard, name: string) {
+  constructor(
+    { host, held, counts }: { host: Host; held: HeldCalls; counts: JobCounts },
+    shard: EngineShard,
+    name: string,
+  ) {
     this.name = name;
     this.#host = host;
     this.#shard = shard;
     this.#timer = new LazyTimer(host, () => this.#stepOnTimer());
     this.#failures = new FailureLog(host, name);
+    this.#counts = counts;
     this.#openedMs = host.now();
     this.workers = new Workers(host, held, name, () => this.stepIn(0));
     this.waiters = new Waiters(held);
@@ -112,11 +119,15 @@ export class HostedQueue {
     let stored: { readonly result: T } | undefined;
     try {
       const { queue } = this;
+      let counted = totalsOf(queue);
       const flush = (): void => {
         const answerWaiters = this.waiters.prepareAnswers(queue, queue.finished.splice(0));
         queue.flush(unstored);
         stored ??= unstored;
         unstored = undefined;
+        const totals = totalsOf(queue);
+        this.#counts.add(this.name, counted, totals);
+        counted = totals;
         answerWaiters();
         this.outcomePolls.wake(queue.outcomes.changed);
         queue.outcomes.changed.clear();

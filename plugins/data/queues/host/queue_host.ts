@@ -1,11 +1,6 @@
 /** A full node's part: it hosts the queues' shards, and reports on those of which it is the primary. */
 import { shardOfKey } from "@mycnet/protocols/replication";
-import {
-  dialUnanswered,
-  type MetricFamily,
-  peerDown,
-  type QueueStatus,
-} from "../../../../core/mod.ts";
+import { dialUnanswered, type MetricFamily, peerDown } from "../../../../core/mod.ts";
 import { groupOf } from "../../../shared/shards/placement.ts";
 import { BatchSize, type JobBatch } from "../../shared/jobs.ts";
 import type { EngineShard, HostEngine } from "../../shards/engines/engine.ts";
@@ -16,6 +11,7 @@ import { jobLabel } from "../state/place.ts";
 import { queuesType, shardCount } from "../requests/wire.ts";
 import { type EngineDependencies, QueueEngine, type StageContext } from "./engine.ts";
 import type { HostedQueue } from "./hosted_queue.ts";
+import { queueCounters, queueGauges } from "./metrics.ts";
 import { UnfinishedAttempts } from "./unfinished_attempts.ts";
 
 /** How long a worker whose link has broken gets to link again, or to accept a dial, in ms. */
@@ -81,43 +77,10 @@ export class QueueHost {
       "see `mycnet queues get`, `retry` and `cancel`";
   }
 
-  /** Each queue is reported by one node, so sum over all nodes. */
   metrics(): MetricFamily[] {
-    const family = (
-      name: string,
-      help: string,
-      of: (it: QueueStatus) => number | Readonly<Record<string, number>>,
-    ): MetricFamily => ({
-      name: `mycnet_queue_${name}`,
-      help,
-      type: name.endsWith("_total") ? "counter" : "gauge",
-      read: () =>
-        [...this.#engines.values()].flatMap((it) => it.statuses()).flatMap((it) => {
-          const [queue, value] = [it.name, of(it)];
-          if (typeof value === "number") return [{ labels: { queue }, value }];
-          return Object.entries(value).map(([state, value]) => ({
-            labels: { queue, state },
-            value,
-          }));
-        }),
-    });
-    return [
-      family("jobs", "Stored jobs by state.", (it) => it.counts),
-      family(
-        "oldest_waiting_seconds",
-        "The wait of the oldest waiting job.",
-        (it) => it.oldestWaitingMs / 1000,
-      ),
-      family("workers", "Nodes that work on the queue.", (it) => it.workers.length),
-      family("added_total", "Jobs that were added.", (it) => it.totals.added),
-      family("completed_total", "Jobs that were completed.", (it) => it.totals.completed),
-      family("failed_total", "Jobs that failed for good.", (it) => it.totals.failed),
-      family(
-        "failed_deleted_total",
-        "Failed jobs that the retention has deleted.",
-        (it) => it.failedDeleted ?? 0,
-      ),
-    ];
+    const statuses = () => [...this.#engines.values()].flatMap((it) => it.statuses());
+    const led = () => this.#queues().filter((it) => it.exists).map((it) => it.name);
+    return [...queueGauges(statuses), ...queueCounters(this.#dependencies.counts, led)];
   }
 
   #start(shard: EngineShard): QueueEngine {

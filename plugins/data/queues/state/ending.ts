@@ -103,6 +103,7 @@ function fail(ended: Ended, outcome: Failure, random: number): void {
   const failure = { node: worker.node, kind, reason, causes, stack, isUncertain, at: time };
   recordFailure(job, failure);
   if (kind === "lost") rememberLoss(ended);
+  else queue.failedAttempts++;
   const isLoss = kind === "lost" && !isDraining;
   if (isLoss) job.losses = (job.losses ?? 0) + 1;
   else if (kind !== "lost") job.losses = undefined;

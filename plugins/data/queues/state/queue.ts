@@ -49,6 +49,8 @@ export class Queue {
   readonly failed: Job[] = [];
   /** The ids of the failed jobs that the retention has deleted. The caller empties it. */
   readonly expired: string[] = [];
+  /** The attempts that have failed since this object was created, except with their worker. */
+  failedAttempts = 0;
 
   /** @param settings those of a new queue. */
   constructor(table: Table, settings: QueueSettings, history = "") {

@@ -27,6 +27,19 @@ export function sessionMetrics(read: () => readonly TypeStatistics[]): MetricFam
   }));
 }
 
+/** Returns the gauge of timers that wait beyond their time. */
+export function timerLagMetric(
+  read: () => readonly { readonly type: string; readonly lagMs: number }[],
+): MetricFamily {
+  return {
+    name: "mycnet_sessions_timer_lag_seconds",
+    help:
+      "For how long the oldest timer or expiry has been due, in the shards that this node leads.",
+    type: "gauge",
+    read: () => read().map(({ type, lagMs }) => ({ labels: { type }, value: lagMs / 1000 })),
+  };
+}
+
 /** Returns the gauge of the database's size, which all types share. */
 export function diskMetric(diskBytes: () => number): MetricFamily {
   return {

@@ -248,6 +248,17 @@ export class HostedType implements StoredType, AsyncDisposable {
     };
   }
 
+  /** For how long the oldest timer or expiry has been due in the shards that this node leads. */
+  timerLagMs(): number {
+    if (this.type.hasEngine) return 0;
+    let earliest = Infinity;
+    for (const shard of this.#shards) {
+      if (shard?.primary === undefined) continue;
+      earliest = Math.min(earliest, shard.copy.due(0, 0, new Set()).next);
+    }
+    return Math.max(0, this.type.host.wallTime() - earliest);
+  }
+
   /** As {@linkcode ShardCopy.flushDeletions}, for one shard at a time. */
   async flushDeletions(): Promise<void> {
     for (const shard of this.#generations.all) {

@@ -135,6 +135,14 @@ export class ShardHost implements AsyncDisposable {
     return [...this.#hosted.keys()].map((it) => it.statistics());
   }
 
+  /** See `HostedType.timerLagMs`. */
+  timerLags(): { readonly type: string; readonly lagMs: number }[] {
+    return Array.from(
+      this.#hosted.keys(),
+      (it) => ({ type: it.type.name, lagMs: it.timerLagMs() }),
+    );
+  }
+
   /** Reports the first problem, or else the warnings. */
   health(): HealthReport {
     const { whyNoDisk } = this.store;

@@ -7,12 +7,19 @@ import { badge, card, h, loaded, plural, since } from "./ui.js";
 const refreshMs = 5000;
 /** The most queues or workflows that get a row of one kind. */
 const maxRows = 5;
-const titles = { queues: "Jobs", workflows: "Runs", backups: "Backup", sessions: "Feeds" };
+const titles = {
+  queues: "Jobs",
+  workflows: "Runs",
+  backups: "Backup",
+  sessions: "Feeds",
+  cron: "Cron",
+};
 const pages = {
   queues: "#/queues",
   workflows: "#/workflows",
   backups: "#/coordination",
   sessions: "#/sessions",
+  cron: "#/coordination",
 };
 
 /**
@@ -63,6 +70,14 @@ function runRows({ troubledRuns }) {
   return [row("workflows", "healthy", "No failed, stuck or blocked runs", "")];
 }
 
+/** @param {ApplicationStatus} status */
+function cronRows({ failingCronJobs = [] }) {
+  const rows = failingCronJobs.map(({ job, count }) =>
+    row("cron", "unhealthy", plural(count, "failed run"), `of ${job} since its last success`)
+  );
+  return capped("cron", rows);
+}
+
 /** Only a scheduled backup has a page: that of its cron job. @param {ApplicationStatus} status */
 function backupRow({ lastBackup }) {
   if (lastBackup === undefined) return undefined;
@@ -99,7 +114,14 @@ function unknownRows({ unavailable }) {
 export function application() {
   const status = read("GET /api/v1/cluster/application", {}, refreshMs);
   return loaded(status, (it) => {
-    const rows = [jobRows(it), runRows(it), feedRows(it), backupRow(it), unknownRows(it)].flat(2)
+    const rows = [
+      jobRows(it),
+      runRows(it),
+      cronRows(it),
+      feedRows(it),
+      backupRow(it),
+      unknownRows(it),
+    ].flat(2)
       .filter(Boolean);
     return rows.length > 0 && card("Application", h(".findings", rows));
   });
