@@ -69,6 +69,8 @@ export class MemoryGuard implements Disposable {
   #refuseBytes: number;
   #usage: MemoryUsage = { residentBytes: 0, heapBytes: 0 };
   #measuredAtMs = -Infinity;
+  /** When a measurement last found the heap changed. */
+  #changedAtMs = -Infinity;
   /** The resident memory after the last collection. */
   #collectedBytes = 0;
   #nextCollectionMs = -Infinity;
@@ -146,7 +148,10 @@ export class MemoryGuard implements Disposable {
     this.#measuredAtMs = nowMs;
     const usage = this.limitBytes === Infinity ? undefined : this.#measure(nowMs);
     if (usage === undefined) return;
-    const isBusy = Math.abs(usage.heapBytes - this.#usage.heapBytes) >= idleChangeBytes;
+    const hasChanged = Math.abs(usage.heapBytes - this.#usage.heapBytes) >= idleChangeBytes;
+    if (hasChanged) this.#changedAtMs = nowMs;
+    // A measurement right after another, as for a health check, sees no change in a busy heap.
+    const isBusy = nowMs - this.#changedAtMs < busyGapMs / 2;
     this.#usage = usage;
     this.#decide(nowMs);
     const isNearlyFull = usage.residentBytes >= collectShare * this.limitBytes;
