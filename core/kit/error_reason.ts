@@ -16,6 +16,7 @@ const reasons = [
   "awaits_newer_host",
   "resharded",
   "cannot_fence",
+  "is_folder",
 ] as const;
 
 /** The value of an error's `details.reason`. */

@@ -1,6 +1,5 @@
 /** Types and helpers shared by uploads and downloads. */
 import { createHash, type Hash } from "node:crypto";
-import { basename, dirname, join } from "node:path";
 import { backoffMs, codeOf, hasTrait, type Host, MycnetError, textOf } from "../../../core/mod.ts";
 import type { AdminClient } from "../../admin_client.ts";
 
@@ -24,6 +23,8 @@ export interface CopyContext {
   readonly signal: AbortSignal;
   /** Whether to skip a file whose destination has the same content. Default false. */
   readonly skipEqual?: boolean;
+  /** Whether a file keeps its modification time. Default false. */
+  readonly preserve?: boolean;
 }
 
 /** The result of copying a file. */
@@ -68,6 +69,8 @@ export interface CopiedTree {
   /** Files whose destination was identical. */
   readonly unchanged: number;
   readonly skipped: SkipCounts;
+  /** The paths of the first skipped links, if any are known. */
+  readonly skippedLinks?: readonly string[];
   /** The number of files and folders that could not be copied. A folder counts once. */
   readonly failed: number;
   /** The first few failures. */
@@ -182,15 +185,14 @@ export class RunningHash {
   }
 }
 
-/** Partial files of downloads. */
+/** Returns an id that is the same for the same parts. */
+export function idOf(...parts: readonly unknown[]): string {
+  return createHash("sha256").update(JSON.stringify(parts)).digest("hex").slice(0, 32);
+}
 
-/** The suffix of a partial file's name. */
-export const partialSuffix = ".mycnet-part";
-
-/**
- * Returns the path of the partial file: next to the destination, and stable for the same `origin`.
- */
-export function partialPath(place: string, ...origin: readonly string[]): string {
-  const name = createHash("sha256").update(JSON.stringify(origin)).digest("hex").slice(0, 16);
-  return join(dirname(place), `.${basename(place)}.${name}${partialSuffix}`);
+/** The error for `--preserve` with a node that does not handle modification times. */
+export function cannotPreserve(node: string): MycnetError {
+  return new MycnetError("unhandled", `--preserve: node "${node}" cannot keep modification times`, {
+    remedy: "Upgrade that node and the one that the command uses, or leave the option out.",
+  });
 }

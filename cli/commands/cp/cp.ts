@@ -1,5 +1,5 @@
 /** `mycnet cp`: copies a file or folder to or from a node, through a node's admin endpoint. */
-import { MycnetError } from "../../../core/mod.ts";
+import { MycnetError, statedReason } from "../../../core/mod.ts";
 import { AdminClient, adminOptions } from "../../admin_client.ts";
 import { type Command, defineCommand } from "../../command.ts";
 import { exitCodes, printable } from "../../output.ts";
@@ -7,7 +7,8 @@ import type { CopiedTree, CopyContext, CopyResult } from "./copying.ts";
 import { download, downloadTree, statOf } from "./download.ts";
 import { type Copy, parseCopy } from "./paths.ts";
 import { formatCopy, ProgressLine, reportTree } from "./progress.ts";
-import { uploadFile, uploadStream, uploadTree } from "./upload.ts";
+import { uploadFile, uploadStream } from "./upload.ts";
+import { uploadTree } from "./upload_tree.ts";
 
 const options = {
   ...adminOptions,
@@ -15,6 +16,11 @@ const options = {
     type: "boolean",
     short: "r",
     description: "Copy folders recursively.",
+  },
+  preserve: {
+    type: "boolean",
+    short: "p",
+    description: "Keep the modification times of files.",
   },
   retries: {
     type: "string",
@@ -51,7 +57,12 @@ async function run(
   if (recursive && (await Deno.stat(from).catch(() => undefined))?.isDirectory) {
     return await uploadTree(copying, from, to, keep);
   }
-  return await uploadFile(copying, from, to);
+  try {
+    return await uploadFile(copying, from, to);
+  } catch (error) {
+    if (statedReason(error) !== "is_folder" || keep === undefined) throw error;
+    return await uploadFile(copying, from, { ...to, path: `${to.path}/${keep}` });
+  }
 }
 
 export const cp: Command = defineCommand({
@@ -74,7 +85,7 @@ export const cp: Command = defineCommand({
   options,
   async run(context) {
     const { io, out, runtime: { host }, positionals, signal } = context;
-    const { recursive } = context.options;
+    const { recursive, preserve } = context.options;
     const copy = parseCopy(positionals, io.cwd, recursive);
     const retries = retriesOf(context.options.retries);
     const client = await AdminClient.open(context);
@@ -82,7 +93,7 @@ export const cp: Command = defineCommand({
     let copied: CopyResult | CopiedTree;
     {
       using progress = new ProgressLine(io, host, !out.json);
-      const copying = { client, host, progress, retries, signal };
+      const copying = { client, host, progress, retries, signal, preserve };
       copied = await run(copying, copy, () => io.stdin, recursive);
     }
     const seconds = (host.now() - startMs) / 1000;

@@ -8,7 +8,7 @@ import { FakeIo, inFolder } from "../../fakes.ts";
 import { retrying, RunningHash } from "./copying.ts";
 import { parseCopy } from "./paths.ts";
 import { formatBytes, formatTime, ProgressLine } from "./progress.ts";
-import { openLocal } from "./upload.ts";
+import { openLocal } from "./local_files.ts";
 import { pathOf } from "../../admin_client.ts";
 
 Deno.test("a line names a local and a remote place, one each", () => {

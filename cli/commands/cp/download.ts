@@ -3,24 +3,30 @@
  *
  * Bytes are written to a partial file next to the destination, named after the source's node, path
  * and version. A killed command therefore resumes when it is run again, and a file that has changed
- * starts over. The partial file is renamed to the destination only if its SHA-256 matches the
+ * starts over, and replaces the earlier partial file. The partial file is renamed to the destination only if its SHA-256 matches the
  * node's.
  */
-import { basename, join } from "node:path";
-import { MycnetError, textOf } from "../../../core/mod.ts";
+import { basename, dirname, join } from "node:path";
+import { codeOf, MycnetError, textOf } from "../../../core/mod.ts";
+import { megabytes } from "../../../plugins/shared/storage/disk_reserve.ts";
+import { measureDisk } from "../../../plugins/shared/storage/disk_size.ts";
+import { partialPath, setModifiedAt } from "../../../plugins/shared/storage/partial_files.ts";
 import { ignoreNotFound } from "../../../plugins/shared/storage/state_files.ts";
 import {
+  cannotPreserve,
   type CopiedTree,
   type CopyContext,
   type CopyResult,
-  partialPath,
+  idOf,
   retrying,
   retryRequest,
   RunningHash,
 } from "./copying.ts";
+import { Leftovers } from "./leftovers.ts";
+import { isFolderError, openLocal } from "./local_files.ts";
 import type { RemotePath } from "./paths.ts";
 import { copyTree, type Entry, joinRelative, type Page, type TreeProgress } from "./tree.ts";
-import { isFolderError, openLocal, wholeFileTimeoutMs } from "./upload.ts";
+import { wholeFileTimeoutMs } from "./upload.ts";
 
 /** The metadata of a remote file or folder. */
 export interface Stat {
@@ -28,7 +34,11 @@ export interface Stat {
   readonly size: number;
   readonly version: string;
   readonly mode: number;
+  readonly modifiedAt?: number | undefined;
 }
+
+/** The errors after which a partial file is of no use, or takes room that others need. */
+const finalCodes: readonly unknown[] = ["corrupted", "not_found", "too_large", "ENOSPC", "EDQUOT"];
 
 /** Downloads a file to a path, or into a folder. */
 export async function download(
@@ -36,49 +46,97 @@ export async function download(
   from: RemotePath,
   to: string,
 ): Promise<CopyResult> {
-  return await downloadTo(copying, from, await destinationOf(from, to));
+  return await downloadTo(copying, from, await destinationOf(from, to), new Leftovers());
 }
 
 /** Downloads a file to an exact path, replacing any file there. */
-export async function downloadTo(
+async function downloadTo(
   copying: CopyContext,
   from: RemotePath,
   place: string,
+  leftovers: Leftovers,
 ): Promise<CopyResult> {
-  const { progress } = copying;
+  await checkReplaceable(place);
+  let partial: string | undefined;
   let resumedAt: number | undefined;
-  const { value, attempts } = await retrying(copying, async () => {
+  const attempt = async () => {
     const stat = await requestStat(copying, from);
     if (stat.kind === "folder") throw isFolderError(`${from.node}:${from.path}`);
-    progress.total = stat.size;
-    if (copying.skipEqual) {
-      const sha256 = await equalDigest(copying, from, stat, place);
-      if (sha256 !== undefined) return { bytes: stat.size, sha256, isUnchanged: true as const };
+    if (copying.preserve && stat.modifiedAt === undefined) throw cannotPreserve(from.node);
+    copying.progress.total = stat.size;
+    const earlier = partial;
+    partial = partialPath(place, idOf(from.node, from.path, stat.version));
+    if (earlier !== undefined && earlier !== partial) await removePartial(earlier);
+    await leftovers.removeOthers(partial);
+    const equal = copying.skipEqual ? await equalDigest(copying, from, stat, place) : undefined;
+    if (equal !== undefined) {
+      await removePartial(partial);
+      if (copying.preserve) await setModifiedAt(place, stat.modifiedAt);
+      return { bytes: stat.size, sha256: equal, isUnchanged: true as const };
     }
-    const at = partialPath(place, from.node, from.path, stat.version);
-    using part = await openPart(at);
-    const offset = Math.min((await part.stat()).size, stat.size);
-    // Bytes beyond the expected size would stay in the file without being hashed.
-    await part.truncate(offset);
-    resumedAt ??= offset;
-    progress.bytes = offset;
-    const hash = new RunningHash();
-    await hash.catchUp(part, offset);
-    await receive(copying, from, stat, part, hash);
-    const sha256 = await digestOf(copying, from, stat);
-    if (hash.bytes !== stat.size || hash.digest() !== sha256) {
-      await Deno.remove(at);
-      throw new MycnetError(
-        "corrupted",
-        `the download of ${from.path} does not match its checksum`,
-      );
-    }
-    if (Deno.build.os !== "windows") await Deno.chmod(at, stat.mode & 0o777);
-    await part.sync();
-    await Deno.rename(at, place);
+    const sha256 = await fillPartial(copying, from, stat, partial, (it) => resumedAt ??= it);
+    await Deno.rename(partial, place);
     return { bytes: stat.size, sha256 };
+  };
+  try {
+    const { value, attempts } = await retrying(copying, attempt);
+    return { ...value, resumedAt: resumedAt ?? 0, attempts };
+  } catch (error) {
+    if (partial !== undefined && finalCodes.includes(codeOf(error))) await removePartial(partial);
+    throw error;
+  }
+}
+
+/** Makes a partial file a durable copy, and returns its SHA-256. @throws `corrupted`. */
+async function fillPartial(
+  copying: CopyContext,
+  from: RemotePath,
+  stat: Stat,
+  path: string,
+  onResume: (offset: number) => void,
+): Promise<string> {
+  using part = await openPart(path);
+  const offset = Math.min((await part.stat()).size, stat.size);
+  // Bytes beyond the expected size would stay in the file without being hashed.
+  await part.truncate(offset);
+  checkRoom(dirname(path), stat.size - offset);
+  onResume(offset);
+  copying.progress.bytes = offset;
+  const hash = new RunningHash();
+  await hash.catchUp(part, offset);
+  await receive(copying, from, stat, part, hash);
+  const sha256 = await digestOf(copying, from, stat);
+  if (hash.bytes !== stat.size || hash.digest() !== sha256) {
+    throw new MycnetError("corrupted", `the download of ${from.path} does not match its checksum`);
+  }
+  if (Deno.build.os !== "windows") await Deno.chmod(path, stat.mode & 0o777);
+  if (copying.preserve) await setModifiedAt(path, stat.modifiedAt);
+  await part.sync();
+  return sha256;
+}
+
+function checkRoom(folder: string, bytes: number): void {
+  const lacking = bytes - (measureDisk(folder)?.freeBytes ?? Infinity);
+  if (lacking <= 0) return;
+  throw new MycnetError("too_large", `${folder} lacks ${megabytes(lacking)} of free disk space`, {
+    remedy: "Free some space, or choose another destination.",
   });
-  return { ...value, resumedAt: resumedAt ?? 0, attempts };
+}
+
+/** The finished file is renamed to its destination, which would replace a pipe or a device. */
+async function checkReplaceable(place: string): Promise<void> {
+  const there = await Deno.lstat(place).catch(() => undefined);
+  if (there !== undefined && !there.isFile && !there.isSymlink) throw notRegularError(place);
+}
+
+function notRegularError(place: string): MycnetError {
+  return new MycnetError("usage", `${place} exists and is not a regular file`, {
+    remedy: "Download to a file. It is verified before it gets its name.",
+  });
+}
+
+async function removePartial(path: string): Promise<void> {
+  await Deno.remove(path).catch(ignoreNotFound);
 }
 
 /** Fetches the SHA-256 of the remote file. */
@@ -141,14 +199,18 @@ async function receive(
   }
 }
 
-/** Returns the destination path. If `to` is a folder, the source's name is appended. */
+/** Returns the destination path. It follows a link, and appends the source's name to a folder. */
 async function destinationOf(from: RemotePath, to: string): Promise<string> {
+  let there: Deno.FileInfo;
   try {
-    if ((await Deno.stat(to)).isDirectory) return join(to, basename(from.path));
+    there = await Deno.stat(to);
   } catch (error) {
-    if (!(error instanceof Deno.errors.NotFound)) throw unwritableError(to, error);
+    if (error instanceof Deno.errors.NotFound) return to;
+    throw unwritableError(to, error);
   }
-  return to;
+  if (there.isDirectory) return join(to, basename(from.path));
+  if (!there.isFile) throw notRegularError(to);
+  return await Deno.realPath(to);
 }
 
 async function openPart(at: string): Promise<Deno.FsFile> {
@@ -200,16 +262,19 @@ export async function downloadTree(
   mode: number,
 ): Promise<CopiedTree> {
   // The marker that the destination was created by this copy.
-  const note = keep === undefined ? undefined : partialPath(to, "folder", from.node, from.path);
+  const note = keep === undefined
+    ? undefined
+    : partialPath(to, idOf("folder", from.node, from.path).slice(0, 16));
   const root = await rootOf(to, keep, note, mode);
   const place = (path: string): RemotePath => ({
     node: from.node,
     path: joinRelative(from.path, path),
   });
+  const leftovers = new Leftovers();
   const copied = await copyTree(copying, {
     pages: (folder) => remotePages(copying, place(folder)),
     make: (folder, mode) => makeFolder(join(root, folder), mode),
-    copy: (copying, file) => downloadTo(copying, place(file), join(root, file)),
+    copy: (copying, file) => downloadTo(copying, place(file), join(root, file), leftovers),
     probe: () => requestStat(copying, from),
   });
   if (note !== undefined && root === to && copied.failed === 0 && copied.ended === undefined) {

@@ -159,6 +159,10 @@ export function reportTree(
     ...(special > 0 ? [`${special} special (neither file nor folder)`] : []),
   ];
   if (skipped.length > 0) out.line(`skipped: ${skipped.join(", ")}`);
+  const { skippedLinks = [] } = copied;
+  for (const path of skippedLinks) out.line(printable(`  ${path}: a symbolic link`));
+  const unnamed = links - skippedLinks.length;
+  if (skippedLinks.length > 0 && unnamed > 0) out.line(`  and ${unnamed} more`);
   if (failed > 0) out.note(`${failed} could not be copied:`);
   for (const { path, message } of failures) {
     out.note(printable(`  ${path === "" ? "." : path}: ${message}`));

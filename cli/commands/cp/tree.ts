@@ -20,6 +20,8 @@ import {
 const maxConcurrentFiles = 4;
 /** The number of failures that are reported individually. */
 const maxFailures = 10;
+/** The number of skipped links that are named. */
+const maxNamedLinks = 100;
 /** The longest path that a node takes, in UTF-16 units. */
 const maxPath = 1024;
 
@@ -39,6 +41,8 @@ export interface Page {
   /** Names that cannot be copied, as far as they can be displayed. */
   readonly unfit: readonly string[];
   readonly skipped: CopiedTree["skipped"];
+  /** The names of the skipped links. */
+  readonly links?: readonly string[] | undefined;
 }
 
 /** The operations of one direction. Paths are relative to the tree's root, which is "". */
@@ -105,6 +109,7 @@ class Walk {
   #slotFreed: PromiseWithResolvers<void> | undefined;
   readonly #failures: Failure[] = [];
   readonly #skipped = { links: 0, special: 0 };
+  readonly #links: string[] = [];
   #files = 0;
   #folders = 0;
   #bytes = 0;
@@ -150,6 +155,7 @@ class Walk {
       resumed: this.#resumed,
       unchanged: this.#unchanged,
       skipped: { ...this.#skipped },
+      ...this.#links.length > 0 && { skippedLinks: this.#links },
       failed: this.#failed,
       failures: this.#failures,
       ...(this.#ended === undefined ? {} : { ended: this.#ended }),
@@ -175,11 +181,13 @@ class Walk {
     return level.entries[level.at++];
   }
 
-  async #take(level: Level, { entries, unfit, skipped }: Page): Promise<void> {
+  async #take(level: Level, { entries, unfit, skipped, links = [] }: Page): Promise<void> {
     level.entries = entries;
     level.at = 0;
     this.#skipped.links += skipped.links;
     this.#skipped.special += skipped.special;
+    const named = links.slice(0, maxNamedLinks - this.#links.length);
+    this.#links.push(...named.map((name) => joinRelative(level.path, name)));
     for (const { kind, size } of entries) {
       if (kind === "file") this.#progress.total! += size;
     }

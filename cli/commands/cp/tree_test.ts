@@ -8,7 +8,7 @@ import { inFolder } from "../../fakes.ts";
 import type { CopiedTree, CopyContext } from "./copying.ts";
 import { remotePages } from "./download.ts";
 import { copyTree, type Page, type Tree, type TreeProgress } from "./tree.ts";
-import { localPages } from "./upload.ts";
+import { localPages } from "./local_files.ts";
 
 type FakeProgress = TreeProgress & { readonly notes: string[] };
 

@@ -29,6 +29,7 @@ import {
 } from "../../../core/mod.ts";
 import type { InspectableDatabases } from "../../shared/storage/database_keys.ts";
 import { defaultReserveBytes } from "../../shared/storage/disk_reserve.ts";
+import { measureDisk } from "../../shared/storage/disk_size.ts";
 import {
   checkFormat,
   type Format,
@@ -129,21 +130,9 @@ class FolderDatabases implements Databases, InspectableDatabases {
 
   freeBytes(): number | undefined {
     if (this.unavailable !== undefined) return;
-    // Without the permission, Deno would prompt for it.
-    if (Deno.permissions.querySync({ name: "sys", kind: "statfs" }).state !== "granted") return;
-    try {
-      // Loading node:fs takes 2 MiB, and most clients never measure their disk.
-      const { statfsSync } = process.getBuiltinModule("node:fs");
-      const size: { blocks: number; bavail: number; bsize: number; frsize?: number } = statfsSync(
-        this.#folder,
-      );
-      const blockBytes = size.frsize || size.bsize;
-      this.#diskBytes = size.blocks * blockBytes;
-      // Some virtual file systems report no size at all.
-      return size.blocks > 0 ? size.bavail * blockBytes : undefined;
-    } catch {
-      return undefined;
-    }
+    const size = measureDisk(this.#folder);
+    if (size !== undefined) this.#diskBytes = size.totalBytes;
+    return size?.freeBytes;
   }
 
   reserveBytes(): number {

@@ -157,7 +157,8 @@ clusterTest("links lead nowhere, whichever side has them and whichever way it go
   assert.deepEqual((await nodes.copied("-r", "bob:dir", "down")).skipped, skipped);
   assert.deepEqual(contents(`${nodes.desk}/down`), clean);
   const { out } = await nodes.cp(["-r", "dir", "bob:again"]);
-  assert.match(out, /^dir to bob:again: 1 file, 1 B in .*\nskipped: 3 symbolic links\n$/);
+  assert.match(out, /^dir to bob:again: 1 file, 1 B in .*\nskipped: 3 symbolic links\n/);
+  assert.match(out, /^ {2}sub\/up: a symbolic link$/m);
 
   // Links where it goes: what they point to stays as it is.
   const outside = `${nodes.desk}/../outside`;
@@ -186,8 +187,6 @@ clusterTest("links lead nowhere, whichever side has them and whichever way it go
 clusterTest("what cannot be copied is counted and named, and the rest arrives", async () => {
   await using nodes = await FileNodes.start({ root: "shared", write: true, maxBytes: 10 });
   plant(`${nodes.desk}/dir`, {
-    "back\\slash": "x",
-    "bad\nfolder/inside": "x",
     "fits": "ok",
     "large": "more than ten",
     "taken/x": "x",
@@ -196,31 +195,29 @@ clusterTest("what cannot be copied is counted and named, and the rest arrives", 
   const up = await nodes.cp(["-r", "dir", "bob:to", "--json"]);
   assert.equal(up.code, 1);
   const { files, failed, failures } = JSON.parse(up.out);
-  assert.deepEqual([files, failed], [1, 4]);
+  assert.deepEqual([files, failed], [1, 2]);
   const told = failures.map((it: { path: string; code: string }) => [it.path, it.code]).sort();
   assert.deepEqual(told, [
-    ["back\\slash", "invalid_argument"],
-    ["bad\nfolder", "invalid_argument"],
     ["large", "too_large"],
     ["taken", "invalid_argument"],
   ]);
   assert.deepEqual(nodes.names("to/dir"), ["fits", "taken"]);
 
-  plant(`${nodes.shared}/odd`, { "back\\slash": "x", "fine": "x", "new\nline/x": "x" });
+  plant(`${nodes.shared}/odd`, { "fine": "x" });
   latin1File(`${nodes.shared}/odd`);
   const down = await nodes.cp(["-r", "bob:odd", "odd", "--json"]);
   assert.equal(down.code, 1);
   const odd = JSON.parse(down.out);
-  assert.deepEqual([odd.files, odd.failed], [1, 3]);
+  assert.deepEqual([odd.files, odd.failed], [1, 1]);
   assert.deepEqual(
     odd.failures.map((it: { path: string }) => it.path).sort(),
-    ["back\\slash", "caf\ufffd", "new\nline"],
+    ["caf\ufffd"],
   );
-  const many = Object.fromEntries(Array.from({ length: 13 }, (_, i) => [`a\\${i}`, ""]));
+  const many = Object.fromEntries(Array.from({ length: 13 }, (_, i) => [`a${i}`, "more than ten"]));
   plant(`${nodes.desk}/many`, many);
   const { code, err } = await nodes.cp(["-r", "many", "bob:many"]);
   assert.equal(code, 1);
-  assert.match(err, /^13 could not be copied:\n( {2}a\\\d+: .*\n){10} {2}and 3 more\n$/);
+  assert.match(err, /^13 could not be copied:\n( {2}a\d+: .*\n){10} {2}and 3 more\n$/);
 });
 
 clusterTest("more files than fit a page are copied, and again without being sent", async () => {
@@ -337,4 +334,43 @@ clusterTest("listing needs reading, making needs writing, and both a name in all
   assert.deepEqual(await outcomes({ root: "shared", write: true, read: false }), [0, 4, 403]);
   const allow = { nodes: ["eve"] };
   assert.deepEqual(await outcomes({ root: "shared", write: true, allow }), [4, 4, 403]);
+});
+
+clusterTest("any name that the file system takes is copied, up and down", async () => {
+  await using nodes = await FileNodes.start();
+  const files = {
+    "..\\up": "1",
+    "new\nline/": "",
+    "new\nline/tab\t": "2",
+    ["é".repeat(127)]: "3",
+    ["é".repeat(126)]: "4",
+    "own.mycnet-part": "5",
+  };
+  plant(`${nodes.desk}/dir`, files);
+  await nodes.copied("-r", "dir", "bob:dir");
+  await nodes.copied("-r", "bob:dir", "back");
+  assert.deepEqual(contents(`${nodes.shared}/dir`), files);
+  assert.deepEqual(contents(`${nodes.desk}/back`), files);
+});
+
+clusterTest("--preserve keeps times, and new content under an old time is copied", async () => {
+  await using nodes = await FileNodes.start();
+  const builtAt = new Date(1_000_000_000_123);
+  for (const version of ["1.0.1", "1.0.2"]) {
+    plant(`${nodes.desk}/site`, { version, same: "x" });
+    for (const name of ["version", "same"]) {
+      await Deno.utime(`${nodes.desk}/site/${name}`, builtAt, builtAt);
+    }
+    // The first copy leaves the identical file with another time.
+    const options = version === "1.0.1" ? ["-r"] : ["-r", "--preserve"];
+    await nodes.copied(...options, "site/.", "bob:site");
+    await nodes.copied(...options, "bob:site/.", "back");
+  }
+  for (const name of ["version", "same"]) {
+    assert.deepEqual((await Deno.stat(`${nodes.desk}/back/${name}`)).mtime, builtAt);
+  }
+  await Deno.writeTextFile(`${nodes.shared}/site/version`, "1.0.3");
+  await Deno.utime(`${nodes.shared}/site/version`, builtAt, builtAt);
+  await nodes.copied("-r", "bob:site/.", "back");
+  assert.deepEqual(contents(`${nodes.desk}/back`), { same: "x", version: "1.0.3" });
 });

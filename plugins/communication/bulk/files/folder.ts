@@ -13,19 +13,14 @@
  * The node's private files are excluded wherever they are: see {@linkcode PrivateFiles}.
  */
 import { createHash, type Hash } from "node:crypto";
-import { basename, dirname, join, relative, resolve } from "node:path";
+import { basename, dirname, isAbsolute, join, relative, resolve, sep } from "node:path";
 import { codeOf, MycnetError, textOf } from "../../../../core/mod.ts";
+import { isPartial } from "../../../shared/storage/partial_files.ts";
 import { lstatIfExists } from "../../../shared/storage/state_files.ts";
 
-/** The suffix of partial files. */
-export const partSuffix = ".mycnet-part";
-/**
- * The longest name. Its partial file's name, with a 32-digit transfer id, must fit into 255 bytes.
- */
-const maxNameBytes = 180;
+/** The longest name that file systems take. */
+const maxNameBytes = 255;
 const utf8 = new TextEncoder();
-/** Control characters, which would also garble listings, and the Windows path separator. */
-const unfit = /[\p{Cc}\\]/u;
 
 function bad(path: string, why: string): MycnetError {
   return new MycnetError("invalid_argument", `path: ${JSON.stringify(path)} ${why}`);
@@ -49,9 +44,9 @@ export function isName(name: string): boolean {
   return !name.includes("/") && nameProblem(name) === undefined;
 }
 
-/** Whether the name belongs to a partial file. Ignores case, as some file systems do. */
-export function isPart(name: string): boolean {
-  return name.toLowerCase().endsWith(partSuffix);
+/** Whether a node of release 8 accepts a name in a listing. It would refuse the whole page. */
+export function isNameOfRelease8(name: string): boolean {
+  return !/[\p{Cc}\\]|\.mycnet-part$/iu.test(name) && utf8.encode(name).length <= 180;
 }
 
 /** Why a name is invalid, worded to follow its path in a message. Undefined if it is valid. */
@@ -59,15 +54,15 @@ function nameProblem(name: string): string | undefined {
   if (name === "" || name === "." || name === "..") {
     return 'contains an empty, "." or ".." segment';
   }
-  if (unfit.test(name)) return "contains a backslash or a control character";
-  if (Deno.build.os === "windows" && /[:*?"<>|]|[. ]$/.test(name)) {
+  if (name.includes("\0")) return "contains a NUL character";
+  if (Deno.build.os === "windows" && /[\p{Cc}\\:*?"<>|]|[. ]$/u.test(name)) {
     return "contains a character that is reserved on Windows";
   }
   if (!name.isWellFormed()) return "contains a lone surrogate";
   if (utf8.encode(name).length > maxNameBytes) {
     return `contains a segment longer than ${maxNameBytes} bytes`;
   }
-  if (isPart(name)) return "refers to the partial file of an unfinished transfer";
+  if (isPartial(name)) return "refers to the partial file of an unfinished transfer";
   return undefined;
 }
 
@@ -187,6 +182,10 @@ export class Folder {
   async replaceable(path: string, dir: string, name: string): Promise<Deno.FileInfo | undefined> {
     const info = await lstatIfExists(join(dir, name));
     if (info?.isSymlink) throw symlink(path);
+    if (info?.isDirectory) {
+      const message = `path: ${JSON.stringify(path)} already exists and is a folder`;
+      throw new MycnetError("invalid_argument", message, { details: { reason: "is_folder" } });
+    }
     if (info !== undefined && !info.isFile) throw bad(path, "already exists and is not a file");
     return info;
   }
@@ -249,6 +248,8 @@ export function diskError(error: unknown, path: string): unknown {
       return new MycnetError("too_large", `not enough disk space for ${JSON.stringify(path)}`, {
         cause: error,
       });
+    case "ENAMETOOLONG":
+      return bad(path, "is too long for the node's file system");
     case "EACCES":
     case "EPERM":
     case "EROFS":
@@ -374,7 +375,7 @@ async function realPath(path: string): Promise<string> {
 
 function isWithin(path: string, folder: string): boolean {
   const way = relative(folder, path);
-  return way === "" || (!/^\.\.([/\\]|$)/.test(way) && !/^([A-Za-z]:)?[/\\]/.test(way));
+  return way === "" || (way.split(sep)[0] !== ".." && !isAbsolute(way));
 }
 
 /**

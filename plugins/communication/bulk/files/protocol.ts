@@ -58,9 +58,15 @@ const questions = z.lazy(() =>
       transfer: transferId,
       bytes,
       sha256,
-      /** Permission bits; default 0o644. */
+      /** Permission bits. Default: those of the file that it replaces. */
       mode: mode.optional(),
+      /** The default of `mode` for a new file; itself 0o644 by default. */
+      newMode: mode.optional(),
+      /** The modification time to set, in ms since 1970. */
+      modifiedAt: z.int().optional(),
     }),
+    // Removes the partial file of a transfer that will not be resumed.
+    z.object({ op: z.literal("discard"), path, transfer: transferId }),
     // Creates a folder and its parents.
     z.object({
       op: z.literal("make"),
@@ -78,7 +84,13 @@ const questions = z.lazy(() =>
     // Asks for the metadata of a file or folder.
     z.object({ op: z.literal("stat"), path: folderPath }),
     // Lists one page of a folder. `after` is the previous page's `next`.
-    z.object({ op: z.literal("list"), path: folderPath, after: anyName.optional() }),
+    z.object({
+      op: z.literal("list"),
+      path: folderPath,
+      after: anyName.optional(),
+      /** Absent in release 8, which accepts fewer names. */
+      takesAnyName: z.boolean().optional(),
+    }),
     // Starts a download at `offset`.
     z.object({
       op: z.literal("fetch"),
@@ -111,15 +123,19 @@ const stat = z.object({
   kind: z.enum(["file", "folder"]),
   /** In bytes; 0 for a folder. */
   size: bytes,
-  /** Changes when the file does. Derived from its size, modification time and inode. */
+  /** Changes when the file does. Derived from its size, times and inode. */
   version,
   mode,
+  /** The modification time, in ms since 1970. Release 8 omits it. */
+  modifiedAt: z.int().optional(),
 });
 
 const answers = {
   /** `inPlace` is the size of the existing file. It is sent only to nodes with read access. */
   have: z.object({ bytes, inPlace: bytes.optional() }),
-  commit: z.object({}),
+  /** It repeats `modifiedAt`, unless the node runs release 8, which does not set it. */
+  commit: z.object({ modifiedAt: z.int().optional() }),
+  discard: z.object({}),
   make: z.object({ made: z.boolean() }),
   finish: z.object({}),
   stat,
@@ -131,6 +147,8 @@ const answers = {
       unfit: z.array(anyName).max(pageNames),
       /** The numbers of symbolic links and special files left out of this page. */
       skipped: z.object({ links: count, special: count }),
+      /** The names of those links. Release 8 omits them. */
+      links: z.array(anyName).max(pageNames).optional(),
       /** The last name examined, or undefined on the last page. */
       next: anyName.optional(),
     })

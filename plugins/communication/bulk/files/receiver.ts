@@ -9,11 +9,12 @@
  * - A second transfer with the same id aborts the first, since its sender has most likely
  *   reconnected. If a commit is running, the transfer waits, so it never writes to the committed
  *   file.
- * - Stale parts are removed when a file is next written to their folder.
+ * - A part that does not fit the disk is removed at once. part_sweeper.ts removes abandoned ones.
  */
 import type { Hash } from "node:crypto";
 import { dirname, join } from "node:path";
 import {
+  codeOf,
   type Databases,
   errorFields,
   type Host,
@@ -21,33 +22,27 @@ import {
   MycnetError,
 } from "../../../../core/mod.ts";
 import { lstatIfExists, syncFolder } from "../../../shared/storage/state_files.ts";
-import { diskOf, WriteAllowance } from "../../../shared/storage/disk_reserve.ts";
 import {
-  diskError,
-  type Folder,
-  hashFile,
-  ignoreCode,
-  partSuffix,
-  pieceBytes,
-  same,
-} from "./folder.ts";
+  diskOf,
+  megabytes,
+  spareBytes,
+  WriteAllowance,
+} from "../../../shared/storage/disk_reserve.ts";
+import { measureDisk } from "../../../shared/storage/disk_size.ts";
+import { partialPath, setModifiedAt } from "../../../shared/storage/partial_files.ts";
+import { diskError, type Folder, hashFile, ignoreCode, pieceBytes, same } from "./folder.ts";
 import { LruCache } from "../../../shared/collections/lru_cache.ts";
+import { PartSweeper } from "./part_sweeper.ts";
 import { type Answer, type Question, readPut } from "./protocol.ts";
 
 /** Maximum cached running hashes. Other parts are read again. */
 const maxHashes = 64;
-/** Maximum folder entries examined in one sweep for stale parts. */
-const maxSwept = 10_000;
-/** Minimum time between sweeps of a folder. A copy of many files would otherwise trigger many. */
-const sweepEveryMs = 60_000;
-/** Maximum folders whose last sweep time is remembered. */
-const maxSweptFolders = 256;
 /** Permission bits of partial files. */
 export const partMode = 0o600;
 const usualMode = 0o644;
 
 export interface ReceiverSetup {
-  readonly host: Pick<Host, "now" | "wallTime" | "log">;
+  readonly host: Pick<Host, "now" | "wallTime" | "after" | "log">;
   readonly folder: Folder;
   /** The databases whose reserve of free space is kept. */
   readonly disks?: Iterable<Databases>;
@@ -55,6 +50,12 @@ export interface ReceiverSetup {
   readonly maxBytes: number;
   /** How long an unfinished transfer is kept. */
   readonly partTtlMs: number;
+}
+
+interface Destination {
+  readonly dir: string;
+  readonly name: string;
+  readonly replaced: Deno.FileInfo | undefined;
 }
 
 /** An open partial file. */
@@ -72,38 +73,40 @@ interface OpenPart {
 }
 
 /** Handles `have`, uploads and `commit`. */
-export class Receiver {
+export class Receiver implements Disposable {
+  readonly sweeper: PartSweeper;
   readonly #setup: ReceiverSetup;
   readonly #hashes = new LruCache<{ readonly hash: Hash; readonly bytes: number }>(maxHashes);
   readonly #writing = new Map<string, OpenPart>();
-  readonly #swept = new LruCache<number>(maxSweptFolders);
 
   constructor(setup: ReceiverSetup) {
     this.#setup = setup;
+    this.sweeper = new PartSweeper({ ...setup, isInUse: (it) => this.#writing.has(it) });
   }
 
   /**
    * Reports how much of a transfer has been received. @throws `too_large` if the file exceeds the
-   * limit.
+   * limit, or the room on the disk.
    */
   async have({ path, transfer, total }: Question<"have">): Promise<Answer<"have">> {
     this.#checkSize(total ?? 0);
-    const { dir, name, size } = await this.#place(path);
-    await this.#sweep(dir);
-    const inPlace = size === undefined ? {} : { inPlace: size };
+    const { dir, name, replaced } = await this.#place(path);
     const at = partOf(dir, name, transfer);
+    await this.sweeper.prepare(dir, at);
+    const inPlace = replaced === undefined ? {} : { inPlace: replaced.size };
     if (this.#writing.has(at)) return { bytes: (await lstatIfExists(at))?.size ?? 0, ...inPlace };
     using part = await this.#open(at, path, false);
-    if (part === undefined) return { bytes: 0, ...inPlace };
+    const bytes = part?.size ?? 0;
+    // A file of the same size may be identical, and then needs no room.
+    if (total !== undefined && total !== replaced?.size) this.#checkRoom(dir, total - bytes, path);
     // Hash before the transfer starts, because this can be slow.
-    await this.#hashOf(part);
-    return { bytes: part.size, ...inPlace };
+    if (part !== undefined) await this.#hashOf(part);
+    return { bytes, ...inPlace };
   }
 
   /** Writes an incoming transfer to its part. */
   async put(transfer: IncomingBulk): Promise<void> {
     const { path, transfer: id } = readPut(transfer.metadata);
-    this.#checkSize(transfer.total ?? 0);
     const { dir, name } = await this.#place(path);
     const at = partOf(dir, name, id);
     // The new transfer takes ownership at once, and starts when the previous owners have ended.
@@ -115,19 +118,36 @@ export class Receiver {
       );
       await before?.over;
       taken.signal.throwIfAborted();
+      this.#checkSize(transfer.total ?? 0);
       using part = (await this.#open(at, path, true))!;
+      this.sweeper.watch(at);
       await this.#write(part, transfer, path, taken.signal);
-    } catch (error) {
-      throw diskError(error, path);
+    } catch (caught) {
+      const error = diskError(caught, path);
+      // The part has taken all the room that the node's own data could grow into.
+      if (codeOf(error) === "too_large") await this.#remove(at);
+      throw error;
     }
+  }
+
+  /** Removes a part, after ending a transfer that still writes to it. */
+  async discard({ path, transfer }: Question<"discard">): Promise<void> {
+    const { dir, name } = await this.#setup.folder.place(path, false);
+    const at = partOf(dir, name, transfer);
+    const before = this.#writing.get(at);
+    using _taken = this.#take(at);
+    before?.stop.abort(new MycnetError("cancelled", `${JSON.stringify(path)} was discarded`));
+    await before?.over;
+    await this.#remove(at);
   }
 
   /**
    * Moves a part to its destination. @throws `corrupted` on a mismatch, after deleting the part.
    */
-  async commit(question: Question<"commit">): Promise<void> {
-    const { path, transfer, bytes, sha256, mode = usualMode } = question;
-    const { dir, name } = await this.#place(path);
+  async commit(question: Question<"commit">): Promise<Answer<"commit">> {
+    const { path, transfer, bytes, sha256, newMode = usualMode, modifiedAt } = question;
+    const { dir, name, replaced } = await this.#place(path);
+    const mode = question.mode ?? replaced?.mode ?? newMode;
     const at = partOf(dir, name, transfer);
     if (this.#writing.has(at)) {
       throw new MycnetError("overloaded", `${JSON.stringify(path)} is still being written`);
@@ -136,29 +156,45 @@ export class Receiver {
     try {
       using part = await this.#open(at, path, false);
       if (part === undefined) {
-        if (await this.#committed(path, bytes, sha256)) return;
-        throw new MycnetError("not_found", `no data was received for ${JSON.stringify(path)}`);
+        if (!await this.#committed(path, bytes, sha256)) {
+          throw new MycnetError("not_found", `no data was received for ${JSON.stringify(path)}`);
+        }
+        await setModifiedAt(join(dir, name), modifiedAt);
+        return { modifiedAt };
       }
       const { hash } = await this.#hashOf(part);
       this.#hashes.delete(at);
       if (part.size !== bytes || hash.copy().digest("hex") !== sha256) {
-        await Deno.remove(at);
+        await this.#remove(at);
         throw new MycnetError(
           "corrupted",
           `${JSON.stringify(path)}: the ${part.size} bytes received do not match what was sent`,
         );
       }
       if (Deno.build.os !== "windows") await Deno.chmod(at, mode & 0o777);
+      await setModifiedAt(at, modifiedAt);
       await part.file.sync();
     } catch (error) {
       throw diskError(error, path);
     }
     try {
       await Deno.rename(at, join(dir, name));
+      this.sweeper.forget(at);
       await syncFolder(dir);
+      return { modifiedAt };
     } catch (error) {
       throw diskError(error, path);
     }
+  }
+
+  [Symbol.dispose](): void {
+    this.sweeper[Symbol.dispose]();
+  }
+
+  async #remove(at: string): Promise<void> {
+    this.#hashes.delete(at);
+    await Deno.remove(at).catch(ignoreCode("ENOENT"));
+    this.sweeper.forget(at);
   }
 
   /** Owns a part until disposed of, or until another transfer takes it over. */
@@ -249,14 +285,12 @@ export class Receiver {
     return { ...made };
   }
 
-  /** Resolves the destination, and returns the size of the existing file, if any. */
-  async #place(
-    path: string,
-  ): Promise<{ readonly dir: string; readonly name: string; readonly size: number | undefined }> {
+  /** Resolves the destination, and returns the file that is there, if any. */
+  async #place(path: string): Promise<Destination> {
     try {
       const { folder } = this.#setup;
       const { dir, name } = await folder.place(path, true);
-      return { dir, name, size: (await folder.replaceable(path, dir, name))?.size };
+      return { dir, name, replaced: await folder.replaceable(path, dir, name) };
     } catch (error) {
       throw diskError(error, path);
     }
@@ -289,29 +323,23 @@ export class Receiver {
     );
   }
 
-  /** Removes stale parts. */
-  async #sweep(dir: string): Promise<void> {
-    const { host, partTtlMs } = this.#setup;
-    const now = host.now();
-    if (now - (this.#swept.get(dir) ?? -Infinity) < sweepEveryMs) return;
-    this.#swept.set(dir, now);
-    let seen = 0;
-    for await (const { name, isFile } of Deno.readDir(dir)) {
-      if (++seen > maxSwept) break;
-      if (!isFile || !name.endsWith(partSuffix)) continue;
-      const at = join(dir, name);
-      const changed = (await lstatIfExists(at))?.mtime?.getTime();
-      if (changed === undefined || host.wallTime() - changed < partTtlMs) continue;
-      if (this.#writing.has(at)) continue;
-      this.#hashes.delete(at);
-      await Deno.remove(at).catch(() => {}); // Already removed, or left for the next sweep.
-    }
+  #checkRoom(dir: string, bytes: number, path: string): void {
+    const disk = diskOf(this.#setup.disks ?? [], dir);
+    const room = disk === undefined ? measureDisk(dir)?.freeBytes : spareBytes(disk);
+    const lacking = bytes - (room ?? Infinity);
+    if (bytes === 0 || lacking <= 0) return;
+    const reserve = disk === undefined ? "" : " beside its reserve";
+    const message = `the node lacks ${megabytes(lacking)} of free disk space${reserve} for ` +
+      JSON.stringify(path);
+    throw new MycnetError("too_large", message, {
+      remedy: "Free some space there, and copy again.",
+    });
   }
 }
 
 /** The path of a transfer's partial file. */
 export function partOf(dir: string, name: string, transfer: string): string {
-  return join(dir, `.${name}.${transfer}${partSuffix}`);
+  return partialPath(join(dir, name), transfer);
 }
 
 // Folder creation for recursive copies.

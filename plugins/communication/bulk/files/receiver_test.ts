@@ -3,6 +3,7 @@ import { createHash } from "node:crypto";
 import type { IncomingBulk } from "../../../../core/contracts/bulk.ts";
 import { codeOf } from "../../../../core/kernel/errors.ts";
 import { createHost } from "../../../../core/kernel/real_host.ts";
+import { waitFor } from "../../../../tests/harness/wait.ts";
 import { Folder } from "./folder.ts";
 import { FolderMaker, partOf, Receiver } from "./receiver.ts";
 
@@ -31,7 +32,7 @@ Deno.test("a transfer that stands still is ended by the next of its name, though
   try {
     const host = createHost();
     const folder = await Folder.open(dir);
-    const receiver = new Receiver({ host, folder, maxBytes: 1e9, partTtlMs: 1e9 });
+    using receiver = new Receiver({ host, folder, maxBytes: 1e9, partTtlMs: 1e9 });
     const commit = () =>
       receiver.commit({ op: "commit", path, transfer, bytes: content.length, sha256 });
     await Deno.writeFile(partOf(dir, path, transfer), content.subarray(1000));
@@ -126,30 +127,55 @@ Deno.test("a folder is not made over a link or in place of a file", async () => 
   });
 });
 
-Deno.test("a file stops at the reserve of its own disk, and resumes later", async () => {
+Deno.test("a file that does not fit beside the reserve of its own disk leaves nothing", async () => {
   const content = new Uint8Array(2_000_000);
   const dir = await Deno.makeTempDir();
   try {
-    const writtenBytes = () => Deno.statSync(partOf(dir, path, transfer)).size;
+    const writtenBytes = () =>
+      names(dir).reduce((sum, it) => sum + Deno.statSync(`${dir}/${it}`).size, 0);
     const disk = {
       freeBytes: () => 3e6 - writtenBytes(),
       reserveBytes: () => 2e6,
       sharesDisk: () => true,
     };
     const folder = await Folder.open(dir);
-    const receiver = new Receiver({
+    using receiver = new Receiver({
       host: createHost(),
       folder,
       disks: [disk],
       maxBytes: 1e9,
       partTtlMs: 1e9,
     });
+    const have = receiver.have({ op: "have", path, transfer, total: content.length });
+    await assert.rejects(have, { code: "too_large", message: /lacks 1 MB/ });
     await assert.rejects(receiver.put(bringing(content, true)), /reserve of free disk space/);
-    assert.ok(writtenBytes() <= 1e6);
+    assert.deepEqual(names(dir), []);
     disk.sharesDisk = () => false;
     await receiver.put(bringing(content, true));
     assert.equal(writtenBytes(), content.length);
   } finally {
     await Deno.remove(dir, { recursive: true });
   }
+});
+
+Deno.test("parts are removed with no further upload: after their time, or for a successor", async () => {
+  await making(async (dir) => {
+    await Deno.mkdir(`${dir}/deep`);
+    const plant = async (part: string, ageMs: number) => {
+      await Deno.writeTextFile(part, "part");
+      await Deno.utime(part, new Date(), new Date(Date.now() - ageMs));
+    };
+    const setup = { host: createHost(), folder: await Folder.open(dir), maxBytes: 1e9 };
+    await plant(partOf(dir, path, ours), 120_000);
+    {
+      using receiver = new Receiver({ ...setup, partTtlMs: 1e9 });
+      assert.equal((await receiver.have({ op: "have", path, transfer: ours })).bytes, 4);
+      await receiver.have({ op: "have", path, transfer: theirs });
+      assert.deepEqual(names(dir), ["deep"]);
+    }
+    await plant(partOf(`${dir}/deep`, path, ours), 0);
+    using receiver = new Receiver({ ...setup, partTtlMs: 200 });
+    await receiver.sweeper.searchTree(dir);
+    await waitFor("the sweep", () => names(`${dir}/deep`).length === 0);
+  });
 });

@@ -10,6 +10,8 @@
  *     GET  &op=have&transfer=T&total=N                {"bytes", "inPlace"?}: how much of it is there
  *     PUT  &transfer=T&offset=N&end=N                 the bytes in between; {"bytes"}
  *     POST &transfer=T {"bytes", "sha256", "mode"?}   puts it in its place
+ *          &newMode=N &modifiedAt=N                   in the query, which release 8 does not refuse
+ *     POST &op=discard&transfer=T                     removes what was sent
  *     POST &op=make&transfer=T {"mode"?}              {"made"}: sees to it that a folder is there
  *     POST &op=finish&transfer=T                      that folder's copy is complete
  *
@@ -71,6 +73,10 @@ function count(query: URLSearchParams, field: string): number {
   );
 }
 
+function optionalCount(query: URLSearchParams, field: string): number | undefined {
+  return query.has(field) ? count(query, field) : undefined;
+}
+
 function transferOf(query: URLSearchParams): string {
   const parsed = transferId.safeParse(query.get("transfer"));
   if (parsed.success) return parsed.data;
@@ -114,7 +120,7 @@ function upload(
 ): Promise<object> {
   const transfer = transferOf(query);
   const offset = count(query, "offset");
-  const end = query.has("end") ? count(query, "end") : undefined;
+  const end = optionalCount(query, "end");
   const body = uploadOf(request);
   return client.put(node, { path, transfer }, body, { offset, end }, signal);
 }
@@ -127,9 +133,13 @@ async function commit(
     case null: {
       const transfer = transferOf(query);
       const committed = await readChecked(limitBody(request), commitBody);
-      await client.ask(node, { op: "commit", path, transfer, ...committed }, signal);
-      return { path, bytes: committed.bytes };
+      const newMode = optionalCount(query, "newMode");
+      const modifiedAt = optionalCount(query, "modifiedAt");
+      const question = { op: "commit", path, transfer, ...committed, newMode, modifiedAt } as const;
+      return { path, bytes: committed.bytes, ...await client.ask(node, question, signal) };
     }
+    case "discard":
+      return await client.ask(node, { op: "discard", path, transfer: transferOf(query) }, signal);
     case "make": {
       const transfer = query.has("transfer") ? { transfer: transferOf(query) } : {};
       const { mode } = await readChecked(limitBody(request), makeBody);
@@ -141,7 +151,10 @@ async function commit(
       return await client.ask(node, { op: "finish", path, transfer }, signal);
     }
     default:
-      throw new MycnetError("invalid_argument", "op: must be make or finish, or be omitted");
+      throw new MycnetError(
+        "invalid_argument",
+        "op: must be make, finish or discard, or be omitted",
+      );
   }
 }
 
@@ -152,7 +165,7 @@ async function read(client: Client, { node, path, query, signal }: FileRequest):
       return await client.ask(node, { op: "stat", path }, signal);
     case "list": {
       const after = query.has("after") ? { after: query.get("after")! } : {};
-      return await client.ask(node, { op: "list", path, ...after }, signal);
+      return await client.ask(node, { op: "list", path, ...after, takesAnyName: true }, signal);
     }
     case "digest":
       return await client.ask(node, { op: "digest", path, version }, signal);
@@ -211,7 +224,14 @@ export type FileOperation =
     object,
     { transfer: string; offset: number; end?: number }
   >
-  | Operation<Post, "", object, { transfer: string }, z.input<typeof commitBody>>
+  | Operation<
+    Post,
+    "",
+    Answer<"commit">,
+    { transfer: string; newMode?: number; modifiedAt?: number },
+    z.input<typeof commitBody>
+  >
+  | Operation<Post, "discard", Answer<"discard">, { transfer: string }>
   | Operation<Post, "make", Answer<"make">, { transfer?: string }, z.input<typeof makeBody>>
   | Operation<Post, "finish", Answer<"finish">, { transfer: string }>;
 

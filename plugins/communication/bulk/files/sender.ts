@@ -8,13 +8,14 @@
 import { createHash } from "node:crypto";
 import { join } from "node:path";
 import { type Bulk, type Host, MycnetError, textOf } from "../../../../core/mod.ts";
+import { isPartial } from "../../../shared/storage/partial_files.ts";
 import { lstatIfExists } from "../../../shared/storage/state_files.ts";
 import {
   diskError,
   type Folder,
   hashFile,
   isName,
-  isPart,
+  isNameOfRelease8,
   type OpenFile,
   pieceBytes,
 } from "./folder.ts";
@@ -104,12 +105,15 @@ export class Sender {
 }
 
 /** Converts file metadata to a `stat` response. */
-export function statOf({ isFile, size, mtime, ino, mode }: Deno.FileInfo): Answer<"stat"> {
+export function statOf(info: Deno.FileInfo): Answer<"stat"> {
+  const { isFile, size, mtime, ctime, ino, mode } = info;
   return {
     kind: isFile ? "file" : "folder",
     size: isFile ? size : 0,
-    version: `${size}-${mtime?.getTime() ?? 0}-${ino ?? 0}`,
+    // A program can set a file's modification time back, but not its change time.
+    version: `${size}-${mtime?.getTime() ?? 0}-${ino ?? 0}-${ctime?.getTime() ?? 0}`,
     mode: (mode ?? 0o644) & 0o777,
+    modifiedAt: mtime?.getTime() ?? 0,
   };
 }
 
@@ -178,7 +182,10 @@ export class FolderReader {
    * Returns one page for the node `asker`. @throws Like `Folder.look`, and `invalid_argument` for a
    * file.
    */
-  async list({ path, after = "" }: Question<"list">, asker: string): Promise<Answer<"list">> {
+  async list(question: Question<"list">, asker: string): Promise<Answer<"list">> {
+    const { path, after = "", takesAnyName = false } = question;
+    const isFit = (name: string): boolean =>
+      isName(name) && (takesAnyName || isNameOfRelease8(name));
     try {
       const { at, info } = await this.#folder.look(path);
       if (!info.isDirectory) {
@@ -187,7 +194,7 @@ export class FolderReader {
       const { names, isEnd } = await this.#window(`${asker} ${path}`, at, after);
       const from = firstBehind(names, after);
       const to = Math.min(from + pageNames, names.length);
-      const page = await pageOf(this.#folder, at, names.slice(from, to));
+      const page = await pageOf(this.#folder, at, names.slice(from, to), isFit);
       return isEnd && to === names.length ? page : { ...page, next: names[to - 1] };
     } catch (error) {
       throw diskError(error, path);
@@ -219,7 +226,7 @@ export class FolderReader {
       last = names[most - 1];
     };
     for await (const { name } of Deno.readDir(at)) {
-      if (name <= after || isPart(name) || (last !== undefined && name > last)) continue;
+      if (name <= after || isPartial(name) || (last !== undefined && name > last)) continue;
       names.push(name);
       if (names.length >= 2 * most) cut();
     }
@@ -244,22 +251,24 @@ async function pageOf(
   folder: Folder,
   at: string,
   names: readonly string[],
+  isFit: (name: string) => boolean,
 ): Promise<Answer<"list">> {
   const entries: Answer<"list">["entries"][number][] = [];
   const unfit: string[] = [];
-  const skipped = { links: 0, special: 0 };
+  const links: string[] = [];
+  let special = 0;
   const infos = await Promise.all(
-    names.map((name) => isName(name) ? lstatIfExists(join(at, name)) : undefined),
+    names.map((name) => isFit(name) ? lstatIfExists(join(at, name)) : undefined),
   );
   for (const [index, name] of names.entries()) {
     const info = infos[index];
-    if (!isName(name)) unfit.push(name);
+    if (!isFit(name)) unfit.push(name);
     else if (info === undefined) {
       // Either the name is not UTF-8 and cannot be opened, or the entry was deleted after the scan.
       if (name.includes("\ufffd")) unfit.push(name);
-    } else if (info.isSymlink) skipped.links++;
-    else if (!info.isFile && !info.isDirectory) skipped.special++;
+    } else if (info.isSymlink) links.push(name);
+    else if (!info.isFile && !info.isDirectory) special++;
     else if (!await folder.isPrivate(join(at, name), info)) entries.push({ name, ...statOf(info) });
   }
-  return { entries, unfit, skipped };
+  return { entries, unfit, skipped: { links: links.length, special }, links };
 }

@@ -22,7 +22,13 @@ import {
 const maxQuestions = 64;
 
 /** The operations that need write access. */
-const writes: ReadonlySet<Question["op"]> = new Set(["have", "commit", "make", "finish"]);
+const writes: ReadonlySet<Question["op"]> = new Set([
+  "have",
+  "commit",
+  "discard",
+  "make",
+  "finish",
+]);
 
 /** @throws `permission_denied`. */
 function checkAllowed(
@@ -51,6 +57,8 @@ export async function shareFolder(scope: FilesScope, root: string): Promise<{ ro
   const folder = await Folder.open(resolve(needs.settings.baseDir, root), own);
   const { maxBytes, partTtl } = config;
   const receiver = new Receiver({ host, folder, disks: needs.disks, maxBytes, partTtlMs: partTtl });
+  scope.own(receiver);
+  if (config.write) void receiver.sweeper.searchTree(folder.root);
   const sender = new Sender({ host, folder, bulk, signal });
   const making = new FolderMaker(folder);
   const listing = new FolderReader(folder);
@@ -65,6 +73,8 @@ export async function shareFolder(scope: FilesScope, root: string): Promise<{ ro
         return have(question);
       case "commit":
         return receiver.commit(question);
+      case "discard":
+        return receiver.discard(question);
       case "make":
         return making.make(question);
       case "finish":
