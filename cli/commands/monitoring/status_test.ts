@@ -92,7 +92,10 @@ Deno.test("status does not call an unhealthy node ready, since /readyz does not"
   const stats = { uptimeMs: 0, addresses: [], links: { averageRoundTripMs: null } };
   await using server = Deno.serve(
     { hostname: "127.0.0.1", port: 0, onListen() {} },
-    ({ url }) => Response.json(url.endsWith("/stats") ? stats : health),
+    ({ url }) => {
+      if (url.endsWith("/state-keys")) return new Response(null, { status: 404 });
+      return Response.json(url.endsWith("/stats") ? stats : health);
+    },
   );
   const admin = `http://127.0.0.1:${server.addr.port}`;
   const { out } = await cli(["status", "--admin", admin, "--token", "t"]);

@@ -199,6 +199,22 @@ scenario("a save holds one commit, and only an intact file is loaded", once, asy
   });
 });
 
+scenario("a new primary counts only its own checkpoints", { seeds: 1, runs: 1 }, async (sim) => {
+  const site = await Site.start(sim, "xyz", { scraper: { use: scraper } });
+  const counted = (name: string) =>
+    [...site.nodes[name].value.get(families).all]
+      .find((it) => it.name === "mycnet_memory_checkpoints_total").read()[0]?.value;
+  const region = await site.write();
+  for (let commit = 0; commit < 10; commit++) {
+    region.bytes.fill(commit);
+    await region.commit();
+  }
+  assert.ok(counted("x") >= 10);
+  sim.crash("x");
+  await sim.until(() => counted("y") !== undefined, 30_000);
+  assert.ok(counted("y") < 10);
+});
+
 scenario(
   "a lost region shows in health and metrics until it is loaded",
   { seeds: 1, runs: 1 },

@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { z } from "zod";
 import { admin } from "../../../core/contracts/admin.ts";
 import { services } from "../../../core/contracts/services.ts";
-import { defineService, defineSession, type Node } from "../../../mod.ts";
+import { defineService, defineSession, defineTopic, type Node } from "../../../mod.ts";
 import { scenario } from "../harness.ts";
 import { Cluster, once, queueOf, sleep } from "../queues/fixture.ts";
 import { flow, throwing } from "../workflows/fixture.ts";
@@ -144,9 +144,37 @@ scenario("timers that wait and requests that fail are counted", once, async (sim
   assert.equal(await total([node], "mycnet_communication_requests_failed_total"), 1);
 });
 
+scenario("work that waits for a retry is where the alerts' advice looks", once, async (sim) => {
+  const { node } = await Cluster.start(sim, "a", undefined, plugins);
+  node.work(queueOf({ attempts: 20 }), fail);
+  node.host(flow, (_, run) => run.step("ship", fail, { attempts: 20 }));
+  await node.queue(queueOf({ attempts: 20 })).add(null);
+  await node.workflow(flow, "r").start(null);
+  await sim.run(120_000);
+  assert(await total([node], "mycnet_queue_failed_attempts_total") > 1);
+  assert.deepEqual(await values(node, "mycnet_queue_jobs", '"delayed"'), [1]);
+  assert(await total([node], "mycnet_workflow_attempts_total", '"failed"') > 1);
+  assert.deepEqual(await values(node, "mycnet_workflow_runs", '"waiting"'), [1]);
+});
+
 scenario("a rolling restart of a busy cluster counts no failure", once, async (sim) => {
   const mails = queueOf();
-  const program = (node: Node) => {
+  const method = { input: z.void(), output: z.void() };
+  const ticket = defineSession("ticket", {
+    version: 1,
+    shards: 2,
+    history: "1h",
+    state: z.int(),
+    methods: { open: method, close: method },
+  });
+  const opened = defineTopic("ticket.opened", z.int());
+  const program = async (node: Node) => {
+    node.host(ticket, {
+      create: () => 0,
+      open: (_, context) => context.setTimer("due", { after: "4s", method: "close" }),
+      close: (_, context) => void context.state++,
+    });
+    node.follow(ticket, "search", () => {});
     node.serve(pdf, { render() {} });
     node.work(mails, () => sleep(500));
     node.host(flow, async (_, run) => {
@@ -154,21 +182,30 @@ scenario("a rolling restart of a busy cluster counts no failure", once, async (s
       await run.sleep("cooling off", "40s");
     });
     node.cron("tidy", "*/5 * * * * *", () => sleep(500));
+    await node.subscribe(opened, {}, () => {});
   };
   const cluster = await Cluster.start(sim, "abc", program, plugins);
   const { value: caller } = await cluster.add("w");
   const results: Promise<unknown>[] = [];
-  const failure = /^mycnet_(client_errors|queue_failed|cron_cons|job_problem)|"(failed|stuck)"/;
+  const failures = [
+    /^mycnet_(client_errors|queue_failed|cron_consecutive_failures|job_problem)/,
+    /^mycnet_sessions_(timers_failed|consumer_failures)/,
+    /^mycnet_communication_(messages_failed|requests_failed|topic_values_dropped)/,
+    /^mycnet_workflow_.*"(failed|stuck)"/,
+  ];
+  const isFailure = (line: string) => failures.some((it) => it.test(line)) && !line.endsWith(" 0");
   const work = async (...nodes: Node[]) => {
     for (let round = 0; round < 5; round++) {
       await caller.client(pdf).render();
       await caller.queue(mails).add(null);
+      await caller.session(ticket, `t${round}`).open();
+      await caller.publish(opened, {}, round);
       results.push((await caller.workflow(flow, `r${results.length}`).start(null)).result());
       await sim.run(3000);
     }
     for (const node of [caller, ...nodes]) {
       const lines = (await read(node, "/metrics")).split("\n");
-      assert.deepEqual(lines.filter((it) => failure.test(it) && !it.endsWith(" 0")), []);
+      assert.deepEqual(lines.filter(isFailure), []);
     }
   };
   for (const host of cluster.hosts) {
