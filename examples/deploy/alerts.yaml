@@ -34,7 +34,7 @@ groups:
         for: 5m
         labels: { severity: critical }
         annotations:
-          summary: "{{ $value | humanizePercentage }} of {{ $labels.service }}/{{ $labels.method }} calls fail."
+          summary: "{{ $value | humanizePercentage }} of {{ $labels.service }}/{{ $labels.method }} calls fail; `mycnet top` shows on which nodes, and `mycnet logs --level warn` has unexpected errors."
       - alert: MycnetCallsSlow
         # Excludes the built-in services, some of which long-poll.
         expr: |
@@ -43,7 +43,7 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "The p99 latency of {{ $labels.service }}/{{ $labels.method }} is above 1 s."
+          summary: "The p99 latency of {{ $labels.service }}/{{ $labels.method }} is above 1 s; `mycnet top` shows the load of its nodes."
       - alert: MycnetGatewayFails
         expr: |
           sum by (node_id) (rate(mycnet_gateway_requests_total{status=~"5.."}[5m]))
@@ -51,7 +51,7 @@ groups:
         for: 5m
         labels: { severity: critical }
         annotations:
-          summary: "{{ $value | humanizePercentage }} of the requests to {{ $labels.node_id }} fail."
+          summary: "{{ $value | humanizePercentage }} of the requests to {{ $labels.node_id }} fail; `mycnet top` shows the methods that fail, and `mycnet services` which have a server."
       - alert: MycnetOutboxGrows
         expr: deriv(mycnet_communication_outbox_messages[10m]) > 0 and mycnet_communication_outbox_messages > 100
         for: 15m

@@ -10,7 +10,7 @@ const users = defineTable("user", { state: z.object({ name: z.string() }), shard
 
 async function assertOutage(node: Node, reason: RegExp): Promise<void> {
   const health = await clusterHealth(node);
-  assert.equal(health.status, "unhealthy");
+  assert.equal(health.status, "unhealthy", health.reasons.join("\n"));
   assert.match(health.reasons.join("\n"), reason);
   assert.notEqual(node.health().status, "unhealthy");
   assert.ok(health.node.ready);
@@ -116,4 +116,50 @@ scenario("a plugin's own check is exported and logged, and can be an outage", on
     ["warn", "it is read-only"],
     ["info", undefined],
   ]);
+});
+
+for (const [ids, kind] of [["abc", "table"], ["abc", "store"], ["a", "store"]]) {
+  scenario(`full disks on ${ids} are an outage for a ${kind}`, once, async (sim) => {
+    const seeds = [...ids].map((it) => `${it}:7000`);
+    const nodes = await startNodes(sim, ids, { static: { seeds } });
+    const { value: node } = nodes[0];
+    if (kind === "table") await Promise.all(nodes.map((it) => it.value.host(users).whenReady()));
+    const write = (name: string) =>
+      kind === "table"
+        ? node.table(users).put(name.trim(), { name })
+        : node.store("names", z.string()).set(name.trim(), name);
+    await sim.run(10_000);
+    for (const { disk } of nodes) disk.full = true;
+    // Journals have allocated some space ahead.
+    await assert.rejects(async () => {
+      for (let count = 0; count < 500; count++) await write(`${count}`.padEnd(50_000));
+    });
+    await sim.run(30_000);
+    for (let round = 0; round < 3; round++) {
+      await assertOutage(node, /space|full/);
+      await sim.run(7000);
+    }
+    for (const { disk } of nodes) disk.full = false;
+    await sim.run(90_000);
+    await write("Ada");
+    await assertNoOutage(node);
+  });
+}
+
+scenario("full disks on the followers are an outage, but one is not", once, async (sim) => {
+  const nodes = await startNodes(sim, "abc");
+  const [a, b, c] = nodes;
+  const store = a.value.store("names", z.string());
+  const fill = async () => {
+    for (let count = 0; count < 150; count++) await store.set("ada", `${count}`.padEnd(50_000));
+  };
+  c.disk.full = true;
+  await fill();
+  await sim.run(30_000);
+  await assertNoOutage(a.value);
+  assert.match(c.value.health().reasons.join(), /disk is full/);
+  b.disk.full = true;
+  await assert.rejects(fill());
+  await sim.run(30_000);
+  await assertOutage(a.value, /disks? (is|are) full/);
 });

@@ -26,6 +26,7 @@ import { electionWon } from "./election_observer.ts";
 import { raftParticipants } from "./formation.ts";
 import { QuorumMonitor } from "./quorum_monitor.ts";
 import { wasMember } from "./repair.ts";
+import { StallMonitor } from "./stall_monitor.ts";
 import { stateRoutes } from "./state_routes.ts";
 import { RaftSupervisor } from "./supervisor.ts";
 import { voteHolder } from "./vote_holder.ts";
@@ -100,6 +101,8 @@ export async function startFullNode(
   own(sweepExpiredKeys({ host, engine: client, owner: node }));
   contribute(healthSources, () => quorum.markOutage(supervisor.health()));
   contribute(healthSources, () => quorum.health());
+  const stalls = new StallMonitor(host);
+  contribute(healthSources, () => stalls.health(supervisor.member));
   contribute(healthSources, () => supervisor.presence.health());
 }
 

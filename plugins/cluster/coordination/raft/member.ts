@@ -251,7 +251,14 @@ export class Member implements AsyncDisposable {
   /** A read-only view of the Raft machine. */
   get raft(): Pick<
     RaftMachine,
-    "role" | "term" | "membership" | "committedMembership" | "progress" | "commitIndex" | "isIdle"
+    | "role"
+    | "term"
+    | "membership"
+    | "committedMembership"
+    | "progress"
+    | "commitIndex"
+    | "isIdle"
+    | "last"
   > {
     return this.#machine;
   }

@@ -280,6 +280,11 @@ export class RaftSupervisor implements RaftParticipant, AsyncDisposable {
     return this.#member?.raft.role === "leader";
   }
 
+  /** This node's member, while it runs. */
+  get member(): Member | undefined {
+    return this.#member;
+  }
+
   /** True if this node is a voter. */
   get votes(): boolean {
     return !this.#hasLeft && this.voters.includes(this.#setup.identity.self.id);

@@ -1,4 +1,5 @@
 /** Health, holdings, metrics and admin routes of a node's replication logs. */
+import { isRunning } from "@mycnet/protocols/replication";
 import { z } from "zod";
 import type {
   Absence,
@@ -51,7 +52,13 @@ export function logHealth(logs: Logs, { copies }: LogConfig): HealthReport {
 /** True if a shard that exists is out of service, and no failover is about to end that. */
 function hasOutage(log: LogHost): boolean {
   if (log.problem === undefined) return log.placers.some((it) => it.health.isOutage);
-  return log.placers.some((it) => log.records.get(it.shard.number) && isUnavailable(log, it));
+  // This node judges no shard now, and the other hosts may have the same problem.
+  const { self, monitor } = log.dependencies;
+  const serves = (node: string): boolean =>
+    node !== self.node && isRunning(monitor.stateOf(node, log.id, log.host.now()));
+  return log.placers.some(({ shard }) =>
+    log.records.get(shard.number)?.members.every((it) => it.lost || !serves(it.node))
+  );
 }
 
 /** Reports the logs that take no more data. A deploy may be the remedy, so it is not held up. */
