@@ -101,3 +101,20 @@ Deno.test("status does not call an unhealthy node ready, since /readyz does not"
   const { out } = await cli(["status", "--admin", admin, "--token", "t"]);
   assert.match(out, /^ready +no: \/readyz answers 503/m);
 });
+
+Deno.test("status fails in an outage, and shows that the node itself is still ready", async () => {
+  const node = { ready: true, status: "degraded" };
+  const health = { status: "unhealthy", writesRefusedOn: ["a"], reasons: [], node, members: {} };
+  const stats = { uptimeMs: 0, addresses: [], links: { averageRoundTripMs: null } };
+  await using server = Deno.serve(
+    { hostname: "127.0.0.1", port: 0, onListen() {} },
+    ({ url }) => {
+      if (url.endsWith("/health")) return Response.json(health);
+      return url.endsWith("/stats") ? Response.json(stats) : new Response(null, { status: 503 });
+    },
+  );
+  const admin = `http://127.0.0.1:${server.addr.port}`;
+  const { code, out } = await cli(["status", "--admin", admin, "--token", "t"]);
+  assert.equal(code, 1);
+  assert.match(out, /^writes +refused, according to a;.*\nready +yes/m);
+});
