@@ -29,4 +29,14 @@ export {
   usualRules,
   type Who,
 } from "./policy/rules.ts";
+export {
+  callDetailsOf,
+  type CalleeKind,
+  calleeKinds,
+  isForOperators,
+  type NamedCall,
+  type PolicyQuestion,
+  questionsOf,
+} from "./policy/calls.ts";
+export { messageName } from "./policy/patterns.ts";
 export { NodePermissions, type PolicyDecision, refusalOf } from "./policy/permissions.ts";

@@ -158,11 +158,11 @@ Deno.test("the entry that a refusal names allows the action", () => {
   }
 });
 
-Deno.test("a call that is refused before its key is known is not advised to get all keys", () => {
+Deno.test("a call that is refused before its key is known gets an entry that matches, with a warning", () => {
   const node = { type: "rhizomorph", id: "m-1", tags } as const;
   const { remedy } = new NodePermissions({ allow: [{ only: true }] }, node)
     .decide("call", "settings", { method: "put", key: null });
-  assert.match(remedy!, /^add "call": \["settings\/put:\{id\}"\] to that rule/);
+  assert.match(remedy!, /^add "call": \["settings\/put"\] to that rule; it covers all keys/);
 });
 
 Deno.test("a client that queries is told how a script can", () => {

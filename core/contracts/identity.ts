@@ -119,6 +119,12 @@ export interface Policy {
    * @throws `permission_denied`, which a service's handler passes on to its caller.
    */
   demand(who: Actor, act: ActionKind, what: string, details?: ActionDetails): void;
+  /**
+   * Lets a confined node send one message or byte stream without a rule, until disposed. Use it for
+   * an answer that this node has asked for, with a name that only that request knows.
+   * @param name as in a rule's `send`, such as `bulk.data/report.1f3a`.
+   */
+  allowAnswer?(node: string, name: string): Disposable;
   /** Returns the configured callers of a local service. Undefined: its `allow` option applies. */
   callers(service: string): readonly AllowedCaller[] | undefined;
   /**

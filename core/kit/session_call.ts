@@ -32,7 +32,7 @@ export interface SessionCall {
   readonly stateVersion?: number | undefined;
   /** For such a method. Absent for a gateway or the command line: the host's schema stands in. */
   readonly tableCaller?: TableCaller | undefined;
-  /** Set by the host if a gateway's client may update a record, but not read it. */
+  /** Set by the host if the caller, or its gateway's client, may update a record, but not read it. */
   readonly hidesRecord?: boolean | undefined;
   /** For a table's `get`: further keys on the same host. The answer has a result for each key. */
   readonly otherKeys?: readonly string[] | undefined;

@@ -48,7 +48,12 @@ export const frameAccess: Readonly<
   "relay.reach": "membership",
 };
 
-/** The names of the frames that a confined node sends like any other node of its type. */
-export const sharedFrames: ReadonlySet<string> = new Set(
+/** True for a message that a confined node sends like any other node of its type. */
+export function isShared(frame: string, route: string | undefined): boolean {
+  // Devices are the nodes whose clocks are most often wrong.
+  return sharedFrames.has(frame) || (frame === "node.views" && route === "clock");
+}
+
+const sharedFrames: ReadonlySet<string> = new Set(
   Object.entries(frameAccess).filter(([, access]) => access !== "named").map(([name]) => name),
 );

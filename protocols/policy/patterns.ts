@@ -42,7 +42,9 @@ function keyedMatcher(kind: "call" | "store", pattern: string, id: string): Matc
   const matchesName = glob(name!, id);
   const matchesMethod = optionalGlob(method, id);
   const matchesKey = optionalGlob(key, id);
-  return (name, { method, key }) => matchesName(name) && matchesMethod(method) && matchesKey(key);
+  return (name, { method, aliases, key }) =>
+    matchesName(name) && (matchesMethod(method) || !!aliases?.some(matchesMethod)) &&
+    matchesKey(key);
 }
 
 /** Lists the words of a topic's name, with its parameters in their places. */
@@ -77,7 +79,8 @@ export function compilePattern(kind: ActionKind, pattern: string, id: string): M
   return (name, details) => details.messageClass === pattern || matches(messageName(name, details));
 }
 
-function messageName(type: string, { route }: ActionDetails): string {
+/** Returns the name by which a rule grants a message of a frame type. */
+export function messageName(type: string, { route }: ActionDetails): string {
   if (!route) return type;
   return type === "custom" ? `custom.${route}` : `${type}/${route}`;
 }

@@ -1,6 +1,6 @@
 /** Decides what one node may do. Every check of the policy ends here. */
 import type { Principal } from "../identity.ts";
-import { sharedFrames } from "./frames.ts";
+import { isShared } from "./frames.ts";
 import { compilePattern, type Matcher, patternFor, withPlaceholder } from "./patterns.ts";
 import {
   type Act,
@@ -140,7 +140,9 @@ export class NodePermissions {
     name: string,
     details: ActionDetails,
   ): PolicyDecision | undefined {
-    if (kind === "send" && sharedFrames.has(name)) return this.#openGrant(kind, name, details);
+    if (kind === "send" && isShared(name, details.route)) {
+      return this.#openGrant(kind, name, details);
+    }
     const granted = this.#grant(kind, name, details);
     if (granted !== undefined || kind !== "call") return granted;
     // A host has copies of all records, and calls the other hosts.
@@ -179,7 +181,7 @@ export class NodePermissions {
   #refuse(kind: ActionKind, name: string, details: ActionDetails): PolicyDecision {
     const { id, type } = this.#node;
     const rule = this.#confinedBy;
-    if (rule === undefined || (kind === "send" && sharedFrames.has(name))) {
+    if (rule === undefined || (kind === "send" && isShared(name, details.route))) {
       const what = details.messageClass ?? name;
       const verb = kind === "send" ? "send messages of the class" : verbs[kind];
       return {
@@ -190,10 +192,10 @@ export class NodePermissions {
       };
     }
     const pattern = patternFor(kind, name, details).slice(0, maxShown);
-    // A method may be refused before its key is known. An entry without one would grant all keys.
+    const entry = withPlaceholder(pattern, id);
+    // A request about several keys may be refused before those are known.
     const lacksKey = kind === "call" && details.key === null;
-    const entry = withPlaceholder(pattern, id) + (lacksKey ? ":{id}" : "");
-    const scope = lacksKey ? "; an entry without a key covers all keys" : "";
+    const scope = lacksKey ? "; it covers all keys, unless you end it with a colon and a key" : "";
     return {
       refusal: `"${id}" is confined by plugins.policy.${rule}, and may not ${verbs[kind]} ` +
         JSON.stringify(pattern),

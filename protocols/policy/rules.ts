@@ -29,6 +29,8 @@ export interface Actor extends Pick<Principal, "type" | "id"> {
 export interface ActionDetails {
   /** The method of a call, or `read` or `write` for a store. */
   readonly method?: string | null | undefined;
+  /** Other names of the method, by which a rule may grant it. */
+  readonly aliases?: readonly string[] | undefined;
   /** The key of a session or store. Undefined: none, or all at once. */
   readonly key?: string | null | undefined;
   /** The parameters of a topic. */

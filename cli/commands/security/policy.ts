@@ -1,69 +1,15 @@
 /** `mycnet policy`: evaluates the access policy of the local configuration file. */
 import type { z } from "zod";
-import { messageClassOf, messageTypeName, resolveMessageType } from "@mycnet/protocols/frame";
 import { isNodeId, isNodeType, nodeTypes } from "@mycnet/protocols/identity";
-import {
-  type ActionDetails,
-  type ActionKind,
-  NodePermissions,
-  type PolicyRules,
-  privateViews,
-  sendClasses,
-} from "@mycnet/protocols/policy";
-import { didYouMean, MycnetError } from "../../../core/mod.ts";
+import { type ActionKind, calleeKinds, type PolicyRules } from "@mycnet/protocols/policy";
+import { MycnetError } from "../../../core/mod.ts";
 import { policyConfig } from "../../../plugins/cluster/identity/policy_config.ts";
 import { type Command, defineCommand, exitCodes, tagsIn } from "../../command.ts";
 import { configOf } from "../../state_folder.ts";
-
-/** An action's name and details. */
-type Target = readonly [name: string, details?: ActionDetails];
-
-const plain = (name: string): Target => [name];
-
-/** Reads an action, written as in a rule. */
-const readers: Readonly<Record<ActionKind, (text: string) => Target>> = {
-  send: readMessage,
-  serve: plain,
-  host: plain,
-  work: plain,
-  call(text) {
-    const [, name, method, key] = /^([^/:]*)(?:\/([^:]*))?(?::(.*))?$/s.exec(text)!;
-    return [name!, { method, key }];
-  },
-  publish: readTopic,
-  subscribe: readTopic,
-  relay: plain,
-  store(text) {
-    const [, name, method, key] = /^([^:]*?)(?:\/(read|write))?(?::(.*))?$/s.exec(text)!;
-    return [name!, { method, key }];
-  },
-  lock: plain,
-  gateway: plain,
-  hold: plain,
-  read(view) {
-    if ([...privateViews, "sessions"].includes(view)) return [view];
-    throw usage(`${view}: expected ${privateViews.join(", ")}, sessions`);
-  },
-};
-const acts = Object.keys(readers);
+import { acts, judge, type Verdict } from "./policy_verdict.ts";
 
 function usage(message: string): MycnetError {
   return new MycnetError("usage", message);
-}
-
-function readTopic(name: string): Target {
-  if (!name.includes("{")) return [name];
-  throw usage(`${name}: put each parameter's value in its place, as in reading.meter-7`);
-}
-
-function readMessage(name: string): Target {
-  if ((sendClasses as readonly string[]).includes(name)) return [name];
-  const resolved = resolveMessageType(name);
-  if (resolved === undefined) {
-    throw usage(`unknown message class "${name}"${didYouMean(name, sendClasses)}`);
-  }
-  const { type, route } = resolved;
-  return [messageTypeName(type), { messageClass: messageClassOf(type), route }];
 }
 
 /** Parses the policy in a `mycnet` key. @throws `config_invalid`, naming the field. */
@@ -76,6 +22,10 @@ function readPolicy(value: unknown): PolicyRules {
     "config_invalid",
     `mycnet.${["plugins", "policy", ...path].join(".")}: ${message}`,
   );
+}
+
+function textOf({ allowed, reason, remedy }: Verdict): string {
+  return allowed ? "allowed" : `refused: ${reason}${remedy ? `: ${remedy}` : ""}`;
 }
 
 /** Names what has decided, and quotes it if it is a rule of the file. */
@@ -100,7 +50,8 @@ export const policy: Command = defineCommand({
     "the file as soon as it changes. `explain` also prints the rule that decides. The actions are\n" +
     `${acts.join(", ")}.\n` +
     "Write the name as in a rule. The `allow` option of node.serve() is not considered. Exits with 1\n" +
-    "if the action is denied.",
+    "if the action is denied. Some methods need more on a table, a workflow or a queue than on a\n" +
+    "service. Without --kind, further lines say for which kinds the answer differs.",
   maxPositionals: 4,
   options: {
     tag: {
@@ -108,6 +59,11 @@ export const policy: Command = defineCommand({
       multiple: true,
       value: "K=V",
       description: "A tag in the node's certificate. May be repeated.",
+    },
+    kind: {
+      type: "string",
+      value: "KIND",
+      description: `What a call is to: ${calleeKinds.join(", ")}.`,
     },
     config: { type: "string", short: "c", value: "FILE", description: "The configuration file." },
   },
@@ -121,17 +77,20 @@ export const policy: Command = defineCommand({
       throw usage(`${who}: expected ${nodeTypes.join(", ")}, optionally followed by /<id>`);
     }
     if (!acts.includes(act)) throw usage(`${act}: expected ${acts.join(", ")}`);
-    const kind = act as ActionKind;
-    const target = readers[kind](what);
+    const kind = calleeKinds.find((it) => it === options.kind);
+    if (kind !== options.kind) throw usage(`--kind: expected ${calleeKinds.join(", ")}`);
     const rules = readPolicy((await configOf(io, options.config))?.value);
-    const permissions = new NodePermissions(rules, { type, id, tags: tagsIn(options.tag) });
-    const { refusal: reason, remedy, rule } = permissions.decide(kind, ...target);
-    const allowed = reason === undefined;
+    const node = { type, id, tags: tagsIn(options.tag) };
+    const { otherKinds, ...verdict } = judge(rules, node, act as ActionKind, what, kind);
+    const { allowed, reason, remedy, rule } = verdict;
     const explains = operation === "explain";
-    if (out.json) out.value({ allowed, reason, remedy, ...explains && { rule } });
+    if (out.json) out.value({ allowed, reason, remedy, ...explains && { rule }, otherKinds });
     else {
-      out.line(allowed ? "allowed" : `refused: ${reason}${remedy ? `: ${remedy}` : ""}`);
+      out.line(textOf(verdict));
       if (explains) out.line(`decided by ${describeRule(rule, rules)}`);
+      for (const [other, it] of Object.entries(otherKinds ?? {})) {
+        out.line(`with --kind ${other}: ${textOf(it)}`);
+      }
     }
     return allowed ? exitCodes.ok : exitCodes.failed;
   },

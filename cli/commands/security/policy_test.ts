@@ -29,6 +29,15 @@ Deno.test("a policy is tried before any node takes it over", async () => {
     assert.match(await check("rhizomorph", "call", "bank"), /^1 refused/);
     assert.equal(await check("hyphae", "call", "greeter"), "0 allowed");
     assert.match(await check("hyphae", "send", "consensu"), /^2 .*did you mean "consensus"/);
+    assert.match(
+      await check("hyphae", "call", "emails/retry"),
+      /^0 allowed\n.*\nwith --kind queue: refused: .*"work"/,
+    );
+    assert.match(await check("hyphae", "call", "emails/retry", "--kind", "queue"), /^1 refused/);
+    assert.match(
+      await check("rhizomorph", "call", "a/updateMany", "--kind", "table"),
+      /^1 refused/,
+    );
     await declare({ allow: [{ types: ["hypha"] }] });
     assert.match(
       await check("hyphae", "send", "service"),

@@ -25,6 +25,7 @@ import {
   type Actor,
   type AllowedCaller,
   type AllowRule,
+  messageName,
   NodePermissions,
   type PolicyRules,
 } from "@mycnet/protocols/policy";
@@ -135,6 +136,8 @@ export class NodePolicy implements Policy {
   #callers: Callers;
   /** A link's peer is one object, so its rules are matched once and not for each call. */
   #permissions = new WeakMap<Actor, NodePermissions>();
+  /** The awaited answers, each as its sender's id and its name. */
+  readonly #answers = new Set<string>();
   readonly #logged = new Set<string>();
   #minute = -1;
 
@@ -172,6 +175,7 @@ export class NodePolicy implements Policy {
 
   refusal(who: Actor, act: ActionKind, what: string, details?: ActionDetails): string | undefined {
     const { refusal, remedy } = this.#permissionsOf(who).decide(act, what, details);
+    if (refusal === undefined || (act === "send" && this.#isAnswer(who, what, details))) return;
     // Resets and health reports carry only one text.
     return remedy === undefined ? refusal : `${refusal}: ${remedy}`;
   }
@@ -189,6 +193,12 @@ export class NodePolicy implements Policy {
     if (reason === undefined) return;
     // A handler's caller would see any other error as `internal`.
     throw new CallError("permission_denied", reason, { remedy: remedyFor(who, act, what) });
+  }
+
+  allowAnswer(node: string, name: string): Disposable {
+    const answer = `${node} ${name}`;
+    this.#answers.add(answer);
+    return { [Symbol.dispose]: () => void this.#answers.delete(answer) };
   }
 
   callers(service: string): readonly AllowedCaller[] | undefined {
@@ -230,6 +240,10 @@ export class NodePolicy implements Policy {
     this.digest = digestOf(allow, callers);
     this.revision++;
     this.#host.emit(policyChanged, this);
+  }
+
+  #isAnswer({ id }: Actor, type: string, details: ActionDetails = {}): boolean {
+    return this.#answers.has(`${id} ${messageName(type, details)}`);
   }
 
   #permissionsOf(who: Actor): NodePermissions {

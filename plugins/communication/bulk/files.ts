@@ -46,11 +46,11 @@ const plugin: Plugin<Files> = definePlugin({
     root === undefined ? {} : { read: [root], ...(write ? { write: [root] } : {}) },
   async setup(scope): Promise<Files> {
     const { config, host, needs, signal } = scope;
-    const { messenger, bulk } = needs;
+    const { messenger, bulk, policy } = needs;
     await deferOnClient(scope, needs.settings, routesModule, (it) => {
       scope.contribute(
         adminRoutes,
-        it.fileRoutes(new it.Client({ host, messenger, bulk }), signal),
+        it.fileRoutes(new it.Client({ host, messenger, bulk, policy }), signal),
       );
     });
     if (config.root === undefined) return { root: undefined };

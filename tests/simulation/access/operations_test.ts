@@ -2,6 +2,7 @@
 import assert from "node:assert/strict";
 import { messageTypes } from "@mycnet/protocols/frame";
 import { z } from "zod";
+import { judge } from "../../../cli/commands/security/policy_verdict.ts";
 import { bulk, coordination, peers, requestIdKey } from "../../../core/mod.ts";
 import { Node } from "../../../core/node/node.ts";
 import { codeOf } from "../../../mod.ts";
@@ -33,6 +34,9 @@ import {
 const once = { seeds: 1, runs: 1, stopNodes: false } as const;
 const timeout = "3s";
 const policy = { allow: [deviceRule] };
+const policyWithExtras = {
+  allow: [deviceRule, { nodes: ["device"], hold: ["*"], read: ["sessions"] }],
+};
 
 interface Trial {
   readonly sim: Simulation;
@@ -116,6 +120,30 @@ const operations: Record<string, Operation> = {
   },
   "queue: a method": ({ device, side }) =>
     side === "yes" ? device.queue(reports.yes).add(1) : device.queue(reports.yes).status(),
+  "queue: addMany": ({ device, key }) =>
+    device.queue(reports.no).addMany([{ input: 1, id: `${key}/many` }]),
+  "queue: a job": async ({ hub, device, key }) => {
+    await hub.node.queue(reports.no).add(1, { id: `${key}/1` });
+    return await device.queue(reports.no).result(`${key}/1`);
+  },
+  "queue: get": ({ device, key }) => device.queue(reports.no).get(`${key}/1`),
+  "queue: replace": ({ device, key }) =>
+    device.queue(reports.yes).add(1, { id: `${key}/1`, replace: true }),
+  "queue: jobs that share a request": async ({ device, key }) => {
+    const queue = device.queue(reports.no);
+    const ids = [`${key}/2`, "device/3"];
+    const adds = await Promise.allSettled(ids.map((id) => queue.add(1, { id })));
+    const results = await Promise.allSettled(ids.map((id) => queue.result(id)));
+    assert.deepEqual([adds[1].status, results[1].status], ["fulfilled", "fulfilled"]);
+    assert.equal(adds[0].status, results[0].status);
+    return adds[0].status === "fulfilled";
+  },
+  "transaction: a job": ({ device, key }) =>
+    device.transaction((tx) => tx.queue(reports.no).add(1, { id: `${key}/4` })),
+  "table: what update returns": async ({ hub, device, key }) => {
+    await hub.node.table(catalogs.no).put(key, { n: 1 });
+    return (await device.table(catalogs.no).update(key, {})).n === 1;
+  },
   "work": async ({ sim, hub, device, side }) => {
     let hasRun = false;
     await hub.node.queue(chores[side]).add(1);
@@ -207,12 +235,75 @@ const closedOperations: Record<string, (trial: Trial) => Promise<unknown>> = {
   "workflows": ({ device }) => first(device.workflows(orders.yes).list("running")),
   "queue: list": ({ device }) => first(device.queue(reports.yes).list("waiting")),
   "queue: pause": ({ device }) => device.queue(reports.yes).pause(),
+  "queue: resume": ({ device }) => device.queue(reports.yes).resume(),
+  "queue: retryMany": ({ device }) => device.queue(reports.yes).retryMany({ state: "failed" }),
+  "workflow: retry": ({ device }) => device.workflow(orders.yes, "device/1").retry().then(() => {}),
   "store: routing rules": async ({ sim, hub, device }) => {
     const open = (node: Node) => node.store("mycnet.routing", z.unknown(), { tier: "latent" });
     await open(device).set("a", 1);
     return await happens(sim, () => open(hub.node).get("a"));
   },
 };
+
+/** What an operator asks `mycnet policy check` about an operation: the action, its name and its kind. */
+const questions: Record<string, string> = {
+  "client": "call desk-SIDE/yes service",
+  "client: a method": "call desk-yes/SIDE service",
+  "client: a stream": "call desk-SIDE/follow service",
+  "client: a gateway's user": "gateway desk-SIDE",
+  "serve": "serve meter-SIDE",
+  "table": "call settings/put:KEY table",
+  "table: get": "call settings/get:KEY table",
+  "table: getMany": "call settings/getMany:KEY table",
+  "table: count": "call settings/count table",
+  "table: what update returns": "call catalog-no/get:KEY table",
+  "session": "call room/say:KEY session",
+  "session: subscribe": "call room/subscribe:KEY session",
+  "sessions": "call room/list session",
+  "transaction": "call room/say:KEY session",
+  "transaction: a job": "call report-no/add:KEY/4 queue",
+  "host": "host catalog-SIDE",
+  "queue": "call report-SIDE/add queue",
+  "queue: addMany": "call report-no/addMany:KEY/many queue",
+  "queue: a job": "call report-no/result:KEY/1 queue",
+  "queue: get": "call report-no/get:KEY/1 queue",
+  "queue: replace": "call report-yes/cancel:KEY/1 queue",
+  "queue: list": "call report-yes/list queue",
+  "queue: pause": "call report-yes/pause queue",
+  "queue: resume": "call report-yes/resume queue",
+  "queue: retryMany": "call report-yes/retryMany queue",
+  "work": "work chore-SIDE",
+  "workflow": "call order-SIDE/execute:device/1 workflow",
+  "workflow: a run": "call order-yes/execute:KEY/2 workflow",
+  "workflow: retry": "call order-yes/retry:device/1 workflow",
+  "workflows": "call order-yes/list workflow",
+  "publish": "publish reading.site.KEY",
+  "subscribe": "subscribe command.KEY",
+  "send": "send custom.SIDE.plain",
+  "send: high": "send custom.SIDE.high",
+  "send: guaranteed": "send custom.SIDE.guaranteed",
+  "broadcast": "send custom.SIDE.broadcast",
+  "request": "send custom.SIDE",
+  "scatter": "send custom.SIDE",
+  "quorum": "send custom.SIDE",
+  "get: a byte stream": "send bulk.data/SIDE",
+  "store": "store state/write:KEY/a",
+  "store: get": "store state/read:KEY/a",
+  "store: latent": "store latent-SIDE/write:a",
+  "store: routing rules": "store mycnet.routing/write:a",
+  "lock": "lock lock-SIDE",
+  "elect": "lock election-SIDE",
+  "cron": "lock cron-SIDE",
+  "memory": "hold region-SIDE",
+};
+
+/** Returns the verdict of `mycnet policy check`, if there is a question for the operation. */
+function checked(name: string, side: Side, key: string, isConfined: boolean): boolean | undefined {
+  if (questions[name] === undefined) return undefined;
+  const [act, text, kind] = questions[name].replace("SIDE", side).replace("KEY", key).split(" ");
+  const node = { type: "rhizomorph", id: "device", tags: { role: isConfined ? "meter" : "" } };
+  return judge(isConfined ? policy : policyWithExtras, node, act, text, kind).allowed;
+}
 
 /** Methods that reach other nodes only by the requests of another one. */
 const sameRequests = {
@@ -248,6 +339,8 @@ async function surprises(
     const key = side === "yes" ? "device" : "device-2";
     const outcome = await succeeds(operation, { ...cluster, side, key });
     if (outcome !== expected) found.push(`${name} (${side}): ${outcome}`);
+    const verdict = checked(name, side, key, isConfined) ?? expected;
+    if (verdict !== expected) found.push(`policy check of ${name} (${side}): ${verdict}`);
   };
   for (const [name, operation] of Object.entries(operations)) {
     for (const side of sides) await attempt(name, operation, side, side === "yes" || !isConfined);
@@ -280,6 +373,8 @@ Deno.test("every method of a node, kind of rule and frame type is covered", () =
   const members = [Node.prototype, Object.getPrototypeOf(Node.prototype)]
     .flatMap(Object.getOwnPropertyNames);
   assert.deepEqual(members.filter((it) => !known.has(it)), [], "add these to `operations`");
+  const asked = Object.keys(questions).map((it) => it.split(":")[0]);
+  assert.deepEqual(tried.filter((it) => !asked.includes(it)), [], "add these to `questions`");
 
   const schema = z.toJSONSchema(policyConfig, { io: "input" }) as never as {
     properties: { allow: { items: { properties: object } } };
@@ -323,8 +418,7 @@ scenario("a confined device does exactly what is granted, through a relay", once
 });
 
 scenario("a device without the rule's tag keeps the defaults", once, async (sim) => {
-  const extras = { nodes: ["device"], hold: ["*"], read: ["sessions"] };
-  const hub = await startHub(sim, { allow: [deviceRule, extras] });
+  const hub = await startHub(sim, policyWithExtras);
   const device = await startDevice(sim, "device", "other");
   await sim.run(1000);
   assert.deepEqual(await surprises({ sim, hub, device }, false), []);

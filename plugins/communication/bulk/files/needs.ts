@@ -4,6 +4,7 @@ import {
   databases,
   live,
   messenger,
+  policy,
   privatePaths,
   type Scope,
   settings,
@@ -14,6 +15,7 @@ export const needs = {
   settings,
   messenger,
   bulk,
+  policy,
   disks: live(databases),
   privates: live(privatePaths),
 };

@@ -28,6 +28,7 @@ import {
   type Messenger,
   MycnetError,
   onAbort,
+  type Policy,
 } from "../../../../core/mod.ts";
 import {
   type Answer,
@@ -245,6 +246,7 @@ export interface ClientSetup {
   readonly host: Host;
   readonly messenger: Messenger;
   readonly bulk: Bulk;
+  readonly policy: Pick<Policy, "allowAnswer">;
 }
 
 /**
@@ -316,16 +318,20 @@ export class Client {
     offset: number,
     signal: AbortSignal,
   ): Promise<{ readonly body: ReadableStream<Uint8Array<ArrayBuffer>>; readonly bytes: number }> {
-    const { host, bulk } = this.#setup;
+    const { host, bulk, policy } = this.#setup;
     const reply = `${getPrefix}${host.id()}`;
     const begun = Promise.withResolvers<ReadableStream<Uint8Array<ArrayBuffer>>>();
     begun.promise.catch(() => {});
-    using registration = bulk.handle(reply, (transfer) => {
+    using permit = new DisposableStack();
+    permit.use(policy.allowAnswer?.(node, `bulk.data/${reply}`));
+    using registration = bulk.handle(reply, async (transfer) => {
       if (transfer.from.id !== node) {
         throw new MycnetError("permission_denied", `only node "${node}" may send "${reply}"`);
       }
       registration[Symbol.dispose]();
-      return passOn(transfer, begun.resolve);
+      // A change of the policy checks open transfers again.
+      using _permit = permit.move();
+      await passOn(transfer, begun.resolve);
     });
     using _timer = host.after(startMs, () => {
       registration[Symbol.dispose]();

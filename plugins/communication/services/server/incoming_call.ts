@@ -58,6 +58,8 @@ export interface ServedCallOwner<Call = never> {
   memoryRefusal(call: Call): Failure | undefined;
   /** Returns why the policy does not let a session call's sender use a key, if it does not. */
   keyRefusal(call: Call, key: string): string | undefined;
+  /** True for a table's `update` whose sender may not `get` the record, which it would return. */
+  hidesRecord(call: Call, key: string): boolean;
   /** Called when the handler has finished. `code` is set if the call failed. */
   released(call: Call, code: string | undefined): void;
 }

@@ -182,6 +182,9 @@ export class ServedCall implements IncomingHandlers, IncomingCall, IntrusiveSetM
   dispatch(input: unknown): void {
     const refusal = this.#keyRefusal() ?? this.#owner.memoryRefusal(this);
     const { isSession, name } = this.method;
+    if (this.sessionCall !== undefined && this.#owner.hidesRecord(this, this.sessionCall.key)) {
+      this.sessionCall = { ...this.sessionCall, hidesRecord: true };
+    }
     // A gateway's node sends the control method by itself, to have a shard moved.
     const isControl = isSession && name === controlMethod;
     if (refusal !== undefined) this.fail(refusal);

@@ -13,7 +13,7 @@
 import { type Rate, RateLimiter } from "@mycnet/protocols/balancing";
 import type { MessageFields, Priority } from "@mycnet/protocols/frame";
 import type { Principal } from "@mycnet/protocols/identity";
-import type { AllowedCaller } from "@mycnet/protocols/policy";
+import type { ActionDetails, AllowedCaller } from "@mycnet/protocols/policy";
 import {
   admissionKey,
   type CachedClock,
@@ -30,6 +30,7 @@ import {
   inCleanContext,
   type IncomingHandlers,
   isSessionType,
+  isTable,
   kindOf,
   maxBodyBytes,
   type MessageHandler,
@@ -54,7 +55,7 @@ import { claimsDigest, withoutClient } from "../../../shared/calls/gateway_clien
 import { actorOf } from "../../../shared/node/actors.ts";
 import { CallCheck } from "../authorization/call_check.ts";
 import { Backlog } from "./backlog.ts";
-import { callDetails } from "./call_details.ts";
+import { callDetails, isAnswer } from "./call_details.ts";
 import type { CallerLink, ServedCallOwner, ServerExchange } from "./incoming_call.ts";
 import { CallTurns } from "../sessions/call_turns.ts";
 import type { CallerVersions } from "../sessions/direct_get.ts";
@@ -63,6 +64,7 @@ import { MethodMeter } from "./meter.ts";
 import type { MiddlewareChain } from "../middleware.ts";
 import { ServedCall } from "./served_call.ts";
 import { isEndless, type ServedMethod } from "./served_method.ts";
+import { decodeSessionCall, isSessionCall } from "../sessions/session_wire.ts";
 import { TurnServer } from "../sessions/suspect_turns.ts";
 import { decodeMetadata, encodeBody, noMetadata } from "../wire.ts";
 import { isLongPollOf } from "../long_polls.ts";
@@ -473,8 +475,14 @@ export class ServiceServer implements ServedCallOwner<ServedCall>, MessageHandle
         this.#refuseUnknown(exchange, fields.route);
     }
     const caller = actorOf(exchange.link);
-    const denied = this.#denied(route, exchange.link);
-    if (denied !== undefined) return this.#refuse(route, exchange, "permission_denied", denied);
+    if (this.#isRefused(route, exchange.link)) {
+      // With the key, the refusal can name the entry that would allow this very call.
+      const key = route.isSession && isSessionCall(body)
+        ? decodeSessionCall(body)?.call.key
+        : undefined;
+      const denied = this.#denied(route, exchange.link, key) ?? this.#denied(route, exchange.link)!;
+      return this.#refuse(route, exchange, "permission_denied", denied);
+    }
     if (!route.owner.ready) return this.#refuse(route, exchange, "unavailable", notReady);
     const { id } = caller;
     const waitMs = this.#waitMs(route.owner, exchange.link, fields);
@@ -571,6 +579,11 @@ export class ServiceServer implements ServedCallOwner<ServedCall>, MessageHandle
     return this.#denied(method as Route, link!, key);
   }
 
+  hidesRecord({ method, link }: ServedCall, key: string): boolean {
+    if (method.name !== "update" || !isTable(method.service)) return false;
+    return this.#isRefused(method as Route, link!, key, "get");
+  }
+
   /** Sends a method's schemas to a caller whose directory lacks them. */
   #describe(exchange: IncomingCall, body: Uint8Array): undefined {
     const route = this.#routes.get(tryDecode(body) as string);
@@ -639,6 +652,29 @@ export class ServiceServer implements ServedCallOwner<ServedCall>, MessageHandle
    * @param key a session's key, once the call is decoded. Until then, any allowed key will do.
    */
   #denied(route: Route, link: Pick<CallerLink, "peer" | "tags">, key?: string): string | undefined {
+    const details = this.#detailsToCheck(route, link, key, route.name);
+    return details && this.#policy.check(actorOf(link), "call", route.service.name, details);
+  }
+
+  /** Like `#denied`, without logging a denial. @param name of another method of the same service. */
+  #isRefused(
+    route: Route,
+    link: Pick<CallerLink, "peer" | "tags">,
+    key?: string,
+    name: string = route.name,
+  ): boolean {
+    const details = this.#detailsToCheck(route, link, key, name);
+    if (details === undefined) return false;
+    return this.#policy.refusal(actorOf(link), "call", route.service.name, details) !== undefined;
+  }
+
+  /** Returns undefined if the call needs no check. */
+  #detailsToCheck(
+    route: Route,
+    link: Pick<CallerLink, "peer">,
+    key: string | undefined,
+    method: string,
+  ): ActionDetails | undefined {
     const { owner: service, service: { name } } = route;
     const policy = this.#policy;
     const { allow } = service;
@@ -647,9 +683,13 @@ export class ServiceServer implements ServedCallOwner<ServedCall>, MessageHandle
       const hasRules = (policy.callers(name) ?? allow ?? policy.digest) !== undefined;
       service.isRestricted = hasRules && name !== checkedByTable;
     }
-    if (!service.isRestricted || this.#isOwnCall(route, link, key)) return undefined;
-    const details = callDetails(route, key);
-    return policy.check(actorOf(link), "call", name, allow ? { ...details, allow } : details);
+    if (!service.isRestricted || isAnswer(route) || this.#isOwnCall(route, link, key)) return;
+    const details = callDetails({
+      name: method,
+      service: route.service,
+      isSession: route.isSession,
+    }, key);
+    return allow ? { ...details, allow } : details;
   }
 
   /** A node may always call itself. But its backup answers for the owner, whose rules apply. */

@@ -86,6 +86,8 @@ export class TableMethod {
   /** Returns a host's result as the program sees it. */
   resultOf({ options }: TableCall, record: unknown): unknown {
     if (record === undefined) return undefined;
+    // A host answers so if it hides the record. Defaults would pass for its values.
+    if (this.#name === "update" && isDeepStrictEqual(record, {})) return record;
     const edit = this.#name === "get" ? editOf(options) : undefined;
     if (edit?.isOptimistic) edit.expected = recordDigest(record);
     if (edit !== undefined) edit.defaults = takeDefaults(this.#schema, record);

@@ -8,7 +8,7 @@ import { ChurnSet } from "../../../shared/collections/churn_set.ts";
 import { BatchSize, type NewJob, type QueueSettings } from "../../shared/jobs.ts";
 import { RecentDurations } from "../../../shared/calls/recent_durations.ts";
 import type { Connection } from "../requests/connection.ts";
-import { queueFull } from "../requests/wire.ts";
+import { queueFull, refusedPart } from "../requests/wire.ts";
 
 /** The most memory for the adds that wait for their turn, in bytes. */
 const maxWaitingBytes = 1024 * 1024 * 1024;
@@ -105,8 +105,8 @@ export class Adder {
     this.#isSending = true;
     await null; // Lets the caller's loop add more.
     while (this.#waiting.size > 0) {
-      const batch = this.#takeBatch();
-      if (batch.length > 0) await this.#send(batch);
+      let batch: readonly Add[] = this.#takeBatch();
+      while (batch.length > 0) batch = await this.#send(batch);
       await this.#connection.host.barrier(); // Its callers may add their next jobs.
     }
     this.#isSending = false;
@@ -141,8 +141,8 @@ export class Adder {
     return waitedMs > leftMs && !this.#durations.admit("add", leftMs, nowMs, waitedMs);
   }
 
-  /** Never rejects. */
-  async #send(batch: readonly Add[]): Promise<void> {
+  /** Never rejects. Returns the adds to send again, because the policy has refused another one. */
+  async #send(batch: readonly Add[]): Promise<readonly Add[]> {
     const untilMs = Math.max(...batch.map((it) => it.untilMs));
     for (const add of batch) {
       if (untilMs - add.untilMs < sameDeadlineMs) add.deadline.cancel();
@@ -164,9 +164,13 @@ export class Adder {
       }
     } catch (error) {
       if (!signal.aborted) this.#problem = textOf(error);
-      for (const add of batch) add.answer.reject(error);
+      const refused = batch[refusedPart(error).group ?? -1];
+      for (const add of refused === undefined ? batch : [refused]) add.answer.reject(error);
+      if (refused !== undefined) return [...request.open].filter((it) => it !== refused);
+    } finally {
+      this.#request = undefined;
     }
-    this.#request = undefined;
+    return [];
   }
 
   #giveUp(add: Add, errorOf: (isSent: boolean) => CallError): void {

@@ -1,7 +1,7 @@
 /** Waits for the jobs of one queue to finish, with few requests for all of them. */
 import { abortedError, anySignal, hasTrait, MycnetError, onAbort } from "../../../../core/mod.ts";
 import type { Connection } from "../requests/connection.ts";
-import { arrivalMs, type JobEnd, maxAwaited } from "../requests/wire.ts";
+import { arrivalMs, type JobEnd, maxAwaited, refusedPart } from "../requests/wire.ts";
 
 /** Beyond this many held requests, the oldest is merged into the next. */
 const maxRequests = 64;
@@ -89,7 +89,9 @@ export class Results {
         if (end !== undefined) resolve(end);
       }
     } catch (error) {
-      if (hasTrait(error, "needsOperator")) waiters.forEach((it) => it.reject(error));
+      const { id } = refusedPart(error);
+      const failed = id === undefined ? waiters : waiters.filter((it) => it.id === id);
+      if (hasTrait(error, "needsOperator")) failed.forEach((it) => it.reject(error));
       else await host.sleep(retryMs, anySignal(signal, stopped)).catch(() => {});
     }
     this.#requests.delete(request);

@@ -1,6 +1,5 @@
 /** The queues of one shard, on its primary. */
 import type { Principal } from "@mycnet/protocols/identity";
-import type { ActionDetails } from "@mycnet/protocols/policy";
 import {
   CallError,
   type Host,
@@ -11,7 +10,7 @@ import {
   serviceName,
   type SessionCallContext,
 } from "../../../../core/mod.ts";
-import { operations, queueFull } from "../requests/wire.ts";
+import { queueFull } from "../requests/wire.ts";
 import {
   type EngineShard,
   isQuery,
@@ -20,7 +19,7 @@ import {
 } from "../../shards/engines/engine.ts";
 import type { HeldCalls } from "../../shards/engines/held_calls.ts";
 import type { JobBatch } from "../../shared/jobs.ts";
-import type { OutcomeRequest } from "../../shared/watched_jobs.ts";
+import { QueueAccess } from "./access.ts";
 import { HostedQueue } from "./hosted_queue.ts";
 import type { JobCounts } from "./job_counts.ts";
 import { prefetchFor } from "./prefetch.ts";
@@ -28,21 +27,10 @@ import { requests } from "./requests.ts";
 
 const maxQueues = 500;
 const retryMs = 1000;
-/** The requests that need the permission to work on the queue. */
-const workerRequests: readonly string[] = ["sync", "retry", "pause", "delete", "bulk", "destroy"];
 /** The requests that wait for their answer, and may lose their permission meanwhile. */
 const heldRequests: readonly string[] = ["sync", "wait", "outcomes"];
 /** The requests that must see the jobs of every transaction that was answered before. */
 const reads: readonly string[] = ["get", "list", "status"];
-
-const remedies = {
-  call: "Add the caller to the queue's entry in plugins.policy.callers of the full nodes. A " +
-    "confined node also needs `call` in their plugins.policy.allow.",
-  host: "Allow it with `host` in plugins.policy.allow of the full nodes.",
-  work: "Running and managing a queue's jobs needs `work` for its name in plugins.policy.allow " +
-    "of the full nodes. Or use `mycnet queues`.",
-  read: 'Use `mycnet queues list`, or give a worker read: ["sessions"] in plugins.policy.allow.',
-};
 
 /** The dependencies of {@linkcode QueueEngine}. */
 export interface EngineDependencies {
@@ -76,14 +64,13 @@ export class QueueEngine implements ShardEngine {
   async call(method: string, input: unknown, context: SessionCallContext): Promise<unknown> {
     const { caller, sessionCall: { key } } = context;
     if (method === "queues") {
-      const details = { method: "status" };
-      return this.statuses().filter((it) => !this.#refusal(caller, "call", it.name, details));
+      return this.statuses().filter((it) => this.#accessOf(caller, it.name).maySeeStatus);
     }
     if (!Object.hasOwn(requests, method)) {
       throw new CallError("invalid_argument", `${method} needs a transaction`);
     }
-    const watcher = method === "outcomes" ? (input as OutcomeRequest).type : undefined;
-    this.#authorize(caller, method, key, watcher);
+    const access = this.#accessOf(caller, key);
+    access.authorize(method, input);
     if (method === "pause" && input === false && this.#shard.isPaused) {
       const remedy = "Run `mycnet restore --unpause` first.";
       throw new CallError("conflict", "all queues are paused by a restore", { remedy });
@@ -97,7 +84,7 @@ export class QueueEngine implements ShardEngine {
       ? await this.#shard.query(`listings of ${key}`, context, answer)
       : await answer();
     const mayBeWithdrawn = policy.revision !== revision && heldRequests.includes(method);
-    if (mayBeWithdrawn) this.#authorize(caller, method, key, watcher);
+    if (mayBeWithdrawn) access.authorize(method, input);
     return result;
   }
 
@@ -107,12 +94,12 @@ export class QueueEngine implements ShardEngine {
   }
 
   /** Checks a transaction's call. */
-  admit({ method, caller, key }: StageContext): void {
+  admit({ method, caller, key }: StageContext, batch: JobBatch): void {
     const [, name] = /^([^/]+)\/staged\/[\w.-]+$/.exec(key) ?? [];
     if (method !== "stage" || !name) {
       throw new CallError("invalid_argument", "use tx.queue to add jobs");
     }
-    this.#authorize(caller, method, name);
+    this.#accessOf(caller, name).authorize(method, batch);
     if (this.#admitQueue(name).queue.room <= 0) throw queueFull(name);
   }
 
@@ -168,34 +155,9 @@ export class QueueEngine implements ShardEngine {
     return this.#open(name);
   }
 
-  /** @param watcher the type whose outcomes the caller asks for. */
-  #authorize(caller: Principal, method: string, name: string, watcher?: string): void {
-    const { policy } = this.#dependencies;
-    if (!serviceName.test(name)) {
-      throw new CallError("invalid_argument", `${JSON.stringify(name)} is no queue's name`);
-    }
-    const details = { method: operations[method] ?? method, sessionType: name };
-    const check = (act: keyof typeof remedies, what: string): void => {
-      const reason = this.#refusal(caller, act, what, details);
-      if (reason === undefined) return;
-      policy.refused(caller, act, what, reason);
-      throw new CallError("permission_denied", reason, { remedy: remedies[act] });
-    };
-    if (method !== "sync") check("call", name);
-    if (workerRequests.includes(method)) check("work", name);
-    if (method === "list") check("read", "sessions");
-    if (watcher !== undefined) check("host", watcher);
-  }
-
-  /** Full nodes always may, or else the answer would depend on which of them is the primary. */
-  #refusal(
-    caller: Principal,
-    act: keyof typeof remedies,
-    what: string,
-    details?: ActionDetails,
-  ): string | undefined {
-    if (caller.type === "sclerotia") return undefined;
-    return this.#dependencies.policy.refusal(caller, act, what, details);
+  #accessOf(caller: Principal, name: string): QueueAccess {
+    if (serviceName.test(name)) return new QueueAccess(this.#dependencies.policy, caller, name);
+    throw new CallError("invalid_argument", `${JSON.stringify(name)} is no queue's name`);
   }
 
   /** Gives the jobs of workers that have lost their permission to others. */
@@ -203,7 +165,7 @@ export class QueueEngine implements ShardEngine {
     for (const { name, workers } of this.queues.values()) {
       for (const node of workers.nodes) {
         const peer = this.#dependencies.peers.link(node)?.peer;
-        if (peer === undefined || !this.#refusal(peer, "work", name)) continue;
+        if (peer === undefined || this.#accessOf(peer, name).mayWork) continue;
         workers.lose(node, Infinity, "the policy no longer lets the worker run these jobs");
       }
     }

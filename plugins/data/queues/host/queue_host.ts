@@ -33,7 +33,7 @@ export class QueueHost {
     // A transaction's jobs are one session, so that transactions do not lock the queue.
     const stage = ({ settings, jobs }: JobBatch, context: StageContext) => {
       const shard = shardOfKey(groupOf(context.key), shardCount);
-      this.#engines.get(shard)!.admit(context);
+      this.#engines.get(shard)!.admit(context, { settings, jobs });
       const batch = { settings, jobs: [...context.state.jobs, ...jobs] };
       new BatchSize().add(batch.jobs);
       context.state = batch;

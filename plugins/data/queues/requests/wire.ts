@@ -3,8 +3,10 @@ import { z } from "zod";
 import {
   type AddedJob,
   CallError,
+  codeOf,
   defineSession,
   type JobState,
+  partsOf,
   queueLimits,
   type QueueStatus,
   serviceName,
@@ -68,6 +70,19 @@ export const bulkStates: Readonly<Record<BulkAction, readonly JobState[]>> = {
 export interface MissingJob {
   /** How long the job may take to arrive from a session's outbox, in ms. */
   readonly arrivalMs: number;
+}
+
+/** The `details` of `permission_denied` for one part of a request. The others can be sent again. */
+export interface RefusedPart {
+  /** The position among the groups of `add`. */
+  readonly group?: number;
+  /** One of the ids of `wait`. */
+  readonly id?: string;
+}
+
+/** Returns the part of a request that an error refuses, if it names one. */
+export function refusedPart(error: unknown): RefusedPart {
+  return codeOf(error) === "permission_denied" ? Object(partsOf(error, "details").details) : {};
 }
 
 /** All that a worker holds. So a lost message or a new primary needs no further recovery. */
@@ -157,7 +172,7 @@ export interface Requests {
 }
 
 /** The public methods behind the requests that have another name. */
-export const operations: Readonly<Record<string, string>> = {
+const operations: Readonly<Record<string, string>> = {
   deliver: "add",
   stage: "add",
   submit: "add",
@@ -253,7 +268,8 @@ export function labelRequest(key: string, request: string, input: unknown): stri
   return `${operationOf(request, input)}() of the queue "${queue}"`;
 }
 
-function operationOf(request: string, input: unknown): string {
+/** Returns the public method behind a request. */
+export function operationOf(request: string, input: unknown): string {
   if (request === "pause" && !input) return "resume";
   if (request === "bulk") return `${(input as BulkRequest).action}Many`;
   return operations[request] ?? request;

@@ -2,7 +2,7 @@
 import { CallError, codeOf } from "../../../../core/mod.ts";
 import { type BulkPage, type BulkRequest, isInProgress, numberAt } from "../requests/bulk_wire.ts";
 import { isFinished, type RunRecord } from "../state/records.ts";
-import { authorize, type Call, labelOf } from "./call.ts";
+import { authorizeMethod, type Call, labelOf } from "./call.ts";
 import { maxRunning, type ShardRuns } from "./shard_runs.ts";
 
 /** The most index entries of a page. */
@@ -17,7 +17,7 @@ const overdueMs = 1000;
 /** Deletes a finished run. Returns false if there is none. @throws `conflict`. */
 export function deleteRun(call: Call, receipt: Call["context"] | undefined): boolean {
   const { runs, runs: { store }, id } = call;
-  authorize(call, "host", runs.workflow.name);
+  authorizeMethod(call, "delete");
   const run = runs.find(id);
   if (run === undefined) return false;
   if (!isFinished(run)) {
@@ -40,8 +40,7 @@ export function changePage(
 ): BulkPage {
   const { runs, runs: { store, workflow }, context } = call;
   const { action, state, after } = request;
-  if (action === "count") authorize(call, "read", "sessions");
-  else authorize(call, "host", workflow.name);
+  authorizeMethod(call, action === "count" ? "list" : `${action}Many`);
   const wakesRuns = action === "retry" || (action === "cancel" && state !== "running");
   const isBusy = wakesRuns && hasLittleRoom(runs);
   const maxChanges = isBusy ? pageChanges.busy : pageChanges.idle;

@@ -1,5 +1,5 @@
 /** A request about a run, and the checks that its handlers share. */
-import type { ActionDetails } from "@mycnet/protocols/policy";
+import { callDetailsOf, type NamedCall, questionsOf } from "@mycnet/protocols/policy";
 import {
   CallError,
   notOwner,
@@ -76,18 +76,27 @@ export function labelOf({ runs, id }: RunRef): string {
 }
 
 /** @throws `permission_denied`. */
-export function authorize(
-  { policy, runs, context: { caller } }: Call,
-  act: "host" | "read",
-  what: string,
-): void {
-  const reason = policy.check(caller, act, what, { sessionType: runs.workflow.name });
+export function authorizeHost({ policy, context: { caller } }: Call, workflow: string): void {
+  const reason = policy.check(caller, "host", workflow);
   if (reason !== undefined) throw new CallError("permission_denied", reason);
 }
 
+/** Checks what a method needs besides `call`, such as `host`. @throws `permission_denied`. */
+export function authorizeMethod({ policy, runs, context }: Call, method: string): void {
+  const [_call, ...others] = questionsOf({ kind: "workflow", name: runs.workflow.name, method });
+  for (const question of others) {
+    const reason = policy.check(context.caller, ...question);
+    if (reason !== undefined) throw new CallError("permission_denied", reason);
+  }
+}
+
 /** Checks a confined node's method and run, which the server could not. @throws `permission_denied`. */
-export function authorizeCall({ policy, caller, workflow }: Sender, details: ActionDetails): void {
+export function authorizeCall(
+  { policy, caller, workflow }: Sender,
+  call: Pick<NamedCall, "method" | "key">,
+): void {
   if (policy.isSelf(caller) || !policy.isConfined(caller)) return;
+  const details = callDetailsOf({ kind: "workflow", ...call });
   const reason = policy.check(caller, "call", workflow, details);
   if (reason !== undefined) throw new CallError("permission_denied", reason);
 }

@@ -16,9 +16,10 @@ import { headerOf } from "../requests/views.ts";
 import { longPollMs, type Requests } from "../requests/wire.ts";
 import { changePage, deleteRun } from "./bulk.ts";
 import {
-  authorize,
   authorizeCall,
+  authorizeHost,
   authorizeMessage,
+  authorizeMethod,
   type Call,
   existing,
   labelOf,
@@ -144,7 +145,7 @@ export const requests: Handlers = {
 
   cancel(call, force) {
     const { runs, id, receipt } = call;
-    if (force) authorize(call, "host", runs.workflow.name);
+    if (force) authorizeHost(call, runs.workflow.name);
     const run = existing(call);
     if (force ? isFinished(run) : hasEnded(run)) return false;
     if (!force) checkReplayable(call, run);
@@ -165,7 +166,7 @@ export const requests: Handlers = {
   },
 
   retry(call) {
-    authorize(call, "host", call.runs.workflow.name);
+    authorizeMethod(call, "retry");
     const run = existing(call);
     if (!["failed", "cancelled", "stuck", "blocked"].includes(run.state)) return false;
     if (run.hasLostSteps && run.state === "stuck") {
@@ -178,7 +179,7 @@ export const requests: Handlers = {
   },
 
   skip(call) {
-    authorize(call, "host", call.runs.workflow.name);
+    authorizeMethod(call, "skip");
     const run = existing(call);
     if (run.state !== "stuck") return false;
     checkReplayable(call, run);
@@ -197,7 +198,7 @@ export const requests: Handlers = {
     }),
 
   async startChild(call, { parent, isCancelled, requestId, ...request }) {
-    authorize(call, "host", parent.name);
+    authorizeHost(call, parent.name);
     let run = call.runs.find(call.id);
     const ending = isCancelled ? { state: "cancelled" } as const : undefined;
     if (run === undefined || wasUndone(run, parent)) {
@@ -225,7 +226,7 @@ export const requests: Handlers = {
     if (idempotencyKeyOf(run!, step) !== parent.key || parent.retries < (step.retries ?? 0)) {
       return null;
     }
-    authorize(call, "host", step.target.name);
+    authorizeHost(call, step.target.name);
     return store.atomically(() => {
       step.reply ??= { ...outcome, at: store.time };
       store.saveStep(run!, step);
@@ -235,7 +236,7 @@ export const requests: Handlers = {
   },
 
   list(call, { state, after, limit }) {
-    authorize(call, "read", "sessions");
+    authorizeMethod(call, "list");
     const { runs } = call;
     return runs.store.list(state, after, limit).map(([at, id]) => [at, headerOf(runs.find(id)!)]);
   },

@@ -39,6 +39,8 @@ import { currentRelease } from "../../../shared/node/release.ts";
 import { maxAnswerBytes } from "./limits.ts";
 
 const name = "node.views";
+/** The route of a question for the time. A confined node needs no rule for it. */
+const clockRoute = "clock";
 /** How long another node has to answer, in ms. */
 const timeouts = { digest: digestMs, clock: 2000, lines: 2000, view: 12_000, action: 30_000 };
 /** The most nodes that a notice among log lines names. */
@@ -232,7 +234,7 @@ export class NodeViews implements Views {
   }
 
   /** Handles a request from another node. Never rejects. */
-  async serve(exchange: IncomingExchange, body: Uint8Array): Promise<void> {
+  async serve(exchange: IncomingExchange, body: Uint8Array, route?: string): Promise<void> {
     const { peer } = exchange.link;
     try {
       if (peer.type === "hyphae") this.#refuse(peer, "may not read the views of other nodes");
@@ -249,6 +251,9 @@ export class NodeViews implements Views {
       if (question.ask === "action") {
         if (peer.type !== "sclerotia") this.#refuse(peer, "may not run actions on other nodes");
         question.by += ` at ${peer.id}`;
+      }
+      if (route === clockRoute && question.ask !== "clock") {
+        throw new MycnetError("invalid_argument", `the route "${route}" only reads the clock`);
       }
       const view = question.ask === "lines" ? "logs" : question.ask === "view" ? question.view : "";
       if (privateViews.includes(view)) this.#deps.policy.demand(peer, "read", view);
@@ -281,9 +286,10 @@ export class NodeViews implements Views {
       throw new MycnetError("unknown_peer", `unknown node ${JSON.stringify(node)}${hint}`);
     }
     const bytes = encode(question);
+    const message = question.ask === "clock" ? `${name}/${clockRoute}` : name;
     const answer = node === settings.id
       ? encode(await this.#answer(decode(bytes, questionSchema, "the view request")))
-      : await messenger.request(node, name, bytes, { timeout: timeouts[question.ask], signal })
+      : await messenger.request(node, message, bytes, { timeout: timeouts[question.ask], signal })
         .catch(withoutMessageName)
         .catch((error) => explainUnhandled(error, node, "views"));
     return decode(answer, schema, `the response from "${node}"`);

@@ -51,13 +51,13 @@ const plugin: Plugin<Views> = definePlugin({
       (it) => it.startViews(scope, { missed, tables }),
     );
     own(needs.peers.handle(messageTypes["node.views"], {
-      request(exchange, _fields, body) {
-        if (part.current !== undefined) void part.current.serve(exchange, body);
+      request(exchange, { route }, body) {
+        if (part.current !== undefined) void part.current.serve(exchange, body, route);
         else {
           // The link reuses the body's buffer.
           const copy = new Uint8Array(body);
           part.get().then(
-            (it) => it.serve(exchange, copy),
+            (it) => it.serve(exchange, copy, route),
             (error) => exchange.fail(encodeFailure(failureOf(error, "the request failed"))),
           );
         }

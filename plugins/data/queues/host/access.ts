@@ -1,0 +1,96 @@
+/** Checks the requests to a queue against the policy. A job's id is its key in a rule. */
+import type { Principal } from "@mycnet/protocols/identity";
+import { type PolicyQuestion, questionsOf } from "@mycnet/protocols/policy";
+import { CallError, type Policy } from "../../../../core/mod.ts";
+import type { JobBatch, NewJob } from "../../shared/jobs.ts";
+import type { OutcomeRequest } from "../../shared/watched_jobs.ts";
+import { operationOf, type RefusedPart } from "../requests/wire.ts";
+
+const remedies: Readonly<Record<string, string>> = {
+  call: "Add the caller to the queue's entry in plugins.policy.callers of the full nodes. A " +
+    "confined node also needs `call` in their plugins.policy.allow.",
+  host: "Allow it with `host` in plugins.policy.allow of the full nodes.",
+  work: "Running and managing a queue's jobs needs `work` for its name in plugins.policy.allow " +
+    "of the full nodes. Or use `mycnet queues`.",
+  read: 'Use `mycnet queues list`, or give a worker read: ["sessions"] in plugins.policy.allow.',
+};
+
+/** One caller's access to one queue. */
+export class QueueAccess {
+  readonly #policy: Policy;
+  readonly #caller: Principal;
+  readonly #queue: string;
+
+  constructor(policy: Policy, caller: Principal, queue: string) {
+    this.#policy = policy;
+    this.#caller = caller;
+    this.#queue = queue;
+  }
+
+  get mayWork(): boolean {
+    return this.#refusal(["work", this.#queue, {}]) === undefined;
+  }
+
+  get maySeeStatus(): boolean {
+    return this.#questions("status").every((it) => this.#refusal(it) === undefined);
+  }
+
+  /** @throws `permission_denied`. If the request has parts, `details` names the refused one. */
+  authorize(request: string, input: unknown): void {
+    if (request === "sync") return this.#demand([["work", this.#queue, {}]]);
+    const method = operationOf(request, input);
+    // Only a confined node's rules have keys, so others need no check for each job.
+    const hasKeys = this.#policy.isConfined(this.#caller);
+    if (request === "outcomes") {
+      // Each watched job was checked when it was added.
+      const { type } = input as OutcomeRequest;
+      return this.#demand([...this.#questions(method, null), ["host", type, {}]]);
+    }
+    if (hasKeys) this.#authorizeParts(request, input);
+    const key = typeof input === "string" ? input : null;
+    this.#demand(this.#questions(method, key));
+  }
+
+  #authorizeParts(request: string, input: unknown): void {
+    if (request === "wait") {
+      for (const id of (input as { ids: string[] }).ids) {
+        this.#demand(this.#questions("result", id), { id });
+      }
+    } else if (request === "add") {
+      for (const [group, jobs] of (input as { groups: NewJob[][] }).groups.entries()) {
+        for (const job of jobs) this.#demand(this.#questionsOfJob(job), { group });
+      }
+    } else if (request === "deliver" || request === "stage") {
+      for (const job of (input as JobBatch).jobs) this.#demand(this.#questionsOfJob(job));
+    } else if (request === "submit") this.#demand(this.#questionsOfJob(input as NewJob));
+  }
+
+  /** To replace a job is to cancel it, and to watch one is to learn its result. */
+  #questionsOfJob({ id, replace, watch }: NewJob): PolicyQuestion[] {
+    return [
+      ...this.#questions("add", id),
+      ...replace ? this.#questions("cancel", id) : [],
+      ...watch ? this.#questions("result", id) : [],
+    ];
+  }
+
+  #questions(method: string, key?: string | null): PolicyQuestion[] {
+    return questionsOf({ kind: "queue", name: this.#queue, method, key });
+  }
+
+  #demand(questions: readonly PolicyQuestion[], details?: RefusedPart): void {
+    for (const question of questions) {
+      const reason = this.#refusal(question);
+      if (reason === undefined) continue;
+      const [act, what] = question;
+      this.#policy.refused(this.#caller, act, what, reason);
+      throw new CallError("permission_denied", reason, { remedy: remedies[act], details });
+    }
+  }
+
+  /** Full nodes always may, or else the answer would depend on which of them is the primary. */
+  #refusal(question: PolicyQuestion): string | undefined {
+    if (this.#caller.type === "sclerotia") return undefined;
+    return this.#policy.refusal(this.#caller, ...question);
+  }
+}
