@@ -65,6 +65,25 @@ scenario("a new shard whose creator is wiped before it answers starts again", on
   await world.assertIntact();
 });
 
+scenario(
+  "a new shard does not wait for a creator that died before it answered",
+  once,
+  async (sim) => {
+    const world = new LogWorld(sim, { voters: "v", definition: { shards: 16 } });
+    for (const name of "vxyz") await world.add(name);
+    const routes = world.nodes.v.value.get(replicationLog).routes("numbers");
+    await sim.until(() => routes.owner(1) !== undefined, 30_000);
+    const creator = world.nodes[routes.owner(1)!];
+    creator.crash();
+    await sim.run(15_000);
+    await world.appendToAll();
+    await creator.start();
+    await sim.run(30_000);
+    for (const name of "xyz") assert.equal(health(world.nodes[name]), "healthy");
+    await world.assertIntact();
+  },
+);
+
 scenario("a damaged journal is kept, and rebuilt from the other hosts", once, async (sim) => {
   using world = await DiskWorld.start(sim, "abc");
   const host = world.ownerOf(keys[0]);

@@ -2,7 +2,7 @@
  * A new shard does not answer from one copy while its first backups are on their way.
  *
  * Its record says `unused` meanwhile, and the primary clears that before it answers. So if that one
- * copy is lost, the others know that no data was, and create the shard again without an operator.
+ * copy is lost or down, the others know that no data was, and create the shard again without an operator.
  */
 import {
   isRunning,

@@ -289,7 +289,8 @@ export class ShardPlacer {
     const own = record.members.find((it) => it.node === view.self);
     if (own === undefined) {
       this.isShort = wantedHosts(view).includes(view.self);
-      return planForDepartedMembers(this.#context, shard.number, view, record, waited) ??
+      return this.recovery.planForUnused(view, record, waited) ??
+        planForDepartedMembers(this.#context, shard.number, view, record, waited) ??
         this.outdatedCopy.plan(view, record, waited);
     }
     if (own.copy !== copy.id || own.lost) {

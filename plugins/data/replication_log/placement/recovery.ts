@@ -7,6 +7,7 @@
  * it back, and a record is the latest once all its members report that they know no later one.
  */
 import {
+  isRunning,
   type PlacementView,
   type ShardRecord,
   type ShardReport,
@@ -80,6 +81,21 @@ export class ShardRecovery {
     const mayRestart = definition.ifLost === "empty" || stored.unused;
     if (!mayRestart || own?.copy === this.#shard.copy.id) return undefined;
     const isDue = this.#isDue(view, waited("empty"), restartStaggerMs);
+    return isDue ? () => this.#restart(view) : undefined;
+  }
+
+  /**
+   * Creates a shard again whose only host went down before it answered anything. That host would have
+   * to change the record before it could answer, so it is safe even if it is merely cut off.
+   */
+  planForUnused(
+    view: PlacementView,
+    { unused, members }: ShardRecord,
+    waited: (what: string) => number,
+  ): PlacementChange | undefined {
+    if (!unused || view.stateOf(view.self) !== "up") return undefined;
+    if (members.some((it) => isRunning(view.stateOf(it.node)))) return undefined;
+    const isDue = this.#isDue(view, waited("unused") - restartStaggerMs, restartStaggerMs);
     return isDue ? () => this.#restart(view) : undefined;
   }
 
