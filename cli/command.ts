@@ -173,6 +173,12 @@ export function keyValue(text: string, option: string): readonly [string, string
   return [text.slice(0, at), text.slice(at + 1)];
 }
 
+/** Formats tags as `name=value`, sorted and separated by commas. */
+export function tagsText(tags: Readonly<Record<string, string>>): string {
+  return Object.entries(tags).sort(([a], [b]) => a < b ? -1 : 1)
+    .map(([key, value]) => `${key}=${value}`).join(",");
+}
+
 /** Parses the values of a repeated `--tag name=value`. @throws `usage`. */
 export function tagsIn(given: readonly string[]): Readonly<Record<string, string>> {
   return Object.fromEntries(given.map((it) => keyValue(it, "--tag")));

@@ -87,17 +87,20 @@ export function withKeys(text: string, settings: readonly Setting[]): string {
   }, start);
 }
 
-/** Writes a configuration file atomically, keeping its mode. */
+/** Writes a configuration file atomically, keeping its mode, and under `sudo` its owner. */
 export async function writeConfig(path: string, text: string): Promise<void> {
   // A Latin-1 comment was read as U+FFFD. Refuse the file rather than write that back.
   if (text.includes("\ufffd")) await readText(path).catch(ignoreNotFound);
   await Deno.mkdir(dirname(path), { recursive: true });
   // Follow a symbolic link, so that its target is written and the link survives.
   const target = await Deno.realPath(path).catch(() => path);
-  const mode = await Deno.stat(target).then((it) => it.mode ?? undefined, () => undefined);
+  const before = await Deno.stat(target).catch(() => undefined);
+  const mode = before?.mode ?? undefined;
   const draft = join(dirname(target), `.${Deno.pid}.mycnet.tmp`);
   try {
     await Deno.writeTextFile(draft, text, mode === undefined ? {} : { mode: mode & 0o777 });
+    // Only root may give a file away.
+    if (before?.uid) await Deno.chown(draft, before.uid, before.gid).catch(() => {});
     await Deno.rename(draft, target);
   } catch (error) {
     await Deno.remove(draft).catch(() => {});

@@ -19,8 +19,11 @@ export interface ServiceOptions {
   readonly user: number | undefined;
   /** The file with the key that encrypts the state folder, absolute; undefined if none is named. */
   readonly keyFile: string | undefined;
-  /** Deno's module cache; undefined for a compiled executable. */
-  readonly cache: string | undefined;
+  /**
+   * Deno's module cache; true for a new one that systemd creates for the user of a system unit;
+   * undefined for a compiled executable.
+   */
+  readonly cache: string | true | undefined;
   /** The value of the configuration's `mycnet` key. */
   readonly project: unknown;
 }
@@ -45,7 +48,7 @@ const guestDevices = [
  * Returns the text of a unit. A system unit is confined to opening sockets and writing its folders.
  */
 export function serviceUnit(options: ServiceOptions): string {
-  const { id, folder, user, keyFile, cache, project } = options;
+  const { id, folder, user, keyFile, project } = options;
   const command = hasGuests(project) ? withGuestPermissions(options.command) : options.command;
   return `[Unit]
 Description=mycnet node ${id}
@@ -56,11 +59,14 @@ Wants=network-online.target
 Type=exec
 ExecStart=${command.map((it) => quoted(it).replaceAll("$", "$$$$")).join(" ")}
 WorkingDirectory=${escaped(folder)}
-Environment=DENO_NO_UPDATE_CHECK=1${cache === undefined ? "" : ` ${quoted(`DENO_DIR=${cache}`)}`}
+${environment(options).join("\n")}
 # It leaves its cluster upon SIGTERM: links drain, then it exits with 0.
 ${stopSettings(project).join("\n")}
 Restart=on-failure
 RestartSec=2
+# Exit code 75 requests a restart, and is no failure.
+RestartForceExitStatus=75
+SuccessExitStatus=75
 LimitNOFILE=65536
 ${keyFile === undefined ? "" : `LoadCredential=${credentialName}:${escaped(keyFile)}\n`}UMask=0077
 NoNewPrivileges=yes
@@ -70,6 +76,13 @@ WantedBy=${user === undefined ? "default.target" : "multi-user.target"}
 `;
 }
 
+function environment({ id, cache }: ServiceOptions): string[] {
+  const common = "Environment=DENO_NO_UPDATE_CHECK=1";
+  if (cache === undefined) return [common];
+  if (cache !== true) return [`${common} ${quoted(`DENO_DIR=${cache}`)}`];
+  return [`${common} "DENO_DIR=/var/cache/mycnet-${id}"`, `CacheDirectory=mycnet-${id}`];
+}
+
 function hasGuests(project: unknown): boolean {
   return pluginConfig(project, "vm") !== undefined;
 }
@@ -77,7 +90,10 @@ function hasGuests(project: unknown): boolean {
 /** Returns the settings that only a system unit can have. */
 function confinement(options: ServiceOptions): string[] {
   const { command, folder, stateDir, writable, user, cache, project } = options;
-  const others = [...writable === true ? [] : writable, ...cache === undefined ? [] : [cache]];
+  const others = [
+    ...writable === true ? [] : writable,
+    ...typeof cache === "string" ? [cache] : [],
+  ];
   // The "-" lets the unit start if a folder does not exist.
   const paths = [stateDir, ...others.map((it) => `-${it}`)];
   const usesTmp = [...command, folder, stateDir, ...others].some((it) =>

@@ -49,3 +49,9 @@ Deno.test("a unit reaches the project's folders, and keeps the other hardening",
   assert.doesNotMatch(unitWith({}, { writable: true }), /=strict|ProtectHome/);
   assert.match(unitWith({}, { user: 0 }), /BoundingSet=CAP_DAC_OVERRIDE CAP_NET_BIND_SERVICE\n/);
 });
+
+Deno.test("systemd creates the module cache of a user who has none", () => {
+  const unit = unitWith({}, { cache: true });
+  assert.match(unit, /"DENO_DIR=\/var\/cache\/mycnet-a"\nCacheDirectory=mycnet-a\n/);
+  assert.match(unit, /ReadWritePaths="\/srv\/state"\n/);
+});

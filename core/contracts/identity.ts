@@ -5,7 +5,13 @@
  * a TLS-verified certificate, or from the hello on links configured as insecure.
  */
 import type { NodeDescription, NodeType, Principal } from "@mycnet/protocols/identity";
-import type { ActionDetails, ActionKind, Actor, AllowedCaller } from "@mycnet/protocols/policy";
+import type {
+  ActionDetails,
+  ActionKind,
+  Actor,
+  AllowedCaller,
+  PolicyRules,
+} from "@mycnet/protocols/policy";
 import type { Removals } from "@mycnet/protocols/removals";
 import { type Topic, topic } from "../kernel/host.ts";
 import { type Capability, capability, type Minimum, type WithOptional } from "../kernel/plugin.ts";
@@ -98,6 +104,8 @@ export interface Policy {
   readonly revision: number;
   /** Identifies the rules, if any of them confines nodes. */
   readonly digest?: string | undefined;
+  /** The configured rules. Absent if the provider decides in another way. */
+  readonly rules?: PolicyRules | undefined;
   /** True if a node has only what rules grant it. */
   isConfined(who: Actor): boolean;
   /** True for this node. */
@@ -309,7 +317,7 @@ export const nodeRemoval: Capability<NodeRemoval> = capability("removal");
 
 /** Options of a join token. */
 export interface InvitationOptions {
-  /** The node type that joining machines get. Default `"sclerotia"`. */
+  /** The node type that joining machines get. Default: that of a known `node`, or `"sclerotia"`. */
   readonly type?: NodeType | undefined;
   /**
    * The id that the joining machine gets; it may replace a former node. Default: its own choice.
@@ -319,7 +327,10 @@ export interface InvitationOptions {
   readonly uses?: number | undefined;
   /** The token's lifetime in ms, from one minute to one year. Default one hour. */
   readonly lifeMs?: number | undefined;
-  /** Up to 16 labels for the joining nodes' certificates, for use in policies. Default none. */
+  /**
+   * Up to 16 labels for the joining nodes' certificates, for use in policies. Default: those of a
+   * known `node`, or none. `{}` clears them.
+   */
   readonly tags?: Readonly<Record<string, string>> | undefined;
   /** Up to 4 `host:port` addresses to join through. Default: the advertised link addresses. */
   readonly addresses?: readonly string[] | undefined;

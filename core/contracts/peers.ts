@@ -147,6 +147,8 @@ export interface PathInfo {
 export interface PeerInfo extends NodeDescription {
   /** The number of the peer's release at its last handshake. Absent if it was never linked. */
   readonly release?: number | undefined;
+  /** The tags in the peer's certificate, which policies match. Absent if none is known. */
+  readonly certificateTags?: Readonly<Record<string, string>> | undefined;
   /** The peer's membership state. */
   readonly state: NodeState;
   /** The peer's health status, derived from `vitals`. */

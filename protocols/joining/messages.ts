@@ -9,7 +9,7 @@
  * ```text
  * issuer  greeting       the CA certificates and a challenge
  * joiner  request        the secret, its public key, and its signature of the challenge
- * issuer  answer         a certificate, the gossip keys and seeds; or a refusal
+ * issuer  answer         a certificate, the gossip keys, seeds and the policy; or a refusal
  * joiner  reach request  its current listen address
  * issuer  reach answer   whether it was reachable there
  * ```
@@ -41,6 +41,8 @@ export const joinLimits = {
   nonceBytes: 16,
   /** Maximum length of a workload's credential. */
   credentialLength: 16_384,
+  /** Maximum bytes of a policy as JSON. The rest of a frame is for certificates. */
+  policyBytes: 40_960,
   /** Maximum number of seed addresses. */
   seeds: 16,
   /** Maximum length of a human-readable message. */
@@ -100,6 +102,8 @@ export interface JoinGrant {
   readonly authorities: string;
   /** The gossip keys in base64, primary first; absent for nodes that do not gossip. */
   readonly gossipKeys?: readonly string[];
+  /** The issuer's `plugins.policy` as JSON; absent unless it confines nodes. */
+  readonly policy?: string;
   /** Seed addresses, `scheme://host:port` or `host:port`. */
   readonly seeds: readonly string[];
   /** The joining node's IP address, as the issuer sees it. */
@@ -211,6 +215,9 @@ export function readAnswer(payload: Uint8Array): JoinGrant | JoinRefusal {
     certificate: field(said, "certificate", isPem),
     authorities: field(said, "authorities", isPem),
     ...(said.gossipKeys === undefined ? {} : { gossipKeys: field(said, "gossipKeys", texts(64)) }),
+    ...(said.policy === undefined
+      ? {}
+      : { policy: field(said, "policy", text(joinLimits.policyBytes)) }),
     seeds: field(said, "seeds", texts(joinLimits.seeds)),
     seen: field(said, "seen", text(tokenLimits.addressLength)),
   };

@@ -11,7 +11,13 @@ import {
   type NodeState,
 } from "../../../core/mod.ts";
 import { AdminClient, adminOptions, readEvents } from "../../admin_client.ts";
-import { type Command, type CommandContext, defineCommand, keyValue } from "../../command.ts";
+import {
+  type Command,
+  type CommandContext,
+  defineCommand,
+  keyValue,
+  tagsText,
+} from "../../command.ts";
 import { type Cell, exitCodes, type Output, printable, type Style } from "../../output.ts";
 import { releaseOfTags } from "../../../plugins/shared/node/release.ts";
 import { type NodeRelease, withReleases } from "../../releases.ts";
@@ -24,11 +30,6 @@ const stateStyles: Readonly<Record<NodeState, Style>> = {
   dead: "red",
   left: "dim",
 };
-
-function tagsText(tags: Member["tags"]): string {
-  return Object.entries(tags).sort(([a], [b]) => a < b ? -1 : 1)
-    .map(([key, value]) => `${key}=${value}`).join(",");
-}
 
 function row(member: Member & NodeRelease, detailed: boolean): readonly Cell[] {
   const { id, address, state, tags, incarnation, phi, distanceMs, since } = member;

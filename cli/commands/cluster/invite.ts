@@ -3,9 +3,18 @@ import { nodeTypes } from "@mycnet/protocols/identity";
 import { parseToken } from "@mycnet/protocols/joining";
 import { type Invitation, isLoopback, MycnetError, parseHostPort } from "../../../core/mod.ts";
 import { AdminClient, adminOptions } from "../../admin_client.ts";
-import { type Command, defineCommand, exitCodes, tagsIn } from "../../command.ts";
+import { type Command, defineCommand, exitCodes, tagsIn, tagsText } from "../../command.ts";
 import { type Output, printable } from "../../output.ts";
 import { formatTimeSpan } from "../../time_span.ts";
+
+/** Says what the machines that join with a token become. */
+function grantText({ type, node, tags }: Invitation): string {
+  const kinds = { sclerotia: "full node, with a CA key", rhizomorph: "worker", hyphae: "client" };
+  const id = node === undefined ? "" : `the id ${node}, `;
+  const tagged = tagsText(tags ?? {});
+  const withTags = tagged === "" ? "no tags" : `the tags ${tagged}`;
+  return `The token grants ${id}the type ${type} (${kinds[type]}) and ${withTags}.`;
+}
 
 function show(all: readonly Invitation[], nowMs: number, out: Output): void {
   if (all.length === 0) {
@@ -20,7 +29,7 @@ function show(all: readonly Invitation[], nowMs: number, out: Output): void {
       ? "used"
       : `valid for ${formatTimeSpan(expiresAt - nowMs)}`;
   out.table(
-    ["TOKEN", "TYPE", "NODE", "USED", "STATE", "BY"],
+    ["TOKEN", "TYPE", "NODE", "USED", "STATE", "BY", "TAGS"],
     all.map((it) => [
       it.id,
       it.type,
@@ -28,6 +37,7 @@ function show(all: readonly Invitation[], nowMs: number, out: Output): void {
       `${it.joined.length} of ${it.uses}`,
       state(it),
       it.joined.slice(0, 5).map(({ id }) => id).join(", ") + (it.joined.length > 5 ? " ..." : ""),
+      tagsText(it.tags ?? {}),
     ]),
   );
 }
@@ -43,7 +53,8 @@ export const invite: Command = defineCommand({
   details:
     "A running full node issues the token, and only that node accepts it. Keep it secret: any machine\n" +
     "with the token can join as the node type that it grants. Each use is bound to the key of the\n" +
-    "machine that joined. That machine may retry; other machines are refused.",
+    "machine that joined. That machine may retry; other machines are refused.\n\n" +
+    "With --id, a node that the cluster knows keeps its type and its tags, each unless you give it.",
   options: {
     ...adminOptions,
     type: {
@@ -63,6 +74,7 @@ export const invite: Command = defineCommand({
       value: "K=V",
       description: "A tag in the new node's certificate, for policies. May be repeated.",
     },
+    "clear-tags": { type: "boolean", description: "With --id: do not keep the node's tags." },
     expires: {
       type: "string",
       value: "TIME",
@@ -112,7 +124,7 @@ export const invite: Command = defineCommand({
         type: nodeTypes.find((it) => it === type),
         id,
         uses: uses === undefined ? undefined : Number(uses),
-        tags: tag.length === 0 ? undefined : tagsIn(tag),
+        tags: tag.length === 0 && !options["clear-tags"] ? undefined : tagsIn(tag),
         expires,
         addresses: address.length === 0 ? undefined : address,
       },
@@ -121,6 +133,7 @@ export const invite: Command = defineCommand({
     else {
       const span = formatTimeSpan(made.expiresAt - runtime.host.wallTime());
       const who = made.uses === 1 ? "the other machine" : `up to ${made.uses} machines`;
+      out.note(printable(grantText(made)));
       out.note(`Run this on ${who} within ${span}:`);
       out.line(`mycnet join ${made.token}`);
       const { addresses } = parseToken(made.token);

@@ -19,7 +19,11 @@ import {
   textOf,
   unquote,
 } from "../../../core/mod.ts";
-import { type JoiningFolder, openJoiningFolder } from "../../../plugins/cluster/identity/joined.ts";
+import {
+  type JoiningFolder,
+  nodesIn,
+  openJoiningFolder,
+} from "../../../plugins/cluster/identity/joined.ts";
 import { hostId } from "../../../plugins/cluster/settings/plugin.ts";
 import { pluginsWithout } from "../../chosen_plugins.ts";
 import { type Command, type CommandContext, defineCommand, exitCodes } from "../../command.ts";
@@ -42,7 +46,10 @@ import {
   reservePort,
 } from "../../joining/port_reservation.ts";
 import { hasStateKey, keyPathVariable } from "../../../plugins/shared/storage/sealing.ts";
+import { clusterPaths } from "../../../plugins/shared/storage/state_files.ts";
+import { policyToWrite } from "../../joining/policy.ts";
 import { serviceUnit } from "../../joining/service.ts";
+import { cacheOfUser, closedFolder } from "../../joining/unit_user.ts";
 import { writableFolders } from "../../joining/writable_folders.ts";
 import { moduleSpecifier, refuseSecondApp } from "../../module.ts";
 import { advertisedHost } from "./advertise.ts";
@@ -61,7 +68,10 @@ const specs = {
     value: "HOST:PORT",
     description: "The address at which other nodes reach this one, if it is behind NAT.",
   },
-  service: { type: "boolean", description: "Write a systemd unit that runs the node." },
+  service: {
+    type: "boolean",
+    description: "Write a systemd unit that runs the node. A node that exists needs no token.",
+  },
   timeout: {
     type: "string",
     value: "TIME",
@@ -92,21 +102,35 @@ interface JoinOutcome {
   readonly reached: string | undefined;
   /** Settings under `mycnet`, by their paths. */
   readonly settings: readonly (readonly [path: string, value: unknown])[];
+  /** The value for `plugins.policy`, if the file does not have the cluster's yet. */
+  readonly policy?: unknown;
+}
+
+/** The node of this machine, once it is configured. */
+interface LocalNode extends JoinOutcome {
+  /** True if this run of the command has got it a certificate. */
+  readonly hasJoined: boolean;
+  /** False if other nodes share its configuration file. */
+  readonly isAlone: boolean;
+}
+
+function missingToken(): MycnetError {
+  return new MycnetError("usage", "join: pass the token that `mycnet invite` printed", {
+    remedy: "Run `mycnet invite` on a full node of the cluster, then `mycnet join <token>` here. " +
+      "For the unit of a node that exists, run `mycnet join --service` in its folder.",
+  });
 }
 
 /** Returns the token, from the arguments or else the environment, and the application module. */
 function parseArguments(
-  { positionals, io }: Context,
-): readonly [JoinToken, module: string | undefined] {
+  { positionals, io, options }: Context,
+): readonly [JoinToken | undefined, module: string | undefined] {
   const kept = unquote(io.env("MYCNET_JOIN_TOKEN") ?? "") || undefined;
   const isGiven = kept === undefined || unquote(positionals[0] ?? "").startsWith("mycnet_");
   const [text, module] = isGiven ? positionals : [kept, ...positionals];
   if (text === undefined || /\.[cm]?[jt]sx?$/.test(text)) {
-    throw new MycnetError("usage", "join: pass the token that `mycnet invite` printed", {
-      remedy:
-        "Run `mycnet invite` on a full node of the cluster, then `mycnet join <token>` here. " +
-        "A machine that has already joined needs a token too, which may be used or expired.",
-    });
+    if (!options.service || module !== undefined) throw missingToken();
+    return [undefined, text];
   }
   try {
     return [parseToken(unquote(text)), module];
@@ -202,7 +226,8 @@ async function joinCluster(
   const admin = grant.type === "hyphae" ? clientAdminAddress() : place?.adminAddress;
   const settings = await pluginSettings(file, grant.type, { seeds, admin }, context);
   if (place?.bindAddress !== undefined) settings.push(["node.bindAddress", place.bindAddress]);
-  if (place === undefined) return { node: grant, reached: undefined, settings };
+  const policy = policyToWrite(grant.policy, file, out);
+  if (place === undefined) return { node: grant, reached: undefined, settings, policy };
   const target = advertise ?? formatHostPort("", place.port);
   const reached = await joined.call(target, place.nonce).catch(() => undefined);
   if (advertise !== undefined || (reached !== undefined && !isOwnAddress(reached))) {
@@ -220,32 +245,95 @@ async function joinCluster(
         : `${problem} No action is needed: the node dials out, and is called over those links.`,
     );
   }
-  return { node: grant, reached, settings };
+  return { node: grant, reached, settings, policy };
 }
 
-/** Writes the settings to a configuration file that only this node uses. */
+/** Writes the node's settings. A file that several nodes share gets only the policy. */
 async function writeSettings(
   file: EditableConfig,
-  id: string,
-  settings: JoinOutcome["settings"],
+  { node: { id }, settings, policy, isAlone }: LocalNode,
   stateDir: string,
   { runtime }: Context,
 ): Promise<void> {
   const folder = dirname(file.path);
   const isNamed = file.value !== undefined && (declaredNode(file.value).id ?? id) === id;
-  const all: JoinOutcome["settings"] = [
+  const own: JoinOutcome["settings"] = [
     ...(isNamed ? [] : [["node.id", id] as const]),
     ...(stateDir === stateDirOf(file)
       ? []
       : [["node.stateDir", relative(folder, stateDir)] as const]),
     ...settings,
   ];
+  const all = [...isAlone ? own : [], ...policy ? [["plugins.policy", policy] as const] : []];
+  if (!isAlone && all.length === 0) return;
   const before = file.text ?? "";
   const after = withSettings(
-    withOwnRuntime(before, file.path, runtime.invocation),
+    isAlone ? withOwnRuntime(before, file.path, runtime.invocation) : before,
     all.map(([path, value]) => ({ path: path.split("."), value })),
   );
   if (after !== before) await writeConfig(file.path, after);
+}
+
+/**
+ * Returns the node that `--id` or the configuration names among those in the state folder, or else
+ * the only one. @throws `usage` if the choice is open.
+ */
+function chosenNode(
+  nodes: readonly Principal[],
+  file: EditableConfig,
+  { options }: Context,
+): Principal | undefined {
+  const wanted = options.id ?? declaredNode(file.value).id;
+  const named = nodes.find((it) => it.id === wanted);
+  if (named !== undefined || options.id !== undefined) return named;
+  if (nodes.length <= 1) return nodes[0];
+  const ids = nodes.map((it) => it.id).sort().join(", ");
+  throw new MycnetError("usage", `--service: the state folder has several nodes: ${ids}`, {
+    remedy: "Run `mycnet join --service --id <id>` for each, without a token.",
+  });
+}
+
+/** Finds the node whose unit is wanted without a token. Its files stay as they are. */
+async function existingNode(
+  file: EditableConfig,
+  stateDir: string,
+  context: Context,
+): Promise<LocalNode> {
+  const nodes = await nodesIn(clusterPaths(stateDir).nodes);
+  const node = chosenNode(nodes, file, context);
+  if (node === undefined) throw missingToken();
+  const local = {
+    node,
+    reached: undefined,
+    settings: [],
+    hasJoined: false,
+    isAlone: nodes.length === 1,
+  };
+  await writeSettings(file, local, stateDir, context);
+  return local;
+}
+
+/** Joins with a token, unless this machine already has, and configures the node. */
+async function joinedNode(
+  token: JoinToken,
+  file: EditableConfig,
+  stateDir: string,
+  context: Context,
+): Promise<LocalNode> {
+  const { runtime, options } = context;
+  // Asking for a unit never adds a node beside those that `mycnet init` has created.
+  const nodes = options.service ? await nodesIn(clusterPaths(stateDir).nodes) : [];
+  const hasOwn = nodes.some((it) => it.token !== undefined && it.type === token.type);
+  const existing = hasOwn ? undefined : chosenNode(nodes, file, context);
+  using folder = await openJoiningFolder(stateDir, token, runtime.host, options.id, existing?.id);
+  const before = folder.joined;
+  const outcome = before === undefined
+    ? await joinCluster(token, folder, file, context)
+    : { node: before, reached: undefined, settings: [] };
+  const local = { ...outcome, hasJoined: before === undefined, isAlone: folder.others === 0 };
+  await writeSettings(file, local, stateDir, context);
+  if (local.hasJoined) await folder.finish();
+  return local;
 }
 
 /** Returns the state key file for the systemd unit to load, or undefined if there is no key. */
@@ -279,7 +367,7 @@ async function writeService(
   file: EditableConfig,
   stateDir: string,
   keyFile: string | undefined,
-  { io, runtime }: Context,
+  { io, out, runtime }: Context,
 ): Promise<WrittenUnit> {
   const isRoot = Deno.uid() === 0;
   const config = io.env("XDG_CONFIG_HOME") ?? joinPath(io.env("HOME") ?? "/", ".config");
@@ -294,6 +382,17 @@ async function writeService(
     const { write = [] } = await runtime.permissions(file.path) as Permissions;
     writable = write === true || await writableFolders(write, stateDir, user);
   }
+  let cache: string | true = io.env("DENO_DIR") ?? joinPath(home, "deno");
+  if (user !== undefined && user !== 0) {
+    cache = await cacheOfUser(user, cache) ?? true;
+    const closed = await closedFolder(user, [...command, stateDir]);
+    if (closed !== undefined) {
+      out.note(
+        `Warning: the unit runs as user ${user}, who cannot enter ${closed}, so it will not start. ` +
+          "Install Deno and the project where that user can read them, and run this command again.",
+      );
+    }
+  }
   const text = serviceUnit({
     id,
     command,
@@ -303,7 +402,7 @@ async function writeService(
     project: file.value,
     writable,
     user,
-    cache: Deno.build.standalone ? undefined : io.env("DENO_DIR") ?? joinPath(home, "deno"),
+    cache: Deno.build.standalone ? undefined : cache,
   });
   await Deno.mkdir(folder, { recursive: true });
   const previous = await readText(path).catch(() => text);
@@ -327,15 +426,9 @@ async function run(context: Context): Promise<number> {
   const given = options["state-dir"];
   const stateDir = given === undefined ? stateDirOf(file) : resolve(io.cwd, given);
   const keyFile = options.service ? keyOfService(context) : undefined;
-  using folder = await openJoiningFolder(stateDir, token, runtime.host, options.id);
-  const before = folder.joined;
-  const { node, reached, settings } = before === undefined
-    ? await joinCluster(token, folder, file, context)
-    : { node: before, reached: undefined, settings: [] };
-  // If several nodes share the file, this node's settings go on the command line.
-  const isAlone = folder.others === 0;
-  if (isAlone) await writeSettings(file, node.id, settings, stateDir, context);
-  if (before === undefined) await folder.finish();
+  const { node, reached, settings, hasJoined, isAlone } = token === undefined
+    ? await existingNode(file, stateDir, context)
+    : await joinedNode(token, file, stateDir, context);
   const command = [
     "node",
     // A unit runs in the configuration's folder, which need not be this one.
@@ -343,6 +436,7 @@ async function run(context: Context): Promise<number> {
       ? []
       : [options.service && io.cwd !== dirname(file.path) ? specifier! : module]),
     ...(options.config === undefined && !options.service ? [] : ["--config", file.path]),
+    // If several nodes share the file, this node's settings go on the command line.
     ...(isAlone ? [] : ["--id", node.id, ...settings.flatMap(asOption)]),
   ];
   const service = options.service
@@ -358,16 +452,16 @@ async function run(context: Context): Promise<number> {
   const { id, type, cluster } = node;
   if (out.json) {
     out.value({
-      ...{ cluster, id, type, joined: before === undefined, stateDir, config: file.path, command },
+      ...{ cluster, id, type, joined: hasJoined, stateDir, config: file.path, command },
       ...(reached === undefined ? {} : { reached }),
       ...(service === undefined ? {} : { service: service.path }),
     });
     return exitCodes.ok;
   }
   const who = `the cluster ${out.style("bold", cluster)} as ${out.style("bold", id)} (${type})`;
-  out.line(before === undefined ? `Joined ${who}.` : `This machine has already joined ${who}.`);
+  out.line(hasJoined ? `Joined ${who}.` : `This machine has already joined ${who}.`);
   if (reached !== undefined) out.line(`Other nodes reach it at ${reached}.`);
-  if (type === "sclerotia" && before === undefined) {
+  if (type === "sclerotia" && hasJoined) {
     out.line(
       "To issue and renew certificates, it still needs an intermediate CA. It gets one from a\n" +
         "running node that has ca.key. If that key is offline, run `mycnet certs request` here.",
@@ -402,6 +496,7 @@ export const join: Command = defineCommand({
   usage: [
     "join <token> [module] [options]",
     "join [module] --service --json   # with the token in MYCNET_JOIN_TOKEN",
+    "join [module] --service          # only the unit, for a node that exists",
   ],
   details:
     "Pass the token from `mycnet invite` as an argument or in MYCNET_JOIN_TOKEN. It is sent only to a\n" +
@@ -410,7 +505,8 @@ export const join: Command = defineCommand({
     "only renews an expired certificate, so it is safe in a boot script.\n\n" +
     "Keys are written to the state folder. The seeds, and the advertised address if the machine is\n" +
     "behind NAT, are written to the `mycnet` key of deno.json. The admitting node tries to connect\n" +
-    "back. If it cannot, a worker only dials out, and a full node gets a warning.",
+    "back. If it cannot, a worker only dials out, and a full node gets a warning. If that node's\n" +
+    "policy confines any node, it is written to deno.json too.",
   maxPositionals: 2,
   options: specs,
   run,

@@ -11,7 +11,7 @@ import {
   type PeerInfo,
 } from "../../../core/mod.ts";
 import { AdminClient, adminOptions } from "../../admin_client.ts";
-import { type Command, defineCommand } from "../../command.ts";
+import { type Command, defineCommand, tagsText } from "../../command.ts";
 import { type Cell, exitCodes, type Output, printable, type Style } from "../../output.ts";
 import type { UpgradeStatus } from "../../../plugins/shared/node/cluster_format.ts";
 import { currentRelease } from "../../../plugins/shared/node/release.ts";
@@ -178,13 +178,14 @@ function row(peer: PeerInfo): readonly Cell[] {
     up[0]?.profile.inForce.encryption ?? "-",
     [...new Set(up.map((it) => it.transport))].join(", ") || "-",
     peer.addresses[0]?.replace(/^[^:]+:\/\//, "") ?? "-",
+    tagsText(peer.certificateTags ?? {}) || "-",
   ];
 }
 
 export const peers: Command = defineCommand({
   summary: "List a running node's peers and its links to them.",
   usage: ["peers [id] [options]"],
-  details: "With an id, shows the details of that peer.",
+  details: "TAGS are those of the peer's certificate. With an id, shows the details of that peer.",
   maxPositionals: 1,
   options: adminOptions,
   async run(context) {
@@ -211,6 +212,7 @@ export const peers: Command = defineCommand({
           "ENCRYPTION",
           "TRANSPORT",
           "ADDRESS",
+          "TAGS",
         ],
         found.peers.map((it) => row(it)),
       );

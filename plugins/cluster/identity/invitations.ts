@@ -6,7 +6,7 @@
  * uses are stored in a database (invitations/store.ts) before anything is signed.
  * invitations/join_server.ts accepts the joining machines.
  */
-import { idProblem, isNodeId, type NodeType, nodeTypes } from "@mycnet/protocols/identity";
+import { idProblem, isNodeId, nodeTypes } from "@mycnet/protocols/identity";
 import { formatToken, tokenLimits } from "@mycnet/protocols/joining/token";
 import type { X509Certificate } from "node:crypto";
 import { z } from "zod";
@@ -32,6 +32,7 @@ import {
   live,
   memberState,
   memberStates,
+  messenger,
   MycnetError,
   parseHostPort,
   type Peers,
@@ -50,6 +51,8 @@ import { authorityHash, parsePem } from "../../shared/certificates/credentials.t
 import { lastNames, lastNamesOf } from "../../shared/certificates/last_names.ts";
 import { checkDatabaseFormat } from "../../shared/storage/formats.ts";
 import { enrollers } from "./enrolment/slots.ts";
+import { issuedGrants } from "./renewal/grants.ts";
+import { KnownGrants } from "./invitations/known_grants.ts";
 import { InvitationStore } from "./invitations/store.ts";
 import { typedGroup, typedRoute } from "../../shared/http/router.ts";
 
@@ -71,11 +74,13 @@ const plugin: Plugin<Invitations> = definePlugin({
     issuer,
     databases,
     peers,
+    messenger,
     policy,
     states: live(memberStates),
     keys: live(gossipKeys),
     enrollers: live(enrollers),
     lastNames: live(lastNames),
+    issued: live(issuedGrants),
   },
   config: emptyConfig,
   permissions: () => ({ net: true }),
@@ -90,6 +95,7 @@ const plugin: Plugin<Invitations> = definePlugin({
       issuer,
       peers,
       store,
+      grants: own(new KnownGrants({ ...needs, stateDir: settings.stateDir })),
       isAlive: (id) =>
         id === settings.id || peers.link(id) !== undefined ||
         ["alive", "suspect"].includes(memberState(needs.states, id) ?? ""),
@@ -120,6 +126,7 @@ const plugin: Plugin<Invitations> = definePlugin({
             .flatMap((it) => it.addresses.slice(0, 1)).slice(0, maxOthers),
         ],
         gossipKeys: () => [...needs.keys][0]?.keys,
+        policy: () => needs.policy.digest === undefined ? undefined : needs.policy.rules,
       }),
     );
     contribute(joinAcceptors, (connection) => joinServer.accept(connection));
@@ -134,6 +141,7 @@ interface InvitationsDependencies {
   readonly issuer: Issuer;
   readonly peers: Peers;
   readonly store: InvitationStore;
+  readonly grants: KnownGrants;
   readonly isAlive: (id: string) => boolean;
 }
 
@@ -149,9 +157,9 @@ class NodeInvitations implements Invitations {
   }
 
   async invite(options: InvitationOptions = {}): Promise<Invitation & { readonly token: string }> {
-    const { host, identity, issuer, peers, store, isAlive } = this.#dependencies;
-    const { type = "sclerotia", node, uses = 1, lifeMs = 3_600_000, tags = {} } = options;
-    check({ ...options, type, uses, lifeMs });
+    const { host, identity, issuer, peers, store, grants, isAlive } = this.#dependencies;
+    const { node, uses = 1, lifeMs = 3_600_000 } = options;
+    check({ ...options, uses, lifeMs });
     if (node !== undefined && isAlive(node)) {
       throw new MycnetError("already_exists", `node "${node}" is running`, {
         remedy:
@@ -170,6 +178,9 @@ class NodeInvitations implements Invitations {
         },
       );
     }
+    const { type, tags } = node === undefined
+      ? { type: options.type ?? "sclerotia", tags: options.tags ?? {} }
+      : await grants.rightsOf(node, options.type, options.tags);
     const secret = host.randomBytes(tokenLimits.secretBytes);
     const id = host.randomBytes(tokenLimits.idBytes);
     const expiresAt = Math.ceil((host.wallTime() + lifeMs) / 1000) * 1000;
@@ -209,7 +220,7 @@ function check(
   { type, node, uses = 1, lifeMs = life.minMs, tags = {}, addresses }: InvitationOptions,
 ): void {
   const invalid = (message: string) => new MycnetError("invalid_argument", message);
-  if (!nodeTypes.includes(type as NodeType)) {
+  if (type !== undefined && !nodeTypes.includes(type)) {
     throw invalid(`type: must be one of ${nodeTypes.join(", ")}`);
   }
   if (node !== undefined && !isNodeId(node)) throw invalid(idProblem("node", node));

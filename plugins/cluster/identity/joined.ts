@@ -77,6 +77,8 @@ export interface JoiningFolder extends Disposable {
  * @param stateDir Created if it does not exist.
  * @param id The id to join as. An existing node with that id keeps its key and data, so a node
  * whose certificate expired while it was off can return.
+ * @param existing The id of a node in the folder that is meant if the token finds none of its own,
+ * such as the one that `mycnet init` created.
  * @throws {MycnetError} `already_exists` if the folder belongs to another cluster.
  */
 export async function openJoiningFolder(
@@ -84,6 +86,7 @@ export async function openJoiningFolder(
   token: JoinToken,
   host: JoiningHost,
   id?: string,
+  existing?: string,
 ): Promise<JoiningFolder> {
   const paths = clusterPaths(stateDir);
   const isNew = await Deno.stat(stateDir).then(() => false, () => true);
@@ -98,7 +101,7 @@ export async function openJoiningFolder(
     await checkCluster(stateDir, token);
     const name = token.id.toHex();
     const nodes = await nodesIn(paths.nodes);
-    const { joined, expired } = await findOwnNode(stateDir, nodes, token, id, host);
+    const { joined, expired } = await findOwnNode(stateDir, nodes, token, { id, existing }, host);
     id ??= expired?.id;
     const kept = await readSecret(paths.joiningKey);
     const own = id === undefined ? undefined : await readSecret(nodePaths(stateDir, id).privateKey);
@@ -191,7 +194,7 @@ async function findOwnNode(
   stateDir: string,
   nodes: readonly (Principal & { readonly token?: unknown })[],
   token: JoinToken,
-  id: string | undefined,
+  { id, existing }: { readonly id: string | undefined; readonly existing: string | undefined },
   host: JoiningHost,
 ): Promise<{ joined?: Principal | undefined; expired?: ExpiredNode }> {
   const sameToken = nodes.find((it) => it.token === token.id.toHex());
@@ -199,6 +202,9 @@ async function findOwnNode(
   const alike = nodes.filter((it) =>
     id === undefined ? it.token !== undefined && it.type === token.type : it.id === id
   );
+  if (alike.length === 0 && id === undefined) {
+    alike.push(...nodes.filter((it) => it.id === existing));
+  }
   let joined = sameToken;
   for (const node of sameToken === undefined ? alike : [sameToken]) {
     const paths = nodePaths(stateDir, node.id);
@@ -246,9 +252,11 @@ async function checkCluster(stateDir: string, token: JoinToken): Promise<void> {
 }
 
 /** Lists the nodes in a folder, with the token that each joined with. */
-async function nodesIn(folder: string): Promise<(Principal & { readonly token?: unknown })[]> {
+export async function nodesIn(
+  folder: string,
+): Promise<(Principal & { readonly token?: unknown })[]> {
   const found: (Principal & { readonly token?: unknown })[] = [];
-  for await (const { name } of Deno.readDir(folder)) {
+  for (const { name } of await entriesIn(folder)) {
     const text = await readTextIfExists(join(folder, name, "node.json")).catch(() => undefined);
     if (text === undefined) continue;
     // A damaged file is reported when that node starts.

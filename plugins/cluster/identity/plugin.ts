@@ -295,8 +295,11 @@ function expiryReport(loaded: LoadedCredentials, id: string, nowMs: number): Hea
   const expired = nowMs > expiresAt;
   const what = endsWithAuthority ? "the CA of the node's certificate" : "the node's certificate";
   const when = `${expired ? "expired" : "expires"} at ${new Date(expiresAt).toISOString()}`;
-  const renewal = endsWithAuthority ? "--renew-authority --id" : "--id";
-  const how = `\`mycnet init ${renewal} ${id} --force\` where the cluster was created`;
+  // Where the cluster was created, `mycnet init` would make a new full node of a joined node's id.
+  const how = endsWithAuthority
+    ? "`mycnet certs` on this machine shows how"
+    : `\`mycnet invite --id ${id}\` on a full node, then \`mycnet join <token> --id ${id}\` here, ` +
+      `or \`mycnet init --id ${id} --force\` here if this machine has ca.key`;
   return {
     status: expired ? "unhealthy" : "degraded",
     reason: `${what} ${when}; renew it: ${how}`,

@@ -158,6 +158,10 @@ export class NodePolicy implements Policy {
     this.digest = digestOf(allow, callers);
   }
 
+  get rules(): PolicyRules {
+    return { allow: this.#allow, callers: this.#callers };
+  }
+
   isConfined(who: Actor): boolean {
     return this.digest !== undefined && this.#permissionsOf(who).isConfined;
   }
@@ -250,7 +254,7 @@ export class NodePolicy implements Policy {
     const actor = this.isSelf(who) ? this.self! : who;
     let permissions = this.#permissions.get(actor);
     if (permissions === undefined) {
-      permissions = new NodePermissions({ allow: this.#allow, callers: this.#callers }, actor);
+      permissions = new NodePermissions(this.rules, actor);
       this.#permissions.set(actor, permissions);
     }
     return permissions;

@@ -2,7 +2,7 @@
  * A read-only view of the known nodes, which combines the peer table, address hints and membership.
  */
 import type { HealthStatistics, NodeState, PeerInfo } from "../../../core/mod.ts";
-import { isRemovedId } from "../../shared/certificates/last_names.ts";
+import { isRemovedId, lastNamesOf } from "../../shared/certificates/last_names.ts";
 import type { AddressBook } from "./book.ts";
 import type { NodePeersSetup } from "./config.ts";
 import type { Paths } from "./paths/paths.ts";
@@ -77,9 +77,20 @@ export class PeerView {
     const { host } = this.#setup;
     const addresses = this.#book.addressesOf(id, peer.announced);
     const phiOf = () => this.#setup.phi?.(id);
-    const info = peer.info(addresses, host.wallTime() - host.now(), this.#stateOf(id), phiOf);
+    const info = this.#withTags(
+      peer.info(addresses, host.wallTime() - host.now(), this.#stateOf(id), phiOf),
+    );
     const paths = this.#paths.info(id);
     return paths === undefined ? info : { ...info, paths };
+  }
+
+  /** Only a full node also parses the certificates of nodes that it has never linked to. */
+  #withTags(info: PeerInfo): PeerInfo {
+    const { self, lastNames = [] } = this.#setup;
+    const linked = this.#table.get(info.id)?.name;
+    const name = self.type === "sclerotia" ? linked ?? lastNamesOf(lastNames, info.id)[0] : linked;
+    const certificateTags = name?.tags ?? {};
+    return Object.keys(certificateTags).length === 0 ? info : { ...info, certificateTags };
   }
 
   vitals(peer: Peer): HealthStatistics {
@@ -100,7 +111,7 @@ export class PeerView {
     const { self: { cluster } } = this.#setup;
     const addresses = this.#book.addressesOf(id, []);
     const state = this.#stateOf(id);
-    const info = unseenPeer(id, cluster, addresses, this.#book.aboutOf(id), state);
+    const info = this.#withTags(unseenPeer(id, cluster, addresses, this.#book.aboutOf(id), state));
     // Without gossip, nothing speaks against a node that this one has had no reason to dial.
     return state === undefined && this.#book.isUntried(id) ? { ...info, health: "healthy" } : info;
   }

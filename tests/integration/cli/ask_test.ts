@@ -55,7 +55,10 @@ async function withNode(
 
 Deno.test("status finds the running node by its state folder and tells how it is", async () => {
   await withNode(async ({ node }, io) => {
-    node.peers.known.push(peer("b"), peer("c", { state: "dead", links: [] }));
+    node.peers.known.push(
+      peer("b"),
+      { ...peer("c", { state: "dead", links: [] }), certificateTags: { role: "meter" } },
+    );
     const { code, out, err } = await cli(["status"], io);
     assert.equal(err, "");
     assert.equal(code, 0);
@@ -88,9 +91,9 @@ Deno.test("peers and services are tables, or JSON", async () => {
     assert.equal(
       (await cli(["peers"], io)).out,
       [
-        "NODE  TYPE       STATE  HEALTH   LINKS  RTT      PROFILE           ENCRYPTION  TRANSPORT  ADDRESS",
-        "b     sclerotia  alive  healthy  1      2.00 ms  high-performance  standard    tls        b:7000",
-        "c     sclerotia  dead   healthy  0      -        -                 -           -          c:7000",
+        "NODE  TYPE       STATE  HEALTH   LINKS  RTT      PROFILE           ENCRYPTION  TRANSPORT  ADDRESS  TAGS",
+        "b     sclerotia  alive  healthy  1      2.00 ms  high-performance  standard    tls        b:7000   -",
+        "c     sclerotia  dead   healthy  0      -        -                 -           -          c:7000   role=meter",
         "",
       ].join("\n"),
     );

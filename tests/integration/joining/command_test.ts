@@ -36,9 +36,12 @@ async function machine(folder: string, port: number): Promise<FakeIo> {
 }
 
 Deno.test("join with a module but no token asks for the token", async () => {
-  const { code, err } = await cli(["join", "app.ts", "--service"], new FakeIo(), new Runtime());
+  await using folder = await tempFolder();
+  const io = await machine(folder.path, 0);
+  await Deno.writeTextFile(join(folder.path, "app.ts"), "export default () => {};");
+  const { code, err } = await cli(["join", "app.ts", "--service"], io, new Runtime());
   assert.equal(code, exitCodes.usage);
-  assert.match(err, /pass the token[^]*already joined needs a token too/);
+  assert.match(err, /pass the token[^]*unit of a node that exists/);
 });
 
 clusterTest("join declares the node, writes its unit, and does no more the next time", async () => {

@@ -248,7 +248,7 @@ scenario(
     await startWith("kiosk", policy, "hyphae");
     await start(sim, "device", {
       node: { type: "rhizomorph", metadata: deviceRule.tags },
-      plugins: { raft: false, replication: false } as never,
+      plugins: { policy, raft: false, replication: false } as never,
     });
     const reasons = (node: Node) => node.health().reasons.join();
     await sim.run(driftMs - 60_000);

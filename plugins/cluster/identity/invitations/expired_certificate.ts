@@ -39,7 +39,8 @@ export function judgeExpired(
       "permission_denied",
       `the certificate of "${id}" cannot be renewed: ${reason}`,
       {
-        remedy: `Invite the node by name, with \`mycnet invite --id ${id} --type ${type}\`.`,
+        remedy:
+          `Invite the node by name, which keeps its type and tags: \`mycnet invite --id ${id}\`.`,
       },
     );
   const chain = parsePem(certificate, "the expired certificate");

@@ -20,7 +20,7 @@ import {
   readReachRequest,
   readRequest,
 } from "@mycnet/protocols/joining";
-import type { Actor } from "@mycnet/protocols/policy";
+import type { Actor, PolicyRules } from "@mycnet/protocols/policy";
 import { Buffer } from "node:buffer";
 import { createHash, createPublicKey, verify } from "node:crypto";
 import { connect } from "node:net";
@@ -76,6 +76,8 @@ export interface JoinServerDependencies {
   /** Seed addresses for the joiner, including this node's. */
   readonly seeds: () => readonly string[];
   readonly gossipKeys: () => readonly string[] | undefined;
+  /** The policy that joiners must enforce too, if it confines any node. */
+  readonly policy: () => PolicyRules | undefined;
 }
 
 type Certified = Pick<JoinGrant, "id" | "certificate" | "authorities">;
@@ -166,6 +168,7 @@ export class JoinServer implements Disposable {
       ? await this.#enrol(request, challenge, from)
       : await this.#redeem(request, challenge, from);
     const keys = request.type === "hyphae" ? undefined : gossipKeys();
+    const policy = "method" in request ? undefined : this.#policyText();
     return {
       cluster: identity.self.cluster,
       id,
@@ -173,8 +176,25 @@ export class JoinServer implements Disposable {
       certificate,
       authorities,
       ...(keys === undefined ? {} : { gossipKeys: keys }),
+      ...(policy === undefined ? {} : { policy }),
       seeds: seeds(),
     };
+  }
+
+  /** Returns the policy as JSON, if there is one to pass on and it fits into the answer. */
+  #policyText(): string | undefined {
+    const rules = this.#dependencies.policy();
+    if (rules === undefined) return undefined;
+    const { allow, callers = {} } = rules;
+    const text = JSON.stringify(Object.keys(callers).length === 0 ? { allow } : rules);
+    const bytes = Buffer.byteLength(text);
+    if (bytes <= joinLimits.policyBytes) return text;
+    this.#log.say("warn", "The policy is too large to pass to joining machines", {
+      bytes,
+      limit: joinLimits.policyBytes,
+      remedy: "Deploy plugins.policy with their configuration.",
+    });
+    return undefined;
   }
 
   async #enrol(request: EnrolRequest, challenge: Uint8Array, from: string): Promise<Certified> {
@@ -260,7 +280,8 @@ export class JoinServer implements Disposable {
         node: id,
         dropped: dropped.slice(0, maxTags),
         reason: old.reason,
-        remedy: `To restore them, invite the node by name: \`mycnet invite --id ${id}\`.`,
+        remedy:
+          `To restore them, run \`mycnet invite --id ${id}\` with a --tag for each of its tags.`,
       });
     }
     return certified;

@@ -5,7 +5,7 @@
  * is recorded in a database before it is signed, so that the affected nodes are known if the CA is
  * later distrusted. There is one row per node key, so renewals take no space. Workloads come and go
  * by the thousand, so their ids are also listed in the table `enrolled`, and their rows are deleted
- * when they are gone.
+ * when they are gone. The table `granted` has the last type and tags of every other id.
  */
 import { Buffer } from "node:buffer";
 import { createPublicKey, X509Certificate } from "node:crypto";
@@ -40,6 +40,7 @@ import { fingerprint, tagsProblem, validUntil } from "../../../shared/certificat
 import { type EnrolmentRecord, enrolmentTag } from "../enrolment/slots.ts";
 import { readIntermediate } from "../intermediate.ts";
 import { publicKeyOf } from "../keys.ts";
+import type { Grant } from "./grants.ts";
 
 /** Maximum host names in a certificate, besides loopback. */
 const maxNames = 32;
@@ -99,7 +100,9 @@ export class NodeIssuer implements Issuer, EnrolmentRecord, Disposable {
     const validityMs = type === "hyphae" ? clientLife : nodeLife;
     const end = validUntil(new X509Certificate(authority.certificate));
     const until = Math.min(Math.ceil(host.wallTime() + validityMs), end);
-    this.#note(request, fingerprint(publicKeyOf(authority.privateKey)), until);
+    const claim = request.claim ?? claimOf(host.wallTime(), request.replace === true);
+    const grant = { type, tags, claim };
+    this.#note(request, fingerprint(publicKeyOf(authority.privateKey)), until, grant);
     // Loaded lazily: a node seldom signs, and the X.509 library takes longer to load than the node
     // to start.
     const { issueNode } = await import("../certificates.ts");
@@ -110,7 +113,7 @@ export class NodeIssuer implements Issuer, EnrolmentRecord, Disposable {
       validityMs,
       names,
       tags,
-      claim: request.claim ?? claimOf(host.wallTime(), request.replace === true),
+      claim,
       removals: Math.max(removals, identity.removals.count(id)),
       host,
     });
@@ -186,13 +189,28 @@ export class NodeIssuer implements Issuer, EnrolmentRecord, Disposable {
     }));
   }
 
+  /** Returns what this node last certified for an id. Earlier releases recorded only the type. */
+  grantOf(id: string): Grant | undefined {
+    if (!this.#hasTable("issued")) return undefined;
+    const database = this.#open();
+    const last = database.prepare("SELECT type FROM issued WHERE id = ? ORDER BY until DESC")
+      .get(id);
+    if (last === undefined) return undefined;
+    const granted = this.#hasTable("granted")
+      ? database.prepare("SELECT * FROM granted WHERE id = ?").get(id)
+      : undefined;
+    if (granted === undefined) return { type: last.type as NodeType };
+    const { type, tags, claim } = granted;
+    return { type: type as NodeType, tags: JSON.parse(String(tags)), claim: Number(claim) };
+  }
+
   enrolled(): readonly string[] {
-    if (!this.#hasEnrolled()) return [];
+    if (!this.#hasTable("enrolled")) return [];
     return this.#open().prepare("SELECT id FROM enrolled").all().map(({ id }) => String(id));
   }
 
   forget(id: string): void {
-    if (!this.#hasEnrolled()) return;
+    if (!this.#hasTable("enrolled")) return;
     const database = this.#open();
     inTransaction(database, () => {
       const { changes } = database.prepare("DELETE FROM enrolled WHERE id = ?").run(id);
@@ -205,12 +223,12 @@ export class NodeIssuer implements Issuer, EnrolmentRecord, Disposable {
     this.#record = undefined;
   }
 
-  /** The table is created with its first row, so other clusters' records keep their layout. */
-  #hasEnrolled(): boolean {
+  /** The tables `enrolled` and `granted` are created with their first rows. */
+  #hasTable(name: string): boolean {
     if (this.#record === undefined && !this.#dependencies.databases.exists("issued.db")) {
       return false;
     }
-    return this.#open().prepare("SELECT 1 FROM sqlite_master WHERE name = 'enrolled'").get() !==
+    return this.#open().prepare("SELECT 1 FROM sqlite_master WHERE name = ?").get(name) !==
       undefined;
   }
 
@@ -263,6 +281,7 @@ export class NodeIssuer implements Issuer, EnrolmentRecord, Disposable {
     { id, type, publicKey, tags, replace = false }: CertificateRequest,
     authority: string,
     until: number,
+    grant?: Required<Grant>,
   ): void {
     const { host, identity, maxIssued = 100_000 } = this.#dependencies;
     const key = fingerprint(publicKey);
@@ -290,6 +309,9 @@ export class NodeIssuer implements Issuer, EnrolmentRecord, Disposable {
       // Prune only when full, so that a briefly wrong clock does not erase the record.
       if (known === undefined && isFull()) {
         database.prepare("DELETE FROM issued WHERE until < ?").run(now);
+        if (this.#hasTable("granted")) {
+          database.exec("DELETE FROM granted WHERE id NOT IN (SELECT id FROM issued)");
+        }
         if (isFull()) {
           const message = `this node has reached its limit of ${maxIssued} issued certificates`;
           throw new MycnetError("overloaded", message, {
@@ -303,7 +325,7 @@ export class NodeIssuer implements Issuer, EnrolmentRecord, Disposable {
           // A workload that returns without its volume has a new key each time.
           database.prepare("DELETE FROM issued WHERE id = ? AND key <> ?").run(id, key);
           database.prepare("INSERT OR IGNORE INTO enrolled (id) VALUES (?)").run(id);
-        }
+        } else if (grant !== undefined) recordGrant(database, id, grant);
         database.prepare(
           "INSERT INTO issued (authority, id, key, type, until) VALUES (?, ?, ?, ?, ?) " +
             "ON CONFLICT DO UPDATE SET type = excluded.type, until = max(until, excluded.until)",
@@ -313,6 +335,22 @@ export class NodeIssuer implements Issuer, EnrolmentRecord, Disposable {
       throw error instanceof MycnetError ? error : unwritable(error);
     }
   }
+}
+
+/** A replaced machine that renews its certificate does not overwrite its successor's grant. */
+function recordGrant(
+  database: OpenedDatabase["database"],
+  id: string,
+  { type, tags, claim }: Required<Grant>,
+): void {
+  database.exec(
+    "CREATE TABLE IF NOT EXISTS granted (id TEXT PRIMARY KEY, type TEXT, tags TEXT, " +
+      "claim INTEGER) WITHOUT ROWID",
+  );
+  database.prepare(
+    "INSERT INTO granted VALUES (?, ?, ?, ?) ON CONFLICT DO UPDATE SET type = excluded.type, " +
+      "tags = excluded.tags, claim = excluded.claim WHERE abs(excluded.claim) >= abs(claim)",
+  ).run(id, type, JSON.stringify(tags), claim);
 }
 
 function inTransaction(database: OpenedDatabase["database"], write: () => void): void {

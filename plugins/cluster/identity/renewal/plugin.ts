@@ -31,6 +31,7 @@ import { clusterPaths, nodePaths } from "../../../shared/storage/state_files.ts"
 import { enrolmentRecords } from "../enrolment/slots.ts";
 import { usualNodeLife } from "../intermediate.ts";
 import { expiryMetric } from "./expiry_metric.ts";
+import { issuedGrants } from "./grants.ts";
 import { NodeIssuer } from "./issuer.ts";
 import { LinkProofs } from "./link_proofs.ts";
 import { type NetworkCertificates, reportOf } from "./report.ts";
@@ -99,6 +100,7 @@ const plugin: Plugin<Issuer> = definePlugin({
     const format = checkDatabaseFormat(databases, "issued.db", host.log);
     contribute(healthSources, () => format);
     contribute(enrolmentRecords, issuer);
+    contribute(issuedGrants, issuer.grantOf);
     const turns = new SerialQueue(maxWaiting, "nodes are already waiting for certificates");
     own(messenger.handle("certificate.renew", (bytes, context) =>
       turns.take(async () => {

@@ -62,6 +62,9 @@ const longPauseProbes = 4;
 /** Run-time overrides of the configured tags. An undefined value removes a tag. */
 type TagChanges = Readonly<Record<string, string | undefined>>;
 
+/** Serf changes keys by queries whose names start with this. */
+const internalQueryPrefix = "_serf_";
+
 /** Maximum addresses in one `join` call. */
 const maxJoined = 256;
 
@@ -91,6 +94,8 @@ interface GossipDependencies {
   readonly refuted: () => void;
   /** False if the layer has no user events and queries. */
   readonly hasEvents: boolean;
+  /** True if this node's policy confines the node itself. */
+  readonly isConfined: () => boolean;
   /** How long to wait for the first join while no other node has linked, in ms. */
   readonly aloneMs: number;
   /** Creates the layer. */
@@ -249,6 +254,7 @@ export class Gossip implements JoiningMembership, DialOutStates {
 
   async forceLeave(id: string, prune = false): Promise<void> {
     await Promise.resolve(); // Makes errors reject instead of throwing synchronously.
+    this.#refuseIfConfined("make a member leave");
     if (this.view.member(id) === undefined) {
       throw noMember(id, this.members());
     }
@@ -257,6 +263,18 @@ export class Gossip implements JoiningMembership, DialOutStates {
     );
     this.view.forceLeave(id, prune);
     this.#dependencies.memory.forget(id);
+  }
+
+  /**
+   * Stops a mistake at its source: receivers cannot tell who sent a packet. A layer without queries
+   * applies these commands to this node alone, and needs them run on every member.
+   */
+  #refuseIfConfined(action: string): void {
+    const { self, hasEvents, isConfined } = this.#dependencies;
+    if (!hasEvents || !isConfined()) return;
+    throw new MycnetError("permission_denied", `"${self}" is confined, and may not ${action}`, {
+      remedy: "Run the command on a full node.",
+    });
   }
 
   setTags(tags: TagChanges): void {
@@ -307,6 +325,7 @@ export class Gossip implements JoiningMembership, DialOutStates {
     payload: Uint8Array,
     options: QueryOptions = {},
   ): AsyncIterableIterator<QueryReply> {
+    if (name.startsWith(internalQueryPrefix)) this.#refuseIfConfined("send internal queries");
     if (!this.#mustHold()) return this.#sendQuery(name, payload, options);
     const copy = copyOf(payload);
     const { promise, resolve } = Promise.withResolvers<AsyncIterableIterator<QueryReply>>();
@@ -334,6 +353,7 @@ export class Gossip implements JoiningMembership, DialOutStates {
     operation: "list" | "install" | "use" | "remove",
     key?: string,
   ): Promise<KeyringReply> {
+    if (operation !== "list") this.#refuseIfConfined("change the gossip keys");
     const bytes = key === undefined ? undefined : parseKey(key);
     if (operation !== "list" && bytes === undefined) {
       throw new MycnetError("invalid_argument", "key: must be 16, 24 or 32 bytes in base64");

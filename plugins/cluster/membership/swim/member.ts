@@ -144,6 +144,7 @@ export async function startMember(scope: SwimScope): Promise<Membership> {
     tags,
     tagChanges,
     hasEvents: config.interop !== "memberlist",
+    isConfined: () => [...needs.policies].some((it) => it.isConfined(needs.identity.self)),
     aloneMs: joinWaitMs(scope, memory),
     surpass: (generation) => surpassRival(needs, generation),
     layer: (handler) =>

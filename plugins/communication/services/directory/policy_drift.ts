@@ -1,13 +1,16 @@
 /**
- * Reports nodes whose policy has long differed from the cluster's.
+ * Reports nodes whose policy differs from the cluster's.
  *
  * Each node enforces its own policy, so one without a confining rule serves what the others refuse.
  * Even a client does: it sends its calls and its topics' values to any node that asks for them.
+ * A confined device without the rule gives its own data to its neighbours. Its file is the one that
+ * a deploy is most likely to miss, so it is reported at once, and other nodes after a deploy's time.
  * Policies that confine nobody may differ by design, and are not compared.
  */
 import type { Host, Policy } from "../../../../core/mod.ts";
 import type { DirectoryRecord } from "../../../shared/calls/service_record.ts";
 import type { Directory } from "./directory.ts";
+import { UnmatchedRules } from "./unmatched_rules.ts";
 
 /** How long a deploy may leave nodes with different policies, in ms. */
 export const driftMs = 10 * 60_000;
@@ -28,28 +31,43 @@ export class PolicyDrift implements Disposable {
   /** Since when each node has differed. */
   #since = new Map<string, number>();
   #timer: Disposable | undefined;
+  #hasNewRecords = false;
+  readonly #unmatched: UnmatchedRules;
 
   constructor(dependencies: DriftDependencies) {
     this.#dependencies = dependencies;
+    this.#unmatched = new UnmatchedRules(dependencies);
   }
 
   /** Starts comparing at the first record with a confining rule. */
-  recordChanged({ policy }: DirectoryRecord): void {
+  recordChanged({ node, policy }: DirectoryRecord): void {
+    this.#unmatched.recordChanged(node);
+    this.#hasNewRecords = true;
     if (policy === undefined) return;
     this.#timer ??= this.#dependencies.host.every(reviewMs, () => this.#review());
   }
 
-  /** Describes the nodes that have differed for longer than a deploy. */
+  /** Describes the rules that confine nobody, and the nodes that do not enforce the rules. */
   get problem(): string | undefined {
-    if (this.#since.size === 0) return undefined;
+    const problems = [this.#unmatched.problem, this.#difference()];
+    return problems.filter((it) => it !== undefined).join("; ") || undefined;
+  }
+
+  /** Describes the confined nodes that differ, and others that have for longer than a deploy. */
+  #difference(): string | undefined {
+    if (this.#timer === undefined) return undefined;
+    if (this.#since.size === 0 && !this.#hasNewRecords) return undefined;
     this.#review();
-    const nowMs = this.#dependencies.host.now();
-    const nodes = [...this.#since].filter(([, ms]) => nowMs - ms >= driftMs).map(([id]) => id);
+    const { host, policy, directory } = this.#dependencies;
+    const nowMs = host.now();
+    const nodes = [...this.#since]
+      .filter(([id, ms]) => nowMs - ms >= driftMs || policy.isConfined(directory.signer(id)!))
+      .map(([id]) => id);
     if (nodes.length === 0) return undefined;
     const more = nodes.length > maxNamed ? ` and ${nodes.length - maxNamed} more` : "";
     return `the policy of ${nodes.sort().slice(0, maxNamed).join(", ")}${more} differs from that ` +
       "of the other full nodes, so a confined node may get more there: deploy the same " +
-      "plugins.policy to all nodes, clients included";
+      "plugins.policy to all nodes, devices and clients included";
   }
 
   [Symbol.dispose](): void {
@@ -58,18 +76,18 @@ export class PolicyDrift implements Disposable {
 
   #review(): void {
     const { host, directory, isGone } = this.#dependencies;
+    this.#hasNewRecords = false;
     const records = directory.records().filter((it) => !isGone(it.node));
     const usual = commonPolicy(records.filter((it) => it.type === "sclerotia"));
-    const differing = records.filter((it) => it.policy !== usual && this.#isCompared(it, usual));
+    const differing = records.filter((it) => this.#differs(it, usual));
     const nowMs = host.now();
     this.#since = new Map(differing.map(({ node }) => [node, this.#since.get(node) ?? nowMs]));
   }
 
-  /** Only a node with the usual policy can tell which other nodes that confines. */
-  #isCompared({ node, type }: DirectoryRecord, usual: string | undefined): boolean {
-    if (type === "sclerotia") return true;
-    const { policy, directory } = this.#dependencies;
-    return policy.digest === usual && !policy.isConfined(directory.signer(node)!);
+  /** A full node with an unusual policy leaves workers and clients to those with the usual one. */
+  #differs({ type, policy }: DirectoryRecord, usual: string | undefined): boolean {
+    if (policy === usual) return false;
+    return type === "sclerotia" || this.#dependencies.policy.digest === usual;
   }
 }
 

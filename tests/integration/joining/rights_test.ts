@@ -1,0 +1,126 @@
+/** What a machine gets when it joins or is invited again: its type, tags, policy and unit. */
+import assert from "node:assert/strict";
+import { join } from "node:path";
+import { DatabaseSync } from "node:sqlite";
+import { cli, FakeIo, FakeRuntime } from "../../../cli/fakes.ts";
+import { exitCodes } from "../../../cli/mod.ts";
+import { dialToJoin } from "../../../cli/start.ts";
+import { createHost } from "../../../core/kernel/real_host.ts";
+import { invitations, peers } from "../../../core/mod.ts";
+import { createNode, type Node } from "../../../mod.ts";
+import { clusterTest } from "../../harness/leaks.ts";
+import { tempFolder } from "../../harness/processes.ts";
+import { type TestAuthority, testAuthority } from "../../harness/test_ca.ts";
+import { invite, Machine } from "./fixture.ts";
+
+const runtime = Object.assign(new FakeRuntime(), {
+  program: () => Promise.resolve(["/opt/mycnet"]),
+  dialToJoin,
+});
+
+const tags = { role: "meter" };
+const meter = { type: "rhizomorph", tags } as const;
+const policy = { allow: [{ tags, only: true, publish: ["reading.{id}"] }] };
+
+function startHub({ stateDir }: TestAuthority, id: string, seeds: string[] = []): Promise<Node> {
+  return createNode({
+    config: false,
+    host: createHost({ log() {} }),
+    node: { id, stateDir, bindAddress: "127.0.0.1:0" },
+    plugins: { admin: false, swim: false, static: { seeds }, policy },
+  });
+}
+
+async function machine(folder: string, mycnet: object): Promise<FakeIo> {
+  const io = Object.assign(new FakeIo(), { cwd: folder });
+  io.variables.SYSTEMD_UNIT_PATH = join(folder, "units");
+  await Deno.writeTextFile(join(folder, "deno.json"), JSON.stringify({ mycnet }));
+  return io;
+}
+
+async function rightsOf(...args: Parameters<typeof invite>): Promise<object> {
+  const { type, tags } = await invite(...args);
+  return { type, tags };
+}
+
+clusterTest("inviting a known id keeps its type and tags, on any full node", async () => {
+  await using cluster = await testAuthority(["a", "b"]);
+  {
+    await using before = await startHub(cluster, "a");
+    await new Machine("device").join((await invite(before, meter)).read);
+  }
+  await using a = await startHub(cluster, "a");
+  await using b = await startHub(cluster, "b", [...a.addresses]);
+  await b.get(peers).connect("a");
+  const node = "device";
+  for (const hub of [a, b]) assert.deepEqual(await rightsOf(hub, { node }), meter);
+  assert.deepEqual(await rightsOf(a, { node, type: "hyphae" }), { type: "hyphae", tags });
+  assert.deepEqual(await rightsOf(a, { node, tags: {} }), { type: "rhizomorph", tags: {} });
+
+  const till = { role: "till" };
+  await new Machine(node).join((await invite(b, { node, tags: till })).read);
+  assert.deepEqual(await rightsOf(a, { node }), { type: "rhizomorph", tags: till });
+});
+
+clusterTest("under a confining rule, an invitation does not guess rights", async () => {
+  await using cluster = await testAuthority(["a"]);
+  {
+    await using before = await startHub(cluster, "a");
+    await new Machine("device").join((await invite(before, meter)).read);
+  }
+  {
+    // Earlier releases have no such table.
+    using issued = new DatabaseSync(join(cluster.stateDir, "nodes/a/issued.db"));
+    issued.exec("DROP TABLE granted");
+  }
+  await using a = await startHub(cluster, "a");
+  await assert.rejects(invite(a, { node: "devcie" }), /no reachable full node knows "devcie"/);
+  await assert.rejects(invite(a, { node: "device" }), /tags: those of "device" were not recorded/);
+  assert.deepEqual(await rightsOf(a, { node: "device", tags }), meter);
+});
+
+clusterTest("join brings a confining policy along, in place of an outdated one", async () => {
+  await using cluster = await testAuthority(["a"]);
+  await using a = await startHub(cluster, "a");
+  const { token } = await a.get(invitations).invite({ ...meter, uses: 3 });
+  const files = [
+    [{}, /Copying the cluster's policy/],
+    [{ policy: { allow: [] } }, /Replacing the policy/],
+    [{ policy }, /^$/],
+  ] as const;
+  for (const [plugins, note] of files) {
+    await using folder = await tempFolder();
+    const io = await machine(folder.path, { node: { bindAddress: "127.0.0.1:0" }, plugins });
+    const { code, err } = await cli(["join", token], io, runtime);
+    assert.equal(code, exitCodes.ok, err);
+    assert.match(err, note);
+    const { mycnet } = JSON.parse(await Deno.readTextFile(join(folder.path, "deno.json")));
+    assert.deepEqual(mycnet.plugins.policy, policy);
+  }
+});
+
+clusterTest("a node that init has created gets its unit, with or without a token", async () => {
+  await using cluster = await testAuthority(["a"]);
+  await using a = await startHub(cluster, "a");
+  await using folder = await tempFolder();
+  const io = await machine(folder.path, { node: { stateDir: cluster.stateDir } });
+  const { token } = await a.get(invitations).invite();
+  for (const given of [[], [token]]) {
+    const line = ["join", ...given, "--service", "--json"];
+    const { code, out, err } = await cli(line, io, runtime);
+    assert.equal(code, exitCodes.ok, err);
+    const { id, joined, service } = JSON.parse(out);
+    assert.deepEqual({ id, joined }, { id: "a", joined: false });
+    assert.match(await Deno.readTextFile(service), /^SuccessExitStatus=75$/m);
+  }
+  assert.deepEqual(a.get(invitations).list()[0].joined, []);
+});
+
+clusterTest("of several nodes in a folder, --id chooses the one that gets a unit", async () => {
+  await using cluster = await testAuthority(["a", "b"]);
+  await using folder = await tempFolder();
+  const io = await machine(folder.path, { node: { stateDir: cluster.stateDir } });
+  assert.match((await cli(["join", "--service"], io, runtime)).err, /several nodes: a, b/);
+  const { out } = await cli(["join", "--service", "--id", "b", "--json"], io, runtime);
+  assert.match(await Deno.readTextFile(JSON.parse(out).service), /"--id" "b"$/m);
+});
