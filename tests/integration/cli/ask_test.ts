@@ -55,10 +55,7 @@ async function withNode(
 
 Deno.test("status finds the running node by its state folder and tells how it is", async () => {
   await withNode(async ({ node }, io) => {
-    node.peers.known.push(
-      peer("b"),
-      { ...peer("c", { state: "dead", links: [] }), certificateTags: { role: "meter" } },
-    );
+    node.peers.known.push(peer("b"), peer("c", { state: "dead", links: [] }));
     const { code, out, err } = await cli(["status"], io);
     assert.equal(err, "");
     assert.equal(code, 0);
@@ -87,7 +84,10 @@ Deno.test("status finds the running node by its state folder and tells how it is
 Deno.test("peers and services are tables, or JSON", async () => {
   await withNode(async ({ node }, io) => {
     assert.match((await cli(["peers"], io)).err, /^No peers are known/);
-    node.peers.known.push(peer("b"), peer("c", { state: "dead", links: [] }));
+    node.peers.known.push(
+      peer("b"),
+      { ...peer("c", { state: "dead", links: [] }), certificateTags: { role: "meter" } },
+    );
     assert.equal(
       (await cli(["peers"], io)).out,
       [

@@ -2,6 +2,7 @@
 import assert from "node:assert/strict";
 import { z } from "zod";
 import { createHost } from "../../../core/kernel/real_host.ts";
+import { peers } from "../../../core/mod.ts";
 import { createNode, defineService } from "../../../mod.ts";
 import { clusterTest } from "../../harness/leaks.ts";
 import { testAuthority } from "../../harness/test_ca.ts";
@@ -52,6 +53,7 @@ clusterTest("a certificate's tag confines a device, whatever its metadata say", 
   const services = await waitFor("the device's record", offered, (it) => it.length > 0);
   assert.deepEqual(services.map((it) => it.name), ["meter"]);
   assert.equal(await hub.client(meter).read(), "device");
+  assert.deepEqual(hub.get(peers).get("device")?.certificateTags, tags);
   await assert.rejects(device.client(billing).read(undefined, { node: "hub" }), {
     code: "permission_denied",
     message: /add "call": \["billing\/read"\]/,
