@@ -102,6 +102,8 @@ const highestEpoch = 2 ** 52;
  * How many rotations another node may be ahead. This stops a node from exhausting the epoch range.
  */
 const maxAhead = 10_000;
+/** The most rotations that are inferred from the removals. New nodes must still accept the epoch. */
+const maxInferred = maxAhead / 2;
 
 /** The remedy shown on a removed node. */
 const comeBack =
@@ -547,8 +549,19 @@ class Removal implements NodeRemoval, AsyncDisposable {
     const ring = keys();
     if (ring === undefined || ring.keys.length === 0) return;
     // The higher of two concurrent rotations wins, so their epochs must differ.
-    const epoch = (Math.floor(this.#epoch / epochStep) + 1 + host.random()) * epochStep;
+    const epoch = (this.#nextRotation() + host.random()) * epochStep;
     void this.#changeKey(Math.floor(epoch), host.randomBytes(32).toBase64(), ring);
+  }
+
+  /**
+   * Numbers the next rotation. Epochs come only from full nodes, so one that replaces all others
+   * starts at zero, and surviving workers would ignore its keys as old. It does learn the removals
+   * from them, and each earlier rotation followed a removal.
+   */
+  #nextRotation(): number {
+    const { list } = this.#dependencies.identity.removals;
+    const removals = list.reduce((sum, it) => sum + it.count, 0);
+    return Math.max(Math.floor(this.#epoch / epochStep) + 1, Math.min(removals, maxInferred));
   }
 
   /** Resumes a rotation that was interrupted by a restart of this node or of its gossip. */

@@ -276,6 +276,30 @@ clusterTest("the gossip key changes over links, and the removed node does not ge
   assert.deepEqual(await keysOf(b), before);
 });
 
+clusterTest("a worker takes the gossip key of a full node that replaces all others", async () => {
+  await using own = await cluster(["lost", "new"]);
+  const [lost, successor] = own.machines;
+  const plugins = { swim: { bindAddress: "127.0.0.1:0" } };
+  const keysOf = async ({ stateDir }: Machine): Promise<readonly string[]> =>
+    JSON.parse(await Deno.readTextFile(clusterPaths(stateDir).gossipKeyring));
+  await lost.start([], 0, { plugins });
+  await using worker = await certified(own.authority, lost.node!, { id: "w", type: "rhizomorph" });
+  await worker.start([lost], 0, { plugins, type: "rhizomorph" });
+  await knows(lost.node!, ["w"]);
+  await remove(lost.node!, "x", { unknown: true });
+  await waitFor("a new key at the worker", () => keysOf(worker), (it) => it.length === 2);
+  await lost.node!.stop();
+
+  const node = await successor.start([worker], 0, { plugins });
+  await waitFor("the earlier removal", () => node.get(identity).removals.count("x") === 1);
+  await remove(node, "y", { unknown: true });
+  await waitFor(
+    "the successor's new key at the worker",
+    () => Promise.all([keysOf(successor), keysOf(worker)]),
+    ([made, taken]) => made.length === 2 && made.every((it) => taken.includes(it)),
+  );
+});
+
 clusterTest("a change of the gossip key that a restart cut short is made after it", async () => {
   await using own = await cluster(["a", "b"]);
   const [a, b] = own.machines as [Machine, Machine];
