@@ -2,10 +2,12 @@
 import assert from "node:assert/strict";
 import { adminRoutes } from "../../../core/contracts/admin.ts";
 import { coordination } from "../../../core/contracts/coordination.ts";
+import { services } from "../../../core/contracts/services.ts";
 import { capability, definePlugin, live } from "../../../plugin.ts";
 import { Random, simulatedNode } from "../../../simulation.ts";
 import { z } from "zod";
 import { scenario } from "../harness.ts";
+import { cluster } from "./fixture.ts";
 
 const path = "/api/v1/coordination/state";
 const bootstrap = capability<() => Promise<string>>("bootstrap");
@@ -80,5 +82,23 @@ scenario(
     sim.crash("a");
     await b.store("after", z.number()).set("key", 1);
     assert.equal(await b.store("after", z.number()).get("key"), 1);
+  },
+);
+
+scenario(
+  "a new full node reports no group while a worker still lists the lost voter",
+  { seeds: 2, runs: 1 },
+  async (sim) => {
+    const [worker] = await cluster(sim, "a");
+    sim.crash("a");
+    const plugins = { static: { seeds: [`${worker.name}:7000`] }, file: {}, raft: {} };
+    const { value: successor } = await sim.node("new", simulatedNode({ plugins }));
+    await sim.run(15_000);
+    assert.ok(successor.get(services).records().some(({ node }) => node === "a"));
+    assert.match(successor.health().reasons.join(), /no Raft group/);
+    await assert.rejects(successor.get(coordination).status(), {
+      code: "no_quorum",
+      remedy: /mycnet coordination restore/,
+    });
   },
 );

@@ -597,8 +597,9 @@ export class GroupClient implements Coordination, AsyncDisposable {
       : `the Raft leader "${this.#leader}" is not responding`;
     return new MycnetError("no_quorum", `consensus timed out after ${ms} ms: ${who}`, {
       remedy: "Check `mycnet status` for missing full nodes. If a majority is permanently lost, " +
-        "run `mycnet coordination recover`. If the cluster never had a Raft group, run " +
-        "`mycnet coordination bootstrap`, or set plugins.raft.bootstrap on one full node.",
+        "run `mycnet coordination recover`, or `mycnet coordination restore` if none is left. " +
+        "If the cluster never had a Raft group, run `mycnet coordination bootstrap`, or " +
+        "set plugins.raft.bootstrap on one full node.",
     });
   }
 }

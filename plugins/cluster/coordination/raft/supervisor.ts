@@ -497,7 +497,7 @@ export class RaftSupervisor implements RaftParticipant, AsyncDisposable {
 
   /** Asks to join the group, or bootstraps it. */
   async #join(member: Member): Promise<void> {
-    const { services, bootstraps, host, identity } = this.#setup;
+    const { services, peers, bootstraps, host, identity } = this.#setup;
     const { signal } = this.#closing;
     // Unauthenticated clusters are short-lived, so there is no committed state to protect.
     const timeoutMs = bootstraps && identity.credentials === undefined ? 1 : groupLookupMs;
@@ -507,8 +507,12 @@ export class RaftSupervisor implements RaftParticipant, AsyncDisposable {
     // A node that has left its group, or has lost its files, must not start a second one.
     const isNew = member.state.origin.group === "" && !this.#repair.hasJoined;
     if (hasGroup) {
-      this.#searchingSinceMs = undefined;
+      // Surviving workers pass on the service records of lost full nodes, which prove no group.
+      const isInReach = this.#otherGroups.servers.some(({ node }) => peers.link(node)?.usable);
+      if (isInReach) this.#searchingSinceMs = undefined;
+      else this.#searchingSinceMs ??= host.now();
       await this.#requestToJoin(member);
+      this.#searchingSinceMs = undefined;
     } else if (bootstraps && isNew && !signal.aborted) {
       const records = firstRecords(this.#setup.peers);
       await this.#bootstrapGroup({ group: host.id(), recoveries: 0, sessions: [], ...records });
