@@ -35,12 +35,13 @@ export function showSummary(out: Output, verb: string, summary: BackupSummary): 
   const { cluster, takenAt, encrypted, types, stores, cronJobs, routingRules } = summary;
   const what = `the ${encrypted ? "encrypted " : ""}backup of "${cluster}"`;
   out.line(printable(`${verb} ${what} from ${timeJson(takenAt)} (id ${summary.id}).`));
-  out.table(["KIND", "NAME", "COUNT"], [
+  const rows = [
     ...types.map((it) => [it.kind ?? "sessions", it.name, `${it.sessions}`]),
     ...stores.map((it) => ["store", it.name, `${it.keys}`]),
     ...cronJobs > 0 ? [["cron jobs", "", `${cronJobs}`]] : [],
     ...routingRules > 0 ? [["routing rules", "", `${routingRules}`]] : [],
-  ]);
+  ];
+  if (rows.length > 0) out.table(["KIND", "NAME", "COUNT"], rows);
   showOmitted(out, summary.omittedTypes);
 }
 

@@ -105,7 +105,8 @@ export const restore: Command = defineCommand({
     const restored = await upload(client, chunksOf(context, file), options, size)
       .finally(bar[Symbol.dispose]);
     if (dryRun) return showDryRun(out, restored);
-    showSummary(out, "Restored", restored);
+    const isUnused = lost && restored.types.length === 0;
+    showSummary(out, isUnused ? "Restored nothing from" : "Restored", restored);
     if (!out.json) showConsequences(out, restored);
     if (paused) {
       out.note("Timers, queues and cron jobs are paused until `mycnet restore --unpause`.");

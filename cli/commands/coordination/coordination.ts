@@ -189,8 +189,12 @@ export const coordination: Command = defineCommand({
         "folder, they may lack writes made since that copy: check them.",
     );
     out.note(
-      "Snapshots of several machines are not one moment, and may hold half of a transaction. If " +
-        "more than one host was involved, run `mycnet restore <file> --overwrite` before you serve.",
+      "If hosts are lost for good, their shards wait for `mycnet restore <file> --lost`, which " +
+        "keeps what has survived.",
+    );
+    out.note(
+      "Only if several machines went back to snapshots, run `mycnet restore <file> --overwrite` " +
+        "before you serve: they may hold half of a transaction.",
     );
     if (out.json) out.value(recovered);
     return exitCodes.ok;

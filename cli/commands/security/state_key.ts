@@ -1,6 +1,6 @@
 /** `mycnet state-key`: creates and rotates the key of encryption at rest. It never deletes a key. */
 import { dirname, join, resolve } from "node:path";
-import { didYouMean, MycnetError } from "../../../core/mod.ts";
+import { codeOf, didYouMean, MycnetError } from "../../../core/mod.ts";
 import {
   generateKey,
   type KeyList,
@@ -9,6 +9,7 @@ import {
   noKey,
 } from "../../../plugins/shared/storage/sealing.ts";
 import {
+  ignoreNotFound,
   keyOfSecret,
   opened,
   privateMode,
@@ -117,7 +118,9 @@ async function checkUnneeded(context: Context, list: KeyList): Promise<void> {
   const report = await client.call("GET /api/v1/state-keys")
     .catch(explainMissingRoute("mycnet state-key retire"));
   if (report.current !== current) {
-    throw new MycnetError("conflict", `the node encrypts with ${report.current}, not ${current}`, {
+    const use = (id: string) => id === noKey ? "no key" : `key ${id}`;
+    const message = `the node uses ${use(report.current)}, but the file chooses ${use(current)}`;
+    throw new MycnetError("conflict", message, {
       remedy: "Restart it with this key file.",
     });
   }
@@ -142,12 +145,29 @@ async function checkUnneeded(context: Context, list: KeyList): Promise<void> {
   });
 }
 
+/** Returns the keys in an archive, which need not exist yet. @throws `not_found`, `usage`. */
+async function readArchive(path: string): Promise<KeyList | undefined> {
+  const folder = dirname(path);
+  if (await Deno.stat(folder).catch(ignoreNotFound) === undefined) {
+    throw new MycnetError("not_found", `the folder ${folder} does not exist`);
+  }
+  try {
+    return await readKeyFile(path);
+  } catch (cause) {
+    if (codeOf(cause) !== "config_invalid") throw cause;
+    throw new MycnetError("usage", `${path} is not a file of state keys`, {
+      cause,
+      remedy: "Name a new file, or the archive of an earlier `mycnet state-key retire`.",
+    });
+  }
+}
+
 async function retire(context: Context, file: string): Promise<void> {
   const { io, out, runtime: { host } } = context;
   const path = keyFileOf(context);
   const { keys, current } = await existingKeys(path);
   const archive = resolve(io.cwd, file);
-  const archived = await readKeyFile(archive);
+  const archived = await readArchive(archive);
   if (archived !== undefined && await Deno.realPath(archive) === await Deno.realPath(path)) {
     throw new MycnetError("usage", `state-key retire: name another file than ${path}`);
   }

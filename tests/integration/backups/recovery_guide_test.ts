@@ -201,6 +201,7 @@ clusterTest("a worker gets no wrong answer while an operator follows the guide",
   });
   await requests.untilAnswered(...all);
   assert.equal(await invoices.get("last"), 2);
+  assert.match(await yew.sh("mycnet restore data.backup --lost"), /^Restored nothing from /);
 
   await yew.stop();
   await yew.sh("cp -r .mycnet snapshot");

@@ -142,6 +142,15 @@ Deno.test("the guide's rotation gives no wrong answer, and keeps ca.key usable",
   await using customer = new Customer(client);
   await customer.assertServed();
 
+  assert.match(
+    await oak.run("mycnet state-key retire /media/safe/typo/former.keys", 1),
+    /the folder .*safe\/typo does not exist/,
+  );
+  assert.match(
+    await oak.run("mycnet state-key retire /media/safe/ca.key", 2),
+    /ca\.key is not a file of state keys/,
+  );
+
   assert.equal(steps.length, 4);
   const retire = /mycnet state-key retire.*/.exec(rotation)![0];
   const refusals = [/is still needed by .*key\.pem/, /is still needed by .*safe\/ca\.key/];

@@ -99,6 +99,7 @@ function add(reader: SnapshotReader, part: Uint8Array): void {
 
 function damaged(why: string): MycnetError {
   return new MycnetError("corrupted", `not a complete coordination backup: ${why}`, {
-    remedy: "Use a complete file written by `mycnet coordination backup`.",
+    remedy: "Use a complete file written by `mycnet coordination backup`. A file from " +
+      "`mycnet backup` is restored by `mycnet restore`.",
   });
 }

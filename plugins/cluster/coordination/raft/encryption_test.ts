@@ -9,6 +9,7 @@ import { decodeGroup, GroupWriter } from "../../../shared/journal/group.ts";
 import { MemoryStore } from "../../storage/memory_store.ts";
 import { RecordCipher } from "../../../shared/storage/record_cipher.ts";
 import { KeyOpener, KeySealer, parseKeyList } from "../../../shared/storage/sealing.ts";
+import { magic as dataBackupMagic } from "../../../shared/backup/file.ts";
 import { packParts, unpackParts } from "./backup.ts";
 import { RaftDisk } from "./disk.ts";
 import { checkRaftFormats } from "./disk_formats.ts";
@@ -147,6 +148,14 @@ Deno.test("members send the same snapshot bytes with any key, and store them wit
   }
   assert.deepEqual(await filesWithMarker(store), []);
   await assertWhole(store, withKeys(2));
+});
+
+Deno.test("a file of `mycnet backup` is refused with the command that restores it", async () => {
+  const file = ReadableStream.from([dataBackupMagic, new Uint8Array(32)]);
+  await assert.rejects(unpackParts(file, withKeys()), {
+    code: "corrupted",
+    remedy: /`mycnet restore`/,
+  });
 });
 
 Deno.test("a backup is encrypted, and restores only whole and with its key", async () => {
