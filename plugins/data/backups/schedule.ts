@@ -169,6 +169,8 @@ export class ScheduledBackups implements AsyncDisposable {
       host.log.info("Took a backup.", { path, ...omitted });
       await this.#removeExpired(time, signal);
     } catch (cause) {
+      // A stop is no failure: the job is idempotent, so this backup starts again.
+      if (this.#owned.disposed) throw cause;
       const error = `on "${self.id}": ${textOf(cause)}`;
       // This node reports the failure even if the cluster cannot store it.
       this.#status = { ...this.#status, ...saved, error, failures: this.#failures + 1 };

@@ -73,6 +73,8 @@ const pollIntervalMs = 60_000;
 const rewindAfterMs = 30_000;
 /** How long a stopping node waits to record that it has abandoned a run, in ms. */
 const abandonMs = 1000;
+/** A scheduled time this soon after an interrupted run makes up for it, in ms. */
+const makeUpMs = 60 * 60_000;
 /** The backoff after a coordination error. */
 const retries = { initial: 200, cap: 10_000, least: 0.5 };
 
@@ -188,7 +190,17 @@ class Job implements CronJob, MonitoredJob {
   }
 
   get consecutiveFailures(): number {
-    return consecutiveFailures(this.#known?.record.runs ?? []);
+    const runs = this.#known?.record.runs ?? [];
+    const count = consecutiveFailures(runs);
+    const latest = runs.find((it) => it.state !== "running");
+    return count === 1 && latest !== undefined && this.#isMadeUpSoon(latest) ? 0 : count;
+  }
+
+  /** Any deploy may interrupt a run. That needs an operator only if the next run is far off. */
+  #isMadeUpSoon({ interrupted, startedAt, tookMs = 0 }: StoredRun): boolean {
+    if (!interrupted) return false;
+    const endedAt = startedAt + tookMs;
+    return (this.#schedule.after(endedAt) ?? Infinity) - endedAt <= makeUpMs;
   }
 
   problem(): JobProblem | undefined {
@@ -419,7 +431,8 @@ class Job implements CronJob, MonitoredJob {
 
   async #recordLost(known: JobState, run: StoredRun, error?: string): Promise<void> {
     const { startedBy: _, ...lost } = { ...run, state: "lost" as const, ...(error && { error }) };
-    const runs = [lost, ...known.record.runs.slice(1)];
+    const interrupted = run.startedBy?.length === 0;
+    const runs = [{ ...lost, ...(interrupted && { interrupted }) }, ...known.record.runs.slice(1)];
     if (await this.#write(known, { runs }) === undefined) return;
     this.#monitor.runs.lost++;
     this.#reportTakeover(run, "lost");
@@ -516,11 +529,12 @@ class Job implements CronJob, MonitoredJob {
     const state: CronRun["state"] = error === undefined ? "done" : "failed";
     if (state === "failed") counts.failed++;
     if (timedOut) counts.timedOut++;
-    const ended = { ...run, state, error, tookMs: Math.round(host.now() - startMs) };
+    const interrupted = state === "failed" && !timedOut && this.#ended.signal.aborted;
+    const tookMs = Math.round(host.now() - startMs);
+    const ended = { ...run, state, error, tookMs, ...(interrupted && { interrupted }) };
     // While this node holds the marker, others change only `startedBy`, and repeat that if needed.
     // A run that stays "running" without a marker is restarted, as if this node had died.
-    const isHandedOn = state === "failed" && !timedOut && this.#options.idempotent &&
-      this.#ended.signal.aborted;
+    const isHandedOn = interrupted && this.#options.idempotent;
     const handedOn = { ...run, startedBy: this.#othersOf(claimed.record.runs[0]!) };
     const runs = [isHandedOn ? handedOn : ended, ...claimed.record.runs.slice(1)];
     for (let failures = 0, { revision } = claimed; !lease.signal.aborted; failures++) {

@@ -46,7 +46,7 @@ export interface MonitoredJob {
   readonly name: string;
   /** Undefined while the job is on schedule. */
   problem(): JobProblem | undefined;
-  /** See `consecutiveFailures` of the job's record. */
+  /** See `consecutiveFailures` of the job's record. One interrupted run may count as none. */
   readonly consecutiveFailures: number;
 }
 

@@ -27,6 +27,8 @@ export interface StoredRun extends CronRun {
    * that their process lives.
    */
   readonly startedBy?: readonly string[] | undefined;
+  /** True if it has failed or was lost because its node gave it up, as in a deploy. */
+  readonly interrupted?: boolean | undefined;
 }
 
 /** A job's record as it is stored. */
@@ -68,6 +70,7 @@ const recordSchema = z.object({
     error: stringUpTo(errorLength).optional(),
     attempt: z.int(),
     startedBy: z.array(stringUpTo(100)).max(keptRuns).optional(),
+    interrupted: z.boolean().optional(),
   })).max(keptRuns),
 });
 
