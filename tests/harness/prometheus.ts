@@ -9,7 +9,7 @@ import { watched } from "./serf.ts";
 import { waitFor } from "./wait.ts";
 
 /** Why there can be no server here; undefined if there can. */
-export function prometheusMissing(): string | undefined {
+function prometheusMissing(): string | undefined {
   for (const program of ["prometheus", "promtool"]) {
     try {
       const { success } = new Deno.Command(program, { args: ["--version"] }).outputSync();
@@ -19,6 +19,20 @@ export function prometheusMissing(): string | undefined {
     }
   }
   return undefined;
+}
+
+const missing = prometheusMissing();
+if (missing !== undefined) {
+  console.error(`The tests beside a Prometheus server cannot run here: ${missing}`);
+}
+
+/** Declares a test that needs the server or promtool. */
+export function prometheusTest(name: string, fn: () => Promise<void>): void {
+  Deno.test({
+    name,
+    ignore: missing !== undefined && Deno.env.get("MYCNET_REQUIRE_SERVERS") !== "1",
+    fn,
+  });
 }
 
 /** What `promtool check metrics` says of a page: its complaints, empty if there are none. */
@@ -43,8 +57,6 @@ export interface Series {
   /** The time in seconds, and the value as text. */
   readonly value: readonly [number, string];
 }
-
-/** How long a series may take to appear, in ms, and how often to look. */
 
 /** A server that scrapes. */
 export class PrometheusServer implements AsyncDisposable {

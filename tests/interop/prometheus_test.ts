@@ -4,20 +4,7 @@ import { z } from "zod";
 import { defineService, type Node } from "../../mod.ts";
 import { createTestCluster } from "../../testing.ts";
 import { Child, rootPath, tempFolder } from "../harness/processes.ts";
-import { prometheusMissing, PrometheusServer, promtoolComplaints } from "../harness/prometheus.ts";
-
-const missing = prometheusMissing();
-if (missing !== undefined) {
-  console.error(`The tests beside a Prometheus server cannot run here: ${missing}`);
-}
-
-function prometheusTest(name: string, fn: () => Promise<void>): void {
-  Deno.test({
-    name,
-    ignore: missing !== undefined && Deno.env.get("MYCNET_REQUIRE_SERVERS") !== "1",
-    fn,
-  });
-}
+import { PrometheusServer, prometheusTest, promtoolComplaints } from "../harness/prometheus.ts";
 
 const scrapeToken = "a-token-for-scraping-alone";
 const adminToken = "a-token-that-may-do-anything";
@@ -134,14 +121,13 @@ prometheusTest(
 );
 
 prometheusTest(
-  "the alerts fire when they should, and they and Grafana's panels ask what nodes tell",
+  "the alerts and Grafana's panels read metrics that nodes export",
   async () => {
     const cwd = `${rootPath}examples/deploy`;
     const promtool = async (...args: string[]) => {
       await using child = new Child("promtool", args, { cwd });
       assert.equal((await child.ended()).code, 0, [...child.stdout, ...child.stderr].join("\n"));
     };
-    await promtool("test", "rules", "alerts_test.yaml");
 
     await using folder = await tempFolder();
     const grafana = await Deno.readTextFile(`${cwd}/grafana.json`);

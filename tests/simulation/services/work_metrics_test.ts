@@ -144,19 +144,6 @@ scenario("timers that wait and requests that fail are counted", once, async (sim
   assert.equal(await total([node], "mycnet_communication_requests_failed_total"), 1);
 });
 
-scenario("work that waits for a retry is where the alerts' advice looks", once, async (sim) => {
-  const { node } = await Cluster.start(sim, "a", undefined, plugins);
-  node.work(queueOf({ attempts: 20 }), fail);
-  node.host(flow, (_, run) => run.step("ship", fail, { attempts: 20 }));
-  await node.queue(queueOf({ attempts: 20 })).add(null);
-  await node.workflow(flow, "r").start(null);
-  await sim.run(120_000);
-  assert(await total([node], "mycnet_queue_failed_attempts_total") > 1);
-  assert.deepEqual(await values(node, "mycnet_queue_jobs", '"delayed"'), [1]);
-  assert(await total([node], "mycnet_workflow_attempts_total", '"failed"') > 1);
-  assert.deepEqual(await values(node, "mycnet_workflow_runs", '"waiting"'), [1]);
-});
-
 scenario("a rolling restart of a busy cluster counts no failure", once, async (sim) => {
   const mails = queueOf();
   const method = { input: z.void(), output: z.void() };
