@@ -1,6 +1,6 @@
 /**
- * Slows a shard's commits to half the rate at which a learner acknowledges entries. Otherwise a
- * learner that is slower than the shard's writers would never catch up.
+ * Slows a shard's commits to half the rate at which a learner, a new copy that is catching up,
+ * acknowledges entries. Otherwise one that is slower than the shard's writers would never catch up.
  *
  * The shard's callers come first. No entry waits for more than three ticks, which is well within
  * what a handover or a backup allows. If that is not enough for the learner to gain, or if it
@@ -14,54 +14,62 @@ const burstBytes = 4 * 1024 * 1024;
 const maxDelayTicks = 3;
 /** Ticks without an acknowledged entry after which a learner has stalled. */
 const stalledTicks = 16;
-/** A learner must gain within so many ticks, or it is left to itself for `restTicks`. */
+/** The ticks within which a learner's lag must shrink. */
 const trialTicks = 100;
+/** The ticks for which the shard runs at full speed after a failed trial. */
 const restTicks = 1000;
+
+/** While commits are held back to the learner's pace. */
+interface Pacing {
+  readonly name: "pacing";
+  /** The committed bytes that the learner may lack. It shrinks as the learner gains. */
+  maxLagBytes: number;
+  /** The last entry of the log at each of the latest ticks, the oldest first. */
+  readonly tickEnds: number[];
+  ticksSinceProgress: number;
+  /** The current period in which the learner must gain. */
+  trial: { ticks: number; readonly startLagBytes: number };
+}
+
+/** The shard runs at full speed in every phase but `pacing`. */
+type Phase =
+  | Pacing
+  /** The learner's next progress starts the pacing. */
+  | { readonly name: "idle" }
+  /** Like `idle`, but the learner has stopped acknowledging, and so gets no new burst. */
+  | { readonly name: "stalled" }
+  /** Pacing has not helped, so the learner's progress is ignored for a while. */
+  | { readonly name: "resting"; ticksLeft: number };
 
 /** The pace that one learner sets. */
 export class CatchUpPace {
-  /** True if the pace held entries back when it was last asked. */
+  /** True if the last call of `limit` held entries back. */
   isHolding = false;
-  /** The committed bytes that the learner may lack. */
-  #maxLagBytes = Infinity;
-  /** The last entry of the log at each of the latest ticks, the oldest first. */
-  #tickEnds: number[] = [];
-  #ticksSinceEntry = 0;
-  #trial = { ticks: 0, maxLagBytes: Infinity };
-  #restTicksLeft = 0;
-  /** A learner that resumes after a stall gets no new burst. */
-  #hasStalled = false;
+  #phase: Phase = { name: "idle" };
 
   /** True while commits may be held back. */
   get isActive(): boolean {
-    return this.#maxLagBytes < Infinity;
+    return this.#phase.name === "pacing";
   }
 
   /** The learner has acknowledged `ackedBytes`, so its lag must shrink by half of that. */
   handleProgress(ackedBytes: number, lagBytes: number): void {
-    if (this.#restTicksLeft > 0) return;
-    const wasActive = this.isActive;
-    const creditBytes = this.#hasStalled ? 0 : this.#maxLagBytes - ackedBytes / 2 - lagBytes;
-    this.#hasStalled = false;
-    this.#maxLagBytes = lagBytes + Math.max(0, Math.min(creditBytes, burstBytes));
-    this.#ticksSinceEntry = 0;
-    if (!wasActive) this.#startTrial();
+    const phase = this.#phase;
+    if (phase.name === "idle") this.#startPacing(lagBytes + burstBytes);
+    if (phase.name === "stalled") this.#startPacing(lagBytes);
+    if (phase.name !== "pacing") return;
+    const unusedBytes = phase.maxLagBytes - ackedBytes / 2 - lagBytes;
+    phase.maxLagBytes = lagBytes + Math.max(0, Math.min(unusedBytes, burstBytes));
+    phase.ticksSinceProgress = 0;
   }
 
   /** @param last the last entry of the log. */
   handleTick(last: number): void {
-    if (this.#restTicksLeft > 0) this.#restTicksLeft--;
-    if (!this.isActive) return;
-    this.#tickEnds.push(last);
-    if (this.#tickEnds.length > maxDelayTicks) this.#tickEnds.shift();
-    this.#ticksSinceEntry++;
-    this.#hasStalled = this.#ticksSinceEntry >= stalledTicks;
-    if (this.#hasStalled) return this.stop();
-    this.#trial.ticks++;
-    if (this.#trial.ticks < trialTicks) return;
-    if (this.#maxLagBytes < this.#trial.maxLagBytes) return this.#startTrial();
-    this.#restTicksLeft = restTicks;
-    this.stop();
+    const phase = this.#phase;
+    if (phase.name === "pacing") this.#tickPacing(phase, last);
+    if (phase.name !== "resting") return;
+    phase.ticksLeft--;
+    if (phase.ticksLeft === 0) this.#phase = { name: "idle" };
   }
 
   /**
@@ -69,21 +77,41 @@ export class CatchUpPace {
    * @param matched the last entry that the learner has.
    */
   limit(log: EntryLog, matched: number, commit: number, wanted: number): number {
-    const overdue = this.#tickEnds.length === maxDelayTicks ? this.#tickEnds[0] : 0;
-    let last = Math.max(commit, Math.min(overdue, wanted));
-    while (last < wanted && log.bytesBetween(matched, last + 1) <= this.#maxLagBytes) last++;
+    if (this.#phase.name !== "pacing") return Math.max(commit, wanted);
+    const { tickEnds, maxLagBytes } = this.#phase;
+    const lastOverdue = tickEnds.length === maxDelayTicks ? tickEnds[0] : commit;
+    let last = Math.max(commit, Math.min(lastOverdue, wanted));
+    while (last < wanted && log.bytesBetween(matched, last + 1) <= maxLagBytes) last++;
     this.isHolding = last < wanted;
     return last;
   }
 
   /** Holds nothing back until the learner's next progress. */
   stop(): void {
-    this.#maxLagBytes = Infinity;
-    this.#tickEnds = [];
-    this.isHolding = false;
+    if (this.#phase.name === "pacing") this.#endPacing({ name: "idle" });
   }
 
-  #startTrial(): void {
-    this.#trial = { ticks: 0, maxLagBytes: this.#maxLagBytes };
+  #startPacing(maxLagBytes: number): void {
+    const trial = { ticks: 0, startLagBytes: maxLagBytes };
+    this.#phase = { name: "pacing", maxLagBytes, tickEnds: [], ticksSinceProgress: 0, trial };
+  }
+
+  #tickPacing(pacing: Pacing, last: number): void {
+    pacing.tickEnds.push(last);
+    if (pacing.tickEnds.length > maxDelayTicks) pacing.tickEnds.shift();
+
+    pacing.ticksSinceProgress++;
+    if (pacing.ticksSinceProgress >= stalledTicks) return this.#endPacing({ name: "stalled" });
+
+    pacing.trial.ticks++;
+    if (pacing.trial.ticks < trialTicks) return;
+    const hasGained = pacing.maxLagBytes < pacing.trial.startLagBytes;
+    if (hasGained) pacing.trial = { ticks: 0, startLagBytes: pacing.maxLagBytes };
+    else this.#endPacing({ name: "resting", ticksLeft: restTicks });
+  }
+
+  #endPacing(next: Phase): void {
+    this.#phase = next;
+    this.isHolding = false;
   }
 }

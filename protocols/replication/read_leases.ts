@@ -1,6 +1,10 @@
 /**
  * Decides when a host may answer a read from its own copy of a shard, and stay linearizable.
  *
+ * A shard's _record_ lists its _members_, the in-sync copies. A member _vouches_ for a record by
+ * answering that it knows no newer one. A host asks the others in numbered _rounds_. An answer may
+ * come with a _lease_, a promise that it stays true for 200 ms.
+ *
  * A commit needs every member, so a member's log holds every answered write. Two things can still
  * make its state stale: it may not have applied those entries, and it may have been dropped without
  * knowing. So a read waits for two things, as in CRAQ and quorum leases:
@@ -10,8 +14,8 @@
  * 2. **The copy is still a member.** Every other member has vouched for the same record, in a round
  *    that began after the read, or with a lease that is still valid.
  *
- * Only a member can replace a record, which is why the word of all members is enough. A member
- * keeps its word by these rules:
+ * Only a member can replace a record, so the answers of all members are enough. These rules keep a
+ * member's answers true:
  *
  * - It does not vouch for a record once it has begun to change the members.
  * - It drops a host only when its lease to that host has ended. It adds one only when all its leases
@@ -32,6 +36,11 @@ import type { ShardLeader } from "./primary.ts";
 export const readLeaseMs = 200;
 /** The part of it that a reader uses. The rest allows a grantor's clock to run 25% faster. */
 const usableMs = 0.8 * readLeaseMs;
+
+/** Stands for a record's version in the answer of a host that cannot vouch. */
+const noVersion = 0;
+/** Stands for the round of a read that a lease has confirmed. Rounds begin at 1. */
+const noRound = 0;
 
 /** A host's two clocks. The monotonic one stops in a suspend, and the wall clock can be set. */
 export interface LeaseTime {
@@ -61,42 +70,54 @@ export interface LocalRead {
   readonly version: number;
   /** The entry that must be applied. */
   readonly sequence: number;
-  /** The first round that confirms it; 0 if a lease has. */
+  /** The first round that confirms it, or 0 if a lease has. */
   readonly round: number;
 }
 
-/** What one other host has said about each shard. */
-class Voucher {
-  /** The latest round that it has answered, and the version for which it vouched; 0 for none. */
-  readonly rounds: number[] = [];
-  readonly versions: number[] = [];
-  /** The version for which it has last granted a lease, and when that was asked for. */
-  readonly leasedVersions: number[] = [];
-  readonly leasedSince: (LeaseTime | undefined)[] = [];
+/** What another host has said about one shard. */
+interface Vouch {
+  /** The latest round that it has answered. */
+  round: number;
+  /** The version for which it vouched in that round, or `noVersion`. */
+  version: number;
+  /** The latest lease that it has granted. Its age counts from when it was asked for. */
+  lease: { readonly version: number; readonly askedAt: LeaseTime } | undefined;
 }
 
 /** The leases that this host has granted to another. */
 class Grants {
-  /** The process that has last asked, and its round. */
+  /** The process that has last asked for a lease. */
   asker = 0;
-  round = 0;
+  /** The round in which it did. */
+  round = noRound;
   /** By shard: when the lease ends. */
   untilMs: number[] = [];
 }
+
+/** The shards from `first` to before `end`, about which one question asks. */
+interface ShardRange {
+  readonly first: number;
+  readonly end: number;
+}
+
+/** Whether a read may be answered now, must wait, or must go to the primary. */
+type ReadOutcome = "current" | "waiting" | "refused";
 
 /** Both sides of the leases of one log on one host. */
 export class ReadLeases {
   readonly #self: string;
   readonly #asker: number;
   readonly #shards: readonly LeasedShard[];
-  readonly #vouchers = new Map<string, Voucher>();
+  /** By host, then by shard. */
+  readonly #vouches = new Map<string, (Vouch | undefined)[]>();
   readonly #grants = new Map<string, Grants>();
   /** When the rounds that ask for a lease began. */
   readonly #openRounds = new Map<number, LeaseTime>();
   /** By shard: the version of the record whose members this host has begun to change. */
   readonly #changing: number[] = [];
+  /** When the leases end that this host may have granted and forgotten. */
   #forgottenUntilMs = -Infinity;
-  #round = 0;
+  #round = noRound;
 
   /**
    * Creates the machine of a host that has just started.
@@ -128,12 +149,13 @@ export class ReadLeases {
     matters?: (entry: Uint8Array) => boolean,
   ): LocalRead | undefined {
     const version = this.#vouchedVersion(shard);
-    if (version === 0) return undefined;
+    if (version === noVersion) return undefined;
     const { copy, leader, applied } = this.#shards[shard];
+    // A new primary knows what is committed once it has applied the entries from before its term.
     const knowsCommit = leader !== undefined && applied >= leader.start;
     let sequence = knowsCommit ? leader.shownCommit : copy.log.last;
     while (sequence > applied && matters?.(copy.log.entryAt(sequence)) === false) sequence--;
-    const round = this.#hasLease(shard, version, time) ? 0 : this.#round + 1;
+    const round = this.#hasLease(shard, version, time) ? noRound : this.#round + 1;
     return { shard, version, sequence, round };
   }
 
@@ -142,7 +164,7 @@ export class ReadLeases {
     const { shard, version, sequence, round } = read;
     const { record, applied } = this.#shards[shard];
     if (record?.version !== version || !this.#hasOwnCopy(shard)) return "refused";
-    const isConfirmed = round === 0 || this.#hasLease(shard, version, time);
+    const isConfirmed = round === noRound || this.#hasLease(shard, version, time);
     const membership = isConfirmed ? "current" : this.#outcomeOfRound(read);
     if (membership !== "current") return membership;
     return applied >= sequence ? "current" : "waiting";
@@ -160,30 +182,20 @@ export class ReadLeases {
     time: LeaseTime,
     wantsCommits = true,
   ): Map<string, LeaseQuestion> {
-    const round = ++this.#round;
+    this.#round++;
+    if (leaseMs > 0) this.#openRound(this.#round, time);
+    const ranges = leaseMs > 0 ? this.#rangesWithLease() : this.#rangesWithoutLease(shards);
     const questions = new Map<string, LeaseQuestion>();
-    const ask = (node: string, shard: number, end: number): void => {
-      const known = questions.get(node);
-      const first = Math.min(shard, known?.shard ?? shard);
-      const count = Math.max(end, known ? known.shard + known.count : end) - first;
+    for (const [node, { first, end }] of ranges) {
       questions.set(node, {
         kind: "vouch",
         shard: first,
-        count,
+        count: end - first,
         asker: this.#asker,
-        round,
+        round: this.#round,
         leaseMs,
         wantsCommits: Number(wantsCommits),
       });
-    };
-    if (leaseMs > 0) {
-      this.#openRound(round, time);
-      for (const node of this.#othersIn(this.#shards.keys())) ask(node, 0, this.#shards.length);
-      return questions;
-    }
-    for (const node of this.#giveUpLeases()) ask(node, 0, 0);
-    for (const shard of shards) {
-      for (const node of this.#othersIn([shard])) ask(node, shard, shard + 1);
     }
     return questions;
   }
@@ -192,36 +204,44 @@ export class ReadLeases {
   handleAnswer(node: string, { shard: first, asker, round, leaseMs, versions }: LeaseAnswer): void {
     if (asker !== this.#asker || round > this.#round) return;
     if (first + versions.length > this.#shards.length) return;
-    const voucher = this.#vouchers.getOrInsertComputed(node, () => new Voucher());
-    const since = leaseMs === readLeaseMs ? this.#openRounds.get(round) : undefined;
-    for (const [at, version] of versions.entries()) {
-      const shard = first + at;
-      if (round <= (voucher.rounds[shard] ?? 0)) continue;
-      voucher.rounds[shard] = round;
-      voucher.versions[shard] = version;
-      if (since === undefined || version === 0) continue;
-      voucher.leasedVersions[shard] = version;
-      voucher.leasedSince[shard] = since;
+    const vouches = this.#vouches.getOrInsertComputed(node, () => []);
+    const askedAt = leaseMs === readLeaseMs ? this.#openRounds.get(round) : undefined;
+    for (const [offset, version] of versions.entries()) {
+      const shard = first + offset;
+      vouches[shard] ??= { round: noRound, version: noVersion, lease: undefined };
+      const vouch = vouches[shard];
+      if (round <= vouch.round) continue;
+      vouch.round = round;
+      vouch.version = version;
+      if (askedAt !== undefined && version !== noVersion) vouch.lease = { version, askedAt };
     }
   }
 
   // The grantor's side.
 
-  /** Answers another host's question. @param grantsLeases false if this host trusts no clock. */
+  /**
+   * Answers another host's question.
+   * @param grantsLeases false if this host trusts no clock.
+   */
   answer(node: string, question: LeaseQuestion, nowMs: number, grantsLeases = true): LeaseAnswer {
     const { shard: first, asker, round } = question;
     const leaseMs = grantsLeases && question.leaseMs === readLeaseMs ? readLeaseMs : 0;
     const grants = this.#grants.getOrInsertComputed(node, () => new Grants());
-    const isLatest = asker !== grants.asker || round > grants.round;
-    if (question.leaseMs === 0 && asker === grants.asker && isLatest) grants.untilMs = [];
-    if (leaseMs > 0 && isLatest) Object.assign(grants, { asker, round });
+    const isSameProcess = asker === grants.asker;
+    const isLaterRound = round > grants.round;
+    // A late question must not give up the leases of a later round, or of another process.
+    if (question.leaseMs === 0 && isSameProcess && isLaterRound) grants.untilMs = [];
+    if (leaseMs > 0 && (!isSameProcess || isLaterRound)) {
+      grants.asker = asker;
+      grants.round = round;
+    }
     const versions: number[] = [];
     const end = Math.min(first + question.count, this.#shards.length);
     for (let shard = first; shard < end; shard++) {
       const isMember = this.#shards[shard].record?.members.some((it) => it.node === node);
-      const version = isMember ? this.#vouchedVersion(shard) : 0;
+      const version = isMember ? this.#vouchedVersion(shard) : noVersion;
       versions.push(version);
-      if (version > 0 && leaseMs > 0) grants.untilMs[shard] = nowMs + leaseMs;
+      if (version !== noVersion && leaseMs > 0) grants.untilMs[shard] = nowMs + leaseMs;
     }
     return { kind: "vouched", shard: first, asker, round, leaseMs, versions };
   }
@@ -260,14 +280,14 @@ export class ReadLeases {
     return Math.max(0, untilMs - nowMs);
   }
 
-  /** Returns the version of the record for which this host can vouch, or 0. */
+  /** Returns the version of the record for which this host can vouch, or `noVersion`. */
   #vouchedVersion(shard: number): number {
     const { record, leader } = this.#shards[shard];
-    if (record === undefined || record.abandoned || this.isChanging(shard)) return 0;
-    if (!this.#hasOwnCopy(shard)) return 0;
+    if (record === undefined || record.abandoned || this.isChanging(shard)) return noVersion;
+    if (!this.#hasOwnCopy(shard)) return noVersion;
     if (record.members[0].node !== this.#self) return record.version;
     // Before its term, a restarted primary may have a proposal in flight that it has forgotten.
-    return leader?.epoch === record.epoch && leader.mayCommit ? record.version : 0;
+    return leader?.epoch === record.epoch && leader.mayCommit ? record.version : noVersion;
   }
 
   #hasOwnCopy(shard: number): boolean {
@@ -282,24 +302,48 @@ export class ReadLeases {
   #hasLease(shard: number, version: number, { nowMs, wallMs }: LeaseTime): boolean {
     for (const { node } of this.#shards[shard].record!.members) {
       if (node === this.#self) continue;
-      const voucher = this.#vouchers.get(node);
-      const since = voucher?.leasedSince[shard];
-      if (since === undefined || voucher!.leasedVersions[shard] !== version) return false;
-      const ageMs = Math.max(nowMs - since.nowMs, Math.abs(wallMs - since.wallMs));
+      const lease = this.#vouches.get(node)?.[shard]?.lease;
+      if (lease?.version !== version) return false;
+      const { askedAt } = lease;
+      const ageMs = Math.max(nowMs - askedAt.nowMs, Math.abs(wallMs - askedAt.wallMs));
       if (ageMs >= usableMs) return false;
     }
     return true;
   }
 
-  #outcomeOfRound({ shard, version, round }: LocalRead): "current" | "waiting" | "refused" {
+  #outcomeOfRound({ shard, version, round }: LocalRead): ReadOutcome {
     let isComplete = true;
     for (const { node } of this.#shards[shard].record!.members) {
       if (node === this.#self) continue;
-      const voucher = this.#vouchers.get(node);
-      if (voucher === undefined || (voucher.rounds[shard] ?? 0) < round) isComplete = false;
-      else if (voucher.versions[shard] !== version) return "refused";
+      const vouch = this.#vouches.get(node)?.[shard];
+      if (vouch === undefined || vouch.round < round) isComplete = false;
+      else if (vouch.version !== version) return "refused";
     }
     return isComplete ? "current" : "waiting";
+  }
+
+  /** Returns what to ask each host in a round with a lease: all shards. */
+  #rangesWithLease(): Map<string, ShardRange> {
+    const ranges = new Map<string, ShardRange>();
+    const all = { first: 0, end: this.#shards.length };
+    for (const node of this.#othersIn(this.#shards.keys())) ranges.set(node, all);
+    return ranges;
+  }
+
+  /**
+   * Gives up all leases, and returns what to ask each host: the smallest range with its shards. A
+   * grantor is asked even about no shard, because the question ends its leases.
+   */
+  #rangesWithoutLease(shards: Iterable<number>): Map<string, ShardRange> {
+    const ranges = new Map<string, ShardRange>();
+    for (const node of this.#giveUpLeases()) ranges.set(node, { first: 0, end: 0 });
+    for (const shard of shards) {
+      for (const node of this.#othersIn([shard])) {
+        const { first, end } = ranges.get(node) ?? { first: shard, end: shard };
+        ranges.set(node, { first: Math.min(first, shard), end: Math.max(end, shard + 1) });
+      }
+    }
+    return ranges;
   }
 
   /** Notes when a round began, and forgets those that are too old to bring a usable lease. */
@@ -315,7 +359,9 @@ export class ReadLeases {
   #giveUpLeases(): Iterable<string> {
     if (this.#openRounds.size === 0) return [];
     this.#openRounds.clear();
-    for (const voucher of this.#vouchers.values()) voucher.leasedSince.length = 0;
+    for (const vouches of this.#vouches.values()) {
+      for (const vouch of vouches) if (vouch !== undefined) vouch.lease = undefined;
+    }
     return this.#othersIn(this.#shards.keys());
   }
 

@@ -1,5 +1,6 @@
 /** `mycnet config`: reads, changes and compares the configuration of running nodes. */
 import {
+  type ClusterView,
   type ConfigView,
   didYouMean,
   isRecord,
@@ -16,8 +17,40 @@ import { parseSettings } from "../../../plugins/shared/encoding/settings_json.ts
 
 const forms = ["get [key]", "set <key> <value>", "unset <key>", "diff [other-node]"];
 
+/** An override to set or to remove. */
+interface Change {
+  readonly verb: "set" | "unset";
+  readonly key: string;
+  readonly value?: unknown;
+}
+
+/** What the command's arguments ask for. */
+type Request =
+  | { readonly verb: "get"; readonly key?: string }
+  | { readonly verb: "diff"; readonly otherNode?: string }
+  | Change;
+
+/** The admin endpoint that the command talks to, and where it prints. */
+interface Admin {
+  readonly client: AdminClient;
+  readonly out: Output;
+  readonly connectedNode: string;
+}
+
+function parseRequest([verb, ...words]: readonly string[]): Request {
+  if (verb === "get" && words.length <= 1) return { verb, key: words.at(0) };
+  if (verb === "diff" && words.length <= 1) return { verb, otherNode: words.at(0) };
+  if (verb === "unset" && words.length === 1) return { verb, key: words[0] };
+  if (verb === "set" && words.length === 2) {
+    return { verb, key: words[0], value: parseValue(words[1]) };
+  }
+  throw new MycnetError("usage", `expected config ${forms.join(" | ")}`);
+}
+
 function valueAt(config: unknown, key: string): unknown {
-  return key.split(/(?<!^plugins\.mycnet)\./).reduce((value, part) => {
+  // The dot in a plugin's name, as in `plugins.mycnet.shards`, separates nothing.
+  const parts = key.split(/(?<!^plugins\.mycnet)\./);
+  return parts.reduce((value, part) => {
     if (isRecord(value) && Object.hasOwn(value, part)) return value[part];
     const hint = didYouMean(part, isRecord(value) ? Object.keys(value) : []);
     const remedy = "`mycnet schema` shows the keys and their defaults.";
@@ -78,17 +111,59 @@ function printDiff(
   for (const change of pending ?? []) out.line(printable(pendingText(change)));
 }
 
-/** Says whether a `set` or `unset` is in effect, and what waits for a restart of its node. */
-function printChange(
-  out: Output,
-  { node, key, isSet }: { node: string; key: string; isSet: boolean },
-  pending: Pending,
-): void {
+function readConfig({ client }: Admin, id: string): Promise<ConfigView> {
+  return client.call("GET /api/v1/cluster/nodes/:id/config", { params: { id } });
+}
+
+async function printConfig(admin: Admin, node: string, key: string | undefined): Promise<void> {
+  const { running } = await readConfig(admin, node);
+  admin.out.value(key === undefined ? running : valueAt(running, key));
+}
+
+async function compareWithFile(admin: Admin, node: string): Promise<void> {
+  const { client, out, connectedNode } = admin;
+  const { declared, running, pending = [] } = await readConfig(admin, node);
+  printDiff(out, ["CONFIGURED", "RUNNING", "STATE"], declared, running, pending);
+  if (node === connectedNode && !out.json) await warnOfRefusedFile(client, out);
+}
+
+async function compareNodes(admin: Admin, node: string, otherNode: string): Promise<void> {
+  const from = await readConfig(admin, node);
+  const to = await readConfig(admin, otherNode);
+  printDiff(admin.out, [node, otherNode], from.running, to.running);
+}
+
+/** Changes one node, and says whether that is in effect or waits for its restart. */
+async function changeNode({ client, out }: Admin, node: string, change: Change): Promise<void> {
+  const { verb, key, value } = change;
+  const { pending = [] } = await client.call("POST /api/v1/cluster/nodes/:id/actions", {
+    params: { id: node },
+    body: { do: "config", key, value },
+  });
   const live = !pending.some((it) => keysOverlap(it.key, key));
   if (out.json) return out.value({ node, key, live, pending });
-  const outcome = isSet ? "overridden until the process exits" : "reset";
+  const outcome = verb === "set" ? "overridden until the process exits" : "reset";
   if (live) out.line(printable(`${node}: ${key} is ${outcome} (live)`));
-  for (const change of pending) out.line(printable(`${node}: ${pendingText(change)}`));
+  for (const it of pending) out.line(printable(`${node}: ${pendingText(it)}`));
+}
+
+/** Changes every live node that is no client. */
+async function changeAllNodes(
+  admin: Admin,
+  nodes: ClusterView["nodes"],
+  change: Change,
+): Promise<void> {
+  const live = nodes.filter((it) => it.type !== "hyphae" && !["dead", "left"].includes(it.state));
+  const others = live.map((it) => it.id).filter((id) => id !== admin.connectedNode);
+  const lackingViews = live.filter((it) => it.lacksViews).map((it) => it.id);
+  // The connected node comes last: a change may restart the plugins through which it reaches the
+  // others.
+  for (const id of [...others, admin.connectedNode]) {
+    if (!lackingViews.includes(id)) await changeNode(admin, id, change);
+  }
+  if (lackingViews.length === 0) return;
+  const { code, message, remedy } = missingPlugin(lackingViews, "views");
+  throw new MycnetError(code, `only the other nodes were changed: ${message}`, { remedy });
 }
 
 export const config: Command = defineCommand({
@@ -116,47 +191,28 @@ export const config: Command = defineCommand({
     ...adminOptions,
   },
   async run(context) {
-    const { out, options: { target, all }, positionals: [verb, ...words] } = context;
-    const reads = verb === "get" || verb === "diff";
-    if (reads ? words.length > 1 : words.length !== { set: 2, unset: 1 }[verb]) {
-      throw new MycnetError("usage", `expected config ${forms.join(" | ")}`);
-    }
-    if (all && (reads || target !== undefined)) {
+    const { out, options: { target, all }, positionals } = context;
+    const request = parseRequest(positionals);
+    const isChange = request.verb === "set" || request.verb === "unset";
+    if (all && (!isChange || target !== undefined)) {
       throw new MycnetError("usage", "--all works only with set and unset, and not with --target");
     }
-    const value = verb === "set" ? parseValue(words[1]) : undefined;
-    const actsOnNode = !reads && !all && target === undefined;
+    const actsOnNode = isChange && !all && target === undefined;
     const client = await AdminClient.open(context, { actsOnNode });
     const { seenFrom, nodes } = await client.call("GET /api/v1/cluster");
+    const admin = { client, out, connectedNode: seenFrom };
     const node = target ?? seenFrom;
-    const read = (id: string) =>
-      client.call("GET /api/v1/cluster/nodes/:id/config", { params: { id } });
-    if (reads) {
-      const { declared, running, pending = [] } = await read(node);
-      const word = words.at(0);
-      if (verb === "get") out.value(word === undefined ? running : valueAt(running, word));
-      else if (word === undefined) {
-        printDiff(out, ["CONFIGURED", "RUNNING", "STATE"], declared, running, pending);
-        if (node === seenFrom && !out.json) await warnOfRefusedFile(client, out);
-      } else printDiff(out, [node, word], running, (await read(word)).running);
-      return exitCodes.ok;
-    }
-    const [key] = words;
-    const live = nodes.filter((it) => it.type !== "hyphae" && !["dead", "left"].includes(it.state));
-    // The connected node comes last: a change may restart the plugins through which it reaches the
-    // others.
-    const others = all ? live.map((it) => it.id).filter((it) => it !== node) : [];
-    const lacking = all ? live.filter((it) => it.lacksViews).map((it) => it.id) : [];
-    for (const id of [...others, node].filter((it) => !lacking.includes(it))) {
-      const { pending = [] } = await client.call("POST /api/v1/cluster/nodes/:id/actions", {
-        params: { id },
-        body: { do: "config", key, value },
-      });
-      printChange(out, { node: id, key, isSet: verb === "set" }, pending);
-    }
-    if (lacking.length > 0) {
-      const { code, message, remedy } = missingPlugin(lacking, "views");
-      throw new MycnetError(code, `only the other nodes were changed: ${message}`, { remedy });
+    switch (request.verb) {
+      case "get":
+        await printConfig(admin, node, request.key);
+        break;
+      case "diff":
+        if (request.otherNode === undefined) await compareWithFile(admin, node);
+        else await compareNodes(admin, node, request.otherNode);
+        break;
+      default:
+        if (all) await changeAllNodes(admin, nodes, request);
+        else await changeNode(admin, node, request);
     }
     return exitCodes.ok;
   },

@@ -23,7 +23,8 @@
  * instead wait for a failed node, or for related calls (failover.ts). Attempts follow the call's
  * route (call_route.ts), unless the call is pinned to a node.
  *
- * candidates.ts has the nodes that are left, call_waits.ts the waits, and call_report.ts the metrics.
+ * candidates.ts has the nodes that are left, attempt_history.ts what earlier attempts have shown,
+ * call_waits.ts the waits, and call_report.ts the metrics.
  *
  * A stream's deadline covers its first item or, if the caller set no timeout, its acceptance by a
  * server. The stream then lasts until one side ends it or the link is lost.
@@ -43,7 +44,6 @@ import {
   onAbort,
   type PeerLink,
   type Policy,
-  statedReason,
   textOf,
 } from "../../../../core/mod.ts";
 import {
@@ -64,6 +64,13 @@ import {
 } from "./attempts.ts";
 import { actorOf } from "../../../shared/node/actors.ts";
 import { spreadCall } from "../../../shared/network/spreading_link.ts";
+import { AttemptHistory } from "./attempt_history.ts";
+import {
+  isFenceRefusal,
+  isQuorumRefusal,
+  isStillServing,
+  needsOtherCode,
+} from "./failure_kinds.ts";
 import { CallReport } from "./call_report.ts";
 import { CallWaits } from "./call_waits.ts";
 import { Candidates, type FirstAttempt } from "./candidates.ts";
@@ -78,26 +85,13 @@ import { decodeBody } from "../wire.ts";
 
 const callType = messageTypes["service.call"];
 
-/** True if the node has run nothing, because it lacks the plugin that checks fencing tokens. */
-function isFenceRefusal(failure: AttemptFailure): boolean {
-  return statedReason(failure) === "cannot_fence" && !failure.mayHaveRun;
-}
-
-/** True if a node works, but its version of the program or its plugins cannot answer the call. */
-function needsOtherCode(failure: AttemptFailure): boolean {
-  const reason = statedReason(failure);
-  return reason === "newer_state" || reason === "incompatible_field" || isFenceRefusal(failure);
-}
-
-/** True if the node has no quorum, and has not run the handler. */
-function isQuorumRefusal({ code, mayHaveRun }: AttemptFailure): boolean {
-  return code === "no_quorum" && !mayHaveRun;
-}
-
-/** True if the node has failed this attempt, but still serves the method. */
-function isStillServing({ code, mayHaveRun }: AttemptFailure): boolean {
-  return code === "overloaded" || (mayHaveRun && code !== "link_lost");
-}
+/**
+ * How far a stream has come. A call that is no stream stays `requested`.
+ * - `requested`: no server has accepted the current attempt.
+ * - `accepted`: a server has, but it has sent no item. The call may still move to another.
+ * - `flowing`: an item has arrived, so the call stays with its server.
+ */
+type StreamPhase = "requested" | "accepted" | "flowing";
 
 /** An outgoing call, attempted on nodes until one responds or attempts or time run out. */
 export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, ParkedCall {
@@ -108,35 +102,27 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
   protected exchange: Exchange | undefined;
   /** True once the call has succeeded, failed or been abandoned. */
   protected over = false;
-  /** False once items have been transferred, so that the call cannot be restarted. */
-  #replayable = true;
-  #flowing = false;
-  /** True while a server has accepted the stream but sent no item. */
-  #accepted = false;
+  #streamPhase: StreamPhase = "requested";
   readonly #retries: Retries;
   #startedAt = 0;
-  /** When the current attempt was sent. */
-  #askedAt = 0;
-  #attempts = 0;
-  #mayHaveRun = false;
+  /** When the latest attempt was sent. Undefined until one was. */
+  #sentAt: number | undefined;
+  readonly #history = new AttemptHistory();
   #node: ServerNode | undefined;
   #link: PeerLink | undefined;
   readonly #candidates: Candidates;
-  #lastFailure: AttemptFailure | undefined;
-  /** True once an attempt has failed for a reason other than the node's version. */
-  #hasOtherFailure = false;
   /** Undefined until the call waits for anything. */
   #waits: CallWaits | undefined;
   #deadline: Deadline | undefined;
-  /** True while the call is counted in `RelatedCalls`. */
-  #isRelated = false;
+  /** The key under which `RelatedCalls` counts the current attempt, if it does. */
+  #relatedKey: string | undefined;
   #onAbort: Disposable | undefined;
   #upload: UploadSender | undefined;
   /**
    * Restores the caller's async context for reading the upload, because attempts may start in
    * another.
    */
-  #here: (<T>(run: () => T) => T) | undefined;
+  #inCallerContext: (<T>(run: () => T) => T) | undefined;
   /** Undefined until the call begins. A stream may be abandoned before that. */
   #report: CallReport | undefined;
 
@@ -164,7 +150,7 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
   protected begin(): void {
     const { signal, ambient, timeoutMs, target } = this.plan;
     this.#report = new CallReport(this.deps, this.plan, target.isCounted);
-    if (target.uploads) this.#here = AsyncLocalStorage.snapshot();
+    if (target.uploads) this.#inCallerContext = AsyncLocalStorage.snapshot();
     this.#startedAt = this.deps.clock.now();
     if (signal?.aborted) return this.#giveUp(this.#aborted());
     if (this.deps.parking.closed) return this.nodeStopped();
@@ -175,7 +161,8 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
     this.#deadline = this.deps.deadlines.add(timeoutMs, () => this.#expired());
     ambient?.adopt(this);
     this.#candidates.followKey(this.#startedAt);
-    this.#mayHaveRun = this.#candidates.bound !== undefined;
+    // An earlier call with the same idempotency key may have run.
+    this.#history.mayHaveRun = this.#candidates.bound !== undefined;
     this.#tryNext(this.#startedAt);
   }
 
@@ -208,10 +195,9 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
 
   /** Reports a stream item. The deadline covers only the first one. */
   protected flowing(): void {
-    if (this.#flowing) return;
-    this.#flowing = true;
-    if (!this.#accepted) this.#node!.serves();
-    this.#replayable = false;
+    if (this.#streamPhase === "flowing") return;
+    if (this.#streamPhase === "requested") this.#node!.serves();
+    this.#streamPhase = "flowing";
     this.#expireIn(Infinity);
   }
 
@@ -223,7 +209,7 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
   /** Returns the error for a response that cannot be decoded. */
   protected unreadable(): CallError {
     this.#report?.failed("internal");
-    this.#mayHaveRun = true;
+    this.#history.mayHaveRun = true;
     const error = this.#error("internal", "the response could not be decoded");
     this.#endSpan(error);
     return error;
@@ -244,16 +230,16 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
   }
 
   accepted(): void {
-    if (this.over || this.#flowing) return;
-    if (!this.#accepted) this.#node!.serves();
-    this.#accepted = true;
+    if (this.over || this.#streamPhase === "flowing") return;
+    if (this.#streamPhase === "requested") this.#node!.serves();
+    this.#streamPhase = "accepted";
     if (this.plan.patient) this.#expireIn(Infinity);
     this.args.accepted?.();
   }
 
   silent(): void {
     const { target } = this.plan;
-    if (this.over || !target.idempotent || target.streaming || !this.#replayable) return;
+    if (this.over || !target.idempotent || target.streaming || this.#hasMovedItems) return;
     const leftMs = this.plan.timeoutMs - this.spentMs;
     this.#wait().pause(leftMs / 2, () => this.#leaveSilent());
   }
@@ -262,9 +248,7 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
     if (this.over) return;
     if (fields.retryBudget !== undefined) this.#retries.returned(fields.retryBudget);
     const now = this.deps.clock.now();
-    const { streaming, uploads } = this.plan.target;
-    const tookMs = streaming || uploads ? undefined : now - this.#askedAt;
-    this.#node!.answered(tookMs, now, fields.loadHint);
+    this.#node!.answered(this.#latencyMs(now), now, fields.loadHint);
     this.#finish();
     this.deps.allowance.answered(this.plan.target.service);
     this.answered(body);
@@ -299,6 +283,18 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
   }
 
   // Attempts.
+
+  /** True once items may have gone either way. They cannot be replayed for another attempt. */
+  get #hasMovedItems(): boolean {
+    const hasUploaded = this.plan.target.uploads && this.#sentAt !== undefined;
+    return hasUploaded || this.#streamPhase === "flowing";
+  }
+
+  /** Returns how long the attempt in flight has taken, unless it is a stream or an upload. */
+  #latencyMs(now: number): number | undefined {
+    const { streaming, uploads } = this.plan.target;
+    return streaming || uploads ? undefined : now - this.#sentAt!;
+  }
 
   /**
    * Returns a node to try, or undefined if there is none or a rule's function has failed the call.
@@ -336,10 +332,10 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
     }
     this.#node = node;
     this.#candidates.pinKey(this.#candidates.bound ?? node);
-    this.#attempts++;
+    this.#history.attempts++;
     if (plan.related !== undefined) {
       deps.related.enter(plan.related, node.id);
-      this.#isRelated = true;
+      this.#relatedKey = plan.related;
     }
     if (node.link !== undefined) return this.#open(node, node.link);
     this.#openLater(node, deps.routing.connect(node));
@@ -401,11 +397,13 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
       this.#attemptFailed({ code, message, mayHaveRun: false, sent: false, cause: error });
       return;
     }
-    this.#askedAt = this.deps.clock.now();
+    this.#sentAt = this.deps.clock.now();
     node.asked(target.streaming || target.uploads);
     if (target.streaming || target.uploads) this.deps.openStreams.add(this);
-    if (!target.uploads) return;
-    this.#replayable = false;
+    if (target.uploads) this.#startUpload(this.exchange, differences);
+  }
+
+  #startUpload(exchange: Exchange, differences: FieldComparison | undefined): void {
     const failed = (code: "too_large" | "cancelled", error: unknown) =>
       this.fail(code, `the upload failed: ${textOf(error)}`, error);
     const check = differences && ((item: Uint8Array): void => {
@@ -413,8 +411,9 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
       if (refusal === undefined) return;
       this.#giveUp(callFailedLike(this.#progress(true), { ...refusal, sent: true }), "cancelled");
     });
-    const { exchange } = this;
-    this.#upload = this.#here!(() => new UploadSender(exchange, this.args.items!, failed, check));
+    this.#upload = this.#inCallerContext!(() =>
+      new UploadSender(exchange, this.args.items!, failed, check)
+    );
   }
 
   /**
@@ -464,8 +463,7 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
   #recordDeclined(): void {
     if (this.exchange === undefined) return;
     const now = this.deps.clock.now();
-    const { streaming, uploads } = this.plan.target;
-    this.#node!.declined(streaming || uploads ? undefined : now - this.#askedAt, now);
+    this.#node!.declined(this.#latencyMs(now), now);
   }
 
   /** Reports the failed attempt to the server's circuit breaker and latency estimate. */
@@ -474,8 +472,8 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
     const now = this.deps.clock.now();
     const { target, timeoutMs } = this.plan;
     // A stream's duration depends on the caller and the data, not on the server.
-    const isOpen = this.#accepted || this.#flowing || target.uploads;
-    const tookMs = isOpen ? 0 : now - this.#askedAt;
+    const isOpen = this.#streamPhase !== "requested" || target.uploads;
+    const tookMs = isOpen ? 0 : now - this.#sentAt!;
     if (code !== "deadline_exceeded") return this.#node!.failed(code, tookMs, timeoutMs, now);
     if (isOpen) return;
     if (timeoutMs < (target.timeoutMs ?? defaultTimeoutMs)) {
@@ -485,7 +483,7 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
 
   #mayRepeat(failure: AttemptFailure): boolean {
     const { host, parking } = this.deps;
-    if (!this.#replayable || parking.closed) return false;
+    if (this.#hasMovedItems || parking.closed) return false;
     // That node's directory record is stale, but other nodes may have the method.
     if (failure.code === "not_found" && !failure.mayHaveRun) {
       return this.#candidates.hasOtherThan(this.#node!.id, "any");
@@ -493,7 +491,8 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
     if (isQuorumRefusal(failure)) return this.#candidates.hasOtherThan(this.#node!.id, "reachable");
     if (isFenceRefusal(failure) || (!failure.sent && needsOtherCode(failure))) {
       // A node that has failed for another reason may understand the call in the next round.
-      return this.#hasOtherFailure || this.#candidates.hasOtherThan(this.#node!.id, "any");
+      if (this.#history.hasTransientFailure) return true;
+      return this.#candidates.hasOtherThan(this.#node!.id, "any");
     }
     const seeksNewerCode = this.plan.target.idempotent && needsOtherCode(failure);
     if (seeksNewerCode && this.#candidates.hasOtherThan(this.#node!.id, "any")) return true;
@@ -502,9 +501,7 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
 
   /** Starts another attempt after a failure. */
   #repeat(failure: AttemptFailure): void {
-    this.#lastFailure = failure;
-    this.#hasOtherFailure ||= !needsOtherCode(failure);
-    this.#mayHaveRun ||= failure.mayHaveRun;
+    this.#history.addFailure(failure);
     const { host } = this.deps;
     const node = this.#node!.id;
     const { target } = this.plan;
@@ -516,12 +513,12 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
       this.#candidates.keepsAffinity ||= isStillServing(failure);
       if (failure.code === "link_lost") this.#candidates.excludeRackOf(this.#node!);
     }
-    if (this.#accepted) {
+    if (this.#streamPhase === "accepted") {
       // The next server gets the full timeout to accept the stream.
-      this.#accepted = false;
+      this.#streamPhase = "requested";
       if (this.plan.patient) this.#expireIn(this.plan.timeoutMs);
     }
-    this.#report?.retried(node, failure.code, this.#attempts);
+    this.#report?.retried(node, failure.code, this.#history.attempts);
     if (this.#candidates.awaited !== undefined) this.#endRound();
     else if (this.#retries.pauseMs > 0) this.#tryNextAfter(this.#retries.pauseMs);
     else this.#tryNext(host.now());
@@ -599,7 +596,9 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
   #leftMs(): number {
     const { plan } = this;
     // A first attempt that has not waited still has the full timeout.
-    if (this.#attempts === 1 && this.#waits === undefined) return wireDeadline(plan.timeoutMs)!;
+    if (this.#history.attempts === 1 && this.#waits === undefined) {
+      return wireDeadline(plan.timeoutMs)!;
+    }
     return wireDeadline(plan.timeoutMs - this.spentMs)!;
   }
 
@@ -618,14 +617,14 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
     if (this.over) return;
     const { target, timeoutMs, node } = this.plan;
     if (
-      this.#waits?.lacksServer || (this.#attempts === 0 && this.plan.timeoutMs > 0)
+      this.#waits?.lacksServer || (this.#history.attempts === 0 && this.plan.timeoutMs > 0)
     ) {
       this.deps.routing.foundNoServer(target.service);
       const message = this.deps.router.whyStranded(target.service, this.route) ??
         noServerMessage(this.deps.routing, target.routing, node);
       return this.#giveUp(this.#error("unavailable", message));
     }
-    const last = this.#lastFailure;
+    const last = this.#history.lastFailure;
     if (last !== undefined && this.exchange === undefined) {
       // No attempt is in flight, so report the last failure instead of a timeout.
       const message = `${last.message}; tried for ${Math.round(timeoutMs)} ms`;
@@ -643,18 +642,23 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
   }
 
   #reject(failure: AttemptFailure): void {
-    this.#mayHaveRun ||= failure.mayHaveRun;
-    this.#giveUp(callFailedLike(this.#progress(this.#mayHaveRun), failure));
+    this.#history.mayHaveRun ||= failure.mayHaveRun;
+    this.#giveUp(callFailedLike(this.#progress(this.#history.mayHaveRun), failure));
   }
 
   #error(code: ErrorCode, message: string, cause?: unknown): CallError {
     // An attempt in flight must be assumed to have been sent.
-    const mayHaveRun = this.#mayHaveRun || this.exchange !== undefined;
+    const mayHaveRun = this.#history.mayHaveRun || this.exchange !== undefined;
     return callFailed(this.#progress(mayHaveRun), code, message, cause);
   }
 
   #progress(mayHaveRun: boolean): CallProgress {
-    return { target: this.plan.target, node: this.#node, attempts: this.#attempts, mayHaveRun };
+    return {
+      target: this.plan.target,
+      node: this.#node,
+      attempts: this.#history.attempts,
+      mayHaveRun,
+    };
   }
 
   #giveUp(error: CallError | undefined, reset?: ResetCode): void {
@@ -681,14 +685,13 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
   }
 
   #endSpan(failure?: CallError): void {
-    this.#report?.endSpan(this.#node?.id, this.#attempts, failure);
+    this.#report?.endSpan(this.#node?.id, this.#history.attempts, failure);
   }
 
   #leaveExchange(): void {
-    if (this.#isRelated) {
-      this.#isRelated = false;
-      this.deps.related.leave(this.plan.related!);
-    }
+    const relatedKey = this.#relatedKey;
+    this.#relatedKey = undefined;
+    if (relatedKey !== undefined) this.deps.related.leave(relatedKey);
     if (this.exchange === undefined) return;
     this.#waits?.cancelPause();
     this.exchange = undefined;

@@ -1,4 +1,9 @@
-/** One shard of a type, as the replication log sees it. */
+/**
+ * One shard of a type on this host, as the replication log sees it.
+ *
+ * The log hands it committed entries and snapshots, which go to its stored copy. When the log makes
+ * this host the primary, it builds the parts that serve calls. They last for that _term_.
+ */
 import type { Deadlines, PendingMove, ShardPrimary } from "../../../../core/mod.ts";
 import type { ShardLayout } from "../../../shared/shards/layout.ts";
 import type { LocalCopy, ReadableState } from "../../../shared/shards/local_reads.ts";
@@ -17,8 +22,9 @@ import {
 } from "../transactions/shard_participant.ts";
 
 /**
- * How long a shard stays after a crash, in ms. It records which work was running in that crash, of
- * which a primary that gets it by a handover would know nothing.
+ * How long a new primary keeps its shard after the previous one has crashed, in ms. It needs that
+ * time to record which work was running in the crash. After a handover, the next primary would not
+ * know that there was one.
  */
 const recoveryMs = 1000;
 
@@ -32,21 +38,25 @@ export interface ShardDependencies
   readonly self: () => { readonly cluster: string };
 }
 
-/** A primary with what each feature's `lead` has returned. */
+/** A primary with its features, such as indexes and history. */
 export interface LedShard extends Primary {
+  /** What each feature's `lead` has returned. */
   readonly featureParts: ReadonlyMap<ShardFeature, unknown>;
 }
 
 /** A copy of a shard, which is a backup unless it has a `primary`. */
 export class HostedShard implements ReadableState {
+  /** The last entry that the copy had applied when it was opened. */
   readonly sequence: number;
   readonly copy: ShardCopy;
+  /** Set while this host is the shard's primary. */
   primary: LedShard | undefined;
   /** Undefined unless the log lets its copies be read. */
   reader: CopyReader | undefined;
   readonly #dependencies: ShardDependencies;
   readonly #layout: ShardLayout | undefined;
-  #ledSinceMs = 0;
+  /** When the latest term began. */
+  #termStartedAt = 0;
 
   constructor(dependencies: ShardDependencies, copy: ShardCopy, layout?: ShardLayout) {
     this.#layout = layout;
@@ -64,6 +74,7 @@ export class HostedShard implements ReadableState {
   }
 
   apply(entry: Uint8Array, sequence: number): void {
+    // A backup decodes entries later, in batches.
     if (this.primary === undefined) this.copy.defer(entry, sequence);
     else this.primary.term.apply(entry, sequence);
   }
@@ -95,22 +106,10 @@ export class HostedShard implements ReadableState {
   lead(log: ShardPrimary): void {
     if (log.signal.aborted) return;
     this.copy.catchUp();
-    const { code, features, counters, deadlines, receivers, isRunning } = this.#dependencies;
-    const { type } = code;
-    this.#ledSinceMs = type.host.now();
-    const term = new Term(type, log, this.copy, deadlines, this.#layout);
-    const cut = new CutRows(type, term, isRunning);
-    const subscriptions = new Subscriptions(type.host, type.name, term);
-    const outbox = term.add(new Outbox(type, term, receivers));
-    const participant = new ShardParticipant({ ...this.#dependencies, type, term, subscriptions });
-    const base = { type, term, cut, subscriptions, outbox, participant, counters, isRunning };
-    const runner = code.start(base);
-    const repair = new ShardRepair(base, (rows, signal) => runner.repair(rows, signal));
-    const featureParts = new Map<ShardFeature, unknown>();
-    const primary = { ...base, runner, repair, featureParts };
-    for (const [feature, hosted] of features) featureParts.set(feature, hosted.lead(primary));
-    term.resume();
-    repair.restart();
+    this.#termStartedAt = this.#now();
+    const primary = this.#createPrimary(log);
+    primary.term.resume();
+    primary.repair.restart();
     this.primary = primary;
     log.signal.addEventListener("abort", () => {
       if (this.primary === primary) this.primary = undefined;
@@ -120,11 +119,10 @@ export class HostedShard implements ReadableState {
   postponeMove(move: PendingMove): boolean {
     const term = this.primary?.term;
     if (term === undefined) return false;
-    const isRecovering = term.mayFollowCrash &&
-      this.#dependencies.code.type.host.now() - this.#ledSinceMs < recoveryMs;
+    if (!move.isUrgent && this.#isRecovering(term)) return true;
     // The next primary would start a repair from its beginning.
-    const prefersToStay = isRecovering || term.needsRepair;
-    return (prefersToStay && !move.isUrgent) || term.handlers.postpone(move);
+    if (!move.isUrgent && term.needsRepair) return true;
+    return term.handlers.postpone(move);
   }
 
   cancelMove(): void {
@@ -138,5 +136,37 @@ export class HostedShard implements ReadableState {
     for (const part of term.parts) part.close?.();
     participant.close();
     await term.locks.idle();
+  }
+
+  #createPrimary(log: ShardPrimary): LedShard {
+    const { code, features, counters, deadlines, receivers, isRunning } = this.#dependencies;
+    const { type } = code;
+
+    // What every kind of data has: locks and commits, rows for backups, watches, messages to other
+    // shards, and transactions.
+    const term = new Term(type, log, this.copy, deadlines, this.#layout);
+    const cut = new CutRows(type, term, isRunning);
+    const subscriptions = new Subscriptions(type.host, type.name, term);
+    const outbox = term.add(new Outbox(type, term, receivers));
+    const participant = new ShardParticipant({ ...this.#dependencies, type, term, subscriptions });
+    const base = { type, term, cut, subscriptions, outbox, participant, counters, isRunning };
+
+    // The code of the session type, queue or workflow.
+    const runner = code.start(base);
+    const repair = new ShardRepair(base, (rows, signal) => runner.repair(rows, signal));
+
+    // A feature gets the whole primary, including the features before it.
+    const featureParts = new Map<ShardFeature, unknown>();
+    const primary = { ...base, runner, repair, featureParts };
+    for (const [feature, hosted] of features) featureParts.set(feature, hosted.lead(primary));
+    return primary;
+  }
+
+  #isRecovering(term: Term): boolean {
+    return term.mayFollowCrash && this.#now() - this.#termStartedAt < recoveryMs;
+  }
+
+  #now(): number {
+    return this.#dependencies.code.type.host.now();
   }
 }

@@ -1,8 +1,14 @@
 /**
  * Gives the outcomes of jobs to the runs of one shard, which wait for them outside memory.
  *
- * After a restore or a loss of data on either side, a job may have forgotten its watcher, or a run
- * an outcome. The queue then gets a new _epoch_, and each step of an earlier one asks again.
+ * A step that waits for a job registers with the job's queue, which then reports the outcome. After
+ * a restore or a loss of data on either side, the queue may have forgotten the step, or the run an
+ * outcome. So each step records the _epoch_ in which it registered:
+ *
+ * 1. Each shard has a _history_, an id that changes when it is restored or loses data.
+ * 2. When the history of either side changes, this shard gives the queue a new epoch.
+ * 3. A _sweep_ goes through all waiting runs, and wakes those with a step of an earlier epoch.
+ * 4. Those steps register again.
  */
 import { withoutCallContext } from "../../../../core/mod.ts";
 import type { JobOutcome, OutcomePage } from "../../shared/watched_jobs.ts";
@@ -13,7 +19,7 @@ import { JobFeed } from "./job_feed.ts";
 import type { WatchedQueue } from "../state/store.ts";
 
 /** The number of waiting runs that are checked for steps of an earlier epoch at a time. */
-const sweptRuns = 100;
+const sweepPageSize = 100;
 
 /** The runs of a shard. */
 export interface WaitingRuns extends Pick<TaskOwner, "workflow" | "shard" | "store"> {
@@ -30,33 +36,28 @@ export class JobOutcomes implements JobWatch {
   readonly #runs: WaitingRuns;
   readonly #queues: Map<string, WatchedQueue>;
   readonly #feeds = new Map<string, JobFeed>();
-  /** The position in the index of waiting runs up to which they are checked. */
-  #sweptTo = "";
+  /** The last position in the index of waiting runs that the current sweep has checked. */
+  #sweptTo: string | undefined;
 
   constructor(runs: WaitingRuns) {
     this.#runs = runs;
     this.#queues = runs.store.watchedQueues();
-    for (const queue of this.#queues.keys()) this.feedOf(queue);
+    for (const queue of this.#queues.keys()) this.#startFeed(queue);
   }
 
   epochOf(queue: string): string {
-    const { epoch } = this.#queues.get(queue) ?? this.#save(queue, { epoch: this.#newEpoch() });
-    this.feedOf(queue);
-    return epoch;
+    if (!this.#queues.has(queue)) this.#save(queue, { epoch: this.#newEpoch() });
+    if (!this.#feeds.has(queue)) this.#startFeed(queue);
+    return this.#queues.get(queue)!.epoch;
   }
 
   isWatched({ target, watchEpoch }: StepRecord): boolean {
-    return watchEpoch !== undefined && watchEpoch === this.#queues.get(target?.name!)?.epoch;
+    if (target === undefined || watchEpoch === undefined) return false;
+    return watchEpoch === this.#queues.get(target.name)?.epoch;
   }
 
   feedOf(queue: string): JobFeed {
-    return this.#feeds.getOrInsertComputed(
-      queue,
-      () =>
-        withoutCallContext(() =>
-          new JobFeed(this.#runs, queue, (page) => this.#apply(queue, page))
-        ),
-    );
+    return this.#feeds.get(queue) ?? this.#startFeed(queue);
   }
 
   /** Wakes some of the runs that have steps of an earlier epoch. Returns false if none are left. */
@@ -64,54 +65,71 @@ export class JobOutcomes implements JobWatch {
     const runs = this.#runs;
     const { store } = runs;
     if (!store.meta.mustSweep) return false;
-    const page = store.list("waiting", this.#sweptTo, sweptRuns);
+    const page = store.list("waiting", this.#sweptTo ?? "", sweepPageSize);
     for (const [position, id] of page) {
       const run = runs.find(id)!;
-      const isStale = (step: StepRecord): boolean =>
-        step.watchEpoch !== undefined && step.endedAt === undefined && !this.isWatched(step);
-      if (store.steps(run).some(isStale)) runs.notify(run);
+      if (store.steps(run).some((step) => this.#mustRegisterAgain(step))) runs.notify(run);
       this.#sweptTo = position;
     }
-    if (page.length < sweptRuns) store.saveMeta({ mustSweep: undefined });
-    return page.length === sweptRuns;
+    const isLastPage = page.length < sweepPageSize;
+    if (isLastPage) store.saveMeta({ mustSweep: undefined });
+    return !isLastPage;
   }
 
-  #apply(queue: string, page: OutcomePage): void {
+  #mustRegisterAgain(step: StepRecord): boolean {
+    const waitsForJob = step.watchEpoch !== undefined && step.endedAt === undefined;
+    return waitsForJob && !this.isWatched(step);
+  }
+
+  /** Starts to fetch a queue's outcomes. The feed outlives the call that first needs it. */
+  #startFeed(queue: string): JobFeed {
+    const handlePage = (page: OutcomePage): void => this.#handlePage(queue, page);
+    const feed = withoutCallContext(() => new JobFeed(this.#runs, queue, handlePage));
+    this.#feeds.set(queue, feed);
+    return feed;
+  }
+
+  #handlePage(queue: string, page: OutcomePage): void {
     const { store, shard } = this.#runs;
     if (store.refusal !== undefined) throw store.refusal;
     const history = `${shard.history} ${page.history}`;
     const known = this.#queues.get(queue)!;
     if (known.history === undefined) this.#save(queue, { ...known, history });
-    else if (known.history !== history) {
-      store.saveMeta({ mustSweep: true });
-      this.#save(queue, { history, epoch: this.#newEpoch() });
-      this.#sweptTo = "";
-      this.#runs.startSweep();
-    }
+    else if (known.history !== history) this.#startEpoch(queue, history);
     for (const [, outcome] of page.outcomes) this.#deliver(queue, outcome);
   }
 
+  #startEpoch(queue: string, history: string): void {
+    this.#runs.store.saveMeta({ mustSweep: true });
+    this.#save(queue, { history, epoch: this.#newEpoch() });
+    this.#sweptTo = undefined;
+    this.#runs.startSweep();
+  }
+
+  /** Gives an outcome to the step that its tag names, if that still waits for it. */
   #deliver(queue: string, outcome: JobOutcome): void {
     const runs = this.#runs;
     const { store } = runs;
     const tag = parseJobTag(outcome.tag);
-    const run = tag && runs.find(tag.id);
-    const step = run && runs.findStep(run, tag.index);
+    if (tag === undefined) return;
+    const run = runs.find(tag.id);
+    if (run === undefined) return;
+    const step = runs.findStep(run, tag.index);
     if (step?.target?.id !== outcome.id || step.target.name !== queue) return;
+    const isWaiting = step.endedAt === undefined && !step.isStuck && step.reply === undefined;
+    if (!isWaiting) return;
     // An outcome from before a retry must not fail the step again.
-    const isOpen = step.endedAt === undefined && !step.isStuck && step.reply === undefined;
-    if (!isOpen || tag!.retries !== (step.retries ?? 0)) return;
+    if (tag.retries !== (step.retries ?? 0)) return;
     store.atomically(() => {
       step.reply = replyOfJob(queue, outcome, store.time);
-      store.saveStep(run!, step);
-      runs.notify(run!);
+      store.saveStep(run, step);
+      runs.notify(run);
     });
   }
 
-  #save(queue: string, watched: WatchedQueue): WatchedQueue {
+  #save(queue: string, watched: WatchedQueue): void {
     this.#queues.set(queue, watched);
     this.#runs.store.saveWatchedQueue(queue, watched);
-    return watched;
   }
 
   #newEpoch(): string {

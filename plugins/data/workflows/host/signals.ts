@@ -9,13 +9,10 @@ import {
 import { hasEnded, type RunRecord } from "../state/records.ts";
 import { encodeParsed, hashOf, replySchema, signalSchema } from "../state/values.ts";
 import { longPollMs, type ReplyAnswer, type SignalRequest } from "../requests/wire.ts";
-import { claimsDigest, differentClaims } from "../../../shared/calls/gateway_client.ts";
 import { type Call, definitionWith, existing, labelOf, type RunRef } from "./call.ts";
+import { hasSignalKey, signalKeyOf, withSignalKey } from "./signal_keys.ts";
 import { newRun, startRun } from "./starts.ts";
 import { logDroppedFields } from "../../shared/dropped_fields.ts";
-
-/** The number of a run's latest signals whose idempotency keys are remembered. */
-const maxSignalKeys = 256;
 
 /**
  * Stores a signal, and first the run if the request may start it.
@@ -26,34 +23,37 @@ export function sendSignal<T>(
   request: SignalRequest,
   answer: (ticket: string) => T,
 ): T {
-  const { runs, runs: { store }, context, id } = call;
+  const { runs, context, id } = call;
+  const { store } = runs;
   const { name, value, start, wantsReply } = request;
   const { idempotencyKey, client, sequence } = context.sessionCall;
   const isNew = start !== undefined && runs.find(id) === undefined;
-  const run = isNew
-    ? newRun(call, start, { requestId: requestIdOf(call.context) })
-    : existing(call);
-  const key = idempotencyKey && hashOf(name, idempotencyKey).slice(0, 16);
-  // Only its sender can know it.
+  const run = isNew ? newRun(call, start, { requestId: requestIdOf(context) }) : existing(call);
+
+  // A retry gets the same ticket, which only the signal's sender can know.
   const ticket = hashOf(id, run.startedAt, name, idempotencyKey ?? [client, sequence]);
-  const claims = key && claimsDigest(context.metadata, context.ambient.depth);
-  const first = key && run.signalKeys?.find((it) => it.startsWith(`${key}:`));
-  if (first && first !== `${key}:${claims}`) throw differentClaims(labelOf(call));
-  const isRepeat = (key && run.signalKeys?.includes(key)) ||
-    (wantsReply && store.replies.get(ticket) !== undefined);
-  if (isRepeat) return answer(ticket);
+  const key = signalKeyOf(call, name);
+  if (key !== undefined && hasSignalKey(call, run, key)) return answer(ticket);
+  if (wantsReply && store.replies.get(ticket) !== undefined) return answer(ticket);
+
   checkOpen(call, run);
   const definition = definitionWith(call, run.version, wantsReply ? "replies" : "signals", name);
   const bytes = encodeSignal(call, definition, name, value);
-  if (wantsReply) replySchema(definition, name);
+  if (wantsReply) checkHasReply(definition, name);
+
   return store.atomically(() => {
     if (isNew) startRun(call, run);
-    if (key) run.signalKeys = withKey(run.signalKeys ?? [], key, claims);
+    if (key !== undefined) run.signalKeys = withSignalKey(run.signalKeys ?? [], key);
     if (wantsReply) store.replies.open(ticket, id);
     store.addSignal(run, name, bytes, wantsReply ? ticket : undefined);
     runs.notify(run);
     return answer(ticket);
   }, context);
+}
+
+/** @throws if the workflow declares no reply to a signal. */
+function checkHasReply(definition: WorkflowDefinition, name: string): void {
+  replySchema(definition, name);
 }
 
 /** Encodes a signal as its run's version reads it, and logs the fields that this drops. */
@@ -68,24 +68,6 @@ export function encodeSignal(
   const signal = { kind: "signal", subject, stored: value, parsed: decode(bytes) } as const;
   logDroppedFields(workflow.parts.log, signal, { workflow: workflow.name, id, signal: name });
   return bytes;
-}
-
-/**
- * Adds a key, and drops the oldest. Claims are entries of the form `<key>:<claims>`, which are stored
- * before all keys.
- */
-export function withKey(
-  entries: readonly string[],
-  key: string,
-  claims: string | undefined,
-): string[] {
-  const keys = [...entries.filter((it) => !it.includes(":")), key];
-  const dropped = keys.splice(0, keys.length - maxSignalKeys);
-  const allClaims = entries
-    .filter((it) => it.includes(":"))
-    .filter((it) => !dropped.some((old) => it.startsWith(`${old}:`)));
-  if (claims !== undefined) allClaims.push(`${key}:${claims}`);
-  return [...allClaims, ...keys];
 }
 
 /** @throws `conflict` if a run has ended; `overloaded` if it has too many signals to receive. */
@@ -130,7 +112,8 @@ function replyOf(ref: RunRef, ticket: string): ReplyAnswer {
   if (reply.refusal !== undefined) return { state: "refused", reason: reply.refusal };
   if (reply.value !== undefined) return { state: "replied", value: decode(reply.value) };
   const run = ref.runs.find(ref.id);
-  const isWaiting = run !== undefined && !hasEnded(run) &&
-    (reply.receivedBy ?? run.number) === run.number;
-  return { state: isWaiting ? "pending" : "unanswered" };
+  if (run === undefined || hasEnded(run)) return { state: "unanswered" };
+  // A later run under the same id cannot answer what an earlier one has received.
+  const isForEarlierRun = reply.receivedBy !== undefined && reply.receivedBy !== run.number;
+  return { state: isForEarlierRun ? "unanswered" : "pending" };
 }

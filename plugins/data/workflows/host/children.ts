@@ -1,0 +1,81 @@
+/** Answers the requests between a parent run and its child, whose shards differ. */
+import { CallError, notOwner } from "../../../../core/mod.ts";
+import type { Requests } from "../requests/wire.ts";
+import { notifyParent } from "../run/remote.ts";
+import { isFinished, type Parent, type RunRecord } from "../state/records.ts";
+import { idempotencyKeyOf } from "../state/values.ts";
+import { authorizeHost, type Call, labelOf } from "./call.ts";
+import { prepareRetry } from "./recovery.ts";
+import type { ShardRuns } from "./shard_runs.ts";
+import { newRun, startRun } from "./starts.ts";
+
+/** Starts the child of a parent's step. The parent repeats this until it hears of the child's end. */
+export async function startChild(
+  call: Call,
+  { parent, isCancelled, requestId, ...request }: Parameters<Requests["startChild"]>[0],
+): Promise<null> {
+  authorizeHost(call, parent.name);
+  let run = call.runs.find(call.id);
+  const ending = isCancelled ? { state: "cancelled" } as const : undefined;
+  if (run === undefined || wasUndone(run, parent)) {
+    run = startRun(call, newRun(call, request, { parent, ending, requestId }), run);
+  }
+  if (run.parent?.key !== parent.key) {
+    throw new CallError("already_exists", `${labelOf(call)} already exists`, {
+      remedy: "Give each child its own id.",
+    });
+  }
+  const isRetry = run.parent.retries < parent.retries;
+  // A finished child that its parent cancels does not run again.
+  const staysFinished = isFinished(run) && (isCancelled || !isRetry);
+  if (staysFinished) {
+    // The parent has not heard of the end, or has forgotten it in a restore.
+    await notifyParent(call.runs, isRetry ? { ...run, parent } : run);
+  } else if (isRetry) {
+    retryChild(call.runs, run, parent);
+  }
+  return null;
+}
+
+/** Gives a child's outcome to the parent's step that waits for it. */
+export function childEnded(
+  call: Call,
+  { parent, outcome }: Parameters<Requests["childEnded"]>[0],
+): null {
+  const { runs, id } = call;
+  const { store } = runs;
+  const run = runs.find(id);
+  if (run === undefined) return null;
+  const step = runs.findStep(run, parent.step);
+  if (!step?.target || step.endedAt !== undefined) return null;
+  // A late repeat from before a retry must not fail the step again.
+  if (idempotencyKeyOf(run, step) !== parent.key) return null;
+  if (parent.retries < (step.retries ?? 0)) return null;
+  authorizeHost(call, step.target.name);
+  return store.atomically(() => {
+    step.reply ??= { ...outcome, at: store.time };
+    store.saveStep(run, step);
+    runs.notify(run);
+    return null;
+  });
+}
+
+/** True if the step that started a child was undone, and now needs a new child under the same id. */
+function wasUndone(child: RunRecord, { name, id, step, key, retries }: Parent): boolean {
+  const { parent } = child;
+  const isSameStep = parent?.name === name && parent.id === id && parent.step === step;
+  if (!isSameStep || parent.key === key || parent.retries >= retries) return false;
+  if (isFinished(child)) return true;
+  if (child.ending?.isSettled) throw notOwner("the child is just ending", false);
+  return false;
+}
+
+/** The parent's step runs again. A child that has completed meanwhile only reports that again. */
+function retryChild(runs: ShardRuns, run: RunRecord, parent: Parent): void {
+  if (run.ending?.isSettled && !isFinished(run)) throw notOwner("the child is just ending", false);
+  const hasFailed = isFinished(run) && run.state !== "completed";
+  if (hasFailed) Object.assign(run, prepareRetry(runs.store, run));
+  run.parent = parent;
+  runs.wake(run);
+  runs.store.save(run);
+}
