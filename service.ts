@@ -158,7 +158,7 @@ export { RetryLaterError, type RetryLaterOptions } from "./core/kit/retry_later.
 export { defineService } from "./core/kit/define_service.ts";
 export { anyOf } from "./core/kit/any_of.ts";
 export { defineSession } from "./core/kit/define_session.ts";
-export { defineTable } from "./core/kit/define_table.ts";
+export { defineTable } from "./core/tables/define_table.ts";
 export { defineWorkflow } from "./core/kit/define_workflow.ts";
 export {
   CallError,

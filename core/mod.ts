@@ -337,7 +337,6 @@ export {
   serviceName,
 } from "./kit/define_service.ts";
 export { defineSession } from "./kit/define_session.ts";
-export { defineTable, isTable, stateVersionOf, type TableMethodName } from "./kit/define_table.ts";
 export { checkWorkflow, defineWorkflow, isWorkflow } from "./kit/define_workflow.ts";
 export { exitOnOldDeno, unsupportedDeno } from "./kit/deno_version.ts";
 export { type ErrorReason, statedReason } from "./kit/error_reason.ts";
@@ -432,10 +431,7 @@ export {
   type SessionCallContext,
   type SubscriptionMarker,
 } from "./kit/session_call.ts";
-export { checkTable, noRecord, type TableCalls, tableRecords } from "./kit/table_client.ts";
-export { editOf, recordChanged, type RecordEdit } from "./kit/record_edit.ts";
 export type { RecordToCheck, TableCaller } from "./kit/session_call.ts";
-export { givenFields, hasRecordRules, schemaOfFields } from "./kit/table_fields.ts";
 export { shortLived } from "./kit/short_lived.ts";
 export { allocate, copyOf, maxSlabMessageBytes, ownedBytes, stagedOf } from "./kit/slab.ts";
 export {
@@ -470,3 +466,12 @@ export {
   untilAborted,
   withTimeout,
 } from "./kit/timeout.ts";
+export {
+  defineTable,
+  isTable,
+  stateVersionOf,
+  type TableMethodName,
+} from "./tables/define_table.ts";
+export { checkTable, noRecord, type TableCalls, tableRecords } from "./tables/table_client.ts";
+export { editOf, recordChanged, type RecordEdit } from "./tables/record_edit.ts";
+export { givenFields, hasRecordRules, schemaOfFields } from "./tables/table_fields.ts";

@@ -2,7 +2,7 @@
 import { isDeepStrictEqual } from "node:util";
 import type { SessionCallOptions } from "../contracts/sessions.ts";
 import { isPlain } from "../kernel/config.ts";
-import { CallError } from "./failure.ts";
+import { CallError } from "../kit/failure.ts";
 
 /** What the `get` and the `update` of one such attempt share. */
 export interface RecordEdit {

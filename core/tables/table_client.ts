@@ -3,9 +3,9 @@ import type { ServiceDefinition } from "../contracts/services.ts";
 import type { SessionCallOptions } from "../contracts/sessions.ts";
 import type { TableRecords } from "../contracts/tables.ts";
 import { isTable, type TableMethodName } from "./define_table.ts";
-import { CallError } from "./failure.ts";
+import { CallError } from "../kit/failure.ts";
 import { computeChanges, type RecordEdit, withEdit } from "./record_edit.ts";
-import { keyProblem } from "./session_call.ts";
+import { keyProblem } from "../kit/session_call.ts";
 
 /** How the calls of a table's client are made. */
 export interface TableCalls {

@@ -12,7 +12,7 @@ import type { SessionMethods } from "../contracts/sessions.ts";
 import type { AnyTable, TableDefinition, TableMethods, TableParts } from "../contracts/tables.ts";
 import { isPlain } from "../kernel/config.ts";
 import { MycnetError } from "../kernel/errors.ts";
-import { defineSessionAs, schemaOf } from "./define_session.ts";
+import { defineSessionAs, schemaOf } from "../kit/define_session.ts";
 
 /** More shards make each query dearer, and one host can lead only so many at full speed. */
 const defaultShards = 4;
