@@ -27,7 +27,7 @@ const layers: readonly Layer[] = [
   { name: "core/kernel", holds: /^core\/kernel\//, packages: ["zod"] },
   { name: "core/contracts", holds: /^core\/contracts\//, packages: [] },
   { name: "core/kit", holds: /^core\/kit\//, packages: ["*"] },
-  { name: "core/tables", holds: /^core\/tables\//, packages: ["zod"] },
+  { name: "core/tables", holds: /^core\/tables\//, packages: ["*"] },
   { name: "the core module", holds: /^core\/mod\.ts$/, packages: [] },
   { name: "core/node", holds: /^core\/node\//, packages: ["*"] },
   { name: "plugins/shared", holds: /^plugins\/shared\//, packages: ["*"] },

@@ -151,7 +151,7 @@ export class HostedShard implements ReadableState {
     const participant = new ShardParticipant({ ...this.#dependencies, type, term, subscriptions });
     const base = { type, term, cut, subscriptions, outbox, participant, counters, isRunning };
 
-    // The code of the session type, queue or workflow.
+    // The code of the type: the handlers of sessions, or an engine.
     const runner = code.start(base);
     const repair = new ShardRepair(base, (rows, signal) => runner.repair(rows, signal));
 
