@@ -14,6 +14,11 @@ function tableUnder(heading: string): string[][] {
   return rows.slice(2).map((row) => row.split("|").slice(1, -1).map((cell) => cell.trim()));
 }
 
+/** The promises crash a server while a handler runs, when a `high` message is acknowledged. */
+function guaranteeText({ name, guarantee }: typeof kinds[number]): string {
+  return name === "high message" ? `${guarantee}, if acknowledged` : guarantee;
+}
+
 Deno.test("the manual lists each promise", () => {
   assert.deepEqual(tableUnder("Promises"), promises.map((it) => [it.title, it.sentence]));
 });
@@ -27,7 +32,7 @@ Deno.test("the manual lists each exception", () => {
 });
 
 Deno.test("the manual lists each kind of work with its guarantee", () => {
-  const expected = kinds.map((it) => [it.name, it.guarantee, it.isStored ? "yes" : "no"]);
+  const expected = kinds.map((it) => [it.name, guaranteeText(it), it.isStored ? "yes" : "no"]);
   assert.deepEqual(tableUnder("Kinds of work"), expected);
 });
 
