@@ -61,13 +61,14 @@ export const clusterIncidents: Record<string, IncidentScript> = {
   async MycnetShardsUnderReplicated(site, incident) {
     const node = await site.start("aw");
     program(node);
-    for (let count = 0; count < 200; count++) {
+    for (let count = 0; count < 1000; count++) {
       const bytes = crypto.getRandomValues(new Uint8Array(40_000));
       await node.table(users).put(`u${count}`, { name: bytes.toBase64() });
     }
-    site.sim.link("a", "w", { bytesPerSecond: 5000 });
+    site.sim.link("a", "w", { bytesPerSecond: 45_000 });
     program(site.nodes.w.value);
-    await incident.fires({ after: 12, labels: { log: "user" }, shows: [/"user".*"w"/] });
+    const shows = [/"w" has not caught up/];
+    await incident.fires({ after: 12, labels: { log: "user" }, shows });
     site.sim.link("a", "w", { bytesPerSecond: Infinity });
     await incident.clears(4);
   },
