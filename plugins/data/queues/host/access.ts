@@ -4,6 +4,7 @@ import { type PolicyQuestion, questionsOf } from "@mycnet/protocols/policy";
 import { CallError, type Policy } from "../../../../core/mod.ts";
 import type { JobBatch, NewJob } from "../../shared/jobs.ts";
 import type { OutcomeRequest } from "../../shared/watched_jobs.ts";
+import { isFinished, type Job } from "../state/jobs.ts";
 import { operationOf, type RefusedPart } from "../requests/wire.ts";
 
 const remedies: Readonly<Record<string, string>> = {
@@ -20,11 +21,18 @@ export class QueueAccess {
   readonly #policy: Policy;
   readonly #caller: Principal;
   readonly #queue: string;
+  readonly #findJob: (id: string) => Job | undefined;
 
-  constructor(policy: Policy, caller: Principal, queue: string) {
+  constructor(
+    policy: Policy,
+    caller: Principal,
+    queue: string,
+    findJob: (id: string) => Job | undefined,
+  ) {
     this.#policy = policy;
     this.#caller = caller;
     this.#queue = queue;
+    this.#findJob = findJob;
   }
 
   get mayWork(): boolean {
@@ -66,12 +74,20 @@ export class QueueAccess {
   }
 
   /** To replace a job is to cancel it, and to watch one is to learn its result. */
-  #questionsOfJob({ id, replace, watch }: NewJob): PolicyQuestion[] {
-    return [
-      ...this.#questions("add", id),
-      ...replace ? this.#questions("cancel", id) : [],
-      ...watch ? this.#questions("result", id) : [],
-    ];
+  #questionsOfJob(job: NewJob): PolicyQuestion[] {
+    const { id, replace, watch } = job;
+    const questions = this.#questions("add", id);
+    if (replace || this.#takesOver(job)) questions.push(...this.#questions("cancel", id));
+    if (watch) questions.push(...this.#questions("result", id), ["host", watch.watcher.type, {}]);
+    return questions;
+  }
+
+  /** True for a watch on another's unfinished job. It may stop the job, and ends an earlier watch. */
+  #takesOver({ id, randomId, watch }: NewJob): boolean {
+    const wanted = id ?? randomId;
+    if (watch === undefined || wanted === undefined) return false;
+    const known = this.#findJob(wanted);
+    return known !== undefined && !isFinished(known) && known.watcher?.type !== watch.watcher.type;
   }
 
   #questions(method: string, key?: string | null): PolicyQuestion[] {

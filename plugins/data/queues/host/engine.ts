@@ -156,8 +156,11 @@ export class QueueEngine implements ShardEngine {
   }
 
   #accessOf(caller: Principal, name: string): QueueAccess {
-    if (serviceName.test(name)) return new QueueAccess(this.#dependencies.policy, caller, name);
-    throw new CallError("invalid_argument", `${JSON.stringify(name)} is no queue's name`);
+    if (!serviceName.test(name)) {
+      throw new CallError("invalid_argument", `${JSON.stringify(name)} is no queue's name`);
+    }
+    const findJob = (id: string) => this.queues.get(name)?.queue.get(id);
+    return new QueueAccess(this.#dependencies.policy, caller, name, findJob);
   }
 
   /** Gives the jobs of workers that have lost their permission to others. */

@@ -149,7 +149,7 @@ function* updateOlder(
   const after = declared ? withUnknownFields(changed, before, declared.pick(before)) : changed;
   const converted = yield* convert(type, draft, after);
   draft.state = converted.parsed;
-  return after;
+  return resultOf(type, draft, after);
 }
 
 /** @throws `conflict` if the record is not the one that an update's changes were computed from. */
