@@ -120,6 +120,7 @@ const plugin: Plugin<Invitations> = definePlugin({
             await readTextIfExists(nodePaths(settings.stateDir, id).node) !== undefined;
         },
         isNamed: (node) => needs.policy.isNamed(node),
+        isConfined: (node) => needs.policy.isConfined(node),
         seeds: () => [
           ...peers.addresses.slice(0, 1),
           ...peers.list().filter((it) => it.type === "sclerotia" && it.state === "alive")

@@ -19,7 +19,12 @@ const host = createHost();
 export function startIssuer(
   { stateDir }: TestAuthority,
   id: string,
-  options: { readonly host?: Host; readonly port?: number; readonly log?: string[] } = {},
+  options: {
+    readonly host?: Host;
+    readonly port?: number;
+    readonly log?: string[];
+    readonly policy?: Record<string, unknown>;
+  } = {},
 ): Promise<Node> {
   const log = (_level: string, message: string, fields: unknown) =>
     void options.log?.push(`${message} ${JSON.stringify(fields)}`);
@@ -27,7 +32,13 @@ export function startIssuer(
     config: false,
     host: options.host ?? createHost({ log }),
     node: { id, stateDir, bindAddress: `127.0.0.1:${options.port ?? 0}` },
-    plugins: { admin: false, swim: false, "http-gateway": false, prometheus: false },
+    plugins: {
+      admin: false,
+      swim: false,
+      "http-gateway": false,
+      prometheus: false,
+      policy: options.policy ?? {},
+    },
   });
 }
 

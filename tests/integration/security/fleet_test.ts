@@ -30,7 +30,7 @@ clusterTest("a shared token does not take an id that the policy names", async ()
   });
   assert.notEqual((await new Machine("reports").join(shared)).id, "reports");
   assert.equal((await new Machine("meter-1").join(shared, true)).id, "meter-1");
-  const { read: own } = await invite(hub, { type, id: "reports" });
+  const { read: own } = await invite(hub, { type, node: "reports" });
   assert.equal((await new Machine("reports").join(own, true)).id, "reports");
 });
 

@@ -116,11 +116,13 @@ clusterTest("join renews within the token's rights after the old issuer was remo
     await using a = await startIssuer(cluster, "a");
     const token = await invite(a, { site: "north", role: "admin" });
     for (const id of ["kiosk", "banned", "taken"]) await join(id, 0, token);
+    await join("meter", 0, await invite(a, { role: "meter" }));
   }
   await cluster.issue([{ id: "taken", type: "hyphae" }]);
   await using namesake = await Machine.create(cluster, "taken");
   const host = adjustableHost();
-  const b = await startIssuer(hub, "b", { host });
+  const policy = { allow: [{ tags: { role: "meter" }, only: true }] };
+  const b = await startIssuer(hub, "b", { host, policy });
   hub.node = b;
   const kiosk = await createNode({
     config: `${folder.path}/kiosk/deno.json`,
@@ -143,6 +145,7 @@ clusterTest("join renews within the token's rights after the old issuer was remo
   assert.deepEqual({ ...tagsOf(chain[0]) }, { site: "north" });
   assert.match((await join("banned", 8 * day, token)).err, /"banned" was removed/);
   assert.match((await join("taken", 8 * day, token)).err, /"taken" already exists/);
+  assert.match((await join("meter", 8 * day, token)).err, /would no longer be confined/);
 });
 
 clusterTest("join renews a node that the token's node never had a link to", async () => {

@@ -52,7 +52,7 @@ import {
 import { maxTags, namesIn } from "../../../shared/certificates/chain.ts";
 import { parsePem } from "../../../shared/certificates/credentials.ts";
 import type { Enroller } from "../enrolment/slots.ts";
-import { judgeExpired } from "./expired_certificate.ts";
+import { type ExpiredVerdict, judgeExpired } from "./expired_certificate.ts";
 import type { InvitationStore } from "./store.ts";
 
 /** Maximum concurrent joins, apart from brief bursts. */
@@ -73,6 +73,7 @@ export interface JoinServerDependencies {
   readonly isTaken: (id: string, key: string) => Promise<boolean>;
   /** Whether the policy names this id, and so gives it rights of its own. */
   readonly isNamed: (node: Actor) => boolean;
+  readonly isConfined: (node: Actor) => boolean;
   /** Seed addresses for the joiner, including this node's. */
   readonly seeds: () => readonly string[];
   readonly gossipKeys: () => readonly string[] | undefined;
@@ -270,9 +271,30 @@ export class JoinServer implements Disposable {
     if (expired === undefined || replace) return await this.#issueNew(token, key, wanted, exact);
     const old = judgeExpired({ ...request, id }, expired, identity, now);
     if (old.isTrusted) return await this.#issue(token, key, old.renewal);
+    return await this.#issueNarrowed(token, key, wanted, old);
+  }
+
+  /** Renews a certificate that proves nothing, with the tags that both it and the token have. */
+  async #issueNarrowed(
+    token: string,
+    key: string,
+    wanted: CertificateRequest & { readonly tags: Readonly<Record<string, string>> },
+    old: ExpiredVerdict & { readonly isTrusted: false },
+  ): Promise<Certified> {
+    const { host, isConfined } = this.#dependencies;
+    const { id, type } = wanted;
     const tags = Object.fromEntries(
       Object.entries(wanted.tags).filter(([name, value]) => old.tags[name] === value),
     );
+    // A tag can also take rights away, so fewer tags may mean more rights.
+    const wasConfined = [old.tags, wanted.tags].some((tags) => isConfined({ id, type, tags }));
+    if (wasConfined && !isConfined({ id, type, tags })) {
+      const message = `"${id}" would no longer be confined, because its tags differ from the ` +
+        `token's and its certificate proves nothing: ${old.reason}`;
+      throw new MycnetError("permission_denied", message, {
+        remedy: `Run \`mycnet invite --id ${id}\` with a --tag for each of its tags.`,
+      });
+    }
     const certified = await this.#issueNew(token, key, { ...wanted, tags }, true);
     const dropped = Object.keys(old.tags).filter((name) => !Object.hasOwn(tags, name));
     if (dropped.length > 0) {
