@@ -26,6 +26,7 @@ import { advertisedHost } from "./advertise.ts";
 import { withOwnRuntime } from "../../new/link.ts";
 import { startOptions } from "../../port_offset.ts";
 import { declaredNode, stateDirOf } from "../../state_folder.ts";
+import { keepOwner } from "../../state_owner.ts";
 
 const specs = {
   cluster: {
@@ -253,6 +254,7 @@ async function run(context: CommandContext<typeof specs>): Promise<number> {
     return exitCodes.ok;
   }
 
+  await using _owner = await keepOwner(stateDir);
   const result = await initCluster({
     stateDir,
     nodes,

@@ -52,6 +52,7 @@ import { serviceUnit } from "../../joining/service.ts";
 import { cacheOfUser, closedFolder } from "../../joining/unit_user.ts";
 import { writableFolders } from "../../joining/writable_folders.ts";
 import { moduleSpecifier, refuseSecondApp } from "../../module.ts";
+import { keepOwner } from "../../state_owner.ts";
 import { advertisedHost } from "./advertise.ts";
 import { withOwnRuntime } from "../../new/link.ts";
 import { printable } from "../../output.ts";
@@ -321,10 +322,12 @@ async function joinedNode(
   context: Context,
 ): Promise<LocalNode> {
   const { runtime, options } = context;
-  // Asking for a unit never adds a node beside those that `mycnet init` has created.
+  // Asking for a unit never adds a node beside one of its type that `mycnet init` has created.
   const nodes = options.service ? await nodesIn(clusterPaths(stateDir).nodes) : [];
-  const hasOwn = nodes.some((it) => it.token !== undefined && it.type === token.type);
-  const existing = hasOwn ? undefined : chosenNode(nodes, file, context);
+  const alike = nodes.filter((it) => it.type === token.type);
+  const hasOwn = alike.some((it) => it.token !== undefined);
+  const existing = hasOwn ? undefined : chosenNode(alike, file, context);
+  await using _owner = await keepOwner(stateDir);
   using folder = await openJoiningFolder(stateDir, token, runtime.host, options.id, existing?.id);
   const before = folder.joined;
   const outcome = before === undefined

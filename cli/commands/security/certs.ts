@@ -23,6 +23,7 @@ import { parsePem } from "../../../plugins/shared/certificates/credentials.ts";
 import { checkFolderFormats } from "../../../plugins/cluster/identity/folder_formats.ts";
 import { generatePrivateKey } from "../../../plugins/cluster/identity/keys.ts";
 import { AdminClient, adminOptions } from "../../admin_client.ts";
+import { keepOwner } from "../../state_owner.ts";
 import { type Command, type CommandContext, defineCommand } from "../../command.ts";
 import { type Cell, exitCodes } from "../../output.ts";
 import { stateFolder } from "../../state_folder.ts";
@@ -153,6 +154,7 @@ async function request({ io, out, runtime, options }: Context): Promise<number> 
   }
   const path = nodePaths(stateDir, node.id).intermediateKey;
   await checkFolderFormats(stateDir, [node.id]);
+  await using _owner = await keepOwner(stateDir);
   let key = await readSecret(path);
   if (key === undefined) await writeSecret(path, key = generatePrivateKey(), runtime.host);
   const { requestIntermediate } = await import("../../../plugins/cluster/identity/certificates.ts");

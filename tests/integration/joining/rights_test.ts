@@ -1,5 +1,6 @@
 /** What a machine gets when it joins or is invited again: its type, tags, policy and unit. */
 import assert from "node:assert/strict";
+import { readdir } from "node:fs/promises";
 import { join } from "node:path";
 import { DatabaseSync } from "node:sqlite";
 import { cli, FakeIo, FakeRuntime } from "../../../cli/fakes.ts";
@@ -124,3 +125,38 @@ clusterTest("of several nodes in a folder, --id chooses the one that gets a unit
   const { out } = await cli(["join", "--service", "--id", "b", "--json"], io, runtime);
   assert.match(await Deno.readTextFile(JSON.parse(out).service), /"--id" "b"$/m);
 });
+
+clusterTest("a token of another type adds its node beside the one that init created", async () => {
+  await using cluster = await testAuthority(["a"]);
+  await using a = await startHub(cluster, "a");
+  await using folder = await tempFolder();
+  const io = await machine(folder.path, { node: { stateDir: cluster.stateDir } });
+  const { token } = await a.get(invitations).invite({ type: "hyphae" });
+  const { code, out, err } = await cli(["join", token, "--service", "--json"], io, runtime);
+  assert.equal(code, exitCodes.ok, err);
+  const { type, joined } = JSON.parse(out);
+  assert.deepEqual({ type, joined }, { type: "hyphae", joined: true });
+});
+
+// Only root can give a folder to another user.
+if (Deno.uid() === 0) {
+  clusterTest("what root writes to a user's state folder belongs to that user", async () => {
+    await using cluster = await testAuthority(["a"]);
+    await using a = await startHub(cluster, "a");
+    await using folder = await tempFolder();
+    const stateDir = join(folder.path, "state");
+    const user = 54_321;
+    await Deno.mkdir(stateDir);
+    await Deno.chown(stateDir, user, user);
+    const io = await machine(folder.path, { node: { stateDir, bindAddress: "127.0.0.1:0" } });
+    for (const attempt of ["first join", "renewal"]) {
+      const { token } = await a.get(invitations).invite({ ...meter, node: "device" });
+      const { code, err } = await cli(["join", token, "--id", "device"], io, runtime);
+      assert.equal(code, exitCodes.ok, err);
+      const names = await readdir(stateDir, { recursive: true });
+      assert.ok(names.includes("nodes/device/key.pem"));
+      const ofRoot = names.filter((it) => Deno.statSync(join(stateDir, it)).uid !== user);
+      assert.deepEqual(ofRoot, [], attempt);
+    }
+  });
+}
