@@ -27,6 +27,7 @@ import { withOwnRuntime } from "../../new/link.ts";
 import { startOptions } from "../../port_offset.ts";
 import { declaredNode, stateDirOf } from "../../state_folder.ts";
 import { keepOwner } from "../../state_owner.ts";
+import { projectApp } from "./project_app.ts";
 
 const specs = {
   cluster: {
@@ -210,8 +211,9 @@ async function printNextSteps(
   result: InitResult,
   file: EditableConfig,
   stateDir: string,
-  { io, out, options, runtime }: CommandContext<typeof specs>,
+  context: CommandContext<typeof specs>,
 ): Promise<void> {
+  const { io, out, options, runtime } = context;
   const config = options.config === undefined ? "" : ` --config ${displayPath(file.path, io.cwd)}`;
   const made = result.nodes.filter(({ created }) => created);
   const all = await countNodes(stateDir);
@@ -219,12 +221,12 @@ async function printNextSteps(
   const isAlone = result.nodes.length === 1 && (file.value === undefined || all === 1);
   const usual = declaredNode(file.value).id ?? (isAlone ? result.nodes[0].id : undefined);
   const over = new Map(startOptions(made, earlier, file.value).map((it, at) => [made[at].id, it]));
-  const hasApp = await Deno.stat(resolve(io.cwd, "app.ts")).then(() => true, () => false);
-  const app = hasApp && runtime.app === undefined ? " app.ts" : "";
+  const app = await projectApp(context);
+  const start = app === undefined ? "node" : `node ${app}`;
   const { command = "mycnet" } = runtime.invocation;
   for (const { id } of result.nodes.slice(0, 10)) {
     const options = [...(id === usual ? [] : ["--id", id]), ...over.get(id) ?? []];
-    out.line([`  ${command} node${app}${config}`, ...options].join(" "));
+    out.line([`  ${command} ${start}${config}`, ...options].join(" "));
   }
   if (result.nodes.some(({ type }) => type !== "hyphae")) {
     const key = displayPath(result.gossipKeyringPath, io.cwd);

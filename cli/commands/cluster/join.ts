@@ -57,6 +57,7 @@ import { advertisedHost } from "./advertise.ts";
 import { withOwnRuntime } from "../../new/link.ts";
 import { printable } from "../../output.ts";
 import { declaredNode, stateDirOf } from "../../state_folder.ts";
+import { projectApp } from "./project_app.ts";
 
 const specs = {
   id: {
@@ -432,12 +433,12 @@ async function run(context: Context): Promise<number> {
   const { node, reached, settings, hasJoined, isAlone } = token === undefined
     ? await existingNode(file, stateDir, context)
     : await joinedNode(token, file, stateDir, context);
+  // A unit runs only the module that was named, in the configuration's folder.
+  const unitModule = io.cwd === dirname(file.path) ? module : specifier;
+  const app = options.service ? unitModule : module ?? await projectApp(context);
   const command = [
     "node",
-    // A unit runs in the configuration's folder, which need not be this one.
-    ...(module === undefined
-      ? []
-      : [options.service && io.cwd !== dirname(file.path) ? specifier! : module]),
+    ...(app === undefined ? [] : [app]),
     ...(options.config === undefined && !options.service ? [] : ["--config", file.path]),
     // If several nodes share the file, this node's settings go on the command line.
     ...(isAlone ? [] : ["--id", node.id, ...settings.flatMap(asOption)]),

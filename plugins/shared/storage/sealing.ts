@@ -213,13 +213,17 @@ export function isSecretsOnly(): boolean {
   throw new MycnetError("config_invalid", `${secretsOnlyVariable} is "${value}": set it to 1 or 0`);
 }
 
-/** Creates the error for data that is encrypted with a key that is not configured. */
-export function keyMissing(place: string): MycnetError {
+/**
+ * Creates the error for data that is encrypted with a key that is not configured.
+ * @param keyId the key's id, if the data names it.
+ */
+export function keyMissing(place: string, keyId?: string): MycnetError {
   const source = findSource();
   const why = source === undefined
     ? `, but no key is configured: ${keyPathVariable} is not set`
     : ` with a key that is not in ${source.place}`;
-  return new MycnetError("state_key_missing", `${place} is encrypted${why}`);
+  const which = keyId === undefined ? "" : `; its id is ${keyId}`;
+  return new MycnetError("state_key_missing", `${place} is encrypted${why}${which}`);
 }
 
 /**
@@ -296,7 +300,7 @@ export class KeyOpener {
     const nonce = behind.subarray(tagBytes, tagBytes + nonceBytes);
     const salt = behind.subarray(tagBytes + nonceBytes, -1 - idBytes);
     const named = this.#keys.find((it) => it.id === keyIdOf(sealed));
-    if (named === undefined) throw keyMissing(place);
+    if (named === undefined) throw keyMissing(place, keyIdOf(sealed));
     const key = this.keyOf(named, salt);
     const decipher = createDecipheriv(algorithm, key, nonce, { authTagLength: tagBytes });
     decipher.setAAD(new TextEncoder().encode(what), { plaintextLength: length });

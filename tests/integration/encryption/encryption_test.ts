@@ -103,7 +103,10 @@ Deno.test("a node that is given a key encrypts all that it has, and a missing or
       keys: [],
       why: /key\.pem is encrypted, but no key is configured: MYCNET_STATE_KEY_PATH is not set/,
     },
-    { keys: [key(2)], why: /key\.pem is encrypted with a key that is not in \S+\/mycnet\.key/ },
+    {
+      keys: [key(2)],
+      why: /key\.pem is encrypted with a key that is not in \S+\/mycnet\.key; its id is \w+/,
+    },
   ];
   for (const { keys, why } of refusals) {
     await using a = it.start("a", keys);

@@ -44,6 +44,17 @@ Deno.test("join with a module but no token asks for the token", async () => {
   assert.match(err, /pass the token[^]*unit of a node that exists/);
 });
 
+clusterTest("join prints a command that runs the project's application", async () => {
+  await using cluster = await testAuthority(["a"]);
+  await using a = await startIssuer(cluster, "a");
+  await using folder = await tempFolder();
+  const io = await machine(folder.path, freePort());
+  await Deno.writeTextFile(join(folder.path, "app.ts"), "export default () => {};");
+  const { token } = await a.get(invitations).invite({ type: "rhizomorph" });
+  const { out, err } = await cli(["join", token, "--id", "b"], io, new Runtime());
+  assert.match(out, /Next:\n {2}mycnet node app\.ts\n/, err);
+});
+
 clusterTest("join declares the node, writes its unit, and does no more the next time", async () => {
   await using cluster = await testAuthority(["a"]);
   await using a = await startIssuer(cluster, "a");

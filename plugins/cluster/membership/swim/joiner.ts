@@ -11,7 +11,7 @@
  *
  * - This node is the only member and a known gossip address does not answer. A guessed address may
  *   belong to a node that does not gossip, so its failure is only logged once.
- * - A member uses a key that this node lacks, which means that this node missed a key rotation.
+ * - A member uses a key that this node lacks, which means that one of them missed a key rotation.
  */
 import type { SerfJoinReply, SerfMember } from "@mycnet/protocols/serf";
 import { foreignKey } from "@mycnet/protocols/swim";
@@ -44,8 +44,8 @@ const maxGraceMs = 10_000;
 /** The remedy for a missed key rotation. */
 const keyRemedy =
   "unless that node was removed (`mycnet remove` lists removed nodes), run `mycnet keyring " +
-  "list` on a member, then `mycnet keyring install` and `use` with its primary key here; or " +
-  "copy its gossip.keyring and restart this node";
+  "list` on both. On the one whose key fewer members have, run `mycnet keyring install` and " +
+  "`use` with the other's primary key; or copy the other's gossip.keyring to it, and restart it";
 
 interface JoinerDependencies {
   readonly host: Host;
@@ -180,7 +180,7 @@ export class Joiner implements Disposable {
     const known = this.#keyProblem !== undefined;
     this.#keyProblem = address === undefined
       ? undefined
-      : `${address} uses a gossip key that this node does not have, so this node missed a key ` +
+      : `${address} uses a gossip key that this node does not have, so one of the two missed a key ` +
         `rotation: ${keyRemedy}`;
     if (address === undefined || known) return;
     this.#dependencies.host.log.warn(
