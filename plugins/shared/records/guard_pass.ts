@@ -19,8 +19,11 @@ export interface Basis {
 
 /** What zod passes from one part of a schema to the next. */
 export interface Pass extends z.core.ParseContextInternal {
-  /** `check` takes every value for a stored one. `probe` also runs the transforms of objects. */
-  readonly mode: "collect" | "edit" | "check" | "probe";
+  /**
+   * `check` takes every value for a stored one. `probe` also runs the transforms of objects.
+   * `findCaught` runs no transform, and reports each value that a catch would replace as an issue.
+   */
+  readonly mode: "collect" | "edit" | "check" | "probe" | "findCaught";
   readonly basis?: Basis;
   /** The stored state without `inputFields`. */
   readonly unchanged?: unknown;

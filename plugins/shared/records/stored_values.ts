@@ -9,7 +9,8 @@
 import { z } from "zod";
 import { type AnySchema, isPlain, parseValue, type SchemaResult } from "../../../core/mod.ts";
 import { andThen, type Eventual, runSteps, settled, type Steps } from "./eventual.ts";
-import { CatchGuard } from "./catch_guard.ts";
+import { CatchGuard, caughtMessage } from "./catch_guard.ts";
+import type { ValuePath } from "./caught_values.ts";
 import { type Basis, collect, type Pass, type Payload, run } from "./guard_pass.ts";
 import { refused, repairOutput, type Rerun } from "./transformed_objects.ts";
 import {
@@ -29,6 +30,7 @@ const unsafeMessage = "the schema's transform would convert a stored value again
 const oneWayMessage = "the schema's transform does not accept its own output; " +
   "give it a whole new input, or transform each field by itself";
 const transforming = new WeakMap<object, boolean>();
+const catching = new WeakMap<ZodSchema, boolean>();
 const guardedSchemas = new WeakMap<ZodSchema, ZodSchema>();
 /** The source texts of zod's own string conversions, which may run twice. */
 let harmlessOverwrites: ReadonlySet<string> | undefined;
@@ -84,6 +86,17 @@ export function probeStored(schema: AnySchema, stored: unknown): Eventual<Schema
   return runGuarded(schema, stored, { mode: "probe" });
 }
 
+/** Returns the places at which a `.catch` replaces a value of an input, outside of any transform. */
+export function caughtPaths(schema: AnySchema, input: unknown): Eventual<ValuePath[]> {
+  if (!isZodSchema(schema)) return [];
+  if (!catching.getOrInsertComputed(schema, () => contains(schema, isCatch))) return [];
+  return andThen(
+    runGuarded(schema, input, { mode: "findCaught" }),
+    ({ issues = [] }) =>
+      issues.filter((it) => it.message === caughtMessage).map((it) => (it.path ?? []) as ValuePath),
+  );
+}
+
 function* parseForeign(
   schema: AnySchema,
   input: unknown,
@@ -137,7 +150,10 @@ function guard(schema: ZodSchema, parents: ReadonlyMap<ZodSchema, () => ZodSchem
     return isKey ? guardOfKeys(guard(part, chain)) : guard(part, chain);
   });
   const feedsTransform = parents.keys().some((it) => definitionOf(it).type === "pipe");
-  const caught = isCatch(schema) ? new CatchGuard(inner, feedsTransform).schema : inner;
+  const caught = isCatch(schema)
+    ? new CatchGuard(inner, { feedsTransform, wrapsTransform: contains(schema, isTransform) })
+      .schema
+    : inner;
   const guarded = isTransform(schema) ? new Guard(caught).schema : caught;
   return guarded;
 }
@@ -175,6 +191,8 @@ class Guard {
   *#run(payload: Payload, pass: Pass): Steps<Payload> {
     const { value } = payload;
     if (pass.mode === "collect") return yield* this.#collect(payload, pass);
+    // The issue keeps the rules around it from running on a value that is not transformed.
+    if (pass.mode === "findCaught") return { value, issues: [{ code: "custom", input: value }] };
     const stored = pass.storedValues?.get(this);
     const isProbed = pass.mode === "probe" && this.#input !== undefined && !this.#storedForm;
     // A record from which an update only removes fields equals what is left of the stored one.

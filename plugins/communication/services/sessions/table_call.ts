@@ -27,7 +27,7 @@ import { andThen, type Eventual, runSteps } from "../../../shared/records/eventu
 import { maskOf } from "../../../shared/records/field_mask.ts";
 import { fingerprintOf } from "../../../shared/records/fingerprint.ts";
 import { takeDefaults } from "../../../shared/records/state_defaults.ts";
-import { parseEdited } from "../../../shared/records/stored_values.ts";
+import { caughtPaths, parseEdited } from "../../../shared/records/stored_values.ts";
 import { parseKnown, recordDigest, visibleRecord } from "../../../shared/records/unknown_parts.ts";
 import { definitionOf, isZodSchema } from "../../../shared/records/zod_structure.ts";
 import { checkUpdate } from "./update_check.ts";
@@ -71,6 +71,19 @@ export class TableMethod {
   /** Returns what a host with another schema needs too. @throws `invalid_argument`. */
   describe(args: TableCall, input: unknown, shown?: RecordToCheck): Eventual<TableCaller> {
     const caller = { ...this.callerOf(args), mask: maskOf(this.#schema, "input") };
+    return andThen(
+      caughtPaths(this.#schema, input),
+      (caught) =>
+        this.#describeInput(caught.length > 0 ? { ...caller, caught } : caller, args, input, shown),
+    );
+  }
+
+  #describeInput(
+    caller: TableCaller,
+    args: TableCall,
+    input: unknown,
+    shown: RecordToCheck | undefined,
+  ): Eventual<TableCaller> {
     if (this.#name === "update") {
       return andThen(this.#describeUpdate(caller, input, editOf(args.options)), (described) => {
         if (shown !== undefined) {

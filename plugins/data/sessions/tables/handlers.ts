@@ -22,6 +22,7 @@ import {
 import { decodeState } from "../../../shared/encoding/stored_state.ts";
 import { withStoredFields } from "../../../shared/encoding/unknown_fields.ts";
 import { excludesNull, withRemovals } from "../../../shared/fields/record_fields.ts";
+import { withValuesWrittenBack } from "../../../shared/records/caught_values.ts";
 import {
   andThen,
   type Eventual,
@@ -32,7 +33,7 @@ import {
 import { Declared } from "../../../shared/records/field_mask.ts";
 import { fingerprintOf } from "../../../shared/records/fingerprint.ts";
 import { addMissingFields, fillDefaults } from "../../../shared/records/state_defaults.ts";
-import { parseEdited } from "../../../shared/records/stored_values.ts";
+import { caughtPaths, parseEdited } from "../../../shared/records/stored_values.ts";
 import {
   parseKnown,
   recordDigest,
@@ -127,7 +128,8 @@ function* update(type: SessionType, changes: unknown, draft: Draft): Steps<unkno
   const resolved = { ...parsed === undefined ? withRemovals(schema, given, before) : given };
   for (const name of removed) resolved[name] = undefined;
   yield* settled(checkChanges(type, draft, before));
-  const after = yield* changedRecord(writeOf(type, draft, resolved), before, isEdit);
+  const changed = yield* changedRecord(writeOf(type, draft, resolved), before, isEdit);
+  const after = yield* withoutFallbacks(type, draft, changed, before);
   checkNullsKept(type, resolved, Object(after));
   checkUpdateResult(type, draft, before, after);
   checkAuthorized(type, draft, resolved, after);
@@ -225,7 +227,29 @@ function* store(type: SessionType, given: unknown, draft: Draft): Steps<void> {
     ? given
     : yield* recordOf(parseKnown(schema, given, (it) => parseEdited(schema, it, basis)));
   yield* settled(checkRecord(type, draft, parsed));
-  draft.state = yield* replacedRecord(write, parsed, yield* replacedState(type, draft));
+  const stored = yield* replacedState(type, draft);
+  const after = yield* replacedRecord(write, parsed, stored);
+  draft.state = yield* withoutFallbacks(type, draft, after, stored);
+}
+
+/** Undoes what a `.catch` has done to stored values that the caller has written back. */
+function* withoutFallbacks(
+  type: SessionType,
+  draft: Draft,
+  after: unknown,
+  stored: unknown,
+): Steps<unknown> {
+  const { unparsedInput: sent } = Draft.subjectOf(draft).call as Partial<SessionCallContext>;
+  // `authorize` has seen the fallback, so nothing else may be stored.
+  if (stored === undefined || sent === undefined || isFromGateway(draft)) return after;
+  const ofHost = yield* settled(caughtPaths(type.definition.session.state, sent));
+  const { caught = [] } = callerOf(draft);
+  return withValuesWrittenBack(after, sent, stored, [...ofHost, ...caught]);
+}
+
+function isFromGateway(draft: Draft): boolean {
+  const call = Draft.subjectOf(draft).call as Partial<SessionCallContext>;
+  return call.ambient?.depth === 0 && call.metadata?.client !== undefined;
 }
 
 function* storeOlder(type: SessionType, given: unknown, draft: Draft): Steps<void> {
@@ -290,9 +314,7 @@ function* replacedState(type: SessionType, draft: Draft): Steps<unknown> {
 
 /** Where fields cannot be parsed alone, `authorize` has seen a gateway's changes as they were sent. */
 function checkAuthorized(type: SessionType, draft: Draft, given: object, after: unknown): void {
-  const call = Draft.subjectOf(draft).call as Partial<SessionCallContext>;
-  const isFromGateway = call.ambient?.depth === 0 && call.metadata?.client !== undefined;
-  if (!isFromGateway || schemaOfFields(type.definition.session.state, given)) return;
+  if (!isFromGateway(draft) || schemaOfFields(type.definition.session.state, given)) return;
   for (const [name, sent] of Object.entries(given)) {
     if (isDeepStrictEqual(sent, Object(after)[name])) continue;
     const message = `${name}: the schema changes this value, so \`authorize\` could not check it`;
