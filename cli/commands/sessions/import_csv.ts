@@ -27,6 +27,8 @@ const syntaxProblems: Readonly<Record<string, string>> = {
   CSV_MAX_RECORD_SIZE: "the row is too long, or a quote is never closed",
 };
 const strayQuote = "it has a stray quote; put the cell in quotes, and double those within it";
+const restOfRow = "it may continue the line before, whose line break has an escape of MySQL; " +
+  "set --format to mysql or csv";
 
 /**
  * Yields a line for each row that is not empty.
@@ -103,7 +105,10 @@ function columnsOf(header: Row | undefined, rules: RowRules): Columns {
 
 /** Yields the rows that are not empty, with their cells as text. */
 async function* decoded(rows: AsyncIterable<Row>, dialect: Dialect): AsyncGenerator<Row> {
+  let endsInEscape = false;
   for await (const row of rows) {
+    const mayBeRest = endsInEscape;
+    endsInEscape = false;
     if ("problem" in row) {
       yield row;
       continue;
@@ -112,8 +117,11 @@ async function* decoded(rows: AsyncIterable<Row>, dialect: Dialect): AsyncGenera
     const isEndMarker = cells.length === 1 && cells[0] === "\\.";
     if (isEndMarker || cells.every((it) => !it?.trim())) continue;
     try {
-      yield { ...row, cells: cells.map((it, at) => it && decodeCell(it, at, dialect)) };
+      const texts = cells.map((it, at) => it && decodeCell(it, at, dialect));
+      yield mayBeRest ? { number, problem: restOfRow } : { ...row, cells: texts };
     } catch (error) {
+      const mayBeMysql = dialect.format !== "csv" && dialect.format !== "mysql";
+      endsInEscape = mayBeMysql && (cells.at(-1) ?? "").endsWith("\\");
       yield { number, problem: textOf(error) };
     }
   }
@@ -123,7 +131,7 @@ function decodeCell(cell: string, at: number, dialect: Dialect): string {
   try {
     // What converts a file's line endings converts those within its cells too.
     const text = unescapeCell(dialect.hasCrlf ? cell.replaceAll("\r\n", "\n") : cell, dialect);
-    if (!/[\x80-\xff]/.test(text)) return withoutObjectId(text);
+    if (!/[\x80-\xff]/.test(text)) return isOfDatabase(dialect) ? text : withoutObjectId(text);
     const bytes = Buffer.from(text, "latin1");
     if (isUtf8(bytes)) return bytes.toString();
     throw new Error(`is not valid UTF-8; ${encodingHint}`);

@@ -69,6 +69,8 @@ export function dialectOf(head: string, rules: RowRules, options: TableOptions):
   const escapes = mysqlEscapes(delimiter, delimiter === "\t" && !rows[headerAt].includes('"'));
   const mayBeMysql = format === undefined && !unlikeCopy.test(head) &&
     !head.replace(escapes, "").includes("\\");
+  const preamble = rows.slice(0, headerAt).join("");
+  const bodyAt = preamble.length + rows[headerAt].length;
   // MySQL's server writes \N, but its client writes NULL.
   const showsNull = format === "mysql" ? /(?<!\\)\\N/.test(head) : format !== undefined;
   return {
@@ -78,10 +80,10 @@ export function dialectOf(head: string, rules: RowRules, options: TableOptions):
     hasCrlf: header.endsWith("\r\n"),
     lineEndings: lineEndingsOf(header, format),
     isPadded: isPadded && delimiter !== "\t",
-    preamble: rows.slice(0, headerAt).join(""),
+    preamble,
     mayHaveEscapes: mayBeCopy && !isCopy && !unlikeCopy.test(head),
     possibleEscapes: mayBeMysql ? escapes : undefined,
-    hasQuotes: format === "mysql" ? isEnclosed(head, delimiter) : format !== "postgres",
+    hasQuotes: format === "mysql" ? isEnclosed(head, bodyAt, delimiter) : format !== "postgres",
     isNullUnclear: options.nullText === undefined && !showsNull,
   };
 }

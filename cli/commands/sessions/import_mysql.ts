@@ -19,8 +19,20 @@ export function mysqlEscapes(delimiter: string, mayBeBatch: boolean): RegExp {
   return new RegExp(`\\\\(?:[\\\\"0N\\r\\n${delimiter}${letters}]|$)`, "g");
 }
 
-/** True if a file's cells may be in quotes. Otherwise MySQL leaves the quotes in texts as they are. */
-export function isEnclosed(head: string, delimiter: string): boolean {
+/**
+ * True if a file's cells may be in quotes. Otherwise MySQL leaves the quotes in texts as they are.
+ * @param bodyAt where the rows start. The header may have been added by hand.
+ */
+export function isEnclosed(head: string, bodyAt: number, delimiter: string): boolean {
+  if (!hasOnlyEnclosingQuotes(head, delimiter)) return false;
+  const hasEscapedQuote = head.match(/\\./gs)?.includes('\\"');
+  if (hasEscapedQuote || head.slice(0, bodyAt).includes('"')) return true;
+  // Where MySQL encloses one text, it encloses all.
+  const bare = head.slice(bodyAt).replace(/\\./gs, "").replace(/"[^"]*"?/g, "");
+  return !/[^\s\d.,;|:e+-]/.test(bare.replace(/NULL|\\$|N[UL]*$/g, ""));
+}
+
+function hasOnlyEnclosingQuotes(head: string, delimiter: string): boolean {
   const edge = `[\\r\\n${delimiter}]`;
   const unescaped = head.replace(/\\./gs, "x");
   const quotedCell = new RegExp(`(?<=^|${edge})"[^"]*"(?=${edge}|$)`, "g");

@@ -491,3 +491,26 @@ Deno.test("an ObjectId in mongoexport's CSV is its id, as in JSON", async () => 
   const [row] = await read(text, { schema: z.object({ owner: z.string() }), key: "_id" });
   assert.deepEqual([row.key, row.state], [id, { owner: id }]);
 });
+
+Deno.test("a text of a database that looks like an ObjectId stays as it is", async () => {
+  const text = "ObjectId(65b9f1c2a4d3e5f60718293a)";
+  for (const format of ["postgres", "mysql"]) {
+    assert.equal(await readCell(z.string(), text, { format }, "\t"), text);
+  }
+});
+
+Deno.test("MySQL's quotes are part of a text unless all texts have them", async () => {
+  const options = { schema: z.object({ v: z.string().nullable() }), format: "mysql" };
+  const values = async (text) => (await read(text, options)).map((it) => it.state.v);
+  assert.deepEqual(await values('key\tv\n1\t"Heroes"\n2\tLow\n'), ['"Heroes"', "Low"]);
+  assert.deepEqual(await values('key,v\n1,"Heroes"\n2,\\N\n'), ["Heroes", null]);
+  assert.deepEqual(await values('"key","v"\n"a","Heroes"\n'), ["Heroes"]);
+});
+
+Deno.test("what may be the rest of a text of MySQL is no record", async () => {
+  const text = "key,v\n1,first\\\nsecond,third\n2,last\n";
+  const [cut, rest, last] = await read(text, { schema: z.object({ v: z.string() }) });
+  assert.match(cut, /^line 2: .*set --format/);
+  assert.match(rest, /^line 3: it may continue the line before.*set --format/);
+  assert.deepEqual(last.state, { v: "last" });
+});
