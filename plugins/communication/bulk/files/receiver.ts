@@ -37,6 +37,7 @@ import { type Answer, type Question, readPut } from "./protocol.ts";
 
 /** Maximum cached running hashes. Other parts are read again. */
 const maxHashes = 64;
+const maxUncheckedSizes = 1024;
 /** Permission bits of partial files. */
 export const partMode = 0o600;
 const usualMode = 0o644;
@@ -77,6 +78,8 @@ export class Receiver implements Disposable {
   readonly sweeper: PartSweeper;
   readonly #setup: ReceiverSetup;
   readonly #hashes = new LruCache<{ readonly hash: Hash; readonly bytes: number }>(maxHashes);
+  /** By part: the size of a file whose room is checked only if any of its bytes come. */
+  readonly #uncheckedSizes = new LruCache<number>(maxUncheckedSizes);
   readonly #writing = new Map<string, OpenPart>();
 
   constructor(setup: ReceiverSetup) {
@@ -98,7 +101,8 @@ export class Receiver implements Disposable {
     using part = await this.#open(at, path, false);
     const bytes = part?.size ?? 0;
     // A file of the same size may be identical, and then needs no room.
-    if (total !== undefined && total !== replaced?.size) this.#checkRoom(dir, total - bytes, path);
+    if (total !== undefined && total === replaced?.size) this.#uncheckedSizes.set(at, total);
+    else if (total !== undefined) this.#checkRoom(dir, total - bytes, path);
     // Hash before the transfer starts, because this can be slow.
     if (part !== undefined) await this.#hashOf(part);
     return { bytes, ...inPlace };
@@ -121,6 +125,9 @@ export class Receiver implements Disposable {
       this.#checkSize(transfer.total ?? 0);
       using part = (await this.#open(at, path, true))!;
       this.sweeper.watch(at);
+      const size = this.#uncheckedSizes.get(at);
+      this.#uncheckedSizes.delete(at);
+      if (size !== undefined) this.#checkRoom(dir, size - part.size, path);
       await this.#write(part, transfer, path, taken.signal);
     } catch (caught) {
       const error = diskError(caught, path);

@@ -150,6 +150,13 @@ Deno.test("a file that does not fit beside the reserve of its own disk leaves no
     await assert.rejects(have, { code: "too_large", message: /lacks 1 MB/ });
     await assert.rejects(receiver.put(bringing(content, true)), /reserve of free disk space/);
     assert.deepEqual(names(dir), []);
+    // A file of the same size may be identical, so its room is checked when its first bytes come.
+    await Deno.writeFile(`${dir}/${path}`, content);
+    await receiver.have({ op: "have", path, transfer, total: content.length });
+    disk.freeBytes = () => 5e6 - writtenBytes();
+    await assert.rejects(receiver.put(bringing(content.subarray(0, 10), true)), /lacks 1 MB/);
+    assert.deepEqual(names(dir), [path]);
+    await Deno.remove(`${dir}/${path}`);
     disk.sharesDisk = () => false;
     await receiver.put(bringing(content, true));
     assert.equal(writtenBytes(), content.length);
