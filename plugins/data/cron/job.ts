@@ -71,6 +71,8 @@ const lateMs = 60_000;
 const pollIntervalMs = 60_000;
 /** How long a due time stays in the future, in ms. A node finds out sooner that its clock is wrong. */
 const rewindAfterMs = 30_000;
+/** A due time that is in the future again this soon after it was set back was restored, in ms. */
+const restoredWithinMs = 4 * rewindAfterMs;
 /** How long a stopping node waits to record that it has abandoned a run, in ms. */
 const abandonMs = 1000;
 /** A scheduled time this soon after an interrupted run makes up for it, in ms. */
@@ -139,6 +141,8 @@ class Job implements CronJob, MonitoredJob {
   readonly #clock: ClusterClock;
   /** Since when the record's last due time has been in the future, in monotonic ms. */
   #aheadSinceMs: number | undefined;
+  /** The write by which this node last set that time back. */
+  #rewound: { readonly revision: number; readonly atMs: number } | undefined;
   /** Times up to this one are known to be handled, even if a restored backup says otherwise. */
   #passed = 0;
   #known: JobState | undefined;
@@ -210,8 +214,13 @@ class Job implements CronJob, MonitoredJob {
     if (this.#isPaused) return { kind: "paused", reason: "is paused by `mycnet restore`" };
     const nowMs = this.#clock.now();
     const { last = 0, runs: [run] = [] } = this.#known?.record ?? {};
-    if (last - nowMs > lateMs && this.#clock.isDisputed) {
+    if (last - nowMs > lateMs && this.#clock.isUncertain) {
       const reason = `will not run until after ${iso(last)}, or until the nodes' clocks agree`;
+      return { kind: "clock", reason };
+    }
+    if (last - nowMs > lateMs && this.#isRewindUndone) {
+      const latest = run === undefined ? "" : `; its latest run was on ${run.node}`;
+      const reason = `is scheduled by a node whose clock is ahead of this node's${latest}`;
       return { kind: "clock", reason };
     }
     const due = this.#schedule.after(Math.max(last, this.#passed, this.#declaredAt));
@@ -382,15 +391,26 @@ class Job implements CronJob, MonitoredJob {
     if ((this.#skipped ?? 0) > limit) this.#skipped = undefined;
   }
 
+  /** Tells that a last due time in the future is another node's, which may not compare its clock. */
+  get #isRewindUndone(): boolean {
+    if (this.#rewound === undefined || this.#known === undefined) return false;
+    const { revision, atMs } = this.#rewound;
+    return this.#known.revision > revision && this.#setup.host.now() - atMs < restoredWithinMs;
+  }
+
   /** Sets a last due time in the future back to now. @returns the ms until the next check. */
   async #rewind(known: JobState, nowMs: number): Promise<number> {
     const { host } = this.#setup;
     this.#aheadSinceMs ??= host.now();
     const leftMs = this.#aheadSinceMs + rewindAfterMs - host.now();
     if (leftMs > 0) return Math.max(1, leftMs);
-    if (this.#clock.isDisputed) return rewindAfterMs;
+    if (this.#clock.isUncertain) return rewindAfterMs;
     this.#aheadSinceMs = undefined;
-    if (await this.#write(known, { last: nowMs }) === undefined) return rewindAfterMs;
+    const isRepeated = this.#isRewindUndone;
+    const written = await this.#write(known, { last: nowMs });
+    if (written === undefined) return rewindAfterMs;
+    this.#rewound = { revision: written.known.revision, atMs: host.now() };
+    if (isRepeated) return rewindAfterMs;
     host.log.warn("A job's schedule was set back to now, because a clock had been ahead", {
       job: this.name,
       from: iso(known.record.last),

@@ -14,7 +14,7 @@ const logLines = {
   clock: {
     message: "A job's last scheduled time is in the future by this node's clock",
     remedy:
-      "Synchronize the clocks; `mycnet status` names those that differ. The job then goes on.",
+      "Synchronize the clocks, and the job goes on. `mycnet status` names those that differ, except a client's.",
   },
   blocked: {
     message: "A job is overdue: its previous run has not ended",

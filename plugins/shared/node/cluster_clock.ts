@@ -5,8 +5,8 @@ import { type Host, type Slot, slot } from "../../../core/mod.ts";
 export interface ClockCheck {
   /** How far this node's clock is ahead of the majority's, in ms. 0 unless it is known to be wrong. */
   readonly errorMs: number;
-  /** True while clocks differ, and no majority says which is right. */
-  readonly isDisputed: boolean;
+  /** True while clocks differ without a majority, or while no node that was asked has answered. */
+  readonly isUncertain: boolean;
 }
 
 /** The slot to which the node's comparison is contributed. Clients have none. */
@@ -28,9 +28,9 @@ export class ClusterClock {
     return this.#host.wallTime() - (check?.errorMs ?? 0);
   }
 
-  /** See {@linkcode ClockCheck.isDisputed}. */
-  get isDisputed(): boolean {
+  /** See {@linkcode ClockCheck.isUncertain}. */
+  get isUncertain(): boolean {
     const [check] = this.#checks;
-    return check?.isDisputed ?? false;
+    return check?.isUncertain ?? false;
   }
 }

@@ -1,5 +1,6 @@
 // A wrong clock is named on its own node, and schedules survive it.
 import assert from "node:assert/strict";
+import { simulatedNode, type Simulation } from "../../../simulation.ts";
 import { scenario } from "../harness.ts";
 import { gauge, once, startNodes } from "./fixture.ts";
 
@@ -76,4 +77,46 @@ scenario("a job goes on once all clocks are set back", once, async (sim) => {
   await sim.run(2 * minuteMs);
   assert.equal(runs, 2);
   assert.deepEqual(nodes.flatMap((it) => it.value.health().reasons), []);
+});
+
+/** Delays everything between the worker and the full nodes. */
+function delayWorker(sim: Simulation, ms: number): void {
+  for (const id of "abc") sim.link("w", id, { delay: { kind: "constant", ms } });
+}
+
+function rewinds(sim: Simulation): number {
+  return sim.logs.filter((it) => it.message.includes("schedule was set back")).length;
+}
+
+scenario("a slow link neither hides a wrong clock nor looks like one", once, async (sim) => {
+  const [, , , worker] = await startNodes(sim, "abcw");
+  const reasons = () => worker.value.health().reasons.filter((it) => it.includes("clock"));
+  const times: number[] = [];
+  worker.value.cron("tidy", "* * * * *", { idempotent: true }, ({ at }) => {
+    times.push(at.getTime());
+  });
+  delayWorker(sim, 1100);
+  worker.clock.step(9000);
+  await sim.run(2 * minuteMs);
+  assert.deepEqual(reasons(), []);
+  worker.clock.step(-3 * minuteMs);
+  await sim.run(4 * minuteMs);
+  assert.match(reasons().join(), /this node's clock is 1\d\d s behind/);
+  assert.equal(new Set(times).size, times.length);
+  assert.equal(rewinds(sim), 0);
+});
+
+scenario("a client's wrong clock that moves a job's schedule is reported", once, async (sim) => {
+  const [a] = await startNodes(sim, "abc");
+  const plugins = { raft: true, static: { seeds: ["a:7000"] } };
+  const client = await sim.node("x", simulatedNode({ node: { type: "hyphae" }, plugins }));
+  for (const it of [a, client]) it.value.cron("tidy", "* * * * *", () => {});
+  await sim.run(minuteMs);
+  client.clock.step(10 * minuteMs);
+  await sim.run(4.5 * minuteMs);
+  assert.match(a.value.health().reasons.join(), /"tidy" .* clock is ahead .* run was on x/);
+  assert.equal(rewinds(sim), 1);
+  client.clock.step(-10 * minuteMs);
+  await sim.run(2 * minuteMs);
+  for (const it of [a, client]) assert.deepEqual(it.value.health().reasons, []);
 });

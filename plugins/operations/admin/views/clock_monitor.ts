@@ -19,7 +19,7 @@ const minStepMs = 1000;
 /** The pause after a comparison that found nothing wrong, and after one that nobody answered. */
 const pausesMs = { agreed: 3_600_000, unanswered: 60_000 };
 /** A slower answer says too little about the time, in ms. */
-const maxRoundTripMs = 2000;
+export const maxRoundTripMs = 8000;
 const maxCompared = 4;
 
 /** The dependencies of {@linkcode ClockMonitor}. */
@@ -45,6 +45,8 @@ export class ClockMonitor implements ClockCheck {
   #comparedOriginMs = 0;
   #dueMs = 0;
   #isComparing = false;
+  /** True if nobody answered the last comparison. Nodes before release 9 never do. */
+  #isUnanswered = false;
 
   constructor(deps: ClockDependencies) {
     this.#deps = deps;
@@ -62,7 +64,11 @@ export class ClockMonitor implements ClockCheck {
     return exceedsTolerance(nearMs) ? Math.round(nearMs) : 0;
   }
 
-  get isDisputed(): boolean {
+  get isUncertain(): boolean {
+    return this.#isUnanswered || this.#isDisputed;
+  }
+
+  get #isDisputed(): boolean {
     const { nearMs, farMs } = this.#offsets();
     return exceedsTolerance(farMs) && !exceedsTolerance(nearMs);
   }
@@ -73,7 +79,7 @@ export class ClockMonitor implements ClockCheck {
     if (!exceedsTolerance(farMs)) return { status: "healthy" };
     const others = this.#readings.filter((it) => this.#differs(it)).map(({ id }) => `"${id}"`);
     const relation = farMs > 0 ? "ahead of" : "behind";
-    const remedy = this.isDisputed
+    const remedy = this.#isDisputed
       ? "too few nodes answer to tell which is wrong, so check the time synchronization of each"
       : "check this machine's time synchronization";
     const reason = `this node's clock is ${Math.round(Math.abs(farMs) / 1000)} s ${relation} ` +
@@ -96,12 +102,22 @@ export class ClockMonitor implements ClockCheck {
     const linked = candidates.filter((id) => this.#deps.peers.link(id) !== undefined);
     let readings = await this.#read(linked);
     // Links are opened only to settle a difference.
-    if (readings.some((it) => this.#differs(it))) readings = await this.#read(candidates);
+    const isSuspect = this.errorMs !== 0 || readings.some((it) => this.#differs(it));
+    if (isSuspect) readings = await this.#read(candidates);
+    // Silence must not clear a clock that is known to be wrong: schedules would follow it again.
+    if (this.errorMs !== 0) readings = this.#withEarlier(readings, candidates);
     this.#readings = readings;
+    this.#isUnanswered = linked.length > 0 && readings.length === 0;
     this.#comparedOriginMs = originMs;
     this.#isComparing = false;
     const pauseMs = readings.length === 0 ? pausesMs.unanswered : pausesMs.agreed;
     this.#dueMs = exceedsTolerance(this.#offsets().farMs) ? 0 : host.now() + pauseMs;
+  }
+
+  /** Adds the earlier readings of the candidates that have not answered this time. */
+  #withEarlier(readings: readonly Reading[], candidates: readonly string[]): Reading[] {
+    const silent = candidates.filter((id) => !readings.some((it) => it.id === id));
+    return [...readings, ...this.#readings.filter(({ id }) => silent.includes(id))];
   }
 
   get #originMs(): number {
@@ -147,7 +163,11 @@ export class ClockMonitor implements ClockCheck {
         const wallMs = await readClock(id).catch(() => undefined);
         const roundTripMs = host.now() - sentMs;
         if (wallMs === undefined || roundTripMs > maxRoundTripMs) return [];
-        return [{ id, originMs: wallMs - (sentMs + roundTripMs / 2) }];
+        // The peer read its clock at some time of the round trip. Taking the time that agrees best
+        // keeps a slow answer from looking like a wrong clock.
+        const latestMs = wallMs - sentMs;
+        const originMs = Math.min(latestMs, Math.max(latestMs - roundTripMs, this.#originMs));
+        return [{ id, originMs }];
       }),
     );
     return answers.flat();

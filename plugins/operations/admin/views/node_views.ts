@@ -25,7 +25,7 @@ import { historyLength, levels } from "../../../../core/node/recorder.ts";
 import type { ViewsScope } from "./needs.ts";
 import { type Sample, Sampler, stepMs } from "./sampler.ts";
 import { digestMs, maxPolledPerRound, roundMs, servesViews, Survey } from "./survey.ts";
-import { ClockMonitor, clockTickMs } from "./clock_monitor.ts";
+import { ClockMonitor, clockTickMs, maxRoundTripMs } from "./clock_monitor.ts";
 import { clockChecks } from "../../../shared/node/cluster_clock.ts";
 import {
   clockSchema,
@@ -42,7 +42,13 @@ const name = "node.views";
 /** The route of a question for the time. A confined node needs no rule for it. */
 const clockRoute = "clock";
 /** How long another node has to answer, in ms. */
-const timeouts = { digest: digestMs, clock: 2000, lines: 2000, view: 12_000, action: 30_000 };
+const timeouts = {
+  digest: digestMs,
+  clock: maxRoundTripMs,
+  lines: 2000,
+  view: 12_000,
+  action: 30_000,
+};
 /** The most nodes that a notice among log lines names. */
 const maxNamedNodes = 20;
 
