@@ -5,7 +5,7 @@ import { type Host, type Slot, slot } from "../../../core/mod.ts";
 export interface ClockCheck {
   /** How far this node's clock is ahead of the majority's, in ms. 0 unless it is known to be wrong. */
   readonly errorMs: number;
-  /** True while clocks differ without a majority, or while no node that was asked has answered. */
+  /** True while clocks differ without a majority, or while no linked node has told its time. */
   readonly isUncertain: boolean;
 }
 

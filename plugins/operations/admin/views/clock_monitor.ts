@@ -45,8 +45,6 @@ export class ClockMonitor implements ClockCheck {
   #comparedOriginMs = 0;
   #dueMs = 0;
   #isComparing = false;
-  /** True if nobody answered the last comparison. Nodes before release 9 never do. */
-  #isUnanswered = false;
 
   constructor(deps: ClockDependencies) {
     this.#deps = deps;
@@ -64,8 +62,10 @@ export class ClockMonitor implements ClockCheck {
     return exceedsTolerance(nearMs) ? Math.round(nearMs) : 0;
   }
 
+  /** Nodes before release 9 never answer. A node without links can only trust its own clock. */
   get isUncertain(): boolean {
-    return this.#isUnanswered || this.#isDisputed;
+    if (this.#readings.length > 0) return this.#isDisputed;
+    return this.#candidates().some((id) => this.#deps.peers.link(id) !== undefined);
   }
 
   get #isDisputed(): boolean {
@@ -107,7 +107,6 @@ export class ClockMonitor implements ClockCheck {
     // Silence must not clear a clock that is known to be wrong: schedules would follow it again.
     if (this.errorMs !== 0) readings = this.#withEarlier(readings, candidates);
     this.#readings = readings;
-    this.#isUnanswered = linked.length > 0 && readings.length === 0;
     this.#comparedOriginMs = originMs;
     this.#isComparing = false;
     const pauseMs = readings.length === 0 ? pausesMs.unanswered : pausesMs.agreed;

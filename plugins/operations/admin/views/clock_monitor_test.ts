@@ -6,13 +6,13 @@ import { ClockMonitor } from "./clock_monitor.ts";
 /** A node with three peers, whose clocks are right. */
 function node(skewMs: number) {
   const fake = fakeHost();
-  const state = { skewMs, answering: "abc" };
+  const state = { skewMs, answering: "abc", isLinked: true };
   const host = Object.assign(fake, { wallTime: () => fake.now() + state.skewMs });
   const peers = [..."abc"].map((id) => ({ id, type: "sclerotia", state: "alive" }) as PeerInfo);
   const monitor = new ClockMonitor({
     host,
     self: "w",
-    peers: { list: () => peers, link: () => ({}) as PeerLink },
+    peers: { list: () => peers, link: () => state.isLinked ? {} as PeerLink : undefined },
     readClock: (id) =>
       state.answering.includes(id) ? Promise.resolve(fake.now()) : Promise.reject(new Error()),
   });
@@ -38,4 +38,13 @@ Deno.test("a clock is uncertain but not wrong among older nodes, which do not an
   await monitor.tick();
   assert.equal(monitor.isUncertain, true);
   assert.equal(monitor.health().status, "healthy");
+});
+
+Deno.test("a node that compared its clock while it was alone is uncertain once linked", async () => {
+  const { monitor, state } = node(-600_000);
+  state.isLinked = false;
+  await monitor.tick();
+  assert.equal(monitor.isUncertain, false);
+  state.isLinked = true;
+  assert.equal(monitor.isUncertain, true);
 });
