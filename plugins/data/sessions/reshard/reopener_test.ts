@@ -10,19 +10,15 @@ const plan = { generation: 7, shards: 3, partitioned: false, node: "runner", run
 function start(shard: FakeShard) {
   const { host, type, term } = shard;
   const cluster = new FakeCluster();
-  const counts = { lockReads: 0, layoutReads: 0, repairs: 0 };
-  const lock = { isHeld: true, answer: Promise.resolve() };
+  const counts = { repairs: 0 };
+  const lock = { isHeld: true, answer: Promise.resolve(), waitingReads: 0 };
   const engine = {
     async read() {
-      counts.lockReads++;
+      lock.waitingReads++;
       await lock.answer;
+      lock.waitingReads--;
       return { entries: lock.isHeld ? [{ created: plan.run }] : [] };
     },
-  };
-  const { read } = cluster.layouts;
-  cluster.layouts.read = (log) => {
-    counts.layoutReads++;
-    return read(log);
   };
   const primary = { term, repair: { restart: () => counts.repairs++ } } as unknown as Primary;
   const log = { layouts: cluster.layouts, routes: () => cluster.routes };
@@ -51,8 +47,7 @@ Deno.test("a shard stays closed while the plan's node holds its lock, and no lon
   cluster.store({ plan });
   close();
   await host.advance(2500);
-  assert.equal(term.restore.phase, "closed");
-  assert.deepEqual(counts, { lockReads: 3, layoutReads: 0, repairs: 0 });
+  assert.deepEqual([term.restore.phase, cluster.stored.plan, counts.repairs], ["closed", plan, 0]);
   lock.isHeld = false;
   await host.advance(1000);
   assert.deepEqual([term.restore.phase, cluster.stored.plan], ["open", undefined]);
@@ -119,9 +114,9 @@ Deno.test("a new shard opens after the switch without the store, once its log le
   assert.deepEqual([term.restore.phase, counts.repairs], ["open", 1]);
 });
 
-Deno.test("one check runs at a time, and none after the type has stopped", async () => {
+Deno.test("a slow store gets one request at a time, and a stopped type cancels nothing", async () => {
   await using shard = await FakeShard.open();
-  const { host, term, cluster, counts, lock, reopener, close } = start(shard);
+  const { host, term, cluster, lock, reopener, close } = start(shard);
   const slow = Promise.withResolvers<void>();
   lock.answer = slow.promise;
   cluster.store({ plan });
@@ -129,10 +124,13 @@ Deno.test("one check runs at a time, and none after the type has stopped", async
   await host.advance(0);
   term.resume();
   await host.advance(3000);
+  assert.equal(lock.waitingReads, 1);
   reopener[Symbol.dispose]();
   slow.resolve();
+  await host.advance(0);
+  lock.isHeld = false;
   await host.advance(3000);
-  assert.equal(counts.lockReads, 1);
+  assert.deepEqual(cluster.stored.plan, plan);
 });
 
 Deno.test("a type has one timer for its checks, until it stops", async () => {
