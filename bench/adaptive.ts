@@ -15,6 +15,7 @@ import { delay } from "./lib/delay.ts";
 import type { BenchOptions } from "./lib/options.ts";
 import { makePairCluster } from "./lib/pair.ts";
 import { Program } from "./lib/program.ts";
+import { addRows } from "./lib/progress.ts";
 import type { Report } from "./lib/report.ts";
 import { runBenches } from "./lib/run.ts";
 import type { AdaptiveNode, Progress } from "./programs/adaptive.ts";
@@ -127,10 +128,10 @@ export async function benchAdaptive({ seconds }: BenchOptions): Promise<Report> 
     if (setting in fixed) {
       best.slow = Math.max(best.slow, row.slow);
       best.fast = Math.max(best.fast, row.fast);
-      rows.push(row);
+      addRows(rows, row);
     } else {
       const shares = { slowShare: row.slow / best.slow, fastShare: row.fast / best.fast };
-      rows.push({ ...row, ...shares, slowState: slow.state, fastState: fast.state });
+      addRows(rows, { ...row, ...shares, slowState: slow.state, fastState: fast.state });
     }
   }
   return {
@@ -165,7 +166,7 @@ export async function benchSignatures(
       const { perSecond, cpuUs } = await pair.measure(seconds, bytes);
       await pair.client.ask("stop");
       baselineUs ??= cpuUs;
-      rows.push({ level, inFlight, perSecond, cpuUs, factor: cpuUs / baselineUs });
+      addRows(rows, { level, inFlight, perSecond, cpuUs, factor: cpuUs / baselineUs });
     }
   }
   return {
@@ -189,7 +190,7 @@ export async function benchAlgorithms({ seconds }: BenchOptions): Promise<Report
     await using pair = await EchoPair.start({ compressions: [algorithm] });
     await pair.client.ask("start", bulk);
     await delay(warmUpMs);
-    rows.push(await pair.measure(seconds, bulk.bytes));
+    addRows(rows, await pair.measure(seconds, bulk.bytes));
   }
   return {
     bench: "adaptive",

@@ -18,6 +18,7 @@ import { delay } from "./lib/delay.ts";
 import type { Round } from "./lib/load.ts";
 import type { BenchOptions } from "./lib/options.ts";
 import type { Program } from "./lib/program.ts";
+import { addRows } from "./lib/progress.ts";
 import type { Report } from "./lib/report.ts";
 import { median } from "./lib/rounds.ts";
 import { runBenches } from "./lib/run.ts";
@@ -188,7 +189,8 @@ export async function benchBackups(options: BenchOptions): Promise<Report> {
   const { dump, restore, load } = await measureRestores(sessions, file, options);
   const bytesAlone = await measureBytesAlone(sessions, `${file}.large`);
   const scan = await measureScan(file, options);
-  rows.push(
+  addRows(
+    rows,
     row("sessions listed/s, to Redis's SCAN with MGET", sessions / list, scan && sessions / scan),
     row("s for a backup, to pg_dump -Fc", backup.seconds, dump, "2"),
     row("s for a restore, to pg_restore", restore.seconds, load, "5"),

@@ -14,6 +14,7 @@ import { defineService, serviceError } from "../mod.ts";
 import { simulate, simulatedNode, type Simulation } from "../simulation.ts";
 import type { BenchOptions } from "./lib/options.ts";
 import { PeerMissing, runPeer } from "./lib/comparison.ts";
+import { addRows } from "./lib/progress.ts";
 import type { Report } from "./lib/report.ts";
 import { quantile } from "./lib/rounds.ts";
 import { runBenches } from "./lib/run.ts";
@@ -107,7 +108,7 @@ async function compared(
     const p99 = quantile(took, 0.99);
     const isThere = tenth !== "not there";
     if (!isThere) without = p99;
-    rows.push({
+    addRows(rows, {
       balancer,
       tenth,
       p50: Number(quantile(took, 0.5).toFixed(1)),
@@ -128,12 +129,12 @@ async function theirs(ms: number, install: boolean): Promise<Report["rows"]> {
         return await runPeer("moleculer_balancing.mjs", argument, install) as Felt;
       };
       const cases = tenths.filter((it) => it !== declines);
-      rows.push(...await compared(`Moleculer 0.15, ${strategy}`, run, cases));
+      addRows(rows, ...await compared(`Moleculer 0.15, ${strategy}`, run, cases));
     }
   } catch (error) {
     if (!(error instanceof PeerMissing)) throw error;
     console.error(`balancing: Moleculer SKIPPED: ${error.message}`);
-    rows.push({ balancer: "Moleculer 0.15", tenth: `skipped: ${error.message}` });
+    addRows(rows, { balancer: "Moleculer 0.15", tenth: `skipped: ${error.message}` });
   }
   return rows;
 }
@@ -152,9 +153,9 @@ export async function benchBalancing(
       });
       return felt;
     };
-    rows.push(...await compared(balance, run));
+    addRows(rows, ...await compared(balance, run));
   }
-  if (peers.includes("moleculer")) rows.push(...await theirs(ms, install));
+  if (peers.includes("moleculer")) addRows(rows, ...await theirs(ms, install));
   return {
     bench: "balancing",
     what:

@@ -11,6 +11,7 @@ import { coresOf, placed, type Placement } from "./lib/cores.ts";
 import type { BenchOptions } from "./lib/options.ts";
 import { makePairCluster } from "./lib/pair.ts";
 import { Program } from "./lib/program.ts";
+import { addRows } from "./lib/progress.ts";
 import type { Report } from "./lib/report.ts";
 import { alternate, median } from "./lib/rounds.ts";
 import { runBenches } from "./lib/run.ts";
@@ -66,7 +67,7 @@ export async function benchBaseline(options: BenchOptions): Promise<Report> {
       const sides = { message: side("message", inFlight), coded: side("coded", inFlight) };
       const results = await alternate(rounds, sides);
       for (const what of ["message", "coded"] as const) {
-        rows.push({
+        addRows(rows, {
           socket: kind === "deno" ? "Deno TCP" : kind === "memory" ? "memory" : `node:${kind}`,
           inFlight,
           body: what === "message" ? "64 bytes" : "MessagePack",

@@ -1,16 +1,13 @@
 import assert from "node:assert/strict";
 import { rootPath, startDeno, tempFolder } from "../tests/harness/processes.ts";
-import { benchAffinity } from "./affinity.ts";
 import { benchBaseline } from "./baseline.ts";
 import { benchBroadcast } from "./broadcast.ts";
 import { benchBulk } from "./bulk.ts";
-import { benchBalancerOverhead } from "./balancer_overhead.ts";
 import { coresOf, onCore, placed } from "./lib/cores.ts";
 import { type BenchOptions, defaultOptions, parseOptions, transports } from "./lib/options.ts";
-import { documentOf, renderDocument, renderReport, type Report } from "./lib/report.ts";
+import { documentOf, renderDocument, renderReport, renderRow, type Report } from "./lib/report.ts";
 import { alternate, median, orderOfRound, ratioOfMedians } from "./lib/rounds.ts";
 import { benchDiscovery } from "./discovery.ts";
-import { benchHandshakes } from "./handshakes.ts";
 import { benchMemory } from "./memory.ts";
 import { benchOneWay } from "./oneway.ts";
 import { benchOpenPages } from "./open_pages.ts";
@@ -22,7 +19,6 @@ import { benchUnresponsiveServer } from "./unresponsive_server.ts";
 import { benchStart } from "./start.ts";
 import { assertFigures } from "./testing.ts";
 import { benchTopics } from "./topics.ts";
-import { benchTracing } from "./tracing.ts";
 
 /** So little that it says nothing, and shows that everything runs. */
 const tiny: BenchOptions = {
@@ -43,25 +39,6 @@ Deno.test("the bench of the raw limits measures every kind of socket", async () 
     ),
   );
   assertFigures(report, ["inFlight", "perSecond", "p50", "p99"]);
-});
-
-Deno.test("the bench of handshakes sets connections beside bare ones", async () => {
-  const report = await benchHandshakes({ ...tiny, seconds: 0.2 });
-  assert.equal(report.rows.length, 4);
-  assertFigures(report, ["perSecond", "dialler"]);
-});
-
-Deno.test("the bench of decisions sets every balancer beside a look at all servers", async () => {
-  const report = await benchBalancerOverhead(tiny);
-  assert.deepEqual([...new Set(report.rows.map(({ among }) => among))], [10, 100, 1000]);
-  assert.equal(report.rows.at(-1)!.balancer, "a look at all");
-  assertFigures(report, ["ns"]);
-});
-
-Deno.test("the bench of affinities finds that only those of the node that left have moved", async () => {
-  const report = await benchAffinity(tiny, [3]);
-  assertFigures(report, ["moved", "remainder"]);
-  assert.equal(report.rows[0]!.needless, 0);
 });
 
 Deno.test("the bench of silence stops a server and pulls a cable, or says why not", async () => {
@@ -158,15 +135,12 @@ Deno.test("the bench of peers measures those that are installed and names those 
   }
 });
 
-Deno.test("the bench of tracing sets it, unused and in use, beside a node without it", async () => {
-  const report = await benchTracing(tiny);
-  assert.deepEqual(report.rows.map((it) => it.side), ["absent", "off", "on"]);
-  assertFigures(report, ["inFlight", "ratio", "perSecond"]);
-});
-
 Deno.test("the bench of routing rules measures CPU time and a canary's share", async () => {
   const { rows } = await benchRoutingRules(tiny);
-  assert.deepEqual(rows.map((it) => Number.isFinite(it.ratio ?? it.share)), Array(7).fill(true));
+  assert.deepEqual(
+    rows.map((it) => Number.isFinite(it.ratio?.value ?? it.share)),
+    Array(7).fill(true),
+  );
 });
 
 Deno.test("the bench of the policy sets confined devices beside free ones", async () => {
@@ -227,7 +201,13 @@ Deno.test("medians are the middle, and a ratio is that of two medians", () => {
   assert.equal(median([3, 1, 2]), 2);
   assert.equal(median([4, 1, 2, 3]), 2.5);
   // The median of the rounds' own ratios would be 1.2, beside the figures 50 and 100.
-  assert.equal(ratioOfMedians([50, 30, 120], [200, 25, 100]), 0.5);
+  const ratio = ratioOfMedians([50, 30, 120], [200, 25, 100]);
+  assert.deepEqual(ratio, { value: 0.5, least: 0.25, most: 1.2 });
+  const large = { value: 334.4, least: 9.96, most: 1234 };
+  assert.equal(
+    renderRow({ ratio, large, none: undefined }),
+    "ratio: 0.50 (0.25 to 1.2); large: 330 (10 to 1,200)",
+  );
 });
 
 Deno.test("options are read from arguments, and a wrong one is named", () => {

@@ -16,6 +16,7 @@ import { need, peerCommand, PeerMissing } from "./lib/comparison.ts";
 import { cpuOf } from "./lib/cpu.ts";
 import type { BenchOptions } from "./lib/options.ts";
 import { Program } from "./lib/program.ts";
+import { addRows } from "./lib/progress.ts";
 import type { Report } from "./lib/report.ts";
 import { alternate, median, ratioOfMedians } from "./lib/rounds.ts";
 import { runBenches } from "./lib/run.ts";
@@ -105,7 +106,7 @@ export async function benchBroadcast(
     const results = await alternate(rounds, turns);
     const of = (name: string, key: keyof Round) => results[name].map((it) => it[key]);
     for (const name of sides.keys()) {
-      rows.push({
+      addRows(rows, {
         server: titles[name],
         burst,
         perSecond: Math.round(median(of(name, "perSecond"))),

@@ -27,6 +27,7 @@ import type { LoadOptions, Round } from "./lib/load.ts";
 import type { BenchOptions, BenchTransport } from "./lib/options.ts";
 import { rowsOver, socketOf, startPair } from "./lib/pair.ts";
 import type { Program } from "./lib/program.ts";
+import { addRows } from "./lib/progress.ts";
 import type { Report } from "./lib/report.ts";
 import { alternate, median, ratioOfMedians } from "./lib/rounds.ts";
 import { runBenches } from "./lib/run.ts";
@@ -95,7 +96,7 @@ async function measure(
     for (const [name, what] of Object.entries(subjects)) {
       const key = name as keyof typeof subjects;
       const bareCpu = of(key === "typed" ? "coded" : "bare", "cpuNs");
-      rows.push({
+      addRows(rows, {
         transport,
         inFlight,
         what,

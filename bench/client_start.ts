@@ -15,6 +15,7 @@ import { previousRelease, unpackInto } from "../tests/upgrade/releases.ts";
 import { makeCluster } from "./lib/cluster.ts";
 import type { BenchOptions } from "./lib/options.ts";
 import { Program } from "./lib/program.ts";
+import { addRows } from "./lib/progress.ts";
 import type { Report } from "./lib/report.ts";
 import { alternate, median, ratioOfMedians } from "./lib/rounds.ts";
 import { runBenches } from "./lib/run.ts";
@@ -101,7 +102,8 @@ export async function benchClientStart({ starts }: BenchOptions): Promise<Report
       "minimal worker": [all.minimal, all.workerBefore],
     };
     for (const [node, [now, then]] of Object.entries(pairs)) {
-      rows.push(
+      addRows(
+        rows,
         row(`${node}, ${form}: ms`, now.map((it) => it.ms), then.map((it) => it.ms)),
         row(`${node}, ${form}: MiB`, now.map(addedMiB), then.map(addedMiB)),
       );

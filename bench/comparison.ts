@@ -18,6 +18,7 @@ import type { BenchOptions, PeerName } from "./lib/options.ts";
 import { startPair } from "./lib/pair.ts";
 import { PeerMissing, startPeer } from "./lib/comparison.ts";
 import type { Program } from "./lib/program.ts";
+import { addRows } from "./lib/progress.ts";
 import type { Report } from "./lib/report.ts";
 import { alternate, median, ratioOfMedians } from "./lib/rounds.ts";
 import { runBenches } from "./lib/run.ts";
@@ -55,12 +56,12 @@ export async function benchComparison(options: BenchOptions): Promise<Report> {
     try {
       await using theirs = await startPeer(name, options.install);
       for (const subject of subjects[name]) {
-        rows.push(...await measure(subject, ours.caller, theirs.caller, options));
+        addRows(rows, ...await measure(subject, ours.caller, theirs.caller, options));
       }
     } catch (error) {
       if (!(error instanceof PeerMissing)) throw error;
       console.error(`peers: ${name} SKIPPED: ${error.message}`);
-      rows.push({ peer: name, what: `skipped: ${error.message}` });
+      addRows(rows, { peer: name, what: `skipped: ${error.message}` });
     }
   }
   return {
@@ -101,7 +102,7 @@ async function measure(
   for (const inFlight of levels) {
     const results = await alternate(rounds, sides(inFlight, seconds * 1000 / rounds));
     const of = (name: keyof typeof results, key: keyof Round) => results[name].map((it) => it[key]);
-    rows.push({
+    addRows(rows, {
       peer,
       what: ours === "typed" ? "typed call" : "request",
       inFlight,

@@ -18,8 +18,9 @@ import { startOurs } from "./coordination.ts";
 import { treeCpuUs } from "./lib/cpu.ts";
 import type { BenchOptions } from "./lib/options.ts";
 import { Program } from "./lib/program.ts";
+import { addRows } from "./lib/progress.ts";
 import type { Report } from "./lib/report.ts";
-import { alternate, median } from "./lib/rounds.ts";
+import { alternate, median, ratioOfMedians } from "./lib/rounds.ts";
 import { runBenches } from "./lib/run.ts";
 import { rareTag, readers, secret, userId } from "./programs/conduit_data.ts";
 import { startPeer } from "./sessions.ts";
@@ -119,15 +120,15 @@ async function measure(
   const before = await trafficOf(ours);
   const { requests } = await runRound(ours, request, 1000 * seconds / 3);
   const after = await trafficOf(ours);
-  const ourMs = median(found.ours.map((it) => it.cpuMsEach));
-  const peerMs = median(found.peer.map((it) => it.cpuMsEach));
+  const ourMs = found.ours.map((it) => it.cpuMsEach);
+  const peerMs = found.peer.map((it) => it.cpuMsEach);
   return {
     "matches": expected.articlesCount,
     "messages": (after.messages - before.messages) / requests,
     "kB": (after.bytes - before.bytes) / 1000 / requests,
-    "CPU ms": ourMs,
-    "peer's CPU ms": peerMs,
-    "times": ourMs / peerMs,
+    "CPU ms": median(ourMs),
+    "peer's CPU ms": median(peerMs),
+    "times": ratioOfMedians(ourMs, peerMs),
   };
 }
 
@@ -151,7 +152,7 @@ export async function benchConduit(options: BenchOptions): Promise<Report> {
     if (rows.length === 0) {
       await Promise.all([ours, peer].map((it) => runRound(it, request, 5000 * options.seconds)));
     }
-    rows.push({ request: name, ...await measure(ours, peer, request, options) });
+    addRows(rows, { request: name, ...await measure(ours, peer, request, options) });
   }
   return {
     bench: "conduit",

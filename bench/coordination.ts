@@ -6,8 +6,8 @@
  * Values have 256 bytes (ours random ones, since links compress), under 1,000 keys. Ours speak mutual TLS, as they come; etcd speaks in the
  * clear, as it comes, with its Go client (apt-get install etcd-server golang-go golang-etcd-server-dev).
  * Many clients are as many calls under way from one process. `--runs` says how often a leader is
- * killed; etcd's at most 20 times, since each takes seconds. One write starts 0 to 2 s after each
- * kill, and is timed from its start. Last, ours take a third of a million
+ * killed; etcd's at most 20 times, since each takes seconds. The outage lasts from the kill until a write is
+ * answered that started with it. etcd's client repeats that write every 100 ms. Last, ours take a third of a million
  * writes for each of `--seconds`, to see whether memory and disk grow.
  *
  * Floor: a write takes four messages and two calls of fdatasync, each 0.28 ms through Deno's thread
@@ -27,6 +27,7 @@ import { collectFlag, type Memory } from "./lib/memory.ts";
 import type { BenchOptions } from "./lib/options.ts";
 import { PeerMissing } from "./lib/comparison.ts";
 import { Program } from "./lib/program.ts";
+import { addRows } from "./lib/progress.ts";
 import type { Report } from "./lib/report.ts";
 import { alternate, median, quantile, ratioOfMedians } from "./lib/rounds.ts";
 import { runBenches } from "./lib/run.ts";
@@ -42,11 +43,6 @@ interface Group<Voter = Pick<Child, "pid" | "freeze" | "thaw">> {
   start(place: number): Voter | Promise<Voter>;
 }
 
-/**
- * When the write after a kill starts, in ms; the kills take these in turn. There is one write a kill,
- * because an earlier one would find the new leader for the later ones.
- */
-const writeStartsMs = [0, 500, 10, 1000, 25, 250, 50, 750, 100, 2000];
 const places = [0, 1, 2];
 const subjects = [
   { title: "durable writes/s, 1 client", what: "write", inFlight: 1, target: "1.2 times" },
@@ -66,7 +62,7 @@ export async function benchCoordination(options: BenchOptions): Promise<Report> 
   });
   const rows = await rates(ours, etcd, options);
   const pauseMs = options.seconds * 1000;
-  rows.push({
+  addRows(rows, {
     what: `new terms when a follower is back from ${options.seconds} s of SIGSTOP`,
     ours: await termsByPause(ours, pauseMs),
     etcd: etcd && await termsByPause(etcd, pauseMs),
@@ -75,14 +71,14 @@ export async function benchCoordination(options: BenchOptions): Promise<Report> 
   const ourMs = await failovers(ours, options.runs);
   const theirMs = etcd && await failovers(etcd, Math.min(20, options.runs));
   for (const [percent, target] of [[50, "350"], [99, "500"]] as const) {
-    rows.push({
-      what: `ms of a write 0 to 2 s after kill -9 of the leader, p${percent} of ${options.runs}`,
+    addRows(rows, {
+      what: `ms from kill -9 of the leader to a write's answer, p${percent} of ${options.runs}`,
       ours: quantile(ourMs, percent / 100),
       etcd: theirMs && quantile(theirMs, percent / 100),
       target,
     });
   }
-  rows.push(...await growth(ours, Math.round(options.seconds * 1e6 / 3)));
+  addRows(rows, ...await growth(ours, Math.round(options.seconds * 1e6 / 3)));
   return {
     bench: "coordination",
     what: "three voters and a client on one machine and disk, values of 256 bytes; rates are " +
@@ -103,7 +99,7 @@ async function rates(ours: Group, etcd: Group | undefined, options: BenchOptions
     await alternate(Math.ceil(rounds / 2), sides); // Warms up both.
     const got = await alternate(rounds, sides);
     const beside = etcd && { etcd: median(got.etcd), times: ratioOfMedians(got.ours, got.etcd) };
-    rows.push({ what: title, ours: median(got.ours), ...beside, target });
+    addRows(rows, { what: title, ours: median(got.ours), ...beside, target });
   }
   return rows;
 }
@@ -123,9 +119,7 @@ async function failovers({ client, voters, start }: Group, times: number): Promi
   while (took.length < times) {
     const { leader } = await client.ask<Settled>("settled");
     await client.ask("write");
-    const startMs = writeStartsMs[took.length % writeStartsMs.length];
     Deno.kill(voters[leader].pid, "SIGKILL");
-    if (startMs > 0) await delay(startMs);
     const sinceMs = performance.now();
     await client.ask("write");
     took.push(performance.now() - sinceMs);
@@ -146,10 +140,11 @@ async function growth({ client, voters, folder }: Group<Program>, writes: number
       disk = Math.max(disk, bytesIn(join(folder, "nodes", `voter-${leader}`, "store")));
     }
     const when = `${half} half of ${writes.toLocaleString("en-US")} writes`;
-    rows.push(
-      { what: `most MiB held by the leader, ${when}`, ours: held / 2 ** 20, target: "flat" },
-      { what: `most MiB on its disk, ${when}`, ours: disk / 2 ** 20, target: "flat" },
-    );
+    addRows(rows, {
+      what: `most MiB held by the leader, ${when}`,
+      ours: held / 2 ** 20,
+      target: "flat",
+    }, { what: `most MiB on its disk, ${when}`, ours: disk / 2 ** 20, target: "flat" });
   }
   return rows;
 }

@@ -17,6 +17,7 @@ import { dnsmasqMissing, NameServer } from "../tests/harness/dnsmasq.ts";
 import { etcdMissing, EtcdServer } from "../tests/harness/etcd.ts";
 import { freePort } from "../tests/harness/ports.ts";
 import type { BenchOptions } from "./lib/options.ts";
+import { addRows } from "./lib/progress.ts";
 import type { Report } from "./lib/report.ts";
 import { median } from "./lib/rounds.ts";
 import { runBenches } from "./lib/run.ts";
@@ -43,7 +44,7 @@ export async function benchDiscovery({ starts }: BenchOptions): Promise<Report> 
     const { ttl: _ttl, minInterval: _interval, ...config } = server.config;
     if (name === "dns") await server.enter(Object.fromEntries(seeds.map((it) => [it, it])));
     const plugin = name === "dns" ? { ...config, port } : config;
-    rows.push(rowOf(name, await measure(starts, port, { [name]: plugin })));
+    addRows(rows, rowOf(name, await measure(starts, port, { [name]: plugin })));
   }
   return {
     bench: "discovery",

@@ -10,6 +10,7 @@
 import { simulate, type Simulation } from "../simulation.ts";
 import { Fleet } from "../tests/simulation/fleet.ts";
 import { type BenchOptions, defaultOptions } from "./lib/options.ts";
+import { addRows } from "./lib/progress.ts";
 import type { Report } from "./lib/report.ts";
 import { runBenches } from "./lib/run.ts";
 
@@ -32,7 +33,7 @@ async function measure(sim: Simulation, devices: number): Promise<Row[]> {
   const rows: Row[] = [];
   const record = (phase: string, figures: Row, errors: readonly string[] = []): void => {
     const falseFailures = fleet.falseFailures.splice(0);
-    rows.push({ devices, phase, ...figures, falseFailures: falseFailures.length });
+    addRows(rows, { devices, phase, ...figures, falseFailures: falseFailures.length });
     console.error(JSON.stringify(rows.at(-1)), ...errors.slice(0, 3), ...falseFailures.slice(0, 3));
   };
   await fleet.start(devices);
@@ -57,7 +58,7 @@ export async function benchFleet({ members }: BenchOptions): Promise<Report> {
   const rows: Row[] = [];
   for (const size of members === defaultOptions.members ? [30, 300] : members) {
     const options = { seed: 1, runs: 1, maxEvents: Infinity, stopNodes: false } as const;
-    rows.push(...(await simulate(options, (sim) => measure(sim, size))).value);
+    addRows(rows, ...(await simulate(options, (sim) => measure(sim, size))).value);
   }
   return {
     bench: "fleet",

@@ -1,5 +1,5 @@
 /**
- * What a request over HTTP costs a node, beside a bare Hono route that gives the same answer.
+ * What a request over HTTP costs a node, beside a Hono route that gives the same answer.
  *
  *     deno run -A bench/gateway.ts [--seconds 3] [--rounds 10] [--json]
  *
@@ -7,10 +7,16 @@
  * bare route parses input and output with the same schema. Processor time is the server's. Requests
  * a second may be bounded by the one process that asks. This file is the measured program too.
  *
- * Floor: unlike the baseline, the gateway checks the host, token and limits, tracks a deadline, and
- * routes the call.
+ * Hono runs bare, and with its own middleware for what the gateway does too: a request id, a bearer
+ * token, a limit on the body and a timeout.
+ *
+ * Floor: unlike both, the gateway also checks the host and a rate limit, and routes the call.
  */
 import { Hono } from "hono";
+import { bearerAuth } from "hono/bearer-auth";
+import { bodyLimit } from "hono/body-limit";
+import { requestId } from "hono/request-id";
+import { timeout } from "hono/timeout";
 import { createNode } from "../mod.ts";
 import { publicGateway } from "../plugin.ts";
 import { tempFolder, unstableFlags } from "../tests/harness/processes.ts";
@@ -20,7 +26,8 @@ import { serveEchoes } from "./lib/nodes.ts";
 import { order } from "./lib/order.ts";
 import type { BenchOptions } from "./lib/options.ts";
 import { Program, programArgument, serveCommands } from "./lib/program.ts";
-import type { Report } from "./lib/report.ts";
+import { addRows } from "./lib/progress.ts";
+import type { Report, Row } from "./lib/report.ts";
 import { alternate, median, ratioOfMedians } from "./lib/rounds.ts";
 import { runBenches } from "./lib/run.ts";
 import { sampleOrder } from "./lib/sample.ts";
@@ -66,32 +73,38 @@ export async function benchGateway({ seconds, rounds }: BenchOptions): Promise<R
   await using folder = await tempFolder();
   await using node = await start({ stateDir: folder.path });
   await using hono = await start({});
-  const rows = [];
+  await using guarded = await start({ hasMiddleware: true });
+  const rows: Row[] = [];
   for (const face of faces) {
-    await hono.ask("answer", JSON.parse(await ask(node, face)));
+    const answer = JSON.parse(await ask(node, face));
+    await hono.ask("answer", answer);
+    await guarded.ask("answer", answer);
     const round = (server: Program<Addresses>) => async () => {
       const one = (done: () => void) => void ask(server, face).then(done);
       const options = { what: "one", inFlight, ms: seconds * 1000 / rounds };
       const { result, us } = await cpuOf([server], () => load({ one }, options));
       return { perSecond: result.perSecond, us: us[0] / result.calls };
     };
-    const sides = { ours: round(node), bare: round(hono) };
+    const sides = { ours: round(node), bare: round(hono), equal: round(guarded) };
     await alternate(rounds, sides); // To warm up.
-    const { ours, bare } = await alternate(rounds, sides);
-    const [us, bareUs] = [ours, bare].map((side) => side.map((it) => it.us));
-    rows.push({
+    const { ours, bare, equal } = await alternate(rounds, sides);
+    const us = ours.map((it) => it.us);
+    const bareUs = bare.map((it) => it.us);
+    const equalUs = equal.map((it) => it.us);
+    addRows(rows, {
       face: face.name,
       perSecond: Math.round(median(ours.map((it) => it.perSecond))),
       bare: Math.round(median(bare.map((it) => it.perSecond))),
       us: median(us),
       bareUs: median(bareUs),
       ratio: ratioOfMedians(us, bareUs),
+      equalUs: median(equalUs),
+      equalRatio: ratioOfMedians(us, equalUs),
     });
   }
   return {
     bench: "gateway",
-    what:
-      `requests over HTTP/1.1 beside bare Hono, ${inFlight} in flight; medians of ${rounds} rounds`,
+    what: `requests over HTTP/1.1 beside Hono, ${inFlight} in flight; medians of ${rounds} rounds`,
     columns: [
       { key: "face", title: "what" },
       { key: "perSecond", title: "requests/s" },
@@ -99,6 +112,8 @@ export async function benchGateway({ seconds, rounds }: BenchOptions): Promise<R
       { key: "us", title: "CPU µs" },
       { key: "bareUs", title: "Hono's" },
       { key: "ratio", title: "CPU to Hono's" },
+      { key: "equalUs", title: "Hono's with middleware" },
+      { key: "equalRatio", title: "CPU to that" },
     ],
     rows,
   };
@@ -124,9 +139,18 @@ async function runNode(stateDir: string): Promise<void> {
   });
 }
 
-async function runHono(): Promise<void> {
+async function runHono(hasMiddleware: boolean): Promise<void> {
   let answer = {};
-  const app = new Hono()
+  const app = new Hono();
+  if (hasMiddleware) {
+    app.use(
+      requestId(),
+      bearerAuth({ token }),
+      bodyLimit({ maxSize: 1024 * 1024 }),
+      timeout(10_000),
+    );
+  }
+  app
     .post(faces[0].path, async (it) => it.json(order.parse(order.parse(await it.req.json()))))
     .notFound(async (it) => {
       if (it.req.method === "POST") await it.req.json();
@@ -142,7 +166,9 @@ async function runHono(): Promise<void> {
 
 if (import.meta.main) {
   if (Deno.args[0]?.startsWith("{")) {
-    const { stateDir } = programArgument<{ stateDir?: string }>();
-    await (stateDir === undefined ? runHono() : runNode(stateDir));
+    const { stateDir, hasMiddleware = false } = programArgument<
+      { stateDir?: string; hasMiddleware?: boolean }
+    >();
+    await (stateDir === undefined ? runHono(hasMiddleware) : runNode(stateDir));
   } else await runBenches([benchGateway]);
 }

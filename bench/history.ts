@@ -13,6 +13,7 @@ import type { Round } from "./lib/load.ts";
 import type { Memory } from "./lib/memory.ts";
 import type { BenchOptions } from "./lib/options.ts";
 import type { Program } from "./lib/program.ts";
+import { addRows } from "./lib/progress.ts";
 import type { Report } from "./lib/report.ts";
 import { alternate, median } from "./lib/rounds.ts";
 import { runBenches } from "./lib/run.ts";
@@ -65,7 +66,8 @@ export async function benchHistory(options: BenchOptions): Promise<Report> {
       "an importing script": imported.heldBytes,
       "an updating script": updated.heldBytes,
     });
-    rows.push(
+    addRows(
+      rows,
       rowOf(
         `updates/s of ${size} sessions, to those without history`,
         median(rates.kept),
@@ -85,7 +87,8 @@ export async function benchHistory(options: BenchOptions): Promise<Report> {
     );
   }
   for (const [role, bytes] of Object.entries(memories[1])) {
-    rows.push(
+    addRows(
+      rows,
       rowOf(
         `live MiB of ${role}, to the smaller size`,
         bytes / mebibyte,
@@ -99,7 +102,8 @@ export async function benchHistory(options: BenchOptions): Promise<Report> {
       "mirror",
       ports[0],
     );
-    rows.push(
+    addRows(
+      rows,
       rowOf("median ms from an answer to its row in PostgreSQL, to one update", mirrorMs, updateMs),
     );
   }

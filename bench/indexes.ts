@@ -17,6 +17,7 @@ import type { Round } from "./lib/load.ts";
 import type { Memory } from "./lib/memory.ts";
 import type { BenchOptions } from "./lib/options.ts";
 import type { Program } from "./lib/program.ts";
+import { addRows } from "./lib/progress.ts";
 import type { Report } from "./lib/report.ts";
 import { alternate, median, ratioOfMedians } from "./lib/rounds.ts";
 import { runBenches } from "./lib/run.ts";
@@ -210,7 +211,8 @@ export async function benchIndexes(options: BenchOptions): Promise<Report> {
   const few = await buildUnderLoad(setup, "few");
   const many = await buildUnderLoad(setup, "many");
   const canary = await cluster.voters[0].ask<Record<string, number>>("deploy");
-  rows.push(
+  addRows(
+    rows,
     row("seconds until a canary's query answers, with unchangedSince", [canary.declared]),
     row("the same without it", [canary.undeclared]),
     row("seconds to build both indexes after a restore", [buildSeconds]),

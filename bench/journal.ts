@@ -16,6 +16,7 @@ import { tempFolder } from "../tests/harness/processes.ts";
 import { testSettings } from "../tests/harness/settings.ts";
 import { startPlugin } from "../tests/harness/start_plugin.ts";
 import type { BenchOptions } from "./lib/options.ts";
+import { addRows } from "./lib/progress.ts";
 import type { Report } from "./lib/report.ts";
 import { alternate, median, quantile, ratioOfMedians } from "./lib/rounds.ts";
 import { runBenches } from "./lib/run.ts";
@@ -52,7 +53,7 @@ export async function benchJournal({ seconds, rounds, inFlight }: BenchOptions):
       disk: () => Promise.resolve(writeRaw(raw, writers, ms)),
     });
     const rate = (of: readonly Round[]) => of.map((it) => it.perSecond);
-    rows.push({
+    addRows(rows, {
       writers,
       perSecond: median(rate(ours)),
       raw: median(rate(disk)),

@@ -16,6 +16,7 @@ import process from "node:process";
 import { simulate, type Simulation } from "../simulation.ts";
 import { LargeCluster } from "../tests/simulation/large_cluster.ts";
 import { type BenchOptions, defaultOptions } from "./lib/options.ts";
+import { addRows } from "./lib/progress.ts";
 import type { Report } from "./lib/report.ts";
 import { runBenches } from "./lib/run.ts";
 
@@ -81,7 +82,7 @@ async function measure(sim: Simulation, nodes: number): Promise<Row[]> {
       key,
       (after[key] - before[key]) / (among[key as keyof typeof among] ?? workers),
     ]);
-    rows.push({ nodes, phase, settled, ...Object.fromEntries(shares) });
+    addRows(rows, { nodes, phase, settled, ...Object.fromEntries(shares) });
     console.error(`${nodes} nodes: ${phase}: ${JSON.stringify(rows.at(-1))}`);
     await cluster.check();
     await sim.run(10_000);
@@ -94,7 +95,7 @@ export async function benchLargeCluster({ members }: BenchOptions): Promise<Repo
   const rows: Row[] = [];
   for (const size of members === defaultOptions.members ? [10, 100] : members) {
     const options = { seed: 1, runs: 1, maxEvents: Infinity, stopNodes: false } as const;
-    rows.push(...(await simulate(options, (sim) => measure(sim, size))).value);
+    addRows(rows, ...(await simulate(options, (sim) => measure(sim, size))).value);
   }
   return {
     bench: "large_cluster",

@@ -13,6 +13,7 @@ import {
   uniform,
 } from "../tests/simulation/services/balancer_workloads.ts";
 import type { BenchOptions } from "./lib/options.ts";
+import { addRows } from "./lib/progress.ts";
 import type { Report } from "./lib/report.ts";
 import { runBenches } from "./lib/run.ts";
 
@@ -24,7 +25,7 @@ export async function benchLearned({ seconds }: BenchOptions): Promise<Report> {
     const adaptive = await runWorkload(workload, "adaptive", calls);
     const learned = await runWorkload(workload, "mycnet.learned", calls);
     const both = [adaptive, learned];
-    rows.push({
+    addRows(rows, {
       servers: name,
       p50: both.map((it) => it.p50.toFixed(1)).join(" / "),
       p99: both.map((it) => it.p99.toFixed(1)).join(" / "),

@@ -15,6 +15,7 @@ import { LiveCluster } from "./lib/live_cluster.ts";
 import { kinds, type MemberKind, MemberStarter } from "./lib/live_members.ts";
 import { Loopback } from "./lib/loopback.ts";
 import type { BenchOptions } from "./lib/options.ts";
+import { addRows } from "./lib/progress.ts";
 import type { Cell, Report } from "./lib/report.ts";
 import { runBenches } from "./lib/run.ts";
 
@@ -41,12 +42,12 @@ export async function benchMembershipLive({ live }: BenchOptions): Promise<Repor
   const rows: Record<string, Cell>[] = [];
   for (const kind of kinds) {
     try {
-      rows.push(await measureLive(kind, live, script));
+      addRows(rows, await measureLive(kind, live, script));
     } catch (error) {
       // Ours must run; the others may be missing, which nobody should overlook.
       if (kind === "mycnet") throw error;
       console.error(`membership_live: ${kind} is left out: ${(error as Error).message}`);
-      rows.push({ kind, members: "left out, see above" });
+      addRows(rows, { kind, members: "left out, see above" });
     }
   }
   return {

@@ -15,6 +15,7 @@ import { freePorts } from "../tests/harness/ports.ts";
 import { makeCluster } from "./lib/cluster.ts";
 import type { BenchOptions } from "./lib/options.ts";
 import { Program } from "./lib/program.ts";
+import { addRows } from "./lib/progress.ts";
 import type { Report } from "./lib/report.ts";
 import { runBenches } from "./lib/run.ts";
 import type { LimitedNode, Step } from "./programs/memory_limit.ts";
@@ -83,7 +84,7 @@ export async function benchMemoryLimit(options: BenchOptions): Promise<Report> {
     await using stack = new AsyncDisposableStack();
     const cluster = await startCluster(stack, options);
     for (const [what, command, count] of phases) {
-      rows.push({ what, ...await measure(cluster, command, count) });
+      addRows(rows, { what, ...await measure(cluster, command, count) });
     }
   }
   return {

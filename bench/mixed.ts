@@ -23,8 +23,9 @@ import { startOurs } from "./coordination.ts";
 import type { Round } from "./lib/load.ts";
 import type { BenchOptions } from "./lib/options.ts";
 import { Program } from "./lib/program.ts";
+import { addRows } from "./lib/progress.ts";
 import type { Report } from "./lib/report.ts";
-import { alternate, median } from "./lib/rounds.ts";
+import { alternate, median, ratioOfMedians } from "./lib/rounds.ts";
 import { runBenches } from "./lib/run.ts";
 import { startPeer } from "./sessions.ts";
 
@@ -81,13 +82,13 @@ async function unpackPrevious(stack: AsyncDisposableStack): Promise<string> {
   return root;
 }
 
-/** Returns each side's median rate and latency. */
+/** Returns each side's rates, and its median latency. */
 async function measure(
   callers: Callers,
   what: string,
   rounds: number,
   load: typeof warmUp,
-): Promise<Partial<Record<Side, { perSecond: number; ms: number }>>> {
+): Promise<Partial<Record<Side, { rates: number[]; ms: number }>>> {
   const turnOf = (caller: Program) => async (): Promise<Round> => {
     await caller.ask("load", { what, ...load, ms: leadInMs });
     return await caller.ask<Round>("load", { what, ...load });
@@ -96,7 +97,7 @@ async function measure(
   const turns = Object.fromEntries(present.map(([side, caller]) => [side, turnOf(caller)]));
   const found = Object.entries(await alternate(rounds, turns));
   return Object.fromEntries(found.map(([side, rounds]) => [side, {
-    perSecond: median(rounds.map((it) => it.perSecond)),
+    rates: rounds.map((it) => it.perSecond),
     ms: median(rounds.map((it) => it.p50Us)) / 1000,
   }]));
 }
@@ -121,9 +122,15 @@ async function benchPages(options: BenchOptions, shardCounts: readonly number[])
     for (const callers of callersOf.page) {
       const load = { inFlight: callers, ms: 1000 * seconds / rounds };
       const found = await measure({ client, postgres }, "page", rounds, load);
-      const ours = found.client!.perSecond;
-      const theirs = found.postgres?.perSecond ?? NaN;
-      rows.push({ shards, callers, ours, "PostgreSQL": theirs, "to it": ours / theirs });
+      const ours = found.client!.rates;
+      const theirs = found.postgres?.rates ?? [NaN];
+      addRows(rows, {
+        shards,
+        callers,
+        ours: median(ours),
+        "PostgreSQL": median(theirs),
+        "to it": ratioOfMedians(ours, theirs),
+      });
     }
   }
   return reportOf(`pages per second on ${records} records`, rows);
@@ -147,16 +154,16 @@ export async function benchMixed(options: BenchOptions): Promise<Report> {
     for (const callers of counts) {
       const load = { inFlight: callers, ms: 1000 * seconds / rounds };
       const found = await measure(sides, workload, rounds, load);
-      const rateOf = (side: Side): number => found[side]?.perSecond ?? NaN;
-      rows.push({
+      const ratesOf = (side: Side): number[] => found[side]?.rates ?? [NaN];
+      addRows(rows, {
         workload,
         callers,
-        "client": rateOf("client"),
-        "host": rateOf("host"),
-        "PostgreSQL": rateOf("postgres"),
-        "client to it": rateOf("client") / rateOf("postgres"),
-        "host to it": rateOf("host") / rateOf("postgres"),
-        "client to previous": rateOf("client") / rateOf("previous"),
+        "client": median(ratesOf("client")),
+        "host": median(ratesOf("host")),
+        "PostgreSQL": median(ratesOf("postgres")),
+        "client to it": ratioOfMedians(ratesOf("client"), ratesOf("postgres")),
+        "host to it": ratioOfMedians(ratesOf("host"), ratesOf("postgres")),
+        "client to previous": ratioOfMedians(ratesOf("client"), ratesOf("previous")),
         "client ms": found.client!.ms,
         "host ms": found.host!.ms,
         "PostgreSQL ms": found.postgres?.ms,

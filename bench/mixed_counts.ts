@@ -10,6 +10,7 @@
 import { startOurs } from "./coordination.ts";
 import type { Round } from "./lib/load.ts";
 import type { BenchOptions } from "./lib/options.ts";
+import { addRows } from "./lib/progress.ts";
 import type { Report } from "./lib/report.ts";
 import { runBenches } from "./lib/run.ts";
 import type { WorkCounts } from "./lib/work_counter.ts";
@@ -42,8 +43,8 @@ async function count(
       const load = { what, inFlight: callers, ms: 1000 * seconds };
       const { calls } = await client.ask<Round>("load", load);
       const [ofClient, ...ofHosts] = await takeCounts();
-      rows.push({ operation, callers, side: "client", ...perOperation([ofClient], calls) });
-      rows.push({ operation, callers, side: "hosts", ...perOperation(ofHosts, calls) });
+      addRows(rows, { operation, callers, side: "client", ...perOperation([ofClient], calls) });
+      addRows(rows, { operation, callers, side: "hosts", ...perOperation(ofHosts, calls) });
     }
   }
   return rows;

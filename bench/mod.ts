@@ -1,116 +1,56 @@
 /**
- * The benches, one after another: the figures of docs/measured.md.
+ * Renews the figures of the README: `deno task bench`, or `deno task bench calls mixed` for some.
  *
- *     deno task bench [--seconds 3] [--json] …
- *
- * Each is a file of its own and runs alone as well; their options are those of
- * lib/options.ts, and each reads the ones that mean something to it. Some run only
- * alone: hundred_nodes.ts, starved_cluster.ts, memory_limit.ts, large_cluster.ts, mixed.ts,
- * conduit.ts, replicated_sqlite.ts, fleet.ts, round_trip.ts,
- * failover.ts, history.ts, presence.ts, mixed_counts.ts and message_counts.ts, which take many minutes,
- * the soak, which lasts an hour (`deno task soak`), what tracing costs
- * (tracing.ts), which is ours beside ours, vm.ts, which takes root and QEMU, and
- * pod_start.ts, which takes root and kube-apiserver.
+ * Each benchmark runs as a process of its own, with the options that docs/measured.md quotes.
  */
-import { benchAffinity } from "./affinity.ts";
-import { benchBackups } from "./backups.ts";
-import { benchReshard } from "./reshard.ts";
-import { benchClientStart } from "./client_start.ts";
-import { benchQueueBulk } from "./queue_bulk.ts";
-import { benchQueues } from "./queues.ts";
-import { benchBalancedCalls } from "./balanced_calls.ts";
-import { benchBalancing } from "./balancing.ts";
-import { benchBaseline } from "./baseline.ts";
-import { benchBroadcast } from "./broadcast.ts";
-import { benchBulk } from "./bulk.ts";
-import { benchCalls } from "./calls.ts";
-import { benchCoordination } from "./coordination.ts";
-import { benchDashboard } from "./dashboard.ts";
-import { benchBalancerOverhead } from "./balancer_overhead.ts";
-import { benchDiscovery } from "./discovery.ts";
-import { benchFalsePositives } from "./false_positives.ts";
-import { benchGateway } from "./gateway.ts";
-import { benchOpenPages } from "./open_pages.ts";
-import { benchHandshakes } from "./handshakes.ts";
-import { benchIndexes } from "./indexes.ts";
-import { benchInstalled } from "./installed.ts";
-import { benchJoin } from "./join.ts";
-import { benchJournal } from "./journal.ts";
-import { benchMembership } from "./membership.ts";
-import { benchMembershipLive } from "./membership_live.ts";
-import { benchMemory } from "./memory.ts";
-import { benchOneWay } from "./oneway.ts";
-import { benchOverload } from "./overload.ts";
-import { benchComparison } from "./comparison.ts";
-import { benchPolicy } from "./policy.ts";
-import { benchPriorities } from "./priorities.ts";
-import { benchReleaseRates } from "./release_rates.ts";
-import { benchRemoval } from "./removal.ts";
-import { benchReplication } from "./replication.ts";
-import { benchRoutingRules } from "./routing_rules.ts";
-import { benchTopics } from "./topics.ts";
-import { runBenches } from "./lib/run.ts";
-import { benchScaling } from "./scaling.ts";
-import { benchSessionKeys } from "./session_keys.ts";
-import { benchSessionMemory } from "./session_memory.ts";
-import { benchSessionTypes } from "./session_types.ts";
-import { benchSessions } from "./sessions.ts";
-import { benchShardCopy } from "./shard_copy.ts";
-import { benchUnresponsiveServer } from "./unresponsive_server.ts";
-import { benchSpores } from "./spores.ts";
-import { benchSporesLive } from "./spores_live.ts";
-import { benchStart } from "./start.ts";
-import { benchWorkflows } from "./workflows.ts";
+import { fileURLToPath } from "node:url";
+
+/** A benchmark that the README quotes. */
+interface Run {
+  /** Its file in bench/, without the extension. */
+  readonly name: string;
+  readonly options: string;
+  /** How long it takes on two cores. */
+  readonly minutes: number;
+}
+
+const runs: readonly Run[] = [
+  { name: "calls", options: "--transports tcp,tls --seconds 2", minutes: 1 },
+  { name: "coordination", options: "--seconds 1.5 --rounds 4 --runs 20", minutes: 3 },
+  { name: "spores", options: "--members 10,100,1000,10000", minutes: 3 },
+  { name: "replication", options: "--rounds 2", minutes: 3 },
+  { name: "session_keys", options: "--seconds 0.9 --rounds 6", minutes: 3 },
+  { name: "mixed", options: "--rounds 8 --seconds 2.4", minutes: 5 },
+  { name: "work_rates", options: "--seconds 4 --rounds 4", minutes: 4 },
+  { name: "queues", options: "--seconds 0.6 --rounds 3 --runs 1", minutes: 2 },
+  { name: "conduit", options: "--seconds 2 --rounds 4", minutes: 2 },
+];
+
+function selectRuns(names: readonly string[]): readonly Run[] {
+  if (names.length === 0) return runs;
+  return names.map((name) => {
+    const run = runs.find((it) => it.name === name);
+    if (run !== undefined) return run;
+    const known = runs.map((it) => it.name).join(", ");
+    console.error(`The README has no figure of "${name}". Choose from ${known}.`);
+    return Deno.exit(2);
+  });
+}
+
+/** Returns true if the benchmark has succeeded. */
+async function execute({ name, options, minutes }: Run): Promise<boolean> {
+  console.log(`\nbench/${name}.ts ${options} (about ${minutes} min)`);
+  const file = fileURLToPath(new URL(`./${name}.ts`, import.meta.url));
+  const args = ["run", "--allow-all", file, ...options.split(" ")];
+  const { success } = await new Deno.Command(Deno.execPath(), { args }).spawn().status;
+  return success;
+}
 
 if (import.meta.main) {
-  await runBenches([
-    benchInstalled,
-    benchStart,
-    benchClientStart,
-    benchReleaseRates,
-    benchDiscovery,
-    benchHandshakes,
-    benchJoin,
-    benchRemoval,
-    benchJournal,
-    benchCoordination,
-    benchSessions,
-    benchSessionMemory,
-    benchSessionKeys,
-    benchIndexes,
-    benchShardCopy,
-    benchSessionTypes,
-    benchBackups,
-    benchReshard,
-    benchQueues,
-    benchQueueBulk,
-    benchWorkflows,
-    benchScaling,
-    benchMemory,
-    benchBaseline,
-    benchCalls,
-    benchComparison,
-    benchGateway,
-    benchOpenPages,
-    benchBroadcast,
-    benchTopics,
-    benchDashboard,
-    benchOneWay,
-    benchBulk,
-    benchReplication,
-    benchPriorities,
-    benchBalancerOverhead,
-    benchBalancing,
-    benchBalancedCalls,
-    benchAffinity,
-    benchRoutingRules,
-    benchPolicy,
-    benchUnresponsiveServer,
-    benchOverload,
-    benchMembership,
-    benchFalsePositives,
-    benchSpores,
-    benchSporesLive,
-    benchMembershipLive,
-  ]);
+  const selected = selectRuns(Deno.args);
+  const minutes = selected.reduce((sum, it) => sum + it.minutes, 0);
+  console.log(`This takes about ${minutes} minutes. Keep the machine idle meanwhile.`);
+  for (const run of selected) {
+    if (!await execute(run)) Deno.exitCode = 1;
+  }
 }

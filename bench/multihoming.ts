@@ -21,6 +21,7 @@ import {
   termOf,
 } from "./lib/multihomed.ts";
 import type { BenchOptions } from "./lib/options.ts";
+import { addRows } from "./lib/progress.ts";
 import type { Report } from "./lib/report.ts";
 import { runBenches } from "./lib/run.ts";
 
@@ -63,7 +64,7 @@ export function benchFailover({ seconds }: BenchOptions): Promise<Report> {
       const { made, failed, streamErrors, longestMs } = await cutUnderLoad(cluster, load);
       const { repeated, dead } = await countsOf(cluster);
       await cluster.network.heal();
-      rows.push({
+      addRows(rows, {
         of: enabled ? "multi-homing" : "paths disabled",
         cut: oneWay ? "one way" : "both ways",
         ...{ made, failed, streamErrors, repeated, dead },
@@ -116,7 +117,7 @@ export function benchRelayRoute({ seconds, minutes }: BenchOptions): Promise<Rep
       }
       const changes = (await client!.ask<string[]>("causes")).join(", ") || "none";
       const of = enabled ? "route optimiser" : "paths disabled";
-      rows.push({ of, movedAfter, watched: ms / 1000, p99: Number(p99.toFixed(1)), changes });
+      addRows(rows, { of, movedAfter, watched: ms / 1000, p99: Number(p99.toFixed(1)), changes });
       await cluster.network.heal();
     }
     return rows;

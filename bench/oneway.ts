@@ -22,6 +22,7 @@ import {
   startPair,
   trafficProgram,
 } from "./lib/pair.ts";
+import { addRows } from "./lib/progress.ts";
 import type { Report } from "./lib/report.ts";
 import { alternate, median, ratioOfMedians } from "./lib/rounds.ts";
 import { runBenches } from "./lib/run.ts";
@@ -71,7 +72,7 @@ async function measure(
     });
     await alternate(1, sides(seconds * 300));
     const results = await alternate(rounds, sides(seconds * 1000 / rounds));
-    rows.push({
+    addRows(rows, {
       transport,
       promised,
       perSecond: Math.round(median(results.ours)),

@@ -11,6 +11,7 @@
 import { startOurs } from "./coordination.ts";
 import type { BenchOptions, RequestKind } from "./lib/options.ts";
 import type { Program } from "./lib/program.ts";
+import { addRows } from "./lib/progress.ts";
 import type { Report } from "./lib/report.ts";
 import { runBenches } from "./lib/run.ts";
 import type { Offer, Outcomes } from "./programs/overload.ts";
@@ -28,7 +29,7 @@ export async function benchOverload(options: BenchOptions): Promise<Report> {
   await client.ask("fill");
   const rows: Report["rows"][number][] = [];
   for (const kind of options.kinds) {
-    rows.push(await measure(kind, client, bystander, 1000 * options.seconds));
+    addRows(rows, await measure(kind, client, bystander, 1000 * options.seconds));
   }
   return {
     bench: "overload",

@@ -11,7 +11,8 @@ import type { Node } from "../mod.ts";
 import { peers, spores } from "../plugin.ts";
 import { simulate, simulatedNode, type Simulation } from "../simulation.ts";
 import { memory } from "./lib/memory.ts";
-import type { Cell, Report } from "./lib/report.ts";
+import { addRows } from "./lib/progress.ts";
+import type { Cell, Report, Row } from "./lib/report.ts";
 import { runBenches } from "./lib/run.ts";
 
 const nodeCount = 10;
@@ -25,10 +26,10 @@ const status = z.string();
 
 /** Measures presence with few and with many entries. */
 export async function benchPresence(): Promise<Report> {
-  const rows = [];
+  const rows: Row[] = [];
   for (const entries of [5000, 50_000]) {
     const options = { seed: 1, runs: 1, stopNodes: false, maxEvents: 1e8 } as const;
-    rows.push((await simulate(options, (sim) => measure(sim, entries))).value);
+    addRows(rows, (await simulate(options, (sim) => measure(sim, entries))).value);
   }
   return {
     bench: "presence",

@@ -20,6 +20,7 @@ import {
   startPair,
   trafficProgram,
 } from "./lib/pair.ts";
+import { addRows } from "./lib/progress.ts";
 import type { Report } from "./lib/report.ts";
 import { alternate, median, ratioOfMedians } from "./lib/rounds.ts";
 import { runBenches } from "./lib/run.ts";
@@ -77,7 +78,7 @@ async function measure(
     const rate = (results: readonly Mixed[]) => results.map((it) => it.bytesPerSecond!);
     const of = (results: readonly Mixed[], key: "perSecond" | "p50Us" | "p99Us") =>
       median(results.map((it) => it.calls![key]));
-    rows.push({
+    addRows(rows, {
       transport,
       calls: name,
       kept: ratioOfMedians(rate(both), rate(stream)),

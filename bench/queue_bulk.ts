@@ -10,6 +10,7 @@
 import { startOurs } from "./coordination.ts";
 import type { BenchOptions } from "./lib/options.ts";
 import type { Program } from "./lib/program.ts";
+import { addRows } from "./lib/progress.ts";
 import type { Report } from "./lib/report.ts";
 import { runBenches } from "./lib/run.ts";
 import type { BulkResult } from "./programs/queue_bulk.ts";
@@ -27,13 +28,15 @@ export async function benchQueueBulk({ seconds }: BenchOptions): Promise<Report>
   const rows: Row[] = [];
   for (const action of ["retry", "delete"] as const) {
     const { bulk, oneByOne, concurrent, slowestOtherMs } = large.results[action];
-    rows.push(
+    addRows(
+      rows,
       rowOf(`${action} of ${jobs} jobs, jobs/s, to one call after another`, bulk, oneByOne),
       rowOf("the same, to 64 calls in flight", bulk, concurrent),
       { what: "ms of the slowest job of another queue meanwhile", ours: slowestOtherMs },
     );
   }
-  rows.push(
+  addRows(
+    rows,
     rowOf("peak live MiB of the largest host, to a tenth of the jobs", large.mib, small.mib),
   );
   return {

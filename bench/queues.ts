@@ -13,6 +13,7 @@ import { peerCommand } from "./lib/comparison.ts";
 import { delay } from "./lib/delay.ts";
 import type { BenchOptions } from "./lib/options.ts";
 import { Program } from "./lib/program.ts";
+import { addRows } from "./lib/progress.ts";
 import type { Report } from "./lib/report.ts";
 import { alternate, median, ratioOfMedians } from "./lib/rounds.ts";
 import { runBenches } from "./lib/run.ts";
@@ -36,8 +37,8 @@ export async function benchQueues(options: BenchOptions): Promise<Report> {
   const rows = [...await idle(cluster, options), ...await failures(cluster, options)];
   const ours = [cluster.client, await cluster.startWorker()] as const;
   await ours[1].ask("work");
-  for (const peer of jobPeers) rows.push(...await compare(ours, peer, options));
-  rows.push(...await backlog(cluster, options));
+  for (const peer of jobPeers) addRows(rows, ...await compare(ours, peer, options));
+  addRows(rows, ...await backlog(cluster, options));
   return {
     bench: "queues",
     what: "three hosts, an adder and a worker on one machine and disk",
@@ -125,7 +126,7 @@ async function failures({ client, startWorker }: Cluster, { runs }: BenchOptions
       took.push(await client.ask("rescue", [worker.pid, signal]));
       if (signal === "SIGSTOP") Deno.kill(worker.pid, "SIGKILL");
     }
-    rows.push({
+    addRows(rows, {
       what: `ms from ${signal} of a worker until its job runs, slowest of ${runs}`,
       ours: Math.max(...took),
     });

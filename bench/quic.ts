@@ -21,6 +21,7 @@ import type { BenchOptions } from "./lib/options.ts";
 import { makePairCluster } from "./lib/pair.ts";
 import { Program } from "./lib/program.ts";
 import { dialRoundTrips } from "./lib/quic_round_trips.ts";
+import { addRows } from "./lib/progress.ts";
 import type { Report } from "./lib/report.ts";
 import { alternate, median, quantile, ratioOfMedians } from "./lib/rounds.ts";
 import { runBenches } from "./lib/run.ts";
@@ -110,7 +111,8 @@ async function withoutLoss(pairs: Pairs, { seconds, rounds }: BenchOptions): Pro
     const name = `${what === "typed" ? "typed call" : what}, ${inFlight} in flight`;
     const run = (pair: Pair) =>
       cpuOf(pair, () => pair[0].ask<Round>("load", { what, inFlight, ms }));
-    rows.push(
+    addRows(
+      rows,
       ...await measure(pairs, rounds, run, {
         [`${name}: CPU µs/call`]: ({ result, us }) => (us[0]! + us[1]!) / result.calls,
         [`${name}: calls/s`]: ({ result }) => result.perSecond,
@@ -148,7 +150,8 @@ async function concurrentWithLoss(
     for (const what of ["request", "typed"]) {
       const load = { what, inFlight: 64, ms: seconds * 2000 / rounds };
       const name = `1% of ${unit} lost, ${what}, 64 in flight`;
-      rows.push(
+      addRows(
+        rows,
         ...await measure(pairs, rounds, ([caller]) => caller.ask<Round>("load", load), {
           [`${name}: p99 ms`]: (it) => it.p99Us / 1000,
           [`${name}: calls/s`]: (it) => it.perSecond,
@@ -174,7 +177,8 @@ async function withLoss(pairs: Pairs, network: Namespaces, ms: number): Promise<
       [pairs.quic, pairs.tls].map(([caller]) => caller.ask<number[]>("timeCalls", ms)),
     );
     const name = `${percent}% loss, 1 in flight`;
-    rows.push(
+    addRows(
+      rows,
       compare(`${name}: p99 ms`, [quantile(quic!, 0.99)], [quantile(tls!, 0.99)]),
       compare(`${name}: calls`, [quic!.length], [tls!.length]),
     );

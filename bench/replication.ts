@@ -22,6 +22,7 @@ import { coresOf, onCore, placed } from "./lib/cores.ts";
 import type { BenchOptions } from "./lib/options.ts";
 import { socketsAmong, type SocketTransport } from "./lib/pair.ts";
 import { Program } from "./lib/program.ts";
+import { addRows } from "./lib/progress.ts";
 import type { Report } from "./lib/report.ts";
 import { alternate, median, ratioOfMedians } from "./lib/rounds.ts";
 import { runBenches } from "./lib/run.ts";
@@ -212,8 +213,8 @@ export async function wire(options: BenchOptions): Promise<Rows> {
 /** Measures replicated memory. */
 export async function benchReplication(options: BenchOptions): Promise<Report> {
   const rows = [...await shaped(options)];
-  for (const it of socketsAmong(options.transports)) rows.push(...await unshaped(it, options));
-  rows.push(...await commits(options), ...await wire(options));
+  for (const it of socketsAmong(options.transports)) addRows(rows, ...await unshaped(it, options));
+  addRows(rows, ...await commits(options), ...await wire(options));
   return {
     bench: "replication",
     what: `memory to a second node; on loopback medians, ${placed(options.placement)}`,

@@ -13,6 +13,7 @@ import { freePort } from "../tests/harness/ports.ts";
 import { startDeno, tempFolder } from "../tests/harness/processes.ts";
 import { waitFor } from "../tests/harness/wait.ts";
 import type { BenchOptions } from "./lib/options.ts";
+import { addRows } from "./lib/progress.ts";
 import type { Report } from "./lib/report.ts";
 import { runBenches } from "./lib/run.ts";
 
@@ -90,7 +91,7 @@ async function measure(size: number): Promise<Row[]> {
     const after = await usageOf(host.pid);
     const cpuMs = command.cpuMs + after.cpuMs - before.cpuMs;
     baseline ??= { ms, cpuMs };
-    rows.push({
+    addRows(rows, {
       "sessions": size,
       "step": step,
       "per second": size / ms * 1000,

@@ -19,6 +19,7 @@ import { load, type LoadOptions, type Round } from "./lib/load.ts";
 import { orders, serveEchoes } from "./lib/nodes.ts";
 import type { BenchOptions } from "./lib/options.ts";
 import { Program, programArgument, serveCommands } from "./lib/program.ts";
+import { addRows } from "./lib/progress.ts";
 import type { Report } from "./lib/report.ts";
 import { alternate, median, ratioOfMedians } from "./lib/rounds.ts";
 import { runBenches } from "./lib/run.ts";
@@ -111,7 +112,7 @@ async function shareRows(calls: number): Promise<Report["rows"]> {
       if (await client.version(undefined, { metadata: { user: `user-${at}` } }) === 2) canary++;
     }
     const error = 100 * Math.sqrt(0.05 * 0.95 / calls);
-    rows.push({ rules: name, share: 100 * canary / calls, error });
+    addRows(rows, { rules: name, share: 100 * canary / calls, error });
   }
   return rows;
 }

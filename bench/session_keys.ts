@@ -24,7 +24,7 @@ import type { BenchOptions } from "./lib/options.ts";
 import { cacheFiles, evictFiles } from "./lib/page_cache.ts";
 import type { Program } from "./lib/program.ts";
 import type { Report } from "./lib/report.ts";
-import { alternate, median } from "./lib/rounds.ts";
+import { alternate, median, rangeOfRatios } from "./lib/rounds.ts";
 import { runBenches } from "./lib/run.ts";
 import { type Layout, newState } from "./programs/session_keys.ts";
 import { startPeer } from "./sessions.ts";
@@ -178,8 +178,17 @@ async function takeTurns(
   return results;
 }
 
-function rateOf(turns: readonly Round[] = []): number {
+function rateOf(turns: readonly Round[]): number {
   return turns.reduce((sum, it) => sum + it.perSecond, 0) / turns.length;
+}
+
+/** Compares the mean rates of two sides. */
+function rateRow(what: string, ours: Round[], theirs: Round[] | undefined, target = ""): Row {
+  if (theirs === undefined) return row(what, rateOf(ours));
+  const ratesOf = (turns: Round[]): number[] => turns.map((it) => it.perSecond);
+  const value = rateOf(ours) / rateOf(theirs);
+  const times = { value, ...rangeOfRatios(ratesOf(ours), ratesOf(theirs)) };
+  return { what, ours: rateOf(ours), baseline: rateOf(theirs), times, target };
 }
 
 async function compareRates(
@@ -209,9 +218,9 @@ async function compareRates(
   const warm = await takeTurns(rounds, all, cacheAll);
   const cold = await takeTurns(rounds, ours, () => evictFiles(many.folder, ourFiles));
   return [
-    row("updates/s, to 10,000 keys", rateOf(warm.many), rateOf(warm.few), "0.7"),
-    row("the same, to PostgreSQL with a standby", rateOf(warm.many), rateOf(warm.peer), "2"),
-    row("the same without the page cache, to 10,000 keys", rateOf(cold.many), rateOf(cold.few)),
+    rateRow("updates/s, to 10,000 keys", warm.many, warm.few, "0.7"),
+    rateRow("the same, to PostgreSQL with a standby", warm.many, warm.peer, "2"),
+    rateRow("the same without the page cache, to 10,000 keys", cold.many, cold.few),
     row("bytes read from disk for each, to with it", readsOf(cold.many), readsOf(warm.many)),
   ];
 }

@@ -10,7 +10,8 @@
 import { startOurs } from "./coordination.ts";
 import { delay } from "./lib/delay.ts";
 import type { BenchOptions } from "./lib/options.ts";
-import type { Report } from "./lib/report.ts";
+import { addRows } from "./lib/progress.ts";
+import type { Report, Row } from "./lib/report.ts";
 import { runBenches } from "./lib/run.ts";
 
 /** Measures the memory of session hosts. */
@@ -21,7 +22,7 @@ export async function benchSessionMemory({ seconds }: BenchOptions): Promise<Rep
   const most = Math.round(seconds * 1e6 / 3);
   const largest = async (command: string) =>
     Math.max(...await Promise.all(voters.map((it) => it.ask<number>(command)))) / 2 ** 20;
-  const rows = [];
+  const rows: Row[] = [];
   let filled = 0;
   for (const sessions of [Math.ceil(most / 10), most]) {
     // In steps, so that a slow machine answers each in time.
@@ -32,7 +33,7 @@ export async function benchSessionMemory({ seconds }: BenchOptions): Promise<Rep
     const soon = await largest("resident");
     await delay(Math.min(50_000, sessions / 2));
     const [idle, peak] = [await largest("resident"), await largest("peak")];
-    rows.push({ sessions, peak, soon, idle, coldMs: await client.ask<number>("cold") });
+    addRows(rows, { sessions, peak, soon, idle, coldMs: await client.ask<number>("cold") });
   }
   return {
     bench: "session_memory",

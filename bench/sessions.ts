@@ -19,6 +19,7 @@ import type { Round } from "./lib/load.ts";
 import type { BenchOptions } from "./lib/options.ts";
 import { need, peerCommand, PeerMissing } from "./lib/comparison.ts";
 import { Program } from "./lib/program.ts";
+import { addRows } from "./lib/progress.ts";
 import type { Report } from "./lib/report.ts";
 import { alternate, median, quantile, ratioOfMedians } from "./lib/rounds.ts";
 import { runBenches } from "./lib/run.ts";
@@ -47,22 +48,26 @@ export async function benchSessions(options: BenchOptions): Promise<Report> {
   const ours = await startOurs(stack, new URL("./programs/sessions.ts", import.meta.url));
   const rows: Row[] = [];
   for (const [what, subject, baseline, target] of comparisons) {
-    rows.push({ what, ...await compare(ours.client, subject, baseline, options), target });
+    addRows(rows, { what, ...await compare(ours.client, subject, baseline, options), target });
   }
-  rows.push(...await hotKeysWithMiddleware(ours, options));
+  addRows(rows, ...await hotKeysWithMiddleware(ours, options));
   for (const what of ["durable", "read", "transfer"]) {
     const load = { what, inFlight: 1, ms: options.seconds * 1000 };
     const { p50Us } = await ours.client.ask<Round>("load", load);
-    rows.push({ what: `median ms with one caller: ${what}`, ours: p50Us / 1000 });
+    addRows(rows, { what: `median ms with one caller: ${what}`, ours: p50Us / 1000 });
   }
   for (const [how, target] of [["kill -9", "1,000"], ["SIGSTOP", "3,000"]] as const) {
     const took = await failovers(ours, how, options.runs);
     for (const percent of [50, 99]) {
       const what = `ms from ${how} of a host until all keys answer, p${percent} of ${options.runs}`;
-      rows.push({ what, ours: quantile(took, percent / 100), target: percent > 50 ? target : "" });
+      addRows(rows, {
+        what,
+        ours: quantile(took, percent / 100),
+        target: percent > 50 ? target : "",
+      });
     }
   }
-  rows.push(...await largeStates(ours, options));
+  addRows(rows, ...await largeStates(ours, options));
   return {
     bench: "sessions",
     what: "three hosts and a client on one machine and disk, 10,000 keys, 256 callers; rates are " +
@@ -106,7 +111,7 @@ async function hotKeysWithMiddleware(
   const rows: Row[] = [];
   for (const [subject, handler] of [["hot", "synchronous"], ["hotAsync", "async"]]) {
     const what = `with middleware: one hot key, ${handler} handler, to random keys`;
-    rows.push({ what, ...await compare(client, subject, "durable", options), target: "0.7" });
+    addRows(rows, { what, ...await compare(client, subject, "durable", options), target: "0.7" });
   }
   await Promise.all(voters.map((it) => it.ask("removeMiddleware")));
   return rows;

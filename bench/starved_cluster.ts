@@ -24,6 +24,7 @@ import {
   untilAllAgree,
   wakeUpsOf,
 } from "./lib/real_nodes.ts";
+import { addRows } from "./lib/progress.ts";
 import type { Report } from "./lib/report.ts";
 import { median } from "./lib/rounds.ts";
 import { runBenches } from "./lib/run.ts";
@@ -124,7 +125,7 @@ export async function benchStarvedCluster(options: BenchOptions): Promise<Report
   const busy = options.busy || 2 * navigator.hardwareConcurrency;
   const rows: Report["rows"][number][] = [];
   const note: Note = (what, value) => {
-    rows.push({ what, value });
+    addRows(rows, { what, value });
     console.error(`${what}: ${value}`);
   };
   await using running = new AsyncDisposableStack();

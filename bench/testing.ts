@@ -7,7 +7,8 @@ export function assertFigures(report: Report, keys: readonly string[]): void {
   for (const key of keys) {
     const figures = report.rows.map((row) => row[key]).filter((it) => it !== undefined);
     assert.ok(figures.length > 0, `${report.bench}: no ${key}`);
-    for (const figure of figures) {
+    for (const cell of figures) {
+      const figure = typeof cell === "object" ? cell.value : cell;
       assert.ok(typeof figure === "number" && figure > 0, `${report.bench}: ${key} is ${figure}`);
     }
   }

@@ -14,6 +14,7 @@ import { need, peerCommand, PeerMissing } from "./lib/comparison.ts";
 import { treeCpuUs } from "./lib/cpu.ts";
 import type { BenchOptions } from "./lib/options.ts";
 import { Program } from "./lib/program.ts";
+import { addRows } from "./lib/progress.ts";
 import type { Report } from "./lib/report.ts";
 import { alternate, median, ratioOfMedians } from "./lib/rounds.ts";
 import { runBenches } from "./lib/run.ts";
@@ -96,7 +97,7 @@ export async function benchTopics(
     const rates = await alternate(rounds, sides);
     const beside = rates.nats &&
       { nats: median(rates.nats), times: ratioOfMedians(rates.ours, rates.nats) };
-    rows.push({ subscribers, ours: median(rates.ours), ...beside });
+    addRows(rows, { subscribers, ours: median(rates.ours), ...beside });
   }
   return {
     bench: "topics",

@@ -16,6 +16,7 @@ import { delay } from "./lib/delay.ts";
 import type { BenchOptions } from "./lib/options.ts";
 import { peerCommand, PeerMissing } from "./lib/comparison.ts";
 import { Program } from "./lib/program.ts";
+import { addRows } from "./lib/progress.ts";
 import type { Report } from "./lib/report.ts";
 import { runBenches } from "./lib/run.ts";
 import { lateMs, type Outcome } from "./lib/open_loop_load.ts";
@@ -39,8 +40,8 @@ export async function benchUnresponsiveServer(
   const add = async (of: string, command: readonly string[]) => {
     for (const fault of faults) {
       const missing = fault === "cable pulled" ? namespacesMissing() : undefined;
-      if (missing !== undefined) rows.push({ of, fault: `${fault}, skipped: ${missing}` });
-      else rows.push({ of, fault, ...await measure(command, fault, seconds * 1000) });
+      if (missing !== undefined) addRows(rows, { of, fault: `${fault}, skipped: ${missing}` });
+      else addRows(rows, { of, fault, ...await measure(command, fault, seconds * 1000) });
     }
   };
   await add("mycnet", [Deno.execPath(), "run", "--allow-all", program]);
@@ -51,7 +52,7 @@ export async function benchUnresponsiveServer(
     } catch (error) {
       if (!(error instanceof PeerMissing)) throw error;
       console.error(`silence: ${name} SKIPPED: ${error.message}`);
-      rows.push({ of: peerTitles[name], fault: `skipped: ${error.message}` });
+      addRows(rows, { of: peerTitles[name], fault: `skipped: ${error.message}` });
     }
   }
   return {

@@ -26,6 +26,7 @@ import {
   Shell,
 } from "../tests/integration/memory/vm_fixture.ts";
 import type { BenchOptions } from "./lib/options.ts";
+import { addRows } from "./lib/progress.ts";
 import type { Report } from "./lib/report.ts";
 import { median } from "./lib/rounds.ts";
 import { runBenches } from "./lib/run.ts";
@@ -60,7 +61,7 @@ async function ours(boot: readonly string[], times: number): Promise<Row[]> {
   const rows: Row[] = [{ what: "pause while the backup is filled", ...pauseMs }, await pauses(lab)];
   {
     await using _writer = await Shell.run("dd if=/dev/zero of=/dev/null bs=3600k & read; kill $!");
-    rows.push(await pauses(lab));
+    addRows(rows, await pauses(lab));
   }
   const [resumed, running, killed, migrated]: number[][] = [[], [], [], []];
   for (let round = 0; round < times; round++) {

@@ -13,6 +13,7 @@ import { delay } from "./lib/delay.ts";
 import type { Memory } from "./lib/memory.ts";
 import type { BenchOptions } from "./lib/options.ts";
 import { Program } from "./lib/program.ts";
+import { addRows } from "./lib/progress.ts";
 import type { Report } from "./lib/report.ts";
 import { alternate, median, quantile, ratioOfMedians } from "./lib/rounds.ts";
 import { runBenches } from "./lib/run.ts";
@@ -27,7 +28,7 @@ export async function benchWorkflows(options: BenchOptions): Promise<Report> {
   for (const part of [speed, failover, sleeping, waitingForJobs]) {
     await using stack = new AsyncDisposableStack();
     const cluster = await startOurs(stack, new URL("./programs/workflows.ts", import.meta.url));
-    rows.push(...await part(cluster, options));
+    addRows(rows, ...await part(cluster, options));
   }
   return {
     bench: "workflows",
@@ -70,7 +71,7 @@ async function speed({ client }: Cluster, options: BenchOptions): Promise<Row[]>
       const sides = { ours: side(client), theirs: side(peer) };
       await alternate(2, sides); // Warms up both.
       const { ours, theirs } = await alternate(Math.ceil(options.rounds / 2), sides);
-      rows.push(rowOf(`${what}, to ${name}`, ours, theirs));
+      addRows(rows, rowOf(`${what}, to ${name}`, ours, theirs));
     }
   }
   const [long, short] = [

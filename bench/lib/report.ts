@@ -3,9 +3,13 @@
  * from, shown as a table for people or as JSON for programs.
  */
 import { type Machine, machine } from "./machine.ts";
+import type { Ratio } from "./rounds.ts";
 
-/** A cell: text, a number, or nothing to be said. */
-export type Cell = string | number | undefined;
+/** A cell: text, a number, a ratio, or nothing to be said. */
+export type Cell = string | number | Ratio | undefined;
+
+/** Cells by the keys of their columns. */
+export type Row = Readonly<Record<string, Cell>>;
 
 /** One column. */
 export interface Column {
@@ -22,7 +26,7 @@ export interface Report {
   /** What the figures are of, and how they were come by, in a sentence or two. */
   readonly what: string;
   readonly columns: readonly Column[];
-  readonly rows: readonly Readonly<Record<string, Cell>>[];
+  readonly rows: readonly Row[];
 }
 
 /** Reports with the machine they come from. */
@@ -58,7 +62,7 @@ export function renderReport({ bench, what, columns, rows }: Report): string {
     ...rows.map((row) => columns.map(({ key }) => show(row[key]))),
   ];
   const widths = columns.map((_, i) => Math.max(3, ...cells.map((line) => line[i].length)));
-  const isText = columns.map(({ key }) => !rows.some((row) => typeof row[key] === "number"));
+  const isText = columns.map(({ key }) => !rows.some((row) => isFigure(row[key])));
   const line = (texts: readonly string[]) =>
     `| ${
       texts.map((it, i) => isText[i] ? it.padEnd(widths[i]) : it.padStart(widths[i])).join(" | ")
@@ -70,10 +74,29 @@ export function renderReport({ bench, what, columns, rows }: Report): string {
     .join("\n");
 }
 
-/** Three significant digits below a thousand, thousands apart above. */
+/** One row on one line, without its table. */
+export function renderRow(row: Row): string {
+  const cells = Object.entries(row).filter(([, cell]) => show(cell) !== "");
+  return cells.map(([key, cell]) => `${key}: ${show(cell)}`).join("; ");
+}
+
+function isFigure(cell: Cell): boolean {
+  return typeof cell === "number" || typeof cell === "object";
+}
+
+/** Two significant digits, since the third is noise. */
+function showRatio(ratio: number): string {
+  const rounded = Number(ratio.toPrecision(2));
+  return rounded >= 10 ? rounded.toLocaleString("en-US") : rounded.toPrecision(2);
+}
+
+/** A number has three significant digits below a thousand, and thousands apart above. */
 function show(cell: Cell): string {
   if (cell === undefined) return "";
   if (typeof cell === "string") return cell;
+  if (typeof cell === "object") {
+    return `${showRatio(cell.value)} (${showRatio(cell.least)} to ${showRatio(cell.most)})`;
+  }
   if (Number.isInteger(cell) || Math.abs(cell) >= 1000) {
     return Math.round(cell).toLocaleString("en-US");
   }

@@ -1,7 +1,7 @@
 /**
  * Rounds: the sides of a comparison take turns, so that whatever else the
  * machine does meets both. A figure is the median of its rounds, and a ratio is
- * that of two such figures, so that a reader can check it.
+ * that of two such figures, so that a reader can check it. Its range shows the noise.
  */
 
 /** The middle of some numbers; of an even count, the mean of the two in the middle. NaN of none. */
@@ -17,9 +17,26 @@ export function quantile(values: readonly number[], share: number): number {
   return sorted[Math.max(0, Math.ceil(sorted.length * share) - 1)] ?? NaN;
 }
 
+/** A ratio, with the range of the ratios of single rounds. */
+export interface Ratio {
+  readonly value: number;
+  readonly least: number;
+  readonly most: number;
+}
+
+/** Returns the range of two series' ratios, round by round. */
+export function rangeOfRatios(
+  ours: readonly number[],
+  theirs: readonly number[],
+): Pick<Ratio, "least" | "most"> {
+  // A series with fewer rounds, such as one of a slow peer, is repeated.
+  const ratios = ours.map((it, round) => it / theirs[round % theirs.length]);
+  return { least: Math.min(...ratios), most: Math.max(...ratios) };
+}
+
 /** The median of one series divided by that of another: the ratio of the two printed figures. */
-export function ratioOfMedians(ours: readonly number[], theirs: readonly number[]): number {
-  return median(ours) / median(theirs);
+export function ratioOfMedians(ours: readonly number[], theirs: readonly number[]): Ratio {
+  return { value: median(ours) / median(theirs), ...rangeOfRatios(ours, theirs) };
 }
 
 /**

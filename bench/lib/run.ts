@@ -1,6 +1,7 @@
 /** Runs benches as a program: reads the options, measures, prints. */
 import { loadAverage } from "./machine.ts";
 import { type BenchOptions, parseOptions } from "./options.ts";
+import { showProgress } from "./progress.ts";
 import { documentOf, renderDocument, type Report } from "./report.ts";
 
 /** A bench. Its processes and folders are gone when it resolves. */
@@ -15,6 +16,7 @@ export async function runBenches(benches: readonly Bench[]): Promise<readonly Re
     console.error((error as Error).message);
     Deno.exit(2);
   }
+  showProgress();
   const before = loadAverage();
   const reports: Report[] = [];
   for (const bench of benches) reports.push(await bench(options));
