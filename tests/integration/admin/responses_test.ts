@@ -129,6 +129,20 @@ Deno.test("the admin API of a node with work", async (t) => {
     }
   });
 
+  await t.step("does not report an operation as done for a cursor beyond its shards", async () => {
+    const requests = [
+      ["POST", "undo?id=x&after=x/9999/0"],
+      ["POST", "delete-many?id=x&prefix=&eraseHistory=true&after=9999/"],
+    ];
+    const statuses: number[] = [];
+    for (const [method, route] of requests) {
+      const response = await it.send(`/api/v1/sessions/notes/${route}`, method);
+      await response.body?.cancel();
+      statuses.push(response.status);
+    }
+    assert.deepEqual(statuses, [400, 400]);
+  });
+
   await t.step("answers as its schemas say about jobs and runs", async () => {
     const requests = [
       ["get", "queues/{queue}/jobs", "state=failed"],

@@ -57,7 +57,8 @@ export async function* pagesToDelete(
     return yield* selectedPages(shards, selection, "none", start);
   }
   const cursor = /^(live|\d+)\/(.*)$/s.exec(start || "live/");
-  if (cursor === null) {
+  // The cursor after the last page names the shard after the last.
+  if (cursor === null || Number(cursor[1]) > shards.all.length) {
     throw new MycnetError("invalid_argument", "after: expected the `next` of an earlier answer");
   }
   const [, phase, lastKey] = cursor;

@@ -27,7 +27,7 @@ export async function undoSome(
     });
   }
   const cursor = /^([\w-]{1,64})\/(\d{1,4})\/(\d{1,16})$/.exec(start || `${host.id()}/0/0`);
-  if (cursor === null) {
+  if (cursor === null || Number(cursor[2]) >= shards.all.length) {
     throw new MycnetError("invalid_argument", "after: expected the `next` of an earlier answer");
   }
   const id = cursor[1];
