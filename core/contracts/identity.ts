@@ -364,6 +364,8 @@ export interface Invitation {
   readonly revoked: boolean;
   /** The nodes that joined with it, oldest first. */
   readonly joined: readonly JoinedNode[];
+  /** Whether the policy confines its nodes. Only on a new token, under a rule with `only`. */
+  readonly confined?: boolean | undefined;
 }
 
 /** Manages join tokens. A token is valid only at the node that created it. */

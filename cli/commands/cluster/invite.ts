@@ -16,6 +16,12 @@ function grantText({ type, node, tags }: Invitation): string {
   return `The token grants ${id}the type ${type} (${kinds[type]}) and ${withTags}.`;
 }
 
+function confinementText({ type, confined }: Invitation): string {
+  if (confined) return "The policy confines its nodes.";
+  if (type === "sclerotia") return "Its nodes are NOT confined: a full node never is.";
+  return 'Its nodes are NOT confined: no rule with "only" matches them. For a device, check --tag.';
+}
+
 function show(all: readonly Invitation[], nowMs: number, out: Output): void {
   if (all.length === 0) {
     return out.note("There are no join tokens. Create one with `mycnet invite`.");
@@ -134,6 +140,7 @@ export const invite: Command = defineCommand({
       const span = formatTimeSpan(made.expiresAt - runtime.host.wallTime());
       const who = made.uses === 1 ? "the other machine" : `up to ${made.uses} machines`;
       out.note(printable(grantText(made)));
+      if (made.confined !== undefined) out.note(confinementText(made));
       out.note(`Run this on ${who} within ${span}:`);
       out.line(`mycnet join ${made.token}`);
       const { addresses } = parseToken(made.token);

@@ -6,7 +6,7 @@
  * uses are stored in a database (invitations/store.ts) before anything is signed.
  * invitations/join_server.ts accepts the joining machines.
  */
-import { idProblem, isNodeId, nodeTypes } from "@mycnet/protocols/identity";
+import { idProblem, isNodeId, type NodeType, nodeTypes } from "@mycnet/protocols/identity";
 import { formatToken, tokenLimits } from "@mycnet/protocols/joining/token";
 import type { X509Certificate } from "node:crypto";
 import { z } from "zod";
@@ -38,6 +38,7 @@ import {
   type Peers,
   peers,
   type Plugin,
+  type Policy,
   policy,
   requiredDuration,
   settings,
@@ -95,6 +96,7 @@ const plugin: Plugin<Invitations> = definePlugin({
       issuer,
       peers,
       store,
+      policy: needs.policy,
       grants: own(new KnownGrants({ ...needs, stateDir: settings.stateDir })),
       isAlive: (id) =>
         id === settings.id || peers.link(id) !== undefined ||
@@ -142,6 +144,7 @@ interface InvitationsDependencies {
   readonly issuer: Issuer;
   readonly peers: Peers;
   readonly store: InvitationStore;
+  readonly policy: Policy;
   readonly grants: KnownGrants;
   readonly isAlive: (id: string) => boolean;
 }
@@ -158,7 +161,7 @@ class NodeInvitations implements Invitations {
   }
 
   async invite(options: InvitationOptions = {}): Promise<Invitation & { readonly token: string }> {
-    const { host, identity, issuer, peers, store, grants, isAlive } = this.#dependencies;
+    const { host, identity, issuer, peers, store, policy, grants, isAlive } = this.#dependencies;
     const { node, uses = 1, lifeMs = 3_600_000 } = options;
     check({ ...options, uses, lifeMs });
     if (node !== undefined && isAlive(node)) {
@@ -180,7 +183,7 @@ class NodeInvitations implements Invitations {
       );
     }
     const { type, tags } = node === undefined
-      ? { type: options.type ?? "sclerotia", tags: options.tags ?? {} }
+      ? { type: options.type ?? defaultType(policy, options.tags), tags: options.tags ?? {} }
       : await grants.rightsOf(node, options.type, options.tags);
     const secret = host.randomBytes(tokenLimits.secretBytes);
     const id = host.randomBytes(tokenLimits.idBytes);
@@ -195,7 +198,9 @@ class NodeInvitations implements Invitations {
       type,
       expiresAt,
     });
-    return { id: id.toHex(), ...terms, tags, revoked: false, joined: [], token };
+    const made = { id: id.toHex(), ...terms, tags, revoked: false, joined: [], token };
+    if (policy.digest === undefined) return made;
+    return { ...made, confined: policy.isConfined({ id: node ?? "", type, tags }) };
   }
 
   list(): readonly Invitation[] {
@@ -214,6 +219,23 @@ class NodeInvitations implements Invitations {
     host.log.info("Revoked join token", { token: id });
     return { ...found, revoked: true };
   }
+}
+
+/**
+ * Returns the type of a token that names none.
+ * @throws `invalid_argument` if the tags are those of a confined device.
+ */
+function defaultType(policy: Policy, tags: InvitationOptions["tags"] = {}): NodeType {
+  const at = (policy.rules?.allow ?? []).findIndex((rule) => {
+    const wanted = Object.entries(rule.tags ?? {});
+    return rule.only && wanted.length > 0 && wanted.every(([name, value]) => tags[name] === value);
+  });
+  if (at < 0) return "sclerotia";
+  const message = `type: plugins.policy.allow[${at}] confines nodes with these tags, but the ` +
+    "default type is a full node, which is never confined";
+  throw new MycnetError("invalid_argument", message, {
+    remedy: "Pass --type rhizomorph or --type hyphae. For a full node, pass --type sclerotia.",
+  });
 }
 
 /** @throws `invalid_argument`, naming the field. */

@@ -80,6 +80,18 @@ clusterTest("under a confining rule, an invitation does not guess rights", async
   assert.deepEqual(await rightsOf(a, { node: "device", tags }), meter);
 });
 
+clusterTest("an invitation says whether it confines, and makes no device a full node", async () => {
+  await using cluster = await testAuthority(["a"]);
+  await using a = await startHub(cluster, "a");
+  const tokens = a.get(invitations);
+  assert.equal((await tokens.invite(meter)).confined, true);
+  assert.equal((await tokens.invite({ ...meter, tags: { role: "metre" } })).confined, false);
+  assert.equal((await tokens.invite({ type: "rhizomorph" })).confined, false);
+  await assert.rejects(tokens.invite({ tags }), /type: .*allow\[0\].*full node/);
+  assert.equal((await tokens.invite({ type: "sclerotia", tags })).confined, false);
+  assert.equal((await tokens.invite({ tags: { zone: "a" } })).type, "sclerotia");
+});
+
 clusterTest("join brings a confining policy along, in place of an outdated one", async () => {
   await using cluster = await testAuthority(["a"]);
   await using a = await startHub(cluster, "a");

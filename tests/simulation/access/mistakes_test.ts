@@ -1,6 +1,7 @@
 // An operator's mistakes around confined devices are refused or reported.
 import assert from "node:assert/strict";
 import type { Node } from "../../../mod.ts";
+import { isMisspelling } from "../../../plugins/communication/services/directory/misspelt_tags.ts";
 import { driftMs } from "../../../plugins/communication/services/directory/policy_drift.ts";
 import { simulatedNode, type Simulation } from "../../../simulation.ts";
 import { scenario } from "../harness.ts";
@@ -9,10 +10,14 @@ const once = { seeds: 1, runs: 1, stopNodes: false } as const;
 const policy = { allow: [{ tags: { role: "meter" }, only: true }] };
 const encryptKey = new Uint8Array(32).fill(1).toBase64();
 const common = { static: { seeds: ["hub:7000"] }, swim: { encryptKey }, raft: false };
-const meter = { type: "rhizomorph", metadata: { role: "meter" } } as const;
 
-async function start(sim: Simulation, name: string, rules: Partial<typeof policy>): Promise<Node> {
-  const node = name === "hub" ? {} : meter;
+async function start(
+  sim: Simulation,
+  name: string,
+  rules: Partial<typeof policy>,
+  tags: Record<string, string> = { role: "meter" },
+): Promise<Node> {
+  const node = name === "hub" ? {} : { type: "rhizomorph", metadata: tags } as const;
   const program = simulatedNode({ node, plugins: { ...common, policy: rules } });
   const { value } = await sim.node(name, program);
   await sim.run(3000);
@@ -53,6 +58,51 @@ scenario("health at once names a device that lacks the current rule", once, asyn
   const changed = { allow: [{ ...policy.allow[0], publish: ["reading.{id}"] }] };
   await hub.reconfigure({ plugins: { ...common, policy: changed } });
   assert.match(reasons(hub), /the policy of meter-1, meter-2 differs/);
+});
+
+scenario("health names a device that a misspelt tag leaves unconfined", once, async (sim) => {
+  const hub = await start(sim, "hub", policy);
+  await start(sim, "meter-1", policy);
+  await start(sim, "office", policy, { role: "api" });
+  assert.equal(reasons(hub), "");
+  await start(sim, "meter-2", policy, { role: "metre" });
+  assert.match(
+    reasons(hub),
+    /meter-2 is not confined.* role=metre.*allow\[0\] asks for role=meter/,
+  );
+  await sim.stop("meter-2");
+  await sim.run(3000);
+  assert.doesNotMatch(reasons(hub), /not confined/);
+
+  await start(sim, "meter-3", policy, { rol: "meter" });
+  assert.match(reasons(hub), /meter-3 is not confined/);
+  const intended = { allow: [...policy.allow, { tags: { rol: "meter" } }] };
+  await hub.reconfigure({ plugins: { ...common, policy: intended } });
+  assert.doesNotMatch(reasons(hub), /not confined/);
+});
+
+Deno.test("a tag that differs by a number, a label or a prefix is no misspelling", () => {
+  for (const tag of ["role=Meter", "role=meters", "role=mter", "role=metar", "roel=meter"]) {
+    assert.ok(isMisspelling(tag, "role=meter"), tag);
+  }
+  assert.ok(!isMisspelling("site=plant1", "site=plant2"));
+  assert.ok(!isMisspelling("zone=west-a", "zone=west-b"));
+  assert.ok(!isMisspelling("net=trusted", "net=untrusted"));
+  assert.ok(!isMisspelling("net=internal", "net=external"));
+});
+
+scenario("health at once says that the full nodes lack the devices' rule", once, async (sim) => {
+  const hub = await start(sim, "hub", policy);
+  await start(sim, "meter-1", policy);
+  await hub.reconfigure({ plugins: { ...common, policy: {} } });
+  await sim.run(1000);
+  assert.match(
+    reasons(hub),
+    /the policy of meter-1 has a rule with "only", and this node's has none/,
+  );
+  await hub.reconfigure({ plugins: { ...common, policy } });
+  await sim.run(1000);
+  assert.equal(reasons(hub), "");
 });
 
 scenario("a confined node changes neither gossip keys nor members", once, async (sim) => {

@@ -10,6 +10,7 @@
 import type { Host, Policy } from "../../../../core/mod.ts";
 import type { DirectoryRecord } from "../../../shared/calls/service_record.ts";
 import type { Directory } from "./directory.ts";
+import { misspeltTagsProblem } from "./misspelt_tags.ts";
 import { UnmatchedRules } from "./unmatched_rules.ts";
 
 /** How long a deploy may leave nodes with different policies, in ms. */
@@ -49,8 +50,29 @@ export class PolicyDrift implements Disposable {
 
   /** Describes the rules that confine nobody, and the nodes that do not enforce the rules. */
   get problem(): string | undefined {
-    const problems = [this.#unmatched.problem, this.#difference()];
+    const problems = [
+      this.#unmatched.problem ?? this.#misspeltTags(),
+      this.#missingRule() ?? this.#difference(),
+    ];
     return problems.filter((it) => it !== undefined).join("; ") || undefined;
+  }
+
+  #misspeltTags(): string | undefined {
+    const { policy, directory, isGone } = this.#dependencies;
+    if (policy.digest === undefined) return undefined;
+    const present = [...directory.nodes()].filter((it) => !isGone(it));
+    return misspeltTagsProblem(policy, present.flatMap((it) => directory.signer(it) ?? []));
+  }
+
+  /** Describes the members that have a confining rule while no full node has one. */
+  #missingRule(): string | undefined {
+    const { policy, directory, isGone } = this.#dependencies;
+    if (this.#timer === undefined || policy.digest !== undefined) return undefined;
+    const confining = directory.records()
+      .filter((it) => it.policy !== undefined && !isGone(it.node));
+    if (confining.length === 0 || confining.some((it) => it.type === "sclerotia")) return undefined;
+    return `the policy of ${listOf(confining.map((it) => it.node))} has a rule with "only", and ` +
+      "this node's has none, so nobody is confined here: deploy the same plugins.policy to all nodes";
   }
 
   /** Describes the confined nodes that differ, and others that have for longer than a deploy. */
@@ -64,8 +86,7 @@ export class PolicyDrift implements Disposable {
       .filter(([id, ms]) => nowMs - ms >= driftMs || policy.isConfined(directory.signer(id)!))
       .map(([id]) => id);
     if (nodes.length === 0) return undefined;
-    const more = nodes.length > maxNamed ? ` and ${nodes.length - maxNamed} more` : "";
-    return `the policy of ${nodes.sort().slice(0, maxNamed).join(", ")}${more} differs from that ` +
+    return `the policy of ${listOf(nodes)} differs from that ` +
       "of the other full nodes, so a confined node may get more there: deploy the same " +
       "plugins.policy to all nodes, devices and clients included";
   }
@@ -89,6 +110,11 @@ export class PolicyDrift implements Disposable {
     if (policy === usual) return false;
     return type === "sclerotia" || this.#dependencies.policy.digest === usual;
   }
+}
+
+function listOf(nodes: readonly string[]): string {
+  const more = nodes.length > maxNamed ? ` and ${nodes.length - maxNamed} more` : "";
+  return nodes.toSorted().slice(0, maxNamed).join(", ") + more;
 }
 
 /** Returns the digest that most nodes have. A tie goes to one that confines nodes. */
