@@ -24,9 +24,11 @@ import { type Answer, pageNames, type Question } from "./protocol.ts";
 
 /** Maximum cached digests. */
 const maxDigests = 64;
+/** Deno gives a change time in whole seconds, and some file systems in steps of two. In ms. */
+const changeTimeStepMs = 2000;
 
 export interface SenderSetup {
-  readonly host: Pick<Host, "log">;
+  readonly host: Pick<Host, "log" | "wallTime">;
   readonly folder: Folder;
   readonly bulk: Bulk;
   readonly signal: AbortSignal;
@@ -64,7 +66,7 @@ export class Sender {
       );
     }
     const { bulk, host, signal } = this.#setup;
-    const hash = offset === 0 ? createHash("sha256") : undefined;
+    const hash = offset === 0 && this.#isSettled(open) ? createHash("sha256") : undefined;
     bulk.send(to, reply, async () => {
       await open.file.seek(offset, Deno.SeekMode.Start);
       return fileStream(open.file, size - offset, (piece) => hash?.update(piece));
@@ -85,10 +87,16 @@ export class Sender {
     const key = `${version} ${path}`;
     let sha256 = this.#digests.get(key);
     if (sha256 === undefined) {
+      const isSettled = this.#isSettled(open);
       sha256 = (await hashFile(open.file)).hash.digest("hex");
-      this.#digests.set(key, sha256);
+      if (isSettled) this.#digests.set(key, sha256);
     }
     return { sha256 };
+  }
+
+  /** True if any later change gives the file another version, so that its digest may be cached. */
+  #isSettled({ info }: OpenFile): boolean {
+    return this.#setup.host.wallTime() - (info.ctime?.getTime() ?? 0) > changeTimeStepMs;
   }
 
   async #open(path: string, version: string): Promise<OpenFile> {

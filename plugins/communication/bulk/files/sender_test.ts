@@ -1,9 +1,11 @@
 import assert from "node:assert/strict";
+import { hash } from "node:crypto";
+import { createHost } from "../../../../core/kernel/real_host.ts";
 import fc from "fast-check";
 import { codeOf } from "../../../../core/kernel/errors.ts";
 import { latin1File } from "../../../../tests/harness/latin1.ts";
 import { Folder } from "./folder.ts";
-import { FolderReader } from "./sender.ts";
+import { FolderReader, Sender } from "./sender.ts";
 import { type Answer, pageNames } from "./protocol.ts";
 
 /** Runs a test with a served folder. */
@@ -126,4 +128,22 @@ Deno.test("a listing that begins sees what is there now, and one that goes on wh
     const other = await listing.list({ op: "list", path: "", after: first.next }, "eve");
     assert.equal(other.entries.at(-1)!.name, "z");
   });
+});
+
+Deno.test("a file that is rewritten at once under its old time gets a new digest", async () => {
+  const dir = await Deno.makeTempDir();
+  try {
+    const folder = await Folder.open(dir);
+    const signal = new AbortController().signal;
+    const sender = new Sender({ host: createHost(), folder, bulk: undefined!, signal });
+    for (const content of ["1", "2", "3"]) {
+      await Deno.writeTextFile(`${dir}/file`, content);
+      await Deno.utime(`${dir}/file`, 1000, 1000);
+      const { version } = await sender.stat({ op: "stat", path: "file" });
+      const { sha256 } = await sender.digest({ op: "digest", path: "file", version });
+      assert.equal(sha256, hash("sha256", content, "hex"));
+    }
+  } finally {
+    await Deno.remove(dir, { recursive: true });
+  }
 });
