@@ -44,6 +44,10 @@ for (const [name, hosted] of Object.entries({ oldest, older, newer })) {
     await users.update("ada", { name: "Bo", status: "banned", teams }, patient);
     assert.deepEqual(await newUsers.get("ada", patient), { ...expected, name: "Bo" });
 
+    const state = { ...banned, teams, cents: 100 };
+    await users.importMany([{ key: "ada", state }], { overwrite: true });
+    assert.deepEqual(await newUsers.get("ada", patient), expected);
+
     await users.put("ada", { ...banned, status: "junk" }, patient);
     assert.equal((await newUsers.get("ada", patient))!.status, "active");
   });

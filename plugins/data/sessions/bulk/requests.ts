@@ -1,6 +1,6 @@
 /** The request with which bulk operations change sessions, and the sum of its outcomes. */
 import type { StoredTimer } from "@mycnet/protocols/sessions";
-import type { SessionBulkReport } from "../../../../core/mod.ts";
+import type { SessionBulkReport, TableCaller } from "../../../../core/mod.ts";
 import type { FieldMask } from "../../../shared/records/field_mask.ts";
 import type { SessionShards, VersionedState } from "../requests/states.ts";
 import type { ShardAsker } from "../../shards/requests/type_shards.ts";
@@ -21,6 +21,8 @@ export interface SessionWrite {
   readonly isValidated?: boolean | undefined;
   /** If that schema has transforms or catches: the state as it parses it. */
   readonly parsed?: Uint8Array | undefined;
+  /** See `TableCaller.caught`. */
+  readonly caught?: TableCaller["caught"];
   /** Default: those that the session has. */
   readonly timers?: readonly StoredTimer[] | undefined;
   /** The state that the session must have, or null if it must not exist. Default: any. */

@@ -82,8 +82,9 @@ async function apply(
       batch.unknownFields && unknownFields.length > 0 ? { outcome, unknownFields } : outcome;
     const accepted = checked && withCallersTransforms(type, given, checked, parsed);
     const overwrites = name === "import" && expected !== null && isTable(type.definition);
+    const caller = { mask: batch.mask, caught: batch.writes[at].caught };
     const after = overwrites && given && accepted && record
-      ? await overwrittenRecord(type, { key, given, accepted, stored: record, mask: batch.mask })
+      ? await overwrittenRecord(type, { key, given, accepted, stored: record, ...caller })
       : accepted;
     const replacesTimers = timers !== undefined && expected !== null;
     if (isSameState(record, after) && !replacesTimers && !batch.eraseHistory) {

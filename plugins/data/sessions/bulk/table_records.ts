@@ -2,9 +2,11 @@
 import { encode } from "@mycnet/protocols/codec";
 import { sessionLimits } from "../../../../core/mod.ts";
 import { decodeState } from "../../../shared/encoding/stored_state.ts";
+import { type ValuePath, withValuesWrittenBack } from "../../../shared/records/caught_values.ts";
 import { runSteps } from "../../../shared/records/eventual.ts";
 import { Declared, type FieldMask } from "../../../shared/records/field_mask.ts";
 import { fillDefaults } from "../../../shared/records/state_defaults.ts";
+import { caughtPaths } from "../../../shared/records/stored_values.ts";
 import { checkLimit } from "../../shards/rows/limits.ts";
 import type { SessionType } from "../handlers/session_type.ts";
 import type { VersionedState } from "../requests/states.ts";
@@ -19,6 +21,8 @@ export interface Overwrite {
   readonly stored: VersionedState;
   /** The fields that the caller declares. Default: the host's. */
   readonly mask: FieldMask | undefined;
+  /** See `TableCaller.caught`. */
+  readonly caught: readonly ValuePath[] | undefined;
 }
 
 /**
@@ -47,7 +51,7 @@ export function withCallersTransforms(
 /** Returns an imported state with the stored fields that its caller does not declare. */
 export async function overwrittenRecord(
   type: SessionType,
-  { key, given, accepted, stored, mask }: Overwrite,
+  { key, given, accepted, stored, mask, caught = [] }: Overwrite,
 ): Promise<VersionedState> {
   // An import is also a way to repair a record that `migrate` fails for.
   const current = type.isOlder(stored)
@@ -64,7 +68,10 @@ export async function overwrittenRecord(
   const declared = mask && given.stateVersion === stateVersion ? new Declared(mask) : undefined;
   const write = { schema, sent: decodeState(given.state), declared };
   const after = await runSteps(replacedRecord(write, decodeState(accepted.state), before));
-  return { stateVersion, state: encodeRecord(after) };
+  if (given.stateVersion !== stateVersion) return { stateVersion, state: encodeRecord(after) };
+  const paths = [...await caughtPaths(schema, write.sent), ...caught];
+  const restored = withValuesWrittenBack(after, write.sent, before, paths);
+  return { stateVersion, state: encodeRecord(restored) };
 }
 
 function encodeRecord(record: unknown): Uint8Array {

@@ -14,7 +14,12 @@ import { unknownFieldsOf } from "../../../shared/encoding/unknown_fields.ts";
 import { retiredIn } from "../../../shared/fields/gaps.ts";
 import { issuesOfChange } from "../../../shared/records/caller_rules.ts";
 import { runSteps, settled, type Steps } from "../../../shared/records/eventual.ts";
-import { hasTransforms, mayTransform, parseEdited } from "../../../shared/records/stored_values.ts";
+import {
+  caughtPaths,
+  hasTransforms,
+  mayTransform,
+  parseEdited,
+} from "../../../shared/records/stored_values.ts";
 import { parseKnown, withUnretiredFields } from "../../../shared/records/unknown_parts.ts";
 import type { PlannedWrite } from "./writer.ts";
 
@@ -43,7 +48,9 @@ export function* checkedWrite(
   );
   if (result.issues === undefined) {
     const parsed = hasTransforms(schema) ? encodeState(result.value) : undefined;
-    return { key, stateVersion, state, parsed, isValidated: true };
+    const write = { key, stateVersion, state, parsed, isValidated: true };
+    const caught = before === undefined ? yield* settled(caughtPaths(schema, given)) : [];
+    return caught.length > 0 ? { ...write, caught } : write;
   }
   const issues = yield* issuesOfChange(schema, result.issues, stored, given);
   if (issues.length === 0) return { key, stateVersion, state };
