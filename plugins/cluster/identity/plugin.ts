@@ -47,7 +47,7 @@ import {
   secretPaths,
 } from "../../shared/storage/state_files.ts";
 import { hiddenKeyWarning } from "../../shared/storage/sealing.ts";
-import { dateProblem, validFrom } from "../../shared/certificates/chain.ts";
+import { clockToleranceMs, dateProblem, validFrom } from "../../shared/certificates/chain.ts";
 import {
   credentialPaths,
   type LoadedCredentials,
@@ -291,7 +291,10 @@ function credentialsReport(watcher: CredentialWatcher, id: string, nowMs: number
 /** Reports a certificate that is near or past its expiry, with the remedy. */
 function expiryReport(loaded: LoadedCredentials, id: string, nowMs: number): HealthReport {
   const { validFrom, expiresAt, endsWithAuthority } = loaded;
-  if (expiresAt - nowMs >= (expiresAt - validFrom) * overdueShare) return { status: "healthy" };
+  // mycnet backdates the start of its certificates. That time is no part of their life.
+  const validMs = expiresAt - validFrom;
+  const lifeMs = validMs > clockToleranceMs ? validMs - clockToleranceMs : validMs;
+  if (expiresAt - nowMs >= lifeMs * overdueShare) return { status: "healthy" };
   const expired = nowMs > expiresAt;
   const what = endsWithAuthority ? "the CA of the node's certificate" : "the node's certificate";
   const when = `${expired ? "expired" : "expires"} at ${new Date(expiresAt).toISOString()}`;

@@ -427,3 +427,13 @@ clusterTest("its health follows the certificate to its end", async () => {
   assert.equal(healthOf(a).status, "unhealthy");
   assert.match(healthOf(a).reason!, /expired at/);
 });
+
+clusterTest("a new certificate with a short life is healthy", async () => {
+  await using authority = await testAuthority([]);
+  await authority.issue([{ id: "node-a", type: "sclerotia" }], { nodeDays: 5 / 1440 });
+  let ahead = 0;
+  await using a = await authority.identity(nodeA, { wallTime: () => Date.now() + ahead });
+  assert.deepEqual(healthOf(a), { status: "healthy" });
+  ahead = 280_000;
+  assert.match(healthOf(a).reason!, /expires at|expired at/);
+});
