@@ -471,6 +471,7 @@ async function run(context: Context): Promise<number> {
         "running node that has ca.key. If that key is offline, run `mycnet certs request` here.",
     );
   }
+  if (service !== undefined) out.line(`Its unit is ${printable(service.path)}.`);
   out.line("Next:");
   const program = context.runtime.invocation.command ?? "mycnet";
   if (service === undefined) out.line(`  ${program} ${command.join(" ")}`);
