@@ -1,5 +1,4 @@
 /** Reads numbers, truth values, times and bytes as PostgreSQL and spreadsheets write them. */
-import { textOf } from "../../../core/mod.ts";
 import type { Calendar, DateOrder } from "./import_calendar.ts";
 import { UnclearValue } from "./import_errors.ts";
 
@@ -130,11 +129,30 @@ export function isoTextOf(
 }
 
 function dayAfter(day: string): Temporal.PlainDate {
-  try {
-    return Temporal.PlainDate.from(day).add({ days: 1 });
-  } catch (error) {
-    throw new UnclearValue(`is not one moment in time: ${textOf(error)}`);
+  return parseTime(day, Temporal.PlainDate).add({ days: 1 });
+}
+
+function parseTime<T>(text: string, type: { from(text: string): T }): T {
+  if (text.startsWith("0000-00-00")) {
+    throw new UnclearValue("is a zero date of MySQL; export it as null, with NULLIF(column, 0)");
   }
+  try {
+    return type.from(text);
+  } catch {
+    throw new UnclearValue("is not a valid date or time");
+  }
+}
+
+/** @throws {UnclearValue} for a time that a change of the clocks skips or repeats. */
+function momentIn(timeZone: string, time: Temporal.PlainDateTime): Temporal.ZonedDateTime {
+  const earlier = time.toZonedDateTime(timeZone, { disambiguation: "earlier" });
+  const later = time.toZonedDateTime(timeZone, { disambiguation: "later" });
+  if (earlier.equals(later)) return earlier;
+  throw new UnclearValue(
+    earlier.toPlainDateTime().equals(time)
+      ? `occurs twice in ${timeZone}, as the clocks go back; append ${earlier.offset} or ${later.offset}`
+      : `does not exist in ${timeZone}, as the clocks go forward; check --time-zone, or append an offset`,
+  );
 }
 
 /** Returns undefined if the text is no date. A day alone starts in UTC by default. */
@@ -144,20 +162,19 @@ export function readDate(written: string, conventions: Conventions): Date | unde
   const match = isoTime.exec(text);
   if (match === null) return undefined;
   const { time, offset } = match.groups!;
-  if (time !== undefined && offset === undefined && timeZone === undefined) {
+  if (offset !== undefined) {
+    const instant = parseTime(text.replace(offset, offset.trim()), Temporal.Instant);
+    return new Date(instant.epochMilliseconds);
+  }
+  if (time === undefined) {
+    const day = parseTime(text, Temporal.PlainDate);
+    return new Date(day.toZonedDateTime(timeZone ?? "UTC").epochMilliseconds);
+  }
+  const local = parseTime(text, Temporal.PlainDateTime);
+  if (timeZone === undefined) {
     throw new UnclearValue("has no offset; name its zone, as in --time-zone UTC");
   }
-  try {
-    if (offset !== undefined) {
-      return new Date(Temporal.Instant.from(text.replace(offset, offset.trim())).epochMilliseconds);
-    }
-    const exact = time === undefined
-      ? Temporal.PlainDate.from(text).toZonedDateTime(timeZone ?? "UTC")
-      : Temporal.PlainDateTime.from(text).toZonedDateTime(timeZone!, { disambiguation: "reject" });
-    return new Date(exact.epochMilliseconds);
-  } catch (error) {
-    throw new UnclearValue(`is not one moment in time: ${textOf(error)}`);
-  }
+  return new Date(momentIn(timeZone, local).epochMilliseconds);
 }
 
 /** Returns undefined if the text is not in the hex format of `bytea`. */

@@ -168,9 +168,9 @@ Deno.test("a cell without one exact reading is refused by line and column", asyn
     [z.date(), "01/02/2026", /may be 2026-02-01 or 2026-01-02; set --date-format/],
     [z.date(), "31.12.26", /no century.*--date-format/],
     [z.date(), "31.02.2026", /not a date/],
-    [z.date(), "2026-02-30", /not one moment/],
+    [z.date(), "2026-02-30", /not a valid date/],
     [z.date(), "2026-01-31 09:30:00", /--time-zone/],
-    [z.date(), "2026-10-25 02:30", /not one moment/, { "time-zone": "Europe/Berlin" }],
+    [z.date(), "2026-10-25 02:30", /occurs twice/, { "time-zone": "Europe/Berlin" }],
     [z.union([z.string(), z.number()]), "1", /string or a number/],
     [z.array(z.int()), "{1,,2}", /not a list/],
     [z.array(z.int()), "{1},{2}", /not a list/],
@@ -483,6 +483,22 @@ Deno.test("24:00 starts the next day, and UTC is an offset", async () => {
   for (const cell of ["31.01.2026 24:30", "31.01.2026 13:00 AM", "2026-02-31 24:00"]) {
     assert.match(await readCell(z.date(), cell, options), /^line 2: /, cell);
   }
+});
+
+Deno.test("a time that names no single moment is refused with its remedy", async () => {
+  const options = { "time-zone": "Europe/Berlin" };
+  const refusals: [string, RegExp][] = [
+    ["2026-03-29 02:30:00", /does not exist in Europe\/Berlin.*check --time-zone/],
+    ["2026-10-25 02:30:00", /occurs twice in Europe\/Berlin.*\+02:00 or \+01:00/],
+    ["0000-00-00 00:00:00", /is a zero date of MySQL; .*NULLIF/],
+    ["0000-00-00", /is a zero date of MySQL/],
+    ["2026-02-31 09:00Z", /is not a valid date or time$/],
+    ["2026-02-31 24:00", /is not a valid date or time$/],
+  ];
+  for (const [cell, reason] of refusals) {
+    assert.match(await readCell(z.date(), cell, options), reason);
+  }
+  assert.match(await readCell(z.date(), "31.01.2026 24:30", {}), /is not a valid date or time$/);
 });
 
 Deno.test("an ObjectId in mongoexport's CSV is its id, as in JSON", async () => {
