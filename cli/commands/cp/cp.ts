@@ -1,4 +1,5 @@
 /** `mycnet cp`: copies a file or folder to or from a node, through a node's admin endpoint. */
+import { resolve } from "node:path";
 import { MycnetError, statedReason } from "../../../core/mod.ts";
 import { AdminClient, adminOptions } from "../../admin_client.ts";
 import { type Command, defineCommand } from "../../command.ts";
@@ -47,7 +48,7 @@ async function run(
     const { from, to, keep } = copy;
     if (recursive) {
       const { kind, mode } = await statOf(copying, from);
-      if (kind === "folder") return await downloadTree(copying, from, to, keep, mode);
+      if (kind === "folder") return await downloadTree(copying, from, resolve(to), keep, mode);
     }
     return await download(copying, from, to);
   }

@@ -6,6 +6,7 @@ import type { Host } from "../../../core/kernel/host.ts";
 import { createHost } from "../../../core/kernel/real_host.ts";
 import { FakeIo, inFolder } from "../../fakes.ts";
 import { retrying, RunningHash } from "./copying.ts";
+import { destinationOf } from "./download.ts";
 import { parseCopy } from "./paths.ts";
 import { formatBytes, formatTime, ProgressLine } from "./progress.ts";
 import { openLocal } from "./local_files.ts";
@@ -220,6 +221,21 @@ Deno.test("the progress line shows how far, how fast and how long, and only to a
   ]);
   assert.deepEqual([0.2, 60, 185, 7800].map(formatTime), ["1s", "1m00s", "3m05s", "2h10m"]);
   await host.barrier();
+});
+
+Deno.test("a download into a missing folder is refused, and makes no file of that name", async () => {
+  await inFolder(async (dir) => {
+    const destination = (to: string) => {
+      const copy = parseCopy(["bob:log", to], dir, false);
+      assert.ok(copy.kind === "download");
+      return destinationOf(copy.from, copy.to);
+    };
+    for (const to of ["new/", "new/.", "new/name"]) {
+      await assert.rejects(destination(to), { message: `the folder ${dir}/new does not exist` });
+    }
+    assert.equal(await destination("new"), `${dir}/new`);
+    assert.equal(await destination("./"), `${dir}/log`);
+  });
 });
 
 Deno.test("a pipe is refused at once, where opening it would wait for a writer", async () => {

@@ -6,7 +6,7 @@
  * starts over, and replaces the earlier partial file. The partial file is renamed to the destination only if its SHA-256 matches the
  * node's.
  */
-import { basename, dirname, join } from "node:path";
+import { basename, dirname, join, resolve, sep } from "node:path";
 import { codeOf, MycnetError, textOf } from "../../../core/mod.ts";
 import { megabytes } from "../../../plugins/shared/storage/disk_reserve.ts";
 import { measureDisk } from "../../../plugins/shared/storage/disk_size.ts";
@@ -200,17 +200,25 @@ async function receive(
 }
 
 /** Returns the destination path. It follows a link, and appends the source's name to a folder. */
-async function destinationOf(from: RemotePath, to: string): Promise<string> {
+export async function destinationOf(from: RemotePath, to: string): Promise<string> {
   let there: Deno.FileInfo;
   try {
     there = await Deno.stat(to);
   } catch (error) {
-    if (error instanceof Deno.errors.NotFound) return to;
-    throw unwritableError(to, error);
+    if (!(error instanceof Deno.errors.NotFound)) throw unwritableError(to, error);
+    await checkFolderExists(to.endsWith(sep) ? resolve(to) : dirname(to));
+    return to;
   }
   if (there.isDirectory) return join(to, basename(from.path));
   if (!there.isFile) throw notRegularError(to);
   return await Deno.realPath(to);
+}
+
+async function checkFolderExists(folder: string): Promise<void> {
+  if (await Deno.stat(folder).catch(ignoreNotFound) !== undefined) return;
+  throw new MycnetError("usage", `the folder ${folder} does not exist`, {
+    remedy: "Create it first.",
+  });
 }
 
 async function openPart(at: string): Promise<Deno.FsFile> {

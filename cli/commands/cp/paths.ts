@@ -1,7 +1,7 @@
 /**
  * Parses the source and destination of a copy: a local path, standard input or a path on a node.
  */
-import { basename, resolve } from "node:path";
+import { basename, join, resolve, sep } from "node:path";
 import { MycnetError } from "../../../core/mod.ts";
 import { isNodeId } from "@mycnet/protocols/identity";
 
@@ -29,6 +29,7 @@ export interface UploadRequest {
 export interface DownloadRequest {
   readonly kind: "download";
   readonly from: RemotePath;
+  /** An absolute path. It ends with a separator if the user wrote it as a folder. */
   readonly to: string;
   /** As for an upload. */
   readonly keep: string | undefined;
@@ -102,7 +103,7 @@ export function parseCopy(positionals: readonly string[], cwd: string, recursive
     return {
       kind: "download",
       from: { node: there.node, path },
-      to: resolve(cwd, to),
+      to: /\/\.?$/.test(to) ? join(resolve(cwd, to), sep) : resolve(cwd, to),
       keep: lastName(there.path),
     };
   }
