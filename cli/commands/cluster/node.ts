@@ -15,7 +15,6 @@
 import { resolve } from "node:path";
 import {
   createLogger,
-  didYouMean,
   errorFields,
   type Host,
   type LogLevel,
@@ -31,6 +30,7 @@ import { type Command, type CommandContext, defineCommand } from "../../command.
 import { envFileOptions, envFilePaths, loadEnvFiles, withEnvFiles } from "../../env_files.ts";
 import { type LogFormat, logFormats, logLevels, openLog } from "../../logging.ts";
 import { loadApp, moduleSpecifier } from "../../module.ts";
+import { oneOf } from "../../one_of.ts";
 import { exitCodes, type Output } from "../../output.ts";
 import type { RunningNode, StartOptions } from "../../runtime.ts";
 import { configOf } from "../../state_folder.ts";
@@ -103,18 +103,6 @@ const options = {
   },
   ...inspectOptions,
 } as const;
-
-function oneOf<T extends string>(
-  text: string | undefined,
-  all: readonly T[],
-  name: string,
-): T | undefined {
-  if (text === undefined || (all as readonly string[]).includes(text)) return text as T | undefined;
-  throw new MycnetError(
-    "usage",
-    `--${name} ${JSON.stringify(text)}: must be ${all.join(", ")}${didYouMean(text, all)}`,
-  );
-}
 
 /** Validates an option's value with `parse`, and returns it unchanged. @throws `usage`. */
 function checked(option: string, text: string, parse: (text: string) => unknown): string {
@@ -247,8 +235,8 @@ async function run(context: CommandContext<typeof options>): Promise<number> {
   const { io, out, runtime } = context;
   if (context.options.supervise || context.options.watch) return await runAsParent(context);
   loadEnvFiles(io, context.options);
-  const level = oneOf<LogLevel>(context.options["log-level"], logLevels, "log-level") ?? "info";
-  const format = oneOf<LogFormat>(context.options["log-format"], logFormats, "log-format") ??
+  const level = oneOf<LogLevel>(context.options["log-level"], logLevels, "--log-level") ?? "info";
+  const format = oneOf<LogFormat>(context.options["log-format"], logFormats, "--log-format") ??
     "text";
   const over = overridesOf(context);
   const startMs = startTimeoutOf(context.options["start-timeout"]);

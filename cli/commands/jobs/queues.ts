@@ -4,6 +4,7 @@ import { bulkStates, jobStates } from "../../../plugins/data/queues/requests/wir
 import { type Command, type CommandContext, defineCommand } from "../../command.ts";
 import { confirm } from "../../confirm.ts";
 import { readStdin } from "../../io.ts";
+import { oneOf } from "../../one_of.ts";
 import { type Cell, printable, printableJson } from "../../output.ts";
 import { bulkOptions, changeMany, countOf, hasFilter, withProgress } from "./bulk_change.ts";
 import { checkJson } from "../services/call.ts";
@@ -49,6 +50,7 @@ function paramsOf({ positionals: [, queue] }: Context): { queue: string } {
 }
 
 function list(context: Context, state: string): Promise<void> {
+  oneOf(state, jobStates, "state");
   return printPages(context, async (after, limit) => {
     const { jobs, next } = await ask(context, "GET /api/v1/queues/:queue/jobs", {
       params: paramsOf(context),

@@ -10,6 +10,7 @@ import { bulkStates } from "../../../plugins/data/workflows/requests/bulk_wire.t
 import { runStates } from "../../../plugins/data/workflows/state/records.ts";
 import { type Command, type CommandContext, defineCommand } from "../../command.ts";
 import { confirm } from "../../confirm.ts";
+import { oneOf } from "../../one_of.ts";
 import { type Cell, printableJson } from "../../output.ts";
 import { bulkOptions, changeMany, hasFilter } from "./bulk_change.ts";
 import { checkJson } from "../services/call.ts";
@@ -46,6 +47,7 @@ function paramsOf({ positionals: [, workflow] }: Context): { workflow: string } 
 }
 
 function list(context: Context, state: string): Promise<void> {
+  oneOf(state, runStates, "state");
   return printPages(context, async (after, limit) => {
     const { runs, next } = await ask(context, "GET /api/v1/workflows/:workflow/runs", {
       params: paramsOf(context),

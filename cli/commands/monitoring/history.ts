@@ -12,6 +12,8 @@ import type { NodeEvent } from "../../../core/node/events.ts";
 import { AdminClient, adminOptions } from "../../admin_client.ts";
 import { type Command, type CommandContext, defineCommand, exitCodes } from "../../command.ts";
 import { Bookmarks, following } from "../../following.ts";
+import { logLevels } from "../../logging.ts";
+import { oneOf } from "../../one_of.ts";
 import { printable, type Style } from "../../output.ts";
 import { missingPlugin } from "../../../plugins/operations/admin/missing_plugin.ts";
 import type { QueryOf } from "../../../plugins/catalog/admin_api.ts";
@@ -244,7 +246,8 @@ export const logs: Command = defineCommand({
     ...historyOptions,
   },
   async run(context) {
-    const { level, target, request } = context.options;
+    const { target, request } = context.options;
+    const level = oneOf(context.options.level, logLevels, "--level");
     if (request !== undefined && !requestIdPattern.test(request)) {
       const message = `--request: expected the value of a response's header ${requestIdHeader}`;
       throw new MycnetError("usage", message);

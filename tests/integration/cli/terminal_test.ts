@@ -117,7 +117,7 @@ Deno.test("events and logs of another node are followed, also over a restart of 
   assert.equal((await logs).code, exitCodes.ok);
   assert.match((await run(it, "logs --target node-2")).out, /scales/);
   assert.doesNotMatch((await run(it, "logs --target node-1")).out, /scales/);
-  assert.match((await run(it, "logs --level loud")).err, /level: .*warn/);
+  assert.match((await run(it, "logs --level loud")).err, /--level "loud": .*warn/);
 
   await run(it, "config set plugins.services.balancer round_robin --target node-2");
   await events.shows(/^\S+ node-2 config_changed by="admin at node-1"/);
