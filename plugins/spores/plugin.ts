@@ -56,6 +56,7 @@ export function sporeRoutes(
     }),
     typedRoute("GET", `${path}/explain`, {
       summary: "Explains which spore won for a ?subject=.",
+      documented: { query: z.lazy(() => z.object({ subject: z.string() })) },
       handler: async ({ query, visitor }: RawQueryInput<"subject">) =>
         (await handlers()).explain(node, query.subject ?? "", visitor.administers),
     }),

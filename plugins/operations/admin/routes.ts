@@ -113,6 +113,11 @@ function balancingRoutes(view: EndpointView) {
   return [
     typedRoute("GET", "/api/v1/services/:name/route", {
       summary: "Explains which node a call would go to, with routing rules, costs and health.",
+      documented: {
+        query: z.lazy(() =>
+          z.object({ affinity: z.string(), method: z.string(), call: z.string() }).partial()
+        ),
+      },
       handler: (
         { params, query: { affinity, method, call } }: RawQueryInput<
           "affinity" | "method" | "call"

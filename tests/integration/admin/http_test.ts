@@ -36,6 +36,12 @@ clusterTest(
     const { body: document } = await it.ask("/openapi.json", bearer(it.viewer));
     assert.deepEqual(await new Validator().validate(structuredClone(document)), { valid: true });
     assert.equal(document.components.schemas["orders.place.input"].properties.count.minimum, 1);
+    const queryOf = (path: string, method = "get") =>
+      (document.paths[`/api/v1/${path}`][method].parameters ?? [])
+        .filter((parameter) => parameter.in === "query").map(({ name }) => name);
+    assert.deepEqual(queryOf("services/{name}/route"), ["affinity", "method", "call"]);
+    assert.deepEqual(queryOf("spores/explain"), ["subject"]);
+    assert.deepEqual(queryOf("coordination/state/recover", "post"), ["wait"]);
     const refused = [];
     for (const [path, methods] of Object.entries<object>(document.paths)) {
       for (const [method, { security }] of Object.entries(methods)) {

@@ -1,10 +1,17 @@
 /** The admin routes of a full node's Raft state. */
+import { z } from "zod";
 import { json } from "../../../shared/http/problem.ts";
 import { RecordCipher } from "../../../shared/storage/record_cipher.ts";
 import { packParts, unpackParts } from "./backup.ts";
 import { RaftSupervisor } from "./supervisor.ts";
 import { uploadOf } from "../../../shared/http/body.ts";
 import { type RawQueryInput, typedGroup, typedRoute } from "../../../shared/http/router.ts";
+
+const waitQuery = z.lazy(() =>
+  z.object({
+    wait: z.string().optional().describe("If present, waits for the former group to step down."),
+  })
+);
 
 /**
  * Creates the routes for backup, bootstrap and recovery from a permanent loss of quorum. After a
@@ -26,6 +33,7 @@ export function stateRoutes(supervisor: RaftSupervisor, cipher: RecordCipher) {
     }),
     typedRoute("POST", path, {
       summary: "Restores the Raft state from a backup.",
+      documented: { query: waitQuery },
       async handler({ request, query: { wait } }: RawQueryInput<"wait">) {
         const backup = await unpackParts(uploadOf(request), cipher);
         await supervisor.recover(backup);
@@ -35,6 +43,7 @@ export function stateRoutes(supervisor: RaftSupervisor, cipher: RecordCipher) {
     }),
     typedRoute("POST", `${path}/recover`, {
       summary: "Recovers the Raft group after a permanent loss of quorum.",
+      documented: { query: waitQuery },
       async handler({ query: { wait } }: RawQueryInput<"wait">) {
         await supervisor.recover();
         return json(await settled(wait), 202);

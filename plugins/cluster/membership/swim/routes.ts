@@ -164,6 +164,7 @@ function gossipRoutes(dependencies: RouteDependencies) {
     }),
     typedRoute("GET", `${path}/rtt`, {
       summary: "Estimates the round-trip time between the members ?from= and &to=.",
+      documented: { query: z.lazy(() => z.object({ from: z.string(), to: z.string() })) },
       handler: ({ query }: RawQueryInput<"from" | "to">) =>
         roundTrip(membership, query.from, query.to),
     }),
