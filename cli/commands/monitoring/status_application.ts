@@ -10,6 +10,8 @@ import { formatBytes } from "../cp/progress.ts";
 /** The most queues or workflows that get a row of one kind. */
 const maxRows = 5;
 
+const waitCauses = { paused: ", which is paused", no_worker: ", which has no worker" } as const;
+
 type Row = readonly [name: string, value: string];
 
 /** @param status null if the node has not answered. */
@@ -50,8 +52,9 @@ function jobLines(out: Output, { failedJobs, oldestWaitingJob }: ApplicationStat
   );
   const lines = failed.length === 0 ? ["none failed"] : capped(failed, "mycnet queues");
   if (!oldestWaitingJob) return lines;
-  const { queue, waitingMs } = oldestWaitingJob;
-  const wait = `the oldest has waited ${formatTimeSpan(waitingMs)} in ${queue}`;
+  const { queue, waitingMs, cause } = oldestWaitingJob;
+  const why = (cause && waitCauses[cause]) ?? "";
+  const wait = `the oldest has waited ${formatTimeSpan(waitingMs)} in ${queue}${why}`;
   return [...lines, finding(out, "bold", wait, `mycnet queues list ${queue} waiting`)];
 }
 

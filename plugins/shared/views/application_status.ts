@@ -24,7 +24,12 @@ export interface ApplicationStatus {
   /** The queues that have failed jobs. */
   readonly failedJobs?: readonly { readonly queue: string; readonly count: number }[];
   /** Null if no job waits. */
-  readonly oldestWaitingJob?: { readonly queue: string; readonly waitingMs: number } | null;
+  readonly oldestWaitingJob?: {
+    readonly queue: string;
+    readonly waitingMs: number;
+    /** Why no job of the queue starts. Absent if it has workers and is not paused. */
+    readonly cause?: "paused" | "no_worker";
+  } | null;
   /** The workflows that have runs in one of {@linkcode troubledStates}. */
   readonly troubledRuns?: readonly {
     readonly workflow: string;

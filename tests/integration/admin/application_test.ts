@@ -105,12 +105,19 @@ clusterTest("status names what needs attention, and its commands show it", async
     (text) => !text.includes("unknown"),
   );
   assert.match(status, /^0 /);
-  assert.match(status, /^jobs +1 failed in mails: .*\n +the oldest has waited .* in reports: /m);
+  assert.match(status, /^jobs +1 failed in mails: .*\n +the oldest has waited .* in reports/m);
+  assert.match(status, / in reports, which has no worker: /);
   assert.match(status, /^runs +1 failed in ticket: /m);
   assert.match(status, /^backup +none recorded/m);
   const commands = [...status.matchAll(/`mycnet (\w+ list .*)`/g)].map((it) => it[1].split(" "));
   assert.equal(commands.length, 3);
   for (const args of commands) assert.match(await it.mycnet(...args), /^0 ID .*\n\S/);
+  assert.match(await it.mycnet("queues", "list", "mails", "faild"), /^2 .*mean "failed"/);
+  assert.match(await it.mycnet("workflows", "list", "ticket", "stuk"), /^2 .*mean "stuck"/);
+  assert.match(await it.mycnet("logs", "--level", "warning"), /^2 .*--level "warning": must be/);
+  assert.match(await it.mycnet("queues", "pause", "reports"), /^0 /);
+  const isPaused = (text) => text.includes(" in reports, which is paused: ");
+  await waitFor("the pause", () => it.mycnet("status"), isPaused);
   assert.match(await it.mycnet("backup", "one.backup"), /^0 /);
   const hasBackup = (text) => /^backup +.* ago \(.*manual\)/m.test(text);
   await waitFor("the backup", () => it.mycnet("status"), hasBackup);

@@ -1,5 +1,9 @@
 /** The queues' part of the application's status. */
-import type { ApplicationSource } from "../../../shared/views/application_status.ts";
+import type { QueueStatus } from "../../../../core/mod.ts";
+import type {
+  ApplicationSource,
+  ApplicationStatus,
+} from "../../../shared/views/application_status.ts";
 import type { Connection } from "../requests/connection.ts";
 
 /** Reports the failed jobs and the oldest waiting one. */
@@ -14,8 +18,14 @@ export function queuesSource(connection: Connection): ApplicationSource {
         .sort((a, b) => b.oldestWaitingMs - a.oldestWaitingMs);
       return {
         failedJobs: failing.map((it) => ({ queue: it.name, count: it.counts.failed })),
-        oldestWaitingJob: oldest ? { queue: oldest.name, waitingMs: oldest.oldestWaitingMs } : null,
+        oldestWaitingJob: oldest ? oldestJobOf(oldest) : null,
       };
     },
   };
+}
+
+function oldestJobOf(status: QueueStatus): NonNullable<ApplicationStatus["oldestWaitingJob"]> {
+  const job = { queue: status.name, waitingMs: status.oldestWaitingMs };
+  if (status.paused) return { ...job, cause: "paused" };
+  return status.workers.length === 0 ? { ...job, cause: "no_worker" } : job;
 }
