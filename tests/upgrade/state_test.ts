@@ -43,6 +43,18 @@ for (const release of releases) {
   }
 }
 
+/** Tables of this release that the previous one never reads, by the end of their file's path. */
+const ignoredTables = { "/issued.db": "granted" };
+
+function withoutIgnoredTables(layout: Record<string, unknown>): Record<string, unknown> {
+  for (const [file, table] of Object.entries(ignoredTables)) {
+    const path = Object.keys(layout).find((it) => it.endsWith(file))!;
+    const database = layout[path] as { schema: string[] };
+    database.schema = database.schema.filter((it) => !it.startsWith(`CREATE TABLE ${table} `));
+  }
+  return layout;
+}
+
 for (const variant of variantsOf(previousRelease)) {
   Deno.test(`a new ${variant} state folder has the formats of the previous release, which opens it`, async () => {
     await using folder = await tempFolder();
@@ -51,7 +63,7 @@ for (const variant of variantsOf(previousRelease)) {
     await Deno.mkdir(now);
     await Runtime.current.run("write_state.ts", [now, `${previousRelease}`], optionsFor(variant));
     // If this fails, a format has changed: see "Changing a format" in CONTRIBUTING.md.
-    assert.deepEqual(await folderLayout(now), await folderLayout(before));
+    assert.deepEqual(withoutIgnoredTables(await folderLayout(now)), await folderLayout(before));
     await using previous = await Runtime.of(previousRelease);
     assert.deepEqual(await contentsOf(previous, now, variant), allContents);
   });

@@ -6,6 +6,9 @@
  * later distrusted. There is one row per node key, so renewals take no space. Workloads come and go
  * by the thousand, so their ids are also listed in the table `enrolled`, and their rows are deleted
  * when they are gone. The table `granted` has the last type and tags of every other id.
+ *
+ * Release 8 ignores `granted`, and may issue certificates after a rollback. So each row has the end
+ * of its id's latest certificate, and does not count if `issued` has a later one.
  */
 import { Buffer } from "node:buffer";
 import { createPublicKey, X509Certificate } from "node:crypto";
@@ -46,6 +49,8 @@ import type { Grant } from "./grants.ts";
 const maxNames = 32;
 /** The characters allowed in a host name, including the colons of IPv6. */
 const hostName = /^[A-Za-z0-9*.:_-]{1,253}$/;
+/** SQL for the end of the latest certificate of a row of `granted`. */
+const latestEnd = "(SELECT max(until) FROM issued WHERE issued.id = granted.id)";
 
 /** How long certificates are valid, in ms. */
 export interface CertificateLifetimes {
@@ -193,11 +198,11 @@ export class NodeIssuer implements Issuer, EnrolmentRecord, Disposable {
   grantOf(id: string): Grant | undefined {
     if (!this.#hasTable("issued")) return undefined;
     const database = this.#open();
-    const last = database.prepare("SELECT type FROM issued WHERE id = ? ORDER BY until DESC")
+    const last = database.prepare("SELECT type, until FROM issued WHERE id = ? ORDER BY until DESC")
       .get(id);
     if (last === undefined) return undefined;
     const granted = this.#hasTable("granted")
-      ? database.prepare("SELECT * FROM granted WHERE id = ?").get(id)
+      ? database.prepare("SELECT * FROM granted WHERE id = ? AND until >= ?").get(id, last.until)
       : undefined;
     if (granted === undefined) return { type: last.type as NodeType };
     const { type, tags, claim } = granted;
@@ -320,6 +325,9 @@ export class NodeIssuer implements Issuer, EnrolmentRecord, Disposable {
         }
       }
       inTransaction(database, () => {
+        if (this.#hasTable("granted")) {
+          database.prepare(`DELETE FROM granted WHERE id = ? AND until < ${latestEnd}`).run(id);
+        }
         if (tags?.[enrolmentTag] !== undefined) {
           database.exec("CREATE TABLE IF NOT EXISTS enrolled (id TEXT PRIMARY KEY) WITHOUT ROWID");
           // A workload that returns without its volume has a new key each time.
@@ -330,6 +338,9 @@ export class NodeIssuer implements Issuer, EnrolmentRecord, Disposable {
           "INSERT INTO issued (authority, id, key, type, until) VALUES (?, ?, ?, ?, ?) " +
             "ON CONFLICT DO UPDATE SET type = excluded.type, until = max(until, excluded.until)",
         ).run(authority, id, key, type, until);
+        if (this.#hasTable("granted")) {
+          database.prepare(`UPDATE granted SET until = ${latestEnd} WHERE id = ?`).run(id);
+        }
       });
     } catch (error) {
       throw error instanceof MycnetError ? error : unwritable(error);
@@ -345,10 +356,11 @@ function recordGrant(
 ): void {
   database.exec(
     "CREATE TABLE IF NOT EXISTS granted (id TEXT PRIMARY KEY, type TEXT, tags TEXT, " +
-      "claim INTEGER) WITHOUT ROWID",
+      "claim INTEGER, until INTEGER) WITHOUT ROWID",
   );
   database.prepare(
-    "INSERT INTO granted VALUES (?, ?, ?, ?) ON CONFLICT DO UPDATE SET type = excluded.type, " +
+    "INSERT INTO granted (id, type, tags, claim) VALUES (?, ?, ?, ?) " +
+      "ON CONFLICT DO UPDATE SET type = excluded.type, " +
       "tags = excluded.tags, claim = excluded.claim WHERE abs(excluded.claim) >= abs(claim)",
   ).run(id, type, JSON.stringify(tags), claim);
 }

@@ -1,6 +1,7 @@
 import type { NodeType } from "@mycnet/protocols/identity";
 import assert from "node:assert/strict";
 import { X509Certificate } from "node:crypto";
+import { DatabaseSync } from "node:sqlite";
 import { hostAhead, type TestAuthority, testAuthority } from "../../../../tests/harness/test_ca.ts";
 import { clusterTest } from "../../../../tests/harness/leaks.ts";
 import { testSettings } from "../../../../tests/harness/settings.ts";
@@ -233,5 +234,23 @@ clusterTest(
     assert.deepEqual([ids(), a.issuer.enrolled()], [["machine", "pod"], ["pod"]]);
     for (const id of ids()) a.issuer.forget(id);
     assert.deepEqual([ids(), a.issuer.enrolled()], [["machine"], []]);
+  },
+);
+
+clusterTest(
+  "recorded tags no longer count once an older release has issued a certificate",
+  async () => {
+    await using authority = await testAuthority(["node-a"]);
+    await using a = await startIssuer(authority);
+    const request = newNode({ tags: { role: "hub" } });
+    await a.issuer.issue(request);
+    assert.deepEqual(a.issuer.grantOf("new").tags, { role: "hub" });
+
+    using database = new DatabaseSync(`${authority.stateDir}/nodes/node-a/issued.db`);
+    database.exec("UPDATE issued SET until = until + 1000");
+    assert.deepEqual(a.issuer.grantOf("new"), { type: "rhizomorph" });
+
+    await a.issuer.issue({ ...request, tags: { role: "meter" } });
+    assert.deepEqual(a.issuer.grantOf("new").tags, { role: "meter" });
   },
 );
