@@ -246,8 +246,10 @@ clusterTest(
     await a.issuer.issue(request);
     assert.deepEqual(a.issuer.grantOf("new").tags, { role: "hub" });
 
-    using database = new DatabaseSync(`${authority.stateDir}/nodes/node-a/issued.db`);
+    a.issuer[Symbol.dispose](); // Unlocks the file. The issuer opens it again when needed.
+    const database = new DatabaseSync(`${authority.stateDir}/nodes/node-a/issued.db`);
     database.exec("UPDATE issued SET until = until + 1000");
+    database.close();
     assert.deepEqual(a.issuer.grantOf("new"), { type: "rhizomorph" });
 
     await a.issuer.issue({ ...request, tags: { role: "meter" } });
