@@ -2,7 +2,7 @@
  * Link profiles: adaptation to a throttled network, the cost of signatures, and the compression
  * algorithms.
  *
- *     deno run -A bench/adaptive.ts [--seconds 3] [--inflight 1,256] [--json]
+ *     deno run -A bench/adaptive.ts [--seconds 1] [--inflight 1,256] [--json]
  *
  * Two nodes echo messages over mutual TLS. The first table needs root, `ip` and `tc`: the network
  * between two namespaces is limited to 10 Mbit/s each way and then released. In each phase, an
@@ -205,4 +205,9 @@ export async function benchAlgorithms({ seconds }: BenchOptions): Promise<Report
   };
 }
 
-if (import.meta.main) await runBenches([benchAdaptive, benchSignatures, benchAlgorithms]);
+if (import.meta.main) {
+  await runBenches([benchAdaptive, benchSignatures, benchAlgorithms], {
+    takesMinutes: 5,
+    defaults: { seconds: 1 },
+  });
+}

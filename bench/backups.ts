@@ -1,10 +1,10 @@
 /**
  * Listing, backup and restore on three hosts, beside Redis and PostgreSQL with the same rows.
  *
- *     deno run -A bench/backups.ts [--seconds 3] [--rounds 10] [--json]
+ *     deno run -A bench/backups.ts [--seconds 1] [--rounds 3] [--size 300000] [--json]
  *
- * There are a third of a million sessions of 200 bytes for each of `--seconds`. The commands run as
- * processes, and their times include their start. Memory is read from /proc, so it needs Linux.
+ * There are `--size` sessions of 200 bytes, and `--rounds` restores. The commands run as processes,
+ * and their times include their start. Memory is read from /proc, so it needs Linux.
  *
  * Floor of a restore: each host writes each byte four times, to reserve its journal, to fill it, to
  * SQLite's log and to its database.
@@ -20,7 +20,7 @@ import type { BenchOptions } from "./lib/options.ts";
 import type { Program } from "./lib/program.ts";
 import { addRows } from "./lib/progress.ts";
 import type { Report } from "./lib/report.ts";
-import { median } from "./lib/rounds.ts";
+import { median, ratioOfMedians } from "./lib/rounds.ts";
 import { runBenches } from "./lib/run.ts";
 import type { Updates } from "./programs/backups.ts";
 import { startPeer } from "./sessions.ts";
@@ -99,7 +99,9 @@ async function measureSource(sessions: number, file: string, { seconds }: BenchO
     ms: seconds * 2000,
   });
   const list = await secondsOf(async () => assert.equal(await client.ask("list"), sessions));
-  const rows = [
+  const rows: Row[] = [];
+  addRows(
+    rows,
     row("sessions listed/s, to read-only calls", sessions / list, reads.perSecond, "3"),
     row("s to count", await secondsOf(() => client.ask("count"))),
     row("s to add up the sizes", await secondsOf(() => client.ask("bytes"))),
@@ -107,7 +109,7 @@ async function measureSource(sessions: number, file: string, { seconds }: BenchO
     row("their longest pause in ms", loaded.pauseMs, usual.pauseMs, "100 ms"),
     row("their failures", loaded.failed, undefined, "0"),
     row("s for that backup", loadedSeconds),
-  ];
+  );
   // V8 shrinks its heap after half a minute without work. A larger heap would hide the growth.
   await delay(Math.min(45_000, sessions / 2));
   const backup = await mycnet(cluster, ["backup", file]);
@@ -157,7 +159,7 @@ async function measureRestores(sessions: number, file: string, options: BenchOpt
   const dump = peer && await secondsOf(() => peer.ask("backup"));
   const ours: Awaited<ReturnType<typeof measureRestore>>[] = [];
   const theirs: number[] = [];
-  for (let round = 0; round < Math.ceil(options.rounds / 2); round++) {
+  for (let round = 0; round < options.rounds; round++) {
     ours.push(await measureRestore(sessions, file));
     if (peer === undefined) continue;
     await peer.ask("createTarget");
@@ -172,7 +174,8 @@ async function measureRestores(sessions: number, file: string, options: BenchOpt
     hostMiB: medianOf("hostMiB"),
     commandMiB: medianOf("commandMiB"),
   };
-  return { dump, restore, load: peer && median(theirs) };
+  const times = peer && ratioOfMedians(ours.map((it) => it.seconds), theirs);
+  return { dump, restore, load: peer && median(theirs), times };
 }
 
 async function measureScan(file: string, options: BenchOptions): Promise<number | undefined> {
@@ -184,16 +187,17 @@ async function measureScan(file: string, options: BenchOptions): Promise<number 
 /** Measures listing, backup and restore. */
 export async function benchBackups(options: BenchOptions): Promise<Report> {
   await using folder = await tempFolder();
-  const [sessions, file] = [Math.round(options.seconds * 1e6 / 3), `${folder.path}/bench.backup`];
+  const sessions = options.size;
+  const file = `${folder.path}/bench.backup`;
   const { rows, list, backup, statusMiB } = await measureSource(sessions, file, options);
-  const { dump, restore, load } = await measureRestores(sessions, file, options);
+  const { dump, restore, load, times } = await measureRestores(sessions, file, options);
   const bytesAlone = await measureBytesAlone(sessions, `${file}.large`);
   const scan = await measureScan(file, options);
   addRows(
     rows,
     row("sessions listed/s, to Redis's SCAN with MGET", sessions / list, scan && sessions / scan),
     row("s for a backup, to pg_dump -Fc", backup.seconds, dump, "2"),
-    row("s for a restore, to pg_restore", restore.seconds, load, "5"),
+    { ...row("s for a restore, to pg_restore", restore.seconds, load, "5"), times },
     row("its CPU µs for a session, per host", restore.hostUs),
     row("of those, in SQLite's threads", restore.sqliteUs),
     row("s for the same bytes in sessions of 64 KB", bytesAlone.seconds, load),
@@ -212,4 +216,9 @@ export async function benchBackups(options: BenchOptions): Promise<Report> {
   };
 }
 
-if (import.meta.main) await runBenches([benchBackups]);
+if (import.meta.main) {
+  await runBenches([benchBackups], {
+    takesMinutes: 5,
+    defaults: { seconds: 1, rounds: 3, size: 300_000 },
+  });
+}

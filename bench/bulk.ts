@@ -1,7 +1,7 @@
 /**
  * One stream of bytes over one link, beside a bare copy over a socket of its kind.
  *
- *     deno run -A bench/bulk.ts [--seconds 3] [--rounds 10] [--transports tcp,tls]
+ *     deno run -A bench/bulk.ts [--seconds 2] [--rounds 4] [--transports tcp,tls]
  *                               [--placement apart] [--json]
  *
  * Ours is `node.bulk.send` of chunks of 64 KiB, checksums included, until the
@@ -85,4 +85,6 @@ async function measure(
   };
 }
 
-if (import.meta.main) await runBenches([benchBulk]);
+if (import.meta.main) {
+  await runBenches([benchBulk], { takesMinutes: 5, defaults: { seconds: 2, rounds: 4 } });
+}

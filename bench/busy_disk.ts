@@ -1,7 +1,7 @@
 /**
  * Whether a group keeps its leader while files are copied on the disk of all three voters.
  *
- *     deno run -A bench/busy_disk.ts [--minutes 60] [--json]
+ *     deno run -A bench/busy_disk.ts [--minutes 3] [--json]
  *
  * A file of 512 MiB is copied and synced again and again, with two seconds in between, while a client
  * writes ten times a second. The folder for temporary files must be on a disk.
@@ -56,4 +56,4 @@ export async function benchBusyDisk({ minutes }: BenchOptions, fileMiB = 512): P
   };
 }
 
-if (import.meta.main) await runBenches([(options) => benchBusyDisk(options)]);
+if (import.meta.main) await runBenches([(options) => benchBusyDisk(options)], { takesMinutes: 5 });

@@ -2,7 +2,7 @@
  * Calls per second and their latency, over memory, tcp and tls, beside a bare
  * echo on the same kind of socket.
  *
- *     deno run -A bench/calls.ts [--seconds 3] [--rounds 10] [--inflight 1,256]
+ *     deno run -A bench/calls.ts [--seconds 3] [--rounds 5] [--inflight 1,256]
  *                                [--transports memory,tcp,tls]
  *                                [--placement apart] [--json]
  *
@@ -132,4 +132,4 @@ async function loaded(
   return { ...result, cpuNs: 1000 * total / result.calls };
 }
 
-if (import.meta.main) await runBenches([benchCalls]);
+if (import.meta.main) await runBenches([benchCalls], { takesMinutes: 5, defaults: { rounds: 5 } });

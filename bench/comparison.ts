@@ -2,7 +2,7 @@
  * Echo calls beside other runtimes, over plaintext TCP on loopback, two processes
  * a side (and NATS's server between its two), ours and theirs taking turns.
  *
- *     deno run -A bench/comparison.ts [--seconds 3] [--rounds 10] [--inflight 1,256]
+ *     deno run -A bench/comparison.ts [--seconds 3] [--rounds 4] [--inflight 1,256]
  *                                [--peers moleculer,nats,grpc,erlang] [--no-install] [--json]
  *
  * A request has 64 bytes (in Moleculer, whose frames are JSON, as many
@@ -119,4 +119,6 @@ async function measure(
   return rows;
 }
 
-if (import.meta.main) await runBenches([benchComparison]);
+if (import.meta.main) {
+  await runBenches([benchComparison], { takesMinutes: 5, defaults: { rounds: 4 } });
+}

@@ -1,7 +1,7 @@
 /**
  * The lists of examples/conduit on three nodes, beside Hono with one well-indexed PostgreSQL.
  *
- *     deno run -A bench/conduit.ts [--articles 20000] [--seconds 3] [--rounds 10] [--json]
+ *     deno run -A bench/conduit.ts [--articles 20000] [--seconds 4] [--rounds 4] [--json]
  *
  * There are 1,000 users, and an article has about 2 kB. Each request is signed in, and asks for 20
  * articles and their total. One caller sends them over HTTP, to each node in turn. The nodes use
@@ -162,4 +162,6 @@ export async function benchConduit(options: BenchOptions): Promise<Report> {
   };
 }
 
-if (import.meta.main) await runBenches([benchConduit]);
+if (import.meta.main) {
+  await runBenches([benchConduit], { takesMinutes: 5, defaults: { seconds: 4, rounds: 4 } });
+}

@@ -1,7 +1,7 @@
 /**
  * Agreement beside etcd: three voters and a client each, all on this machine and one disk.
  *
- *     deno run -A bench/coordination.ts [--seconds 3] [--rounds 10] [--runs 10] [--json]
+ *     deno run -A bench/coordination.ts [--seconds 4] [--rounds 4] [--runs 10] [--json]
  *
  * Values have 256 bytes (ours random ones, since links compress), under 1,000 keys. Ours speak mutual TLS, as they come; etcd speaks in the
  * clear, as it comes, with its Go client (apt-get install etcd-server golang-go golang-etcd-server-dev).
@@ -211,4 +211,9 @@ async function startEtcd(stack: AsyncDisposableStack, { install }: BenchOptions)
   return { client, voters, folder, start };
 }
 
-if (import.meta.main) await runBenches([benchCoordination]);
+if (import.meta.main) {
+  await runBenches([benchCoordination], {
+    takesMinutes: 5,
+    defaults: { seconds: 4, rounds: 4, runs: 10 },
+  });
+}

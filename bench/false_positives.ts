@@ -1,7 +1,7 @@
 /**
  * False positives with slow members: plain SWIM beside SWIM with Lifeguard.
  *
- *     deno run -A bench/false_positives.ts [--slow 1,2,4,8,16,32] [--runs 10] [--json]
+ *     deno run -A bench/false_positives.ts [--slow 1,2,4,8,16,32] [--runs 3] [--json]
  *
  * 100 members in the simulator for two minutes a run, `lan` bounds; some are slow as
  * in the experiment of the Lifeguard paper (lib/slow_members.ts), and eight healthy
@@ -103,4 +103,6 @@ function times(stories: readonly CrashStory[], counted: readonly boolean[]): str
   return `${(median(ms) / 1000).toFixed(2)}/${(quantile(ms, 0.99) / 1000).toFixed(2)}`;
 }
 
-if (import.meta.main) await runBenches([benchFalsePositives]);
+if (import.meta.main) {
+  await runBenches([benchFalsePositives], { takesMinutes: 5, defaults: { runs: 3 } });
+}

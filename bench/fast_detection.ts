@@ -1,7 +1,7 @@
 /**
  * Failure detection within 5 s among 100 members, and its false positives beside the default's.
  *
- *     deno run -A bench/fast_detection.ts [--crashes 2000] [--slow 1,2,4,8,16,32] [--runs 10]
+ *     deno run -A bench/fast_detection.ts [--crashes 2000] [--slow 16] [--runs 10]
  *
  * SWIM alone, in virtual time. Detection and traffic are those of a healthy cluster with one crash.
  * The load is that of lib/slow_members.ts, and is the same for both settings.
@@ -54,4 +54,6 @@ function measure(config: SwimConfig, options: BenchOptions): Record<string, numb
   return results;
 }
 
-if (import.meta.main) await runBenches([benchFastDetection]);
+if (import.meta.main) {
+  await runBenches([benchFastDetection], { takesMinutes: 5, defaults: { slow: [16] } });
+}

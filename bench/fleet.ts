@@ -9,7 +9,7 @@
  */
 import { simulate, type Simulation } from "../simulation.ts";
 import { Fleet } from "../tests/simulation/fleet.ts";
-import { type BenchOptions, defaultOptions } from "./lib/options.ts";
+import type { BenchOptions } from "./lib/options.ts";
 import { addRows } from "./lib/progress.ts";
 import type { Report } from "./lib/report.ts";
 import { runBenches } from "./lib/run.ts";
@@ -56,7 +56,7 @@ async function measure(sim: Simulation, devices: number): Promise<Row[]> {
 /** Measures each size. */
 export async function benchFleet({ members }: BenchOptions): Promise<Report> {
   const rows: Row[] = [];
-  for (const size of members === defaultOptions.members ? [30, 300] : members) {
+  for (const size of members) {
     const options = { seed: 1, runs: 1, maxEvents: Infinity, stopNodes: false } as const;
     addRows(rows, ...(await simulate(options, (sim) => measure(sim, size))).value);
   }
@@ -76,4 +76,6 @@ export async function benchFleet({ members }: BenchOptions): Promise<Report> {
   };
 }
 
-if (import.meta.main) await runBenches([benchFleet]);
+if (import.meta.main) {
+  await runBenches([benchFleet], { takesMinutes: 5, defaults: { members: [30, 300] } });
+}

@@ -1,7 +1,7 @@
 /**
  * What a request over HTTP costs a node, beside a Hono route that gives the same answer.
  *
- *     deno run -A bench/gateway.ts [--seconds 3] [--rounds 10] [--json]
+ *     deno run -A bench/gateway.ts [--seconds 3] [--rounds 4] [--json]
  *
  * A call is an order through the public gateway, with a bearer token, served by the same node; the
  * bare route parses input and output with the same schema. Processor time is the server's. Requests
@@ -170,5 +170,5 @@ if (import.meta.main) {
       { stateDir?: string; hasMiddleware?: boolean }
     >();
     await (stateDir === undefined ? runHono(hasMiddleware) : runNode(stateDir));
-  } else await runBenches([benchGateway]);
+  } else await runBenches([benchGateway], { takesMinutes: 5, defaults: { rounds: 4 } });
 }

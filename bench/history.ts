@@ -1,7 +1,7 @@
 /**
  * The cost of a history, and the speed of consumers and of bulk operations, which run in a script.
  *
- *     deno run -A bench/history.ts [--seconds 3] [--rounds 10] [--size 1000000] [--json]
+ *     deno run -A bench/history.ts [--seconds 3] [--rounds 4] [--size 200000] [--json]
  *
  * Two clusters of three hosts, one with a history, take random updates of 200-byte sessions from 256
  * callers in turns. A consumer then reads those changes. Live memory is the heap and the buffers after
@@ -111,4 +111,6 @@ export async function benchHistory(options: BenchOptions): Promise<Report> {
   return { bench: "history", what: "a history and its consumers on three hosts", columns, rows };
 }
 
-if (import.meta.main) await runBenches([benchHistory]);
+if (import.meta.main) {
+  await runBenches([benchHistory], { takesMinutes: 5, defaults: { size: 200_000, rounds: 4 } });
+}

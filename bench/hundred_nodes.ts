@@ -1,8 +1,8 @@
 /**
  * A hundred real nodes on one machine, with default settings: three sclerotia and workers.
  *
- *     deno run -A bench/hundred_nodes.ts [--live 100] [--seeds 1] [--busy 0] [--start-only]
- *       [--minutes 10] [--seconds 60] [--fast-detection] [--json]
+ *     deno run -A bench/hundred_nodes.ts [--live 100] [--seeds 3] [--busy 0] [--start-only]
+ *       [--minutes 0.5] [--seconds 20] [--fast-detection] [--json]
  *
  * One `mycnet node` starts every 1.2 s, beside `--busy` busy loops. Unless `--start-only` is given,
  * the cluster then idles for `--minutes`, one worker calls every node, and one is killed. Last, 50
@@ -12,7 +12,7 @@
 import { setTimeout as delay } from "node:timers/promises";
 import type { Child } from "../tests/harness/processes.ts";
 import { fastDetection } from "./lib/detection.ts";
-import { type BenchOptions, defaultOptions } from "./lib/options.ts";
+import type { BenchOptions } from "./lib/options.ts";
 import {
   busyLoops,
   cpuMsOf,
@@ -22,6 +22,7 @@ import {
   startNodes,
   untilAllAgree,
 } from "./lib/real_nodes.ts";
+import { addRows } from "./lib/progress.ts";
 import type { Report } from "./lib/report.ts";
 import { median } from "./lib/rounds.ts";
 import { runBenches } from "./lib/run.ts";
@@ -57,15 +58,13 @@ async function overload(note: Note, nodes: readonly Child[], seconds: number): P
 
 /** Runs the cluster. */
 export async function benchHundredNodes(options: BenchOptions): Promise<Report> {
-  const given = (key: "live" | "minutes" | "seconds", usual: number) =>
-    options[key] === defaultOptions[key] ? usual : options[key];
   const rows: Report["rows"][number][] = [];
-  const note: Note = (what, value) => console.error(rows[rows.push({ what, value }) - 1]);
+  const note: Note = (what, value) => addRows(rows, { what, value });
   await using running = new AsyncDisposableStack();
   await using loops = busyLoops(options.busy);
   const beganMs = Date.now();
   const plugins = options.fastDetection ? { swim: fastDetection } : {};
-  const count = given("live", 100);
+  const count = options.live;
   const nodes = await startNodes(running, { count, seeds: options.seeds, plugins });
   note("s from the last start until all see all", await untilAllAgree(nodes, Date.now()));
   noteTrouble(note, "start", nodes, beganMs);
@@ -82,13 +81,18 @@ export async function benchHundredNodes(options: BenchOptions): Promise<Report> 
     rows,
   };
   if (options.startOnly) return report;
-  await idle(note, nodes, given("minutes", 10));
+  await idle(note, nodes, options.minutes);
   note("calls answered", await callAll(nodes, nodes.at(-1)!));
   const killedMs = Date.now();
   await nodes.splice(nodes.length >> 1, 1)[0].kill();
   note("s until all know of a killed node", await untilAllAgree(nodes, killedMs));
-  await overload(note, nodes, given("seconds", 60));
+  await overload(note, nodes, options.seconds);
   return report;
 }
 
-if (import.meta.main) await runBenches([benchHundredNodes]);
+if (import.meta.main) {
+  await runBenches([benchHundredNodes], {
+    takesMinutes: 5,
+    defaults: { live: 100, seeds: 3, minutes: 0.5, seconds: 20 },
+  });
+}

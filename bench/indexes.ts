@@ -2,12 +2,11 @@
  * Indexes of sessions: updates, queries, live queries and builds, beside a type without indexes and
  * beside PostgreSQL.
  *
- *     deno run -A bench/indexes.ts [--seconds 3] [--rounds 10] [--json]
+ *     deno run -A bench/indexes.ts [--seconds 2] [--rounds 4] [--size 300000] [--json]
  *
- * There are a third of a million sessions for each of `--seconds`.
- *
- * A query matches about 50 sessions. Rates of updates scatter by a fifth. Floor: finding that no
- * indexed field has changed takes about 7% of a host's time.
+ * A turn lasts `--seconds`, and a query matches about 50 sessions. Live queries of other values should
+ * cost an update nothing, so their row is a control for the noise. Floor: finding that no indexed
+ * field has changed takes about 7% of a host's time.
  */
 import { setTimeout as delay } from "node:timers/promises";
 import { mebibyte } from "../core/kit/byte_size.ts";
@@ -138,12 +137,12 @@ async function updateRows(setup: Setup): Promise<Row[]> {
     await client.ask("watch", count);
     return await rateOf(client, "toggle many", ms);
   };
-  const watched = await alternate(Math.ceil(rounds / 2), {
+  const watched = await alternate(rounds, {
     some: beside(watchers),
     none: beside(0),
   });
   await client.ask("watch", 0);
-  const renames = await rateOf(client, "rename many", ms);
+  const { renames } = await alternate(rounds, { renames: () => rateOf(client, "rename many", ms) });
   return [
     row(
       "updates/s of an indexed field, to PostgreSQL",
@@ -157,9 +156,7 @@ async function updateRows(setup: Setup): Promise<Row[]> {
       rates["view plain"],
       "0.9",
     ),
-    row("updates/s of a unique field, to those of another field", [renames], [
-      median(rates["view many"]),
-    ]),
+    row("updates/s of a unique field, to those of another field", renames, rates["view many"]),
     row(
       `updates/s beside ${watchers} watchers of other values, to none`,
       watched.some,
@@ -177,7 +174,7 @@ async function liveMiB({ voters }: Cluster): Promise<number> {
 /** Builds one index of a type again, under load. */
 async function buildUnderLoad({ cluster, ms }: Setup, type: string) {
   const { client, voters } = cluster;
-  const before = await rateOf(client, `view ${type}`, 2 * ms);
+  const before = await rateOf(client, `view ${type}`, ms);
   const rates: number[] = [];
   let peakMiB = 0;
   const sinceMs = performance.now();
@@ -186,12 +183,12 @@ async function buildUnderLoad({ cluster, ms }: Setup, type: string) {
     rates.push((await run(client, `view ${type}`, callers, ms)).perSecond);
     peakMiB = Math.max(peakMiB, await liveMiB(cluster));
   } while (!await voters[0].ask("isReady", type));
-  return { before, during: median(rates), peakMiB, seconds: (performance.now() - sinceMs) / 1000 };
+  return { before, during: rates, peakMiB, seconds: (performance.now() - sinceMs) / 1000 };
 }
 
 /** Measures the indexes of sessions. */
 export async function benchIndexes(options: BenchOptions): Promise<Report> {
-  const count = Math.max(50_000, Math.round(options.seconds * 1e6 / 3));
+  const count = Math.max(50_000, options.size);
   await using stack = new AsyncDisposableStack();
   const cluster = await startOurs(stack, program);
   const buildSeconds = await fill(cluster, {
@@ -205,9 +202,11 @@ export async function benchIndexes(options: BenchOptions): Promise<Report> {
     cluster,
     postgres,
     rounds: options.rounds,
-    ms: Math.min(3000, 1000 * options.seconds),
+    ms: 1000 * options.seconds,
   };
-  const rows = [...await queryRows(setup), ...await updateRows(setup)];
+  const rows: Row[] = [];
+  addRows(rows, ...await queryRows(setup));
+  addRows(rows, ...await updateRows(setup));
   const few = await buildUnderLoad(setup, "few");
   const many = await buildUnderLoad(setup, "many");
   const canary = await cluster.voters[0].ask<Record<string, number>>("deploy");
@@ -217,7 +216,7 @@ export async function benchIndexes(options: BenchOptions): Promise<Report> {
     row("the same without it", [canary.undeclared]),
     row("seconds to build both indexes after a restore", [buildSeconds]),
     row("seconds to build the ordered one under full load", [many.seconds]),
-    row("updates/s meanwhile, to before", [many.during], [many.before], "0.6"),
+    row("updates/s meanwhile, to before", many.during, [many.before], "0.6"),
     row("peak live MiB of a host meanwhile, to a tenth of the sessions", [many.peakMiB], [
       few.peakMiB,
     ], "1"),
@@ -232,4 +231,9 @@ export async function benchIndexes(options: BenchOptions): Promise<Report> {
   };
 }
 
-if (import.meta.main) await runBenches([benchIndexes]);
+if (import.meta.main) {
+  await runBenches([benchIndexes], {
+    takesMinutes: 5,
+    defaults: { seconds: 2, rounds: 4, size: 300_000 },
+  });
+}

@@ -1,7 +1,7 @@
 /**
  * The start-up time and idle memory of the installed command, beside an empty Deno program.
  *
- *     deno run -A bench/installed.ts [--starts 10] [--json]
+ *     deno run -A bench/installed.ts [--starts 5] [--json]
  *
  * It builds the npm package into dist/npm and lays out a project as npm would, without a registry.
  * The clock runs from the start of the launcher, under Node, to the node's `started` event, with
@@ -123,4 +123,6 @@ export async function benchInstalled({ starts }: BenchOptions): Promise<Report> 
   };
 }
 
-if (import.meta.main) await runBenches([benchInstalled]);
+if (import.meta.main) {
+  await runBenches([benchInstalled], { takesMinutes: 5, defaults: { starts: 5 } });
+}

@@ -15,7 +15,7 @@
 import process from "node:process";
 import { simulate, type Simulation } from "../simulation.ts";
 import { LargeCluster } from "../tests/simulation/large_cluster.ts";
-import { type BenchOptions, defaultOptions } from "./lib/options.ts";
+import type { BenchOptions } from "./lib/options.ts";
 import { addRows } from "./lib/progress.ts";
 import type { Report } from "./lib/report.ts";
 import { runBenches } from "./lib/run.ts";
@@ -93,7 +93,7 @@ async function measure(sim: Simulation, nodes: number): Promise<Row[]> {
 /** Measures each size. */
 export async function benchLargeCluster({ members }: BenchOptions): Promise<Report> {
   const rows: Row[] = [];
-  for (const size of members === defaultOptions.members ? [10, 100] : members) {
+  for (const size of members) {
     const options = { seed: 1, runs: 1, maxEvents: Infinity, stopNodes: false } as const;
     addRows(rows, ...(await simulate(options, (sim) => measure(sim, size))).value);
   }
@@ -115,4 +115,6 @@ export async function benchLargeCluster({ members }: BenchOptions): Promise<Repo
   };
 }
 
-if (import.meta.main) await runBenches([benchLargeCluster]);
+if (import.meta.main) {
+  await runBenches([benchLargeCluster], { takesMinutes: 5, defaults: { members: [10, 100] } });
+}

@@ -1,11 +1,10 @@
 /**
  * Compares the latency of `mycnet.learned` with that of `adaptive`.
  *
- *     deno run -A bench/learned.ts [--seconds 3] [--json]
+ *     deno run -A bench/learned.ts [--seconds 1] [--json]
  *
  * Whole nodes run in virtual time. Each second stands for 2,000 measured calls, after as many to
- * warm up. balancer_overhead.ts and balanced_calls.ts measure the CPU time.
- * A run takes several minutes, so mod.ts does not include it.
+ * warm up. balanced_calls.ts measures the CPU time.
  */
 import {
   differing,
@@ -48,4 +47,6 @@ export async function benchLearned({ seconds }: BenchOptions): Promise<Report> {
   };
 }
 
-if (import.meta.main) await runBenches([benchLearned]);
+if (import.meta.main) {
+  await runBenches([benchLearned], { takesMinutes: 5, defaults: { seconds: 1 } });
+}

@@ -17,6 +17,7 @@
 import { crashesOf, expectedProbeMs, periodMs, type RunFindings } from "./lib/detection.ts";
 import type { BenchOptions } from "./lib/options.ts";
 import { Program } from "./lib/program.ts";
+import { addRows } from "./lib/progress.ts";
 import type { Cell, Report } from "./lib/report.ts";
 import { median } from "./lib/rounds.ts";
 import { runBenches } from "./lib/run.ts";
@@ -37,8 +38,8 @@ const flags = [
 
 /** Measures membership. */
 export async function benchMembership(options: BenchOptions): Promise<Report> {
-  const sizes = [];
-  for (const members of options.members) sizes.push(await measure(members, options.crashes));
+  const sizes: Row[] = [];
+  for (const members of options.members) addRows(sizes, await measure(members, options.crashes));
   return {
     bench: "membership",
     what:
@@ -139,4 +140,4 @@ function mean(values: readonly number[]): number {
   return values.reduce((sum, value) => sum + value, 0) / values.length;
 }
 
-if (import.meta.main) await runBenches([benchMembership]);
+if (import.meta.main) await runBenches([benchMembership], { takesMinutes: 5 });

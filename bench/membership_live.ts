@@ -125,4 +125,4 @@ export async function measureLive(
   };
 }
 
-if (import.meta.main) await runBenches([benchMembershipLive]);
+if (import.meta.main) await runBenches([benchMembershipLive], { takesMinutes: 5 });

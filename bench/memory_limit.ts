@@ -1,7 +1,7 @@
 /**
  * The peak memory and the rate of hosts that have a memory limit, under full load.
  *
- *     deno run -A bench/memory_limit.ts [--limit 384] [--size 1000000] [--no-flags] [--json]
+ *     deno run -A bench/memory_limit.ts [--limit 384] [--size 500000] [--no-flags] [--json]
  *
  * Three hosts have `--limit` MiB as `node.memoryLimit`, and the flags that the manifests set for it.
  * No cgroup enforces it: the peak is the largest VmHWM. 256 callers create `--size` keys of 200
@@ -102,4 +102,6 @@ export async function benchMemoryLimit(options: BenchOptions): Promise<Report> {
   };
 }
 
-if (import.meta.main) await runBenches([benchMemoryLimit]);
+if (import.meta.main) {
+  await runBenches([benchMemoryLimit], { takesMinutes: 5, defaults: { size: 500_000 } });
+}

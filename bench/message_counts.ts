@@ -77,4 +77,4 @@ export async function benchMessageCounts(): Promise<Report> {
   };
 }
 
-if (import.meta.main) await runBenches([benchMessageCounts]);
+if (import.meta.main) await runBenches([benchMessageCounts], { takesMinutes: 5 });

@@ -1,7 +1,8 @@
 /**
- * An ordinary application's load, after YCSB, beside PostgreSQL and the previous release.
+ * An ordinary application's load, after YCSB, beside PostgreSQL.
  *
- *     deno run -A bench/mixed.ts [--seconds 3] [--rounds 10] [--size 1000000] [--json]
+ *     deno run -A bench/mixed.ts [--seconds 3] [--rounds 4] [--size 1000000] [--json]
+ *     deno run -A bench/mixed.ts --previous       # also beside a client of the previous release
  *     deno run -A bench/mixed.ts --hosts 6        # six hosts, of which none has every shard
  *     deno run -A bench/mixed.ts --shards 2,4,8   # only pages from a client, by number of shards
  *
@@ -37,7 +38,7 @@ const callersOf = {
   page: [1, 16],
   "page B": [1, 16],
 };
-const warmUp = { inFlight: 64, ms: 2000 };
+const warmUp = { inFlight: 64, ms: 1500 };
 /** The unmeasured start of each turn, in ms. */
 const leadInMs = 100;
 
@@ -144,9 +145,11 @@ export async function benchMixed(options: BenchOptions): Promise<Report> {
   await using stack = new AsyncDisposableStack();
   const postgres = await startPostgres(stack, records, options);
   await fill(postgres);
-  const previous = await startTable(stack, await unpackPrevious(stack), { records }, hosts);
+  const previous = options.previous
+    ? await startTable(stack, await unpackPrevious(stack), { records }, hosts)
+    : undefined;
   const current = await startTable(stack, rootPath, { records }, hosts);
-  const sides = { ...current, previous: previous.client, postgres };
+  const sides = { ...current, previous: previous?.client, postgres };
   const rows: Row[] = [];
   for (const [workload, counts] of Object.entries(callersOf)) {
     // The first also outlasts the flushes and merges of the fill.
@@ -163,7 +166,8 @@ export async function benchMixed(options: BenchOptions): Promise<Report> {
         "PostgreSQL": median(ratesOf("postgres")),
         "client to it": ratioOfMedians(ratesOf("client"), ratesOf("postgres")),
         "host to it": ratioOfMedians(ratesOf("host"), ratesOf("postgres")),
-        "client to previous": ratioOfMedians(ratesOf("client"), ratesOf("previous")),
+        ...previous &&
+          { "client to previous": ratioOfMedians(ratesOf("client"), ratesOf("previous")) },
         "client ms": found.client!.ms,
         "host ms": found.host!.ms,
         "PostgreSQL ms": found.postgres?.ms,
@@ -171,7 +175,9 @@ export async function benchMixed(options: BenchOptions): Promise<Report> {
     }
   }
   const what = `operations per second on ${records} records and ${hosts} hosts`;
-  return reportOf(`${what}; the previous release is ${previousRelease}`, rows);
+  return reportOf(what, rows);
 }
 
-if (import.meta.main) await runBenches([benchMixed]);
+if (import.meta.main) {
+  await runBenches([benchMixed], { takesMinutes: 5, defaults: { seconds: 3, rounds: 4 } });
+}

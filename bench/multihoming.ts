@@ -1,7 +1,7 @@
 /**
  * Failover between two networks, the route optimiser, and the CPU cost of a second path.
  *
- *     deno run -A bench/multihoming.ts [--seconds 3] [--minutes 10] [--rounds 10] [--json]
+ *     deno run -A bench/multihoming.ts [--seconds 3] [--minutes 1] [--rounds 10] [--json]
  *
  * Real nodes with TLS run in network namespaces, which needs root and nftables. A cut lasts four
  * times `--seconds`. The relay is watched for flapping for `--minutes`, at most 10. Below 10, the
@@ -166,4 +166,9 @@ export function benchPathCost({ seconds, rounds }: BenchOptions): Promise<Report
   });
 }
 
-if (import.meta.main) await runBenches([benchFailover, benchRelayRoute, benchPathCost]);
+if (import.meta.main) {
+  await runBenches([benchFailover, benchRelayRoute, benchPathCost], {
+    takesMinutes: 5,
+    defaults: { minutes: 1 },
+  });
+}

@@ -2,7 +2,7 @@
  * One-way messages of 100 bytes from one node to another, beside bare frames of
  * the same bodies, coalesced and not answered.
  *
- *     deno run -A bench/oneway.ts [--seconds 3] [--rounds 10] [--transports tcp,tls]
+ *     deno run -A bench/oneway.ts [--seconds 2] [--rounds 4] [--transports tcp,tls]
  *                                 [--placement apart] [--json]
  *
  * `best-effort` is `node.send`, the sender waiting for room; `high`
@@ -84,4 +84,6 @@ async function measure(
   return rows;
 }
 
-if (import.meta.main) await runBenches([benchOneWay]);
+if (import.meta.main) {
+  await runBenches([benchOneWay], { takesMinutes: 5, defaults: { seconds: 2, rounds: 4 } });
+}

@@ -115,4 +115,4 @@ export async function benchOpenPages(
   };
 }
 
-if (import.meta.main) await runBenches([benchOpenPages]);
+if (import.meta.main) await runBenches([benchOpenPages], { takesMinutes: 5 });

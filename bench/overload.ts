@@ -1,12 +1,12 @@
 /**
  * Three times as many requests as a cluster has time for, of each kind, and what becomes of them.
  *
- *     deno run -A bench/overload.ts [--kinds calls,counts] [--seconds 3] [--json]
+ *     deno run -A bench/overload.ts [--kinds calls,counts] [--seconds 2] [--json]
  *
  * Three hosts and a client are processes. The capacity is measured first, with a fixed number of
  * requests under way. Then the client makes three times as many for three times `--seconds`, each
  * with a timeout of a second. The first third of that time, in which queues fill, is not counted.
- * Meanwhile a second client makes ten updates a second. It takes about four minutes by default.
+ * Meanwhile a second client makes ten updates a second.
  */
 import { startOurs } from "./coordination.ts";
 import type { BenchOptions, RequestKind } from "./lib/options.ts";
@@ -86,4 +86,6 @@ async function measure(
   };
 }
 
-if (import.meta.main) await runBenches([benchOverload]);
+if (import.meta.main) {
+  await runBenches([benchOverload], { takesMinutes: 5, defaults: { seconds: 2 } });
+}

@@ -1,7 +1,7 @@
 /**
  * The CPU time that a confining rule adds to a call, when one rule covers 1,000 devices.
  *
- *     deno run -A bench/policy.ts [--seconds 3] [--rounds 10] [--placement apart] [--json]
+ *     deno run -A bench/policy.ts [--seconds 10] [--rounds 10] [--placement apart] [--json]
  *
  * One process holds the devices. Each is a client node with its own tcp link to a hub in another
  * process, and they call in turn, 256 calls at a time. The hub's policy alternates between no rule
@@ -156,5 +156,8 @@ if (import.meta.main) {
   if (Deno.args[0]?.startsWith("{")) {
     const { hub, devices = 0 } = programArgument<Role>();
     await (hub === undefined ? runHub() : runFleet(hub, devices));
-  } else await runBenches([benchPolicy]);
+  } else {await runBenches([benchPolicy], {
+      takesMinutes: 5,
+      defaults: { seconds: 10, rounds: 10 },
+    });}
 }

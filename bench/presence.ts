@@ -137,4 +137,4 @@ function bytesSent(nodes: readonly Node[]): number {
   return links.reduce((sum, it) => sum + it.bytesSent, 0);
 }
 
-if (import.meta.main) await runBenches([benchPresence]);
+if (import.meta.main) await runBenches([benchPresence], { takesMinutes: 5 });

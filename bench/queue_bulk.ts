@@ -74,4 +74,4 @@ async function compare(client: Program, action: "retry" | "delete"): Promise<Bul
   }
 }
 
-if (import.meta.main) await runBenches([benchQueueBulk]);
+if (import.meta.main) await runBenches([benchQueueBulk], { takesMinutes: 5 });

@@ -1,7 +1,7 @@
 /**
  * Job queues beside BullMQ and pg-boss: three hosts, one adding process and one worker process.
  *
- *     deno run -A bench/queues.ts [--seconds 3] [--rounds 10] [--runs 10] [--json]
+ *     deno run -A bench/queues.ts [--seconds 1] [--rounds 4] [--runs 1] [--json]
  *
  * 256 adders add jobs of 100 bytes, which count when they are completed. The backlog has a third of
  * a million jobs for each of `--seconds`. `--runs` is the number of workers killed, and frozen.
@@ -81,14 +81,14 @@ async function compare(
     const side = (it: Program) => () => it.ask<number>(command, argument);
     const sides = { ours: side(own[at]), theirs: side(other[at]) };
     await alternate(1, sides); // Warms up both.
-    const { ours, theirs } = await alternate(Math.ceil(options.rounds / 3), sides);
+    const { ours, theirs } = await alternate(options.rounds, sides);
     return {
       ...rowOf(`${what}, to ${name}`, median(ours), median(theirs)),
       times: ratioOfMedians(ours, theirs),
     };
   };
   const latency = server === "redis"
-    ? [await measure("ms to a job's start", 1, "latency", 40 * options.seconds)]
+    ? [await measure("ms to a job's start", 1, "latency", 200 * options.seconds)]
     : [];
   return [await measure("jobs/s", 0, "rate", 1000 * options.seconds), ...latency];
 }
@@ -153,4 +153,9 @@ async function backlog({ client, voters }: Cluster, { seconds }: BenchOptions): 
   ];
 }
 
-if (import.meta.main) await runBenches([benchQueues]);
+if (import.meta.main) {
+  await runBenches([benchQueues], {
+    takesMinutes: 5,
+    defaults: { seconds: 1, rounds: 4, runs: 1 },
+  });
+}

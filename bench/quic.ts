@@ -3,7 +3,7 @@
  * throughput, a stream during changes of the client's address, and the round trips of a dial.
  * "One link" is QUIC without call links.
  *
- *     deno run -A bench/quic.ts [--seconds 3] [--rounds 10] [--json]
+ *     deno run -A bench/quic.ts [--seconds 1.5] [--rounds 3] [--json]
  *
  * Each node runs in a network namespace, with a router between them, so it needs root and nftables.
  * With one call in flight, each loss rate is measured for four times `--seconds`, all at once.
@@ -202,4 +202,6 @@ async function withAddressChanges([caller]: Pair, network: Namespaces, ms: numbe
     .map(([what, quic]) => ({ what: `stream, 3 address changes: ${what}`, quic }));
 }
 
-if (import.meta.main) await runBenches([benchQuic]);
+if (import.meta.main) {
+  await runBenches([benchQuic], { takesMinutes: 5, defaults: { seconds: 1.5, rounds: 3 } });
+}

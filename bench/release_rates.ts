@@ -66,4 +66,4 @@ export async function benchReleaseRates(
   };
 }
 
-if (import.meta.main) await runBenches([benchReleaseRates]);
+if (import.meta.main) await runBenches([benchReleaseRates], { takesMinutes: 5 });

@@ -1,7 +1,7 @@
 /**
  * Replicated memory beside what the network and others can do.
  *
- *     deno run -A bench/replication.ts [--seconds 3] [--rounds 10] [--transports tcp,tls] [--json]
+ *     deno run -A bench/replication.ts [--seconds 3] [--rounds 3] [--transports tcp,tls] [--json]
  *
  * Memories are random bytes, so that nothing is gained by compression unless a row says so, and are
  * compared by checksum after each synchronisation. They have 1 GiB on loopback and 256 MiB over shaped
@@ -99,7 +99,7 @@ export async function unshaped(transport: SocketTransport, options: BenchOptions
   await using stage = await Stage.create({ transport, bytes });
   const [server, client] = [await stage.start("server", to), await stage.start("client", from)];
   const ours = async () => bytes / 1000 / (await synchronise(client, server)).ms;
-  const [what, rounds] = [`synchronisation over ${transport}, MB/s`, Math.ceil(options.rounds / 4)];
+  const [what, rounds] = [`synchronisation over ${transport}, MB/s`, options.rounds];
   await ours();
   if (transport === "tls") {
     await using bare = await startBare("tls", stage.cluster, options.placement, { copies: true });
@@ -149,7 +149,7 @@ export async function shaped(options: BenchOptions): Promise<Rows> {
   const server = await stage.start("server", inside("server"));
   await stage.start("relay", inside("relay"));
   const client = await stage.start("client", inside("client"));
-  const { tookMs } = await alternate(Math.ceil(options.rounds / 4), {
+  const { tookMs } = await alternate(options.rounds, {
     tookMs: async () => (await synchronise(client, server)).ms,
   });
   const wholeMs = median(tookMs);
@@ -224,4 +224,6 @@ export async function benchReplication(options: BenchOptions): Promise<Report> {
   };
 }
 
-if (import.meta.main) await runBenches([benchReplication]);
+if (import.meta.main) {
+  await runBenches([benchReplication], { takesMinutes: 5, defaults: { rounds: 3 } });
+}

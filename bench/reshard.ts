@@ -1,12 +1,13 @@
 /**
  * Resharding on three hosts, beside a backup and a restore of the same sessions.
  *
- *     deno run -A bench/reshard.ts [--seconds 3] [--json]
+ *     deno run -A bench/reshard.ts [--size 1000000] [--json]
  *
- * There are a third of a million sessions of 200 bytes for each of `--seconds`, and a tenth of that
- * in a second cluster. They go from 32 shards to 64. The pause is the longest time in which one
- * writer gets no answer. Live memory is a host's heap and buffers after a collection, at its
- * highest. Collections lengthen the pause, so it is sampled in a second resharding, back to 32.
+ * There are `--size` sessions of 200 bytes, and a tenth of that in a second cluster. They go from 32
+ * shards to 64. The pause is the longest time in which one writer gets no answer. Live memory is a
+ * host's heap and buffers after a collection, at its highest. Collections lengthen the pause, so it
+ * is sampled in a second resharding, back to 32.
+ *
  * Last, the type gets an index, and a third resharding shows how long its queries get no answer.
  */
 import assert from "node:assert/strict";
@@ -16,6 +17,7 @@ import { restoreGenerated } from "./lib/backup_file.ts";
 import { delay } from "./lib/delay.ts";
 import type { Memory } from "./lib/memory.ts";
 import type { BenchOptions } from "./lib/options.ts";
+import { addRows } from "./lib/progress.ts";
 import type { Report } from "./lib/report.ts";
 import { runBenches } from "./lib/run.ts";
 import type { Updates } from "./programs/backups.ts";
@@ -90,8 +92,9 @@ async function measure(sessions: number) {
 }
 
 /** Measures the pause and the memory of resharding. */
-export async function benchReshard({ seconds }: BenchOptions): Promise<Report> {
-  const sessions = Math.round(seconds * 1e6 / 3);
+export async function benchReshard({ size }: BenchOptions): Promise<Report> {
+  const rows: Report["rows"][number][] = [];
+  for (const sessions of [Math.round(size / 10), size]) addRows(rows, await measure(sessions));
   const titles = {
     sessions: "sessions",
     pause: "pause, s",
@@ -107,8 +110,8 @@ export async function benchReshard({ seconds }: BenchOptions): Promise<Report> {
     bench: "reshard",
     what: "three hosts and a client on one machine and disk; one run each",
     columns: Object.entries(titles).map(([key, title]) => ({ key, title })),
-    rows: [await measure(Math.round(sessions / 10)), await measure(sessions)],
+    rows,
   };
 }
 
-if (import.meta.main) await runBenches([benchReshard]);
+if (import.meta.main) await runBenches([benchReshard], { takesMinutes: 5 });

@@ -1,7 +1,7 @@
 /**
  * `mycnet sessions export` and `import`, beside a script's `importMany`. Linux only.
  *
- *     deno run -A bench/round_trip.ts [--size 1000000] [--json]
+ *     deno run -A bench/round_trip.ts [--size 300000] [--json]
  *
  * One host takes sessions of 200 bytes from the script. They are exported to a file, which is imported
  * into a second type, and the same sessions are imported from CSV into a third. That is done at a
@@ -113,4 +113,6 @@ export async function benchRoundTrip({ size }: BenchOptions): Promise<Report> {
   return { bench: "round_trip", what: "export and import on the command line", columns, rows };
 }
 
-if (import.meta.main) await runBenches([benchRoundTrip]);
+if (import.meta.main) {
+  await runBenches([benchRoundTrip], { takesMinutes: 5, defaults: { size: 300_000 } });
+}

@@ -2,15 +2,14 @@
  * Sessions that do not fit into memory: updates among many keys, beside few keys and PostgreSQL,
  * and with a slow disk.
  *
- *     deno run -A bench/session_keys.ts [--seconds 3] [--rounds 10] [--json]
+ *     deno run -A bench/session_keys.ts [--seconds 2] [--rounds 2] [--size 1000000] [--json]
  *
- * There are a third of a million sessions for each of `--seconds`. Calls create up to a million, and
- * a restore creates more. It needs Linux, a C compiler, and a TMPDIR on a real disk that nothing else
- * writes.
+ * Calls create up to a million sessions, and a restore creates a larger `--size`. It needs Linux, a
+ * C compiler, and a TMPDIR on a real disk that nothing else writes.
  *
- * Rates are means of turns of 1.5 s, and costs are from 30 s of each side alone. Floor: a host
- * caches only the shards that it leads, so two of five updates read a block. Each adds a row to the
- * SSTables of three hosts.
+ * Rates are means of turns of `--seconds`, and costs are from five times that of each side alone.
+ * Floor: a host caches only the shards that it leads, so two of five updates read a block. Each adds
+ * a row to the SSTables of three hosts.
  */
 import { fileURLToPath } from "node:url";
 import { mebibyte } from "../core/kit/byte_size.ts";
@@ -23,6 +22,7 @@ import type { Round } from "./lib/load.ts";
 import type { BenchOptions } from "./lib/options.ts";
 import { cacheFiles, evictFiles } from "./lib/page_cache.ts";
 import type { Program } from "./lib/program.ts";
+import { addRows } from "./lib/progress.ts";
 import type { Report } from "./lib/report.ts";
 import { alternate, median, rangeOfRatios } from "./lib/rounds.ts";
 import { runBenches } from "./lib/run.ts";
@@ -43,8 +43,6 @@ const small: Layout = { shards: 32, stateBytes: 200 };
 const fewKeys = 10_000;
 const mostKeysByCalls = 1_000_000;
 const fillStep = 100_000;
-/** After some idle seconds, V8 shrinks the heap and discards optimized code, so turns are short. */
-const maxTurnMs = 1500;
 const p99Turns = 7;
 const ourFiles = "*/sessions.db";
 const postgresFiles = "*/base/*";
@@ -197,7 +195,7 @@ async function compareRates(
   postgres: Postgres | undefined,
   { rounds, seconds }: BenchOptions,
 ): Promise<Row[]> {
-  const ms = Math.min(maxTurnMs, seconds * 500);
+  const ms = seconds * 1000;
   const readBytes = new Map<Round, number>();
   const updateMany = async (): Promise<Round> => {
     const before = diskBytes(many.folder).read;
@@ -261,22 +259,30 @@ async function measureSlowReads(cluster: Cluster, ms: number): Promise<Row[]> {
 
 /** Measures sessions that do not fit into memory. */
 export async function benchSessionKeys(options: BenchOptions): Promise<Report> {
-  const keys = Math.max(fewKeys, Math.round(options.seconds * 1e6 / 3));
-  const ms = Math.min(30_000, options.seconds * 10_000);
+  const keys = Math.max(fewKeys, options.size);
+  const ms = options.seconds * 5000;
   await using stack = new AsyncDisposableStack();
   const many = await startCluster(stack, keys);
   const few = await startCluster(stack, fewKeys);
-  const costs = await compareCosts(many, few, ms);
+  const rows: Row[] = [];
+  addRows(rows, ...await compareCosts(many, few, ms));
   const peers = stack.use(new AsyncDisposableStack());
-  const rates = await compareRates(many, few, await startPostgres(peers, keys, options), options);
+  const postgres = await startPostgres(peers, keys, options);
+  addRows(rows, ...await compareRates(many, few, postgres, options));
   await peers.disposeAsync();
+  addRows(rows, ...await measureSlowReads(many, ms / 2));
   return {
     bench: "session keys",
     what: `three hosts and a client on one machine and disk, ${keys} sessions of 200 bytes, ` +
       `256 callers; rates in turns, and costs from one run of ${ms / 1000} s each`,
     columns: ["what", "ours", "baseline", "times", "target"].map((key) => ({ key, title: key })),
-    rows: [...rates, ...costs, ...await measureSlowReads(many, ms / 2)],
+    rows,
   };
 }
 
-if (import.meta.main) await runBenches([benchSessionKeys]);
+if (import.meta.main) {
+  await runBenches([benchSessionKeys], {
+    takesMinutes: 5,
+    defaults: { seconds: 2, rounds: 2, size: 1_000_000 },
+  });
+}

@@ -49,4 +49,4 @@ export async function benchSessionMemory({ seconds }: BenchOptions): Promise<Rep
   };
 }
 
-if (import.meta.main) await runBenches([benchSessionMemory]);
+if (import.meta.main) await runBenches([benchSessionMemory], { takesMinutes: 5 });

@@ -1,7 +1,7 @@
 /**
  * The same keys in 50 session types, beside one type and none: three hosts and a client.
  *
- *     deno run -A bench/session_types.ts [--seconds 3] [--rounds 10] [--runs 10] [--json]
+ *     deno run -A bench/session_types.ts [--seconds 1] [--rounds 6] [--runs 4] [--json]
  *     deno run -A bench/session_types.ts --shards 2,4,8   # only the failover of 50 tables and of one
  *
  * 50 types have 50 times the shards, so two more clusters tell the cost of shards from that of types:
@@ -10,7 +10,7 @@
  * 256 callers change a random one of 10,000 states of 200 bytes, in rounds of half of `--seconds`.
  * Idle CPU time is the median of 7 periods of `--seconds`, after a rest of at least 15, since V8
  * collects the garbage of the start at some time in that rest or soon after. Half of `--runs` is
- * the number of starts, and of hosts killed. A run takes about 9 minutes.
+ * the number of starts, and of hosts killed.
  *
  * Floor: with 1,600 shards nearly each update needs its own log entry, with two appends and two
  * acknowledgements. In a failover each busy shard needs a placement, at 0.9 ms of CPU time.
@@ -300,4 +300,9 @@ async function timeFloor(
   return performance.now() - sinceMs;
 }
 
-if (import.meta.main) await runBenches([benchSessionTypes]);
+if (import.meta.main) {
+  await runBenches([benchSessionTypes], {
+    takesMinutes: 5,
+    defaults: { seconds: 1, rounds: 6, runs: 4 },
+  });
+}

@@ -1,7 +1,7 @@
 /**
  * Sessions beside Restate's virtual objects, Redis and PostgreSQL: three hosts and a client.
  *
- *     deno run -A bench/sessions.ts [--seconds 3] [--rounds 10] [--runs 10] [--json]
+ *     deno run -A bench/sessions.ts [--seconds 2] [--rounds 3] [--runs 3] [--json]
  *
  * 256 callers add to the balance of a random one of 10,000 keys. Ours use mutual TLS and the peers
  * plain TCP, each as it comes. Restate is installed from npm, and Redis is `redis-server` on the
@@ -71,15 +71,10 @@ export async function benchSessions(options: BenchOptions): Promise<Report> {
   return {
     bench: "sessions",
     what: "three hosts and a client on one machine and disk, 10,000 keys, 256 callers; rates are " +
-      `medians of ${roundsOf(options)} rounds of ${options.seconds} s, after as many to warm up`,
+      `medians of ${options.rounds} rounds of ${options.seconds} s, after one to warm up`,
     columns: ["what", "ours", "baseline", "times", "target"].map((key) => ({ key, title: key })),
     rows,
   };
-}
-
-/** Fewer and longer rounds than other benches have, since the slowest calls take 0.5 s. */
-function roundsOf({ rounds }: BenchOptions): number {
-  return Math.ceil(rounds / 3);
 }
 
 /** A peer runs only during its own comparison, so that its background work slows no other. */
@@ -96,8 +91,8 @@ async function compare(
   const side = (program: Program | undefined, what: string) => async () =>
     (await program?.ask<Round>("load", { what, inFlight: 256, ms }))?.perSecond ?? NaN;
   const sides = { ours: side(client, subject), theirs: side(other, baseline) };
-  await alternate(roundsOf(options), sides); // Warms up both.
-  const { ours, theirs } = await alternate(roundsOf(options), sides);
+  await alternate(1, sides); // Warms up both.
+  const { ours, theirs } = await alternate(options.rounds, sides);
   const beside = other && { baseline: median(theirs), times: ratioOfMedians(ours, theirs) };
   return { ours: median(ours), ...beside };
 }
@@ -178,4 +173,9 @@ async function largeStates({ client, voters }: Cluster, options: BenchOptions): 
   ];
 }
 
-if (import.meta.main) await runBenches([benchSessions]);
+if (import.meta.main) {
+  await runBenches([benchSessions], {
+    takesMinutes: 5,
+    defaults: { seconds: 2, rounds: 3, runs: 3 },
+  });
+}

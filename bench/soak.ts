@@ -87,6 +87,6 @@ if (import.meta.main) {
     console.error(`the soak needs ${collectFlag}: run \`deno task soak\``);
     Deno.exit(2);
   }
-  const [report] = await runBenches([benchSoak]);
+  const [report] = await runBenches([benchSoak], { takesMinutes: 5 });
   if (report!.rows.some((it) => it.verdict === grown)) Deno.exit(1);
 }

@@ -2,7 +2,7 @@
  * From the start of a process to a node that is ready, beside a process that
  * has nothing to do.
  *
- *     deno run -A bench/start.ts [--starts 10] [--json]
+ *     deno run -A bench/start.ts [--starts 5] [--json]
  *
  * The clock runs from just before the process is started until its first line
  * is read. `mycnet node` is the command line with a configuration file;
@@ -168,4 +168,9 @@ async function benchTypes({ starts }: BenchOptions): Promise<Report> {
   };
 }
 
-if (import.meta.main) await runBenches([benchInstalled, benchStart, benchTypes]);
+if (import.meta.main) {
+  await runBenches([benchInstalled, benchStart, benchTypes], {
+    takesMinutes: 5,
+    defaults: { starts: 5 },
+  });
+}

@@ -1,7 +1,7 @@
 /**
  * Real nodes that start beside busy loops, and how they calm down once the loops end.
  *
- *     deno run -A bench/starved_cluster.ts [--live 100] [--seeds 1] [--busy N] [--seconds 60] [--json]
+ *     deno run -A bench/starved_cluster.ts [--live 30] [--seeds 1] [--busy N] [--seconds 30] [--json]
  *
  * The nodes are those of hundred_nodes.ts, with the same needs. `--busy` defaults to two loops for
  * each core. They end when all nodes see all, or three minutes after the last start. The CPU time of
@@ -13,7 +13,7 @@
  */
 import { setTimeout as delay } from "node:timers/promises";
 import type { Child } from "../tests/harness/processes.ts";
-import { type BenchOptions, defaultOptions } from "./lib/options.ts";
+import type { BenchOptions } from "./lib/options.ts";
 import {
   busyLoops,
   collectionsOf,
@@ -120,8 +120,7 @@ function noteByRole(note: Note, what: string, values: number[]): void {
 
 /** Runs the cluster. */
 export async function benchStarvedCluster(options: BenchOptions): Promise<Report> {
-  const count = options.live === defaultOptions.live ? 100 : options.live;
-  const seconds = options.seconds === defaultOptions.seconds ? 60 : options.seconds;
+  const { live: count, seconds } = options;
   const busy = options.busy || 2 * navigator.hardwareConcurrency;
   const rows: Report["rows"][number][] = [];
   const note: Note = (what, value) => {
@@ -151,4 +150,6 @@ export async function benchStarvedCluster(options: BenchOptions): Promise<Report
   };
 }
 
-if (import.meta.main) await runBenches([benchStarvedCluster]);
+if (import.meta.main) {
+  await runBenches([benchStarvedCluster], { takesMinutes: 5, defaults: { live: 30, seconds: 30 } });
+}

@@ -2,7 +2,7 @@
  * Topics beside NATS: deliveries of 128-byte values per second of the CPU time of all processes.
  * Run alone, it also sets default `high` messages beside the previous release.
  *
- *     deno run -A bench/topics.ts [--seconds 3] [--rounds 10] [--no-install] [--json]
+ *     deno run -A bench/topics.ts [--seconds 1.5] [--rounds 4] [--no-install] [--json]
  *
  * One process publishes random bytes in bursts, and 1 or 10 processes subscribe, all over TLS. The
  * next burst starts when every subscriber has the last, so nothing is dropped. NATS has its server
@@ -107,4 +107,9 @@ export async function benchTopics(
   };
 }
 
-if (import.meta.main) await runBenches([benchTopics, (it) => benchReleaseRates(it, ["messages"])]);
+if (import.meta.main) {
+  await runBenches([benchTopics, (it) => benchReleaseRates(it, ["messages"])], {
+    takesMinutes: 5,
+    defaults: { seconds: 1.5, rounds: 4 },
+  });
+}

@@ -1,7 +1,7 @@
 /**
  * What replication costs a guest of 1 GiB, and how long it is gone when its QEMU is killed.
  *
- *     sudo deno run -A bench/vm.ts [--starts 10] [--json]
+ *     sudo deno run -A bench/vm.ts [--starts 3] [--json]
  *
  * Three nodes run as processes over mutual TLS, in a network namespace with a bridge. The guest is
  * emulated, and sends a line over TCP every 2 ms. A "silence" is the longest time without one, seen
@@ -148,8 +148,9 @@ async function theirs(boot: readonly string[], times: number): Promise<number[]>
 }
 
 if (import.meta.main) {
-  if (Deno.env.has("MYCNET_BESIDE_BRIDGE")) await runBenches([benchVm]);
-  else {
+  if (Deno.env.has("MYCNET_BESIDE_BRIDGE")) {
+    await runBenches([benchVm], { takesMinutes: 5, defaults: { starts: 3 } });
+  } else {
     Deno.env.set("MYCNET_BESIDE_BRIDGE", "1");
     console.log(await besideBridge("run", "--allow-all", import.meta.filename!, ...Deno.args));
   }

@@ -1,9 +1,8 @@
 /**
  * Only the rates of queues.ts and workflows.ts, beside BullMQ and Restate, with counts of what a job
- * and a run take. It needs Linux, takes about five minutes by default, and prints its progress
- * to stderr.
+ * and a run take. It needs Linux.
  *
- *     deno run -A bench/work_rates.ts [--seconds 3] [--rounds 10] [--json]
+ *     deno run -A bench/work_rates.ts [--seconds 4] [--rounds 3] [--json]
  *
  * Each side warms up before each round, since V8 discards optimized code after 8 to 20 idle
  * seconds. Floor: the event loop of a queue's primary limits its rate, and a run of three steps
@@ -13,6 +12,7 @@ import { startOurs } from "./coordination.ts";
 import { delay } from "./lib/delay.ts";
 import type { BenchOptions } from "./lib/options.ts";
 import type { Program } from "./lib/program.ts";
+import { addRows } from "./lib/progress.ts";
 import type { Report } from "./lib/report.ts";
 import { alternate, median, ratioOfMedians } from "./lib/rounds.ts";
 import { runBenches } from "./lib/run.ts";
@@ -63,11 +63,14 @@ const longRunSteps = 10;
 
 /** Measures the rates. */
 export async function benchWorkRates(options: BenchOptions): Promise<Report> {
+  const rows: Row[] = [];
+  addRows(rows, ...await jobs(options));
+  addRows(rows, ...await runs(options));
   return {
     bench: "work rates",
     what: "three hosts and their clients on one machine and disk; medians of the rounds",
     columns: ["what", "ours", "baseline", "times"].map((key) => ({ key, title: key })),
-    rows: [...await jobs(options), ...await runs(options)],
+    rows,
   };
 }
 
@@ -85,7 +88,7 @@ async function jobs(options: BenchOptions): Promise<Row[]> {
     const [adder] = await startJobPeer(stack, peer, options) ?? [];
     if (adder !== undefined) sides.push({ name: peer[0], client: adder, counted: {} });
   }
-  const samples = await takeTurns(Math.ceil(options.rounds / 4), sides, async (side) => {
+  const samples = await takeTurns(options.rounds, sides, async (side) => {
     // This warms up, and has the measured load delete earlier jobs, as a steady load would.
     await side.client.ask("rate", 1000 * options.seconds);
     const sample = await measure("job", side, options);
@@ -105,7 +108,7 @@ async function runs(options: BenchOptions): Promise<Row[]> {
   const sides: Side[] = [ours];
   const peer = await startPeer(stack, "restate", options, { servers: 1 });
   if (peer !== undefined) sides.push({ name: "Restate on one node", client: peer, counted: {} });
-  const samples = await takeTurns(Math.ceil(options.rounds / 2), sides, async (side) => {
+  const samples = await takeTurns(options.rounds, sides, async (side) => {
     const { rate: coldRate } = await measure("cold run", side, options);
     await side.client.ask("rate", (warmUpPeriods - 1) * 1000 * options.seconds);
     return { ...await measure("run", side, options), coldRate };
@@ -213,4 +216,6 @@ function progress(text: string): void {
   console.error(`${Math.round(performance.now() / 1000)} s: ${text}`);
 }
 
-if (import.meta.main) await runBenches([benchWorkRates]);
+if (import.meta.main) {
+  await runBenches([benchWorkRates], { takesMinutes: 5, defaults: { seconds: 4, rounds: 3 } });
+}

@@ -1,7 +1,7 @@
 /**
  * Workflows of three empty steps beside Restate and DBOS: three hosts and a client.
  *
- *     deno run -A bench/workflows.ts [--seconds 3] [--rounds 10] [--runs 10] [--json]
+ *     deno run -A bench/workflows.ts [--seconds 1] [--rounds 6] [--runs 3] [--json]
  *
  * A third of a million runs sleep for each of `--seconds`, and a tenth as many wait for jobs.
  * `--runs` is the number of hosts killed.
@@ -130,4 +130,9 @@ async function waitingForJobs(
   });
 }
 
-if (import.meta.main) await runBenches([benchWorkflows]);
+if (import.meta.main) {
+  await runBenches([benchWorkflows], {
+    takesMinutes: 5,
+    defaults: { seconds: 1, rounds: 6, runs: 3 },
+  });
+}

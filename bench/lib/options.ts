@@ -31,11 +31,11 @@ export type RequestKind = (typeof requestKinds)[number];
 
 /** Options of all benches; each reads those that mean something to it. */
 export interface BenchOptions {
-  /** How long each side of a ratio is measured, all rounds together, in seconds. Default 3. */
+  /** How long a side is measured: in each round or in all together, as the benchmark says. */
   readonly seconds: number;
-  /** Into how many rounds that is cut, the sides taking turns. Default 10. */
+  /** How many turns each side takes. */
   readonly rounds: number;
-  /** How many calls are under way at a time; one table row each. Default 1 and 256. */
+  /** How many calls are under way at a time; one table row each. */
   readonly inFlight: readonly number[];
   /** Default: all. */
   readonly transports: readonly BenchTransport[];
@@ -47,47 +47,49 @@ export interface BenchOptions {
   readonly kinds: readonly RequestKind[];
   /** Install peers that are missing, from the package registry of this machine. Default true. */
   readonly install: boolean;
-  /** How long the soak lasts, or a disk is kept busy, in minutes. Default 60. */
+  /** How long the soak lasts, or a disk is kept busy, in minutes. */
   readonly minutes: number;
-  /** How many links the memory of a link is measured with. Default 100. */
+  /** How many links the memory of a link is measured with. */
   readonly links: number;
-  /** How often a process is started. Default 10. */
+  /** How often a process is started. */
   readonly starts: number;
-  /** Sizes of simulated clusters; one table row each. Default 10, 100, 1000 and 10,000. */
+  /** Sizes of simulated clusters; one table row each. */
   readonly members: readonly number[];
-  /** How many crashes the first detection is averaged over, for each size. Default 2000. */
+  /** How many crashes the first detection is averaged over, for each size. */
   readonly crashes: number;
-  /** How many members are slow at a time; one table row each. Default 1 to 32, doubling. */
+  /** How many members are slow at a time; one table row each. */
   readonly slow: readonly number[];
-  /** How many simulated runs of two minutes each row of slow members has. Default 10. */
+  /** How many simulated runs of two minutes each row of slow members has. */
   readonly runs: number;
-  /** How many real members a live cluster has. Default 32. */
+  /** How many real members a live cluster has. */
   readonly live: number;
-  /** How many of a live cluster's three sclerotia are its seeds. Default 1. */
+  /** How many of a live cluster's three sclerotia are its seeds. */
   readonly seeds: number;
-  /** How many busy loops run while a live cluster starts. Default 0. */
+  /** How many busy loops run while a live cluster starts. */
   readonly busy: number;
   /** End once a live cluster has started. Default false. */
   readonly startOnly: boolean;
   /** Run a live cluster with the settings for detection within 5 s. Default false. */
   readonly fastDetection: boolean;
-  /** The memory limit of each host, in MiB. Default 384. */
+  /** The memory limit of each host, in MiB. */
   readonly limit: number;
-  /** How many keys and jobs are stored under that limit. Default 1,000,000. */
+  /** How many sessions, records or jobs are stored. */
   readonly size: number;
-  /** How many articles Conduit has. Default 20,000. */
+  /** How many articles Conduit has. */
   readonly articles: number;
   /** Measure only tables, with each of these numbers of shards. Default: the whole bench. */
   readonly shards?: readonly number[];
-  /** How many hosts a table has. Default 3. */
+  /** How many hosts a table has. */
   readonly hosts: number;
+  /** Measure the previous release too. Default false. */
+  readonly previous: boolean;
   /** Start hosts without the heap and allocator flags for their limit. Default false. */
   readonly noFlags: boolean;
   /** Print JSON instead of a table. Default false. */
   readonly json: boolean;
 }
 
-/** What holds unless it is said otherwise. */
+/** The options that neither a benchmark nor its command line sets. */
 export const defaultOptions: BenchOptions = {
   seconds: 3,
   rounds: 10,
@@ -97,7 +99,7 @@ export const defaultOptions: BenchOptions = {
   peers: peerNames,
   kinds: requestKinds,
   install: true,
-  minutes: 60,
+  minutes: 3,
   links: 100,
   starts: 10,
   members: [10, 100, 1000, 10_000],
@@ -113,6 +115,7 @@ export const defaultOptions: BenchOptions = {
   size: 1_000_000,
   articles: 20_000,
   hosts: 3,
+  previous: false,
   noFlags: false,
   json: false,
 };
@@ -143,12 +146,16 @@ const flags = {
   articles: { type: "string" },
   shards: { type: "string" },
   hosts: { type: "string" },
+  previous: { type: "boolean" },
   "no-flags": { type: "boolean" },
   json: { type: "boolean" },
 } as const;
 
 /** Reads options from arguments. @throws an error that says what an option takes. */
-export function parseOptions(args: readonly string[]): BenchOptions {
+export function parseOptions(
+  args: readonly string[],
+  defaults: Partial<BenchOptions> = {},
+): BenchOptions {
   const { values } = parseArgs({
     args: [...args],
     strict: true,
@@ -171,6 +178,7 @@ export function parseOptions(args: readonly string[]): BenchOptions {
   const { members, crashes, slow, runs, live, seeds, busy, articles, shards } = values;
   return {
     ...defaultOptions,
+    ...defaults,
     ...(seconds !== undefined && { seconds: number("seconds", seconds, 0.01, 600, false) }),
     ...(rounds !== undefined && { rounds: number("rounds", rounds, 1, 1000) }),
     ...(links !== undefined && { links: number("links", links, 1, 900) }),
@@ -188,6 +196,7 @@ export function parseOptions(args: readonly string[]): BenchOptions {
     ...(articles !== undefined && { articles: number("articles", articles, 1000, 10_000_000) }),
     ...(shards !== undefined && { shards: numbers("shards", shards, 1, 1024) }),
     ...(values.hosts !== undefined && { hosts: number("hosts", values.hosts, 3, 32) }),
+    ...(values.previous && { previous: true }),
     ...(values["no-flags"] && { noFlags: true }),
     ...(values["start-only"] && { startOnly: true }),
     ...(values["fast-detection"] && { fastDetection: true }),

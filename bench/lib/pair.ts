@@ -5,6 +5,7 @@ import { coresOf, type Placement } from "./cores.ts";
 import type { BenchNode } from "./nodes.ts";
 import type { BenchTransport } from "./options.ts";
 import { Program } from "./program.ts";
+import { addRows } from "./progress.ts";
 import type { Report } from "./report.ts";
 
 /** The file of a node that serves or makes calls. */
@@ -42,7 +43,7 @@ export async function rowsOver<T extends BenchTransport>(
 ): Promise<Report["rows"]> {
   await using cluster = await makePairCluster();
   const rows: Report["rows"][number][] = [];
-  for (const transport of transports) rows.push(...await measure(transport, cluster));
+  for (const transport of transports) addRows(rows, ...await measure(transport, cluster));
   return rows;
 }
 

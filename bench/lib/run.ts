@@ -7,15 +7,27 @@ import { documentOf, renderDocument, type Report } from "./report.ts";
 /** A bench. Its processes and folders are gone when it resolves. */
 export type Bench = (options: BenchOptions) => Promise<Report>;
 
-/** Runs benches one after another with the options of the command line, prints what they found and returns it. */
-export async function runBenches(benches: readonly Bench[]): Promise<readonly Report[]> {
+/** How a benchmark runs without arguments. */
+export interface DefaultRun {
+  /** How long it takes on two cores, rounded up. */
+  readonly takesMinutes: 1 | 2 | 3 | 4 | 5;
+  /** Its own defaults. They are the options of its figures in docs/measured.md. */
+  readonly defaults?: Partial<BenchOptions>;
+}
+
+/** Runs benches in turn with the options of the command line. Prints and returns their reports. */
+export async function runBenches(
+  benches: readonly Bench[],
+  { takesMinutes, defaults }: DefaultRun,
+): Promise<readonly Report[]> {
   let options: BenchOptions;
   try {
-    options = parseOptions(Deno.args);
+    options = parseOptions(Deno.args, defaults);
   } catch (error) {
     console.error((error as Error).message);
     Deno.exit(2);
   }
+  console.error(`With its default options, this takes up to ${takesMinutes} min on two cores.`);
   showProgress();
   const before = loadAverage();
   const reports: Report[] = [];
