@@ -14,7 +14,14 @@ import { codeOf, hasTrait } from "../../../core/mod.ts";
 import { cannotPreserve, type CopyContext, type CopyResult, idOf, retrying } from "./copying.ts";
 import { openLocal } from "./local_files.ts";
 import type { RemotePath } from "./paths.ts";
-import { type Chunk, fileSource, type Source, StreamSource, versionOf } from "./upload_sources.ts";
+import {
+  type Attributes,
+  type Chunk,
+  fileSource,
+  type Source,
+  StreamSource,
+  versionOf,
+} from "./upload_sources.ts";
 
 /** The timeout for the receiver to verify and sync a whole file, in ms. */
 export const wholeFileTimeoutMs: number = 10 * 60_000;
@@ -37,7 +44,7 @@ export async function uploadFile(
   try {
     return await upload.run();
   } catch (error) {
-    // The changed file has another transfer id.
+    // No later run can resume this transfer: a file that has changed gets another id.
     if (codeOf(error) === "corrupted") await upload.discard();
     throw error;
   }
@@ -87,7 +94,8 @@ class Upload {
 
   /** Has the receiver remove what was sent. If that fails, it does so after its `partTtl`. */
   async discard(): Promise<void> {
-    if (!this.#hasSent && !this.#resumedAt) return;
+    const mayHavePartialFile = this.#hasSent || (this.#resumedAt ?? 0) > 0;
+    if (!mayHavePartialFile) return;
     await this.#copying.client.call("POST /api/v1/files/:node?op=discard", {
       params: this.#params,
       query: this.#query,
@@ -98,27 +106,32 @@ class Upload {
   async #attempt(): Promise<Pick<CopyResult, "bytes" | "isUnchanged">> {
     const { client, skipEqual } = this.#copying;
     const { total } = this.#source;
-    const { bytes: offset, inPlace } = await client.call("GET /api/v1/files/:node?op=have", {
-      params: this.#params,
-      query: { ...this.#query, total },
-      limitMs: wholeFileTimeoutMs,
-    });
+    const { bytes: offset, inPlace: existingSize } = await client.call(
+      "GET /api/v1/files/:node?op=have",
+      {
+        params: this.#params,
+        query: { ...this.#query, total },
+        limitMs: wholeFileTimeoutMs,
+      },
+    );
     this.#resumedAt ??= offset;
-    const mayBeEqual = skipEqual && offset === 0 && total !== undefined && inPlace === total;
-    if (mayBeEqual && await this.#isInPlace()) {
+    const mayBeEqual = skipEqual && offset === 0 && total !== undefined && existingSize === total;
+    if (mayBeEqual && await this.#matchesDestination()) {
       // If an earlier attempt sent bytes, it wrote the file and only the response was lost.
       return this.#hasSent ? { bytes: total } : { bytes: total, isUnchanged: true };
     }
     const bytes = await this.#sendFrom(offset);
-    await this.#commit(bytes);
+    await this.#commit(bytes, await this.#source.finish());
     return { bytes };
   }
 
   /** With no bytes sent, a commit succeeds only if the destination is identical. */
-  async #isInPlace(): Promise<boolean> {
+  async #matchesDestination(): Promise<boolean> {
     await this.#source.readAll?.();
+    // Outside the `try`: a source that has changed throws `corrupted` too, and must not be sent.
+    const attributes = await this.#source.finish();
     try {
-      await this.#commit(this.#source.hash.bytes);
+      await this.#commit(this.#source.hash.bytes, attributes);
       return true;
     } catch (error) {
       if (hasTrait(error, "not_found", "corrupted")) return false;
@@ -126,7 +139,7 @@ class Upload {
     }
   }
 
-  /** Returns the size of the whole source. */
+  /** Sends the chunks from an offset to the end. Returns the size of the whole source. */
   async #sendFrom(start: number): Promise<number> {
     const { progress, signal } = this.#copying;
     for (let offset = start;;) {
@@ -151,9 +164,9 @@ class Upload {
     });
   }
 
-  async #commit(bytes: number): Promise<void> {
+  async #commit(bytes: number, attributes: Attributes): Promise<void> {
     const { client, preserve } = this.#copying;
-    const { mode, newMode, ...attributes } = await this.#source.finish();
+    const { mode, newMode } = attributes;
     const modifiedAt = preserve ? attributes.modifiedAt : undefined;
     const committed = await client.call("POST /api/v1/files/:node", {
       params: this.#params,
@@ -161,6 +174,7 @@ class Upload {
       body: { bytes, sha256: this.#source.hash.digest(), mode },
       limitMs: wholeFileTimeoutMs,
     });
+    // The receiver returns the time that it has set. One that cannot set it returns none.
     if (committed.modifiedAt !== modifiedAt) throw cannotPreserve(this.#params.node);
   }
 }
