@@ -10,11 +10,15 @@ import {
   inCleanContext,
   MycnetError,
   raceTimeout,
+  retry,
   textOf,
 } from "../../../core/mod.ts";
 import { errorLength } from "../../shared/coordination/cron_records.ts";
 import { endingMs } from "../../shared/coordination/ending.ts";
 import { isShortage, shortageRetryMs } from "../../shared/node/memory_shortage.ts";
+
+/** The same wait after each refusal. */
+const backoff = { initial: shortageRetryMs, cap: shortageRetryMs, least: 1 };
 
 /** One call of a handler. */
 export interface HandlerCall {
@@ -80,13 +84,8 @@ export async function callHandler(call: HandlerCall): Promise<HandlerOutcome> {
 async function outlastShortages(call: HandlerCall, signal: AbortSignal): Promise<void> {
   const { host, job, run: { at, attempt }, handler, isIdempotent } = call;
   const log = handlerLog(host.log, { job, attempt });
-  while (true) {
-    try {
-      await inCleanContext(() => handler({ at: new Date(at), signal, attempt, log }));
-      return;
-    } catch (error) {
-      if (!isIdempotent || !isShortage(error)) throw error;
-    }
-    await host.sleep(shortageRetryMs, signal);
-  }
+  const shouldRetry = (error: unknown): boolean => isIdempotent && isShortage(error);
+  await retry({ host, backoff, signal, shouldRetry }, async () => {
+    await inCleanContext(() => handler({ at: new Date(at), signal, attempt, log }));
+  });
 }

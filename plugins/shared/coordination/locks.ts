@@ -13,7 +13,6 @@ import { isRecord } from "@mycnet/protocols/identity";
 import {
   abortSafely,
   anySignal,
-  backOff,
   codeOf,
   type Coordination,
   errorFields,
@@ -25,6 +24,7 @@ import {
   MycnetError,
   orAborted,
   parseDuration,
+  retry,
   type TableComparison,
   type TableEntry,
   textOf,
@@ -204,18 +204,15 @@ async function deleteRecord(
   { host, engine }: LockSetup,
   { table, key }: Pick<TableEntry, "table" | "key">,
 ): Promise<void> {
-  for (let failures = 0;; failures++) {
-    try {
-      await engine.commit({ then: [{ table, key }] });
-      return;
-    } catch (error) {
-      // The record is deleted with its lease.
-      if (codeOf(error) === "closed" || codeOf(error) === "lease_lost") return;
-      if (codeOf(error) === "permission_denied") return; // It was never written.
-      host.log.debug("Cannot release a lock yet", { table, ...errorFields(error) });
-      await backOff(host, retries, failures);
-    }
-  }
+  const shouldRetry = (error: unknown): boolean => {
+    // The record is deleted with its lease.
+    if (codeOf(error) === "closed" || codeOf(error) === "lease_lost") return false;
+    if (codeOf(error) === "permission_denied") return false; // It was never written.
+    host.log.debug("Cannot release a lock yet", { table, ...errorFields(error) });
+    return true;
+  };
+  const remove = () => engine.commit({ then: [{ table, key }] });
+  await retry({ host, backoff: retries, shouldRetry }, remove).catch(() => {});
 }
 
 class HeldLock implements Lock {

@@ -2,7 +2,6 @@
 import { decode } from "@mycnet/protocols/codec";
 import {
   type AddOptions,
-  backoffMs,
   codeOf,
   currentRequestId,
   durationIn,
@@ -19,6 +18,7 @@ import {
   partsOf,
   type QueueClient,
   type QueueDefinition,
+  retry,
   validateStrictly,
 } from "../../../../core/mod.ts";
 import { requestMs } from "../../shards/requests/engine_client.ts";
@@ -123,18 +123,13 @@ async function changeJob(
 ): Promise<boolean> {
   const { host, signal } = connection;
   let firstMissMs: number | undefined;
-  for (let misses = 0;; misses++) {
-    try {
-      return await connection.ask(queue, request, id);
-    } catch (error) {
-      const { arrivalMs = 0 } = partsOf(partsOf(error, "details").details, "arrivalMs");
-      firstMissMs ??= host.now();
-      if (codeOf(error) !== "not_found" || host.now() - firstMissMs >= Number(arrivalMs)) {
-        throw error;
-      }
-      await host.sleep(backoffMs(arrivalRetries, misses, 0), signal);
-    }
-  }
+  const shouldRetry = (error: unknown): boolean => {
+    const { arrivalMs = 0 } = partsOf(partsOf(error, "details").details, "arrivalMs");
+    firstMissMs ??= host.now();
+    return codeOf(error) === "not_found" && host.now() - firstMissMs < Number(arrivalMs);
+  };
+  const ask = () => connection.ask(queue, request, id);
+  return await retry({ host, backoff: arrivalRetries, signal, shouldRetry }, ask);
 }
 
 /** Returns a stored job as users see it. @param read decodes its values. */
