@@ -39,8 +39,11 @@ import { processMemory } from "./process_memory.ts";
 import { machineName, measureResources } from "./resources.ts";
 import { Startup } from "./startup.ts";
 
-/** For so long a boot goes on after its signal has aborted, counted from its start, in ms. */
-const usualBootMs = 5000;
+/**
+ * How long a boot may run before its abort signal abandons it, in ms. A normal boot finishes sooner
+ * and can be stopped in order. One whose plugin hangs must not be awaited for ever.
+ */
+const bootGraceMs = 5000;
 
 /** Returns the CPU time of all threads of this process, in ms. */
 function processorTime(): number {
@@ -70,10 +73,12 @@ export async function createNodeWith(
   const recorder: Recorder = new Recorder(
     completeHost(options.host ?? processHost(options.log)),
     options.logLevel,
+    // Only a running node gets overrides, so `assembly` exists by then.
     (it) => assembly.configurator.override(it),
   );
   const { host } = recorder;
-  const startup = new Startup(host, options.readyAfter); // Before any await: it may reject at once.
+  // Before any await, or an early rejection of `readyAfter` would be unhandled.
+  const startup = new Startup(host, options.readyAfter);
   const source = new ConfigSource(catalog, options, inOptions, host.log);
   await source.findFile();
   const config = source.read(source.file);
@@ -147,14 +152,15 @@ class NodeAssembly {
     startup.booted();
   }
 
-  /** The catalog warms up meanwhile, which must not outlive even a failed start. */
+  /** Starts the plugins during the catalog's warm-up. Waits for both, even if the start fails. */
   async #startPlugins(): Promise<void> {
     const { catalog, source, recorder: { host }, options: { signal } } = this.#inputs;
     const warmingUp = catalog.warmUp?.();
     const apply = () => this.configurator.applyFile(source.file);
     const booting = bootWhenClockIsSet(host, signal, apply).finally(() => warmingUp);
     if (signal !== undefined) {
-      await raceTimeout<unknown>(host, usualBootMs, booting, () => orAborted(booting, signal));
+      const waitUnlessAborted = () => orAborted(booting, signal);
+      await raceTimeout<unknown>(host, bootGraceMs, booting, waitUnlessAborted);
     }
     await booting;
   }
@@ -188,6 +194,7 @@ class NodeAssembly {
       join: (seeds) => joiner.join(seeds),
       leave: (reason, options) => {
         const left = this.node.cluster.leave(reason);
+        // A stop limits the time that the leave gets to move the node's data.
         return options?.force ? this.node.stop(reason) : left;
       },
     });

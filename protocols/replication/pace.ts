@@ -2,9 +2,9 @@
  * Slows a shard's commits to half the rate at which a learner, a new copy that is catching up,
  * acknowledges entries. Otherwise one that is slower than the shard's writers would never catch up.
  *
- * The shard's callers come first. No entry waits for more than three ticks, which is well within
- * what a handover or a backup allows. If that is not enough for the learner to gain, or if it
- * stalls, the shard runs at full speed.
+ * The shard's callers come first. No entry waits for more than three ticks of the primary's timer,
+ * which is well within what a handover or a backup allows. If the learner's lag does not shrink with
+ * that delay, or if the learner stalls, the shard runs at full speed.
  */
 import type { EntryLog } from "./entries.ts";
 
@@ -55,12 +55,21 @@ export class CatchUpPace {
   /** The learner has acknowledged `ackedBytes`, so its lag must shrink by half of that. */
   handleProgress(ackedBytes: number, lagBytes: number): void {
     const phase = this.#phase;
-    if (phase.name === "idle") this.#startPacing(lagBytes + burstBytes);
-    if (phase.name === "stalled") this.#startPacing(lagBytes);
-    if (phase.name !== "pacing") return;
-    const unusedBytes = phase.maxLagBytes - ackedBytes / 2 - lagBytes;
-    phase.maxLagBytes = lagBytes + Math.max(0, Math.min(unusedBytes, burstBytes));
-    phase.ticksSinceProgress = 0;
+    switch (phase.name) {
+      case "idle":
+        return this.#startPacing(lagBytes + burstBytes);
+      case "stalled":
+        return this.#startPacing(lagBytes);
+      case "pacing": {
+        // The new limit leaves room for commits above the present lag, but at most for one burst.
+        const roomBytes = phase.maxLagBytes - ackedBytes / 2 - lagBytes;
+        phase.maxLagBytes = lagBytes + Math.max(0, Math.min(roomBytes, burstBytes));
+        phase.ticksSinceProgress = 0;
+        return;
+      }
+      case "resting":
+        return;
+    }
   }
 
   /** @param last the last entry of the log. */
@@ -79,6 +88,7 @@ export class CatchUpPace {
   limit(log: EntryLog, matched: number, commit: number, wanted: number): number {
     if (this.#phase.name !== "pacing") return Math.max(commit, wanted);
     const { tickEnds, maxLagBytes } = this.#phase;
+    // Entries that have waited for `maxDelayTicks` pass whatever the lag. Later ones must fit it.
     const lastOverdue = tickEnds.length === maxDelayTicks ? tickEnds[0] : commit;
     let last = Math.max(commit, Math.min(lastOverdue, wanted));
     while (last < wanted && log.bytesBetween(matched, last + 1) <= maxLagBytes) last++;

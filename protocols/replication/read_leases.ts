@@ -18,11 +18,12 @@
  * member's answers true:
  *
  * - It does not vouch for a record once it has begun to change the members.
- * - It drops a host only when its lease to that host has ended. It adds one only when all its leases
- *   have, since the new member has promised nothing.
- * - It does not lead under a record that lacks a host to which it has granted a lease. A write from
- *   before its restart may have made that record. A handover needs no such wait: the primary that
- *   made it has already waited for every host that the record lacks.
+ * - Before it drops a host, it waits until its lease to that host has ended.
+ * - Before it adds a host, it waits until all its leases have ended. The new member has promised
+ *   nothing, and could drop a host that still holds one.
+ * - Before it leads under a record, it waits until its leases to hosts outside that record have
+ *   ended, because a write from before its restart may have made the record. After a handover, the
+ *   previous primary has already waited for those hosts.
  * - After a restart it has forgotten its leases, and behaves as if it had just granted all.
  *
  * One question to each host covers all shards of a log. Writes never use a lease.
@@ -154,6 +155,7 @@ export class ReadLeases {
     // A new primary knows what is committed once it has applied the entries from before its term.
     const knowsCommit = leader !== undefined && applied >= leader.start;
     let sequence = knowsCommit ? leader.shownCommit : copy.log.last;
+    // The read need not wait for the last entries if they cannot change its result.
     while (sequence > applied && matters?.(copy.log.entryAt(sequence)) === false) sequence--;
     const round = this.#hasLease(shard, version, time) ? noRound : this.#round + 1;
     return { shard, version, sequence, round };
@@ -255,7 +257,8 @@ export class ReadLeases {
     const isAdding = members.some(({ copy }) => !record.members.some((it) => it.copy === copy));
     if (!isAdding && members.length === record.members.length) return 0;
     this.#changing[shard] = record.version;
-    return this.grantedMs(shard, isAdding ? [] : members, nowMs);
+    const mayKeepLeases = isAdding ? [] : members;
+    return this.grantedMs(shard, mayKeepLeases, nowMs);
   }
 
   /** True while a change that this host has begun keeps it from vouching. A new record ends that. */
@@ -267,14 +270,15 @@ export class ReadLeases {
   /** Returns how long this host must wait before it leads under a shard's record, in ms. */
   termWaitMs(shard: number, nowMs: number): number {
     const { handover, epoch, members } = this.#shards[shard].record!;
-    return handover === epoch ? 0 : this.grantedMs(shard, members, nowMs);
+    const isHandover = handover === epoch;
+    return isHandover ? 0 : this.grantedMs(shard, members, nowMs);
   }
 
-  /** Returns for how much longer a host that is not among some members may hold a lease, in ms. */
-  grantedMs(shard: number, members: readonly ShardMember[], nowMs: number): number {
+  /** Returns the time until this host's leases have ended, except those to `exempt`, in ms. */
+  grantedMs(shard: number, exempt: readonly ShardMember[], nowMs: number): number {
     let untilMs = this.#forgottenUntilMs;
     for (const [node, grants] of this.#grants) {
-      if (members.some((it) => it.node === node)) continue;
+      if (exempt.some((it) => it.node === node)) continue;
       untilMs = Math.max(untilMs, grants.untilMs[shard] ?? -Infinity);
     }
     return Math.max(0, untilMs - nowMs);
@@ -285,7 +289,8 @@ export class ReadLeases {
     const { record, leader } = this.#shards[shard];
     if (record === undefined || record.abandoned || this.isChanging(shard)) return noVersion;
     if (!this.#hasOwnCopy(shard)) return noVersion;
-    if (record.members[0].node !== this.#self) return record.version;
+    const isPrimary = record.members[0].node === this.#self;
+    if (!isPrimary) return record.version;
     // Before its term, a restarted primary may have a proposal in flight that it has forgotten.
     return leader?.epoch === record.epoch && leader.mayCommit ? record.version : noVersion;
   }
@@ -331,8 +336,8 @@ export class ReadLeases {
   }
 
   /**
-   * Gives up all leases, and returns what to ask each host: the smallest range with its shards. A
-   * grantor is asked even about no shard, because the question ends its leases.
+   * Gives up all leases, and returns what to ask each host: one range that covers its shards. A
+   * grantor with none of them gets an empty range, because the question itself ends its leases.
    */
   #rangesWithoutLease(shards: Iterable<number>): Map<string, ShardRange> {
     const ranges = new Map<string, ShardRange>();

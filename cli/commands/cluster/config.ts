@@ -59,7 +59,7 @@ function valueAt(config: unknown, key: string): unknown {
 }
 
 function parseValue(text: string): unknown {
-  // Other text is a string unless it is plain JSON: `8//x` has no comment.
+  // Only a quoted string, an array or an object may have comments. So `8//x` stays a string.
   if (!/^\s*["[{]/.test(text)) return jsonOr(text, text);
   try {
     return parseSettings(text);
@@ -68,7 +68,12 @@ function parseValue(text: string): unknown {
   }
 }
 
+/** The changes that take effect only when the node restarts. */
 type Pending = NonNullable<ConfigView["pending"]>;
+
+function isPending(pending: Pending, key: string): boolean {
+  return pending.some((it) => keysOverlap(it.key, key));
+}
 
 function pendingText({ key, reason, isOverride }: Pending[number]): string {
   const advice = isOverride
@@ -77,14 +82,18 @@ function pendingText({ key, reason, isOverride }: Pending[number]): string {
   return `${key} waits for a restart, because ${reason}.${advice}`;
 }
 
-/** A node knows only the last file that it has accepted. */
+/** Warns if the node has refused its current file, because the diff then shows an earlier one. */
 async function warnOfRefusedFile(client: AdminClient, out: Output): Promise<void> {
   const { node } = await client.call("GET /api/v1/network/health");
   const problem = node.reports.node?.reason;
   if (problem !== undefined) out.note(`This is the node's last valid file: ${printable(problem)}.`);
 }
 
-/** @param pending is given if `from` is the file, and `to` the same node's running configuration. */
+/**
+ * Prints the keys in which two configurations differ.
+ * @param titles the headings of the columns after the key.
+ * @param pending adds a column with each key's state. Pass it to compare a node with its own file.
+ */
 function printDiff(
   out: Output,
   titles: readonly string[],
@@ -96,18 +105,12 @@ function printDiff(
   if (out.json) return out.value({ differences: found, ...(pending?.length ? { pending } : {}) });
   if (found.length === 0 && !pending?.length) return out.line("no differences");
   const show = (value: unknown) => JSON.stringify(value) ?? "-";
-  const stateOf = (key: string): string[] => {
-    if (pending === undefined) return [];
-    return [
-      pending.some((it) => keysOverlap(it.key, key)) ? "waits for a restart" : "live override",
-    ];
-  };
-  if (found.length > 0) {
-    out.table(
-      ["KEY", ...titles.map(printable)],
-      found.map((it) => [it.key, show(it.from), show(it.to), ...stateOf(it.key)]),
-    );
-  }
+  const rows = found.map((it) => {
+    const row = [it.key, show(it.from), show(it.to)];
+    if (pending === undefined) return row;
+    return [...row, isPending(pending, it.key) ? "waits for a restart" : "live override"];
+  });
+  if (rows.length > 0) out.table(["KEY", ...titles.map(printable)], rows);
   for (const change of pending ?? []) out.line(printable(pendingText(change)));
 }
 
@@ -140,7 +143,7 @@ async function changeNode({ client, out }: Admin, node: string, change: Change):
     params: { id: node },
     body: { do: "config", key, value },
   });
-  const live = !pending.some((it) => keysOverlap(it.key, key));
+  const live = !isPending(pending, key);
   if (out.json) return out.value({ node, key, live, pending });
   const outcome = verb === "set" ? "overridden until the process exits" : "reset";
   if (live) out.line(printable(`${node}: ${key} is ${outcome} (live)`));
@@ -155,6 +158,7 @@ async function changeAllNodes(
 ): Promise<void> {
   const live = nodes.filter((it) => it.type !== "hyphae" && !["dead", "left"].includes(it.state));
   const others = live.map((it) => it.id).filter((id) => id !== admin.connectedNode);
+  // A node without the views plugin cannot be changed remotely.
   const lackingViews = live.filter((it) => it.lacksViews).map((it) => it.id);
   // The connected node comes last: a change may restart the plugins through which it reaches the
   // others.

@@ -7,9 +7,10 @@
  * - If the node failed and the method is idempotent, it does so too, within its budget
  *   ({@linkcode Retries}). After a lost link it prefers another rack, because a whole rack may have
  *   failed unnoticed.
- * - If the node has read a state that needs newer code, an idempotent call tries all others, free of
- *   that budget.
- * - If a field would be lost on the node, nothing is sent, and the call tries each other node once.
+ * - If the node's code is too old for the stored state, an idempotent call tries all other nodes,
+ *   without using that budget.
+ * - If the node's schema would drop a field of the input, nothing is sent, and the call tries each
+ *   other node once.
  * - The same holds for a node that cannot check the call's fencing token.
  * - If the node lacks the quorum that the service requires, the call tries each reachable node once.
  * - If the link was lost and the call has an idempotency key, it is retried on the same incarnation
@@ -313,15 +314,15 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
     if (this.over) return;
     const { plan, deps } = this;
     // While related calls are in flight on a node, this call must go there too.
-    const held = plan.related && deps.related.node(plan.related);
+    const relatedNode = plan.related && deps.related.node(plan.related);
     const node = this.#choose(now, {
       balancer: plan.balancer,
       selection: this.#candidates.selection,
-      only: this.#candidates.only ?? held,
+      only: this.#candidates.only ?? relatedNode,
       excluded: this.#candidates.excluded,
     });
     if (this.over) return;
-    if (node === undefined && held !== undefined) return this.#waitForRelated();
+    if (node === undefined && relatedNode !== undefined) return this.#waitForRelated();
     if (node === undefined) {
       if (this.#candidates.excluded === undefined) this.#waitForServer();
       else this.#endRound();
@@ -341,21 +342,15 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
     this.#openLater(node, deps.routing.connect(node));
   }
 
-  #open(node: ServerNode, cached: PeerLink): void {
+  /** Sends the attempt once its link has room, unless the node is unfit for this call. */
+  #open(node: ServerNode, nodeLink: PeerLink): void {
     if (this.over) return;
-    const items = this.plan.target.streaming || this.plan.target.uploads;
-    const given = items ? cached : spreadCall(cached);
-    // Backpressure: a caller that is faster than the link waits here.
-    const isFull = given.full && !(this.plan.priority === "critical" && given.takesCritical);
-    const link = isFull || (items && given.crowded)
-      ? this.deps.routing.writableLink(node, given, items)
-      : given;
+    const link = this.#linkWithRoom(node, nodeLink);
     if (link instanceof Promise) return this.#openLater(node, link);
     this.#waits?.unpark();
-    if (
-      this.#candidates.bound !== undefined &&
-      link.peer.generation !== this.#candidates.bound.generation
-    ) {
+    const { bound } = this.#candidates;
+    const hasRestarted = bound !== undefined && link.peer.generation !== bound.generation;
+    if (hasRestarted) {
       const message = "the node restarted, and the state of this call was lost";
       return this.#reject({ code: "link_lost", message, mayHaveRun: true, sent: true });
     }
@@ -365,12 +360,23 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
     ) {
       return this.#attemptFailed({ ...lacksAuthorize, sent: false });
     }
+    // The node may run another version of the service, whose schemas lack some fields.
     const differences = this.deps.hostFields.differences(link, this.plan.target);
     if (differences instanceof Promise) return this.#openLater(node, differences.then(() => link));
     // The body has the input as it was when the call was made.
     const refusal = differences?.refusal(decodeBody(this.#body));
     if (refusal === undefined) this.#send(node, link, differences);
     else this.#attemptFailed({ ...refusal, sent: false });
+  }
+
+  /** Returns the link to send on. Backpressure: a caller that is faster than the link waits here. */
+  #linkWithRoom(node: ServerNode, nodeLink: PeerLink): PeerLink | Promise<PeerLink> {
+    const { target, priority } = this.plan;
+    const hasItems = target.streaming || target.uploads;
+    const link = hasItems ? nodeLink : spreadCall(nodeLink);
+    const isFull = link.full && !(priority === "critical" && link.takesCritical);
+    const mustWait = isFull || (hasItems && link.crowded);
+    return mustWait ? this.deps.routing.writableLink(node, link, hasItems) : link;
   }
 
   #send(node: ServerNode, link: PeerLink, differences: FieldComparison | undefined): void {
@@ -472,13 +478,13 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
     const now = this.deps.clock.now();
     const { target, timeoutMs } = this.plan;
     // A stream's duration depends on the caller and the data, not on the server.
-    const isOpen = this.#streamPhase !== "requested" || target.uploads;
-    const tookMs = isOpen ? 0 : now - this.#sentAt!;
-    if (code !== "deadline_exceeded") return this.#node!.failed(code, tookMs, timeoutMs, now);
-    if (isOpen) return;
-    if (timeoutMs < (target.timeoutMs ?? defaultTimeoutMs)) {
-      this.#node!.timedOutEarly(tookMs, timeoutMs, now);
-    } else this.#node!.failed(code, tookMs, timeoutMs, now);
+    const isStreaming = this.#streamPhase !== "requested" || target.uploads;
+    const isTimeout = code === "deadline_exceeded";
+    if (isStreaming && isTimeout) return;
+    const tookMs = isStreaming ? 0 : now - this.#sentAt!;
+    const isEarlyTimeout = isTimeout && timeoutMs < (target.timeoutMs ?? defaultTimeoutMs);
+    if (isEarlyTimeout) this.#node!.timedOutEarly(tookMs, timeoutMs, now);
+    else this.#node!.failed(code, tookMs, timeoutMs, now);
   }
 
   #mayRepeat(failure: AttemptFailure): boolean {
@@ -508,10 +514,9 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
     // Only that node knows whether the call ran, so it is pinned there.
     if (failure.mayHaveRun && !target.idempotent) {
       this.#candidates.bound = { id: node, generation: this.#link!.peer.generation };
-    } else if (!this.#staysWith(node, failure)) {
-      this.#candidates.exclude(node);
-      this.#candidates.keepsAffinity ||= isStillServing(failure);
-      if (failure.code === "link_lost") this.#candidates.excludeRackOf(this.#node!);
+    } else {
+      this.#updateAwaitedNode(node, failure);
+      if (this.#candidates.awaited === undefined) this.#exclude(this.#node!, failure);
     }
     if (this.#streamPhase === "accepted") {
       // The next server gets the full timeout to accept the stream.
@@ -524,21 +529,31 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
     else this.#tryNext(host.now());
   }
 
+  /** Leaves a failed node out for the rest of this round. */
+  #exclude(node: ServerNode, failure: AttemptFailure): void {
+    this.#candidates.exclude(node.id);
+    this.#candidates.keepsAffinity ||= isStillServing(failure);
+    if (failure.code === "link_lost") this.#candidates.excludeRackOf(node);
+  }
+
   /**
-   * Returns true if the call waits for this node. It waits only for an unavailable node, not for
-   * one that returned an error.
+   * With `failover: { wait }`, a call keeps trying an unavailable node before it moves to another.
+   * It waits only once, and stops waiting when the node returns an error.
    */
-  #staysWith(node: string, failure: AttemptFailure): boolean {
+  #updateAwaitedNode(node: string, failure: AttemptFailure): void {
     const { sent, code, mayHaveRun } = failure;
-    const { waitMs } = this.plan;
     const isUnanswered = !sent || code === "link_lost" || (code === "unavailable" && !mayHaveRun);
-    const away = isUnanswered && !needsOtherCode(failure);
-    if (!away) this.#candidates.awaited = undefined;
-    const hasWaited = this.#waits?.failoverWait !== undefined;
-    if (!away || waitMs === 0 || hasWaited) return this.#candidates.awaited !== undefined;
+    const isUnavailable = isUnanswered && !needsOtherCode(failure);
+    const mayStartWait = this.plan.waitMs !== 0 && this.#waits?.failoverWait === undefined;
+    if (!isUnavailable) this.#candidates.awaited = undefined;
+    else if (mayStartWait) this.#awaitNode(node);
+  }
+
+  /** Tries only this node for `waitMs`, and then the others. */
+  #awaitNode(node: string): void {
     this.#candidates.awaited = node;
     const waits = this.#wait();
-    waits.failoverWait = this.deps.deadlines.add(waitMs, () => {
+    waits.failoverWait = this.deps.deadlines.add(this.plan.waitMs, () => {
       this.#candidates.awaited = undefined;
       this.#candidates.exclude(node);
       // An attempt on that node may be in progress. If it fails, the next node is tried.
@@ -548,7 +563,6 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
       waits.unwatchDirectory();
       this.#tryNext(this.deps.host.now());
     });
-    return true;
   }
 
   #waitForRelated(): void {
@@ -616,9 +630,9 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
   #expired(): void {
     if (this.over) return;
     const { target, timeoutMs, node } = this.plan;
-    if (
-      this.#waits?.lacksServer || (this.#history.attempts === 0 && this.plan.timeoutMs > 0)
-    ) {
+    // A call that began with no time left has not looked for a server.
+    const hasFoundNone = this.#history.attempts === 0 && timeoutMs > 0;
+    if (this.#waits?.lacksServer || hasFoundNone) {
       this.deps.routing.foundNoServer(target.service);
       const message = this.deps.router.whyStranded(target.service, this.route) ??
         noServerMessage(this.deps.routing, target.routing, node);

@@ -142,8 +142,8 @@ export class HostedShard implements ReadableState {
     const { code, features, counters, deadlines, receivers, isRunning } = this.#dependencies;
     const { type } = code;
 
-    // What every kind of data has: locks and commits, rows for backups, watches, messages to other
-    // shards, and transactions.
+    // What every kind of data has: locks and commits, point-in-time rows for `mycnet backup`,
+    // watches, messages to other shards, and transactions.
     const term = new Term(type, log, this.copy, deadlines, this.#layout);
     const cut = new CutRows(type, term, isRunning);
     const subscriptions = new Subscriptions(type.host, type.name, term);

@@ -1,5 +1,5 @@
 /**
- * Gives the outcomes of jobs to the runs of one shard, which wait for them outside memory.
+ * Gives the outcomes of jobs to the runs of one shard. A run need not stay in memory to wait.
  *
  * A step that waits for a job registers with the job's queue, which then reports the outcome. After
  * a restore or a loss of data on either side, the queue may have forgotten the step, or the run an
@@ -24,10 +24,10 @@ const sweepPageSize = 100;
 /** The runs of a shard. */
 export interface WaitingRuns extends Pick<TaskOwner, "workflow" | "shard" | "store"> {
   find(id: string): RunRecord | undefined;
-  /** Returns the one record of a step that may be changed. */
+  /** Returns the record of a step itself, not a copy, so that the caller may change it. */
   findStep(run: RunRecord, index: number): StepRecord | undefined;
   notify(run: RunRecord): void;
-  /** Has `sweep` called until it returns false. */
+  /** Schedules calls of `sweep` until it returns false. */
   startSweep(): void;
 }
 
@@ -45,12 +45,14 @@ export class JobOutcomes implements JobWatch {
     for (const queue of this.#queues.keys()) this.#startFeed(queue);
   }
 
+  /** Returns a queue's current epoch. The first call starts to watch the queue. */
   epochOf(queue: string): string {
     if (!this.#queues.has(queue)) this.#save(queue, { epoch: this.#newEpoch() });
     if (!this.#feeds.has(queue)) this.#startFeed(queue);
     return this.#queues.get(queue)!.epoch;
   }
 
+  /** True if a step has registered with its queue in the current epoch. */
   isWatched({ target, watchEpoch }: StepRecord): boolean {
     if (target === undefined || watchEpoch === undefined) return false;
     return watchEpoch === this.#queues.get(target.name)?.epoch;

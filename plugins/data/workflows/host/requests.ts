@@ -21,12 +21,13 @@ import { newRun, startRun } from "./starts.ts";
 const pageSteps = 1000;
 const pageBytes = 1024 * 1024;
 
-/** A request, with the messages that commits have sent to its shard. */
+/** What the handler of a request gets. */
 export interface ShardCall extends ControlCall {
+  /** Receives the messages that commits elsewhere have sent to this shard. */
   readonly deliveries: Deliveries;
 }
 
-/** The requests that fail without their run. */
+/** The requests that fail if their run does not exist. */
 export const runRequests: readonly string[] = [
   "signal",
   "request",
@@ -42,7 +43,7 @@ export const shardRequests: readonly string[] = ["deliver", "list", "status", "b
 /** The requests that read more of a run than its record. */
 const wholeRunRequests: readonly string[] = ["get", "getStatus", "cancel", "retry", "skip"];
 
-/** See `ShardEngine.prefetch`. */
+/** Loads what a request will read of its run from disk. See `ShardEngine.prefetch`. */
 export function prefetchRun(
   runs: ShardRuns,
   method: string,
@@ -80,8 +81,10 @@ export const requests: Handlers = {
     return { duplicate: run.startedBy !== startedBy };
   },
 
+  // A plain signal gets no reply, so its sender needs no ticket.
   signal: (call, request) => sendSignal(call, request, () => null),
 
+  // A signal whose sender then fetches a reply with `reply`.
   request: (call, request) => requests.signalOrStart(call, { ...request, wantsReply: true }),
 
   signalOrStart(call, request) {
@@ -119,14 +122,14 @@ export const requests: Handlers = {
     return awaitOutcome(call, run);
   },
 
-  get({ runs, id }, from) {
+  get({ runs, id }, firstStep) {
     runs.tick(); // After a jump of the clock, a run that is overdue should not be shown as waiting.
     const run = runs.find(id);
     if (run === undefined) return null;
     const status = runs.store.status(run);
     const steps: StepRecord[] = [];
     let bytes = 0;
-    for (const step of runs.store.steps(run, from)) {
+    for (const step of runs.store.steps(run, firstStep)) {
       if (steps.length === pageSteps || bytes >= pageBytes) {
         return structuredClone({ run, steps, status, next: step.index });
       }
@@ -162,6 +165,7 @@ export const requests: Handlers = {
   },
 
   status(call) {
+    // This caller only waits for the shards to exist, and ignores the answer.
     if (call.id === anyShardKey) return { counts: noCounts(), versions: {}, bound: 0 };
     authorizeCall(senderOf(call), { method: "status" });
     const { meta } = call.runs.store;

@@ -1,4 +1,8 @@
-/** Stores the signals that callers send, and hands them the body's replies. */
+/**
+ * Stores the signals that callers send to a run, and returns the workflow's replies to them.
+ *
+ * A sender that wants a reply gets a _ticket_, an id with which it then polls for that reply.
+ */
 import { decode } from "@mycnet/protocols/codec";
 import {
   CallError,
@@ -86,7 +90,7 @@ export function checkOpen(
   throw new CallError("overloaded", message, { remedy: "Send it again later." });
 }
 
-/** Answers when a signal has its reply or will get none, or after a while. */
+/** Answers when a signal has its reply or will get none, or after `longPollMs`. */
 export async function awaitReply(call: Call, ticket: string): Promise<ReplyAnswer> {
   const { runs, held, context, id } = call;
   let answer = replyOf(call, ticket);
