@@ -19,8 +19,8 @@ import { Child, tempFolder } from "../tests/harness/processes.ts";
 import { waitFor } from "../tests/harness/wait.ts";
 import {
   assertUnbroken,
-  besideBridge,
   chain,
+  commandBesideBridge,
   kernelOptions,
   Lab,
   Shell,
@@ -152,6 +152,8 @@ if (import.meta.main) {
     await runBenches([benchVm], { takesMinutes: 5, defaults: { starts: 3 } });
   } else {
     Deno.env.set("MYCNET_BESIDE_BRIDGE", "1");
-    console.log(await besideBridge("run", "--allow-all", import.meta.filename!, ...Deno.args));
+    const own = ["run", "--allow-all", import.meta.filename!, ...Deno.args];
+    const [program, ...args] = await commandBesideBridge(...own);
+    Deno.exitCode = (await new Deno.Command(program, { args }).spawn().status).code;
   }
 }

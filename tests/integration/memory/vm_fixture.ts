@@ -75,8 +75,8 @@ export async function kernelOptions(): Promise<string[]> {
   return ["--kernel", `${folder}/vmlinuz`, "--initrd", `${folder}/initrd`, "--append", kernelLine];
 }
 
-/** Runs Deno in a network namespace of its own, where the bridge br0 leads to guests. */
-export async function besideBridge(...args: string[]): Promise<string> {
+/** Returns the command that runs Deno in a network namespace, where the bridge br0 leads to guests. */
+export async function commandBesideBridge(...args: string[]): Promise<[string, ...string[]]> {
   await guestFolder(); // There is no way to Debian from inside.
   const script = [
     "ip link set lo up",
@@ -87,7 +87,12 @@ export async function besideBridge(...args: string[]): Promise<string> {
     "ip link set switch up",
     'exec "$@"',
   ].join(" && ");
-  return await run("unshare", "--net", "sh", "-c", script, "sh", Deno.execPath(), ...args);
+  return ["unshare", "--net", "sh", "-c", script, "sh", Deno.execPath(), ...args];
+}
+
+/** Runs that command, and returns its output. */
+export async function besideBridge(...args: string[]): Promise<string> {
+  return await run(...await commandBesideBridge(...args));
 }
 
 /** The nodes a, b and c, whose machine is called web. */
