@@ -6,10 +6,10 @@ import { kindOf } from "../ci/batches.ts";
 import { extendedTests, isSimulation, isTestFile, isUnitTest } from "../ci/suites.ts";
 import { expectedTiming, readTimings } from "../ci/timings.ts";
 import { readTree, type SourceFile } from "../lint/tree.ts";
-import { areas } from "./areas.ts";
 import { whyHarmless } from "./harmless.ts";
 import { describe, type Mutant, mutantsOf } from "./mutants.ts";
 import { Sandbox } from "./sandbox.ts";
+import { isInScope } from "./scope.ts";
 import { Search } from "./search.ts";
 
 /** Each repeated test loads its whole batch, so batches are short. In recorded CPU seconds. */
@@ -52,20 +52,25 @@ function isAt({ path, line }: Mutant, place: string): boolean {
   return place === `${path}:${line}` || path.startsWith(place);
 }
 
-/** Returns the numbers of the mutants to try. */
-function drawSample(mutants: readonly Mutant[]): number[] {
+/** Returns the mutants in scope that `--at` selects. */
+function candidatesIn(files: readonly SourceFile[]): Mutant[] {
+  const mutants = files.filter(isInScope).flatMap(mutantsOf);
   const places = options.at ?? [""];
   const unknown = places.find((place) => !mutants.some((it) => isAt(it, place)));
   if (unknown !== undefined) {
     exitWith(
-      `--at: no mutant is at "${unknown}". Name a file of tests/mutation/areas.ts, or a line of ` +
-        "one where a statement or a condition starts.",
+      `--at: no mutant is at "${unknown}". Name a file that tests/mutation/scope.ts includes, ` +
+        "or a line of one where a statement or a condition starts.",
     );
   }
-  const candidates = [...mutants.keys()].filter((it) => places.some((at) => isAt(mutants[it], at)));
+  return mutants.filter((it) => places.some((place) => isAt(it, place)));
+}
+
+function drawSample(candidates: readonly Mutant[]): Set<Mutant> {
+  const left = [...candidates];
   const random = new Random(integerOption("seed"));
   const length = Math.min(candidates.length, integerOption("count"));
-  return Array.from({ length }, () => candidates.splice(random.below(candidates.length), 1)[0]);
+  return new Set(Array.from({ length }, () => left.splice(random.below(left.length), 1)[0]));
 }
 
 /** By default the unit tests and simulations that CI runs, since their results do not vary. */
@@ -99,18 +104,26 @@ function batchesOf(files: readonly SourceFile[]): string[][] {
 }
 
 const tree = readTree();
-const areaPaths = Object.values(areas).flat();
-const mutants = tree.filter((it) => areaPaths.includes(it.path)).flatMap(mutantsOf);
-const sample = drawSample(mutants);
+const candidates = candidatesIn(tree);
+const drawn = drawSample(candidates);
+// Instrumented code is slower, so the other mutants are planted only to see whether they are reached.
+const mutants = options.unreached ? candidates : candidates.filter((it) => drawn.has(it));
+const sample = [...mutants.keys()].filter((it) => drawn.has(mutants[it]));
 const tests = tree.filter(isSelected);
 const batches = batchesOf(tests);
 if (batches.length === 0) exitWith(`No test file that CI runs starts with ${testPrefixes}.`);
-console.log(`Trying ${sample.length} of ${mutants.length} mutants on ${batches.length} batches.`);
+const fileCount = new Set(candidates.map((it) => it.path)).size;
+console.log(
+  `Trying ${sample.length} of ${candidates.length} mutants in ${fileCount} files, ` +
+    `on ${tests.length} test files in ${batches.length} batches.`,
+);
 
 using sandbox = new Sandbox(mutants);
 for (const signal of ["SIGINT", "SIGTERM"] as const) {
   Deno.addSignalListener(signal, () => {
     sandbox[Symbol.dispose]();
+    console.log("Interrupted. The tests that have not run may catch some of these survivors.");
+    printResult();
     Deno.exit(130);
   });
 }
@@ -128,6 +141,25 @@ async function runBatches(): Promise<void> {
   }
 }
 
+function printResult(): void {
+  let harmlessCount = 0;
+  for (const [number, mutant] of mutants.entries()) {
+    const isReached = sandbox.reached.has(number);
+    const reason = whyHarmless(mutant);
+    if (!search.alive.has(number)) {
+      if (options.unreached && !isReached) console.log(`unreached  ${describe(mutant)}`);
+    } else if (reason === undefined) {
+      console.log(`SURVIVED   ${describe(mutant)}${isReached ? "" : ", which no test reaches"}`);
+    } else {
+      harmlessCount++;
+      console.log(`harmless   ${describe(mutant)}: ${reason}`);
+    }
+  }
+  const caughtCount = sample.length - search.alive.size;
+  const harmfulCount = sample.length - harmlessCount;
+  console.log(`Caught ${caughtCount} of ${harmfulCount}; ${harmlessCount} more are harmless.`);
+}
+
 const cores = Number(Deno.env.get("DENO_JOBS")) || navigator.hardwareConcurrency;
 await Promise.all(Array.from({ length: cores }, runBatches));
 
@@ -138,19 +170,4 @@ for (const number of [...search.alive]) {
   for (const files of batchesOf(neighbours)) await search.runBatch(files, [number]);
 }
 
-let harmlessCount = 0;
-for (const [number, mutant] of mutants.entries()) {
-  const isReached = sandbox.reached.has(number);
-  const reason = whyHarmless(mutant);
-  if (!search.alive.has(number)) {
-    if (options.unreached && !isReached) console.log(`unreached  ${describe(mutant)}`);
-  } else if (reason === undefined) {
-    console.log(`SURVIVED   ${describe(mutant)}${isReached ? "" : ", which no test reaches"}`);
-  } else {
-    harmlessCount++;
-    console.log(`harmless   ${describe(mutant)}: ${reason}`);
-  }
-}
-const caughtCount = sample.length - search.alive.size;
-const harmfulCount = sample.length - harmlessCount;
-console.log(`Caught ${caughtCount} of ${harmfulCount}; ${harmlessCount} more are harmless.`);
+printResult();

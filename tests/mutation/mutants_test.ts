@@ -1,8 +1,8 @@
 import assert from "node:assert/strict";
 import { readTree } from "../lint/tree.ts";
-import { areas } from "./areas.ts";
 import { harmless } from "./harmless.ts";
 import { instrument, mutantsOf } from "./mutants.ts";
+import { isInScope } from "./scope.ts";
 
 const text = `
   const seen = [];
@@ -33,10 +33,8 @@ Deno.test("instrumented code behaves as before, and each mutant changes only its
   ]);
 });
 
-Deno.test("the areas and the harmless mutants name code that exists", () => {
-  const paths = Object.values(areas).flat();
-  const files = readTree().filter((it) => paths.includes(it.path));
-  assert.deepEqual(files.map((it) => it.path), paths.toSorted());
+Deno.test("each harmless mutant names one place in scope", () => {
+  const files = readTree((path) => path.replace("./", "") in harmless).filter(isInScope);
   const known = files.flatMap(mutantsOf).map((it) => `${it.path} ${it.change} ${it.code}`);
   const listed = Object.entries(harmless)
     .flatMap(([path, reasons]) => Object.keys(reasons).map((it) => `${path} ${it}`));
