@@ -17,31 +17,59 @@ function recordOf(members, fields = {}) {
   return { version: 1, epoch: 1, lineage: 7, members, ...log, ...fields };
 }
 
-/** Shard 3 on the node `a`. It notes what the shard asks of its log and of its state. */
+/** Shard 3 on the node `a`. It plays the shard's log, journal and state. */
 class Fixture {
   readonly host = fakeHost();
   readonly budgets = entryBudgets(8192 * mebibyte);
-  #calls: string[] = [];
+  isFlushDue = false;
+  isPlanDue = false;
+  /** The entries that the state has applied, by sequence number. */
+  readonly applied: number[] = [];
+  /** The terms that the state has been told to lead. */
+  readonly terms: unknown[] = [];
+  /** The chunks of snapshots in the state. */
+  chunks: Uint8Array[] = [];
+  /** The sequence numbers at which the state has been stored since it was cleared. */
+  checkpoints: number[] = [];
+  /** The copy that the journal would name after a crash, or 0. */
+  durableCopy = 0;
   readonly owner = {
     host: this.host,
     name: "cart",
     isDurable: true,
     budgets: this.budgets,
     windows: { to: () => ({ request: (_, granted) => granted({}) }) },
-    flushLater: () => this.#note("flush"),
-    planLater: () => this.#note("plan"),
-    written: () => this.#slowly("written"),
+    flushLater: () => this.isFlushDue = true,
+    planLater: () => this.isPlanDue = true,
+    written: async () => {
+      const { id, log } = this.shard.copy;
+      const stored = this.checkpoints.at(-1) ?? this.state.sequence;
+      assert.ok(id === 0 || stored >= log.base, "the journal names a state that is not stored");
+      await this.host.barrier();
+      this.durableCopy = id;
+    },
     recovery: () => 0,
     refusal: () => undefined,
     confirmPrimary: () => undefined,
   };
   readonly state = {
     sequence: 0,
-    apply: (_, sequence) => this.#note(`apply ${sequence}`),
-    checkpoint: (sequence) => this.#slowly(`checkpoint ${sequence}`),
-    clear: () => this.#slowly("clear"),
-    load: () => this.#slowly("load"),
-    lead: () => this.#note("lead"),
+    apply: (_, sequence) => void this.applied.push(sequence),
+    checkpoint: async (sequence) => {
+      await this.host.barrier();
+      this.checkpoints.push(sequence);
+    },
+    clear: async () => {
+      assert.equal(this.durableCopy, 0, "a crash would leave half a state in use");
+      await this.host.barrier();
+      this.chunks = [];
+      this.checkpoints = [];
+    },
+    load: async (chunk) => {
+      await this.host.barrier();
+      this.chunks.push(chunk);
+    },
+    lead: (term) => void this.terms.push(term),
   };
   readonly shard = new Shard(this.owner, 3);
 
@@ -49,10 +77,11 @@ class Fixture {
   static backup(): Fixture {
     const fixture = new Fixture();
     fixture.shard.copy.replace(a.copy, 7, 10, 1);
+    fixture.durableCopy = a.copy;
     fixture.state.sequence = 10;
     fixture.shard.attach(fixture.state);
     fixture.shard.adopt(recordOf([b, a]));
-    fixture.takeCalls();
+    fixture.flush();
     return fixture;
   }
 
@@ -62,7 +91,7 @@ class Fixture {
     fixture.startTerm();
     fixture.shard.mayLead = true;
     fixture.flush();
-    fixture.takeCalls();
+    fixture.isPlanDue = false;
     return fixture;
   }
 
@@ -79,8 +108,14 @@ class Fixture {
   }
 
   flush(): void {
+    this.isFlushDue = false;
     this.shard.copy.skipWrites();
     this.shard.advance();
+  }
+
+  /** Like an idle log, flushes only if the shard has asked for it. */
+  flushIfDue(): void {
+    if (this.isFlushDue) this.flush();
   }
 
   /** Has the state delay all entries until the returned function is called. */
@@ -91,19 +126,6 @@ class Fixture {
       this.state.delayApply = undefined;
       resolve();
     };
-  }
-
-  takeCalls(): string[] {
-    return this.#calls.splice(0);
-  }
-
-  #note(call: string): void {
-    this.#calls.push(call);
-  }
-
-  async #slowly(call: string): Promise<void> {
-    await this.host.barrier();
-    this.#note(call);
   }
 }
 
@@ -126,7 +148,7 @@ Deno.test("a state within the journal is kept, and its entries count as committe
   shard.attach({ ...state, sequence: 11 });
   await shard.checkpoint();
   assert.deepEqual([shard.copy.id, shard.copy.commit, shard.applied], [a.copy, 11, 11]);
-  assert.deepEqual([host.lines, fixture.takeCalls()], [[], []]);
+  assert.deepEqual([host.lines, fixture.checkpoints], [[], []]);
 });
 
 Deno.test("a state outside the journal becomes a copy of an unknown history, unless it is empty", () => {
@@ -155,9 +177,9 @@ Deno.test("only a node that has or had a copy stores and reports the record", as
 
   const fixture = Fixture.backup();
   await fixture.shard.discard();
-  fixture.takeCalls();
   fixture.shard.adopt(recordOf([b], { version: 2 }));
-  assert.deepEqual([fixture.shard.report(0).version, fixture.takeCalls()], [2, ["flush"]]);
+  assert.equal(fixture.shard.report(0).version, 2);
+  assert.ok(fixture.isFlushDue);
 });
 
 Deno.test("a term leads once it may and has applied its start, and reports the takeover once", () => {
@@ -168,10 +190,12 @@ Deno.test("a term leads once it may and has applied its start, and reports the t
   fixture.startTerm({ node: "b", planned: false });
   shard.mayLead = true;
   shard.advance();
-  assert.deepEqual([shard.primary, fixture.takeCalls()], [undefined, ["flush"]]);
+  assert.deepEqual([shard.primary, fixture.terms], [undefined, []]);
+  fixture.flushIfDue();
+  assert.equal(shard.primary, shard.term);
+  assert.ok(fixture.isPlanDue);
   fixture.flush();
-  fixture.flush();
-  assert.deepEqual([shard.primary, fixture.takeCalls()], [shard.term, ["lead", "plan"]]);
+  assert.deepEqual(fixture.terms, [shard.term]);
   assert.deepEqual(events, [{ from: "b", kind: "shards", name: "cart/3", planned: false }]);
 });
 
@@ -225,23 +249,41 @@ Deno.test("another primary's record ends the term, and leaves nothing of it behi
   shard.snapshots.set("c", 11);
   shard.adopt(recordOf([b, a], { epoch: 3 }));
   assert.match(signal.reason.message, /shard 3 of "cart": "b" took over in epoch 3/);
-  assert.deepEqual([shard.leader, shard.term, shard.mayLead], [undefined, undefined, false]);
-  assert.deepEqual([shard.snapshots.size, fixture.takeCalls()], [0, ["plan", "flush"]]);
+  assert.deepEqual([shard.leader, shard.term, shard.primary], [undefined, undefined, undefined]);
+  assert.ok(fixture.isPlanDue);
+
+  // The next term needs its own permission to lead, and waits for no learner of the last one.
+  shard.lead(recordOf([a], { epoch: 4 }), undefined);
+  shard.leader.setMinCopies(1);
+  fixture.state.isThrottled = () => true;
+  fixture.flush();
+  assert.deepEqual([shard.applied, shard.primary, shard.slowedBy], [12, undefined, undefined]);
 });
 
 Deno.test("the first entry or unconfirmed read starts the placement step that waits for work", () => {
   const fixture = Fixture.primary();
   const { shard, owner } = fixture;
+  const startsPlacement = (work: () => void): boolean => {
+    fixture.isPlanDue = false;
+    work();
+    return fixture.isPlanDue;
+  };
+  const append = () => shard.primary.append(entry);
+  const read = () => shard.primary.confirmed();
   shard.plansOnWork = true;
-  shard.primary.append(entry);
-  shard.primary.append(entry);
-  assert.deepEqual(fixture.takeCalls(), ["flush", "plan", "flush"]);
+  assert.ok(startsPlacement(append));
+  assert.ok(!startsPlacement(append));
   shard.plansOnWork = true;
-  shard.primary.confirmed();
-  assert.deepEqual(fixture.takeCalls(), []);
+  assert.ok(!startsPlacement(read));
   owner.confirmPrimary = () => Promise.resolve();
-  shard.primary.confirmed();
-  assert.deepEqual(fixture.takeCalls(), ["plan"]);
+  assert.ok(startsPlacement(read));
+});
+
+Deno.test("an idle primary applies an appended entry", () => {
+  const fixture = Fixture.primary();
+  fixture.shard.primary.append(entry);
+  fixture.flushIfDue();
+  assert.deepEqual(fixture.applied, [12]);
 });
 
 Deno.test("a learner's snapshot is blamed for slow writes only while the state is throttled", () => {
@@ -252,7 +294,7 @@ Deno.test("a learner's snapshot is blamed for slow writes only while the state i
   assert.equal(shard.slowedBy, "c");
 });
 
-Deno.test("a backup resumes once when its state stops delaying an entry", async () => {
+Deno.test("a backup resumes when its state stops delaying an entry", async () => {
   const fixture = Fixture.backup();
   const { shard, host } = fixture;
   const release = fixture.delayEntries();
@@ -262,11 +304,11 @@ Deno.test("a backup resumes once when its state stops delaying an entry", async 
   shard.afterDelay().then(() => hasResumed = true);
   await host.barrier();
   assert.deepEqual([shard.applied, shard.isDelayed, shard.isBacklogged], [11, true, false]);
-  assert.deepEqual([hasResumed, fixture.takeCalls()], [false, []]);
+  assert.deepEqual([hasResumed, fixture.applied, fixture.isFlushDue], [false, [], false]);
   release();
   await host.barrier();
-  fixture.flush();
-  assert.deepEqual([hasResumed, fixture.takeCalls()], [true, ["flush", "apply 12"]]);
+  fixture.flushIfDue();
+  assert.deepEqual([hasResumed, fixture.applied], [true, [12]]);
   assert.deepEqual([shard.isDelayed, shard.addedBytes], [false, 1]);
 });
 
@@ -274,20 +316,21 @@ Deno.test("a backup with over 1 MiB of delayed entries acknowledges when they ar
   const fixture = Fixture.backup();
   const { shard } = fixture;
   fixture.commit(largeEntry, largeEntry);
-  assert.deepEqual(fixture.takeCalls(), ["apply 11", "apply 12"]);
+  assert.deepEqual([fixture.applied, fixture.isFlushDue], [[11, 12], false]);
   const release = fixture.delayEntries();
   fixture.commit(largeEntry, largeEntry);
   assert.equal(shard.isBacklogged, true);
   release();
   fixture.flush();
-  assert.deepEqual(fixture.takeCalls(), ["apply 13", "apply 14", "flush"]);
+  assert.deepEqual([fixture.applied, shard.isBacklogged], [[11, 12, 13, 14], false]);
+  assert.ok(fixture.isFlushDue, "only a flush sends the acknowledgement");
 });
 
 Deno.test("a primary's state delays no entry", () => {
   const fixture = Fixture.primary();
   fixture.delayEntries();
   fixture.commit(entry);
-  assert.deepEqual(fixture.takeCalls(), ["apply 12"]);
+  assert.deepEqual(fixture.applied, [12]);
 });
 
 Deno.test("entries are kept for an absent host within the node's budget, and returned to it", () => {
@@ -295,13 +338,10 @@ Deno.test("entries are kept for an absent host within the node's budget, and ret
   const { shard, budgets: { absent } } = fixture;
   absent.freeBytes = 2 * mebibyte;
   shard.retainBytes = 3 * mebibyte;
-  assert.deepEqual(fixture.takeCalls(), []);
   fixture.commit(largeEntry, largeEntry, largeEntry);
   assert.deepEqual([shard.copy.log.base, absent.freeBytes], [11, 0]);
-  fixture.takeCalls();
   shard.retainBytes = 0;
-  assert.deepEqual(fixture.takeCalls(), ["flush"]);
-  fixture.flush();
+  fixture.flushIfDue();
   assert.deepEqual([shard.copy.log.base, absent.freeBytes], [13, 2 * mebibyte]);
 });
 
@@ -351,26 +391,27 @@ Deno.test("a stopped shard returns all that it holds to the node's budgets", () 
 Deno.test("room in a learner's window flushes the shard", () => {
   const fixture = Fixture.primary();
   fixture.shard.catchUp.admit("c", 0, 1);
-  assert.deepEqual(fixture.takeCalls(), ["flush"]);
+  assert.ok(fixture.isFlushDue);
 });
 
 Deno.test("concurrent checkpoints store the state once", async () => {
   const fixture = Fixture.backup();
   fixture.commit(entry);
   await Promise.all([fixture.shard.checkpoint(), fixture.shard.checkpoint()]);
-  assert.deepEqual(fixture.takeCalls(), ["apply 11", "checkpoint 11"]);
+  assert.deepEqual(fixture.checkpoints, [11]);
 });
 
 Deno.test("a copy leaves the journal before its state is cleared, and no checkpoint waits for that", async () => {
   const fixture = Fixture.primary();
   const { shard } = fixture;
   fixture.commit(entry);
-  fixture.takeCalls();
+  await shard.checkpoint();
+  fixture.commit(entry);
   const discarded = shard.discard();
   await shard.checkpoint();
-  assert.deepEqual([shard.copy.id, shard.term, fixture.takeCalls()], [0, undefined, ["plan"]]);
+  assert.deepEqual([shard.copy.id, shard.term, fixture.checkpoints], [0, undefined, [12]]);
   await discarded;
-  assert.deepEqual(fixture.takeCalls(), ["written", "clear"]);
+  assert.deepEqual([fixture.durableCopy, fixture.checkpoints], [0, []]);
   assert.deepEqual([shard.applied, shard.addedBytes, shard.isEmpty], [0, 0, true]);
 });
 
@@ -390,12 +431,12 @@ Deno.test("a snapshot is stored before the journal names it as a copy, with the 
   shard.attach(fixture.state);
   shard.adopt(recordOf([b]));
   await shard.discard();
-  fixture.takeCalls();
   await shard.load(new Uint8Array(3));
   assert.deepEqual([shard.isEmpty, shard.addedBytes], [false, 3]);
   await shard.install(snapshot, () => true);
+  assert.equal(fixture.durableCopy, snapshot.id);
   await shard.checkpoint();
-  assert.deepEqual(fixture.takeCalls(), ["load", "checkpoint 20", "written"]);
+  assert.deepEqual([fixture.chunks, fixture.checkpoints], [[new Uint8Array(3)], [20]]);
   const { copy, last, version } = shard.report(0);
   assert.deepEqual([copy, last, version, shard.applied], [5, 20, 1, 20]);
 });

@@ -47,8 +47,8 @@ async function assertCancelled(running: Promise<unknown>, cluster: FakeCluster, 
   assert.deepEqual(cluster.stored, { plan: undefined, layout: undefined });
 }
 
-Deno.test("a resharding reports each phase, its sessions and its pause, and cleans up", async () => {
-  const { host, cluster, run, phases, takeBackupLock } = start();
+Deno.test("a resharding reports each phase, its sessions and its pause", async () => {
+  const { host, cluster, run, phases } = start();
   cluster.old.total = () => (host.spend(1000), 1);
   cluster.old.closeForPlan = () => host.spend(50);
   const { phase, copiedSessions, pauseMs } = await run();
@@ -63,8 +63,28 @@ Deno.test("a resharding reports each phase, its sessions and its pause, and clea
     "done",
   ]);
   assert.equal(cluster.stored.layout?.shards, 3);
-  assert.ok(cluster.asked.lastIndexOf("next inherit") >= 0);
-  assert.ok(cluster.asked.lastIndexOf("next inherit") < cluster.asked.indexOf("next loadRows"));
+});
+
+Deno.test("the new shards get every session, under the indexes of the old ones", async () => {
+  const { host, cluster, run } = start();
+  const indexesByShard = new Map<number, unknown>();
+  const loaded: Record<string, unknown> = {};
+  cluster.old.freeze = () => ({ ...frozen, inheritance: { indexes: "by name" } });
+  cluster.next.inherit = async (shard, { left }) => {
+    await host.barrier();
+    indexesByShard.set(shard, left.indexes);
+  };
+  cluster.next.loadRows = (shard, { rows }) => {
+    for (const [key] of rows) loaded[JSON.parse(key)] = indexesByShard.get(shard);
+  };
+  await run();
+  assert.deepEqual(loaded, { "key 0": ["by name"], "key 1": ["by name"] });
+  assert.equal(indexesByShard.size, 3);
+});
+
+Deno.test("a resharding leaves no lock, timer or listener behind", async () => {
+  const { host, cluster, run, takeBackupLock } = start();
+  await run();
   const { routes, planned } = cluster;
   assert.deepEqual([host.pendingTimers, routes.listeners.size, planned.listeners.size], [0, 0, 0]);
   assert.ok((await takeBackupLock()).held);
@@ -110,12 +130,12 @@ Deno.test("a node that does not know the shards' owners yet waits for them", asy
 });
 
 Deno.test("the plan of a stopped node is cancelled, and has ended before the checks", async () => {
-  const { cluster, run } = start();
+  const { cluster, run, phases } = start();
   cluster.store({ plan: { generation: 6, shards: 9, partitioned: false, node: "gone", run: 1 } });
   cluster.isInformed = false;
   const running = run();
   assert.ok(await isPending(running));
-  assert.deepEqual(cluster.asked, []);
+  assert.deepEqual([cluster.stored.plan, phases()], [undefined, []]);
   cluster.isInformed = true;
   cluster.routes.change({ plan: undefined });
   assert.equal((await running).phase, "done");
@@ -123,19 +143,21 @@ Deno.test("the plan of a stopped node is cancelled, and has ended before the che
 
 Deno.test("no shard closes before the new ones have their copies", async () => {
   const { cluster, run } = start();
+  let isServing = true;
+  cluster.old.closeForPlan = () => isServing = false;
   cluster.planned.copies = ["a"];
   const running = run();
   assert.ok(await isPending(running));
-  assert.ok(!cluster.asked.includes("old closeForPlan"));
+  assert.ok(isServing);
   cluster.planned.change({ copies: ["a", "b"] });
   assert.equal((await running).phase, "done");
 });
 
 Deno.test("a new shard that stays short of copies after the load is not switched to", async () => {
-  const { host, cluster, run } = start();
+  const { host, cluster, run, phases } = start();
   cluster.next.loadRows = () => cluster.planned.change({ copies: ["a"] });
   const running = run();
-  await host.until(() => cluster.asked.includes("next loadRows"));
+  await host.until(() => phases().includes("switching"));
   await host.advance(60_000);
   await assertCancelled(running, cluster, { code: "timeout", message: /after 60 s: 1 in sync/ });
 });
