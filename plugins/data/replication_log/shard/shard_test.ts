@@ -1,6 +1,7 @@
 import assert from "node:assert/strict";
 import { tookOver } from "../../../../core/mod.ts";
 import { fakeHost } from "../../../../tests/doubles/kernel.ts";
+import { isPending } from "../../../../tests/doubles/pending.ts";
 import { entryBudgets } from "../flow_control/entry_budget.ts";
 import { encodeRecord } from "../records/records.ts";
 import { Shard } from "./shard.ts";
@@ -279,11 +280,17 @@ Deno.test("the first entry or unconfirmed read starts the placement step that wa
   assert.ok(startsPlacement(read));
 });
 
-Deno.test("an idle primary applies an appended entry", () => {
+Deno.test("an idle primary applies an appended entry, and tells its writer", async () => {
   const fixture = Fixture.primary();
   fixture.shard.primary.append(entry);
   fixture.flushIfDue();
   assert.deepEqual(fixture.applied, [12]);
+  fixture.shard.primary.append(entry);
+  const committed = fixture.shard.primary.committed();
+  assert.ok(await isPending(committed));
+  fixture.shard.term.seal();
+  fixture.flushIfDue();
+  assert.ok(!await isPending(committed));
 });
 
 Deno.test("a learner's snapshot is blamed for slow writes only while the state is throttled", () => {
