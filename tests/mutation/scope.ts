@@ -11,7 +11,7 @@ const leftOut: readonly RegExp[] = [
   /^plugins\/operations\/admin\/dashboard\//,
   // It drives QEMU.
   /^plugins\/memory\/machines\/vm[/.]/,
-  // Their tests need the real server.
+  // Most of their tests need the real server.
   /^plugins\/(.*\/)?(consul|etcd|kubernetes|postgres)[/.]/,
   // These suites are tests themselves.
   /^plugins\/conformance\//,
