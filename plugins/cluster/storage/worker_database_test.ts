@@ -51,7 +51,7 @@ Deno.test("each lookup sees its own blobs, whatever their size and number", asyn
   }
 });
 
-Deno.test("a lookup sees the latest write, and keeps no transaction open", async () => {
+Deno.test("a lookup sees the latest write, and keeps no transaction or connection open", async () => {
   await using folder = await tempFolder();
   await using file = open(folder);
   for (let key = 0; key < 200; key++) {
@@ -59,6 +59,10 @@ Deno.test("a lookup sees the latest write, and keeps no transaction open", async
     assert.deepEqual(await lookUp(file, [key]), [[key, filled(100, key)]]);
   }
   assert.equal(file.database.prepare("PRAGMA wal_checkpoint(TRUNCATE)").get().busy, 0);
+  await file.read(select, [1, 1]);
+  await file[Symbol.asyncDispose]();
+  // SQLite removes the write-ahead log when the last connection closes.
+  assert.deepEqual(Array.from(Deno.readDirSync(folder.path), (it) => it.name), ["test.db"]);
 });
 
 Deno.test("a lookup does not wait for a long read", async () => {

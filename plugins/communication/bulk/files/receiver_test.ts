@@ -181,6 +181,8 @@ Deno.test("parts are removed with no further upload: after their time, or for a 
       assert.deepEqual(names(dir), ["deep"]);
     }
     await plant(partOf(`${dir}/deep`, path, ours), 0);
+    // This one expires in a later sweep, when the other part of its destination has gone.
+    await plant(partOf(`${dir}/deep`, path, theirs), -300);
     using receiver = new Receiver({ ...setup, partTtlMs: 200 });
     await receiver.sweeper.searchTree(dir);
     await waitFor("the sweep", () => names(`${dir}/deep`).length === 0);

@@ -49,13 +49,21 @@ Deno.test("requests set no host timer each and many are under way at once", asyn
   assert(cluster.host.timersSet - before < 50, `${cluster.host.timersSet - before} timers`);
 });
 
-Deno.test("a message without an answer arrives, under a registered name too", async () => {
+Deno.test("a message without an answer arrives, under a registered name too, unless it is aborted", async () => {
   await using cluster = new Cluster("a", "b");
   const got: string[] = [];
   cluster.of("b").handle("heartbeat", (body) => void got.push(text(body)));
   await cluster.settled(cluster.of("a").send("b", "HeartBeat", bytes("beat")));
   await cluster.host.until(() => got.length > 0);
   assert.deepEqual(got, ["beat"]);
+  for (const reliability of [undefined, "best-effort", "high", "guaranteed"] as const) {
+    const options = { reliability, signal: AbortSignal.abort() };
+    const sent = cluster.of("a").send("b", "HeartBeat", bytes("aborted"), options);
+    assert.equal((await cluster.fails(sent)).code, "aborted");
+  }
+  await cluster.settled(cluster.of("a").send("b", "HeartBeat", bytes("last")));
+  await cluster.host.until(() => got.includes("last"));
+  assert.deepEqual(got, ["beat", "last"]);
 });
 
 Deno.test("what nobody handles fails as unhandled, and a bad name is refused before it is sent", async () => {
