@@ -233,6 +233,8 @@ scenario(
     };
     const { committed } = await underLoad(sim, nodes, work, () => injectFaults(sim, nodes, 5));
     assert.ok(committed > 0);
+    // Health reports a wrong clock for as long as it is wrong.
+    for (const node of nodes) node.clock.skew(0);
     await assertHeals(sim, nodes);
     assert.equal(sum(await balances(nodes[0], keys)), 0);
     await untilFinished(sim, nodes[0]);
