@@ -1,7 +1,7 @@
 /**
  * Devices that can only dial out to three hubs: whole nodes in the simulator, with default limits.
  *
- *     deno run -A bench/fleet.ts [--members 30,300] [--json]
+ *     deno run -A bench/fleet.ts [--members 30,100] [--json]
  *
  * An office node calls every device through the hubs, with pauses of five seconds. During faults the
  * calls are idempotent. Otherwise they are not, so that no retry hides a lost call. Traffic is the
@@ -34,7 +34,7 @@ async function measure(sim: Simulation, devices: number): Promise<Row[]> {
   const record = (phase: string, figures: Row, errors: readonly string[] = []): void => {
     const falseFailures = fleet.falseFailures.splice(0);
     addRows(rows, { devices, phase, ...figures, falseFailures: falseFailures.length });
-    console.error(JSON.stringify(rows.at(-1)), ...errors.slice(0, 3), ...falseFailures.slice(0, 3));
+    for (const line of [...errors.slice(0, 3), ...falseFailures.slice(0, 3)]) console.error(line);
   };
   await fleet.start(devices);
   const before = deviceBytes(sim, fleet);
@@ -77,5 +77,5 @@ export async function benchFleet({ members }: BenchOptions): Promise<Report> {
 }
 
 if (import.meta.main) {
-  await runBenches([benchFleet], { takesMinutes: 5, defaults: { members: [30, 300] } });
+  await runBenches([benchFleet], { takesMinutes: 5, defaults: { members: [30, 100] } });
 }

@@ -4,6 +4,9 @@ import { renderRow, type Row } from "./report.ts";
 /** Undefined unless rows are printed. A row may be added to several lists on its way to a report. */
 let printed: WeakSet<Row> | undefined;
 
+/** The real clock. A simulation replaces `performance.now` while it runs. */
+const elapsedMs = performance.now.bind(performance);
+
 /** Prints the rows that are added from now on to standard error. */
 export function showProgress(): void {
   printed = new WeakSet();
@@ -16,6 +19,6 @@ export function addRows<R extends Row>(rows: R[], ...added: NoInfer<R>[]): void 
   for (const row of added) {
     if (printed.has(row)) continue;
     printed.add(row);
-    console.error(`${Math.round(performance.now() / 1000)} s: ${renderRow(row)}`);
+    console.error(`${Math.round(elapsedMs() / 1000)} s: ${renderRow(row)}`);
   }
 }
