@@ -5,10 +5,11 @@
  * its shards. If only some shards are gone, the operator has to choose.
  */
 import type { BackupSummary } from "../../../core/mod.ts";
+import type { RestoreProgress } from "../../shared/backup/progress_record.ts";
 import { internalTypes } from "../../shared/shards/internal_types.ts";
 import { isOwnBackup } from "./own_backups.ts";
 import { mayHaveData } from "./partial_restore.ts";
-import { readProgress, type RestoreProgress } from "./restore_progress.ts";
+import { readProgress } from "./restore_progress.ts";
 import { findTarget, lostShards, shardsWithoutCopy } from "./restore_targets.ts";
 import type { Run } from "./run.ts";
 

@@ -11,6 +11,7 @@ import {
   textOf,
 } from "../../../core/mod.ts";
 import { type FileBlock, readBlocks } from "../../shared/backup/file.ts";
+import { isHalfLoaded } from "../../shared/backup/progress_record.ts";
 import { cronPaused } from "../../shared/coordination/cron_records.ts";
 import { Checklist } from "./checklist.ts";
 import { findLosses, resumeWaiting } from "./losses.ts";
@@ -18,7 +19,7 @@ import { raiseNumbers } from "./numbers.ts";
 import { Precautions, separatedTypes } from "./partial_restore.ts";
 import { checkRestore, hasData } from "./restore_checks.ts";
 import { checkSelection, planRestore, type RestorePlan, selectTypes } from "./restore_plan.ts";
-import { checkNotInterrupted, isHalfLoaded } from "./restore_progress.ts";
+import { checkNotInterrupted } from "./restore_progress.ts";
 import { Restore, type RestoreParts } from "./restore_run.ts";
 import { findScope } from "./restore_scope.ts";
 import { lostShards } from "./restore_targets.ts";

@@ -12,6 +12,7 @@ import {
 } from "../../../core/mod.ts";
 import type { ResultImage, SessionsBlock } from "../../shared/backup/blocks.ts";
 import type { FileBlock } from "../../shared/backup/file.ts";
+import { isHalfLoaded, type RestoreProgress } from "../../shared/backup/progress_record.ts";
 import { storesClosed } from "../../shared/backup/records.ts";
 import { cronPaused } from "../../shared/coordination/cron_records.ts";
 import { placementKey } from "../../shared/shards/placement.ts";
@@ -22,13 +23,7 @@ import { raiseNumbers } from "./numbers.ts";
 import type { Precautions } from "./partial_restore.ts";
 import { checkPresentData } from "./restore_checks.ts";
 import type { RestorePlan } from "./restore_plan.ts";
-import {
-  isHalfLoaded,
-  isUnfinished,
-  progressWrites,
-  type RestoreProgress,
-  scopeLabel,
-} from "./restore_progress.ts";
+import { isUnfinished, progressWrites, scopeLabel } from "./restore_progress.ts";
 import type { RestoreScope } from "./restore_scope.ts";
 import { findTarget, isHosted, lostShards } from "./restore_targets.ts";
 import type { Run } from "./run.ts";

@@ -1,11 +1,12 @@
 /** Decides which of the cluster's data a restore replaces, and which it leaves alone. */
 import type { RestoredData, RestoreOptions, TableEntry } from "../../../core/mod.ts";
 import type { RecordsBlock } from "../../shared/backup/blocks.ts";
+import type { RestoreProgress } from "../../shared/backup/progress_record.ts";
 import { internalTypes } from "../../shared/shards/internal_types.ts";
 import { lastingEntries } from "../../shared/stores/latent_tables.ts";
 import { routingTable } from "../../shared/stores/tables.ts";
 import type { RestorePlan } from "./restore_plan.ts";
-import { readProgress, type RestoreProgress } from "./restore_progress.ts";
+import { readProgress } from "./restore_progress.ts";
 import {
   findTarget,
   isHosted,

@@ -7,6 +7,7 @@ import {
   reloadGuards,
   transactions,
 } from "../../../core/mod.ts";
+import { isHalfLoaded, readStoredProgress } from "../../shared/backup/progress_record.ts";
 import { nativeMemory } from "../../shared/node/memory_shortage.ts";
 import { isReady } from "../../shared/node/readiness.ts";
 import { dropRoutes } from "./admin/drop.ts";
@@ -39,6 +40,8 @@ export function startServer(scope: ShardsScope, open: OpenShards): ShardHost {
       queries: new QueryScheduler(host),
       memoryLimitBytes: needs.settings?.memoryLimitBytes,
       isRunning: (run) => isRunning([...engines][0], run),
+      isBeingLoaded: async (type, signal) =>
+        isHalfLoaded(await readStoredProgress([...engines][0], signal), type),
       isReady: () => control === undefined || isReady(control),
     }),
   );

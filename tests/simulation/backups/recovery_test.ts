@@ -223,6 +223,29 @@ scenario("a restore of what was lost leaves the rest alone", once, async (sim) =
   await assert.rejects(bank.restore(file, { lost: true, overwrite: true }), /cannot go with/);
 });
 
+scenario("a lost type never answers as empty while it is restored", once, async (sim) => {
+  const { bank, file, values } = await shopWithBackup(sim, "w");
+  sim.crash("w");
+  bank.node.host(orders);
+  // The restore is interrupted when it has given up the lost copies, before it closes the new ones.
+  const log = bank.node.get(replicationLog);
+  const { acceptLoss } = log;
+  log.acceptLoss = async (name) => {
+    await acceptLoss.call(log, name);
+    throw new Error("interrupted");
+  };
+  await assert.rejects(bank.restore(file, { lost: true }), /interrupted/);
+  log.acceptLoss = acceptLoss;
+
+  await sim.run(10_000);
+  const [key] = numbered(1);
+  const table = bank.node.table(orders);
+  await assert.rejects(table.get(key), /is being restored/);
+  await assert.rejects(table.put(key, { n: 3 }), /is being restored/);
+  await bank.restore(file, { lost: true });
+  assert.deepEqual(await values(), { orders: [1], setting: 2, balance: 2 });
+});
+
 scenario("shards that wait for a lost node continue from their copies", once, async (sim) => {
   const { bank, file, values } = await shopWithBackup(sim, "aw");
   sim.crash("w");

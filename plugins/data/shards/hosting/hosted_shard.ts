@@ -12,7 +12,7 @@ import type { OutboxReceiver } from "../outbox/receiver.ts";
 import type { HostedFeature, ShardFeature } from "../primary/feature.ts";
 import type { Primary, PrimaryBase, TypeCode } from "../primary/primary.ts";
 import { CopyReader } from "../reads/copy_reader.ts";
-import { ShardRepair } from "../repair/shard_repair.ts";
+import { type RepairDependencies, ShardRepair } from "../repair/shard_repair.ts";
 import { CutRows, type ShardCopy } from "../store/mod.ts";
 import { Subscriptions } from "../term/subscriptions.ts";
 import { Term } from "../term/term.ts";
@@ -30,7 +30,7 @@ const recoveryMs = 1000;
 
 /** The dependencies that all shards of a type share. */
 export interface ShardDependencies
-  extends TransactionDependencies, Pick<PrimaryBase, "counters" | "isRunning"> {
+  extends TransactionDependencies, Pick<PrimaryBase, "counters" | "isRunning">, RepairDependencies {
   readonly code: TypeCode;
   readonly features: ReadonlyMap<ShardFeature, HostedFeature<unknown>>;
   readonly deadlines: Deadlines;
@@ -153,7 +153,10 @@ export class HostedShard implements ReadableState {
 
     // The code of the type: the handlers of sessions, or an engine.
     const runner = code.start(base);
-    const repair = new ShardRepair(base, (rows, signal) => runner.repair(rows, signal));
+    const repair = new ShardRepair(
+      { ...this.#dependencies, ...base },
+      (rows, signal) => runner.repair(rows, signal),
+    );
 
     // A feature gets the whole primary, including the features before it.
     const featureParts = new Map<ShardFeature, unknown>();

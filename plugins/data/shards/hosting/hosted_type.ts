@@ -194,7 +194,9 @@ export class HostedType implements StoredType, AsyncDisposable {
   get facts(): Omit<HostFacts, "freeBytes"> {
     const { session } = this.type.definition;
     const { stateVersion = 1, shards = defaultShards, partitioned = false } = session;
-    const open = this.#primaries.filter((it) => it.term.restore.phase === "open");
+    const open = this.#primaries.filter(({ term }) =>
+      term.restore.phase === "open" && !term.needsRepair
+    );
     const ofFeatures = this.features.values().map((it) => it.facts);
     const own = { stateVersion, openShards: open.length, definedLayout: { shards, partitioned } };
     return Object.assign(own, ...ofFeatures);

@@ -3,6 +3,9 @@
  *
  * The repair goes through the log in small changes. It keeps no position: each step is safe to
  * repeat, and the next primary starts from the beginning unless the repair is recorded as done.
+ *
+ * A restore gives up a lost shard before it can close it. The repair then waits, or the shard would
+ * answer as empty in between.
  */
 import { encode } from "@mycnet/protocols/codec";
 import { restoreEventFloor } from "@mycnet/protocols/coordination";
@@ -16,6 +19,7 @@ import {
   textOfReportRow,
   unreadableRows,
 } from "../store/mod.ts";
+import { beingRestored } from "../term/restore_state.ts";
 import type { ShardType } from "../term/shard_type.ts";
 import type { Term } from "../term/term.ts";
 import type { ShardParticipant } from "../transactions/shard_participant.ts";
@@ -29,8 +33,14 @@ const retryMs = 1000;
 /** The most lines in a report. The node's log has all of them. */
 const maxReportLines = 1000;
 
+/** What a repair needs of its node. */
+export interface RepairDependencies {
+  /** True if an unfinished restore replaces a type's data. */
+  readonly isBeingLoaded: (type: string, signal: AbortSignal) => Promise<boolean>;
+}
+
 /** The parts of a primary that a repair needs. */
-interface Parts {
+interface Parts extends RepairDependencies {
   readonly type: ShardType;
   readonly term: Term;
   readonly participant: ShardParticipant;
@@ -45,6 +55,7 @@ export class ShardRepair {
   readonly #repairRecords: RepairRecords;
   readonly #rows: DamagedRows;
   #failure: string | undefined;
+  #waitsForRestore = false;
   #running: AbortController | undefined;
 
   constructor(parts: Parts, repairRecords: RepairRecords) {
@@ -57,6 +68,7 @@ export class ShardRepair {
   get problem(): string | undefined {
     const { type, term } = this.#parts;
     if (!term.needsRepair) return undefined;
+    if (this.#waitsForRestore) return beingRestored(type.name);
     const text = `shard ${term.primary.shard} of "${type.name}" is being repaired after a loss`;
     return this.#failure === undefined ? text : `${text}, which has failed: ${this.#failure}`;
   }
@@ -94,7 +106,10 @@ export class ShardRepair {
     const { type: { host }, term } = this.#parts;
     while (term.isOpen && !signal.aborted) {
       try {
-        if (term.needsRepair) await this.#inSlices(this.#repair(signal), signal);
+        if (term.needsRepair) {
+          await this.#untilNoRestore(signal);
+          await this.#inSlices(this.#repair(signal), signal);
+        }
         // Also without a loss: the journal may have restored what salvage could not read.
         const isUntidy = this.#rows.keys(unreadableRows).some(() => true);
         if (isUntidy) await this.#inSlices(this.#rows.deleteAll(unreadableRows), signal);
@@ -104,6 +119,17 @@ export class ShardRepair {
         await host.sleep(retryMs, term.primary.signal).catch(() => {});
       }
     }
+  }
+
+  /** Waits while a restore replaces the type. That aborts `signal` once it closes the shard. */
+  async #untilNoRestore(signal: AbortSignal): Promise<void> {
+    const { type, term, isBeingLoaded } = this.#parts;
+    while (await isBeingLoaded(type.name, term.primary.signal)) {
+      this.#waitsForRestore = true;
+      await type.host.sleep(retryMs, term.primary.signal);
+      signal.throwIfAborted();
+    }
+    this.#waitsForRestore = false;
   }
 
   /** Runs steps no faster than the log and the database take their writes. */

@@ -69,7 +69,7 @@ export interface HostFacts {
   readonly freeBytes: number | undefined;
   /** The part of that which data must not grow into. */
   readonly reserveBytes?: number | undefined;
-  /** The number of shards that it leads and that no restore has closed. */
+  /** The number of shards that it leads and that no restore or repair keeps closed. */
   readonly openShards: number;
   /** The layout in its definition. */
   readonly definedLayout: SessionLayout;

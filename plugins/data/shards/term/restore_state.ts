@@ -37,14 +37,17 @@ export function restoreRow(state: RestoreState): Row {
   return { key: row, value: encode(state), due: 0 };
 }
 
+/** Returns why a shard does not answer during a restore. */
+export function beingRestored(type: string): string {
+  return `"${type}" is being restored; if \`mycnet restore\` was interrupted, run it again`;
+}
+
 /** Returns why a shard runs no timers, if it does not. */
 export function restoreProblem(
   type: string,
   { phase, isPaused, resharding }: RestoreState,
 ): string | undefined {
   if (resharding !== undefined) return `"${type}" is being resharded`;
-  if (phase !== "open") {
-    return `"${type}" is being restored; if \`mycnet restore\` was interrupted, run it again`;
-  }
+  if (phase !== "open") return beingRestored(type);
   if (isPaused) return `the timers of "${type}" are paused until \`mycnet restore --unpause\``;
 }
