@@ -83,7 +83,6 @@ async function measure(sim: Simulation, nodes: number): Promise<Row[]> {
       (after[key] - before[key]) / (among[key as keyof typeof among] ?? workers),
     ]);
     addRows(rows, { nodes, phase, settled, ...Object.fromEntries(shares) });
-    console.error(`${nodes} nodes: ${phase}: ${JSON.stringify(rows.at(-1))}`);
     await cluster.check();
     await sim.run(10_000);
   }
