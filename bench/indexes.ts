@@ -2,7 +2,7 @@
  * Indexes of sessions: updates, queries, live queries and builds, beside a type without indexes and
  * beside PostgreSQL.
  *
- *     deno run -A bench/indexes.ts [--seconds 2] [--rounds 4] [--size 300000] [--json]
+ *     deno run -A bench/indexes.ts [--seconds 2] [--rounds 3] [--size 300000] [--json]
  *
  * A turn lasts `--seconds`, and a query matches about 50 sessions. Live queries of other values should
  * cost an update nothing, so their row is a control for the noise. Floor: finding that no indexed
@@ -29,6 +29,8 @@ type Cluster = Awaited<ReturnType<typeof startOurs>>;
 const program = new URL("./programs/indexes.ts", import.meta.url);
 const callers = 256;
 const watchers = 5000;
+/** Merges of index entries slow updates for seconds at a time, so those turns are this much longer. */
+const indexedTurns = 3;
 
 /** What the parts of the benchmark share. */
 interface Setup {
@@ -122,7 +124,8 @@ async function queryRows(setup: Setup): Promise<Row[]> {
 /** Writes are deferred, so each side first runs long enough to pay for its own. */
 async function rateOf(on: Program, what: string, ms: number): Promise<number> {
   await run(on, what, callers, ms / 2);
-  return (await run(on, what, callers, ms)).perSecond;
+  const turnMs = /toggle/i.test(what) ? indexedTurns * ms : ms;
+  return (await run(on, what, callers, turnMs)).perSecond;
 }
 
 async function updateRows(setup: Setup): Promise<Row[]> {
@@ -234,6 +237,6 @@ export async function benchIndexes(options: BenchOptions): Promise<Report> {
 if (import.meta.main) {
   await runBenches([benchIndexes], {
     takesMinutes: 5,
-    defaults: { seconds: 2, rounds: 4, size: 300_000 },
+    defaults: { seconds: 2, rounds: 3, size: 300_000 },
   });
 }
