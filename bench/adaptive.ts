@@ -207,7 +207,7 @@ export async function benchAlgorithms({ seconds }: BenchOptions): Promise<Report
 
 if (import.meta.main) {
   await runBenches([benchAdaptive, benchSignatures, benchAlgorithms], {
-    takesMinutes: 5,
+    takesMinutes: 2,
     defaults: { seconds: 1 },
   });
 }

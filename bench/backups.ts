@@ -218,7 +218,7 @@ export async function benchBackups(options: BenchOptions): Promise<Report> {
 
 if (import.meta.main) {
   await runBenches([benchBackups], {
-    takesMinutes: 5,
+    takesMinutes: 3,
     defaults: { seconds: 1, rounds: 3, size: 300_000 },
   });
 }

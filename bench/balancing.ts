@@ -174,4 +174,4 @@ export async function benchBalancing(
   };
 }
 
-if (import.meta.main) await runBenches([benchBalancing], { takesMinutes: 5 });
+if (import.meta.main) await runBenches([benchBalancing], { takesMinutes: 2 });

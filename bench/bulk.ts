@@ -86,5 +86,5 @@ async function measure(
 }
 
 if (import.meta.main) {
-  await runBenches([benchBulk], { takesMinutes: 5, defaults: { seconds: 2, rounds: 4 } });
+  await runBenches([benchBulk], { takesMinutes: 1, defaults: { seconds: 2, rounds: 4 } });
 }

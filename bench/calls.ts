@@ -132,4 +132,4 @@ async function loaded(
   return { ...result, cpuNs: 1000 * total / result.calls };
 }
 
-if (import.meta.main) await runBenches([benchCalls], { takesMinutes: 5, defaults: { rounds: 5 } });
+if (import.meta.main) await runBenches([benchCalls], { takesMinutes: 3, defaults: { rounds: 5 } });

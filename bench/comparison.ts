@@ -120,5 +120,5 @@ async function measure(
 }
 
 if (import.meta.main) {
-  await runBenches([benchComparison], { takesMinutes: 5, defaults: { rounds: 4 } });
+  await runBenches([benchComparison], { takesMinutes: 2, defaults: { rounds: 4 } });
 }

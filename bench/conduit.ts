@@ -163,5 +163,5 @@ export async function benchConduit(options: BenchOptions): Promise<Report> {
 }
 
 if (import.meta.main) {
-  await runBenches([benchConduit], { takesMinutes: 5, defaults: { seconds: 4, rounds: 4 } });
+  await runBenches([benchConduit], { takesMinutes: 3, defaults: { seconds: 4, rounds: 4 } });
 }

@@ -213,7 +213,7 @@ async function startEtcd(stack: AsyncDisposableStack, { install }: BenchOptions)
 
 if (import.meta.main) {
   await runBenches([benchCoordination], {
-    takesMinutes: 5,
+    takesMinutes: 3,
     defaults: { seconds: 4, rounds: 4, runs: 10 },
   });
 }

@@ -2,7 +2,7 @@
  * What the dashboard costs: its files, the time to its first picture, a node that is watched beside
  * one that is not, and a browser that shows a thousand nodes.
  *
- *     deno run -A bench/dashboard.ts [--seconds 2] [--json]
+ *     deno run -A bench/dashboard.ts [--seconds 10] [--json]
  *
  * Five processes with keys gossip and have nothing else to do; this file is their program too. Each
  * of the ten dashboards has a browser context, and so a stream, of its own. The thousand nodes are made
@@ -153,5 +153,5 @@ if (import.meta.main) {
     await using node = await startNode(programArgument<BenchNode>());
     const ready = { admin: node.adminAddress, address: node.addresses[0], pid: Deno.pid };
     await serveCommands(ready, { cpu: cpuUs, crowd: () => showCrowd(node, 1000) });
-  } else await runBenches([benchDashboard], { takesMinutes: 5, defaults: { seconds: 2 } });
+  } else await runBenches([benchDashboard], { takesMinutes: 3, defaults: { seconds: 10 } });
 }

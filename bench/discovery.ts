@@ -93,4 +93,4 @@ async function measure(starts: number, port: number, plugins: object): Promise<n
   return took;
 }
 
-if (import.meta.main) await runBenches([benchDiscovery], { takesMinutes: 5 });
+if (import.meta.main) await runBenches([benchDiscovery], { takesMinutes: 1 });

@@ -48,4 +48,4 @@ export async function benchFailover(): Promise<Report> {
   };
 }
 
-if (import.meta.main) await runBenches([benchFailover], { takesMinutes: 5 });
+if (import.meta.main) await runBenches([benchFailover], { takesMinutes: 2 });

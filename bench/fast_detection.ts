@@ -55,5 +55,5 @@ function measure(config: SwimConfig, options: BenchOptions): Record<string, numb
 }
 
 if (import.meta.main) {
-  await runBenches([benchFastDetection], { takesMinutes: 5, defaults: { slow: [16] } });
+  await runBenches([benchFastDetection], { takesMinutes: 2, defaults: { slow: [16] } });
 }

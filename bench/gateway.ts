@@ -170,5 +170,5 @@ if (import.meta.main) {
       { stateDir?: string; hasMiddleware?: boolean }
     >();
     await (stateDir === undefined ? runHono(hasMiddleware) : runNode(stateDir));
-  } else await runBenches([benchGateway], { takesMinutes: 5, defaults: { rounds: 4 } });
+  } else await runBenches([benchGateway], { takesMinutes: 2, defaults: { rounds: 4 } });
 }

@@ -124,5 +124,5 @@ export async function benchInstalled({ starts }: BenchOptions): Promise<Report> 
 }
 
 if (import.meta.main) {
-  await runBenches([benchInstalled], { takesMinutes: 5, defaults: { starts: 5 } });
+  await runBenches([benchInstalled], { takesMinutes: 2, defaults: { starts: 5 } });
 }

@@ -77,4 +77,4 @@ export async function benchMessageCounts(): Promise<Report> {
   };
 }
 
-if (import.meta.main) await runBenches([benchMessageCounts], { takesMinutes: 5 });
+if (import.meta.main) await runBenches([benchMessageCounts], { takesMinutes: 1 });

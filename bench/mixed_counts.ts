@@ -62,4 +62,4 @@ export async function benchMixedCounts({ seconds }: BenchOptions): Promise<Repor
   };
 }
 
-if (import.meta.main) await runBenches([benchMixedCounts], { takesMinutes: 5 });
+if (import.meta.main) await runBenches([benchMixedCounts], { takesMinutes: 1 });

@@ -18,7 +18,7 @@ const quoted: readonly string[] = [
   "conduit",
   "work_rates",
   "queues",
-  "installed",
+  "start",
 ];
 
 /** Returns true if the benchmark has succeeded. */
@@ -36,7 +36,7 @@ if (import.meta.main) {
     console.error(`The README has no figure of "${unknown}". Choose from ${quoted.join(", ")}.`);
     Deno.exit(2);
   }
-  if (Deno.args.length === 0) console.log("This takes about 40 minutes on two cores.");
+  if (Deno.args.length === 0) console.log("This takes about 30 minutes on two cores.");
   console.log("Keep the machine idle meanwhile.");
   for (const name of Deno.args.length === 0 ? quoted : Deno.args) {
     if (!await execute(name)) Deno.exitCode = 1;

@@ -168,7 +168,7 @@ export function benchPathCost({ seconds, rounds }: BenchOptions): Promise<Report
 
 if (import.meta.main) {
   await runBenches([benchFailover, benchRelayRoute, benchPathCost], {
-    takesMinutes: 5,
+    takesMinutes: 4,
     defaults: { minutes: 1 },
   });
 }

@@ -85,5 +85,5 @@ async function measure(
 }
 
 if (import.meta.main) {
-  await runBenches([benchOneWay], { takesMinutes: 5, defaults: { seconds: 2, rounds: 4 } });
+  await runBenches([benchOneWay], { takesMinutes: 1, defaults: { seconds: 2, rounds: 4 } });
 }

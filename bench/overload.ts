@@ -87,5 +87,5 @@ async function measure(
 }
 
 if (import.meta.main) {
-  await runBenches([benchOverload], { takesMinutes: 5, defaults: { seconds: 2 } });
+  await runBenches([benchOverload], { takesMinutes: 3, defaults: { seconds: 2 } });
 }

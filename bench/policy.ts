@@ -157,7 +157,7 @@ if (import.meta.main) {
     const { hub, devices = 0 } = programArgument<Role>();
     await (hub === undefined ? runHub() : runFleet(hub, devices));
   } else {await runBenches([benchPolicy], {
-      takesMinutes: 5,
+      takesMinutes: 1,
       defaults: { seconds: 10, rounds: 10 },
     });}
 }

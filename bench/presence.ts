@@ -10,7 +10,7 @@ import { z } from "zod";
 import type { Node } from "../mod.ts";
 import { peers, spores } from "../plugin.ts";
 import { simulate, simulatedNode, type Simulation } from "../simulation.ts";
-import { memory } from "./lib/memory.ts";
+import { memory, requireCollectFlag } from "./lib/memory.ts";
 import { addRows } from "./lib/progress.ts";
 import type { Cell, Report, Row } from "./lib/report.ts";
 import { runBenches } from "./lib/run.ts";
@@ -137,4 +137,7 @@ function bytesSent(nodes: readonly Node[]): number {
   return links.reduce((sum, it) => sum + it.bytesSent, 0);
 }
 
-if (import.meta.main) await runBenches([benchPresence], { takesMinutes: 5 });
+if (import.meta.main) {
+  requireCollectFlag();
+  await runBenches([benchPresence], { takesMinutes: 2 });
+}

@@ -155,7 +155,7 @@ async function backlog({ client, voters }: Cluster, { seconds }: BenchOptions): 
 
 if (import.meta.main) {
   await runBenches([benchQueues], {
-    takesMinutes: 5,
+    takesMinutes: 4,
     defaults: { seconds: 1, rounds: 4, runs: 1 },
   });
 }

@@ -203,5 +203,5 @@ async function withAddressChanges([caller]: Pair, network: Namespaces, ms: numbe
 }
 
 if (import.meta.main) {
-  await runBenches([benchQuic], { takesMinutes: 5, defaults: { seconds: 1.5, rounds: 3 } });
+  await runBenches([benchQuic], { takesMinutes: 3, defaults: { seconds: 1.5, rounds: 3 } });
 }

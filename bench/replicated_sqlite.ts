@@ -89,7 +89,7 @@ export async function benchReplicatedSqlite({ rounds, seconds }: BenchOptions): 
 
 if (import.meta.main) {
   await runBenches([benchReplicatedSqlite], {
-    takesMinutes: 5,
+    takesMinutes: 2,
     defaults: { rounds: 4, seconds: 2 },
   });
 }

@@ -225,5 +225,5 @@ export async function benchReplication(options: BenchOptions): Promise<Report> {
 }
 
 if (import.meta.main) {
-  await runBenches([benchReplication], { takesMinutes: 5, defaults: { rounds: 3 } });
+  await runBenches([benchReplication], { takesMinutes: 2, defaults: { rounds: 3 } });
 }

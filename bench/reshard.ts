@@ -114,4 +114,4 @@ export async function benchReshard({ size }: BenchOptions): Promise<Report> {
   };
 }
 
-if (import.meta.main) await runBenches([benchReshard], { takesMinutes: 5 });
+if (import.meta.main) await runBenches([benchReshard], { takesMinutes: 3 });

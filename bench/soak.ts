@@ -12,7 +12,7 @@ import { type Census, takeCensus } from "./lib/resource_usage.ts";
 import { Churn } from "./lib/churn.ts";
 import { delay } from "./lib/delay.ts";
 import { growthOf, type Sample } from "./lib/growth.ts";
-import { collectFlag } from "./lib/memory.ts";
+import { requireCollectFlag } from "./lib/memory.ts";
 import type { BenchOptions } from "./lib/options.ts";
 import type { Report } from "./lib/report.ts";
 import { runBenches } from "./lib/run.ts";
@@ -83,10 +83,7 @@ export async function benchSoak({ minutes }: BenchOptions): Promise<Report> {
 }
 
 if (import.meta.main) {
-  if ((globalThis as { gc?: unknown }).gc === undefined) {
-    console.error(`the soak needs ${collectFlag}: run \`deno task soak\``);
-    Deno.exit(2);
-  }
+  requireCollectFlag();
   const [report] = await runBenches([benchSoak], { takesMinutes: 5 });
   if (report!.rows.some((it) => it.verdict === grown)) Deno.exit(1);
 }

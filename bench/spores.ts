@@ -115,4 +115,4 @@ function pushPull(nodes: number): number {
   return 2 * writer.at / pushPullMs(swimPresets.lan.pushPullIntervalMs, nodes) * 1000;
 }
 
-if (import.meta.main) await runBenches([benchSpores], { takesMinutes: 5 });
+if (import.meta.main) await runBenches([benchSpores], { takesMinutes: 1 });

@@ -170,7 +170,7 @@ async function benchTypes({ starts }: BenchOptions): Promise<Report> {
 
 if (import.meta.main) {
   await runBenches([benchInstalled, benchStart, benchTypes], {
-    takesMinutes: 5,
+    takesMinutes: 2,
     defaults: { starts: 5 },
   });
 }

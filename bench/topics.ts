@@ -109,7 +109,7 @@ export async function benchTopics(
 
 if (import.meta.main) {
   await runBenches([benchTopics, (it) => benchReleaseRates(it, ["messages"])], {
-    takesMinutes: 5,
+    takesMinutes: 2,
     defaults: { seconds: 1.5, rounds: 4 },
   });
 }

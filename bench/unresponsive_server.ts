@@ -126,4 +126,4 @@ async function allAnswer(client: Program): Promise<void> {
   }
 }
 
-if (import.meta.main) await runBenches([benchUnresponsiveServer], { takesMinutes: 5 });
+if (import.meta.main) await runBenches([benchUnresponsiveServer], { takesMinutes: 3 });

@@ -149,7 +149,7 @@ async function theirs(boot: readonly string[], times: number): Promise<number[]>
 
 if (import.meta.main) {
   if (Deno.env.has("MYCNET_BESIDE_BRIDGE")) {
-    await runBenches([benchVm], { takesMinutes: 5, defaults: { starts: 3 } });
+    await runBenches([benchVm], { takesMinutes: 1, defaults: { starts: 3 } });
   } else {
     Deno.env.set("MYCNET_BESIDE_BRIDGE", "1");
     const own = ["run", "--allow-all", import.meta.filename!, ...Deno.args];

@@ -12,6 +12,13 @@ export interface Memory {
 /** The flag that {@linkcode memory} needs in order to collect. */
 export const collectFlag = "--v8-flags=--expose-gc";
 
+/** Ends the program if {@linkcode memory} cannot collect, since it would count garbage as held. */
+export function requireCollectFlag(): void {
+  if ("gc" in globalThis) return;
+  console.error(`This benchmark measures memory. Give \`deno run\` the flag ${collectFlag}.`);
+  Deno.exit(2);
+}
+
 /** Reads both. */
 export function memory(): Memory {
   const { rss } = Deno.memoryUsage();
