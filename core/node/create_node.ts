@@ -159,6 +159,7 @@ class NodeAssembly {
     const apply = () => this.configurator.applyFile(source.file);
     const booting = bootWhenClockIsSet(host, signal, apply).finally(() => warmingUp);
     if (signal !== undefined) {
+      // An abort takes effect only after the grace, so that a normal boot can finish.
       const waitUnlessAborted = () => orAborted(booting, signal);
       await raceTimeout<unknown>(host, bootGraceMs, booting, waitUnlessAborted);
     }
@@ -194,7 +195,7 @@ class NodeAssembly {
       join: (seeds) => joiner.join(seeds),
       leave: (reason, options) => {
         const left = this.node.cluster.leave(reason);
-        // A stop limits the time that the leave gets to move the node's data.
+        // With `force` the node also stops, which limits the time that the leave gets to move data.
         return options?.force ? this.node.stop(reason) : left;
       },
     });

@@ -28,7 +28,7 @@ interface Pacing {
   readonly tickEnds: number[];
   ticksSinceProgress: number;
   /** The current period in which the learner must gain. */
-  trial: { ticks: number; readonly startLagBytes: number };
+  trial: { ticks: number; readonly startMaxLagBytes: number };
 }
 
 /** The shard runs at full speed in every phase but `pacing`. */
@@ -52,7 +52,7 @@ export class CatchUpPace {
     return this.#phase.name === "pacing";
   }
 
-  /** The learner has acknowledged `ackedBytes`, so its lag must shrink by half of that. */
+  /** Lowers the allowed lag by half of `ackedBytes`. The other half is left for new commits. */
   handleProgress(ackedBytes: number, lagBytes: number): void {
     const phase = this.#phase;
     switch (phase.name) {
@@ -61,7 +61,7 @@ export class CatchUpPace {
       case "stalled":
         return this.#startPacing(lagBytes);
       case "pacing": {
-        // The new limit leaves room for commits above the present lag, but at most for one burst.
+        // Keep the limit between the present lag and one burst above it.
         const roomBytes = phase.maxLagBytes - ackedBytes / 2 - lagBytes;
         phase.maxLagBytes = lagBytes + Math.max(0, Math.min(roomBytes, burstBytes));
         phase.ticksSinceProgress = 0;
@@ -102,7 +102,7 @@ export class CatchUpPace {
   }
 
   #startPacing(maxLagBytes: number): void {
-    const trial = { ticks: 0, startLagBytes: maxLagBytes };
+    const trial = { ticks: 0, startMaxLagBytes: maxLagBytes };
     this.#phase = { name: "pacing", maxLagBytes, tickEnds: [], ticksSinceProgress: 0, trial };
   }
 
@@ -115,8 +115,8 @@ export class CatchUpPace {
 
     pacing.trial.ticks++;
     if (pacing.trial.ticks < trialTicks) return;
-    const hasGained = pacing.maxLagBytes < pacing.trial.startLagBytes;
-    if (hasGained) pacing.trial = { ticks: 0, startLagBytes: pacing.maxLagBytes };
+    const hasGained = pacing.maxLagBytes < pacing.trial.startMaxLagBytes;
+    if (hasGained) pacing.trial = { ticks: 0, startMaxLagBytes: pacing.maxLagBytes };
     else this.#endPacing({ name: "resting", ticksLeft: restTicks });
   }
 

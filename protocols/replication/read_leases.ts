@@ -22,8 +22,8 @@
  * - Before it adds a host, it waits until all its leases have ended. The new member has promised
  *   nothing, and could drop a host that still holds one.
  * - Before it leads under a record, it waits until its leases to hosts outside that record have
- *   ended, because a write from before its restart may have made the record. After a handover, the
- *   previous primary has already waited for those hosts.
+ *   ended, because it may have proposed that record itself, and then restarted. After a handover,
+ *   the previous primary has already waited for those hosts.
  * - After a restart it has forgotten its leases, and behaves as if it had just granted all.
  *
  * One question to each host covers all shards of a log. Writes never use a lease.
@@ -166,6 +166,7 @@ export class ReadLeases {
     const { shard, version, sequence, round } = read;
     const { record, applied } = this.#shards[shard];
     if (record?.version !== version || !this.#hasOwnCopy(shard)) return "refused";
+    // First check the membership, and then whether the copy is fresh.
     const isConfirmed = round === noRound || this.#hasLease(shard, version, time);
     const membership = isConfirmed ? "current" : this.#outcomeOfRound(read);
     if (membership !== "current") return membership;
@@ -175,7 +176,8 @@ export class ReadLeases {
   /**
    * Starts a round, and returns the question for each host.
    * @param shards those that reads wait for. A round with a lease covers all.
-   * @param leaseMs 0 gives up all leases, so that their grantors need not wait for them.
+   * @param leaseMs `readLeaseMs` asks for leases. 0 gives up all leases, so that their grantors need
+   *   not wait for them.
    * @param wantsCommits see `LeaseQuestion.wantsCommits`.
    */
   nextRound(

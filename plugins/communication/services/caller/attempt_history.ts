@@ -1,5 +1,5 @@
 import type { AttemptFailure } from "./attempts.ts";
-import { needsOtherCode } from "./failure_kinds.ts";
+import { isIncompatibleNode } from "./failure_kinds.ts";
 
 /** What the attempts of one call have shown so far. */
 export class AttemptHistory {
@@ -16,6 +16,6 @@ export class AttemptHistory {
   addFailure(failure: AttemptFailure): void {
     this.lastFailure = failure;
     if (failure.mayHaveRun) this.mayHaveRun = true;
-    if (!needsOtherCode(failure)) this.hasTransientFailure = true;
+    if (!isIncompatibleNode(failure)) this.hasTransientFailure = true;
   }
 }

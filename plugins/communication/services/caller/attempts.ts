@@ -153,7 +153,7 @@ export interface CallPlan {
   /**
    * True if the timeout covers only a server's acceptance of the stream, and not its first item.
    */
-  readonly patient: boolean;
+  readonly timeoutEndsOnAccept: boolean;
   /** See `GatewayTerms.isRequired`. */
   readonly needsAuthorize: boolean;
   readonly signal: AbortSignal | undefined;

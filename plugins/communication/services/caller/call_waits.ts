@@ -27,13 +27,13 @@ export class CallWaits implements Disposable {
   }
 
   /** Has the call failed if this node stops. One in flight learns that from its link instead. */
-  park(): void {
+  failOnNodeStop(): void {
     if (this.#isParked) return;
     this.#isParked = true;
     this.#deps.parking.enter(this.#call);
   }
 
-  unpark(): void {
+  ignoreNodeStop(): void {
     if (!this.#isParked) return;
     this.#isParked = false;
     this.#deps.parking.leave(this.#call);
@@ -55,14 +55,14 @@ export class CallWaits implements Disposable {
 
   /** Calls `resume` once no related call is in flight. */
   awaitRelated(key: NonNullable<CallPlan["related"]>, resume: () => void): void {
-    this.park();
+    this.failOnNodeStop();
     this.#related = this.#deps.related.wait(key, resume);
   }
 
   /** Calls `check` at each change of the directory. Returns false if too many calls wait. */
   watchDirectory(service: string, check: () => void): boolean {
     this.#onDirectoryChange = check;
-    this.park();
+    this.failOnNodeStop();
     if (this.#deps.routing.wait(service, check)) return true;
     this.#onDirectoryChange = undefined;
     return false;
@@ -75,7 +75,7 @@ export class CallWaits implements Disposable {
   }
 
   [Symbol.dispose](): void {
-    this.unpark();
+    this.ignoreNodeStop();
     this.cancelPause();
     this.failoverWait?.cancel();
     this.#related?.[Symbol.dispose]();

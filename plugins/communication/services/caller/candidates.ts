@@ -68,7 +68,7 @@ export class Candidates {
   }
 
   /** Sets the node for later calls with the same idempotency key. */
-  pinKey(node: PinnedNode["node"]): void {
+  pinLaterCalls(node: PinnedNode["node"]): void {
     if (this.#pin !== undefined) this.#pin.node = node;
   }
 

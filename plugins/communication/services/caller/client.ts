@@ -410,7 +410,7 @@ export class Caller {
     return {
       target,
       timeoutMs: ambient === undefined ? ownMs : Math.min(ownMs, ambient.deadline()),
-      patient: givenMs === undefined && target.streaming,
+      timeoutEndsOnAccept: givenMs === undefined && target.streaming,
       needsAuthorize: terms?.isRequired === true,
       signal: options.signal,
       priority,

@@ -8,7 +8,7 @@ export function isFenceRefusal(failure: AttemptFailure): boolean {
 }
 
 /** True if a node works, but its version of the program or its plugins cannot answer the call. */
-export function needsOtherCode(failure: AttemptFailure): boolean {
+export function isIncompatibleNode(failure: AttemptFailure): boolean {
   const reason = statedReason(failure);
   return reason === "newer_state" || reason === "incompatible_field" || isFenceRefusal(failure);
 }

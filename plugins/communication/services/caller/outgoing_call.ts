@@ -68,9 +68,9 @@ import { spreadCall } from "../../../shared/network/spreading_link.ts";
 import { AttemptHistory } from "./attempt_history.ts";
 import {
   isFenceRefusal,
+  isIncompatibleNode,
   isQuorumRefusal,
   isStillServing,
-  needsOtherCode,
 } from "./failure_kinds.ts";
 import { CallReport } from "./call_report.ts";
 import { CallWaits } from "./call_waits.ts";
@@ -234,7 +234,7 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
     if (this.over || this.#streamPhase === "flowing") return;
     if (this.#streamPhase === "requested") this.#node!.serves();
     this.#streamPhase = "accepted";
-    if (this.plan.patient) this.#expireIn(Infinity);
+    if (this.plan.timeoutEndsOnAccept) this.#expireIn(Infinity);
     this.args.accepted?.();
   }
 
@@ -242,7 +242,7 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
     const { target } = this.plan;
     if (this.over || !target.idempotent || target.streaming || this.#hasMovedItems) return;
     const leftMs = this.plan.timeoutMs - this.spentMs;
-    this.#wait().pause(leftMs / 2, () => this.#leaveSilent());
+    this.#ensureWaits().pause(leftMs / 2, () => this.#leaveSilent());
   }
 
   response(fields: MessageFields, body: Uint8Array): void {
@@ -324,15 +324,16 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
     if (this.over) return;
     if (node === undefined && relatedNode !== undefined) return this.#waitForRelated();
     if (node === undefined) {
-      if (this.#candidates.excluded === undefined) this.#waitForServer();
-      else this.#endRound();
+      const hasTriedNode = this.#candidates.excluded !== undefined;
+      if (hasTriedNode) this.#endRound();
+      else this.#waitForServer();
       return;
     }
     if (this.#node !== undefined && this.#node !== node) {
       this.#report?.moved(this.#node.id, node.id);
     }
     this.#node = node;
-    this.#candidates.pinKey(this.#candidates.bound ?? node);
+    this.#candidates.pinLaterCalls(this.#candidates.bound ?? node);
     this.#history.attempts++;
     if (plan.related !== undefined) {
       deps.related.enter(plan.related, node.id);
@@ -347,7 +348,7 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
     if (this.over) return;
     const link = this.#linkWithRoom(node, nodeLink);
     if (link instanceof Promise) return this.#openLater(node, link);
-    this.#waits?.unpark();
+    this.#waits?.ignoreNodeStop();
     const { bound } = this.#candidates;
     const hasRestarted = bound !== undefined && link.peer.generation !== bound.generation;
     if (hasRestarted) {
@@ -381,7 +382,8 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
 
   #send(node: ServerNode, link: PeerLink, differences: FieldComparison | undefined): void {
     this.#link = link;
-    this.#candidates.pinKey(link.peer);
+    // Pin again, now that the link shows the node's generation.
+    this.#candidates.pinLaterCalls(link.peer);
     const { plan } = this;
     const { target, ambient } = plan;
     const fields: MessageFields = {
@@ -426,7 +428,7 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
    * Opens the exchange once the link is ready, unless the node no longer serves the method by then.
    */
   #openLater(node: ServerNode, ready: Promise<PeerLink>): void {
-    this.#wait().park();
+    this.#ensureWaits().failOnNodeStop();
     const open = (link: PeerLink) => {
       if (this.over) return;
       const { target, balancer } = this.plan;
@@ -457,7 +459,7 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
 
   #attemptFailed(failure: AttemptFailure): void {
     const { code } = failure;
-    const isServersFault = serverFailures.has(code) && !needsOtherCode(failure);
+    const isServersFault = serverFailures.has(code) && !isIncompatibleNode(failure);
     if (isServersFault || isQuorumRefusal(failure)) this.#blame(code);
     else if (code !== "link_lost") this.#recordDeclined();
     this.#leaveExchange();
@@ -495,12 +497,14 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
       return this.#candidates.hasOtherThan(this.#node!.id, "any");
     }
     if (isQuorumRefusal(failure)) return this.#candidates.hasOtherThan(this.#node!.id, "reachable");
-    if (isFenceRefusal(failure) || (!failure.sent && needsOtherCode(failure))) {
+    // The node cannot check the fencing token, or would drop a field of the input.
+    if (isFenceRefusal(failure) || (!failure.sent && isIncompatibleNode(failure))) {
       // A node that has failed for another reason may understand the call in the next round.
       if (this.#history.hasTransientFailure) return true;
       return this.#candidates.hasOtherThan(this.#node!.id, "any");
     }
-    const seeksNewerCode = this.plan.target.idempotent && needsOtherCode(failure);
+    // The node's code is too old for the call. Trying another uses no retry budget.
+    const seeksNewerCode = this.plan.target.idempotent && isIncompatibleNode(failure);
     if (seeksNewerCode && this.#candidates.hasOtherThan(this.#node!.id, "any")) return true;
     return this.#retries.allowed(failure, host.now(), this.#link?.peer);
   }
@@ -511,7 +515,7 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
     const { host } = this.deps;
     const node = this.#node!.id;
     const { target } = this.plan;
-    // Only that node knows whether the call ran, so it is pinned there.
+    // Only that node knows whether the call ran, so the call is bound to it.
     if (failure.mayHaveRun && !target.idempotent) {
       this.#candidates.bound = { id: node, generation: this.#link!.peer.generation };
     } else {
@@ -521,7 +525,7 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
     if (this.#streamPhase === "accepted") {
       // The next server gets the full timeout to accept the stream.
       this.#streamPhase = "requested";
-      if (this.plan.patient) this.#expireIn(this.plan.timeoutMs);
+      if (this.plan.timeoutEndsOnAccept) this.#expireIn(this.plan.timeoutMs);
     }
     this.#report?.retried(node, failure.code, this.#history.attempts);
     if (this.#candidates.awaited !== undefined) this.#endRound();
@@ -543,7 +547,7 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
   #updateAwaitedNode(node: string, failure: AttemptFailure): void {
     const { sent, code, mayHaveRun } = failure;
     const isUnanswered = !sent || code === "link_lost" || (code === "unavailable" && !mayHaveRun);
-    const isUnavailable = isUnanswered && !needsOtherCode(failure);
+    const isUnavailable = isUnanswered && !isIncompatibleNode(failure);
     const mayStartWait = this.plan.waitMs !== 0 && this.#waits?.failoverWait === undefined;
     if (!isUnavailable) this.#candidates.awaited = undefined;
     else if (mayStartWait) this.#awaitNode(node);
@@ -552,7 +556,7 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
   /** Tries only this node for `waitMs`, and then the others. */
   #awaitNode(node: string): void {
     this.#candidates.awaited = node;
-    const waits = this.#wait();
+    const waits = this.#ensureWaits();
     waits.failoverWait = this.deps.deadlines.add(this.plan.waitMs, () => {
       this.#candidates.awaited = undefined;
       this.#candidates.exclude(node);
@@ -567,7 +571,7 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
 
   #waitForRelated(): void {
     const { deps, plan } = this;
-    this.#wait().awaitRelated(plan.related!, () => {
+    this.#ensureWaits().awaitRelated(plan.related!, () => {
       this.#candidates.excluded = undefined;
       this.#tryNext(deps.host.now());
     });
@@ -580,12 +584,12 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
   }
 
   #tryNextAfter(pauseMs: number): void {
-    this.#wait().park();
-    this.#wait().pause(pauseMs, () => this.#tryNext(this.deps.host.now()));
+    this.#ensureWaits().failOnNodeStop();
+    this.#ensureWaits().pause(pauseMs, () => this.#tryNext(this.deps.host.now()));
   }
 
   #waitForServer(): void {
-    const waits = this.#wait();
+    const waits = this.#ensureWaits();
     if (waits.lacksServer) return;
     const { routing, host } = this.deps;
     const { balancer, target } = this.plan;
@@ -602,7 +606,7 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
     );
   }
 
-  #wait(): CallWaits {
+  #ensureWaits(): CallWaits {
     return this.#waits ??= new CallWaits(this.deps, this);
   }
 
@@ -679,7 +683,7 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
     if (this.over) return;
     const { exchange } = this;
     this.#finish();
-    if (error?.mayHaveRun === false) this.#candidates.pinKey(undefined);
+    if (error?.mayHaveRun === false) this.#candidates.pinLaterCalls(undefined);
     this.#endSpan(error);
     if (reset !== undefined) exchange?.reset(reset);
     if (error === undefined) return;

@@ -171,7 +171,7 @@ export class Subscription extends OutgoingSessionCall {
     if (!isFirst) return;
     const { shareable } = this.args;
     this.#isShareable = shareable !== undefined && typeof feed === "string";
-    if (this.plan.patient || this.#isShareable) this.expireIn(Infinity);
+    if (this.plan.timeoutEndsOnAccept || this.#isShareable) this.expireIn(Infinity);
     if (this.#isShareable) shareable!(feed!);
     this.args.subscribed?.(this.#position);
   }

@@ -34,7 +34,7 @@ import { authorizeMessage, type Call } from "./call.ts";
 import { Deliveries, type StageContext } from "./deliveries.ts";
 import { gatewayMethods } from "./gateway_methods.ts";
 import { repairRuns } from "./repair.ts";
-import { prefetchRun, requests, runRequests, shardRequests } from "./requests.ts";
+import { prefetchRun, requests, requestsNeedingRun, shardRequests } from "./requests.ts";
 import { ShardRuns } from "./shard_runs.ts";
 
 /** How long health reports a failed request, in ms. It is sent again within that time. */
@@ -277,7 +277,7 @@ export class HostedWorkflow implements WorkflowContext {
       return requests[method as keyof typeof requests](call, input as never);
     };
     try {
-      const caughtUp = deliveries.beforeRequest(call, runRequests.includes(method));
+      const caughtUp = deliveries.beforeRequest(call, requestsNeedingRun.includes(method));
       if (isQuery(method, input)) {
         await caughtUp;
         return await runs.shard.query(`listings of ${this.name}`, context, answer);

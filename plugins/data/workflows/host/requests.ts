@@ -28,7 +28,7 @@ export interface ShardCall extends ControlCall {
 }
 
 /** The requests that fail if their run does not exist. */
-export const runRequests: readonly string[] = [
+export const requestsNeedingRun: readonly string[] = [
   "signal",
   "request",
   "result",
@@ -97,6 +97,7 @@ export const requests: Handlers = {
 
   reply: (call, { ticket }) => awaitReply(call, ticket),
 
+  /** Returns the status of one run. */
   getStatus(call) {
     const status = call.runs.store.status(existing(call));
     return { status: status && decode(status) };
@@ -116,7 +117,7 @@ export const requests: Handlers = {
   wait: (call) => awaitOutcome(call, existing(call)),
 
   execute(call, request) {
-    // No caller learns whether it has started the run, so none is recorded.
+    // Unlike `start`, this reports no duplicates, so it needs no `startedBy`.
     const origin = { requestId: requestIdOf(call.context) };
     const run = call.runs.find(call.id) ?? startRun(call, newRun(call, request, origin));
     return awaitOutcome(call, run);
@@ -164,6 +165,10 @@ export const requests: Handlers = {
     return runs.store.list(state, after, limit).map(([at, id]) => [at, headerOf(runs.find(id)!)]);
   },
 
+  /**
+   * Returns the counts of the whole shard. `bound` is the last number given out, so that a bulk
+   * request can skip runs that start later.
+   */
   status(call) {
     // This caller only waits for the shards to exist, and ignores the answer.
     if (call.id === anyShardKey) return { counts: noCounts(), versions: {}, bound: 0 };
