@@ -3,6 +3,7 @@
  *
  *     deno run -A bench/mixed.ts --json | deno run -A bench/charts.ts
  *     deno run -A bench/failover.ts --json | deno run -A bench/charts.ts
+ *     deno fmt docs/images
  */
 import { lineChart, type Point, ticksUpTo } from "./lib/line_chart.ts";
 import type { Report } from "./lib/report.ts";

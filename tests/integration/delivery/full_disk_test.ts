@@ -40,7 +40,10 @@ Deno.test({
       assert.match(message!, new RegExp(`${folder.path}/nodes/a/delivery.db`));
       assert(reasons.some((it) => it.includes(`${folder.path}/nodes/a/store`)), `${reasons}`);
       assert(reasons.some((it) => it.startsWith("identity: ")), `${reasons}`);
-      assert.match(reasons.join(), /secrets in \S+ are not rewritten under the state key yet: .*admin\.token/);
+      assert.match(
+        reasons.join(),
+        /secrets in \S+ are not rewritten under the state key yet: .*admin\.token/,
+      );
     }
     const after = await how("neither");
     assert.deepEqual([after.code, after.reasons], [undefined, []]);
