@@ -70,4 +70,4 @@ export async function benchBalancedCalls({ seconds, rounds }: BenchOptions): Pro
   };
 }
 
-if (import.meta.main) await runBenches([benchBalancedCalls], { takesMinutes: 5 });
+if (import.meta.main) await runBenches([benchBalancedCalls], { takesMinutes: 1 });

@@ -94,4 +94,4 @@ export async function benchBaseline(options: BenchOptions): Promise<Report> {
   };
 }
 
-if (import.meta.main) await runBenches([benchBaseline], { takesMinutes: 5 });
+if (import.meta.main) await runBenches([benchBaseline], { takesMinutes: 2 });

@@ -131,4 +131,4 @@ export async function benchBroadcast(
   };
 }
 
-if (import.meta.main) await runBenches([benchBroadcast], { takesMinutes: 5 });
+if (import.meta.main) await runBenches([benchBroadcast], { takesMinutes: 1 });

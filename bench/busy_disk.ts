@@ -56,4 +56,4 @@ export async function benchBusyDisk({ minutes }: BenchOptions, fileMiB = 512): P
   };
 }
 
-if (import.meta.main) await runBenches([(options) => benchBusyDisk(options)], { takesMinutes: 5 });
+if (import.meta.main) await runBenches([(options) => benchBusyDisk(options)], { takesMinutes: 4 });

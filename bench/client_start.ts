@@ -117,4 +117,4 @@ export async function benchClientStart({ starts }: BenchOptions): Promise<Report
   };
 }
 
-if (import.meta.main) await runBenches([benchClientStart], { takesMinutes: 5 });
+if (import.meta.main) await runBenches([benchClientStart], { takesMinutes: 3 });

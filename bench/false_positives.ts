@@ -104,5 +104,5 @@ function times(stories: readonly CrashStory[], counted: readonly boolean[]): str
 }
 
 if (import.meta.main) {
-  await runBenches([benchFalsePositives], { takesMinutes: 5, defaults: { runs: 3 } });
+  await runBenches([benchFalsePositives], { takesMinutes: 1, defaults: { runs: 3 } });
 }

@@ -77,5 +77,5 @@ export async function benchFleet({ members }: BenchOptions): Promise<Report> {
 }
 
 if (import.meta.main) {
-  await runBenches([benchFleet], { takesMinutes: 5, defaults: { members: [30, 100] } });
+  await runBenches([benchFleet], { takesMinutes: 2, defaults: { members: [30, 100] } });
 }

@@ -112,5 +112,5 @@ export async function benchHistory(options: BenchOptions): Promise<Report> {
 }
 
 if (import.meta.main) {
-  await runBenches([benchHistory], { takesMinutes: 5, defaults: { size: 200_000, rounds: 4 } });
+  await runBenches([benchHistory], { takesMinutes: 3, defaults: { size: 200_000, rounds: 4 } });
 }

@@ -179,4 +179,4 @@ function sleep(ms: number): Promise<void> {
   return new Promise((resolve) => setTimeout(resolve, ms));
 }
 
-if (import.meta.main) await runBenches([benchIdle], { takesMinutes: 3 });
+if (import.meta.main) await runBenches([benchIdle], { takesMinutes: 2 });

@@ -123,4 +123,4 @@ function roundOf(took: readonly number[], begin: number): Round {
   };
 }
 
-if (import.meta.main) await runBenches([benchJournal], { takesMinutes: 5 });
+if (import.meta.main) await runBenches([benchJournal], { takesMinutes: 1 });

@@ -115,5 +115,5 @@ export async function benchLargeCluster({ members }: BenchOptions): Promise<Repo
 }
 
 if (import.meta.main) {
-  await runBenches([benchLargeCluster], { takesMinutes: 5, defaults: { members: [10, 100] } });
+  await runBenches([benchLargeCluster], { takesMinutes: 1, defaults: { members: [10, 100] } });
 }

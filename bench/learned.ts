@@ -48,5 +48,5 @@ export async function benchLearned({ seconds }: BenchOptions): Promise<Report> {
 }
 
 if (import.meta.main) {
-  await runBenches([benchLearned], { takesMinutes: 5, defaults: { seconds: 1 } });
+  await runBenches([benchLearned], { takesMinutes: 2, defaults: { seconds: 1 } });
 }

@@ -145,4 +145,4 @@ async function reach(program: Program<string>, command: string, wanted: number):
   }
 }
 
-if (import.meta.main) await runBenches([benchMemory], { takesMinutes: 5 });
+if (import.meta.main) await runBenches([benchMemory], { takesMinutes: 1 });

@@ -103,5 +103,5 @@ export async function benchMemoryLimit(options: BenchOptions): Promise<Report> {
 }
 
 if (import.meta.main) {
-  await runBenches([benchMemoryLimit], { takesMinutes: 5, defaults: { size: 500_000 } });
+  await runBenches([benchMemoryLimit], { takesMinutes: 3, defaults: { size: 500_000 } });
 }

@@ -115,4 +115,4 @@ export async function benchOpenPages(
   };
 }
 
-if (import.meta.main) await runBenches([benchOpenPages], { takesMinutes: 5 });
+if (import.meta.main) await runBenches([benchOpenPages], { takesMinutes: 2 });

@@ -94,4 +94,4 @@ async function measure(
   return rows;
 }
 
-if (import.meta.main) await runBenches([benchPriorities], { takesMinutes: 5 });
+if (import.meta.main) await runBenches([benchPriorities], { takesMinutes: 1 });

@@ -114,5 +114,5 @@ export async function benchRoundTrip({ size }: BenchOptions): Promise<Report> {
 }
 
 if (import.meta.main) {
-  await runBenches([benchRoundTrip], { takesMinutes: 5, defaults: { size: 300_000 } });
+  await runBenches([benchRoundTrip], { takesMinutes: 2, defaults: { size: 300_000 } });
 }

@@ -149,5 +149,5 @@ async function runNode({ server }: { readonly server?: string }): Promise<void> 
 
 if (import.meta.main) {
   if (Deno.args[0]?.startsWith("{")) await runNode(programArgument<{ server?: string }>());
-  else await runBenches([benchRoutingRules], { takesMinutes: 5 });
+  else await runBenches([benchRoutingRules], { takesMinutes: 1 });
 }

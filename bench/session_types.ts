@@ -302,7 +302,7 @@ async function timeFloor(
 
 if (import.meta.main) {
   await runBenches([benchSessionTypes], {
-    takesMinutes: 5,
+    takesMinutes: 3,
     defaults: { seconds: 1, rounds: 6, runs: 4 },
   });
 }

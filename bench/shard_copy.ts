@@ -52,4 +52,4 @@ export async function benchShardCopy(options: BenchOptions): Promise<Report> {
   };
 }
 
-if (import.meta.main) await runBenches([benchShardCopy], { takesMinutes: 5 });
+if (import.meta.main) await runBenches([benchShardCopy], { takesMinutes: 4 });

@@ -151,5 +151,5 @@ export async function benchStarvedCluster(options: BenchOptions): Promise<Report
 }
 
 if (import.meta.main) {
-  await runBenches([benchStarvedCluster], { takesMinutes: 5, defaults: { live: 30, seconds: 30 } });
+  await runBenches([benchStarvedCluster], { takesMinutes: 2, defaults: { live: 30, seconds: 30 } });
 }
