@@ -26,7 +26,7 @@ export class CallWaits implements Disposable {
     return this.#onDirectoryChange !== undefined;
   }
 
-  /** Has the call failed if this node stops. One in flight learns that from its link instead. */
+  /** Makes the call fail if this node stops. A call in flight learns that from its link instead. */
   failOnNodeStop(): void {
     if (this.#isParked) return;
     this.#isParked = true;
