@@ -191,7 +191,8 @@ clusterTest("a worker gets no wrong answer while an operator follows the guide",
   await requests.untilAnswered(...all);
 
   await oak.stop();
-  await yew.sh("cp ../oak/*.backup ../oak/.mycnet/ca.key . && cp -r ../fern/.mycnet worker");
+  await yew.sh("cp ../oak/*.backup ../oak/.mycnet/ca.key .");
+  await yew.sh("cd ../fern/.mycnet && cp cluster.json ca.pem gossip.keyring ../../yew");
   await yew.follow("Rebuild the cluster", async (line) => {
     if (line.startsWith("mycnet node")) await requests.untilRefused("plan");
     if (!line.startsWith("mycnet coordination restore")) return;
