@@ -34,16 +34,20 @@ interface Job extends Weighted {
   readonly lowPriority?: boolean;
 }
 
-/** A process that runs longer than this is assumed to hang, and is killed. */
-const timeoutsMs = { normal: 15 * 60_000, lowPriority: 60 * 60_000 };
-
 /** The times of what has passed in this run, by the name of its file or job. */
 const measured = new Map<string, Timing>();
 
 const secondsSince = (start: number) => ((performance.now() - start) / 1000).toFixed(1);
 
+/** Returns the minutes after which a job is assumed to hang, and is killed. */
+function timeoutMinutesOf({ seconds, lowPriority }: Job): number {
+  const recordedMinutes = Math.ceil(seconds / 60);
+  return Math.max(lowPriority ? 60 : 15, 4 * recordedMinutes);
+}
+
 /** Runs a job and prints one line, after the job's output if a test failed, was skipped or warned. */
-async function run({ name, args, lowPriority }: Job, slot: number): Promise<TestCounts> {
+async function run(job: Job, slot: number): Promise<TestCounts> {
+  const { name, args, lowPriority } = job;
   const start = performance.now();
   const deno = [Deno.execPath(), "test", "--allow-all", "--preload=./tests/ci/cpu_time.ts"];
   const command = lowPriority ? ["nice", "-n", "15", ...deno, simulationFlags] : deno;
@@ -62,12 +66,12 @@ async function run({ name, args, lowPriority }: Job, slot: number): Promise<Test
   let output = "";
   const streams = [child.stdout, child.stderr];
   for (const stream of streams) stream.setEncoding("utf8").on("data", (text) => output += text);
-  const timeoutMs = lowPriority ? timeoutsMs.lowPriority : timeoutsMs.normal;
+  const timeoutMinutes = timeoutMinutesOf(job);
   const timer = setTimeout(() => {
-    output += `\nKilled: ${name} did not finish in ${timeoutMs / 60_000} minutes.\n`;
+    output += `\nKilled: ${name} did not finish in ${timeoutMinutes} minutes.\n`;
     child.kill("SIGKILL");
     for (const stream of streams) stream.destroy(); // Its own children may hold the pipes open.
-  }, timeoutMs);
+  }, timeoutMinutes * 60_000);
   const [code] = await once(child, "close");
   clearTimeout(timer);
   const counts = resultOf(output, code === 0);
