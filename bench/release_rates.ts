@@ -5,6 +5,8 @@
  *
  * Each release has three nodes in one process, so the rates show CPU time, not a cluster's capacity.
  * The rounds are spread over several pairs of processes, since each is compiled differently.
+ * Rates can vary twofold between rounds, so the default shows only a large regression. Use
+ * `--rounds 45`, which takes 15 minutes, for a smaller one.
  */
 import { pathToFileURL } from "node:url";
 import { rootPath, tempFolder } from "../tests/harness/processes.ts";
