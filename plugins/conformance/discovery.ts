@@ -69,15 +69,27 @@ function watch(
   };
 }
 
-/** Returns a function that changes the source as nodes do: each through its own instance. */
+/**
+ * Returns a function that changes the source as nodes do: each through its own instance. A node
+ * that moves stays registered throughout, or a watch that misses moves could pass by seeing it
+ * leave and join.
+ */
 function byRegistering(sandbox: Sandbox<Discovery>): SetNodes {
   const sources = new Map<string, Discovery>();
-  const registrations: AsyncDisposable[] = [];
+  const registered = new Map<string, { address: string; registration: AsyncDisposable }>();
   return async (nodes) => {
-    for (const it of registrations.splice(0)) await it[Symbol.asyncDispose]();
     for (const [id, address] of Object.entries(nodes)) {
+      const old = registered.get(id);
+      if (old?.address === address) continue;
       if (!sources.has(id)) sources.set(id, (await sandbox.start(id)).value);
-      registrations.push(await register(sandbox, sources.get(id)!, nodeAt(id, address)));
+      const registration = await register(sandbox, sources.get(id)!, nodeAt(id, address));
+      registered.set(id, { address, registration });
+      await old?.registration[Symbol.asyncDispose]();
+    }
+    for (const [id, { registration }] of registered) {
+      if (id in nodes) continue;
+      registered.delete(id);
+      await registration[Symbol.asyncDispose]();
     }
   };
 }

@@ -87,7 +87,7 @@ plant("transport", suites.transportConformance, {}, {
 const inFolder = { folder: "shared", intervalMs: 20 };
 
 plant("discovery", suites.discoveryConformance, inFolder, {
-  "moves or leaves: 127.0.0.4": ["text !== last", 'last.split("id").length < 3'],
+  "moves or leaves: 127.0.0.4": ["text !== last", 'last === ""'],
   "its own cluster: not [127.0.0.2:7000 127.0.0.3": [", settings.cluster)", ")"],
   "until its registration is disposed of: yields []": [
     "await renewing;\n            await Deno.remove(path).catch(() => {});",
