@@ -1,6 +1,7 @@
 /** The coordinator's side of `tx.session`: one branch for each shard that a transaction calls. */
 import type { Priority } from "@mycnet/protocols/frame";
 import {
+  anySignal,
   BackgroundCall,
   bindSession,
   CallError,
@@ -12,10 +13,11 @@ import {
   defaultTimeoutMs,
   type Host,
   type KeyedClient,
-  type LogRoutes,
   MycnetError,
   type NestedCall,
+  orAborted,
   type ParentCall,
+  parseDuration,
   partsOf,
   raceTimeout,
   type RemoteBranch,
@@ -51,6 +53,8 @@ import {
 const maxRestarts = 3;
 /** How long the abort may take that follows an unconfirmed decision, in ms. */
 const abortMs = 1000;
+/** The wait for a placement ends just before the transaction does, so that its error names the type. */
+const placementWaitShare = 0.99;
 /** An overloaded host refuses new transactions first. Refusing later calls would waste earlier ones. */
 const lockHolderPriority: Priority = "high";
 const keyed: ProgramClientOptions = { keyed: true };
@@ -116,16 +120,16 @@ export function transactionalSessions(
 
 /** Runs a call of the body on its shard's branch, which it starts if it is the first. */
 async function callBranch(
-  { host, log }: BranchDependencies,
+  dependencies: BranchDependencies,
   { context, branches }: Target,
   call: BodyCall,
 ): Promise<unknown> {
   const { definition, options } = call;
   const key = storedKeyOf(call.key);
   const ambient = admit(context, `${definition.name}/${key}`, options);
-  const routes = log.routes(definition.name);
+  const routes = dependencies.log.routes(definition.name);
   const placedBy = placementKey(placementOf(definition), key);
-  const shard = routes.shardOf(placedBy) ?? await shardOf(host, routes, definition, placedBy);
+  const shard = routes.shardOf(placedBy) ?? await awaitShard(dependencies, context, call, placedBy);
   context.checkActive();
   const name = participantName(definition.name, shard);
   let branch = branches.get(name);
@@ -195,19 +199,33 @@ class AttemptCall extends BackgroundCall {
   }
 }
 
-/** Waits until this node knows how many shards a type has. */
-async function shardOf(
-  host: Host,
-  routes: LogRoutes,
-  { name }: SessionDefinition,
+/** Returns the timeout that a call or its method sets, if any. */
+function timeoutOf({ definition, method, options }: BodyCall): CallOptions["timeout"] {
+  return options?.timeout ?? definition.methods[method].timeout;
+}
+
+/** Waits until this node knows how many shards a type has, for as long as the call may take. */
+async function awaitShard(
+  { host, log }: BranchDependencies,
+  context: RemoteBranchContext,
+  call: BodyCall,
   key: string,
 ): Promise<number> {
+  const maxMs = context.deadline() * placementWaitShare;
+  const timeoutMs = parseDuration(timeoutOf(call) ?? maxMs, "timeout");
+  const { name } = call.definition;
+  const routes = log.routes(name);
   const known = Promise.withResolvers<number>();
   using _watch = routes.onChange(() => {
     const shard = routes.shardOf(key);
     if (shard !== undefined) known.resolve(shard);
   });
-  return await raceTimeout(host, defaultTimeoutMs, known.promise, () => {
+  const signal = anySignal(context.signal, call.options?.signal);
+  const waiting = orAborted(known.promise, signal).catch(() => {
+    context.checkActive();
+    throw new CallError("aborted", "aborted by the caller's signal", { cause: signal.reason });
+  });
+  return await raceTimeout(host, Math.min(timeoutMs, maxMs), waiting, () => {
     const message = `no node is known to host ${name} (${routes.describe(undefined)})`;
     throw new CallError("unavailable", message);
   });
@@ -292,12 +310,11 @@ class ShardBranch implements RemoteBranch, DecidingBranch {
   }
 
   async #send(call: BodyCall, ambient: ParentCall, restarts = 0): Promise<unknown> {
-    const { definition, client, method, key, input, options } = call;
+    const { client, method, key, input, options } = call;
     const context = this.#context;
     const number = ++this.#number;
     // The wait for the lock is part of the call, so by default it may last the whole transaction.
-    const timeout = options?.timeout ?? definition.methods[method].timeout ??
-      Math.max(1, context.deadline());
+    const timeout = timeoutOf(call) ?? Math.max(1, context.deadline());
     const own = options === undefined ? { timeout } : { ...options, timeout };
     try {
       const session = { key, transaction: this.#header() };
