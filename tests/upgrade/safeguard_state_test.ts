@@ -2,6 +2,7 @@
 // an upgrade and a rollback.
 import assert from "node:assert/strict";
 import { tempFolder } from "../harness/processes.ts";
+import { patienceMs } from "../harness/wait.ts";
 import { guestTest } from "../integration/memory/vm_fixture.ts";
 import { hasSafeguards, previousRelease, releases } from "./releases.ts";
 import { Runtime } from "./runtimes.ts";
@@ -37,6 +38,8 @@ guestTest("new safeguards hold after a rollback", async () => {
   await using folder = await tempFolder();
   await using previous = await Runtime.of(previousRelease);
   await previous.run("bootstrap.ts", [folder.path], optionsFor("plain")); // So it is not finalized.
-  await Runtime.current.run("write_safeguards.ts", [folder.path], optionsFor("plain"));
+  // It starts two guests and up to nine nodes, one after another.
+  const options = { ...optionsFor("plain"), patienceMs: 5 * patienceMs };
+  await Runtime.current.run("write_safeguards.ts", [folder.path], options);
   await assertHolds(previous, "plain", folder.path);
 });

@@ -529,8 +529,8 @@ clusterTest("a dead voter and host that has a removed node's id is still missed"
   await waitFor("three voters", () => nodeB.get(coordination).status(), (status) => {
     return status.voters.length === 3;
   });
-  await waitFor("three copies", () => nodeB.get(replicationLog).status(), ([log]) => {
-    return log?.shards[0]?.copies.length === 3;
+  await waitFor("three copies in sync", () => nodeB.get(replicationLog).status(), ([log]) => {
+    return log.shards[0].copies.map((it) => it.role).sort().join() === "backup,backup,primary";
   });
 
   await heir.node.stop();

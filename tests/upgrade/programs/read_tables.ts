@@ -26,9 +26,14 @@ async function readTables(node: Node): Promise<object> {
 /** Reads what a backup does not hold. */
 async function readRest(node: Node): Promise<object> {
   const received: string[] = [];
-  const { letters } = node.get(delivery).deadLetters(10);
   node.handle(note, (text) => void received.push(text));
   await waitFor("the pending messages", () => received.length === 2);
+  // After a slow start, the pending messages are dead letters too, until their handler has run.
+  const { letters } = await waitFor(
+    "one dead letter",
+    () => node.get(delivery).deadLetters(10),
+    ({ count }) => count === 1,
+  );
   await node.get(delivery).retryDead();
   const tally = await hostTally(node);
   return {
