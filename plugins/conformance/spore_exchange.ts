@@ -191,16 +191,23 @@ export function sporeExchangeConformance<F extends ConformanceFixture>(
         const real = own.sign(sender.tier, { kind, subject: "forged", body: encode({ epoch: 9 }) });
         return { ...real, signed: [real.signed[0], new Uint8Array(64), real.signed[2]] };
       }
-      // A background session may meet or repair the forgery first, so each round plants a new one.
-      await sandbox.until("a session refuses the forged spore", async () => {
-        if (plant !== undefined) await plant(from, forge(), fixture!);
-        else {
-          own.table.put({ spore: forge(), value: undefined, provableUntil: Infinity });
-          await sender.exchange(sandbox.signal);
-        }
+      async function receiverRefuses(): Promise<boolean> {
         const { refused } = await receiver.exchange(sandbox.signal);
         assert.ok(!holds(key), "the forged spore was stored: use Spores.merge");
         return refused.some((it) => it.key === key && it.check === "cryptographic");
+      }
+      // A background session may meet or repair the forgery first, so each round plants a new one.
+      await sandbox.until("a session refuses the forged spore", async () => {
+        if (plant !== undefined) {
+          await plant(from, forge(), fixture!);
+          return await receiverRefuses();
+        }
+        own.table.put({ spore: forge(), value: undefined, provableUntil: Infinity });
+        // The receiver goes first. Gossip checks only a few bad signatures per round, and the
+        // sender's session could use them all up.
+        if (await receiverRefuses()) return true;
+        await sender.exchange(sandbox.signal);
+        return await receiverRefuses();
       });
       update();
       await synchronize();
