@@ -196,7 +196,7 @@ export function sporeExchangeConformance<F extends ConformanceFixture>(
         assert.ok(!holds(key), "the forged spore was stored: use Spores.merge");
         return refused.some((it) => it.key === key && it.check === "cryptographic");
       }
-      // A background session may meet or repair the forgery first, so each round plants a new one.
+      // A background session may meet or repair the forgery first, so each try plants a new one.
       await sandbox.until("a session refuses the forged spore", async () => {
         if (plant !== undefined) {
           await plant(from, forge(), fixture!);

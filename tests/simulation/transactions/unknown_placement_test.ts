@@ -32,6 +32,7 @@ scenario("a transaction names the type that nobody hosts at its timeout", once, 
   };
   assert.equal(await secondsUntilFailure({ timeout: "2s" }), 2);
   assert.equal(await secondsUntilFailure({ timeout: "30s" }), 30);
+  assert.equal(await secondsUntilFailure({ timeout: "30s" }, { timeout: "1s" }), 5);
   assert.equal(await secondsUntilFailure({ timeout: "30s" }, { timeout: "8s" }), 8);
   assert.equal(await secondsUntilFailure({ timeout: "30s" }, { timeout: "60s" }), 30);
 });

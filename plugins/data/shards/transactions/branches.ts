@@ -55,6 +55,8 @@ const maxRestarts = 3;
 const abortMs = 1000;
 /** The wait for a placement ends just before the transaction does, so that its error names the type. */
 const placementWaitShare = 0.99;
+/** A call with a shorter timeout still waits this long for a placement, as after a start, in ms. */
+const minPlacementWaitMs = 5000;
 /** An overloaded host refuses new transactions first. Refusing later calls would waste earlier ones. */
 const lockHolderPriority: Priority = "high";
 const keyed: ProgramClientOptions = { keyed: true };
@@ -212,7 +214,8 @@ async function awaitShard(
   key: string,
 ): Promise<number> {
   const maxMs = context.deadline() * placementWaitShare;
-  const timeoutMs = parseDuration(timeoutOf(call) ?? maxMs, "timeout");
+  const callMs = parseDuration(timeoutOf(call) ?? maxMs, "timeout");
+  const timeoutMs = Math.max(callMs, minPlacementWaitMs);
   const { name } = call.definition;
   const routes = log.routes(name);
   const known = Promise.withResolvers<number>();
