@@ -34,7 +34,6 @@ import "./plugin.ts";
 
 export * from "./core/node/public.ts";
 export * from "./service.ts";
-export * from "./plugins/catalog/compat/runtime_exports.ts";
 
 /**
  * Creates and starts a node.

@@ -42,7 +42,6 @@ export {
   type LogLevel,
   type LogSink,
   type MemoryUsage,
-  type MinimalHost,
   type ProcessMemory,
   type Timer,
   type Topic,
@@ -133,4 +132,3 @@ export * from "./core/contracts/telemetry.ts";
 export * from "./core/contracts/transactions.ts";
 export * from "./core/contracts/transport.ts";
 export * from "./core/contracts/views.ts";
-export * from "./plugins/catalog/compat/plugin_exports.ts";

@@ -36,7 +36,7 @@ import type { PluginsConfig } from "./core/kernel/plugins_config.ts";
 // @ts-types="./core/node/opaque.d.ts"
 import { createNodeWith } from "./core/node/create_node.ts";
 import type { Node } from "./core/node/node.ts";
-import type { BuiltInStart } from "./simulator/node.ts";
+import type { StartNode } from "./simulator/node.ts";
 import { bindNode } from "./simulator/process.ts";
 import { compareCrashes, type SimulateWorkflowOptions } from "./simulator/workflows/compare.ts";
 import type { WorkflowScript } from "./simulator/workflows/trial.ts";
@@ -59,7 +59,6 @@ export {
   type StreamListener,
 } from "./simulator/network.ts";
 export {
-  type BuiltInStart,
   type CrashOptions,
   type KernelNode,
   kernelNode,
@@ -96,7 +95,6 @@ export type { WorkflowScript, WorkflowSimulation } from "./simulator/workflows/t
 
 // The first import of a module takes an unpredictable number of turns of the
 // event loop, so every built-in is imported before any clock starts.
-await import("./plugins/catalog/adapters/defaults.ts");
 await loadLazyModules();
 
 /**
@@ -108,7 +106,7 @@ await loadLazyModules();
  */
 export function simulatedNode(
   options: Pick<NodeOptions, "defaults" | "node" | "plugins" | "profiles"> = {},
-): BuiltInStart<Node> {
+): StartNode<Node> {
   const decides = options.plugins?.raft === true &&
     (options.node?.type ?? "sclerotia") === "sclerotia";
   const presets = {
@@ -158,4 +156,3 @@ export function simulateWorkflow<T>(
 
 export type { Datagrams } from "./core/contracts/transport.ts";
 export type { Store } from "./core/contracts/store.ts";
-export type * from "./simulator/compat/simulation_exports.ts";

@@ -152,7 +152,7 @@ export async function createTestCluster(
   }
   validateOptions(consoleWarnings, "createTestCluster", options, clusterRules);
   const nodes = Array.from({ length: size }, (_, index) => options.node?.(index) ?? {});
-  const hasFounder = nodes.some((it) => bootstrapOf(raftConfigOf(it)) === true);
+  const hasFounder = nodes.some((it) => raftConfigOf(it)?.bootstrap === true);
   const cluster = new MemoryCluster(options.linkTimeoutMs ?? 10_000, hasFounder);
   try {
     for (const node of nodes) await cluster.start(node);
@@ -266,11 +266,6 @@ function raftConfigOf({ plugins }: TestNodeOptions): Record<string, unknown> | u
   return isRecord(raft) && !("use" in raft) ? raft : undefined;
 }
 
-/** The value of `bootstrap`, or of its deprecated name. */
-function bootstrapOf(raft: Record<string, unknown> | undefined): unknown {
-  return raft?.bootstrap ?? raft?.found;
-}
-
 class MemoryCluster implements TestCluster {
   static {
     bindMethods(this);
@@ -307,7 +302,7 @@ class MemoryCluster implements TestCluster {
     this.#started++;
     const raft = raftConfigOf(options);
     const isFull = (options.node?.type ?? "sclerotia") === "sclerotia";
-    const bootstrap = raft !== undefined && (bootstrapOf(raft) ?? (isFull && !this.#hasFounder));
+    const bootstrap = raft !== undefined && (raft?.bootstrap ?? (isFull && !this.#hasFounder));
     const presets = {
       "identity": { insecure: true, folder: onDisk },
       "memory": { network: this.#network },

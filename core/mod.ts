@@ -39,7 +39,6 @@ export { codeOf, type ErrorCode, errorCodes, MycnetError, partsOf } from "./kern
 export { reasonOf } from "./kernel/reason.ts";
 export {
   backgroundSlackMs,
-  completeHost,
   createLogger,
   errorFields,
   EventHub,
@@ -49,7 +48,6 @@ export {
   type LogLevel,
   type LogSink,
   type MemoryUsage,
-  type MinimalHost,
   type ProcessMemory,
   raceTimeout,
   slackFor,
@@ -82,17 +80,14 @@ export {
   type LiveEntry,
   type LiveList,
   maybe,
-  type Minimum,
   type Need,
   type Needs,
   type Permissions,
   type Plugin,
-  type Provided,
   type Providers,
   type Scope,
   type Slot,
   slot,
-  type WithOptional,
 } from "./kernel/plugin.ts";
 export {
   type BuiltIns,

@@ -109,12 +109,6 @@ export type CheckResult<T> =
   | { readonly ok: true; readonly value: T }
   | { readonly ok: false; readonly message: string };
 
-/**
- * A valid value, or a message that names the invalid field.
- * @deprecated Use {@linkcode CheckResult}.
- */
-export type Checked<T> = CheckResult<T>;
-
 /** Limits of a node description. Lengths are in UTF-16 code units. */
 export const descriptionLimits = {
   /** Maximum length of the version. */

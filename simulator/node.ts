@@ -14,7 +14,6 @@ import {
   type Host,
   Kernel,
   type KernelOptions,
-  type MinimalHost,
   MycnetError,
   type Plugin,
   sockets as socketsCapability,
@@ -22,7 +21,6 @@ import {
   store as storeCapability,
   type Transport,
   transport as transportCapability,
-  type WithOptional,
 } from "../core/mod.ts";
 import { Node } from "../core/node/node.ts";
 import type { Machine, MachineClock, Network } from "./network.ts";
@@ -44,12 +42,6 @@ export interface Stoppable {
 
 /** Starts a node on a host. Its plugins must have been imported before. */
 export type StartNode<T extends Stoppable> = (host: Host, context: NodeContext) => Promise<T>;
-
-/** A {@linkcode StartNode} that also accepts a host and a context without their newer members. */
-export type BuiltInStart<T extends Stoppable> = {
-  // Declared as a method, so that any StartNode can be assigned to a variable of this type.
-  start(host: MinimalHost, context: WithOptional<NodeContext, "claims">): Promise<T>;
-}["start"];
 
 /** The context passed to a node's start function, in addition to its Host. */
 export interface NodeContext {
@@ -127,7 +119,7 @@ export class SimNode<T extends Stoppable = Stoppable> {
     bindMethods(this);
   }
 
-  readonly #world: WithOptional<NodeWorld, "roles">;
+  readonly #world: NodeWorld;
   readonly #start: StartNode<T>;
   /** The nodes on this machine, including this one. */
   readonly #residents: SimNode[];
@@ -147,7 +139,7 @@ export class SimNode<T extends Stoppable = Stoppable> {
     readonly clock: MachineClock,
     /** The machine's disk, which survives crashes. */
     readonly disk: SimDisk,
-    world: WithOptional<NodeWorld, "roles">,
+    world: NodeWorld,
     start: StartNode<T>,
     /** The host name of the node's machine on the network. */
     readonly machine: string = name,
@@ -393,7 +385,7 @@ export interface KernelNode {
 export function kernelNode(
   entries: readonly Entry[],
   options?: KernelOptions,
-): BuiltInStart<KernelNode> {
+): StartNode<KernelNode> {
   return async (host, context) => {
     const kernel = new Kernel(host, options);
     await kernel.apply(context.substitute(entries));

@@ -52,12 +52,6 @@ export interface AdminRoutes {
   readonly operations?: readonly AdminOperation[];
   /** Streams request bodies of any length. Default false: the limit is 1 MiB. */
   readonly unboundedBodies?: boolean;
-  /**
-   * Handles a request as if its sender had no admin rights.
-   * @deprecated Pass the visitor.
-   */
-  // The rest parameter lets an implementation that requires a visitor satisfy this overload.
-  fetch(request: Request, ...none: never[]): Response | Promise<Response>;
   /** Handles a request, like a Hono app's `fetch`. A 404 falls through to the next group. */
   fetch(request: Request, visitor: AdminVisitor): Response | Promise<Response>;
 }

@@ -5,7 +5,7 @@
  * it takes only spare bandwidth and delays other traffic by at most one slice. It is resumable: the
  * receiver chooses the start offset. Both sides verify a CRC-32, and SHA-256 on request.
  */
-import { type Capability, capability, type Minimum, type WithOptional } from "../kernel/plugin.ts";
+import { type Capability, capability } from "../kernel/plugin.ts";
 import type { Principal } from "@mycnet/protocols/identity";
 import type { Priority } from "@mycnet/protocols/frame";
 
@@ -115,6 +115,4 @@ export interface Bulk {
 }
 
 /** The capability token of {@linkcode Bulk}. */
-export const bulk: Capability<Bulk> & Minimum<WithOptional<Bulk, "pause" | "resume">> = capability(
-  "bulk",
-);
+export const bulk: Capability<Bulk> = capability("bulk");

@@ -98,11 +98,6 @@ export interface Coordination {
   /** The instance id of the plugin. */
   readonly id: string;
   /**
-   * True if `read` and `watch` apply ranges themselves. For an engine that leaves this out, the
-   * runtime filters whole tables.
-   */
-  readonly supportsRanges?: boolean;
-  /**
    * Commits a transaction. It is applied at most once, even if it has to be resent.
    * @throws `invalid_argument`, naming the field; `no_quorum` or `lease_lost`, after which it may
    * or may not have been committed; `overloaded` if there is no capacity; `permission_denied` for

@@ -14,7 +14,7 @@ import type {
 } from "@mycnet/protocols/policy";
 import type { Removals } from "@mycnet/protocols/removals";
 import { type Topic, topic } from "../kernel/host.ts";
-import { type Capability, capability, type Minimum, type WithOptional } from "../kernel/plugin.ts";
+import { type Capability, capability } from "../kernel/plugin.ts";
 
 /** The TLS credentials of a node, as PEM strings. */
 export interface Credentials {
@@ -91,9 +91,7 @@ export const refusedAsRemoved: Topic<void> = topic("identity.refused_as_removed"
 export const selfChanged: Topic<void> = topic("identity.self_changed");
 
 /** The capability token of {@linkcode Identity}. */
-export const identity:
-  & Capability<Identity>
-  & Minimum<WithOptional<Identity, "surpass" | "removals">> = capability("identity");
+export const identity: Capability<Identity> = capability("identity");
 
 // Policy: the messages that other nodes may send to this one, and the services that they may serve.
 // Code that acts on another node's request checks the policy first.
@@ -143,11 +141,7 @@ export interface Policy {
 }
 
 /** The capability token of {@linkcode Policy}. */
-export const policy:
-  & Capability<Policy>
-  & Minimum<WithOptional<Policy, "check" | "isConfined" | "isNamed" | "isSelf">> = capability(
-    "policy",
-  );
+export const policy: Capability<Policy> = capability("policy");
 
 /** Emitted when the policy changes. */
 export const policyChanged: Topic<Policy> = topic("policy.changed");

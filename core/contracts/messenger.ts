@@ -8,7 +8,7 @@
 import type { MessageFields, Priority } from "@mycnet/protocols/frame";
 import type { NodeDescription, Principal } from "@mycnet/protocols/identity";
 import type { ReliabilityLevel } from "@mycnet/protocols/negotiation";
-import { type Capability, capability, type Minimum, type WithOptional } from "../kernel/plugin.ts";
+import { type Capability, capability } from "../kernel/plugin.ts";
 import type { SqlDatabase } from "./store.ts";
 
 /** The context passed to a message handler. */
@@ -185,9 +185,7 @@ export interface Messenger {
 }
 
 /** The capability token of {@linkcode Messenger}. */
-export const messenger:
-  & Capability<Messenger>
-  & Minimum<WithOptional<Messenger, "pause" | "resume">> = capability("messenger");
+export const messenger: Capability<Messenger> = capability("messenger");
 
 // Delivery: acknowledged messages. This layer numbers and retransmits messages, and passes each up
 // once and in order. The messenger provides names and handlers.
@@ -329,8 +327,4 @@ export interface Delivery {
 }
 
 /** The capability token of {@linkcode Delivery}. */
-export const delivery:
-  & Capability<Delivery>
-  & Minimum<
-    WithOptional<Delivery, "delivered" | "drop" | "deadLetters" | "retryDead" | "deleteDead">
-  > = capability("delivery");
+export const delivery: Capability<Delivery> = capability("delivery");

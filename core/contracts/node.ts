@@ -2,14 +2,7 @@
 import type { NodeCapacity, NodeDescription, NodeType } from "@mycnet/protocols/identity";
 import type { ProfileOverrides } from "@mycnet/protocols/negotiation";
 import { type Topic, topic } from "../kernel/host.ts";
-import {
-  type Capability,
-  capability,
-  type Minimum,
-  type Slot,
-  slot,
-  type WithOptional,
-} from "../kernel/plugin.ts";
+import { type Capability, capability, type Slot, slot } from "../kernel/plugin.ts";
 import type { HealthStatus, NodeHealth } from "./telemetry.ts";
 
 /** The runtime version. A test keeps it equal to the one in deno.json. */
@@ -59,8 +52,7 @@ export interface Settings {
 export const settingsChanged: Topic<void> = topic("settings.changed");
 
 /** The capability token of {@linkcode Settings}. Every node has a provider. */
-export const settings: Capability<Settings> & Minimum<WithOptional<Settings, "supervised">> =
-  capability("settings");
+export const settings: Capability<Settings> = capability("settings");
 
 /**
  * The slot in which plugins list the node's private files and folders (keys, tokens, databases,
@@ -146,11 +138,7 @@ export interface DrainOptions {
 export const drained: Topic<void> = topic("node.drained");
 
 /** The capability token of {@linkcode NodeControl}; core itself provides it. */
-export const nodeControl:
-  & Capability<NodeControl>
-  & Minimum<
-    WithOptional<NodeControl, "draining" | "reloading" | "supervised" | "drain" | "restart">
-  > = capability("node");
+export const nodeControl: Capability<NodeControl> = capability("node");
 
 // Maintenance: draining and restarting nodes, locally or through another node.
 
@@ -195,13 +183,6 @@ export interface NodeReport {
   /** Why the node is still here after it was last asked to leave. */
   readonly leaveRefusal?: string | undefined;
 }
-
-/**
- * Moves what the cluster needs of a node, such as its Raft vote, to other nodes within `timeoutMs`.
- * `node` is this node when it leaves, or another one that this node is about to remove.
- * @returns the reason if the cluster still depends on the node.
- */
-export type HandoverHook = (node: string, timeoutMs: number) => Promise<string | undefined>;
 
 /**
  * The slot for keeping a draining node in service while work in the cluster needs it. Each function

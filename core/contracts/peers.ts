@@ -5,14 +5,7 @@
  * its generation) has a set of links. This layer hides transports and the wire format from the
  * messenger and services.
  */
-import {
-  type Capability,
-  capability,
-  type Minimum,
-  type Slot,
-  slot,
-  type WithOptional,
-} from "../kernel/plugin.ts";
+import { type Capability, capability, type Slot, slot } from "../kernel/plugin.ts";
 import { type Topic, topic } from "../kernel/host.ts";
 import type { HealthStatus } from "./telemetry.ts";
 import type { NodeDescription } from "@mycnet/protocols/identity";
@@ -33,9 +26,7 @@ export interface MemberStates {
 }
 
 /** The slot to which a membership plugin contributes member states. */
-export const memberStates:
-  & Slot<MemberStates>
-  & Minimum<WithOptional<MemberStates, "phi" | "doubt">> = slot("peers.member_states");
+export const memberStates: Slot<MemberStates> = slot("peers.member_states");
 
 /** This node's gossip address. */
 export interface GossipAddress {
@@ -370,16 +361,14 @@ export interface Peers {
    * True if a node is known to have left for good, or to have been removed. One that has only
    * stopped has the state `left` too. Optional so that older implementations type-check.
    */
-  hasLeft?(id: string): boolean;
+  hasLeft(id: string): boolean;
   /** Returns the peer with this id, if known. */
   get(id: string): PeerInfo | undefined;
   /**
    * Returns any node's health statistics, more cheaply than `get`. Undefined if never linked. A
    * node always supplies this method; it is optional so that older implementations type-check.
    */
-  healthStatistics?(id: string): HealthStatistics | undefined;
-  /** @deprecated Call {@linkcode Peers.healthStatistics}. */
-  vitals(id: string): HealthStatistics | undefined;
+  healthStatistics(id: string): HealthStatistics | undefined;
   /**
    * Returns the best usable link to a peer, or undefined. For this node's own id there is always an
    * in-process loopback link, for which {@linkcode linkUp} is not emitted.
@@ -419,11 +408,7 @@ export interface Peers {
 }
 
 /** The capability token of {@linkcode Peers}. */
-export const peers:
-  & Capability<Peers>
-  & Minimum<
-    WithOptional<Peers, "addresses" | "literalAddress" | "ids" | "vitals" | "dialPrivate">
-  > = capability("peers");
+export const peers: Capability<Peers> = capability("peers");
 
 /** Emitted when this machine's addresses change. See {@linkcode Peers.addresses}. */
 export const addressesChanged: Topic<void> = topic("peers.addresses_changed");

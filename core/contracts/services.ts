@@ -7,7 +7,7 @@ import type { Priority } from "@mycnet/protocols/frame";
 import type { NodeType, Principal } from "@mycnet/protocols/identity";
 import type { AllowedCaller } from "@mycnet/protocols/policy";
 import { type Logger, type Topic, topic } from "../kernel/host.ts";
-import { type Capability, capability, type Minimum, type WithOptional } from "../kernel/plugin.ts";
+import { type Capability, capability } from "../kernel/plugin.ts";
 import type { JsonSchema, Schema, SchemaInput, SchemaOutput } from "../kernel/schema.ts";
 import type { AuthenticatedClient, UntypedAuthorize } from "./gateway.ts";
 import type { HealthReport, HealthStatus, HistogramValue } from "./telemetry.ts";
@@ -641,9 +641,7 @@ export interface Services {
    * Returns the calls, errors and durations of each method that this node serves. A node always
    * supplies this method; it is optional so that older implementations type-check.
    */
-  statistics?(): readonly MethodStatistics[];
-  /** @deprecated Call {@linkcode Services.statistics}. */
-  figures(): readonly MethodStatistics[];
+  statistics(): readonly MethodStatistics[];
   /** Returns all directory records, including this node's. */
   records(): readonly ServiceRecord[];
   /**
@@ -698,17 +696,8 @@ export interface Services {
   ): AsyncIterable<unknown>;
 }
 
-/** The part of {@linkcode Services} that a provider must supply. */
-export interface MinimalServices
-  extends
-    Partial<Omit<Services, "list" | "records" | "appears" | "call" | "stream">>,
-    Pick<Services, "records" | "appears" | "call" | "stream"> {
-  /** See {@linkcode Services.list}. */
-  list(): readonly WithOptional<ServiceListing, "older">[];
-}
-
 /** The capability token of {@linkcode Services}. */
-export const services: Capability<Services> & Minimum<MinimalServices> = capability("services");
+export const services: Capability<Services> = capability("services");
 
 /** Emitted when an attempt fails and the call is retried on another node. */
 export const callRetried: Topic<{

@@ -35,7 +35,7 @@ export type StoreOptions =
 export type StoreTier = "primary" | "latent";
 
 /** The storage backend of shared stores. */
-export interface StoreEngine extends Pick<Coordination, "read" | "watch" | "supportsRanges"> {
+export interface StoreEngine extends Pick<Coordination, "read" | "watch"> {
   /** True if nothing deletes expired keys from this engine's tables. */
   readonly lacksExpiry?: boolean;
   /** Commits a transaction. See {@linkcode Coordination.commit}. */

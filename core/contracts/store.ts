@@ -4,7 +4,7 @@
  * The store holds state that must survive a restart, such as an incarnation number, a Raft vote or
  * an event log. Use a database for data that needs transactions.
  */
-import { type Capability, capability, type Minimum, type WithOptional } from "../kernel/plugin.ts";
+import { type Capability, capability } from "../kernel/plugin.ts";
 
 /** The limits of a file store. */
 export const storeLimits = {
@@ -80,8 +80,7 @@ export interface Store {
 }
 
 /** The capability token of {@linkcode Store}. */
-export const store: Capability<Store> & Minimum<WithOptional<Store, "locate" | "reserve">> =
-  capability("store");
+export const store: Capability<Store> = capability("store");
 
 // Databases: SQLite files local to this node. All operations are synchronous, and a commit waits
 // for the disk.
@@ -159,12 +158,6 @@ export interface BackgroundDatabase extends AsyncDisposable {
    * each key, and costs less than a `read` for all.
    */
   lookUp?(sql: string, keys: readonly number[], visitor: BlobVisitor): Promise<void>;
-  /** @deprecated Call {@linkcode BackgroundDatabase.read} or {@linkcode BackgroundDatabase.lookUp}. */
-  visit?(
-    sql: string,
-    values: readonly SqlValue[],
-    visitor: (rows: SqlRow[]) => void,
-  ): Promise<void>;
 }
 
 /** Gets the blob of a key, if it has one. The bytes are valid only during the call. */

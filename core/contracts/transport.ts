@@ -170,12 +170,6 @@ export const datagrams: Capability<Datagrams> = capability("datagrams");
 export interface PortOptions {
   /** The `host:port` to bind. Port 0 picks one that is free for both datagrams and streams. */
   readonly bindAddress: string;
-  /**
-   * The `host:port` that the port reports as its `address`. A name is resolved once, and port 0
-   * stands for the bound port.
-   * @deprecated Use `Peers.literalAddress`, which follows changes of the machine's addresses.
-   */
-  readonly advertiseAddress?: string | undefined;
 }
 
 /** A port bound for both datagrams and byte streams. Disposing of it closes everything. */

@@ -9,7 +9,6 @@ import { inCleanContext } from "./async_context.ts";
 import { runCallback } from "./callback.ts";
 import { codeOf } from "./errors.ts";
 import { reasonOf } from "./reason.ts";
-import { withMembers } from "./with_members.ts";
 
 /** A running timer. Disposing it cancels it; disposing it twice is harmless. */
 export interface Timer extends Disposable {}
@@ -130,15 +129,6 @@ export interface Host {
   emit<T>(topic: Topic<T>, payload: NoInfer<T>): void;
   /** Subscribes until disposed. */
   on<T>(topic: Topic<T>, handler: (payload: T) => void): Disposable;
-}
-
-/** A {@linkcode Host} as a program supplies it. Without `processorTime`, CPU time reads as 0. */
-export type MinimalHost = Omit<Host, "processorTime"> & Partial<Pick<Host, "processorTime">>;
-
-/** Adds the members that a host may lack. */
-export function completeHost(host: MinimalHost): Host {
-  if (host.processorTime !== undefined) return host as Host;
-  return withMembers<Host>(host, { processorTime: () => 0 });
 }
 
 /** The slack of background timers, in ms. It spans the gap between two of gossip's timers. */

@@ -87,7 +87,7 @@ export class Instance {
     context: InstanceContext,
     signal: AbortSignal,
   ): Promise<Instance> {
-    const { host, list, closing, adapter, stopTimeoutMs } = context;
+    const { host, list, closing, stopTimeoutMs } = context;
     const { id, config, plugin } = entry;
     const earlierSetup = context.abandoned.endOf(id, signal);
     if (earlierSetup !== undefined) await earlierSetup;
@@ -95,7 +95,7 @@ export class Instance {
       providers.find((provider) => provider.plugin.provides.id === need.id)?.value;
     const lasting = context.lasting(plugin, id);
     const scope = new PluginScope(
-      { id, config, host, list, lasting, closing, resolve, adapter },
+      { id, config, host, list, lasting, closing, resolve },
       plugin.needs,
     );
     const began = host.now();
@@ -289,7 +289,6 @@ interface ScopeOptions {
   readonly closing: AbortSignal;
   /** The list of a capability or slot. */
   readonly list: (id: string) => ContributionList;
-  readonly adapter: ContractAdapter | undefined;
   /** State that survives restarts of the plugin, by name. */
   readonly lasting: Map<string, unknown>;
   /** The value of a `one` or `maybe` need. */
@@ -336,11 +335,7 @@ class PluginScope {
       signal: this.#abort.signal,
       closing: options.closing,
       own: (resource) => this.#own(resource),
-      contribute: (slot, value) =>
-        this.#contribute(
-          slot,
-          options.adapter ? options.adapter.contributed(slot.id, value) : value,
-        ),
+      contribute: (slot, value) => this.#contribute(slot, value),
       lasting: <T>(name: string, make: () => T): T => {
         if (!options.lasting.has(name)) options.lasting.set(name, make());
         return options.lasting.get(name) as T;

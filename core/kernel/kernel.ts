@@ -22,7 +22,7 @@
  */
 import { textOf } from "@mycnet/protocols/text";
 import { AbandonedSetups } from "./abandoned_setups.ts";
-import { completeHost, errorFields, type Host, type MinimalHost } from "./host.ts";
+import { errorFields, type Host } from "./host.ts";
 import type { Capability, ContractAdapter, LiveList, Plugin, Slot } from "./plugin.ts";
 import {
   type Entry,
@@ -91,8 +91,8 @@ export class Kernel implements AsyncDisposable {
   #stopped: Promise<void> | undefined;
 
   /** Creates a kernel with no plugins. */
-  constructor(host: MinimalHost, options: KernelOptions = {}) {
-    this.#host = completeHost(host);
+  constructor(host: Host, options: KernelOptions = {}) {
+    this.#host = host;
     this.#retries = new RetryLoop(this.#host, (it) => this.#queue.take(() => this.#retry(it)));
     this.#context = {
       host: this.#host,

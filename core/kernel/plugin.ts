@@ -47,32 +47,10 @@ export function slot<T>(id: string): Slot<T> {
   return { id };
 }
 
-/** `T` with the members `K` made optional. */
-export type WithOptional<T, K extends keyof T> = Omit<T, K> & Partial<Pick<T, K>>;
-
-/**
- * Marks the token of a contract that gained members after its first release. A provider must
- * supply `M`; the node adds defaults for the rest, so consumers see the whole contract.
- */
-export interface Minimum<M> {
-  /** Phantom: never set, carries the type that a provider must supply. */
-  // A parameter, so that every token fits the default `Minimum<never>` of explicit type arguments.
-  readonly minimum?: (value: M) => void;
-}
-
-/** The type that a provider of a token must supply, e.g. `Provided<typeof store>`. */
-export type Provided<Token> = "minimum" extends keyof Token
-  ? (Token extends Minimum<infer M> ? M : never)
-  : Token extends Capability<infer T> ? T
-  : Token extends Slot<infer T> ? T
-  : never;
-
 /** Adapts the values that plugins supply before their consumers see them. */
 export interface ContractAdapter {
   /** Adapts the result of `setup`. `id` names the capability, and `scope` is the provider's. */
   provided(id: string, value: unknown, scope: Scope<unknown, Needs>): Promise<unknown>;
-  /** Adapts a contribution to the slot `id`. */
-  contributed(id: string, value: unknown): unknown;
 }
 
 /** Declares an optional dependency, which is undefined if there is no provider. */
@@ -142,9 +120,9 @@ export interface Scope<C, N extends Needs> {
    * Adds a value to a slot until the plugin stops or the result is disposed of. Contributions made
    * during `setup` become visible when `setup` returns.
    */
-  contribute<T, M = never>(
-    slot: Slot<T> & Minimum<M>,
-    value: NoInfer<T> | NoInfer<M>,
+  contribute<T>(
+    slot: Slot<T>,
+    value: NoInfer<T>,
   ): AsyncDisposable;
   /**
    * Returns state that survives reloads of the plugin, creating it on first use. It lives as long
@@ -205,13 +183,13 @@ export interface Plugin<P> {
  * The argument of {@linkcode definePlugin}. `config` is any synchronous Standard Schema that can be
  * converted to JSON Schema, such as a zod schema.
  */
-export interface PluginDefinition<P, C, N extends Needs, M = never> {
+export interface PluginDefinition<P, C, N extends Needs> {
   /** The plugin name, e.g. `"tls"`. */
   readonly name: string;
   /** A one-line description for `mycnet schema` and the documentation. */
   readonly summary: string;
   /** The capability that the plugin provides. */
-  readonly provides: Capability<P> & Minimum<M>;
+  readonly provides: Capability<P>;
   /** The plugin's dependencies, which `setup` gets as `scope.needs`. */
   readonly needs: N;
   /**
@@ -223,7 +201,7 @@ export interface PluginDefinition<P, C, N extends Needs, M = never> {
   /** Returns the Deno permissions that the plugin needs. Default: none. */
   readonly permissions?: (config: C) => Permissions;
   /** Starts the plugin and returns the value that it provides. */
-  setup(scope: Scope<C, N>): NoInfer<P> | NoInfer<M> | Promise<NoInfer<P> | NoInfer<M>>;
+  setup(scope: Scope<C, N>): NoInfer<P> | Promise<NoInfer<P>>;
 }
 
 /**
@@ -248,8 +226,8 @@ export interface PluginDefinition<P, C, N extends Needs, M = never> {
  * });
  * ```
  */
-export function definePlugin<P, C, N extends Needs, M = never>(
-  definition: PluginDefinition<P, C, N, M>,
+export function definePlugin<P, C, N extends Needs>(
+  definition: PluginDefinition<P, C, N>,
 ): Plugin<P> {
   let schema: Readonly<Record<string, unknown>> | undefined;
   const schemaOnce = () => schema ??= jsonSchemaOf(definition.config);
@@ -270,10 +248,10 @@ export function definePlugin<P, C, N extends Needs, M = never>(
  * Wraps an existing value as a plugin, so that a program can provide it to other plugins. Reuse the
  * result: a second call creates a different plugin, which restarts its dependents.
  */
-export function providePlugin<P, M = never>(
+export function providePlugin<P>(
   name: string,
-  provides: Capability<P> & Minimum<M>,
-  value: NoInfer<P> | NoInfer<M>,
+  provides: Capability<P>,
+  value: NoInfer<P>,
 ): Plugin<P> {
   return {
     name,

@@ -8,7 +8,6 @@ import type {
   Kernel,
   Plugin,
   PluginReason,
-  PluginsConfig,
   ReadinessProbe,
   ServeOptions,
   ServiceDefinition,
@@ -56,10 +55,6 @@ export interface PluginCatalog {
   readonly builtIns: BuiltIns;
   /** The names of the plugins that cannot be switched off. */
   readonly required: readonly string[];
-  /** @deprecated Not read. `resolve` chooses the plugins. */
-  readonly standard?: readonly string[];
-  /** @deprecated Not called. `resolve` chooses the plugins. */
-  defaults?(config: MycnetConfig): PluginsConfig;
   /** The plugin that is configured by `mycnet.node` and `mycnet.profiles`. */
   readonly settings: Plugin<unknown>;
   /**
@@ -98,8 +93,8 @@ export interface PluginCatalog {
     host: Host,
     isOperator?: boolean,
   ): Promise<ClientPlan>;
-  /** Completes plugins that were written against the contracts of an earlier release. */
-  adapter(kernel: () => Pick<Kernel, "live">): ContractAdapter;
+  /** Supervises what plugins provide. */
+  readonly adapter: ContractAdapter;
   /** Implements `node.serve`. */
   serve(
     context: ServingContext,

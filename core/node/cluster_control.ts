@@ -40,11 +40,6 @@ export interface ClusterControl {
    */
   disconnect(id: string, reason?: string): Promise<void>;
   /**
-   * Disconnects from a node, which may reconnect, when the second argument is a string.
-   * @deprecated Use {@linkcode ClusterControl.disconnect}.
-   */
-  remove(id: string, reason: string): Promise<void>;
-  /**
    * Permanently removes a node from the cluster: every node rejects it from then on. A newly
    * invited machine may reuse its id. Only full nodes can call this.
    * @throws `permission_denied` if this is not a full node; `invalid_argument` for this node's own
@@ -80,7 +75,6 @@ export function clusterControl(
   joiner: Joiner,
   leave: (reason: string) => Promise<void>,
 ): ClusterControl {
-  let hasWarnedOfRemove = false;
   const disconnect = async (id: string, reason = "not needed"): Promise<void> => {
     await joiner.forget(id);
     await node.get(peers).disconnect(id, reason);
@@ -98,21 +92,10 @@ export function clusterControl(
       return joiner.add(known);
     },
     disconnect,
-    remove: (async (id: string, options?: RemoveOptions | string) => {
-      if (typeof options !== "string") {
-        validateOptions(host, "node.cluster.remove", options ?? undefined, rules.remove);
-        return await node.get(nodeRemoval).remove(id, options);
-      }
-      if (!hasWarnedOfRemove) {
-        host.log.warn(
-          "cluster.remove(id, reason) is deprecated: use cluster.disconnect(id, reason). " +
-            "Without the reason, remove(id) bans the node permanently.",
-          { node: id },
-        );
-      }
-      hasWarnedOfRemove = true;
-      await disconnect(id, options);
-    }) as ClusterControl["remove"],
+    async remove(id, options) {
+      validateOptions(host, "node.cluster.remove", options ?? undefined, rules.remove);
+      return await node.get(nodeRemoval).remove(id, options);
+    },
     async rollingRestart(options = {}) {
       validateStrictly("rollingRestart", options ?? {}, rules.rollingRestart);
       const stopped = new AbortController();

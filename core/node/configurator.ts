@@ -14,7 +14,6 @@ import type { ConfigFile } from "./config/file.ts";
 import { mergeConfig, type MycnetConfig, type NodeOptions } from "./config/options.ts";
 import { PluginModules } from "./config/plugin_modules.ts";
 import { checkBalancers, checkRemoteChange, checkRemoteDefaults } from "./config/remote_changes.ts";
-import { withRenamedKeys } from "./config/renamed_keys.ts";
 import type { ConfigSource } from "./config/source.ts";
 import type { Override, Recorder } from "./recorder.ts";
 
@@ -38,7 +37,7 @@ export async function resolveEntries(
       path: ["mycnet"],
       reason: { kind: "required" },
     },
-    ...withRenamedKeys(entries),
+    ...entries,
   ];
 }
 
@@ -53,7 +52,7 @@ export interface ConfiguratorDependencies {
   readonly prepared: MycnetConfig;
   /** The plugins that every node has beside the configured ones. */
   readonly ownEntries: readonly Entry[];
-  readonly options: Pick<NodeOptions, "adapt" | "alone" | "standalone">;
+  readonly options: Pick<NodeOptions, "adapt" | "standalone">;
 }
 
 /** One change of the configuration. */
@@ -154,7 +153,7 @@ export class Configurator {
   /** Drops the network plugins if the node runs standalone. */
   async #withoutUnusedNetwork(entries: Entry[], config: MycnetConfig): Promise<Entry[]> {
     const { catalog, source, recorder, options } = this.#dependencies;
-    const mayBeStandalone = options.standalone ?? options.alone ?? true;
+    const mayBeStandalone = options.standalone ?? true;
     if (!mayBeStandalone || source.file !== undefined) return entries;
     const left = await catalog.standalone(entries, config, source.cwd);
     if (left === undefined) return entries;

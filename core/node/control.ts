@@ -12,6 +12,7 @@ import {
   type HealthSource,
   healthSources,
   type HealthStatus,
+  holders,
   type Host,
   live,
   type LiveList,
@@ -24,7 +25,6 @@ import {
   privatePaths,
   textOf,
 } from "../mod.ts";
-import { adaptDeprecatedSlots, deprecatedSlots } from "./deprecated_slots.ts";
 import { restartCondition } from "./handover.ts";
 import { healthCheckMs, HealthLog } from "./health_log.ts";
 import { type Recorder, recorders } from "./recorder.ts";
@@ -165,7 +165,7 @@ export function controlPlugin(facts: ControlDependencies): Plugin<NodeControl> {
     provides: nodeControl,
     needs: {
       health: live(healthSources),
-      ...deprecatedSlots,
+      holders: live(holders),
       metrics: live(metricsSources),
     },
     config: z.strictObject({}),
@@ -180,7 +180,6 @@ export function controlPlugin(facts: ControlDependencies): Plugin<NodeControl> {
       }
       const { missingPlugins } = facts;
       if (missingPlugins) contribute(healthSources, () => missingPluginsReport(missingPlugins()));
-      adaptDeprecatedSlots({ needs, contribute }, () => facts.node().id);
       if (facts.recorder !== undefined) contribute(recorders, facts.recorder);
       return {
         runtimeVersion: facts.runtimeVersion,

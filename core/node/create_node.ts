@@ -8,7 +8,6 @@
 import process from "node:process";
 import {
   codeOf,
-  completeHost,
   createHost,
   errorFields,
   type Host,
@@ -71,7 +70,7 @@ export async function createNodeWith(
   checkDenoVersion();
   const inOptions = declaredIn(options);
   const recorder: Recorder = new Recorder(
-    completeHost(options.host ?? processHost(options.log)),
+    options.host ?? processHost(options.log),
     options.logLevel,
     // Only a running node gets overrides, so `assembly` exists by then.
     (it) => assembly.configurator.override(it),
@@ -108,7 +107,7 @@ class NodeAssembly {
   constructor(inputs: NodeInputs) {
     const { catalog, options, recorder: { host } } = inputs;
     this.#inputs = inputs;
-    const kernel: Kernel = new Kernel(host, { adapter: catalog.adapter(() => kernel) });
+    const kernel: Kernel = new Kernel(host, { adapter: catalog.adapter });
     this.#kernel = kernel;
     const chosen = new ChosenPlugins(catalog, kernel, () => this.configurator.declared);
     const program = new Program(kernel, (it) => chosen.missingCapability(it));

@@ -55,7 +55,6 @@ export const createNode: OptionRules<NodeOptions> = nullable<NodeOptions>({
   host: object,
   signal,
   standalone: boolean,
-  alone: boolean,
   supervised: boolean,
   readyAfter: { expected: "a promise", accepts: (it) => !it || typeof it === "object" },
   watch: boolean,

@@ -412,11 +412,6 @@ export class Program {
     if (this.#kernel.live(program).size > 0) this.#addGuard?.(guard);
   }
 
-  /** @deprecated Use {@linkcode with}. */
-  add(attach: Attach<ProgramLayers>): AsyncDisposable {
-    return this.with(services, () => attach(this.layers));
-  }
-
   /** Detaches all registrations, newest first, and keeps them for the next start. */
   async #detachAll(): Promise<void> {
     // Finish running message handlers first, while they can still send and call local services.

@@ -140,7 +140,7 @@ export type {
   TransactionOptions,
 } from "../contracts/transactions.ts";
 export type { LinkInfo, NodeState, PeerInfo } from "../contracts/peers.ts";
-export type { Host, LogFields, Logger, LogLevel, LogSink, MinimalHost } from "../kernel/host.ts";
+export type { Host, LogFields, Logger, LogLevel, LogSink } from "../kernel/host.ts";
 export type { BootReport, RunningPlugin, StoppedPlugin } from "../kernel/kernel.ts";
 export type { Plugin } from "../kernel/plugin.ts";
 export type {

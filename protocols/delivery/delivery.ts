@@ -226,12 +226,6 @@ export interface SenderChannels {
   retired: boolean;
 }
 
-/** @internal The earlier name of {@linkcode SenderChannels.channels}. */
-export interface DeprecatedSenderMembers {
-  /** @deprecated Use `channels`. */
-  readonly lanes: (ReceiveChannel | undefined)[];
-}
-
 /** The maximum number of senders examined for one eviction. */
 const maxEvictionScan = 64;
 
@@ -239,7 +233,7 @@ const maxEvictionScan = 64;
 export class Senders {
   /** Returns how many senders are remembered. */
   max: () => number;
-  readonly #byId = new Map<string, SenderChannels & DeprecatedSenderMembers>();
+  readonly #byId = new Map<string, SenderChannels>();
 
   /**
    * Creates an empty table.
@@ -267,13 +261,12 @@ export class Senders {
     epoch: bigint,
     lane: number,
     base: number,
-  ): SenderChannels & DeprecatedSenderMembers | undefined {
+  ): SenderChannels | undefined {
     let known = this.#byId.get(id);
     if (known !== undefined && generation < known.generation) return undefined;
     if (known === undefined || known.epoch !== epoch || known.generation !== generation) {
       if (known !== undefined) known.retired = true;
-      const channels: SenderChannels["channels"] = [];
-      known = { generation, epoch, channels, lanes: channels, retired: false };
+      known = { generation, epoch, channels: [], retired: false };
     }
     this.#byId.delete(id);
     this.#byId.set(id, known);
@@ -348,13 +341,6 @@ export interface SendChannelOptions {
   readonly minRetryMs: number;
   /** The maximum retransmission timeout after backoff, in ms. */
   readonly maxRetryMs: number;
-  /**
-   * The slowest link to allow for, in bytes per ms, if the receiver does not report drops. The
-   * timeout grows by the time that the buffered messages need at this rate. Default: Infinity.
-   * @deprecated Have the receiver report drops (see {@linkcode SendChannel.linked}), which suits a
-   * link of any speed.
-   */
-  readonly minBytesPerMs?: number;
   /**
    * On a new link, wait for the receiver's acknowledgement before sending, in case it is ahead of
    * this sender.
@@ -476,14 +462,6 @@ export class SendChannel<T> {
   /** Messages sent and not acknowledged. */
   get unacknowledged(): number {
     return this.#next - this.#base;
-  }
-
-  /**
-   * The number of messages that were never sent.
-   * @deprecated Use `size - unacknowledged`.
-   */
-  get unsent(): number {
-    return this.#end - this.#next;
   }
 
   /** The number of buffered bytes. */
@@ -783,14 +761,6 @@ export class SendChannel<T> {
     const timeouts = this.#waits + this.#probes;
     const wait = Math.max(minRetryMs, 4 * (this.#roundTripMs ?? 0)) * 2 ** timeouts;
     this.#dueMs = nowMs + Math.min(wait, maxRetryMs) * (1 + jitter * random());
-    if (!this.#reportsDrops && !this.#syncing) this.#dueMs += this.#transferMs();
-  }
-
-  /** How long the buffered messages may need on a slow link. The first one always gets its time. */
-  #transferMs(): number {
-    const { minBytesPerMs = Infinity, maxRetryMs } = this.#options;
-    const firstMs = this.#sizes[this.#base & this.#items.length - 1] / minBytesPerMs;
-    return Math.max(firstMs, Math.min(this.#bytes / minBytesPerMs, maxRetryMs));
   }
 
   #grow(): void {

@@ -3,10 +3,3 @@
  * @module
  */
 export * from "./delivery.ts";
-export {
-  ReceiveLane,
-  type SenderLanes,
-  SendLane,
-  type SendLaneHandler,
-  type SendLaneOptions,
-} from "./compat.ts";

@@ -14,7 +14,6 @@ import {
   fieldLimits,
   flag,
   type MessageFields,
-  messageKinds,
   type NodeRef,
   noFields,
   normalLane,
@@ -243,14 +242,6 @@ export class PrefixReader {
     if (this.priority >= priorities.length) throw malformed(`priority ${this.priority}`);
     this.stream = readU32(bytes, start + 6);
     this.bodyStart = start + size;
-  }
-
-  /**
-   * True if this version knows the message's kind.
-   * @deprecated Use `kind < messageKinds.length`.
-   */
-  get knownKind(): boolean {
-    return this.kind < messageKinds.length;
   }
 
   /** True if the body is compressed. */

@@ -404,23 +404,8 @@ export class OutputLane {
     type: number,
     prefix: Uint8Array,
     body: Uint8Array,
-  ): void;
-  /**
-   * Queues a frame that was already built.
-   * @deprecated Pass the arguments of the frame's constructor instead.
-   */
-  refer(frame: LargeFrame): void;
-  /** Implements both forms. */
-  refer(
-    first: number | LargeFrame,
-    version?: number,
-    type?: number,
-    prefix?: Uint8Array,
-    body?: Uint8Array,
   ): void {
-    const frame = typeof first === "number"
-      ? new LargeFrame(first, version!, type!, prefix!, body!)
-      : first;
+    const frame = new LargeFrame(priority, version, type, prefix, body);
     this.#close();
     this.line.push(frame);
     this.#before += frame.left;

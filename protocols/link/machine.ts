@@ -18,7 +18,6 @@
  *
  * A protocol violation closes only this link, and the peer is told the reason.
  */
-import { DeprecatedLinkMembers, LegacyLinkPolicy } from "../compat.ts";
 import { FrameError, readU32 } from "../frame/format.ts";
 import { FrameReader } from "../frame/reader.ts";
 import { type MessageTypeName, messageTypeName, messageTypes } from "../frame/types.ts";
@@ -72,7 +71,7 @@ const maxQueuedPongs = 16;
 const maxAckBytes = 1024;
 
 /** One end of a link. See {@linkcode LinkOptions}, {@linkcode LinkHandler}. */
-export class LinkMachine<Owner = undefined> extends DeprecatedLinkMembers<Owner> {
+export class LinkMachine<Owner = undefined> {
   /** The link's traffic counters. */
   readonly counters: Readonly<LinkCounters>;
   /** The link's messages and exchanges. */
@@ -80,8 +79,6 @@ export class LinkMachine<Owner = undefined> extends DeprecatedLinkMembers<Owner>
   readonly #handler: LinkHandler<Owner>;
   readonly #counters: LinkCounters;
   readonly #limits: LinkLimits;
-  /** Defined only for a legacy handler, which has no `checked`. */
-  readonly #legacy: LegacyLinkPolicy | undefined;
   readonly #writer: FrameWriter;
   /** Undefined unless output of low priority is paced. */
   readonly #lowWindow: LowPriorityWindow | undefined;
@@ -123,7 +120,6 @@ export class LinkMachine<Owner = undefined> extends DeprecatedLinkMembers<Owner>
    * refusal; `closed` follows on the next timer.
    */
   constructor(options: LinkOptions, handler: LinkHandler<Owner>, nowMs: number) {
-    super();
     const limits = { ...defaultLimits, ...options.limits };
     limits.maxOutputBytes = Math.max(
       limits.maxOutputBytes,
@@ -132,7 +128,6 @@ export class LinkMachine<Owner = undefined> extends DeprecatedLinkMembers<Owner>
     this.#limits = limits;
     this.#handler = handler;
     this.#slowdown = options.slowdown;
-    this.#legacy = LegacyLinkPolicy.of(handler, limits);
     this.counters = this.#counters = {
       messagesSent: 0,
       messagesReceived: 0,
@@ -140,7 +135,6 @@ export class LinkMachine<Owner = undefined> extends DeprecatedLinkMembers<Owner>
       bytesSent: 0,
       bytesReceived: 0,
       late: 0,
-      missedPings: 0,
     };
     this.#writer = new FrameWriter(limits.sliceBytes);
     const lowLane = this.#writer.lanes.at(-1)!;
@@ -361,7 +355,7 @@ export class LinkMachine<Owner = undefined> extends DeprecatedLinkMembers<Owner>
     code: GoodbyeCode,
     message: string,
     nowMs: number,
-    limited: boolean = this.#legacy !== undefined || !linkOnlyCodes.has(code),
+    limited: boolean = !linkOnlyCodes.has(code),
   ): void {
     this.#nowMs = nowMs;
     if (this.#state === "handshake") this.close(code, message);
@@ -604,15 +598,12 @@ export class LinkMachine<Owner = undefined> extends DeprecatedLinkMembers<Owner>
     const missed = live.misses;
     const shouldPing = live.timer(nowMs, late);
     if (live.misses > missed) {
-      this.#counters.missedPings++;
       this.#reportHealth();
       if (!this.#isClosed()) this.#handler.checked?.(undefined);
     }
     // A handler may have closed the link.
     if (this.#isClosed()) return;
-    if (this.#legacy !== undefined && live.silent) {
-      this.#closeUnhealthy("the peer does not respond");
-    } else if (this.#state === "draining" && live.silent && this.streams.size === 0) {
+    if (this.#state === "draining" && live.silent && this.streams.size === 0) {
       // Only the peer's goodbye is missing.
       this.#closeUnhealthy("the peer did not acknowledge the goodbye");
     } else if (shouldPing) this.#sendPing("link.ping", live.pingId, live.silent);
@@ -620,13 +611,11 @@ export class LinkMachine<Owner = undefined> extends DeprecatedLinkMembers<Owner>
 
   #checkAnswered(tookMs: number): void {
     this.#renegotiation?.roundTrip(tookMs, this.#nowMs);
-    if (this.#legacy === undefined) return this.#handler.checked?.(tookMs);
-    this.#handler.roundTrip!(this.#liveness!.roundTripMs!);
-    if (!this.#isClosed()) this.#reportHealth();
+    this.#handler.checked?.(tookMs);
   }
 
   #reportHealth(): void {
-    const { health, reason } = this.#legacy?.judge(this.#liveness!) ?? this.#liveness!;
+    const { health, reason } = this.#liveness!;
     if (health === this.#health) return;
     this.#health = health;
     this.#handler.health(health, reason);
@@ -664,7 +653,7 @@ export class LinkMachine<Owner = undefined> extends DeprecatedLinkMembers<Owner>
   // Closing.
 
   #handleGoodbye(goodbye: WireReason): void {
-    const limited = this.#legacy !== undefined || !linkOnlyCodes.has(goodbye.code);
+    const limited = !linkOnlyCodes.has(goodbye.code);
     const limits = limited && this.#drainsWithoutDeadline();
     if (this.#peerGoodbye !== undefined && !limits) return;
     this.#peerGoodbye = goodbye;

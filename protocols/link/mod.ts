@@ -7,7 +7,6 @@
  * @module
  */
 export * from "./types.ts";
-export { type LinkHealth, StreamMap } from "../compat.ts";
 export type { ResetCode } from "../frame/types.ts";
 export { LinkMachine } from "./machine.ts";
 export type { Streams } from "./streams.ts";

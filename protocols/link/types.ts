@@ -128,12 +128,6 @@ export interface LinkLimits {
    * a frame. Default 3.
    */
   readonly failureThreshold: number;
-  /**
-   * The smoothed round trip above which a link is degraded, for a handler that has `roundTrip` and
-   * no `checked`. Default 100.
-   * @deprecated Judge the times that {@linkcode LinkHandler.checked} reports.
-   */
-  readonly degradedRoundTripMs?: number;
   /** How long in-flight exchanges may take after a leaving node's goodbye, in ms. Default 5000. */
   readonly drainTimeoutMs: number;
 }
@@ -156,7 +150,6 @@ export const defaultLimits: Required<LinkLimits> = Object.freeze({
   activePingIntervalMs: 100,
   pingTimeoutMs: 500,
   failureThreshold: 3,
-  degradedRoundTripMs: 100,
   drainTimeoutMs: 5000,
 });
 
@@ -348,12 +341,6 @@ export interface LinkHandler<Owner = undefined> {
   /** Reports a check's round-trip time in ms, or undefined if it timed out. */
   checked?(tookMs: number | undefined): void;
   /**
-   * Receives the smoothed round trip after each answered check, if the handler has no `checked`.
-   * Its link closes after `failureThreshold` missed checks, and drains within `drainTimeoutMs`.
-   * @deprecated Implement {@linkcode LinkHandler.checked} and read `LinkMachine.roundTripMs`.
-   */
-  roundTrip?(ms: number): void;
-  /**
    * The peer sent a goodbye. The link is draining: finish in-flight exchanges and open no new ones.
    */
   goodbye(code: string, message: string): void;
@@ -399,11 +386,6 @@ export interface LinkCounters {
   bytesReceived: number;
   /** Responses and items for exchanges that had already ended. */
   late: number;
-  /**
-   * Checks that were not answered in time.
-   * @deprecated Count the calls of {@linkcode LinkHandler.checked} with `undefined`.
-   */
-  missedPings: number;
 }
 
 const names: readonly string[] = ["other", ...Object.keys(messageTypes)];

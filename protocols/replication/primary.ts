@@ -8,13 +8,7 @@
  * A learner that lags may slow the commits: see pace.ts.
  */
 import type { ShardCopy } from "./copy.ts";
-import type {
-  ShardAck,
-  ShardAppend,
-  ShardCommit,
-  ShardConfirmation,
-  ShardReject,
-} from "./messages.ts";
+import type { ShardAck, ShardAppend, ShardCommit, ShardReject } from "./messages.ts";
 import { CatchUpPace } from "./pace.ts";
 import type { ShardMember } from "./placement.ts";
 
@@ -217,47 +211,6 @@ export class ShardLeader {
   nextRound(): number {
     this.#appendRound = ++this.#round;
     return this.#round;
-  }
-
-  /**
-   * Like {@linkcode nextRound}, but the copies answer without waiting for their disks. If a question
-   * or its answer is lost, a tick repeats the round in appends.
-   * @param send returns false if the node must be asked in an append instead.
-   * @deprecated Use `ReadLeases`, which confirms the reads of all shards and copies together.
-   */
-  nextReadRound(
-    leaseMs: number,
-    send: (node: string, question: ShardConfirmation) => boolean,
-  ): number {
-    const round = ++this.#round;
-    const { epoch } = this;
-    const { shard } = this.#copy;
-    for (const { node, copy } of [...this.#backups, ...this.#joining]) {
-      const isSent = send(node, { kind: "confirm", shard, epoch, copy, round, leaseMs });
-      if (!isSent) this.#appendRound = round;
-    }
-    return round;
-  }
-
-  /**
-   * Handles an answer to {@linkcode nextReadRound}.
-   * @deprecated Use `ReadLeases`.
-   */
-  handleConfirmed(node: string, { epoch, copy, round, leaseMs }: ShardConfirmation): void {
-    const it = this.#followers.get(node);
-    if (it?.copy !== copy || epoch !== this.epoch || round > this.#round) return;
-    it.confirmedRound = Math.max(it.confirmedRound, round);
-    if (leaseMs > 0) it.leasedRound = Math.max(it.leasedRound, round);
-  }
-
-  /**
-   * True if every copy that is or may become a member has granted a lease in this round or later.
-   * @deprecated Use `ReadLeases`.
-   */
-  isLeased(round: number): boolean {
-    const hasGranted = (it: ShardMember): boolean =>
-      (this.#followerOf(it)?.leasedRound ?? 0) >= round;
-    return this.mayCommit && this.#backups.every(hasGranted) && this.#joining.every(hasGranted);
   }
 
   /**

@@ -83,9 +83,7 @@ export interface SerfConfig {
    */
   readonly maxMembers: number;
   /** Maximum packets per second sent on request: acks, responses and relays. Default 512. */
-  readonly maxRelaysPerSecond?: number;
-  /** @deprecated Use `maxRelaysPerSecond`. This value applies when that is not set. */
-  readonly maxFavoursPerSecond: number;
+  readonly maxRelaysPerSecond: number;
   /** Keep network coordinates: about 150 bytes more in each ack. Default true. */
   readonly coordinates: boolean;
   /** Resolve a conflict over this node's name by querying the cluster. Default true. */
@@ -124,7 +122,7 @@ export const serfDefaults: SerfConfig = Object.freeze({
   maxClockJump: 2 ** 20,
   maxSyncClockJump: 2 ** 40,
   maxMembers: 65_536,
-  maxFavoursPerSecond: 512,
+  maxRelaysPerSecond: 512,
   coordinates: true,
   resolveConflicts: true,
 });

@@ -346,7 +346,7 @@ export class Context {
       queries: new TransmitQueue(maxQueue),
       events: new TransmitQueue(maxQueue),
     };
-    const perSecond = this.config.maxRelaysPerSecond ?? this.config.maxFavoursPerSecond;
+    const perSecond = this.config.maxRelaysPerSecond;
     this.#limiter = new RateLimiter({ perSecond });
   }
 

@@ -168,14 +168,6 @@ export class Vivaldi {
     return this.#coordinate;
   }
 
-  /**
-   * How often the coordinate became invalid and was reset.
-   * @deprecated Kept for older programs; it has no replacement.
-   */
-  get resets(): number {
-    return this.#resets;
-  }
-
   /** The number of members with samples. */
   get size(): number {
     return this.#samples.size;

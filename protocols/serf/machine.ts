@@ -30,7 +30,7 @@ import {
   type SerfQueryListener,
   type SerfQueryRequest,
 } from "./context.ts";
-import { type Coordinate, Coordinates, distance } from "./coordinates.ts";
+import { Coordinates, distance } from "./coordinates.ts";
 import { Delegate } from "./delegate.ts";
 import { UserEvents } from "./events.ts";
 import {
@@ -155,14 +155,6 @@ export class SerfMachine {
   /** Queries of this node that are open. */
   get openQueries(): number {
     return this.#outgoing.size;
-  }
-
-  /**
-   * This node's network coordinate.
-   * @deprecated Use {@linkcode SerfMachine.distanceMs}.
-   */
-  get coordinate(): Coordinate {
-    return this.#coordinates.here;
   }
 
   /**

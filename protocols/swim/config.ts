@@ -142,9 +142,7 @@ export interface SwimConfig {
    * Maximum packets per second sent on request: acks to non-members, and indirect probes. Default
    * 512.
    */
-  readonly maxRelaysPerSecond?: number;
-  /** @deprecated Use `maxRelaysPerSecond`. This value applies when that is not set. */
-  readonly maxFavoursPerSecond: number;
+  readonly maxRelaysPerSecond: number;
   /** Maximum concurrent inbound push/pulls. Default 128 (memberlist). */
   readonly maxStreams: number;
   /**
@@ -187,7 +185,7 @@ const defaults: SwimConfig = Object.freeze({
   deafPeriods: 2,
   falseAlarmPeriods: 7,
   maxMembers: 65_536,
-  maxFavoursPerSecond: 512,
+  maxRelaysPerSecond: 512,
   maxStreams: 128,
   maxStreamBytes: 20 * 1024 * 1024,
 });

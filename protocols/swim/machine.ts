@@ -14,7 +14,6 @@
  * asked for, it assumes that the process was paused. It then extends every timeout by the pause, so
  * that no member is suspected because of it.
  */
-import type { DeprecatedSwimMembers } from "../compat.ts";
 import { isIp } from "./address.ts";
 import {
   Context,
@@ -133,14 +132,6 @@ export class SwimMachine {
   /** The number of queued broadcasts. */
   get queued(): number {
     return this.#c.queue.size;
-  }
-
-  /**
-   * The size of the member table in bytes, excluding the shared store.
-   * @deprecated It is about four bytes per member; use `size`.
-   */
-  get viewBytes(): number {
-    return this.#c.table.bytes;
   }
 
   /** When to call `handleTimer` next; undefined once stopped. Read it after each call. */
@@ -432,19 +423,17 @@ export class SwimMachine {
 }
 
 /** The part of {@linkcode SwimMachine} that a higher layer uses. */
-export type Swim =
-  & DeprecatedSwimMembers
-  & Pick<
-    SwimMachine,
-    | "self"
-    | "liveCount"
-    | "nextTimerMs"
-    | "members"
-    | "memberAt"
-    | "handleTimer"
-    | "join"
-    | "leave"
-    | "updateMeta"
-    | "sendBestEffort"
-    | "wake"
-  >;
+export type Swim = Pick<
+  SwimMachine,
+  | "self"
+  | "liveCount"
+  | "nextTimerMs"
+  | "members"
+  | "memberAt"
+  | "handleTimer"
+  | "join"
+  | "leave"
+  | "updateMeta"
+  | "sendBestEffort"
+  | "wake"
+>;

@@ -119,14 +119,6 @@ export class MemberRecordPool {
     return this.find(bytes, 0, bytes.length);
   }
 
-  /**
-   * Returns a name as a string.
-   * @deprecated Decode {@linkcode MemberRecordPool.nameBytes}.
-   */
-  nameText(nameId: number): string {
-    return this.#names[nameId]!.text;
-  }
-
   /** Returns a name as UTF-8. Do not modify it. */
   nameBytes(nameId: number): Uint8Array {
     return this.#names[nameId]!.bytes;

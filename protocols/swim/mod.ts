@@ -2,8 +2,6 @@
  * SWIM membership with Lifeguard, as a pure state machine that speaks memberlist's wire protocol.
  * @module
  */
-import { type MemberRecord, MemberRecordPool } from "./member_records.ts";
-
 export type {
   SwimCounters,
   SwimDelegate,
@@ -30,20 +28,3 @@ export { formatAddress, parseIp } from "./address.ts";
 export { type GossipCipher, GossipKeyring, maxKeys } from "./wire/envelope.ts";
 export type { MsgpackWriter } from "./wire/msgpack.ts";
 export { foreignKey } from "./wire/stream_reader.ts";
-
-/**
- * A member's immutable self-description at one incarnation.
- * @deprecated Use {@linkcode MemberRecord}.
- */
-export type Card = MemberRecord;
-
-/**
- * Interns member names and records for one or more membership views.
- * @deprecated Use {@linkcode MemberRecordPool}.
- */
-export const CardStore: typeof MemberRecordPool = MemberRecordPool;
-/**
- * Interns member names and records for one or more membership views.
- * @deprecated Use {@linkcode MemberRecordPool}.
- */
-export type CardStore = MemberRecordPool;

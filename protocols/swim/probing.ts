@@ -383,7 +383,7 @@ export class PingResponder {
     this.#c = context;
     this.#sender = sender;
     this.#prober = prober;
-    const perSecond = context.config.maxRelaysPerSecond ?? context.config.maxFavoursPerSecond;
+    const perSecond = context.config.maxRelaysPerSecond;
     this.#limiter = new RateLimiter({ perSecond });
   }
 

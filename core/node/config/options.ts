@@ -9,10 +9,10 @@ import {
   type BootReport,
   type DeclaredPlugin,
   type Entry,
+  type Host,
   isRecord,
   type LogLevel,
   type LogSink,
-  type MinimalHost,
   MycnetError,
   unknownKey,
 } from "../../mod.ts";
@@ -127,15 +127,13 @@ export interface NodeOptions extends MycnetConfig {
   /** The minimum level passed to `log`, until an operator changes it. Default: all levels. */
   readonly logLevel?: LogLevel;
   /** The source of time, timers and randomness. Default: the real one. Used by the simulator. */
-  readonly host?: MinimalHost;
+  readonly host?: Host;
   /**
    * Allows the node to run standalone, listening on no port, if it has no keys, no `mycnet`
    * configuration and no settings that need a network. Default true. With false, missing keys are an error,
    * as in `mycnet node`, so starting in the wrong folder cannot create an isolated node.
    */
   readonly standalone?: boolean;
-  /** @deprecated Use {@linkcode NodeOptions.standalone}. */
-  readonly alone?: boolean;
   /**
    * Whether a supervisor restarts the process on exit code 75. Applies only if `node.supervised` is
    * not configured. Default false.

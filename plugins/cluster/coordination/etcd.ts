@@ -142,7 +142,6 @@ class EtcdLease extends LocalLease {
 /** Implements coordination on an external etcd cluster. */
 class EtcdCoordination implements Coordination, AsyncDisposable {
   readonly id: string;
-  readonly supportsRanges = true;
   readonly #setup: Setup;
   readonly #tables: EtcdTables;
   readonly #revisions: EtcdRevisions;

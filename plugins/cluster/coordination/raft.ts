@@ -38,7 +38,7 @@ const plugin: Plugin<Coordination> = definePlugin({
   summary: "Raft consensus for locks, leader election, cron jobs and shared stores.",
   provides: coordination,
   needs,
-  config: config.meta({ "x-remote": ["voters", "bootstrap", "found", "replaceAfter"] }),
+  config: config.meta({ "x-remote": ["voters", "bootstrap", "replaceAfter"] }),
   async setup(scope) {
     const { needs, contribute } = scope;
     const config = liveConfig(scope);

@@ -83,7 +83,6 @@ const plugin: Plugin<Membership> = definePlugin({
       "falseAlarmPeriods",
       "maxMembers",
       "maxRelaysPerSecond",
-      "maxFavoursPerSecond",
       "maxStreams",
       "maxStreamBytes",
     ],

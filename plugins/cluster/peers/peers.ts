@@ -35,7 +35,6 @@ import {
   type PeerHint,
   type PeerInfo,
   type PeerLink,
-  type Peers,
   type PrivateLink,
   raceTimeout,
   refusedAsRemoved,
@@ -388,9 +387,6 @@ export class NodePeers implements RelayedPeers, AsyncDisposable {
     const peer = this.#table.get(id);
     return peer && this.#view.vitals(peer);
   }
-
-  /** The same function under its deprecated name, so that the node needs no adapter. */
-  readonly vitals: Peers["vitals"] = this.healthStatistics;
 
   link(id: string, use: LinkUse = "ordered"): PeerLink | undefined {
     const peer = this.#table.get(id);

@@ -74,14 +74,6 @@ export class WorkerDatabase implements BackgroundDatabase, Shrinkable {
     return this.#inOrder(this.#reader, () => this.#reader.send({ query, values }));
   }
 
-  visit(
-    query: string,
-    values: readonly SqlValue[],
-    visitor: (rows: SqlRow[]) => void,
-  ): Promise<void> {
-    return this.read(query, values).then(visitor);
-  }
-
   lookUp(query: string, keys: readonly number[], visitor: BlobVisitor): Promise<void> {
     return this.#inOrder(this.#lookups, async () => {
       for (let done = 0; done < keys.length;) {

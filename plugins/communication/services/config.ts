@@ -4,7 +4,6 @@ import { defaultHealthLimits } from "@mycnet/protocols/health";
 import { z } from "zod";
 import { boundedInt, boundedNumber, duration, nonEmptyString } from "../../../core/mod.ts";
 import { defaultResultLimits } from "../../shared/calls/keyed.ts";
-import { renamedServicesKeys } from "../../../core/node/config/renamed_keys.ts";
 import { defaultHotSpotRate } from "./routing/hot_spot.ts";
 import { jsonRules, serviceProblem } from "./rules/schema.ts";
 
@@ -111,7 +110,6 @@ export const config = z.strictObject({
     ),
   resultTtl: duration("10m", { minMs: 1000 })
     .describe("How long a response stays cached for repeated calls after its last use."),
-  ...renamedServicesKeys,
 });
 
 /** The parsed configuration in the form that the plugin's components use, with durations in ms. */

@@ -34,7 +34,6 @@ import { ownTopicsChanged } from "../../shared/calls/topic_record.ts";
 import { Tracing } from "../../shared/calls/tracing.ts";
 import { uncheckedNames } from "../../shared/calls/unchecked_names.ts";
 import { memoryShortages, nativeMemory } from "../../shared/node/memory_shortage.ts";
-import { warnOfRenamedKeys } from "../../../core/node/config/renamed_keys.ts";
 import { MemoryGuard } from "./server/memory_guard.ts";
 import { methodFamilies } from "./server/meter.ts";
 import { config, settingsOf } from "./config.ts";
@@ -91,8 +90,6 @@ const plugin: Plugin<Services> = definePlugin({
   setup: (scope): Services => {
     const { peers, identity, policy, balancers, transports, states, memberships } = scope.needs;
     let settings = settingsOf(scope.config);
-    const warned = scope.lasting("deprecated keys", () => new Set<string>());
-    warnOfRenamedKeys(scope.config, warned, scope.host.log);
     const tracing = new Tracing();
     scope.own(tracing.follow(scope.needs.tracers));
     const limitBytes = () => scope.needs.nodeSettings?.memoryLimitBytes;
@@ -118,7 +115,6 @@ const plugin: Plugin<Services> = definePlugin({
       }),
     );
     scope.onReconfigure((next) => {
-      warnOfRenamedKeys(next, warned, scope.host.log);
       settings = settingsOf(next);
       node.reconfigured();
       return true;

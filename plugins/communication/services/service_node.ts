@@ -461,8 +461,6 @@ export class ServiceNode implements Services, AsyncDisposable {
   }
 
   readonly statistics = (): readonly MethodStatistics[] => this.#server.statistics();
-  /** The same function under its deprecated name, so that the node needs no adapter. */
-  readonly figures: Services["figures"] = this.statistics;
 
   records(): readonly ServiceRecord[] {
     this.#publishIfDue();

@@ -86,8 +86,7 @@ export class JobMonitor {
     type: "gauge",
     read: () =>
       this.#problems().slice(0, maxLabelled)
-        // Prometheus renames `job` to `exported_job`. It stays for the rules that read that.
-        .map(({ job, kind }) => ({ labels: { job, cron_job: job, reason: kind }, value: 1 })),
+        .map(({ job, kind }) => ({ labels: { cron_job: job, reason: kind }, value: 1 })),
   };
 
   /** Has the failing jobs first, so that the limit drops those that succeed. */

@@ -74,7 +74,6 @@ type WriteCheck = (spores: Spores, writes: readonly TableWrite[]) => void;
 /** The engine of eventually consistent stores, backed by latent spores. */
 export class LatentTables implements StoreEngine {
   readonly lacksExpiry = true;
-  readonly supportsRanges = true;
   readonly #host: Host;
   readonly #spores: Spores;
   readonly #bound: boolean;

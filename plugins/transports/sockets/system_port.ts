@@ -1,5 +1,4 @@
 /** A UDP and a TCP socket on one port number. */
-import { literalAddress } from "../literal_address.ts";
 import {
   codeOf,
   type Connection,
@@ -61,7 +60,7 @@ export class SystemPort implements Port {
     options: PortOptions,
     closed: () => void,
   ): Promise<SystemPort> {
-    const { bindAddress, advertiseAddress } = options;
+    const { bindAddress } = options;
     const wanted = parseHostPort(bindAddress, "bindAddress");
     for (let tries = 1;; tries++) {
       await using undo = new AsyncDisposableStack();
@@ -72,10 +71,7 @@ export class SystemPort implements Port {
           return { udp, tcp: undo.use(Deno.listen({ hostname, port: udp.port })) };
         });
         const bound = formatHostPort(isWildcard(wanted.host) ? "0.0.0.0" : wanted.host, udp.port);
-        const address = advertiseAddress === undefined
-          ? bound
-          : await literalAddress(host, bound, advertiseAddress);
-        const port = new SystemPort(id, host, faults, address, udp, tcp, closed);
+        const port = new SystemPort(id, host, faults, bound, udp, tcp, closed);
         undo.move();
         return port;
       } catch (error) {

@@ -103,7 +103,6 @@ export class GroupClient implements Coordination, AsyncDisposable {
   /** False: on disposal, the session is left to expire. */
   closesSession = true;
   readonly id: string;
-  readonly supportsRanges = true;
   readonly route: LeaderRoute;
   readonly seen: SeenHistory;
   readonly #setup: ClientSetup;

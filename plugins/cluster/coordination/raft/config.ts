@@ -12,8 +12,6 @@ export const config = z.strictObject({
       "Bootstrap the Raft group if the cluster has none. Set it on one node only. Default: " +
         "the first node created by `mycnet init` bootstraps.",
     ),
-  found: z.boolean().default(false)
-    .meta({ description: "Deprecated: use `bootstrap`.", deprecated: true }),
   replaceAfter: duration("10m", { minMs: 1000 })
     .describe("How long a Raft member may be unreachable before another full node replaces it."),
 });

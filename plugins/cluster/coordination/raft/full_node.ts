@@ -70,7 +70,7 @@ export async function startFullNode(
       client,
       hears,
       get bootstraps() {
-        return (config.bootstrap ?? config.found) || isMarked;
+        return config.bootstrap || isMarked;
       },
       isRestart: await wasMember(store).catch(() => false), // The member reports disk errors.
       onJoined: async () => {

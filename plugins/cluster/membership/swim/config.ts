@@ -97,8 +97,6 @@ export const tuning = {
     "Maximum packets per second sent at the request of other nodes (indirect pings, and acks " +
       "to non-members).",
   ),
-  maxFavoursPerSecond: boundedInt(1, 1_000_000)
-    .meta({ description: "Deprecated: use `maxRelaysPerSecond`.", deprecated: true }),
   maxStreams: boundedInt(1, 65_536).describe("Maximum concurrent inbound TCP exchanges."),
   maxStreamBytes: boundedInt(65_536, 1024 * 1024 * 1024).describe(
     "Maximum size of the state accepted over TCP, in bytes.",

@@ -45,7 +45,7 @@ export class SerfLayer implements Layer {
           gossipIntervalMs: config.gossipIntervalMs,
           retransmitMult: config.retransmitMult,
           maxMembers: config.maxMembers,
-          maxRelaysPerSecond: config.maxRelaysPerSecond ?? config.maxFavoursPerSecond,
+          maxRelaysPerSecond: config.maxRelaysPerSecond,
           joinTimeoutMs: config.streamTimeoutMs + 5000,
           reconnectIntervalMs: dependencies.reconnectIntervalMs,
           reconnectTimeoutMs: dependencies.reconnectTimeoutMs,

@@ -254,7 +254,7 @@ export class Routing {
         givenWeight: weights[it.node.id],
         cost: this.#ask(balancer, () => balancer.cost?.(it.node, selection)),
         predictedMs: this.#ask(balancer, () => balancer.predictLatency?.(it.node, selection)),
-        vitals: this.#peers.healthStatistics!(it.node.id),
+        vitals: this.#peers.healthStatistics(it.node.id),
       })
     );
   }
@@ -587,7 +587,7 @@ export class Routing {
     const link = this.#peers.link(node.id, "spread");
     if (link !== undefined && link.usable) {
       connectionState.link = link;
-      const { health, latencyMs, bandwidth } = this.#peers.healthStatistics!(node.id)!;
+      const { health, latencyMs, bandwidth } = this.#peers.healthStatistics(node.id)!;
       node.health = health;
       node.roundTripMs = latencyMs;
       node.bandwidth = bandwidth;

@@ -15,7 +15,6 @@ const pollMs = 250;
 
 /** An engine whose reads and writes wait for the end of a restore, within their timeout. */
 export class RestoreGate implements StoreEngine, Disposable {
-  readonly supportsRanges: boolean | undefined;
   readonly engine: Coordination;
   readonly #host: Host;
   readonly #watch: Disposable;
@@ -27,7 +26,6 @@ export class RestoreGate implements StoreEngine, Disposable {
   constructor(host: Host, engine: Coordination) {
     this.#host = host;
     this.engine = engine;
-    this.supportsRanges = engine.supportsRanges;
     this.#watch = followKey(host, engine, storesClosed, (it) => this.#isOpen = it === undefined);
   }
 

@@ -6,7 +6,6 @@
  */
 import { coordinationLimits } from "@mycnet/protocols/coordination/commands";
 import { checkName } from "../../../shared/coordination/names.ts";
-import { withRanges } from "../../../shared/coordination/ranges.ts";
 import {
   anySignal,
   backOff,
@@ -80,7 +79,7 @@ export class TableStore<S extends Schema<unknown, unknown>> implements SharedSto
     this.#replaced = replaced;
     checkName(name);
     this.#host = host;
-    this.#engine = () => withRanges(engine());
+    this.#engine = engine;
     this.#name = name;
     this.#table = storeTable(name);
     this.#codec = new StoreCodec(host, name, schema);

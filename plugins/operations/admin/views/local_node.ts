@@ -59,7 +59,7 @@ export function digest(deps: ViewsDependencies, after: string | undefined): Dige
     logLevel: recorder.level ?? "info",
     failing: reports.filter(([, it]) => it.status !== "healthy").slice(0, 100)
       .map(([check, report]) => failingCheck(check, report)),
-    methods: services.statistics!().filter(({ calls }) => calls > 0).slice(0, maxListed).map(
+    methods: services.statistics().filter(({ calls }) => calls > 0).slice(0, maxListed).map(
       (it) => {
         const { service, method, calls, p50Ms, p99Ms } = it;
         const errors = Object.values(it.errors).reduce((a, b) => a + b, 0);
@@ -99,7 +99,7 @@ function forTimeline(event: OwnEvent): OwnEvent {
 export function counters(
   { services, peers }: Pick<ViewsDependencies, "services" | "peers">,
 ): Counters {
-  const served = services.statistics!().filter((it) =>
+  const served = services.statistics().filter((it) =>
     it.calls > 0 && !it.service.startsWith("mycnet.")
   );
   return {
@@ -197,7 +197,7 @@ export function builtInViews(
     stats: () => stats(view),
     peers: () => ({ peers: peers.list() }),
     plugins: () => ({ plugins: control.plugins() }),
-    services: () => ({ services: services.list(), figures: services.statistics!() }),
+    services: () => ({ services: services.list(), figures: services.statistics() }),
     routing: () => ({
       balancers: [...deps.balancers].map(({ id }) => id),
       routes: services.list().map(({ service }) => services.explain(service.name)),
