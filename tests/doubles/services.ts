@@ -633,7 +633,9 @@ class FakePeers implements Peers {
     return { health: "healthy", quality: 1, latencyMs: 1, loss: 0, bandwidth: 0, ...this.ill[id] };
   }
 
-  readonly vitals: Peers["vitals"] = this.healthStatistics;
+  hasLeft(): boolean {
+    return false;
+  }
 
   link(id: string): FakeLink | undefined {
     return id === this.self.id ? this.#own : this.#links.get(id);

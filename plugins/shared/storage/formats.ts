@@ -25,7 +25,7 @@ export const formatVersions = {
   "spores": 1,
   "journal": 1,
   "snapshot": 2,
-  "shard journal": 7,
+  "shard journal": 8,
   "shard layout": 1,
   "delivery.db": 5,
   "issued.db": 1,

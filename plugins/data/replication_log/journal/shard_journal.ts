@@ -10,7 +10,7 @@ import { RecordCipher } from "../../../shared/storage/record_cipher.ts";
  * have one layout. A higher one keeps out an older release, which would replay the journal before it
  * learns the cluster's format.
  */
-const previousVersion = 6;
+const previousVersion = 7;
 /** A checkpoint is due once this many segments are full. */
 export const checkpointSegments = 4;
 /** A write that takes longer counts as a stalled disk, in ms. */
