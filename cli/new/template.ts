@@ -21,8 +21,8 @@ export function projectFiles(name: string, dependency: Dependency): Record<strin
     "app.ts": app,
     "app_test.ts": appTest,
     "main.ts": main,
-    ".gitignore": ".mycnet/\nnode_modules/\ndist/\n.env\n",
-    ".dockerignore": ".git\n**/.mycnet\n**/node_modules\ndist\n.env\n",
+    ".gitignore": ".mycnet/\nnode_modules/\ndist/\n.env\n*.backup\n",
+    ".dockerignore": ".git\n**/.mycnet\n**/node_modules\ndist\n.env\n**/*.backup\n",
     "Dockerfile": dockerfile(name, dependency),
   };
   // It opens no port until the project has something to publish.

@@ -49,3 +49,11 @@ Deno.test("init --if-missing creates a cluster once", () =>
     assert.match((await run(folder, "init", "--if-missing")).out, /^Created the cluster/);
     assert.deepEqual(await run(folder, "init", "--if-missing"), { code: 0, out: "", err: "" });
   }));
+
+Deno.test("a new project keeps backups out of git and out of its image", () =>
+  inFolder(async (folder) => {
+    await run(folder, "new", "a");
+    const linesOf = (name: string) => Deno.readTextFileSync(`${folder}/a/${name}`).split("\n");
+    assert.ok(linesOf(".gitignore").includes("*.backup"));
+    assert.ok(linesOf(".dockerignore").includes("**/*.backup"));
+  }));
