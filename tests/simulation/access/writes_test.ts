@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { z } from "zod";
 import { capability, definePlugin, emptyConfig, live } from "../../../core/mod.ts";
-import { defineQueue, defineTable, type Node } from "../../../mod.ts";
+import { defineQueue, defineSession, defineTable, type Node } from "../../../mod.ts";
 import { type WatchedJobs, watchedJobs } from "../../../plugins/data/shared/watched_jobs.ts";
 import type { Simulation } from "../../../simulation.ts";
 import { scenario } from "../harness.ts";
@@ -64,4 +64,32 @@ scenario("a device's watch stops its own job, but not that of the hub", once, as
   const ofHub = { watcher: { ...watcher, type: "payroll" } };
   await assert.rejects(jobs.add(reports, 1, { id: "new" }, ofHub), /"host": \["payroll"\]/);
   assert.equal((await queue.get("other"))?.state, "waiting");
+});
+
+scenario("a device's jobs do not bring their queue's settings along", once, async (sim) => {
+  const hub = await startHub(sim, { host: ["survey"], call: ["report/add"] });
+  const device = await startDevice(sim);
+  const input = z.int();
+  const tiny = defineQueue("report", { version: 7, input, maxWaiting: 1, deduplicateFor: 1 });
+  const survey = defineSession("survey", {
+    version: 1,
+    shards: 1,
+    state: z.object({}),
+    methods: { report: { input, output: z.void() } },
+  });
+  await device.host(survey, {
+    create: () => ({}),
+    report: (n, { queue }) => void queue(tiny).add(n),
+  }).whenReady();
+  const routes = [
+    () => device.queue(tiny).add(1),
+    () => device.transaction((tx) => tx.queue(tiny).add(1)),
+    () => device.session(survey, "a").report(1),
+  ];
+  let waiting = 0;
+  for (const add of [...routes, ...routes]) {
+    await add();
+    await sim.run(5000);
+    assert.equal((await hub.queue(reports).status()).counts.waiting, ++waiting, `${add}`);
+  }
 });

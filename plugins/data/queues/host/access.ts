@@ -5,7 +5,11 @@ import { CallError, type Policy } from "../../../../core/mod.ts";
 import type { JobBatch, NewJob } from "../../shared/jobs.ts";
 import type { OutcomeRequest } from "../../shared/watched_jobs.ts";
 import { isFinished, type Job } from "../state/jobs.ts";
+import { noSettings } from "../state/queue.ts";
 import { operationOf, type RefusedPart } from "../requests/wire.ts";
+
+/** The requests that bring the adder's settings along. */
+const addingRequests: readonly string[] = ["add", "deliver", "stage"];
 
 const remedies: Readonly<Record<string, string>> = {
   call: "Add the caller to the queue's entry in plugins.policy.callers of the full nodes. A " +
@@ -41,6 +45,12 @@ export class QueueAccess {
 
   get maySeeStatus(): boolean {
     return this.#questions("status").every((it) => this.#refusal(it) === undefined);
+  }
+
+  /** Returns a request's input, without the settings that a confined node sends with its jobs. */
+  permittedInput<Input>(request: string, input: Input): Input {
+    if (!addingRequests.includes(request) || !this.#policy.isConfined(this.#caller)) return input;
+    return { ...input, settings: noSettings };
   }
 
   /** @throws `permission_denied`. If the request has parts, `details` names the refused one. */

@@ -76,8 +76,9 @@ export class QueueEngine implements ShardEngine {
       throw new CallError("conflict", "all queues are paused by a restore", { remedy });
     }
     if (reads.includes(method)) await this.#shard.settled();
+    const permitted = access.permittedInput(method, input) as never;
     const answer = (): unknown =>
-      requests[method as keyof typeof requests](this.#admitQueue(key), input as never, context);
+      requests[method as keyof typeof requests](this.#admitQueue(key), permitted, context);
     const { policy } = this.#dependencies;
     const { revision } = policy;
     const result = isQuery(method, input)
@@ -93,14 +94,16 @@ export class QueueEngine implements ShardEngine {
     return hosted && prefetchFor(hosted, method, input);
   }
 
-  /** Checks a transaction's call. */
-  admit({ method, caller, key }: StageContext, batch: JobBatch): void {
+  /** Checks a transaction's call, and returns the batch to stage. */
+  admit({ method, caller, key }: StageContext, batch: JobBatch): JobBatch {
     const [, name] = /^([^/]+)\/staged\/[\w.-]+$/.exec(key) ?? [];
     if (method !== "stage" || !name) {
       throw new CallError("invalid_argument", "use tx.queue to add jobs");
     }
-    this.#accessOf(caller, name).authorize(method, batch);
+    const access = this.#accessOf(caller, name);
+    access.authorize(method, batch);
     if (this.#admitQueue(name).queue.room <= 0) throw queueFull(name);
+    return access.permittedInput(method, batch);
   }
 
   isEmpty(): boolean {

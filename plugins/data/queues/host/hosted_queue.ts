@@ -86,8 +86,8 @@ export class HostedQueue {
 
   /** True if it has rows. */
   get exists(): boolean {
-    const { settings, paused } = this.queue.meta;
-    return settings.version > 0 || paused || this.#staged.size > 0;
+    const { settings, paused, sequence } = this.queue.meta;
+    return settings.version > 0 || paused || sequence > 0 || this.#staged.size > 0;
   }
 
   /** Asks for a step. */
@@ -226,7 +226,8 @@ export class HostedQueue {
   }
 }
 
-/** Applies an adder's settings, until the queue has had a worker. */
+/** Applies an adder's settings, until the queue has had a worker. `noSettings` is no offer. */
 export function offerSettings(queue: Queue, settings: QueueSettings): void {
-  if (!queue.meta.hasWorkerSettings) queue.configure({ settings });
+  if (queue.meta.hasWorkerSettings || settings.version === noSettings.version) return;
+  queue.configure({ settings });
 }

@@ -31,9 +31,9 @@ export class QueueHost {
   /** Hosts the shards until disposed. */
   host(hostEngine: HostEngine): AsyncDisposable {
     // A transaction's jobs are one session, so that transactions do not lock the queue.
-    const stage = ({ settings, jobs }: JobBatch, context: StageContext) => {
+    const stage = (sent: JobBatch, context: StageContext) => {
       const shard = shardOfKey(groupOf(context.key), shardCount);
-      this.#engines.get(shard)!.admit(context, { settings, jobs });
+      const { settings, jobs } = this.#engines.get(shard)!.admit(context, sent);
       const batch = { settings, jobs: [...context.state.jobs, ...jobs] };
       new BatchSize().add(batch.jobs);
       context.state = batch;
