@@ -5,12 +5,11 @@
  * access its files only if it configures a shared folder:
  *
  * ```json
- * "files": { "root": "shared", "write": true, "allow": { "types": ["sclerotia"] } }
+ * "files": { "root": "shared", "write": true, "allow": { "nodes": ["web-1"] } }
  * ```
  *
- * The allowed nodes (default: every node that mutual TLS authenticates) may read below that folder
- * and, with `write`, write there. See files/protocol.ts for the messages, and files/folder.ts for
- * path confinement and private files.
+ * The allowed nodes (default: full nodes) may read below that folder and, with `write`, write there.
+ * See files/protocol.ts for the messages, and files/folder.ts for path confinement and private files.
  */
 import {
   adminRoutes,

@@ -294,7 +294,7 @@ clusterTest("a node gives and takes only what it declares, and says what is miss
     for (const allow of [{ nodes: ["eve"] }, { types: ["hyphae"] }]) {
       for (const [code, err] of await outcomes({ root: "shared", write: true, allow })) {
         assert.equal(code, 4);
-        assert.match(err, /node "ada" \(sclerotia\) is not listed in "allow"/);
+        assert.match(err, /node "ada" \(sclerotia\) may not use the shared folder: list it/);
       }
     }
     const all = { nodes: ["ada"], types: ["sclerotia"] };
@@ -356,4 +356,16 @@ clusterTest("a download replaces the partial file of another version", async () 
   await nodes.copied("bob:log", "into");
   const names = Array.from(Deno.readDirSync(`${nodes.desk}/into`), (it) => it.name);
   assert.deepEqual(names.sort(), [other, "log"]);
+});
+
+clusterTest("a shared folder is for full nodes, unless its rule names others", async () => {
+  for (const allow of [undefined, {}, { nodes: ["ada"] }, { types: ["rhizomorph"] }]) {
+    await using nodes = await FileNodes.start({ root: "shared", write: true, allow }, "rhizomorph");
+    await Deno.writeTextFile(`${nodes.shared}/a.txt`, "a");
+    await Deno.writeTextFile(`${nodes.desk}/b.txt`, "b");
+    for (const paths of [["bob:a.txt", "a.txt"], ["b.txt", "bob:b.txt"]]) {
+      if (Object.keys(allow ?? {}).length > 0) await nodes.copied(...paths);
+      else assert.equal(await nodes.refused(...paths), "permission_denied");
+    }
+  }
 });

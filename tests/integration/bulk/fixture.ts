@@ -1,4 +1,5 @@
 /** Two nodes of this process with real sockets and keys, for tests of files: `ada` asks, `bob` has a folder. */
+import type { NodeType } from "@mycnet/protocols/identity";
 import { createNode, type Node } from "@mycnet/runtime";
 import { codeOf } from "@mycnet/runtime";
 import { cli, type CliResult, FakeIo } from "../../../cli/fakes.ts";
@@ -125,10 +126,13 @@ export class FileNodes implements AsyncDisposable {
   }
 
   /** Starts them over mutual TLS. */
-  static async start(files: FilesConfig = { root: "shared", write: true }): Promise<FileNodes> {
+  static async start(
+    files: FilesConfig = { root: "shared", write: true },
+    typeOfAda: NodeType = "sclerotia",
+  ): Promise<FileNodes> {
     await using stack = new AsyncDisposableStack();
     const cluster = stack.use(
-      await TestCluster.create([{ id: "ada", type: "sclerotia" }, {
+      await TestCluster.create([{ id: "ada", type: typeOfAda }, {
         id: "bob",
         type: "rhizomorph",
       }]),

@@ -19,9 +19,11 @@ export const config = z.strictObject({
     .describe("Maximum size of an incoming file, in bytes."),
   allow: z.strictObject({
     types: z.array(z.enum(nodeTypes as ["sclerotia", "rhizomorph", "hyphae"])).optional()
-      .describe("Node types allowed to access the shared folder. Default: all."),
+      .describe(
+        "Node types allowed to access the shared folder. Default: full nodes, or any with `nodes`.",
+      ),
     nodes: z.array(nonEmptyString()).max(1000).optional()
-      .describe("Node ids allowed to access the shared folder. Default: all."),
+      .describe("Node ids allowed to access the shared folder. Default: any."),
   }).prefault({}),
   partTtl: duration("24h", { minMs: 1000 })
     .describe("How long the partial file of an unfinished transfer is kept."),

@@ -36,9 +36,14 @@ function checkAllowed(
   { allow, read, write }: FilesScope["config"],
   writes: boolean,
 ): void {
-  const named = (allow.types?.includes(type) ?? true) && (allow.nodes?.includes(id) ?? true);
-  if (!named) {
-    throw new MycnetError("permission_denied", `node "${id}" (${type}) is not listed in "allow"`);
+  const isNamed = allow.nodes?.includes(id);
+  // A rule that names nobody is for full nodes.
+  const hasType = allow.types?.includes(type) ??
+    (allow.nodes !== undefined || type === "sclerotia");
+  if (!hasType || isNamed === false) {
+    const message = `node "${id}" (${type}) may not use the shared folder: list it in "allow" ` +
+      "of the files plugin on the node that shares it";
+    throw new MycnetError("permission_denied", message);
   }
   if (writes ? write : read) return;
   throw new MycnetError(
