@@ -311,7 +311,10 @@ export const nodeRemoval: Capability<NodeRemoval> = capability("removal");
 
 /** Options of a join token. */
 export interface InvitationOptions {
-  /** The node type that joining machines get. Default: that of a known `node`, or `"sclerotia"`. */
+  /**
+   * The node type that joining machines get. Default: that of a known `node`, or `"sclerotia"`. It
+   * is required for several machines, and for a new node if the policy confines any nodes.
+   */
   readonly type?: NodeType | undefined;
   /**
    * The id that the joining machine gets; it may replace a former node. Default: its own choice.
@@ -326,6 +329,11 @@ export interface InvitationOptions {
    * known `node`, or none. `{}` clears them.
    */
   readonly tags?: Readonly<Record<string, string>> | undefined;
+  /**
+   * Invites a node although no rule confines it. A client needs this, and so does a worker if the
+   * policy confines any nodes. Default false.
+   */
+  readonly trusted?: boolean | undefined;
   /** Up to 4 `host:port` addresses to join through. Default: the advertised link addresses. */
   readonly addresses?: readonly string[] | undefined;
 }

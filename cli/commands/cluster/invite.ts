@@ -19,7 +19,7 @@ function grantText({ type, node, tags }: Invitation): string {
 function confinementText({ type, confined }: Invitation): string {
   if (confined) return "The policy confines its nodes.";
   if (type === "sclerotia") return "Its nodes are NOT confined: a full node never is.";
-  return 'Its nodes are NOT confined: no rule with "only" matches them. For a device, check --tag.';
+  return 'Its nodes are NOT confined: they are trusted, and no rule with "only" matches them.';
 }
 
 function show(all: readonly Invitation[], nowMs: number, out: Output): void {
@@ -60,6 +60,8 @@ export const invite: Command = defineCommand({
     "A running full node issues the token, and only that node accepts it. Keep it secret: any machine\n" +
     "with the token can join as the node type that it grants. Each use is bound to the key of the\n" +
     "machine that joined. That machine may retry; other machines are refused.\n\n" +
+    "A token for several machines needs --type, as does any new node if the policy confines nodes.\n" +
+    "A client, or a worker under such a policy, needs a rule that confines it, or --trusted.\n\n" +
     "With --id, a node that the cluster knows keeps its type and its tags, each unless you give it.",
   options: {
     ...adminOptions,
@@ -81,6 +83,10 @@ export const invite: Command = defineCommand({
       description: "A tag in the new node's certificate, for policies. May be repeated.",
     },
     "clear-tags": { type: "boolean", description: "With --id: do not keep the node's tags." },
+    trusted: {
+      type: "boolean",
+      description: "Invite a client or worker that no rule confines. It can reach all data.",
+    },
     expires: {
       type: "string",
       value: "TIME",
@@ -131,6 +137,7 @@ export const invite: Command = defineCommand({
         id,
         uses: uses === undefined ? undefined : Number(uses),
         tags: tag.length === 0 && !options["clear-tags"] ? undefined : tagsIn(tag),
+        trusted: options.trusted || undefined,
         expires,
         addresses: address.length === 0 ? undefined : address,
       },

@@ -6,7 +6,7 @@
  * uses are stored in a database (invitations/store.ts) before anything is signed.
  * invitations/join_server.ts accepts the joining machines.
  */
-import { idProblem, isNodeId, type NodeType, nodeTypes } from "@mycnet/protocols/identity";
+import { idProblem, isNodeId, nodeTypes } from "@mycnet/protocols/identity";
 import { formatToken, tokenLimits } from "@mycnet/protocols/joining/token";
 import type { X509Certificate } from "node:crypto";
 import { z } from "zod";
@@ -55,6 +55,7 @@ import { enrollers } from "./enrolment/slots.ts";
 import { issuedGrants } from "./renewal/grants.ts";
 import { KnownGrants } from "./invitations/known_grants.ts";
 import { InvitationStore } from "./invitations/store.ts";
+import { defaultType, requireConfined } from "./invitations/terms.ts";
 import { typedGroup, typedRoute } from "../../shared/http/router.ts";
 
 const life = { minMs: 60_000, maxMs: 366 * 86_400_000 };
@@ -183,8 +184,10 @@ class NodeInvitations implements Invitations {
       );
     }
     const { type, tags } = node === undefined
-      ? { type: options.type ?? defaultType(policy, options.tags), tags: options.tags ?? {} }
+      ? { type: options.type ?? defaultType(policy, uses), tags: options.tags ?? {} }
       : await grants.rightsOf(node, options.type, options.tags);
+    const invited = { id: node ?? "", type, tags };
+    if (options.trusted !== true) requireConfined(policy, invited);
     const secret = host.randomBytes(tokenLimits.secretBytes);
     const id = host.randomBytes(tokenLimits.idBytes);
     const expiresAt = Math.ceil((host.wallTime() + lifeMs) / 1000) * 1000;
@@ -200,7 +203,7 @@ class NodeInvitations implements Invitations {
     });
     const made = { id: id.toHex(), ...terms, tags, revoked: false, joined: [], token };
     if (policy.digest === undefined) return made;
-    return { ...made, confined: policy.isConfined({ id: node ?? "", type, tags }) };
+    return { ...made, confined: policy.isConfined(invited) };
   }
 
   list(): readonly Invitation[] {
@@ -219,23 +222,6 @@ class NodeInvitations implements Invitations {
     host.log.info("Revoked join token", { token: id });
     return { ...found, revoked: true };
   }
-}
-
-/**
- * Returns the type of a token that names none.
- * @throws `invalid_argument` if the tags are those of a confined device.
- */
-function defaultType(policy: Policy, tags: InvitationOptions["tags"] = {}): NodeType {
-  const at = (policy.rules?.allow ?? []).findIndex((rule) => {
-    const wanted = Object.entries(rule.tags ?? {});
-    return rule.only && wanted.length > 0 && wanted.every(([name, value]) => tags[name] === value);
-  });
-  if (at < 0) return "sclerotia";
-  const message = `type: plugins.policy.allow[${at}] confines nodes with these tags, but the ` +
-    "default type is a full node, which is never confined";
-  throw new MycnetError("invalid_argument", message, {
-    remedy: "Pass --type rhizomorph or --type hyphae. For a full node, pass --type sclerotia.",
-  });
 }
 
 /** @throws `invalid_argument`, naming the field. */
@@ -290,6 +276,7 @@ const bodies = {
     id: z.string().optional(),
     uses: z.number().optional(),
     tags: z.record(z.string(), z.string()).optional(),
+    trusted: z.boolean().optional(),
     expires: requiredDuration(life).optional(),
     addresses: z.array(stringUpTo(tokenLimits.addressLength)).optional(),
   }),

@@ -101,7 +101,7 @@ async function findAuthority(
   if (problem !== undefined) throw problem;
   throw new MycnetError("identity_missing", `connect: ${stateDir} has no keys of a full node`, {
     remedy: "Run the script on a full node's machine. Elsewhere, give it a folder of its own " +
-      "with `mycnet invite --type hyphae` and `mycnet join`, and use " +
+      "with `mycnet invite --type hyphae --trusted` and `mycnet join`, and use " +
       "createNode({ standalone: false }).",
   });
 }

@@ -60,7 +60,7 @@ clusterTest("a man in the middle who answers himself is told nothing", async () 
 clusterTest("a man in the middle who relays a join does not see its secret", async () => {
   await using cluster = await testAuthority(["a"]);
   await using a = await startIssuer(cluster, "a");
-  const { read } = await invite(a, { uses: 5 });
+  const { read } = await invite(a, { type: "sclerotia", uses: 5 });
   const [address] = read.addresses;
   const port = Number(address!.split(":").at(-1));
   const recorded: Uint8Array[][] = [];
@@ -85,7 +85,7 @@ clusterTest("a man in the middle who relays a join does not see its secret", asy
 clusterTest("a join request that is played again is refused", async () => {
   await using cluster = await testAuthority(["a"]);
   await using a = await startIssuer(cluster, "a");
-  const { read } = await invite(a, { uses: 5 });
+  const { read } = await invite(a, { type: "sclerotia", uses: 5 });
   const host = createHost();
   const { signal } = new AbortController();
   const target = { host, address: read.addresses[0]!, signal, timeoutMs: patienceMs };
@@ -160,7 +160,7 @@ clusterTest("a token that was revoked, or has expired, lets nobody in", async ()
   let ahead = 0;
   host.wallTime = () => wallTime() + ahead;
   await using a = await startIssuer(cluster, "a", { host });
-  const first = await invite(a, { uses: 2 });
+  const first = await invite(a, { type: "sclerotia", uses: 2 });
   const machine = new Machine("b");
   await machine.join(first.read);
   assert.equal(a.get(invitations).revoke(first.id).revoked, true);
@@ -201,7 +201,7 @@ clusterTest("a token lets one machine in, however many show it at once and to wh
 clusterTest("a node that was removed is not let in again by its token", async () => {
   await using cluster = await testAuthority(["a"]);
   await using a = await startIssuer(cluster, "a");
-  const { read } = await invite(a, { uses: 2 });
+  const { read } = await invite(a, { type: "sclerotia", uses: 2 });
   const machine = new Machine("b");
   await machine.join(read);
   await a.get(nodeRemoval).remove("b", { unknown: true });
@@ -215,7 +215,7 @@ clusterTest("a node that was removed is not let in again by its token", async ()
 clusterTest("nobody becomes more, or another, than the token grants", async () => {
   await using cluster = await testAuthority(["a"]);
   await using a = await startIssuer(cluster, "a");
-  const { read } = await invite(a, { type: "hyphae", node: "phone" });
+  const { read } = await invite(a, { type: "hyphae", trusted: true, node: "phone" });
   await assert.rejects(new Machine("phone").join({ ...read, type: "sclerotia" }), {
     message: /for a node of type hyphae, not sclerotia/,
   });
@@ -227,7 +227,7 @@ clusterTest("nobody becomes more, or another, than the token grants", async () =
 clusterTest("a machine does not take the place of a node that there is", async () => {
   await using cluster = await testAuthority(["a", "b"]); // b has never run, and has its keys.
   await using a = await startIssuer(cluster, "a");
-  const { read } = await invite(a, { uses: 9 });
+  const { read } = await invite(a, { type: "sclerotia", uses: 9 });
   for (const id of ["a", "b"]) {
     await assert.rejects(new Machine(id).join(read, true), {
       code: "already_exists",

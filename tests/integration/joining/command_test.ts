@@ -140,7 +140,7 @@ clusterTest("join asks only a full node behind NAT to open a port", async () => 
     // The machine dials from 127.0.0.1, where it does not listen.
     const mycnet = { node: { id: type, bindAddress: `127.0.0.2:${freePort()}` } };
     await Deno.writeTextFile(join(folder.path, "deno.json"), JSON.stringify({ mycnet }));
-    const { token } = await a.get(invitations).invite({ type });
+    const { token } = await a.get(invitations).invite({ type, trusted: true });
     const { code, err } = await cli(["join", token], io, new Runtime());
     assert.equal(code, exitCodes.ok, err);
     assert.match(err, /could not reach this machine/);
@@ -157,7 +157,7 @@ clusterTest(
     using _taken = listenUnlessTaken(7080);
     const io = new FakeIo();
     io.cwd = folder.path;
-    const { token } = await a.get(invitations).invite({ type: "hyphae" });
+    const { token } = await a.get(invitations).invite({ type: "hyphae", trusted: true });
     const joined = await cli(["join", token], io, new Runtime());
     assert.equal(joined.code, exitCodes.ok, joined.err);
     const { mycnet } = JSON.parse(await Deno.readTextFile(join(folder.path, "deno.json")));

@@ -12,7 +12,7 @@ import { createNode, type Node } from "../../../mod.ts";
 import { clusterTest } from "../../harness/leaks.ts";
 import { tempFolder } from "../../harness/processes.ts";
 import { type TestAuthority, testAuthority } from "../../harness/test_ca.ts";
-import { invite, Machine } from "./fixture.ts";
+import { invite, Machine, startIssuer } from "./fixture.ts";
 
 const runtime = Object.assign(new FakeRuntime(), {
   program: () => Promise.resolve(["/opt/mycnet"]),
@@ -54,13 +54,17 @@ clusterTest("inviting a known id keeps its type and tags, on any full node", asy
   await using b = await startHub(cluster, "b", [...a.addresses]);
   await b.get(peers).connect("a");
   const node = "device";
+  const trusted = true;
   for (const hub of [a, b]) assert.deepEqual(await rightsOf(hub, { node }), meter);
   assert.deepEqual(await rightsOf(a, { node, type: "hyphae" }), { type: "hyphae", tags });
-  assert.deepEqual(await rightsOf(a, { node, tags: {} }), { type: "rhizomorph", tags: {} });
+  assert.deepEqual(await rightsOf(a, { node, tags: {}, trusted }), {
+    type: "rhizomorph",
+    tags: {},
+  });
 
   const till = { role: "till" };
-  await new Machine(node).join((await invite(b, { node, tags: till })).read);
-  assert.deepEqual(await rightsOf(a, { node }), { type: "rhizomorph", tags: till });
+  await new Machine(node).join((await invite(b, { node, tags: till, trusted })).read);
+  assert.deepEqual(await rightsOf(a, { node, trusted }), { type: "rhizomorph", tags: till });
 });
 
 clusterTest("under a confining rule, an invitation does not guess rights", async () => {
@@ -80,16 +84,32 @@ clusterTest("under a confining rule, an invitation does not guess rights", async
   assert.deepEqual(await rightsOf(a, { node: "device", tags }), meter);
 });
 
-clusterTest("an invitation says whether it confines, and makes no device a full node", async () => {
+clusterTest("under a confining rule, a worker must be confined or trusted", async () => {
   await using cluster = await testAuthority(["a"]);
   await using a = await startHub(cluster, "a");
   const tokens = a.get(invitations);
   assert.equal((await tokens.invite(meter)).confined, true);
-  assert.equal((await tokens.invite({ ...meter, tags: { role: "metre" } })).confined, false);
-  assert.equal((await tokens.invite({ type: "rhizomorph" })).confined, false);
-  await assert.rejects(tokens.invite({ tags }), /type: .*allow\[0\].*full node/);
+  for (const options of [{ ...meter, tags: { role: "metre" } }, { type: "rhizomorph" }] as const) {
+    await assert.rejects(tokens.invite(options), { message: /^trusted: /, remedy: /--trusted/ });
+    assert.equal((await tokens.invite({ ...options, trusted: true })).confined, false);
+  }
+  for (const options of [{}, { tags }, { tags: { role: "metre" } }, { trusted: true }]) {
+    await assert.rejects(tokens.invite(options), { message: /^type: /, remedy: /--type/ });
+  }
   assert.equal((await tokens.invite({ type: "sclerotia", tags })).confined, false);
-  assert.equal((await tokens.invite({ tags: { zone: "a" } })).type, "sclerotia");
+  assert.equal(tokens.list().length, 4, "a refused token is not stored");
+});
+
+clusterTest("without a rule, a fleet needs a type, and a client must be trusted", async () => {
+  await using cluster = await testAuthority(["a"]);
+  await using a = await startIssuer(cluster, "a");
+  const tokens = a.get(invitations);
+  assert.equal((await tokens.invite()).type, "sclerotia");
+  await assert.rejects(tokens.invite({ uses: 2 }), { message: /^type: .*2 machines/ });
+  assert.equal((await tokens.invite({ type: "rhizomorph", uses: 2 })).uses, 2);
+  await assert.rejects(tokens.invite({ type: "hyphae" }), { message: /^trusted: / });
+  await new Machine("phone").join((await invite(a, { type: "hyphae", trusted: true })).read);
+  await assert.rejects(tokens.invite({ node: "phone" }), { message: /^trusted: / });
 });
 
 clusterTest("join brings a confining policy along, in place of an outdated one", async () => {
@@ -117,7 +137,7 @@ clusterTest("a node that init has created gets its unit, with or without a token
   await using a = await startHub(cluster, "a");
   await using folder = await tempFolder();
   const io = await machine(folder.path, { node: { stateDir: cluster.stateDir } });
-  const { token } = await a.get(invitations).invite();
+  const { token } = await a.get(invitations).invite({ type: "sclerotia" });
   for (const given of [[], [token]]) {
     const line = ["join", ...given, "--service", "--json"];
     const { code, out, err } = await cli(line, io, runtime);
@@ -143,7 +163,7 @@ clusterTest("a token of another type adds its node beside the one that init crea
   await using a = await startHub(cluster, "a");
   await using folder = await tempFolder();
   const io = await machine(folder.path, { node: { stateDir: cluster.stateDir } });
-  const { token } = await a.get(invitations).invite({ type: "hyphae" });
+  const { token } = await a.get(invitations).invite({ type: "hyphae", trusted: true });
   const { code, out, err } = await cli(["join", token, "--service", "--json"], io, runtime);
   assert.equal(code, exitCodes.ok, err);
   const { type, joined } = JSON.parse(out);

@@ -35,7 +35,8 @@ class Machines implements AsyncDisposable {
     await Deno.writeTextFile(`${this.root}/${id}/deno.json`, JSON.stringify({ mycnet }));
     const inviter = [...this.#running.keys()].at(-1);
     if (inviter === undefined) return void await this.mycnet(id, "init", "--id", id);
-    const { token } = JSON.parse(await this.mycnet(inviter, "invite", "--type", type, "--json"));
+    const invite = ["invite", "--type", type, "--trusted", "--json"];
+    const { token } = JSON.parse(await this.mycnet(inviter, ...invite));
     await using join = startMycnet(["join", token, "--id", id], { cwd: `${this.root}/${id}` });
     assert.equal((await join.ended()).code, 0, join.stderr.join("\n"));
   }

@@ -107,7 +107,7 @@ clusterTest("join renews within the token's rights after the old issuer was remo
   await using folder = await tempFolder();
   await using hub = await Machine.create(cluster, "b");
   const invite = async (node, tags) =>
-    (await node.get(invitations).invite({ type: "hyphae", uses: 5, tags })).token;
+    (await node.get(invitations).invite({ type: "hyphae", trusted: true, uses: 5, tags })).token;
   const join = async (id, aheadMs, token) => {
     await Deno.mkdir(`${folder.path}/${id}`, { recursive: true });
     return await run(`${folder.path}/${id}`, hostAhead(aheadMs), "join", token, "--id", id);
@@ -153,7 +153,8 @@ clusterTest("join renews a node that the token's node never had a link to", asyn
   await using folder = await tempFolder();
   await using hub = await Machine.create(cluster, "b");
   await using a = await startIssuer(cluster, "a");
-  const invite = async (node) => (await node.get(invitations).invite({ type: "hyphae" })).token;
+  const invite = async (node) =>
+    (await node.get(invitations).invite({ type: "hyphae", trusted: true })).token;
   await run(folder.path, hostAhead(0), "join", await invite(a), "--id", "kiosk");
   const membership = definePlugin({
     name: "members",
@@ -201,7 +202,8 @@ clusterTest("join renews an expired node, only with its key and a valid token", 
   await using a = await startIssuer(cluster, "a", { host });
   await using folder = await tempFolder();
   const invite = async (more) =>
-    (await a.get(invitations).invite({ type: "hyphae", lifeMs: 10 * day, ...more })).token;
+    (await a.get(invitations).invite({ type: "hyphae", trusted: true, lifeMs: 10 * day, ...more }))
+      .token;
   const join = async (...args) => (await run(folder.path, host, "join", ...args)).err;
   const paths = nodePaths(`${folder.path}/.mycnet`, "kiosk");
   const assertRenewed = () => {
@@ -241,7 +243,7 @@ clusterTest("join renews a certificate that expired before the root was renewed"
   await using folder = await tempFolder();
   const join = async (host) => {
     await using a = await startIssuer(cluster, "a", { host });
-    const { token } = await a.get(invitations).invite({ type: "hyphae" });
+    const { token } = await a.get(invitations).invite({ type: "hyphae", trusted: true });
     const { code, err } = await run(folder.path, host, "join", token, "--id", "kiosk");
     assert.equal(code, 0, err);
   };
@@ -287,7 +289,7 @@ clusterTest("an expired issuer is renewed from an offline root key", async () =>
   await Deno.writeTextFile(intermediate, signed.out);
 
   const node = await a.start([], 1200 * day);
-  await node.get(invitations).invite({ type: "hyphae" });
+  await node.get(invitations).invite({ type: "hyphae", trusted: true });
   const days = expiryMetric(host, node.get(identity), intermediate).read()
     .map(({ labels, value }) => [labels.certificate, Math.round(value / 86_400)]);
   assert.deepEqual(Object.fromEntries(days), { node: 90, intermediate: 1095, root: 2050 });
