@@ -24,6 +24,7 @@ import {
   unquote,
 } from "../core/mod.ts";
 import { clusterPaths, entriesIn, readSecret } from "../plugins/shared/storage/state_files.ts";
+import { proxyNote } from "../plugins/shared/http/forward_proxy.ts";
 import { fetchWithSystemRoots } from "../plugins/shared/http/system_roots.ts";
 import { isSwitchedOff, pluginsWithout } from "./chosen_plugins.ts";
 import type { CommandContext, OptionSpecs } from "./command.ts";
@@ -122,7 +123,8 @@ async function fetchWithTimeout(
   // read, because many requests may share one signal.
   const ended = AbortSignal.any([signal, own.signal]);
   using _timer = host.after(limitMs, () => {
-    own.abort(new MycnetError("timeout", `${url} did not answer within ${limitMs} ms`));
+    const message = `${url} did not answer within ${limitMs} ms${proxyNote(url)}`;
+    own.abort(new MycnetError("timeout", message));
   });
   try {
     return await fetchWithSystemRoots(url, { ...init, signal: ended, redirect: "error" }, http1);

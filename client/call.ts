@@ -2,6 +2,7 @@
 import { CallError } from "./error.ts";
 import type { FirstUser } from "./first_user.ts";
 import { type Gateways, neverConnected, sentOnce } from "./gateways.ts";
+import { fetchDirectly } from "./loopback.ts";
 import { durationMs, optionsProblem } from "./options.ts";
 import type { StreamEvent } from "./socket.ts";
 import { openStream } from "./streams.ts";
@@ -302,7 +303,7 @@ export class Call {
   }
 
   async #request(url: string, headers: Headers, init?: object): Promise<Response> {
-    const { credentials, fetch: send = fetch } = this.#options;
+    const { credentials, fetch: send = fetchDirectly } = this.#options;
     const { signal } = this.#abort;
     // Some runtimes refuse the field `credentials`, so it is passed only if set.
     const all = { ...init, ...(credentials && { credentials }), headers, signal };

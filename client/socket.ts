@@ -1,4 +1,5 @@
 /** One WebSocket to a gateway, with its streams. See docs/reference/http-protocol.md. */
+import { directOption } from "./loopback.ts";
 import { decode } from "./wire.ts";
 
 /** How long a handshake may take, in ms. */
@@ -42,7 +43,11 @@ export class Socket {
   constructor(url: string, head: Head) {
     const bytes = String.fromCharCode(...new TextEncoder().encode(JSON.stringify(head)));
     const base64url = btoa(bytes).replace(/\+/g, "-").replace(/\//g, "_").replace(/=/g, "");
-    const socket = this.#socket = new WebSocket(url, ["mycnet.v1", base64url]);
+    const protocols = ["mycnet.v1", base64url];
+    const direct = directOption(url);
+    // Only Deno takes options in the place of the protocols.
+    const options = direct ? { ...direct, protocols } as unknown as string[] : protocols;
+    const socket = this.#socket = new WebSocket(url, options);
     this.#timer = setTimeout(() => this.#watch(), connectMs);
     socket.onopen = () => {
       this.hasOpened = true;

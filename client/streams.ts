@@ -6,6 +6,7 @@
  * gateway may have started in between, and a page over plain HTTP has room for only six streams.
  */
 import { CallError } from "./error.ts";
+import { fetchDirectly } from "./loopback.ts";
 import { type Head, Socket, type StreamEvent } from "./socket.ts";
 import type { Problem } from "./types.ts";
 
@@ -119,7 +120,7 @@ function cookieDigest(
   credentials: string | undefined,
 ): Promise<unknown> {
   const init = { credentials, signal: AbortSignal.timeout(digestMs) } as RequestInit;
-  return route.cookies ??= fetch(url, init)
+  return route.cookies ??= fetchDirectly(url, init)
     .then((response) => response.json())
     .then((answer) => answer.cookies)
     .catch(() => {})

@@ -9,6 +9,7 @@ import {
 } from "../../shared/http/token_files.ts";
 import { clusterPaths, entriesIn } from "../../shared/storage/state_files.ts";
 import { instancesIn } from "./client_config.ts";
+import { fetchWithSystemRoots } from "../../shared/http/system_roots.ts";
 
 /** How long a node on this machine gets to name its addresses, in ms. */
 const answerMs = 3000;
@@ -41,7 +42,7 @@ async function askAddresses(stateDir: string, id: string, host: Host): Promise<s
     const headers = { authorization: `Bearer ${token}` };
     return await withTimeout(limit, async (signal) => {
       const url = `${note.address}/api/v1/network/stats`;
-      const response = await fetch(url, { headers, signal, redirect: "error" });
+      const response = await fetchWithSystemRoots(url, { headers, signal, redirect: "error" });
       const { addresses } = await response.json();
       return Array.isArray(addresses) ? addresses : [];
     });

@@ -18,6 +18,13 @@ import {
   textOf,
   withTimeout,
 } from "../../../core/mod.ts";
+import {
+  type ClientFactory,
+  clientFor,
+  fetchNamingProxy,
+  isLocalUrl,
+  proxyNote,
+} from "./forward_proxy.ts";
 import { clientWithSystemRoots } from "./system_roots.ts";
 import { certificatesIn, keyPairIn, type PemFile } from "../certificates/pem.ts";
 
@@ -171,15 +178,40 @@ async function readTls(files: TlsFiles, baseDir: string): Promise<TlsTexts> {
   }
 }
 
-function connect([ca, cert, key]: TlsTexts, files: TlsFiles): Deno.HttpClient {
-  try {
+/** The connections that share one set of TLS files. */
+class Pools implements Disposable {
+  readonly #create: ClientFactory;
+  readonly #remote: Deno.HttpClient;
+  /** The clients of the configured servers on this machine, by origin. They bypass any proxy. */
+  readonly #local = new Map<string, Deno.HttpClient>();
+  #isClosed = false;
+
+  /** @throws `config_invalid`, naming the invalid file. */
+  constructor([ca, cert, key]: TlsTexts, files: TlsFiles) {
     const identity = cert !== undefined && key !== undefined ? { cert, key } : undefined;
-    if (ca === undefined) return clientWithSystemRoots(identity);
-    return Deno.createHttpClient({ caCerts: [ca], ...identity });
-  } catch (error) {
-    const field = cert === undefined ? "caCertPath" : "certPath";
-    const problem = `${field}: ${files[field]} is not a valid PEM file: ${textOf(error)}`;
-    throw new MycnetError("config_invalid", problem);
+    this.#create = (options) =>
+      ca === undefined
+        ? clientWithSystemRoots({ ...options, ...identity })
+        : Deno.createHttpClient({ ...options, caCerts: [ca], ...identity });
+    try {
+      this.#remote = this.#create({});
+    } catch (error) {
+      const field = cert === undefined ? "caCertPath" : "certPath";
+      const problem = `${field}: ${files[field]} is not a valid PEM file: ${textOf(error)}`;
+      throw new MycnetError("config_invalid", problem);
+    }
+  }
+
+  /** Returns the client for a URL. Once disposed of, it returns a closed one. */
+  get(url: URL): Deno.HttpClient {
+    if (this.#isClosed || !isLocalUrl(url)) return this.#remote;
+    return this.#local.getOrInsertComputed(url.origin, () => clientFor(url, this.#create));
+  }
+
+  [Symbol.dispose](): void {
+    this.#isClosed = true;
+    this.#remote.close();
+    for (const client of this.#local.values()) client.close();
   }
 }
 
@@ -193,8 +225,10 @@ export class HttpClient implements Disposable {
   readonly #host: Host;
   readonly #files: TlsFiles;
   readonly #baseDir: string;
+  /** How timeouts name each configured server, by origin. */
+  readonly #serverNames = new Map<string, string>();
   #texts: TlsTexts;
-  #client: Deno.HttpClient;
+  #pools: Pools;
   #closed = false;
 
   private constructor(host: Host, files: TlsFiles, baseDir: string, texts: TlsTexts) {
@@ -202,7 +236,7 @@ export class HttpClient implements Disposable {
     this.#files = files;
     this.#baseDir = baseDir;
     this.#texts = texts;
-    this.#client = connect(texts, files);
+    this.#pools = new Pools(texts, files);
   }
 
   /** Creates a client. @throws `config_invalid`, naming the file that is unreadable or invalid. */
@@ -217,7 +251,7 @@ export class HttpClient implements Disposable {
   async ask(question: JsonRequest): Promise<JsonResponse> {
     const { url, timeoutMs: ms, signal } = question;
     return await withTimeout(
-      { host: this.#host, ms, what: new URL(url).origin, signal },
+      { host: this.#host, ms, what: this.#serverOf(url), signal },
       async (signal) => await answerOf(await this.#fetch(question, signal)),
     );
   }
@@ -236,7 +270,7 @@ export class HttpClient implements Disposable {
     const ended = AbortSignal.any([signal, end.signal]);
     try {
       const response = await withTimeout(
-        { host: this.#host, ms, what: new URL(url).origin, signal: ended },
+        { host: this.#host, ms, what: this.#serverOf(url), signal: ended },
         async (late) => {
           // The timeout applies only until the response starts, not to its body.
           late.addEventListener("abort", () => end.abort(late.reason), { once: true });
@@ -269,14 +303,20 @@ export class HttpClient implements Disposable {
     }
   }
 
+  /** Names a request's server, and its proxy if it has one. */
+  #serverOf(url: string): string {
+    const { origin } = new URL(url);
+    return this.#serverNames.getOrInsertComputed(origin, () => origin + proxyNote(origin));
+  }
+
   async #fetch({ url, method, headers, body, isWrite }: JsonRequest, signal: AbortSignal) {
     const text = body === undefined ? null : JSON.stringify(body);
     try {
-      return await fetch(url, {
+      return await fetchNamingProxy(url, {
         method,
         signal,
         redirect: "error",
-        client: this.#client,
+        client: this.#pools.get(new URL(url)),
         headers: { ...headers, ...body !== undefined && { "content-type": "application/json" } },
         // Deno sends a string again when a pooled connection breaks, but not a stream.
         body: isWrite ? ReadableStream.from([new TextEncoder().encode(text ?? "")]) : text,
@@ -298,9 +338,9 @@ export class HttpClient implements Disposable {
     try {
       const texts = await readTls(this.#files, this.#baseDir);
       if (this.#closed || texts.every((it, i) => it === this.#texts[i])) return;
-      const client = connect(texts, this.#files);
-      this.#client.close();
-      this.#client = client;
+      const pools = new Pools(texts, this.#files);
+      this.#pools[Symbol.dispose]();
+      this.#pools = pools;
       this.#texts = texts;
     } catch {
       // The files are half written or missing, so keep the previous ones.
@@ -309,7 +349,7 @@ export class HttpClient implements Disposable {
 
   [Symbol.dispose](): void {
     this.#closed = true;
-    this.#client.close();
+    this.#pools[Symbol.dispose]();
   }
 }
 

@@ -3,7 +3,8 @@
  * which are Deno's default. Links between nodes never use either.
  */
 import { getCACertificates } from "node:tls";
-import { isLoopback, readEnvIfGranted } from "../../../core/mod.ts";
+import { readEnvIfGranted } from "../../../core/mod.ts";
+import { type ClientFactory, clientFor, fetchNamingProxy } from "./forward_proxy.ts";
 
 /** The system's root certificates as PEM; none if they cannot be read or Deno is told what to trust. */
 function systemRoots(): string[] {
@@ -27,20 +28,20 @@ function isUsable(root: string): boolean {
   }
 }
 
-/** Creates an HTTP client that also trusts the system's roots. @param identity a client certificate. */
-export function clientWithSystemRoots(identity?: Deno.TlsCertifiedKeyPem): Deno.HttpClient {
+/** Creates an HTTP client that also trusts the system's roots. */
+export function clientWithSystemRoots(options: Deno.CreateHttpClientOptions): Deno.HttpClient {
   const caCerts = systemRoots();
   try {
-    return Deno.createHttpClient({ caCerts, ...identity });
+    return Deno.createHttpClient({ caCerts, ...options });
   } catch {
     // One malformed certificate makes Deno refuse the whole list.
-    return Deno.createHttpClient({ caCerts: caCerts.filter(isUsable), ...identity });
+    return Deno.createHttpClient({ caCerts: caCerts.filter(isUsable), ...options });
   }
 }
 
 /**
- * Like `fetch`, but also trusts the system's roots, and never sends plain HTTP for this machine to
- * `HTTP_PROXY`. For occasional requests: connections are not reused, so Deno never sends one again.
+ * Like `fetch`, but also trusts the system's roots, and treats proxies as forward_proxy.ts says.
+ * For occasional requests: connections are not reused, so Deno never sends one again.
  * @param http1 false makes plain HTTP use version 2, which HTTPS negotiates anyway.
  */
 export async function fetchWithSystemRoots(
@@ -48,20 +49,11 @@ export async function fetchWithSystemRoots(
   init: RequestInit,
   http1 = true,
 ): Promise<Response> {
-  const target = URL.parse(url);
-  const hostname = target?.hostname.replace(/^\[|\]$/g, "") ?? "";
-  if (target?.protocol === "http:" && isLoopback(hostname)) {
-    const proxy = {
-      transport: "tcp",
-      hostname: target.hostname,
-      port: Number(target.port || 80),
-    } as const;
-    using client = Deno.createHttpClient({ proxy, http1 });
-    return await fetch(url, { ...init, client });
-  }
+  const target = new URL(url);
+  const create: ClientFactory = target.protocol === "https:"
+    ? clientWithSystemRoots
+    : (options) => Deno.createHttpClient({ ...options, http1 });
   // The response's body remains readable after the client is closed.
-  using client = target?.protocol === "https:"
-    ? clientWithSystemRoots()
-    : Deno.createHttpClient({ http1 });
-  return await fetch(url, { ...init, client });
+  using client = clientFor(target, create);
+  return await fetchNamingProxy(url, { ...init, client });
 }

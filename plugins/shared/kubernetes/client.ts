@@ -5,7 +5,7 @@
  * once: the caller decides about retries. The token is read for each request, because the kubelet
  * rotates it.
  */
-import { codeOf, type Host, MycnetError, readEnvIfGranted, textOf } from "../../../core/mod.ts";
+import { codeOf, type Host, MycnetError, textOf } from "../../../core/mod.ts";
 import { HttpClient, type JsonRequest, readSecret } from "../http/client.ts";
 import { type ApiConfig, apiOrigin, serviceAccountDir } from "./config.ts";
 import { StatusError, statusOf } from "./status.ts";
@@ -91,14 +91,10 @@ export class KubeClient implements Disposable {
   /** Streams a response as lines of JSON. @throws {StatusError} for a status other than 2xx. */
   async *lines(path: string, signal: AbortSignal): AsyncGenerator<unknown> {
     const question = await this.#question("GET", path, signal);
-    try {
-      yield* this.#http.lines(
-        question,
-        ({ status, body, headers }) => new StatusError(this.origin, status, body, headers),
-      );
-    } catch (error) {
-      throw signal.aborted ? error : withProxyHint(error, this.origin);
-    }
+    yield* this.#http.lines(
+      question,
+      ({ status, body, headers }) => new StatusError(this.origin, status, body, headers),
+    );
   }
 
   /**
@@ -142,7 +138,7 @@ export class KubeClient implements Disposable {
     const { status, headers, body } = await this.#http.ask({ ...question, body: object }).catch(
       async (error) => {
         if (codeOf(error) === "timeout") await this.reconnect();
-        throw signal.aborted ? error : withProxyHint(error, this.origin);
+        throw error;
       },
     );
     if (status < 200 || status > 299) throw new StatusError(this.origin, status, body, headers);
@@ -169,21 +165,6 @@ export class KubeClient implements Disposable {
       `${this.origin} is not a Kubernetes API server: unexpected response; check api.url`,
     );
   }
-}
-
-/** Requests follow HTTPS_PROXY, as client-go's do, and a proxy seldom reaches a cluster's own IPs. */
-function withProxyHint(error: unknown, origin: string): unknown {
-  const code = codeOf(error);
-  if (statusOf(error) !== undefined) return error; // The server was reached.
-  if (code !== "unavailable" && code !== "timeout") return error;
-  const read = (name: string) => readEnvIfGranted(name) ?? readEnvIfGranted(name.toLowerCase());
-  const variable = ["HTTPS_PROXY", "ALL_PROXY"].find(read);
-  const host = new URL(origin).hostname.replace(/^\[|\]$/g, "");
-  const exempt = read("NO_PROXY")?.split(",").map((it) => it.trim()) ?? [];
-  if (variable === undefined || exempt.includes(host) || exempt.includes("*")) return error;
-  const hint =
-    `${variable} is set: unless the proxy reaches the API server, add ${host} to NO_PROXY`;
-  return new MycnetError(code, `${textOf(error)} (${hint})`, { cause: error });
 }
 
 /** Adds parameters to a path that may have a query already. */

@@ -1,33 +1,7 @@
 import assert from "node:assert/strict";
 import { createHost } from "../../../core/kernel/real_host.ts";
 import { testAuthority } from "../../../tests/harness/test_ca.ts";
-import { freePort } from "../../../tests/harness/ports.ts";
 import { KubeClient } from "./client.ts";
-
-Deno.test("a request that fails behind HTTPS_PROXY names the proxy as the likely cause", async () => {
-  await using authority = await testAuthority([]);
-  const caPath = `${authority.stateDir}/ca.pem`;
-  const tokenPath = `${authority.stateDir}/token`;
-  await Deno.writeTextFile(tokenPath, "token");
-  const config = { url: `https://127.0.0.1:${freePort()}`, caPath, tokenPath, namespace: "test" };
-  const { signal } = new AbortController();
-  const before = Deno.env.toObject();
-  const env = { HTTPS_PROXY: `http://user:secret@127.0.0.1:${freePort()}`, NO_PROXY: ".svc" };
-  try {
-    for (const [name, value] of Object.entries(env)) Deno.env.set(name, value);
-    using client = await KubeClient.open(createHost(), config, ".");
-    const message = /^(?!.*secret).*HTTPS_PROXY is set.*add 127\.0\.0\.1 to NO_PROXY/;
-    await assert.rejects(client.get("/api", signal), { code: "unavailable", message });
-    await assert.rejects(client.lines("/api", signal).next(), { code: "unavailable", message });
-    Deno.env.set("NO_PROXY", ".svc, 127.0.0.1");
-    await assert.rejects(client.get("/api", signal), { message: /^(?!.*PROXY)/ });
-  } finally {
-    for (const name of Object.keys(env)) {
-      if (name in before) Deno.env.set(name, before[name]);
-      else Deno.env.delete(name);
-    }
-  }
-});
 
 Deno.test("a refused watch reports the status and Retry-After, whatever its body", async () => {
   await using authority = await testAuthority(["api"]);

@@ -11,6 +11,7 @@ import {
   withTimeout,
 } from "../../../../core/mod.ts";
 import { maxAnswerBytes } from "../../http/client.ts";
+import { proxyNote } from "../../http/forward_proxy.ts";
 import { fetchWithSystemRoots } from "../../http/system_roots.ts";
 import type { ReadEnv, S3Config } from "./config.ts";
 import { type Credentials, readCredentials } from "./credentials.ts";
@@ -129,7 +130,7 @@ export class S3Client {
     step: (signal: AbortSignal) => Promise<T>,
   ): Promise<T> {
     const { signal } = request;
-    const what = this.#endpoint.name;
+    const what = this.#endpoint.name + proxyNote(this.#endpoint.url);
     try {
       return await withTimeout({ host: this.host, ms, what, signal }, step);
     } catch (error) {
