@@ -23,7 +23,6 @@ export {
   type BuiltIns,
   composeSchema,
   type DeclaredPlugin,
-  mergeDeclarations,
   type PluginsConfig,
   type PluginsConfigOptions,
   resolveDeclaration,
@@ -55,12 +54,7 @@ export {
   type StoppedPlugin,
 } from "./core/kernel/kernel.ts";
 export { didYouMean, nearest } from "./core/kernel/nearest.ts";
-export {
-  declaredPermissions,
-  type Entry,
-  formatPermissionSet,
-  mergePermissions,
-} from "./core/kernel/plan.ts";
+export { declaredPermissions, type Entry, mergePermissions } from "./core/kernel/plan.ts";
 export * from "./core/kernel/plugin.ts";
 export * from "./core/kernel/reload_guard.ts";
 export { createHost, type HostOptions, importModule } from "./core/kernel/real_host.ts";

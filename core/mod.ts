@@ -94,7 +94,6 @@ export {
   composeSchema,
   type DeclaredPlugin,
   isRecord,
-  mergeDeclarations,
   type PluginsConfig,
   type PluginsConfigOptions,
   resolveDeclaration,

@@ -38,7 +38,7 @@ await simulate({ seed: 1, runs: 1 }, async (sim) => {
   await sim.until(() => placed >= 20);
 
   console.log(`${placed} orders placed, resharding starts`);
-  const { from, to, pauseMs } = await oak.get(sessions).reshard!("order", { shards: 6 });
+  const { from, to, pauseMs } = await oak.get(sessions).reshard("order", { shards: 6 });
   console.log(
     `${from.shards} shards are now ${to.shards}, after a pause of ${Math.round(pauseMs!)} ms`,
   );

@@ -21,7 +21,6 @@ export {
   type Actor,
   type AllowedCaller,
   type AllowRule,
-  callRefusal,
   type PolicyRules,
   privateViews,
   sendClasses,
@@ -39,4 +38,4 @@ export {
   questionsOf,
 } from "./policy/calls.ts";
 export { messageName } from "./policy/patterns.ts";
-export { NodePermissions, type PolicyDecision, refusalOf } from "./policy/permissions.ts";
+export { NodePermissions, type PolicyDecision } from "./policy/permissions.ts";

@@ -4,34 +4,33 @@ import {
   type ActionDetails,
   type ActionKind,
   type AllowRule,
-  callRefusal,
   NodePermissions,
-  refusalOf,
   sendClasses,
   trustOf,
-  usualRules,
 } from "./policy.ts";
+import { callersRefusal } from "./policy/rules.ts";
 
 const node = (type: NodeType, id = "x") => ({ type, id });
+const refusalOf = (allow, actor, act, what) =>
+  new NodePermissions({ allow }, actor).decide(act, what).refusal;
 
 Deno.test("by default a client calls and reports, and full nodes may do everything", () => {
   const allowed = (type: NodeType) =>
-    sendClasses.filter((it) => refusalOf(usualRules, node(type), "send", it) === undefined);
+    sendClasses.filter((it) => refusalOf([], node(type), "send", it) === undefined);
   assert.deepEqual(allowed("hyphae"), ["service", "health", "bulk"]);
   for (const type of ["sclerotia", "rhizomorph"] as const) {
     assert.deepEqual(allowed(type), sendClasses);
-    assert.equal(refusalOf(usualRules, node(type), "serve", "bank"), undefined);
+    assert.equal(refusalOf([], node(type), "serve", "bank"), undefined);
   }
   assert.equal(
-    refusalOf(usualRules, node("hyphae"), "serve", "bank"),
+    refusalOf([], node("hyphae"), "serve", "bank"),
     '"x" is a hyphae, which may not serve "bank" unless this node\'s policy allows it',
   );
-  assert.match(refusalOf(usualRules, node("hyphae"), "send", "consensus")!, /class "consensus"/);
+  assert.match(refusalOf([], node("hyphae"), "send", "consensus")!, /class "consensus"/);
 });
 
 Deno.test("a rule allows what it names to whom it names, and nothing else", () => {
   const rules: AllowRule[] = [
-    ...usualRules,
     { types: ["hyphae"], nodes: ["cam-1"], serve: ["camera"] },
     { nodes: ["probe"], send: ["*"] },
   ];
@@ -51,7 +50,7 @@ Deno.test("a service is called by whom it names: by type, by id, and by certifie
     tags: { role: "teller" },
   }];
   const may = (type: NodeType, id: string, tags: Record<string, string> = {}) =>
-    callRefusal(allow, { cluster: "test", type, id }, tags, "bank") === undefined;
+    callersRefusal(allow, { type, id, tags }, "bank") === undefined;
   assert.equal(may("hyphae", "cam-1"), true);
   assert.equal(may("hyphae", "cam-2"), false);
   assert.equal(may("rhizomorph", "x"), false);
@@ -59,9 +58,12 @@ Deno.test("a service is called by whom it names: by type, by id, and by certifie
   assert.equal(may("sclerotia", "x", { role: "teller" }), false);
   const anybody = [{ tags: { role: "teller" } }];
   const node = { cluster: "test", type: "hyphae", id: "x" } as const;
-  assert.equal(callRefusal(anybody, node, { role: "teller" }, "bank"), undefined);
-  assert.match(callRefusal(anybody, node, {}, "bank")!, /"x" \(hyphae\) is not allowed to call/);
-  assert.notEqual(callRefusal([], node, {}, "bank"), undefined);
+  assert.equal(callersRefusal(anybody, { ...node, tags: { role: "teller" } }, "bank"), undefined);
+  assert.match(
+    callersRefusal(anybody, { ...node, tags: {} }, "bank")!,
+    /"x" \(hyphae\) is not allowed to call/,
+  );
+  assert.notEqual(callersRefusal([], { ...node, tags: {} }, "bank"), undefined);
 });
 
 const tags = { role: "meter" };

@@ -114,7 +114,7 @@ export interface Coordination {
    * @param onPinned is called as soon as that revision is fixed.
    * @throws `no_quorum`, `aborted`.
    */
-  readTables?(
+  readTables(
     prefixes: readonly string[],
     onPinned: () => void,
     options?: CoordinationOptions,
@@ -124,7 +124,7 @@ export interface Coordination {
    * to keep fencing tokens rising.
    * @throws `no_quorum`, `aborted`.
    */
-  raiseRevision?(floor: number, options?: CoordinationOptions): Promise<void>;
+  raiseRevision(floor: number, options?: CoordinationOptions): Promise<void>;
   /**
    * Watches a table until the signal aborts or the engine stops. Yields a snapshot, then every
    * change in order. A further snapshot means that changes were missed. Without a quorum it waits.

@@ -130,7 +130,7 @@ export interface Policy {
    * an answer that this node has asked for, with a name that only that request knows.
    * @param name as in a rule's `send`, such as `bulk.data/report.1f3a`.
    */
-  allowAnswer?(node: string, name: string): Disposable;
+  allowAnswer(node: string, name: string): Disposable;
   /** Returns the configured callers of a local service. Undefined: its `allow` option applies. */
   callers(service: string): readonly AllowedCaller[] | undefined;
   /**

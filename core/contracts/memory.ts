@@ -40,12 +40,7 @@ export interface ChannelStatus {
   readonly pageBytes: number;
   /** Bytes of pages and attachments that were sent, after compression. */
   readonly wireBytes: number;
-  /**
-   * The network paths, shared with other channels to the same node. The built-in plugins always set
-   * it. It is not enumerable: JSON and copies have only `ways`.
-   */
-  readonly paths?: readonly PathStatus[];
-  /** @deprecated Read {@linkcode ChannelStatus.paths}. A provider must still set this member. */
+  /** The network paths, shared with other channels to the same node. */
   readonly ways: readonly PathStatus[];
 }
 
@@ -249,19 +244,19 @@ export interface Replication {
   /** Opens a replicated memory region. See `Node.memory`. */
   region(name: string, options: RegionOptions): Promise<Region>;
   /** See `Node.hostRegion`. */
-  hostRegion?(
+  hostRegion(
     name: string,
     options: HostRegionOptions,
     run: RegionCallback<PrimaryRegion>,
   ): HostedRegion;
   /** See `Node.saveRegion`. */
-  saveRegion?(
+  saveRegion(
     name: string,
     to: string | WritableStream<Uint8Array>,
     options: SaveRegionOptions,
   ): Promise<SavedRegion>;
   /** See `Node.loadRegion`. */
-  loadRegion?(
+  loadRegion(
     name: string,
     from: string | AsyncIterable<Uint8Array>,
     options: LoadRegionOptions,

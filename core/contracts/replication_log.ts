@@ -118,12 +118,12 @@ export interface ShardPrimary {
   /** The epoch of this term, a fencing token. It rises with every start of a primary. */
   readonly epoch: number;
   /** The id of the shard's history. It changes only when the shard has lost data. */
-  readonly lineage?: number;
+  readonly lineage: number;
   /**
    * The revision at which the coordination store was last recovered, or 0. It may rise during the
    * term. The shard may have gone back to an older copy of its disks before that, unnoticed.
    */
-  readonly recovery?: number;
+  readonly recovery: number;
   /** Aborts when the term ends. Discard whatever depends on uncommitted entries then. */
   readonly signal: AbortSignal;
   /**
@@ -140,7 +140,7 @@ export interface ShardPrimary {
    * @returns false if the change is too large to share an entry; `append` it instead.
    * @throws as `append`.
    */
-  reserve?(bytes: number, encode: (sequence: number) => Uint8Array): boolean;
+  reserve(bytes: number, encode: (sequence: number) => Uint8Array): boolean;
   /**
    * Resolves once all entries appended so far are committed and applied, and every in-sync backup
    * has confirmed this term since the call. Await it, or `confirmed`, before every answer. Calls in
@@ -154,22 +154,22 @@ export interface ShardPrimary {
    * @returns undefined if a read lease makes that unnecessary.
    * @throws `lease_lost` if the term ends first.
    */
-  confirmed?(): Promise<void> | undefined;
+  confirmed(): Promise<void> | undefined;
   /**
    * Keeps this node from applying later entries until disposed, so that nothing can depend on them.
    * They are still replicated. Only one hold may exist at a time.
    */
-  hold?(): Disposable;
+  hold(): Disposable;
   /**
    * Asks to move the shard to a host with a higher `version`, for work that this one cannot do.
    * @returns false if there is no such host.
    */
-  requestNewerHost?(): boolean;
+  requestNewerHost(): boolean;
   /**
    * Returns why the state should not grow for now: too few copies have more free space than their
    * disk's reserve. The log still takes entries, so that data can be deleted.
    */
-  diskShortage?(): string | undefined;
+  diskShortage(): string | undefined;
 }
 
 /** A log that this node hosts. Disposing of it hands the node's shards over to other hosts. */
@@ -180,9 +180,9 @@ export interface HostedLog extends AsyncDisposable {
    */
   primary(shard: number): ShardPrimary | undefined;
   /** Returns why this node cannot host yet or a shard cannot answer, or else undefined. */
-  notReady?(): string | undefined;
+  notReady(): string | undefined;
   /** Returns the fault or mistake that keeps this node from hosting, if there is one. */
-  hostingProblem?(): string | undefined;
+  hostingProblem(): string | undefined;
 }
 
 /** The locations of a log's primaries, kept up to date by a watch on the coordination store. */
@@ -200,7 +200,7 @@ export interface LogRoutes {
   /** Returns the id of the node that is recorded as a shard's primary. It may have failed. */
   owner(shard: number): string | undefined;
   /** Returns the recorded term of a shard's primary. */
-  term?(shard: number): Pick<ShardPrimary, "epoch" | "lineage"> | undefined;
+  term(shard: number): Pick<ShardPrimary, "epoch" | "lineage"> | undefined;
   /** Returns true if all in-sync copies of a shard report that their data is gone. */
   isLost(shard: number): boolean;
   /** Describes where a shard's copies are and what may be wrong with them, for error messages. */
@@ -272,9 +272,9 @@ export interface ReplicationLog {
     open: (shard: number, generation?: number) => ShardState | Promise<ShardState>,
   ): HostedLog;
   /** False if this node leaves durable logs to the nodes with persistent storage. */
-  readonly isPersistent?: boolean;
+  readonly isPersistent: boolean;
   /** Returns true if this node hosts a log. */
-  hosts?(name: string): boolean;
+  hosts(name: string): boolean;
   /** Returns the locations of a log's primaries. It works on any node. */
   routes(name: string): LogRoutes;
   /** Lists all logs of the cluster. @throws `no_quorum`. */
@@ -293,13 +293,13 @@ export interface ReplicationLog {
    * @throws `conflict` while it is hosted; `not_found`; `permission_denied` unless
    * this is a full node; `no_quorum`, after which it may or may not have been dropped.
    */
-  drop?(name: string): Promise<void>;
+  drop(name: string): Promise<void>;
   /**
    * Calls `erase` before this node deletes the journal of a dropped log, until disposed. It must
    * durably delete the states of all generations before the given one, and of the later ones that
    * are `cancelled`. Only the resharding of a session type leaves such.
    */
-  onDropped?(
+  onDropped(
     erase: (log: string, generation: number, cancelled?: readonly number[]) => Promise<void>,
   ): Disposable;
 }

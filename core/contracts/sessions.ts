@@ -406,27 +406,27 @@ export interface Sessions {
   /** Returns the client of one session. @throws `invalid_argument` for an invalid key. */
   session<D extends SessionDefinition>(definition: D, key: string): SessionClient<D>;
   /** Returns all sessions of a type, or lists and counts those of one partition. */
-  collection?(definition: SessionDefinition, partition?: string): SessionCollection;
+  collection(definition: SessionDefinition, partition?: string): SessionCollection;
   /** See {@linkcode IndexedSessions.index}. */
-  query?(
+  query(
     definition: SessionDefinition,
     index: string,
     conditions: object,
     partition?: string,
   ): IndexQuery;
   /** Returns the bulk operations of a type. */
-  bulkOf?(definition: SessionDefinition): Promise<SessionBulk>;
+  bulkOf(definition: SessionDefinition): Promise<SessionBulk>;
   /** Returns the history of a type. */
-  historyOf?(definition: SessionDefinition): Promise<SessionHistory>;
+  historyOf(definition: SessionDefinition): Promise<SessionHistory>;
   /** Runs a consumer of a type's change feed until the leadership ends. */
-  follow?(definition: SessionDefinition, consumer: Consumer, leadership: Leadership): Promise<void>;
+  follow(definition: SessionDefinition, consumer: Consumer, leadership: Leadership): Promise<void>;
   /**
    * Changes the number of a type's shards, or its partitioning. Its calls wait while it is copied.
    * After an error, the old shards serve again.
    * @throws `conflict` during a backup or a restore, or for a history; `too_large` without room;
    * `cancelled`; `permission_denied` unless this is a full node.
    */
-  reshard?(type: string, options: ReshardOptions): Promise<ReshardReport>;
+  reshard(type: string, options: ReshardOptions): Promise<ReshardReport>;
 }
 
 /** The capability token of {@linkcode Sessions}. */

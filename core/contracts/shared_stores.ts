@@ -175,7 +175,7 @@ export interface SharedStores {
     options: StoreOptions,
   ): SharedStore<S>;
   /** See `Node.presence`. */
-  presence?<S extends Schema<unknown, unknown>>(
+  presence<S extends Schema<unknown, unknown>>(
     owner: StoreOwner & { readonly id: string },
     topic: string,
     schema: S,

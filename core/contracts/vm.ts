@@ -100,9 +100,9 @@ export interface VirtualMachines {
    * @param force boots even if a node that does not answer may have its memory or a newer disk.
    * @throws `already_exists` if it runs; `unavailable`.
    */
-  start?(name: string, force?: boolean): Promise<void>;
+  start(name: string, force?: boolean): Promise<void>;
   /** Deletes a stopped VM's disks and settings on all nodes. @throws `conflict`, `unavailable`. */
-  remove?(name: string): Promise<void>;
+  remove(name: string): Promise<void>;
 }
 
 /** The capability token of {@linkcode VirtualMachines}. */

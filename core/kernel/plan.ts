@@ -216,12 +216,3 @@ export function declaredPermissions(wanted: readonly Entry[]): Permissions {
     prepare(wanted).map(({ plugin, config }) => plugin.permissions(config)),
   );
 }
-
-/**
- * The permissions as the `permissions` key of deno.json, for
- * `deno run -P=<name>`.
- * @param name The name of the set, e.g. `"node"`.
- */
-export function formatPermissionSet(name: string, permissions: Permissions): string {
-  return JSON.stringify({ permissions: { [name]: mergePermissions([permissions]) } }, null, 2);
-}

@@ -1,13 +1,7 @@
 import fc from "fast-check";
 import assert from "node:assert/strict";
 import { z } from "zod";
-import {
-  declaredPermissions,
-  formatPermissionSet,
-  type GraphNode,
-  mergePermissions,
-  startOrder,
-} from "./plan.ts";
+import { declaredPermissions, type GraphNode, mergePermissions, startOrder } from "./plan.ts";
 import { capability, definePlugin, live, maybe, type Need } from "./plugin.ts";
 
 const node = (id: string, provides: string, ...needs: Need<unknown>[]): GraphNode => ({
@@ -133,11 +127,5 @@ Deno.test("a declaration's permissions follow from its parsed configurations", (
   );
   assert.throws(() => declaredPermissions([{ id: "one", plugin: listener }]), {
     code: "config_invalid",
-  });
-});
-
-Deno.test("the permission set is printed as deno.json wants it", () => {
-  assert.deepEqual(JSON.parse(formatPermissionSet("node", { net: ["b:1", "a:1"], sys: true })), {
-    permissions: { node: { net: ["a:1", "b:1"], sys: true } },
   });
 });

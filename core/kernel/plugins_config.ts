@@ -55,13 +55,6 @@ const fileRemedy =
   "Correct the path or the file. If a module that it imports has thrown or lacks " +
   "an export, also restart a running node: Deno keeps the modules that it has loaded.";
 
-/** Merges plugin configurations by instance id. A later layer replaces the whole instance. */
-export function mergeDeclarations(
-  ...layers: readonly (PluginsConfig | undefined)[]
-): PluginsConfig {
-  return Object.fromEntries(layers.flatMap((layer) => Object.entries(layer ?? {})));
-}
-
 /**
  * Resolves a plugin configuration, loading the modules that it names.
  * @throws `config_invalid`, `plugin_unknown` or `plugin_invalid`, naming each field and suggesting

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { z } from "zod";
 import { duration } from "./config.ts";
-import { composeSchema, mergeDeclarations, resolveDeclaration } from "./plugins_config.ts";
+import { composeSchema, resolveDeclaration } from "./plugins_config.ts";
 import { capability, definePlugin, type Plugin, providePlugin } from "./plugin.ts";
 import { importModule } from "./real_host.ts";
 import { jsonSchemaOf, type Schema } from "./schema.ts";
@@ -52,17 +52,10 @@ Deno.test("use makes another instance, and its configuration stands under config
   );
 });
 
-Deno.test("false switches off, also what a default declares", async () => {
+Deno.test("false switches a plugin off", async () => {
   const { resolve } = lab();
-  const merged = mergeDeclarations({ tls: { port: 1 }, tcp: {} }, undefined, { tls: false });
+  const merged = { tls: false, tcp: {} };
   assert.deepEqual((await resolve(merged)).map(({ id }) => id), ["tcp"]);
-});
-
-Deno.test("a later declaration replaces a whole instance, not parts of it", () => {
-  assert.deepEqual(
-    mergeDeclarations({ tls: { port: 1, host: "a" }, tcp: {} }, { tls: { port: 2 } }),
-    { tls: { port: 2 }, tcp: {} },
-  );
 });
 
 Deno.test("a path is relative to the configuration's folder, a specifier is taken as it is", async () => {

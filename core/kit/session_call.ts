@@ -124,11 +124,6 @@ export function outOfTurn(): CallError {
   });
 }
 
-/** Returns true for the `details` of an {@linkcode outOfTurn} error. */
-export function isOutOfTurn(details: unknown): boolean {
-  return (details as { outOfTurn?: unknown } | null | undefined)?.outOfTurn === true;
-}
-
 /** The context that `services.serve` gives to the handlers of a session definition. */
 export interface SessionCallContext extends CallContext {
   /** The validated session fields of the call. */

@@ -405,8 +405,6 @@ clusterTest(
         // Whoever wants a network has to have keys for it, or say that none are needed.
         const network: readonly NodeOptions[] = [
           { standalone: false },
-          { alone: false },
-          { standalone: false, alone: true },
           { node: { bindAddress: "127.0.0.1:0" } },
           { plugins: { static: { seeds: ["10.0.0.1:7000"] } } },
           { plugins: { swim: {} } },

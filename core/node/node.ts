@@ -138,7 +138,7 @@ import {
   storeOwner,
 } from "./methods/coordination.ts";
 import { queueClient, startWorker } from "./methods/queues.ts";
-import { hostRegion, regionMethod } from "./methods/regions.ts";
+import { hostRegion } from "./methods/regions.ts";
 import { serveService, serviceClient } from "./methods/services.ts";
 import {
   followSessions,
@@ -980,7 +980,7 @@ export class Node extends NodeMessages implements AsyncDisposable {
     to: string | WritableStream<Uint8Array>,
     options: SaveRegionOptions = {},
   ): Promise<SavedRegion> {
-    return await regionMethod(this.get(replication), "saveRegion")(name, to, options);
+    return await this.get(replication).saveRegion(name, to, options);
   }
 
   /**
@@ -997,7 +997,7 @@ export class Node extends NodeMessages implements AsyncDisposable {
     from: string | AsyncIterable<Uint8Array>,
     options: LoadRegionOptions = {},
   ): Promise<SavedRegion> {
-    return await regionMethod(this.get(replication), "loadRegion")(name, from, options);
+    return await this.get(replication).loadRegion(name, from, options);
   }
 
   /**

@@ -87,8 +87,7 @@ Deno.test("a status has its paths under both names, and its JSON only under the 
   for (const node of [observer, a]) {
     const [{ status }] = await node.get(replication).list();
     const channel = status!.channel!;
-    assert.ok(channel.paths!.length > 0);
-    assert.equal(channel.paths, channel.ways);
+    assert.ok(channel.ways.length > 0);
     const json = JSON.parse(JSON.stringify(channel));
     assert.deepEqual(["ways" in json, "paths" in json], [true, false]);
   }

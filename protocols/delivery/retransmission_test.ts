@@ -178,13 +178,6 @@ Deno.test("the timeout runs from the announcement, and from the latest postponem
   assert(!channel.announceDue, "one announcement is enough");
 });
 
-Deno.test("a receiver that reports no drops gets the time that a slow link needs", () => {
-  for (const [reportsDrops, dueMs] of [[false, 200 + 20], [true, 200]] as const) {
-    const { channel } = inFlight(["a", "b"], { reportsDrops, minBytesPerMs: 0.1 });
-    assert.equal(channel.nextTimerMs, dueMs);
-  }
-});
-
 Deno.test("nothing is sent without a link, and a failed dial uses an attempt", () => {
   const { channel, log, sent } = inFlight(["a"], { retries: 2 });
   channel.unlinked();

@@ -124,12 +124,10 @@ export function versionText(version: number): string {
   return `${version >> 8}.${version & 0xff}`;
 }
 
-/** An earlier release does not offer the extension, and computes the profile of the pair. */
+/** Whether the two nodes name different datacenters. */
 function isWan(a: Hello, b: Hello): boolean {
-  return a.node.datacenter !== b.node.datacenter &&
-    [a, b].every((it) =>
-      it.node.datacenter !== undefined && offersExtension(it, profileExtensions.wan)
-    );
+  const datacenters = [a.node.datacenter, b.node.datacenter];
+  return !datacenters.includes(undefined) && datacenters[0] !== datacenters[1];
 }
 
 function wanProfile(table: Profile): Profile {

@@ -327,13 +327,13 @@ function wantedBy(a: Hello, b: Hello) {
   return result.profile.wanted;
 }
 
-Deno.test("a link is a WAN link only if both ends name different datacenters and offer it", () => {
+Deno.test("a link is a WAN link only if both ends name different datacenters", () => {
   const ams = helloIn("ams");
   const { name, compression, adaptation } = wantedBy(ams, helloIn("nyc"));
   assert.deepEqual([name, compression, adaptation?.strategy], ["wan", "medium", "bandwidth-based"]);
   const near = { ...ams, node: { ...ams.node, id: "other" } };
   const nowhere = hello("x", { extensions: { wan: "1" } });
-  for (const other of [near, nowhere, helloIn("nyc", { extensions: {} })]) {
+  for (const other of [near, nowhere]) {
     assert.deepEqual(wantedBy(ams, other), defaultProfile("sclerotia", "sclerotia"));
   }
 });

@@ -1,9 +1,7 @@
 /** Decides what one node may do. Every check of the policy ends here. */
-import type { Principal } from "../identity.ts";
 import { isShared } from "./frames.ts";
 import { compilePattern, type Matcher, patternFor, withPlaceholder } from "./patterns.ts";
 import {
-  type Act,
   type ActionDetails,
   type ActionKind,
   type Actor,
@@ -233,20 +231,4 @@ function firstGrant(
 ): PolicyDecision | undefined {
   for (const { covers, decision } of grants) if (covers(name, details)) return decision;
   return undefined;
-}
-
-/**
- * Authorizes one action under a list of rules that includes the defaults.
- * @param what a message class, or the name of a service, memory or view.
- * @returns the reason for denial, or undefined if it is allowed.
- */
-export function refusalOf(
-  rules: readonly AllowRule[],
-  node: Pick<Principal, "type" | "id">,
-  act: Exclude<Act, "call">,
-  what: string,
-): string | undefined {
-  const defaults = rules.filter((it) => usualRules.includes(it));
-  const allow = rules.filter((it) => !usualRules.includes(it));
-  return new NodePermissions({ allow }, node, defaults).decide(act, what).refusal;
 }

@@ -2,7 +2,7 @@
 import { type MessageClass, messageClasses } from "../frame/types.ts";
 import type { NodeType, Principal } from "../identity.ts";
 
-/** The kinds of action that `refusalOf` decides, and `call`. {@linkcode ActionKind} has all. */
+/** The kinds of action on services, messages, memories and views. {@linkcode ActionKind} has all. */
 export type Act = "send" | "serve" | "hold" | "read" | "call";
 
 /** A kind of action. An {@linkcode AllowRule} has a list for each. */
@@ -132,19 +132,8 @@ export const sendClasses: readonly MessageClass[] = (Object.keys(messageClasses)
 
 /**
  * Authorizes a call to a service that restricts its callers.
- * @param tags the caller's certificate tags.
  * @returns the reason for denial, or undefined if it is allowed.
  */
-export function callRefusal(
-  allow: readonly AllowedCaller[],
-  node: Principal,
-  tags: Readonly<Record<string, string>>,
-  service: string,
-): string | undefined {
-  return callersRefusal(allow, { type: node.type, id: node.id, tags }, service);
-}
-
-/** Like {@linkcode callRefusal}, for a node that carries its tags. */
 export function callersRefusal(
   allow: readonly AllowedCaller[],
   node: Actor,

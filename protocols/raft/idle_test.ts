@@ -1,10 +1,10 @@
 import assert from "node:assert/strict";
 import { RaftMachine } from "./machine.ts";
-import { decodeRaftMessage, encodeRaftMessage, isIdleMessage } from "./messages.ts";
+import { decodeRaftMessage, encodeRaftMessage } from "./messages.ts";
 import { members } from "./testing.ts";
 
-/** Three members with instant disks and messages. Those in `old` drop idle messages. */
-function group(old: readonly number[] = []) {
+/** Three members with instant disks and messages. */
+function group() {
   const snapshot = { index: 0, term: 0, membership: { members: members([1, 2, 3]) } };
   const stored = { ballot: { term: 0, vote: 0 }, snapshot, entries: [] };
   const config = { idleHeartbeatMs: 1000 };
@@ -22,7 +22,6 @@ function group(old: readonly number[] = []) {
         for (let output = machine.takeOutput(); output; output = machine.takeOutput()) {
           if (output.write) machine.handlePersisted(output.write.sequence, nowMs);
           for (const message of output.messages) {
-            if (old.includes(message.to) && isIdleMessage(message)) continue;
             if (message.to === 2) received++;
             const decoded = decodeRaftMessage(encodeRaftMessage(message));
             machines[message.to - 1]!.handleMessage(decoded, nowMs);
@@ -43,12 +42,6 @@ Deno.test("an idle group has one heartbeat a second, and keeps its leader", () =
   leader.read(true);
   run(20);
   assert(leader.isIdle);
-});
-
-Deno.test("a member that ignores idle heartbeats keeps the normal interval", () => {
-  const { machines, run } = group([3]);
-  assert.equal(run(10_000), 100);
-  assert.deepEqual(machines.map((it) => [it.isIdle, it.term]), Array(3).fill([false, 1]));
 });
 
 Deno.test("a proposal or a read restores the normal timeout", () => {

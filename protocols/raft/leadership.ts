@@ -19,8 +19,7 @@
  * quorum is recomputed every `lingerMs`, so a stalled member delays one commit by about that long.
  *
  * An idle group slows its heartbeats. Each idle heartbeat tells the follower to wait longer for the
- * next. The leader first sends one beside a normal heartbeat, and slows down only once every member
- * has answered one, so a member that does not know them keeps the group at the normal interval.
+ * next.
  */
 import type { RaftConfig } from "./config.ts";
 import type { RaftLog } from "./log.ts";
@@ -44,8 +43,6 @@ const pieceSilences = 3;
 const lingersPerBatch = 4;
 /** A group is idle after this many times `silenceMs` without work. */
 const idleSilences = 2;
-/** An unanswered idle heartbeat is retried after this many times `silenceMs`. */
-const idleOfferSilences = 60;
 
 /** The leader's view of one other member. */
 interface Follower {
@@ -76,10 +73,6 @@ interface Follower {
   piece: { index: number; offset: number };
   /** When that chunk was requested from the driver; -Infinity if the request is due. */
   pieceMs: number;
-  /** True if it has answered an idle heartbeat since its connection last broke. */
-  acceptsIdle: boolean;
-  /** When it was last sent an idle heartbeat to test that. */
-  idleOfferedMs: number;
 }
 
 interface LeadershipOptions {
@@ -240,8 +233,6 @@ export class Leadership {
         heardMs: nowMs,
         piece: { index: 0, offset: 0 },
         pieceMs: -Infinity,
-        acceptsIdle: false,
-        idleOfferedMs: -Infinity,
       });
     }
   }
@@ -260,7 +251,6 @@ export class Leadership {
     const { lastIndex, start } = this.#log;
     if (it === undefined || position.index > lastIndex || previousIndex > lastIndex) return;
     it.heardMs = nowMs;
-    if (message.idle) it.acceptsIdle = true;
     it.round = Math.max(it.round, Math.min(round, this.#round));
     if (!matches) return this.#lower(it, previousIndex, position);
     it.match = Math.max(it.match, position.index);
@@ -296,8 +286,6 @@ export class Leadership {
     const it = this.#followers.get(id);
     if (it === undefined) return;
     this.#probe(it, Math.max(it.match, this.#log.start.index) + 1);
-    it.acceptsIdle = false; // It may come back with an earlier release.
-    it.idleOfferedMs = -Infinity;
   }
 
   /** Sends a snapshot chunk that the driver has read. */
@@ -389,13 +377,8 @@ export class Leadership {
       it.mode === "replicate" && it.match === this.#log.lastIndex && this.#isHeard(it, nowMs);
     if (!followers.every(isCurrent)) return this.active(nowMs);
     if (this.#isIdle) return;
-    for (const it of followers) {
-      if (it.acceptsIdle || nowMs - it.idleOfferedMs < idleOfferSilences * silenceMs) continue;
-      it.idleOfferedMs = nowMs;
-      this.#append(it, [], true);
-    }
-    this.#isIdle = followers.every((it) => it.acceptsIdle);
-    if (this.#isIdle) this.#lastHeartbeatMs = -Infinity; // The members learn it from this heartbeat.
+    this.#isIdle = true;
+    this.#lastHeartbeatMs = -Infinity; // The members learn it from this heartbeat.
   }
 
   /** Removes and returns the pending requests for snapshot chunks. */
@@ -477,7 +460,7 @@ export class Leadership {
    * Sends AppendEntries. Only heartbeats carry a ReadIndex round, since the response to entries
    * waits for the disk.
    */
-  #append(it: Follower, entries: readonly RaftEntry[], idle: boolean = this.#isIdle): void {
+  #append(it: Follower, entries: readonly RaftEntry[]): void {
     const index = it.mode === "snapshot" ? this.#log.start.index : it.next - 1;
     if (it.mode === "replicate") it.next += entries.length;
     if (entries.length === 0) {
@@ -496,7 +479,7 @@ export class Leadership {
       round: entries.length === 0 ? this.#round : 0,
       entries,
     };
-    this.#post(idle ? { ...request, idle } : request);
+    this.#post(this.#isIdle ? { ...request, idle: true } : request);
   }
 
   /** Returns the commit index, capped at the last entry sent to the follower. */

@@ -36,9 +36,6 @@ export const membershipLimits = {
   voters: 7,
 } as const;
 
-/** The empty membership of a member that has not yet heard from its group. */
-export const emptyMembership: RaftMembership = { members: [] };
-
 /** Returns all members that get the log, old and new, without duplicates. */
 export function everyMember({ members, previous }: RaftMembership): readonly RaftMember[] {
   if (previous === undefined) return members;

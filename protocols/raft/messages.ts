@@ -162,7 +162,7 @@ const maxFixedBytes = 64;
 const entryHeaderBytes = 13;
 const maxMembershipBytes = 1 << 16;
 
-/** True for an idle heartbeat and its response, which earlier releases cannot decode. */
+/** True for an idle heartbeat and its response. */
 export function isIdleMessage(message: RaftMessage): boolean {
   return "idle" in message && message.idle === true;
 }

@@ -4,14 +4,16 @@ import {
   type HostState,
   nextShardMembers,
   type PlacementView,
-  rankHosts,
+  rankHostsEvenly,
   type ShardRecord,
   spansDatacenters,
   takeoverRank,
   wantedHosts,
+  withFailureDomains,
 } from "./mod.ts";
 
 const hosts = ["a1", "a2", "a3", "b1", "b2", "c1"].map((node) => ({ node, datacenter: node[0] }));
+const rankings = rankHostsEvenly(withFailureDomains([...hosts, { node: "nameless" }]), "log", 51);
 const copyOn = (node: string) => ({ node, copy: hosts.findIndex((it) => it.node === node) + 1 });
 
 function recordOf(nodes: readonly string[]): ShardRecord {
@@ -20,7 +22,7 @@ function recordOf(nodes: readonly string[]): ShardRecord {
 }
 
 function viewOf(self: string, states: Record<string, HostState>, shard = 0): PlacementView {
-  const ranked = rankHosts([...hosts, { node: "nameless" }], "log", shard);
+  const ranked = rankings[shard];
   const stateOf = (node: string) => node === self ? "up" : states[node] ?? "up";
   return { self, ranked, copies: 2, minCopies: 2, minDatacenters: 2, stateOf };
 }

@@ -12,10 +12,7 @@ export interface ShardHost {
   readonly machine?: string | undefined;
   /** True if the node is not expected back once it is gone. */
   readonly ephemeral?: boolean | undefined;
-  /**
-   * Set by {@linkcode withFailureDomains}. Without it, hosts are placed as in release 5: machines are
-   * ignored, and a missing label counts as one more datacenter or rack.
-   */
+  /** Set by {@linkcode withFailureDomains}. Without it, the host could be anywhere. */
   readonly domains?: {
     /** Undefined if the host could be in any of several datacenters. */
     readonly datacenter: string | undefined;
@@ -51,15 +48,11 @@ function countLabels(hosts: readonly ShardHost[], label: "datacenter" | "rack"):
 /** True if a candidate is too close to a host that is already chosen. */
 export type Conflict = (chosen: ShardHost, candidate: ShardHost) => boolean;
 
-const sharesDatacenter: Conflict = (chosen, { domains, datacenter }) => {
-  if (domains === undefined) return chosen.datacenter === datacenter;
-  return domains.datacenter === undefined || domains.datacenter === chosen.domains?.datacenter;
-};
+const sharesDatacenter: Conflict = (chosen, { domains }) =>
+  domains?.datacenter === undefined || domains.datacenter === chosen.domains?.datacenter;
 
-const sharesRack: Conflict = (chosen, { domains, datacenter, rack }) => {
-  if (domains === undefined) return chosen.datacenter === datacenter && chosen.rack === rack;
-  return domains.rack === undefined || domains.rack === chosen.domains?.rack;
-};
+const sharesRack: Conflict = (chosen, { domains }) =>
+  domains?.rack === undefined || domains.rack === chosen.domains?.rack;
 
 /** True for the same host, and for two that are known to be on one machine. */
 export const sharesMachine: Conflict = (chosen, candidate) => {

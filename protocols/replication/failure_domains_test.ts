@@ -33,7 +33,8 @@ for (const label of ["datacenter", "rack"] as const) {
 
 Deno.test("one machine places shards as if it had no name", () => {
   const hosts = [..."abcdef"].map((node, at) => ({ node, rack: `r${at % 2}`, machine: "laptop" }));
-  assert.deepEqual(place(withFailureDomains(hosts)), place(hosts));
+  const unnamed = hosts.map((it) => ({ ...it, machine: undefined }));
+  assert.deepEqual(place(withFailureDomains(hosts)), place(withFailureDomains(unnamed)));
 });
 
 Deno.test("the last copy on another machine is replaced at once, and stays until then", () => {

@@ -130,25 +130,6 @@ export interface ShardReport {
   readonly recovery: number;
 }
 
-/**
- * Asks a copy whether it still follows the primary, or answers that it does. Nodes send a
- * {@linkcode LeaseQuestion} instead. One that gets no answer to this confirms its read in an append.
- */
-export interface ShardConfirmation {
-  /** The kind of message: the question or its answer. */
-  readonly kind: "confirm" | "confirmed";
-  /** The shard's number. */
-  readonly shard: number;
-  /** The primary's epoch. */
-  readonly epoch: number;
-  /** The id of the copy that is asked. */
-  readonly copy: number;
-  /** The primary's round counter. */
-  readonly round: number;
-  /** For how long the copy will not lead the shard, in ms; 0 for no such promise. */
-  readonly leaseMs: number;
-}
-
 /** Tells a backup that reads its copy how far the log is committed. It gets no answer. */
 export interface ShardCommit {
   /** The kind of message. */
@@ -198,7 +179,6 @@ export type ShardMessage =
   | ShardLoaded
   | ShardInquiry
   | ShardReport
-  | ShardConfirmation
   | ShardCommit
   | LeaseQuestion
   | LeaseAnswer;
@@ -216,7 +196,7 @@ const hostBatchVersion = 2;
 /** The longest name of a log in a host batch. */
 const maxNameLength = 127;
 
-/** A kind's byte is its position here. */
+/** A kind's byte is its position here. Two bytes are unused. */
 const kinds = [
   "append",
   "ack",
@@ -225,14 +205,14 @@ const kinds = [
   "loaded",
   "inquiry",
   "report",
-  "confirm",
-  "confirmed",
+  undefined,
+  undefined,
   "commit",
   "vouch",
   "vouched",
 ] as const;
 
-type RareMessage = Exclude<ShardMessage, ShardAppend | ShardAck | ShardConfirmation>;
+type RareMessage = Exclude<ShardMessage, ShardAppend | ShardAck>;
 
 /** The numbers of each rare kind of message, in wire order. */
 const numberFields = {
@@ -302,13 +282,8 @@ function writeBatch(writer: ByteWriter, messages: readonly ShardMessage[]): void
     writer.byte(kinds.indexOf(message.kind));
     if (message.kind === "append") writeAppend(writer, message);
     else if (message.kind === "ack") writeAck(writer, message);
-    else if (isConfirmation(message)) writeConfirmation(writer, message);
     else writeByFields(writer, message);
   }
-}
-
-function isConfirmation(message: ShardMessage): message is ShardConfirmation {
-  return message.kind === "confirm" || message.kind === "confirmed";
 }
 
 // Each entry takes an append and an ack. Spelling out their fields is several times faster.
@@ -353,21 +328,6 @@ function readAck(reader: ByteReader): ShardAck {
   };
 }
 
-function writeConfirmation(writer: ByteWriter, it: ShardConfirmation): void {
-  writer.number(it.shard).number(it.epoch).number(it.copy).number(it.round).number(it.leaseMs);
-}
-
-function readConfirmation(reader: ByteReader, kind: ShardConfirmation["kind"]): ShardConfirmation {
-  return {
-    kind,
-    shard: reader.number("shard"),
-    epoch: reader.number("epoch"),
-    copy: reader.number("copy"),
-    round: reader.number("round"),
-    leaseMs: reader.number("leaseMs"),
-  };
-}
-
 function writeByFields(writer: ByteWriter, message: RareMessage): void {
   const numbers = message as unknown as Record<string, number>;
   for (const name of numberFields[message.kind]) writer.number(numbers[name]);
@@ -404,11 +364,10 @@ export function decodeShardMessages(bytes: Uint8Array): ShardMessage[] {
   const messages: ShardMessage[] = [];
   while (reader.left > 0) {
     const kind = kinds[reader.byte("kind", kinds.length - 1)];
+    if (kind === undefined) throw new TypeError("kind: unknown");
     if (kind === "append") messages.push(readAppend(reader));
     else if (kind === "ack") messages.push(readAck(reader));
-    else if (kind === "confirm" || kind === "confirmed") {
-      messages.push(readConfirmation(reader, kind));
-    } else messages.push(readByFields(reader, kind));
+    else messages.push(readByFields(reader, kind));
   }
   return messages;
 }

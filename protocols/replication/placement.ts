@@ -71,7 +71,7 @@ export type HostState = "up" | "unknown" | "stopping" | "leaving" | "away" | "go
 export interface PlacementView {
   /** This node's id. */
   readonly self: string;
-  /** The log's hosts, in the order of {@linkcode rankHosts} or {@linkcode rankHostsEvenly}. */
+  /** The log's hosts, in the order of {@linkcode rankHostsEvenly}. */
   readonly ranked: readonly ShardHost[];
   /** The number of copies that a shard should have. */
   readonly copies: number;
@@ -83,14 +83,6 @@ export interface PlacementView {
   readonly wanted?: string[];
   /** Returns a host's state. It is called only for hosts that matter to this shard. */
   stateOf(node: string): HostState;
-}
-
-/** Orders hosts by their preference for a shard. Adding a host moves only its share of shards. */
-export function rankHosts(hosts: readonly ShardHost[], log: string, shard: number): ShardHost[] {
-  const own = hashText(`${log}/${shard}`);
-  return hosts.map((host) => ({ host, score: score(own, hashText(host.node)) }))
-    .sort((a, b) => b.score - a.score || (a.host.node < b.host.node ? -1 : 1))
-    .map((it) => it.host);
 }
 
 /** The number of ranks that are spread evenly. All hosts must agree on it. */
@@ -108,7 +100,7 @@ interface Bid {
  *
  * This is rendezvous hashing with bounded loads. All shards get their first host, then their second,
  * and so on. Each time the highest scores win, among the hosts that do not have their share yet. The
- * hosts after the fifth follow in the order of {@linkcode rankHosts}.
+ * hosts after the fifth follow in the order of their scores.
  *
  * The order depends on no setting, since hosts that rank differently hand shards back and forth.
  */

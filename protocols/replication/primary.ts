@@ -49,9 +49,6 @@ class Follower implements FollowerProgress {
   noticedCommit = 0;
   sentRound = 0;
   ackedRound = 0;
-  /** The highest round that it has confirmed without an append, and the highest with a lease. */
-  confirmedRound = 0;
-  leasedRound = 0;
   /** Refusals of earlier rounds concern a position that has been given up. */
   validRound = 0;
   idleTicks = 0;
@@ -62,11 +59,8 @@ class Follower implements FollowerProgress {
   /** Forgets what the node has acknowledged, and notes which copy it has. */
   reset(copy: number): void {
     this.copy = copy;
-    this.matched =
-      this.ackedRound =
-      this.confirmedRound =
-      this.leasedRound =
-        0;
+    this.matched = 0;
+    this.ackedRound = 0;
   }
 }
 
@@ -90,10 +84,6 @@ export class ShardLeader {
   /** Counted learners. Those that were proposed stay until the record changes. */
   #joining: (ShardMember & { proposed: boolean })[] = [];
   #round = 1;
-  /** The latest round that is sent in appends. Later ones only confirm reads. */
-  #appendRound = 1;
-  /** The round at the latest tick. */
-  #tickRound = 0;
   #confirmed = 0;
   /** The commit position at the latest tick. */
   #tickCommit = 0;
@@ -144,7 +134,7 @@ export class ShardLeader {
   get hasAppends(): boolean {
     const { last } = this.#copy.log;
     for (const it of this.#followers.values()) {
-      if (it.sent < last || it.sentRound < this.#appendRound) return true;
+      if (it.sent < last || it.sentRound < this.#round) return true;
     }
     return false;
   }
@@ -209,8 +199,7 @@ export class ShardLeader {
 
   /** Starts a round. Once it is confirmed, this node was still the primary after this call. */
   nextRound(): number {
-    this.#appendRound = ++this.#round;
-    return this.#round;
+    return ++this.#round;
   }
 
   /**
@@ -229,7 +218,7 @@ export class ShardLeader {
       if (it.sent < log.base) it.needsSnapshot = true;
       if (it.needsSnapshot) continue;
       const room = windowBytes - log.bytesBetween(Math.max(it.matched, it.windowStart), it.sent);
-      const isDue = it.sent < log.last || it.sentRound < this.#appendRound;
+      const isDue = it.sent < log.last || it.sentRound < this.#round;
       if (!isDue || room <= 0 || !canSend(it.node)) continue;
       const maxBytes = it.sent < commit ? Math.min(room, catchUpAppendBytes) : room;
       const { previous, previousEpoch, epochs, entries } = log.after(it.sent, maxBytes);
@@ -312,7 +301,6 @@ export class ShardLeader {
     }
     it.pace.stop();
     this.#joining.push({ node, copy: ack.copy, proposed: false });
-    this.#repeatReadRound(this.#round);
     return it.matched >= needed;
   }
 
@@ -361,8 +349,6 @@ export class ShardLeader {
     const { commit } = this.#copy;
     this.#ticksWithoutCommit = commit === this.#tickCommit ? this.#ticksWithoutCommit + 1 : 0;
     this.#tickCommit = commit;
-    this.#repeatReadRound(this.#tickRound);
-    this.#tickRound = this.#round;
     const isIdle = this.#ticksWithoutCommit >= spreadTicks;
     for (const it of this.#followers.values()) {
       it.pace.handleTick(this.#copy.log.last);
@@ -388,7 +374,7 @@ export class ShardLeader {
         const it = this.#followerOf(member);
         if (it === undefined) return;
         matched = Math.min(matched, it.matched);
-        round = Math.min(round, Math.max(it.ackedRound, it.confirmedRound));
+        round = Math.min(round, it.ackedRound);
       }
     }
     if (matched < this.start) return;
@@ -397,11 +383,6 @@ export class ShardLeader {
     }
     this.#copy.commitTo(matched);
     this.#confirmed = Math.max(this.#confirmed, round);
-  }
-
-  /** Has appends confirm a round for reads that is still open. */
-  #repeatReadRound(round: number): void {
-    if (round > this.#confirmed && round > this.#appendRound) this.nextRound();
   }
 
   /** Returns the last entry up to `wanted` that a learner's pace allows to commit. */

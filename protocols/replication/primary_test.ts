@@ -63,12 +63,6 @@ class Primary {
     return this.leader.handleReject(node, { ...header, ...log, ...fields });
   }
 
-  confirm({ node, copy }, round: number, fields = {}): void {
-    const answer = { kind: "confirmed", shard: 0, epoch: 2, copy, round, leaseMs: 0, ...fields };
-    this.leader.handleConfirmed(node, answer);
-    this.leader.advance();
-  }
-
   /** Returns the numbers of the ticks after which something is sent. */
   ticksThatSend(count: number, afterTick = () => {}): number[] {
     const ticks = Array.from({ length: count }, (_, at) => at + 1);
@@ -337,40 +331,4 @@ Deno.test("a backup that reads is told of each commit once, and of none beyond a
   leader.heldAt = undefined;
   assert.deepEqual([leader.hasUnsentCommit(isReading), notices()], [true, ["b 11"]]);
   assert.deepEqual(notices(), []);
-});
-
-Deno.test("a read round is confirmed by its backup's answer, and leased only if that says so", () => {
-  const primary = Primary.settled();
-  const { leader } = primary;
-  const round = leader.nextReadRound(200, () => true);
-  assert.equal(leader.hasAppends, false);
-  primary.confirm(b, round, { epoch: 1 });
-  primary.confirm(b, round, { copy: 9 });
-  primary.confirm(b, round + 1);
-  assert.ok(leader.confirmed < round);
-  primary.confirm(b, round);
-  assert.deepEqual([leader.confirmed, leader.isLeased(round)], [round, false]);
-  primary.confirm(b, round, { leaseMs: 200 });
-  assert.equal(leader.isLeased(round), true);
-});
-
-Deno.test("appends confirm a read round if a backup cannot be asked, or has not answered for a tick", () => {
-  const unasked = Primary.settled();
-  unasked.leader.nextReadRound(0, () => false);
-  assert.deepEqual(unasked.send(), ["b 11+0"]);
-
-  const silent = Primary.settled();
-  const round = silent.leader.nextReadRound(0, () => true);
-  assert.deepEqual(silent.ticksThatSend(2), [2]);
-  silent.ack(b, 11);
-  assert.ok(silent.leader.confirmed >= round);
-});
-
-Deno.test("a learner that is counted during a read round is asked at once", () => {
-  const primary = new Primary({ learners: [c] });
-  primary.send();
-  primary.ack(b, 11);
-  primary.leader.nextReadRound(0, () => true);
-  primary.ack(c, 11);
-  assert.ok(primary.send().includes("c 11+0"));
 });

@@ -48,13 +48,18 @@ export type ChannelMessage =
   }
   | { readonly type: "joined"; readonly ackBytes: number }
   | {
-    readonly type: "probe" | "echo";
+    readonly type: "probe";
     readonly id: number;
     readonly counts?: ReceivedCounts | undefined;
-    /** In a probe: true if the echo must fill a packet, to test the way back. */
+    /** True if the echo must fill a packet, to test the way back. */
     readonly wantsPadding?: boolean | undefined;
-    /** In an echo: the tokens of the links from which the sender has stopped reading for now. */
-    readonly paused?: readonly string[] | undefined;
+  }
+  | {
+    readonly type: "echo";
+    readonly id: number;
+    readonly counts?: ReceivedCounts | undefined;
+    /** The tokens of the links from which the sender has stopped reading for now. */
+    readonly paused: readonly string[];
   }
   | { readonly type: "ack"; readonly counts: ReceivedCounts }
   | { readonly type: "report" } & PathReport
@@ -91,7 +96,7 @@ const shapes: ReadonlyMap<unknown, readonly (readonly [string, Check])[]> = new 
     join: { token, ackBytes: count, proofs: optional(recordOf(text(4096))) },
     joined: { ackBytes: count },
     probe: { ...probe, wantsPadding: optional(oneOf(true, false)) },
-    echo: { ...probe, paused: optional(listOf(token)) },
+    echo: { ...probe, paused: listOf(token) },
     ack: { counts: recordOf(count) },
     report: {
       state: oneOf("active", "standby", "recovering", "failed"),

@@ -152,7 +152,6 @@ export class Vivaldi {
   /** The last round trips of each member, seconds. */
   readonly #samples: Map<string, number[]> = new Map();
   #coordinate: Coordinate;
-  #resets = 0;
 
   /** `random` gives numbers in [0, 1), for directions between points that coincide. */
   constructor(random: () => number, config: VivaldiConfig = vivaldiDefaults) {
@@ -184,7 +183,6 @@ export class Vivaldi {
     this.#adjust(other, rtt);
     this.#gravitate();
     if (!isValid(this.#coordinate)) {
-      this.#resets++;
       this.#coordinate = this.#start();
       this.#residuals.fill(0);
     }

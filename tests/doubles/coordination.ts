@@ -64,7 +64,6 @@ class FakeLease extends LocalLease {
 /** An in-memory coordination engine for tests. */
 export class FakeCoordination implements Coordination {
   readonly id = "fake";
-  readonly supportsRanges = true;
   isCut = false;
   /** Runs once, between the next commit and its answer. */
   beforeNextAnswer: (() => void) | undefined;

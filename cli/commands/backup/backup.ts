@@ -98,13 +98,9 @@ export const backup: Command = defineCommand({
       await verb(context, file);
       return exitCodes.ok;
     }
-    if (!first || file !== undefined || first === "verify" || first === "export") {
+    if (!first || file !== undefined || verb !== undefined) {
       const message = "backup: expected a file, verify or export and a file, or list and a folder";
       throw new MycnetError("usage", message);
-    }
-    // Release 4 had no such verb, so scripts may use the word as a file's name.
-    if (first === "list") {
-      context.out.note('Saving to the file "list". To list backups: mycnet backup list <folder>');
     }
     await take(context, first).catch((cause) => {
       if (!context.signal.aborted) throw cause;

@@ -63,9 +63,8 @@ export async function upload(
     dryRun,
     key,
     types: types?.join(","),
-    // Release 8 refuses a parameter that it does not know.
-    ...options.lost && { lost: true },
-    ...options.stores && { stores: true },
+    lost: options.lost,
+    stores: options.stores,
   };
   // A node that refuses an upload may close the connection before its reason can be read.
   await client.call("GET /api/v1/backup/restore", { query })

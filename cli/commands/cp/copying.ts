@@ -189,10 +189,3 @@ export class RunningHash {
 export function idOf(...parts: readonly unknown[]): string {
   return createHash("sha256").update(JSON.stringify(parts)).digest("hex").slice(0, 32);
 }
-
-/** The error for `--preserve` with a node that does not handle modification times. */
-export function cannotPreserve(node: string): MycnetError {
-  return new MycnetError("unhandled", `--preserve: node "${node}" cannot keep modification times`, {
-    remedy: "Upgrade that node and the one that the command uses, or leave the option out.",
-  });
-}

@@ -13,7 +13,6 @@ import { measureDisk } from "../../../plugins/shared/storage/disk_size.ts";
 import { partialPath, setModifiedAt } from "../../../plugins/shared/storage/partial_files.ts";
 import { ignoreNotFound } from "../../../plugins/shared/storage/state_files.ts";
 import {
-  cannotPreserve,
   type CopiedTree,
   type CopyContext,
   type CopyResult,
@@ -34,7 +33,7 @@ export interface Stat {
   readonly size: number;
   readonly version: string;
   readonly mode: number;
-  readonly modifiedAt?: number | undefined;
+  readonly modifiedAt: number;
 }
 
 /** The errors after which a partial file is of no use, or takes room that others need. */
@@ -62,7 +61,6 @@ async function downloadTo(
   const attempt = async () => {
     const stat = await requestStat(copying, from);
     if (stat.kind === "folder") throw isFolderError(`${from.node}:${from.path}`);
-    if (copying.preserve && stat.modifiedAt === undefined) throw cannotPreserve(from.node);
     copying.progress.total = stat.size;
     const earlier = partial;
     partial = partialPath(place, idOf(from.node, from.path, stat.version));
@@ -246,11 +244,6 @@ export function unwritableError(path: string, error: unknown): MycnetError {
 
 /** The owner needs these permissions to write files into a created folder. */
 const ownersMode = 0o700;
-
-/** One page of a remote folder listing. */
-interface RemotePage extends Page {
-  readonly next?: string;
-}
 
 /** Fetches the metadata of a remote path, with retries. */
 export function statOf(copying: CopyContext, from: RemotePath): Promise<Stat> {

@@ -42,7 +42,7 @@ export interface Page {
   readonly unfit: readonly string[];
   readonly skipped: CopiedTree["skipped"];
   /** The names of the skipped links. */
-  readonly links?: readonly string[] | undefined;
+  readonly links: readonly string[];
 }
 
 /** The operations of one direction. Paths are relative to the tree's root, which is "". */
@@ -181,7 +181,7 @@ class Walk {
     return level.entries[level.at++];
   }
 
-  async #take(level: Level, { entries, unfit, skipped, links = [] }: Page): Promise<void> {
+  async #take(level: Level, { entries, unfit, skipped, links }: Page): Promise<void> {
     level.entries = entries;
     level.at = 0;
     this.#skipped.links += skipped.links;

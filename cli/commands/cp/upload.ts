@@ -11,7 +11,7 @@
  * after an interruption, but not after the command has exited.
  */
 import { codeOf, hasTrait } from "../../../core/mod.ts";
-import { cannotPreserve, type CopyContext, type CopyResult, idOf, retrying } from "./copying.ts";
+import { type CopyContext, type CopyResult, idOf, retrying } from "./copying.ts";
 import { openLocal } from "./local_files.ts";
 import type { RemotePath } from "./paths.ts";
 import {
@@ -168,13 +168,11 @@ class Upload {
     const { client, preserve } = this.#copying;
     const { mode, newMode } = attributes;
     const modifiedAt = preserve ? attributes.modifiedAt : undefined;
-    const committed = await client.call("POST /api/v1/files/:node", {
+    await client.call("POST /api/v1/files/:node", {
       params: this.#params,
       query: { ...this.#query, newMode, modifiedAt },
       body: { bytes, sha256: this.#source.hash.digest(), mode },
       limitMs: wholeFileTimeoutMs,
     });
-    // The receiver returns the time that it has set. One that cannot set it returns none.
-    if (committed.modifiedAt !== modifiedAt) throw cannotPreserve(this.#params.node);
   }
 }

@@ -111,7 +111,6 @@ export const status: Command = defineCommand({
       // It answers within 2 s, and names what it could not read.
       client.call("GET /api/v1/cluster/application", { limitMs: 3000 }).catch(() => null),
       readShardAdvice(client),
-      // An older release lacks the route.
       client.call("GET /api/v1/state-keys", { limitMs: 3000 }).catch(() => undefined),
     ]);
     const report = await client.call("GET /api/v1/network/upkeep/:id", {

@@ -70,7 +70,7 @@ Deno.test("the grace period grows with the project's drain timeouts", async () =
 Deno.test("a project's raft.bootstrap does not reach the pods", async () => {
   const { find } = await run(base, { raft: { bootstrap: true } });
   const { plugins } = JSON.parse(find("ConfigMap", "mycnet").data["sclerotia.json"]).mycnet;
-  assert.deepEqual(plugins.raft, { bootstrap: null, found: null });
+  assert.deepEqual(plugins.raft, { bootstrap: null });
 });
 
 Deno.test("a workload that is not wanted is scaled to zero, since apply deletes nothing", async () => {

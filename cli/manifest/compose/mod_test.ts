@@ -56,7 +56,7 @@ Deno.test("the project's drain timeouts and raft.bootstrap are taken into accoun
   const { file } = await run([], { services: { drainTimeout: "2m" }, raft: { bootstrap: true } });
   assert.equal(file.services.worker.stop_grace_period, "155s");
   const { plugins } = JSON.parse(file.services.setup.environment.SCLEROTIA).mycnet;
-  assert.deepEqual(plugins.raft, { bootstrap: null, found: null });
+  assert.deepEqual(plugins.raft, { bootstrap: null });
 });
 
 Deno.test("options of Kubernetes, and text that Compose would interpolate, are refused", async () => {

@@ -41,7 +41,7 @@ export function overlayOf({ name, project }: ManifestRequest, component: Compone
     "volume-join": { seeds, privateDir: folders.ca, sharedDir: folders.join, forgetAfter: "1m" },
     "probes": { bindAddress: `127.0.0.1:${ports.probes}` },
     // With the project's setting, every node would bootstrap a Raft group of its own.
-    ...pluginConfig(project, "raft") && { "raft": { bootstrap: null, found: null } },
+    ...pluginConfig(project, "raft") && { "raft": { bootstrap: null } },
   };
   return { mycnet: { node, plugins } };
 }

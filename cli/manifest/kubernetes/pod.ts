@@ -62,7 +62,7 @@ export function overlayOf(it: Installation, component: Component): object {
       bindAddress: bindAddressOf(it, it.gateway.port),
     }),
     // With the project's setting, every pod would bootstrap a Raft group of its own.
-    ...pluginConfig(it.project, "raft") && { "raft": { bootstrap: null, found: null } },
+    ...pluginConfig(it.project, "raft") && { "raft": { bootstrap: null } },
   };
   return { mycnet: { node, plugins } };
 }

@@ -158,7 +158,7 @@ export function openPresence<S extends Schema<unknown, unknown>>(
   const isSchema = schema?.["~standard"] !== undefined;
   checkArgument(isSchema, "presence", "the second argument must be the schema of the values");
   requirePlugin(context, "node.presence", sharedStores, "mycnet.stores");
-  if (stores?.presence === undefined) {
+  if (stores === undefined) {
     throw new MycnetError("plugin_missing", "node.presence needs the mycnet.stores plugin");
   }
   program.relyOn(sharedStores, "presence");

@@ -7,7 +7,6 @@ import {
   type IndexQuery,
   invalidOption,
   type KeyedClient,
-  MycnetError,
   option,
   partitionProblem,
   replicationLog,
@@ -62,15 +61,14 @@ export function sessionCollection<D extends SessionDefinition>(
   context.program.relyOn(sessions, "session queries");
   // Looked up for each use, because a reload replaces the plugin.
   const current = (partition?: string): SessionCollection =>
-    context.node.get(sessions).collection?.(definition, partition) ?? needsBuiltIn();
+    context.node.get(sessions).collection(definition, partition);
   const sessionsIn = (partition?: string): ReturnType<SessionsOf<D>["partition"]> => ({
     list: (options = {}) => current(partition).list(options) as never,
     count: async (options) => await current(partition).count(options),
     index: (name, conditions) =>
       indexQuery(context, definition, name, conditions, partition) as never,
   });
-  const bulk = (): Promise<SessionBulk> =>
-    context.node.get(sessions).bulkOf?.(definition) ?? needsBuiltIn();
+  const bulk = (): Promise<SessionBulk> => context.node.get(sessions).bulkOf(definition);
   return {
     ...sessionsIn(),
     updateMany: async (selection, update, options) =>
@@ -123,8 +121,7 @@ export function followSessions<State>(
   return standForElection(
     context,
     `follow/${definition.name}/${name}`,
-    (leadership) =>
-      context.node.get(sessions).follow?.(definition, consumer, leadership) ?? needsBuiltIn(),
+    (leadership) => context.node.get(sessions).follow(definition, consumer, leadership),
     handlers,
   );
 }
@@ -134,7 +131,7 @@ function sessionHistory<State>(
   definition: SessionDefinition,
 ): SessionHistory<State> {
   const current = (): Promise<SessionHistory<State>> =>
-    (node.get(sessions).historyOf?.(definition) ?? needsBuiltIn()) as Promise<
+    (node.get(sessions).historyOf(definition)) as Promise<
       SessionHistory<State>
     >;
   return {
@@ -163,8 +160,7 @@ function indexQuery(
   partition: string | undefined,
 ): IndexQuery {
   const fixed = { ...conditions };
-  const create = (plugin: Sessions): IndexQuery =>
-    plugin.query?.(definition, name, fixed, partition) ?? needsBuiltIn();
+  const create = (plugin: Sessions): IndexQuery => plugin.query(definition, name, fixed, partition);
   let plugin = node.get(sessions);
   let query = create(plugin);
   const current = (): IndexQuery => {
@@ -181,8 +177,4 @@ function indexQuery(
     count: async (options) => await current().count(options),
     watch: (options?: object) => current().watch(options) as never,
   };
-}
-
-function needsBuiltIn(): never {
-  throw new MycnetError("plugin_missing", "node.sessions needs the built-in sessions plugin");
 }

@@ -28,7 +28,7 @@ etcdTest("all nodes continue above a raised revision", async (version) => {
   await watch.next();
 
   for (const floor of [2 ** 50, 2 ** 51]) {
-    await a.value.raiseRevision!(floor);
+    await a.value.raiseRevision(floor);
     const { revision } = await write(a.value, "new");
     assert.equal(revision, floor + 1);
     // The other node has not heard of the raise, and is given numbers of a lost cluster.

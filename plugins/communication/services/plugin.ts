@@ -81,10 +81,6 @@ const plugin: Plugin<Services> = definePlugin({
       "maxResults",
       "maxResultBytes",
       "resultTtl",
-      "directoryInterval",
-      "recordTtl",
-      "maxRecords",
-      "maxDirectoryBytes",
     ],
   }),
   setup: (scope): Services => {

@@ -22,7 +22,7 @@ import {
   type TopicSubject,
 } from "../../../core/mod.ts";
 import { checkTopic, mayReceive } from "./access.ts";
-import { Batch, type TopicValue } from "./batch.ts";
+import type { TopicValue } from "./batch.ts";
 import type { TopicCounters } from "./counters.ts";
 import type { MemoryBudget } from "./memory_budget.ts";
 import { Pace } from "./pace.ts";
@@ -280,8 +280,6 @@ export class Feed implements Disposable {
     this.#filters.apply(response);
     const added = response.changes.flatMap(([, filter]) => filter ? [filter] : []);
     this.#checkFilters(added);
-    const followsOutage = table !== "" && link !== this.#link;
-    if (followsOutage && !response.reportsLate) this.#reportLate(added);
     for (const topic of missed) this.#missed.delete(topic);
     for (const topic of unfiltered) this.#unfiltered.delete(topic);
     if (unfiltered.length > 0) this.queue.retain(this.wants);
@@ -298,13 +296,6 @@ export class Feed implements Disposable {
     await this.#until(() => this.pace.isIdle);
     this.#blockedSinceMs ??= host.now();
     return await peers.connect(this.subscriber.id, { signal: this.#ended.signal });
-  }
-
-  /** A subscriber of release 8 does not notice that the filters have lacked a subscription. */
-  #reportLate(filters: readonly TopicFilter[]): void {
-    const published = new Set(this.#dependencies.published());
-    const names = filters.map(([name]) => name ?? "");
-    this.queue.lose(new Batch(), names.filter((it) => published.has(topicHash(it))));
   }
 
   /** Notes a new filter that can match no allowed value. */

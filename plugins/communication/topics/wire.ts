@@ -38,7 +38,7 @@ export interface FiltersResponse {
   /** True if the changes replace all earlier filters. */
   readonly isSnapshot: boolean;
   readonly changes: readonly FilterChange[];
-  /** True if the subscriber reports a gap to a subscription that a publisher has learnt of late. */
+  /** Always true. Without it, a publisher of release 9 reports a second gap after an outage. */
   readonly reportsLate?: boolean | undefined;
 }
 

@@ -72,10 +72,6 @@ async function tryCut(
   id: Cut,
   { logs, types, retired, isInMemory }: CutPlan,
 ): Promise<ClusterCut> {
-  if (engine.readTables === undefined) {
-    const message = `the coordination plugin "${engine.id}" does not support backups`;
-    throw new MycnetError("plugin_missing", message, { remedy: "Implement its readTables." });
-  }
   const { attempt } = id;
   const hold = isInMemory ? "holdInMemory" : "hold";
   const holdMs = holdsMs[attempt];

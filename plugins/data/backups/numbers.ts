@@ -20,16 +20,10 @@ const memoryTable = "memory";
 /** The most names in one warning. */
 const maxNamed = 10;
 
-const notRaised = "Lock and leadership epochs, the revisions of stores, and the epochs of " +
-  "replication logs and memory regions could not be raised above those of the backup's cluster";
-
 /** Raises the numbers. Returns a warning for each kind that may be lower than before. */
 export async function raiseNumbers(run: Run, plan: RestorePlan): Promise<string[]> {
   const { engine, host, signal } = run;
   if (await isOwnBackup(run, plan.summary)) return [];
-  if (engine.raiseRevision === undefined) {
-    return [`${notRaised}, because the plugin "${engine.id}" does not implement raiseRevision.`];
-  }
   const floor = restoreFloor(Math.max(host.wallTime(), plan.summary.takenAt));
   await engine.raiseRevision(floor, { signal });
   // One session is restored into a cluster that is in service, whose leaders should carry on.
@@ -40,8 +34,8 @@ export async function raiseNumbers(run: Run, plan: RestorePlan): Promise<string[
 
 /** Names the locks and regions from before the raise. Only their holders can end them safely. */
 async function warnOfHolders({ engine, signal }: Run, floor: number): Promise<string[]> {
-  const view = await engine.readTables?.([lockPrefix, memoryTable], () => {}, { signal });
-  const earlier = view?.entries.filter((it) => it.created < floor) ?? [];
+  const view = await engine.readTables([lockPrefix, memoryTable], () => {}, { signal });
+  const earlier = view.entries.filter((it) => it.created < floor);
   const locks = earlier.filter((it) => it.table.startsWith(lockPrefix))
     .map((it) => it.table.slice(lockPrefix.length))
     .filter((it) => it !== backupLock);

@@ -139,8 +139,8 @@ async function findTargets(
 }
 
 async function readStores({ engine, signal }: Run): Promise<readonly TableEntry[]> {
-  const view = await engine.readTables?.([storePrefix], () => {}, { signal, timeout: storesMs });
-  return view?.entries ?? [];
+  const view = await engine.readTables([storePrefix], () => {}, { signal, timeout: storesMs });
+  return view.entries;
 }
 
 async function durableLogs(run: Run): Promise<string[]> {

@@ -174,7 +174,7 @@ async function probeUnlessRetired(
   shards: TypeShards,
   probe: (shards: TypeShards) => Promise<unknown>,
 ): Promise<boolean> {
-  const isHostedHere = (): boolean => first(run.logs).hosts?.(status.name) ?? false;
+  const isHostedHere = (): boolean => first(run.logs).hosts(status.name);
   if (!isHostedHere() && await isRetired(status, shards)) return false;
   try {
     await probe(shards);

@@ -27,7 +27,7 @@ const maxReasons = 8;
 
 /** The capability, with a view of the hosted logs for the checks of simulations. */
 interface InspectableLog extends LogWithLayouts {
-  readonly hosted: ReadonlyMap<string, HostedLog>;
+  readonly hosted: ReadonlyMap<string, Pick<HostedLog, "primary">>;
 }
 
 const serverModule = lazyModule(() => import("./server.ts"));
@@ -62,10 +62,12 @@ const plugin: Plugin<ReplicationLog> = definePlugin({
         if (logs.current !== undefined) return logs.current.host(definition, open);
         policy.demand(identity.self, "host", definition.name);
         let hosted: HostedLog | undefined;
+        const registration = logs.register((it) => hosted = it.host(definition, open));
         return {
-          ...logs.register((it) => hosted = it.host(definition, open)),
+          ...registration,
+          notReady: () => registration.notReady?.(),
           primary: (shard) => hosted?.primary(shard),
-          hostingProblem: () => hosted?.hostingProblem?.(),
+          hostingProblem: () => hosted?.hostingProblem(),
         };
       },
       get isPersistent() {

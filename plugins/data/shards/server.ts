@@ -47,7 +47,7 @@ export function startServer(scope: ShardsScope, open: OpenShards): ShardHost {
   );
   const { store } = hosting;
   own(needs.peers.handle(messageTypes["sessions.data"], dataHandler(hosting.answer)));
-  if (log.onDropped) own(log.onDropped((...args) => hosting.erase(...args)));
+  own(log.onDropped((...args) => hosting.erase(...args)));
   contribute(nativeMemory, () => store.memoryBytes);
   contribute(reloadGuards, {
     holds: () => hosting.types.length > 0 ? "hosted sessions" : undefined,

@@ -7,7 +7,6 @@ import {
   PageSender,
 } from "@mycnet/protocols/pages";
 import { type ChannelStatus, type Host, MycnetError, type PageChannel } from "../../../core/mod.ts";
-import { withPaths } from "../channel_status.ts";
 import type { Bundle } from "./bundle.ts";
 import type { ExchangeConfig } from "./config.ts";
 import { zstd, zstdRate } from "./zstd.ts";
@@ -86,7 +85,7 @@ export class Channel implements PageChannel {
   status(): ChannelStatus {
     const { lagBytes, filledPages, sent } = this.#sender;
     const filled = this.#fillPages === 0 ? 1 : filledPages / this.#fillPages;
-    return withPaths({ lagBytes, filled, ...sent, ways: this.#bundle.paths() });
+    return { lagBytes, filled, ...sent, ways: this.#bundle.paths() };
   }
 
   /** Ends the channel, and fails everything in flight. */

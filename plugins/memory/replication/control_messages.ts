@@ -9,7 +9,6 @@ import {
   type Messenger,
   textOf,
 } from "../../../core/mod.ts";
-import { withPaths } from "../channel_status.ts";
 
 /** How long a response waits for the outcome of the move that its request started, in ms. */
 export const answerMs = 1000;
@@ -82,7 +81,7 @@ export const statusSchema = z.object({
       bytes: figure,
       problem: text.exactOptional(),
     })).max(256),
-  }).transform(withPaths).optional(),
+  }).optional(),
 });
 
 const copySchema = z.object({

@@ -38,7 +38,6 @@ import {
   type Replica,
   textOf,
 } from "../../../core/mod.ts";
-import { withPaths } from "../channel_status.ts";
 import { CheckpointMeter } from "./meter.ts";
 import { BackupSearch } from "./backup_search.ts";
 import { answerMs, type CopyProgress, type Replacement } from "./control_messages.ts";
@@ -433,7 +432,7 @@ export class Leadership implements Primary {
       checkpoint: this.#number,
       ...this.#meter.read(),
       ...(this.#problem !== undefined && { problem: this.#problem }),
-      ...(feed && { channel: withPaths({ node: feed.node, ...feed.channel.status() }) }),
+      ...(feed && { channel: { node: feed.node, ...feed.channel.status() } }),
     };
   }
 

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { z } from "zod";
-import { restartBlockers } from "../../../core/node/deprecated_slots.ts";
+import { holders } from "../../../core/mod.ts";
 import { capability, definePlugin } from "../../../core/kernel/plugin.ts";
 import { createHost } from "../../../core/kernel/real_host.ts";
 import { createNode, defineWorkflow } from "../../../mod.ts";
@@ -21,7 +21,10 @@ clusterTest(
       provides: capability<object>("blocking"),
       needs: {},
       config: z.strictObject({}),
-      setup: ({ contribute }) => contribute(restartBlockers, () => blocker),
+      setup: ({ contribute }) =>
+        contribute(holders, {
+          holdings: () => blocker ? [{ name: "files", waitingFor: blocker }] : [],
+        }),
     });
     const [blocked, admitted] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
     await using node = await createNode({

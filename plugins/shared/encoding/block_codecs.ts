@@ -102,7 +102,6 @@ function endLz4Block(output: Uint8Array, at: number, literals: Uint8Array): Uint
 
 /**
  * Returns the expanded size of an LZ4 block, and the offset and literal count of its last sequence.
- * It accepts a last match that is too near the end, which earlier releases send.
  * @throws if a length or offset is out of bounds.
  */
 function scanLz4(block: Uint8Array): { size: number; lastToken: number; lastLiterals: number } {

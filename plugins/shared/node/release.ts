@@ -12,16 +12,12 @@ export function parseRelease(text: string | undefined): number | undefined {
   return text !== undefined && /^[1-9]\d{0,5}$/.test(text) ? Number(text) : undefined;
 }
 
-/**
- * Returns the release of a hello's sender. Releases 1 to 3 do not state it: 3 is the first to offer
- * extensions, and 2 the first to report the address at which it sees its peer.
- */
-export function releaseOfHello({ extensions, seen }: Hello): number {
-  return parseRelease(extensions?.release) ?? (extensions ? 3 : seen ? 2 : 1);
+/** Returns the release of a hello's sender. One that states none counts as the oldest. */
+export function releaseOfHello({ extensions }: Hello): number {
+  return parseRelease(extensions?.release) ?? 1;
 }
 
-/** Returns the release that gossip tags show. Those of releases 2 and 3 look alike: undefined. */
+/** Returns the release that gossip tags show. */
 export function releaseOfTags(tags: Readonly<Record<string, string>>): number | undefined {
-  const isFirst = tags.ver !== undefined && tags.gen === undefined;
-  return parseRelease(tags[releaseTag]) ?? (isFirst ? 1 : undefined);
+  return parseRelease(tags[releaseTag]);
 }

@@ -64,7 +64,7 @@ clusterTest("only full nodes vote, and the first of them bootstraps the group", 
 
 clusterTest("a node that is told to bootstrap the group is the only one that does", async () => {
   await using cluster = await createTestCluster(2, {
-    node: (i) => ({ plugins: { raft: i === 1 ? { found: true } : {} } }),
+    node: (i) => ({ plugins: { raft: i === 1 ? { bootstrap: true } : {} } }),
   });
   assert.deepEqual(await votersOf(cluster), ["node-2"]);
 });
@@ -73,12 +73,7 @@ clusterTest("nothing is waited for where no group can form", async () => {
   // This is also how long a cluster would wait for its group.
   const linkTimeoutMs = 10 * patienceMs;
   const form = async () => {
-    for (
-      const raft of [false, { bootstrap: false }, { found: false }, {
-        bootstrap: false,
-        found: true,
-      }]
-    ) {
+    for (const raft of [false, { bootstrap: false }]) {
       await using _ = await createTestCluster(3, {
         linkTimeoutMs,
         node: () => ({ plugins: { raft } }),

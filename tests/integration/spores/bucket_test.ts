@@ -55,7 +55,7 @@ async function site(scheme: string) {
   const worker = stack.use(await Machine.create(authority, "worker"));
   return Object.assign(stack.move(), {
     bucket,
-    startHub: () => hub.start([], 0, { plugins: { seed, keys, probe, raft: { found: true } } }),
+    startHub: () => hub.start([], 0, { plugins: { seed, keys, probe, raft: { bootstrap: true } } }),
     startWorker: () => worker.start([], 0, { plugins: { seed, keys, probe } }),
   });
 }

@@ -13,7 +13,7 @@ import { clusterTest } from "../../harness/leaks.ts";
 import { Machine } from "../../harness/machine.ts";
 import { waitFor } from "../../harness/wait.ts";
 
-const founder = { raft: { found: true } };
+const founder = { raft: { bootstrap: true } };
 const dayMs = 86_400_000;
 
 /** Machines that know where the seed file is, and nobody's address. */

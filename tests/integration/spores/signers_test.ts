@@ -15,7 +15,11 @@ import { type TestAuthority, testAuthority } from "../../harness/test_ca.ts";
 import { waitFor } from "../../harness/wait.ts";
 
 const writer = { id: "job", type: "rhizomorph" } as const;
-const plugins = { latent: { interval: 100 }, raft: { found: true }, primary: { interval: 100 } };
+const plugins = {
+  latent: { interval: 100 },
+  raft: { bootstrap: true },
+  primary: { interval: 100 },
+};
 const flagsOf = (node: Node) => node.store("flags", z.string(), { tier: "latent" });
 const heldBy = (node: Node, subject = "flags/x") =>
   node.get(spores).table.tier("latent").get(`store/${subject}`)?.spore;

@@ -16,7 +16,7 @@ async function group(sim: Simulation, size: number): Promise<SimNode<Node>[]> {
   const seeds = names.map((it) => `${it}:7000`);
   const nodes: SimNode<Node>[] = [];
   for (const name of names) {
-    const raft = { found: name === "a", replaceAfter: "60s" };
+    const raft = { bootstrap: name === "a", replaceAfter: "60s" };
     nodes.push(
       await sim.node(name, simulatedNode({ plugins: { static: { seeds }, file: {}, raft } })),
     );

@@ -14,7 +14,7 @@ async function three(sim: Simulation) {
   const seeds = names.map((it) => `${it}:7000`);
   const nodes: SimNode<Node>[] = [];
   for (const name of names) {
-    const plugins = { static: { seeds }, file: {}, raft: { found: name === "a" } };
+    const plugins = { static: { seeds }, file: {}, raft: { bootstrap: name === "a" } };
     nodes.push(await sim.node(name, simulatedNode({ plugins })));
   }
   const spare = async () => {
@@ -29,7 +29,7 @@ scenario(
   "a member whose stored state is damaged says which file, for as long as it is",
   { seeds: 1 },
   async (sim) => {
-    const plugins = { file: {}, raft: { found: true } };
+    const plugins = { file: {}, raft: { bootstrap: true } };
     const node = await sim.node("a", simulatedNode({ plugins }));
     const values = node.value.store("values", z.string());
     const large = "x".repeat(1_000_000);
@@ -123,7 +123,7 @@ scenario(
   "a recovery that the disk has no room for fails, and does not happen later",
   { seeds: 1 },
   async (sim) => {
-    const plugins = { file: {}, raft: { found: true } };
+    const plugins = { file: {}, raft: { bootstrap: true } };
     const node = await sim.node("a", simulatedNode({ plugins }));
     const epoch = async () => (await node.value.get(coordination).status()).history?.epoch;
     assert.equal(await epoch(), 0);
@@ -141,7 +141,10 @@ scenario(
   "a write whose answer was lost is not made again after a recovery",
   { seeds: 1 },
   async (sim) => {
-    const a = await sim.node("a", simulatedNode({ plugins: { file: {}, raft: { found: true } } }));
+    const a = await sim.node(
+      "a",
+      simulatedNode({ plugins: { file: {}, raft: { bootstrap: true } } }),
+    );
     const plugins = { static: { seeds: ["a:7000"] }, raft: {} };
     const b = await sim.node("b", simulatedNode({ node: { type: "rhizomorph" }, plugins }));
     const [here, there] = [a, b].map((it) => it.value.store("numbers", z.int()));

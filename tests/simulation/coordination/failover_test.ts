@@ -15,7 +15,7 @@ const numbers = (node: SimNode<Node>) => node.value.store("numbers", z.int());
 async function three(sim: Simulation, policy = {}): Promise<SimNode<Node>[]> {
   const nodes: SimNode<Node>[] = [];
   for (const name of "abc") {
-    const own = { raft: { found: name === "a" }, policy: name === "a" ? policy : {} };
+    const own = { raft: { bootstrap: name === "a" }, policy: name === "a" ? policy : {} };
     const plugins = { static: { seeds }, file: {}, ...own };
     nodes.push(await sim.node(name, simulatedNode({ plugins })));
   }

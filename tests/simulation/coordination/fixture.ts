@@ -16,7 +16,7 @@ export async function cluster(
   const seeds = [...names].map((it) => `${it}:7000`);
   const nodes: SimNode<Node>[] = [];
   for (const name of names) {
-    const plugins = { static: { seeds }, file: {}, raft: { found: name === "a" } };
+    const plugins = { static: { seeds }, file: {}, raft: { bootstrap: name === "a" } };
     nodes.push(await sim.node(name, simulatedNode({ plugins })));
   }
   const plugins = { static: { seeds }, raft: {}, ...ofUser };

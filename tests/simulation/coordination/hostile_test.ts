@@ -15,7 +15,7 @@ const once = { seeds: 1, maxVirtualMs: 3_600_000 };
 
 /** The full node `a`, which decides alone. */
 async function founder(sim: Simulation, more = {}) {
-  const plugins = { file: {}, raft: { found: true }, ...more };
+  const plugins = { file: {}, raft: { bootstrap: true }, ...more };
   const node = await sim.node("a", simulatedNode({ plugins }));
   await node.value.get(coordination).lease();
   return node;

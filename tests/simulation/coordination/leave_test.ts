@@ -11,7 +11,7 @@ const once = { seeds: 1, runs: 1, maxVirtualMs: 600_000 } as const;
 const seeds = [..."abcd"].map((it) => `${it}:7000`);
 
 function start(sim: Simulation, name: string): Promise<SimNode<Node>> {
-  const plugins = { static: { seeds }, file: {}, raft: { found: name === "a" } };
+  const plugins = { static: { seeds }, file: {}, raft: { bootstrap: name === "a" } };
   return sim.node(name, simulatedNode({ plugins }));
 }
 

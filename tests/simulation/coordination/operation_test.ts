@@ -16,7 +16,7 @@ const declared = (name: string) => ({
   plugins: {
     static: { seeds: ["a:7000", "b:7000", "c:7000"] },
     file: {},
-    raft: { found: name === "a" },
+    raft: { bootstrap: name === "a" },
   },
 });
 

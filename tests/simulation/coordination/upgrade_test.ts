@@ -6,7 +6,7 @@ import { type AdminRoutes, adminRoutes } from "../../../core/contracts/admin.ts"
 import { coordination } from "../../../core/contracts/coordination.ts";
 import { nodeRemoval } from "../../../core/contracts/identity.ts";
 import { peers } from "../../../core/contracts/peers.ts";
-import { replicationLog, shardsTable } from "../../../core/contracts/replication_log.ts";
+import { replicationLog } from "../../../core/contracts/replication_log.ts";
 import { defineSession, type Node } from "../../../mod.ts";
 import {
   formatRecord,
@@ -143,16 +143,12 @@ scenario("finalizing waits for an unreachable node with a copy of a shard", once
 
 scenario("shards keep answering across the finalization", once, async (sim) => {
   const [worker, a, ...others] = await cluster(sim);
-  const register = () =>
-    a.value.get(coordination).commit({ then: [{ table: shardsTable, key: "other/@old" }] });
   await unfinalize(a);
   [a, ...others].forEach(hostCounter);
   const add = () => worker.value.session(counter, "key").add();
   assert.equal(await add(), 1);
   await a.value.get(upgrade).finalize();
   assert.equal(await add(), 2);
-  // That is how release 3 writes: without comparing the format.
-  await assert.rejects(register(), { code: "permission_denied" });
   others[0].crash();
   assert.equal(await worker.value.session(counter, "key").add(undefined, { timeout: "30s" }), 3);
 });

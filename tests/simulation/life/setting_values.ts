@@ -33,7 +33,7 @@ export const examples: readonly (readonly [RegExp, ...unknown[]])[] = [
   [/policy\.callers$/, {}],
   [/tls\.cipherSuites$/, ["TLS_AES_256_GCM_SHA384"]],
   [/\.(handshakeTimeout|dormantInterval|directoryInterval)$/, "6s"],
-  [/\.(pool\.maxAge|recordTtl)$/, "6m"],
+  [/\.pool\.maxAge$/, "6m"],
   [/\.batch\.delay$|adaptive\.(roundTrip|bandwidth)$/, 1],
   [/databases\.reserve$/, "1Gi", 0],
   [/raft\.voters$/, 3, 5, 7],

@@ -123,7 +123,7 @@ Deno.test("metadata of 513 bytes is refused by rumour and by state; 512 are take
 });
 
 Deno.test("a million forged packets of every kind are counted and harm nobody, while probing goes on", () => {
-  const bench = new Bench({ maxFavoursPerSecond: 100, pushPullIntervalMs: 0 });
+  const bench = new Bench({ maxRelaysPerSecond: 100, pushPullIntervalMs: 0 });
   bench.meet("b", "c", "d");
   const before = viewOf(bench);
   const random = seeded(99);

@@ -44,7 +44,7 @@ class Ledger {
           static: { seeds: names.map((it) => `${it}:7000`) },
           file: {},
           policy: { allow: [{ types: ["rhizomorph"], hold: ["*"] }] },
-          raft: { found: name === "a" },
+          raft: { bootstrap: name === "a" },
           relay: { forward: name === "relay" },
           ...(holders.includes(name) && {
             "replication": { tracking: "comparison" },
@@ -213,7 +213,7 @@ async function threeWays(sim: Simulation, size: number, compression = "never") {
     "id",
     new AbortController().signal,
   );
-  const carried = () => channel.status().paths!.reduce((sum, it) => sum + it.bytes, 0);
+  const carried = () => channel.status().ways.reduce((sum, it) => sum + it.bytes, 0);
   const rate = async () => {
     const before = carried();
     await sim.run(1000);
@@ -227,7 +227,7 @@ scenario(
   { transport, seeds: 1 },
   async (sim) => {
     const { memory, copy, channel, rate } = await threeWays(sim, 16 << 20);
-    const straight = () => channel.status().paths![0].health;
+    const straight = () => channel.status().ways[0].health;
     const filling = channel.fill(memory);
     await sim.run(300);
     assert.ok(await rate() > 0.93 * 7e6);
@@ -238,7 +238,7 @@ scenario(
     sim.crash("r2");
     await filling;
     assert.equal(Buffer.compare(copy, memory), 0);
-    await sim.until(() => channel.status().paths![0].links === 0, 60_000);
+    await sim.until(() => channel.status().ways[0].links === 0, 60_000);
     sim.heal();
     await sim.until(() => straight() === "healthy", 60_000);
   },
@@ -263,10 +263,10 @@ scenario(
       // What a cut has held back comes after later checkpoints.
       if (number % 6 === 3) sim.heal();
       if (number % 6 === 0) {
-        await sim.until(() => channel.status().paths!.every((it) => it.links > 0), 60_000);
+        await sim.until(() => channel.status().ways.every((it) => it.links > 0), 60_000);
       }
     }
-    assert.ok(channel.status().paths!.every((it) => it.bytes > 0));
+    assert.ok(channel.status().ways.every((it) => it.bytes > 0));
   },
 );
 
@@ -274,7 +274,11 @@ scenario(
   "a region commits by itself as often as it is told",
   { transport, seeds: 1 },
   async (sim) => {
-    const plugins = { file: {}, raft: { found: true }, replication: { tracking: "comparison" } };
+    const plugins = {
+      file: {},
+      raft: { bootstrap: true },
+      replication: { tracking: "comparison" },
+    };
     const { value: node } = await sim.node("a", simulatedNode({ plugins }));
     {
       await using region = await node.memory("orders", { bytes, commitEvery: "1s" });

@@ -26,7 +26,7 @@ async function site(sim: Simulation, holders = "xyz", more = {}) {
       static: { seeds: names.map((it) => `${it}:7000`) },
       file: {},
       policy: { allow: [{ types: ["rhizomorph"], hold: ["*"] }] },
-      raft: { found: name === "a" },
+      raft: { bootstrap: name === "a" },
       ...(name !== "a" && {
         "replication": { tracking: "comparison" },
         "memory-exchange": { maxConnectionsPerNode: 1, compression: "never" },
@@ -393,7 +393,7 @@ for (const left of "ab") {
       const plugins = {
         static: { seeds: ["a:7000", "b:7000", "c:7000"] },
         file: {},
-        raft: { found: name === "a" },
+        raft: { bootstrap: name === "a" },
         replication: { tracking: "comparison" },
       };
       nodes[name] = await sim.node(name, simulatedNode({ plugins }));

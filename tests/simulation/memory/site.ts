@@ -38,7 +38,7 @@ export class Site {
         static: { seeds: names.map((it) => `${it}:7000`) },
         policy: { allow: [{ types: ["rhizomorph"], hold: ["*"], serve: ["*"] }] },
         file: {},
-        raft: { found: name === "a" },
+        raft: { bootstrap: name === "a" },
         replication: { tracking: "comparison", ...(name === "a" && { maxRegionBytes: 0 }) },
         "memory-exchange": { maxConnectionsPerNode: 1, compression: "never" },
         ...more,

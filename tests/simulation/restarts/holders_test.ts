@@ -1,17 +1,7 @@
 // Every planned operation asks the same holders: a user's plugin, the outbox and latent stores.
 import assert from "node:assert/strict";
 import { z } from "zod";
-import {
-  capability,
-  definePlugin,
-  drainHooks,
-  handoverHooks,
-  holders,
-  maintenance,
-  messenger,
-  restartBlockers,
-  stopBlockers,
-} from "../../../plugin.ts";
+import { capability, definePlugin, holders, maintenance, messenger } from "../../../plugin.ts";
 import { simulatedNode } from "../../../simulation.ts";
 import { scenario } from "../harness.ts";
 
@@ -76,23 +66,6 @@ scenario("a stop has a deadline, and logs what the node still holds", failing, a
   assert.match(JSON.stringify(sim.logs), /"holdings":"2 files"/);
 });
 
-scenario("the deprecated slots act as holders", once, async (sim) => {
-  let blocker = "it has files";
-  const calls = [];
-  const { b, operator } = await start(sim, ({ contribute }) => {
-    contribute(restartBlockers, () => "to copy files");
-    contribute(stopBlockers, () => blocker);
-    contribute(drainHooks, (...args) => Promise.resolve(void calls.push(args)));
-    contribute(handoverHooks, (node) => Promise.resolve(void calls.push(node)));
-  });
-  assert.equal(b.value.health().waitingFor, "to copy files");
-  await assert.rejects(operator.leave("b", false), { message: /it has files/ });
-  blocker = undefined;
-  await operator.leave("b", false);
-  await b.value.closed;
-  assert.deepEqual(calls, ["b", "b", [90_000, false, 5000]]);
-});
-
 scenario(
   "a leave delivers guaranteed messages, or says who does not take them",
   once,
@@ -145,16 +118,6 @@ scenario("cluster.leave() outlasts a slow recipient and a failing plugin", faili
   }
   await b.value.cluster.leave();
   assert.equal(handled, 10);
-});
-
-scenario("a reader of the deprecated slots sees the holders", once, async (sim) => {
-  const holder = { holdings: () => [{ name: "2 files", blocker: "there is no archive" }] };
-  const { b } = await start(sim, (it) => it.contribute(holders, holder));
-  const seen = [];
-  for (const slot of [restartBlockers, stopBlockers]) {
-    b.value.with(slot, (it) => void seen.push(it()));
-  }
-  assert.deepEqual(seen, ["to hand over 2 files", "there is no archive"]);
 });
 
 scenario("cluster.leave() waits for a handover that lists no holdings", once, async (sim) => {

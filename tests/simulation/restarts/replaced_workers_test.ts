@@ -33,7 +33,7 @@ class Deployment {
   static async start(sim, { ifLost = "empty", ephemeral = true, hasGossip = false } = {}) {
     const plugins = { ...basePlugins, ...hasGossip && { swim: { insecure: true } } };
     const it = new Deployment(sim, ifLost, ephemeral, plugins);
-    const own = { raft: { found: true }, replication: { maxRegionBytes: 0 } };
+    const own = { raft: { bootstrap: true }, replication: { maxRegionBytes: 0 } };
     it.nodes.a = await sim.node("a", simulatedNode({ plugins: { ...plugins, ...own } }));
     await it.add("old1", "old2");
     assert.equal(await it.hit(), 1);

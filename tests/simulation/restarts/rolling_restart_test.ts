@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { z } from "zod";
 import type { Node } from "../../../mod.ts";
-import { adminRoutes, capability, definePlugin, live, restartBlockers } from "../../../plugin.ts";
+import { adminRoutes, capability, definePlugin, holders, live } from "../../../plugin.ts";
 import { type SimNode, simulatedNode, type Simulation } from "../../../simulation.ts";
 import { scenario } from "../harness.ts";
 
@@ -33,7 +33,8 @@ const slowStarter = definePlugin({
   config: z.strictObject({}),
   setup({ host, contribute }) {
     const untilMs = host.now() + catchUpMs;
-    return contribute(restartBlockers, () => host.now() < untilMs ? "to catch up" : undefined);
+    const backlog = { name: "a backlog", waitingFor: "to catch up" };
+    return contribute(holders, { holdings: () => host.now() < untilMs ? [backlog] : [] });
   },
 });
 

@@ -324,7 +324,7 @@ for (const cluster of ["simulated", "other"]) {
     const start = (name: string, cluster: string) =>
       sim.node(
         name,
-        simulatedNode({ node: { cluster }, plugins: { file: {}, raft: { found: true } } }),
+        simulatedNode({ node: { cluster }, plugins: { file: {}, raft: { bootstrap: true } } }),
       );
     const [first, second] = [await start("first", "simulated"), await start("second", cluster)];
     const client = ledger.client(first.host);

@@ -48,7 +48,7 @@ async function readGuests(node: Node): Promise<object> {
     listed.push(`${name} is ${inactive} on ${primary}`);
     namesakes.push(await guests.run({ name, image: "other.raw" }).catch(codeOf));
   }
-  await guests.remove!("web");
+  await guests.remove("web");
   return { listed, namesakes, afterRemoval: (await guests.list()).map((it) => it.name) };
 }
 

@@ -1,8 +1,7 @@
 /** How the Raft group sets and enforces the cluster's format. */
-import type { CoordinationSnapshot, TableEntry, Transaction } from "@mycnet/protocols/coordination";
+import type { CoordinationSnapshot, TableEntry } from "@mycnet/protocols/coordination";
 import { MycnetError, type Peers } from "../../../../core/mod.ts";
 import {
-  baseFormat,
   decodeFormat,
   encodeFormat,
   formatRecord,
@@ -75,14 +74,4 @@ function formatOf(state: State): number {
 /** Whether a node is too old to be a member. Without a link, its last known release may be stale. */
 export function isOutdatedNode(state: State, peers: Peers, node: string): boolean {
   return peers.link(node) !== undefined && isOutdated(peers.get(node)?.release, formatOf(state));
-}
-
-/**
- * Whether a write to the shard records comes from a release that may not host shards any more. The
- * leader may have no link to the writer, but release 3 does not compare the format record. Later
- * releases do, and stop hosting by themselves once it names a newer one.
- */
-export function isOutdatedWrite(state: State, { if: compared = [] }: Transaction): boolean {
-  return !compared.some(({ table }) => table === formatRecord.table) &&
-    formatOf(state) > baseFormat;
 }

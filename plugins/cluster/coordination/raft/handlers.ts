@@ -30,7 +30,6 @@ import {
 import { backupsTable } from "../../../shared/backup/records.ts";
 import { guestsTable } from "../../../shared/coordination/guests_table.ts";
 import { formatRecord } from "../../../shared/node/cluster_format.ts";
-import { isOutdatedWrite } from "./format.ts";
 import { type Member, NotLeading } from "./member.ts";
 import {
   coordinationService,
@@ -311,7 +310,6 @@ function refusal(
       if (policy.check(writer, "hold", name) !== undefined) return "reserved";
     }
     if (table === shardsTable) {
-      if (isOutdatedWrite(state, transaction)) return "reserved";
       const [name] = key.split("/");
       if (policy.check(writer, "host", name) !== undefined) return "reserved";
     }

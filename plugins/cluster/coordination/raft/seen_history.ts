@@ -59,12 +59,9 @@ export class SeenHistory {
   /**
    * Accepts or refuses the answer to a linearizable read.
    * @param before the value of `latest` when the read was sent.
-   * @param source undefined if the operator has skipped a release, and the leader is older than
-   * release 8. This node must still read the cluster's format, to say that in its health.
    * @throws `unavailable` if the leader is refused.
    */
-  checkRead(before: SeenRevision | undefined, revision: number, source?: ReadSource): void {
-    if (source === undefined) return;
+  checkRead(before: SeenRevision | undefined, revision: number, source: ReadSource): void {
     if (source.run === this.#refused?.source.run) this.throwIfRefused();
     if (before !== undefined && revision < before.revision && mustExceed(source, before)) {
       this.#refuse(source, revision, before.revision);

@@ -113,7 +113,7 @@ export interface ReadAnswer {
   readonly revision: number;
   readonly found: (ShortEntry | null)[];
   readonly values: Uint8Array;
-  readonly source?: ReadSource;
+  readonly source: ReadSource;
 }
 
 /** An item of a change stream. Those that mark progress name the group. */
@@ -174,7 +174,7 @@ export const coordinationService = defineService("mycnet.coordination", {
         query: query.optional(),
         prefixes: z.array(name).max(16).optional(),
       }),
-      stream: z.custom<TableView & { isPinned?: true; source?: ReadSource }>(),
+      stream: z.custom<TableView & { isPinned?: true; source: ReadSource }>(),
       idempotent: true,
     },
     /**

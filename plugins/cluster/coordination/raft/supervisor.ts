@@ -56,7 +56,7 @@ import { VoterPresence } from "./voter_presence.ts";
 
 /** The name of the messages between Raft members. */
 const messageName = "consensus.message/coordination";
-/** Carries idle heartbeats. Earlier releases have no handler for it, and so never answer one. */
+/** Carries idle heartbeats. */
 const idleMessageName = "consensus.message/coordination/idle";
 /** The interval of the membership check, in ms. A non-member checks four times as often. */
 const checkIntervalMs = 2000;

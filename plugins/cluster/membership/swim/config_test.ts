@@ -50,9 +50,3 @@ Deno.test("contradictions and bad values name their field", () => {
   assert.deepEqual(paths({ join: ["a:1", "b"] }), ["join.1"]);
   assert.deepEqual(paths({ probeInterval: "soon" }), ["probeInterval"]);
 });
-
-Deno.test("maxRelaysPerSecond and its deprecated name both reach the protocol", () => {
-  assert.equal(parse({ maxRelaysPerSecond: 7 }).maxRelaysPerSecond, 7);
-  assert.equal(parse({ maxFavoursPerSecond: 9 }).maxFavoursPerSecond, 9);
-  assert.equal(parse({ maxFavoursPerSecond: 9 }).maxRelaysPerSecond, undefined);
-});

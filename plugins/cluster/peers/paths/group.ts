@@ -120,7 +120,7 @@ export class LinkGroup implements ConnectionSupervisor {
       }
       connection.delivered = Math.max(connection.delivered, count);
       if (message.type === "echo") {
-        connection.isPeerPaused = message.paused?.includes(token);
+        connection.isPeerPaused = message.paused.includes(token);
       }
       connection.pump();
     }

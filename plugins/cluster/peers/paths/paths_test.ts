@@ -394,22 +394,3 @@ Deno.test("a link does not move while its peer works off a backlog of input", as
   await pair.checkDelivery(/link down|refused/);
   await pair.stop();
 });
-
-Deno.test("a peer that does not report its backlog keeps a link that is healthy", async () => {
-  const pair = await new TwoNetworks({ checkInterval: "20ms" }).start();
-  for (const { acceptor } of pair.net.open) {
-    const write = acceptor.write.bind(acceptor);
-    acceptor.write = (bytes, written) => {
-      const field = String.fromCharCode(...bytes).indexOf('"paused"');
-      // The dialler ignores a field that it does not know.
-      write(field < 0 ? bytes : bytes.with(field + 1, "x".charCodeAt(0)), written);
-    };
-  }
-  const { connection } = pair.b.link("a")!;
-  connection.pause();
-  await pair.traffic(300);
-  connection.resume();
-  assert.deepEqual(pair.changes, []);
-  await pair.checkDelivery();
-  await pair.stop();
-});

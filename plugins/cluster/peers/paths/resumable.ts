@@ -33,8 +33,8 @@ export class ResumableConnection implements Connection {
   acknowledged = 0;
   /** The count of bytes that the peer last reported as received. */
   delivered = 0;
-  /** True if the peer is not reading, according to its last echo. Release 8 does not say. */
-  isPeerPaused: boolean | undefined;
+  /** True if the peer is not reading, according to its last echo. */
+  isPeerPaused = false;
   /** True once the peer has said that it closed the link. */
   peerEnded = false;
   /** True if the connection turned out to be a path channel, and was never a link. */

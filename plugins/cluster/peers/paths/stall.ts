@@ -33,8 +33,7 @@ export class StallDetector {
   check(roundTripMs: number): boolean {
     const { link, connection: { delivered, stream, isPeerPaused } } = this.#member;
     // A peer with a backlog of input reads nothing for a while, and would not on another path either.
-    const mayBePaused = isPeerPaused ?? link.health === "healthy";
-    const isUndelivered = !mayBePaused && delivered === this.#delivered && delivered < stream.sent;
+    const isUndelivered = !isPeerPaused && delivered === this.#delivered && delivered < stream.sent;
     // The peer does not say how much it has sent, so only a missed ping shows that bytes are due.
     const isSilent = stream.received === this.#received && link.health !== "healthy";
     this.#checksUndelivered = isUndelivered ? this.#checksUndelivered + 1 : 0;

@@ -44,11 +44,6 @@ export function isName(name: string): boolean {
   return !name.includes("/") && nameProblem(name) === undefined;
 }
 
-/** Whether a node of release 8 accepts a name in a listing. It would refuse the whole page. */
-export function isNameOfRelease8(name: string): boolean {
-  return !/[\p{Cc}\\]|\.mycnet-part$/iu.test(name) && utf8.encode(name).length <= 180;
-}
-
 /** Why a name is invalid, worded to follow its path in a message. Undefined if it is valid. */
 function nameProblem(name: string): string | undefined {
   if (name === "" || name === "." || name === "..") {

@@ -88,7 +88,7 @@ const questions = z.lazy(() =>
       op: z.literal("list"),
       path: folderPath,
       after: anyName.optional(),
-      /** Absent in release 8, which accepts fewer names. */
+      /** Without it, a node of release 9 leaves some names out. */
       takesAnyName: z.boolean().optional(),
     }),
     // Starts a download at `offset`.
@@ -126,14 +126,14 @@ const stat = z.object({
   /** Changes when the file does. Derived from its size, times and inode. */
   version,
   mode,
-  /** The modification time, in ms since 1970. Release 8 omits it. */
-  modifiedAt: z.int().optional(),
+  /** The modification time, in ms since 1970. */
+  modifiedAt: z.int(),
 });
 
 const answers = {
   /** `inPlace` is the size of the existing file. It is sent only to nodes with read access. */
   have: z.object({ bytes, inPlace: bytes.optional() }),
-  /** It repeats `modifiedAt`, unless the node runs release 8, which does not set it. */
+  /** It repeats `modifiedAt`, which a command of release 9 checks. */
   commit: z.object({ modifiedAt: z.int().optional() }),
   discard: z.object({}),
   make: z.object({ made: z.boolean() }),
@@ -147,8 +147,8 @@ const answers = {
       unfit: z.array(anyName).max(pageNames),
       /** The numbers of symbolic links and special files left out of this page. */
       skipped: z.object({ links: count, special: count }),
-      /** The names of those links. Release 8 omits them. */
-      links: z.array(anyName).max(pageNames).optional(),
+      /** The names of those links. */
+      links: z.array(anyName).max(pageNames),
       /** The last name examined, or undefined on the last page. */
       next: anyName.optional(),
     })

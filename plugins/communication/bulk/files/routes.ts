@@ -10,7 +10,7 @@
  *     GET  &op=have&transfer=T&total=N                {"bytes", "inPlace"?}: how much of it is there
  *     PUT  &transfer=T&offset=N&end=N                 the bytes in between; {"bytes"}
  *     POST &transfer=T {"bytes", "sha256", "mode"?}   puts it in its place
- *          &newMode=N &modifiedAt=N                   in the query, which release 8 does not refuse
+ *          &newMode=N &modifiedAt=N                   optional, in the query
  *     POST &op=discard&transfer=T                     removes what was sent
  *     POST &op=make&transfer=T {"mode"?}              {"made"}: sees to it that a folder is there
  *     POST &op=finish&transfer=T                      that folder's copy is complete
@@ -323,7 +323,7 @@ export class Client {
     const begun = Promise.withResolvers<ReadableStream<Uint8Array<ArrayBuffer>>>();
     begun.promise.catch(() => {});
     using permit = new DisposableStack();
-    permit.use(policy.allowAnswer?.(node, `bulk.data/${reply}`));
+    permit.use(policy.allowAnswer(node, `bulk.data/${reply}`));
     using registration = bulk.handle(reply, async (transfer) => {
       if (transfer.from.id !== node) {
         throw new MycnetError("permission_denied", `only node "${node}" may send "${reply}"`);

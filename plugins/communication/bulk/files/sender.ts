@@ -10,15 +10,7 @@ import { join } from "node:path";
 import { type Bulk, type Host, MycnetError, textOf } from "../../../../core/mod.ts";
 import { isPartial } from "../../../shared/storage/partial_files.ts";
 import { lstatIfExists } from "../../../shared/storage/state_files.ts";
-import {
-  diskError,
-  type Folder,
-  hashFile,
-  isName,
-  isNameOfRelease8,
-  type OpenFile,
-  pieceBytes,
-} from "./folder.ts";
+import { diskError, type Folder, hashFile, isName, type OpenFile, pieceBytes } from "./folder.ts";
 import { LruCache } from "../../../shared/collections/lru_cache.ts";
 import { type Answer, pageNames, type Question } from "./protocol.ts";
 
@@ -191,9 +183,7 @@ export class FolderReader {
    * file.
    */
   async list(question: Question<"list">, asker: string): Promise<Answer<"list">> {
-    const { path, after = "", takesAnyName = false } = question;
-    const isFit = (name: string): boolean =>
-      isName(name) && (takesAnyName || isNameOfRelease8(name));
+    const { path, after = "" } = question;
     try {
       const { at, info } = await this.#folder.look(path);
       if (!info.isDirectory) {
@@ -202,7 +192,7 @@ export class FolderReader {
       const { names, isEnd } = await this.#window(`${asker} ${path}`, at, after);
       const from = firstBehind(names, after);
       const to = Math.min(from + pageNames, names.length);
-      const page = await pageOf(this.#folder, at, names.slice(from, to), isFit);
+      const page = await pageOf(this.#folder, at, names.slice(from, to));
       return isEnd && to === names.length ? page : { ...page, next: names[to - 1] };
     } catch (error) {
       throw diskError(error, path);
@@ -259,18 +249,17 @@ async function pageOf(
   folder: Folder,
   at: string,
   names: readonly string[],
-  isFit: (name: string) => boolean,
 ): Promise<Answer<"list">> {
   const entries: Answer<"list">["entries"][number][] = [];
   const unfit: string[] = [];
   const links: string[] = [];
   let special = 0;
   const infos = await Promise.all(
-    names.map((name) => isFit(name) ? lstatIfExists(join(at, name)) : undefined),
+    names.map((name) => isName(name) ? lstatIfExists(join(at, name)) : undefined),
   );
   for (const [index, name] of names.entries()) {
     const info = infos[index];
-    if (!isFit(name)) unfit.push(name);
+    if (!isName(name)) unfit.push(name);
     else if (info === undefined) {
       // Either the name is not UTF-8 and cannot be opened, or the entry was deleted after the scan.
       if (name.includes("\ufffd")) unfit.push(name);

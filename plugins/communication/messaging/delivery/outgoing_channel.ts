@@ -364,8 +364,7 @@ export class VolatileChannel implements OutgoingChannel {
  * Each process run numbers its messages in a new epoch. The receiver therefore never sees one
  * sequence number for two messages, even if the database was restored from a backup. Messages left
  * by earlier runs are sent first, in their own epoch. The next epoch starts when they are
- * acknowledged and deleted. A receiver before release 9 remembers one epoch only, so it would
- * handle them again if a crash brought them back after that.
+ * acknowledged and deleted.
  */
 export class DurableChannel implements OutgoingChannel {
   readonly space = "durable";

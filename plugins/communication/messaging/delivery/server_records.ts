@@ -5,7 +5,7 @@
  * full node after its leave, and let a worker expire. Without these records, a guaranteed broadcast
  * would skip a worker that is down, and be stored for a full node that has left.
  *
- * An ephemeral node has a kind of row of its own, so that release 8 does not wait for it.
+ * An ephemeral node has a kind of row of its own, because broadcasts wait only minutes for it.
  */
 import type { DeliveryStore } from "./store.ts";
 

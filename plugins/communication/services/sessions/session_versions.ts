@@ -36,8 +36,7 @@ export function canAnswer(older: MethodSchemas, newer: MethodSchemas, input: unk
     ? input === undefined || (!older.input && !newer.input && !isContainer(input))
     : textOf(oldInput) === textOf(newInput) || understands(oldInput, newInput, input);
   if (!takesInput || newOutput === undefined) return takesInput;
-  // Release 3 describes no schema for a result that is `void` or contains a date.
-  if (oldOutput === undefined) return newer.output === undefined;
+  if (oldOutput === undefined) return false;
   return textOf(oldOutput) === textOf(newOutput) || satisfies(oldOutput, newOutput);
 }
 

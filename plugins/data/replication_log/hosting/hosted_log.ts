@@ -3,7 +3,6 @@ import { answersShardProbe, isRunning, type ShardMessage } from "@mycnet/protoco
 import {
   errorFields,
   type Host,
-  type HostedLog,
   MycnetError,
   RateLimitedLogger,
   type ShardPrimary,
@@ -36,7 +35,7 @@ const closeMs = 5000;
 const unregisterMs = 1000;
 
 /** One generation of a log that this node hosts. */
-export class LogHost implements HostedLog, LogContext {
+export class LogHost implements LogContext {
   readonly id: string;
   readonly host: Host;
   readonly definition: CompleteDefinition;

@@ -19,7 +19,6 @@ import {
   peerUp,
   type Policy,
 } from "../../../../core/mod.ts";
-import { baseFormat } from "../../../shared/node/cluster_format.ts";
 import { parseGenerationName } from "../../../shared/shards/log_generation.ts";
 import { type Disk, isNearlyFull, spareBytes } from "../../../shared/storage/disk_reserve.ts";
 import type { LogConfig } from "../settings/config.ts";
@@ -36,11 +35,10 @@ const statusSchema = z.lazy(() =>
   z.object({
     ping: z.boolean(),
     isDiskShort: z.boolean().default(false),
-    release: z.int().default(baseFormat),
+    release: z.int(),
     logs: z.array(z.tuple([z.string(), z.enum(["up", "stopping", "leaving"]).catch("up")])),
-    versions: z.array(z.tuple([z.string(), z.number()])).default([]),
-    // Release 8 reports none.
-    readOptions: z.array(z.tuple([z.string(), z.string()])).optional(),
+    versions: z.array(z.tuple([z.string(), z.number()])),
+    readOptions: z.array(z.tuple([z.string(), z.string()])),
   })
 );
 
@@ -57,7 +55,7 @@ interface Tracked {
   logs: ReadonlyMap<string, OwnState> | undefined;
   release?: number;
   versions?: ReadonlyMap<string, number>;
-  readOptions?: ReadonlyMap<string, string> | undefined;
+  readOptions?: ReadonlyMap<string, string>;
   isDiskShort?: boolean;
   isDown: boolean;
   /** True if silence was the first sign that it is down. */
@@ -164,7 +162,7 @@ export class HostMonitor implements Disposable {
     return this.#tracked.get(node)?.versions?.get(log) ?? 0;
   }
 
-  /** Returns the read options of a log that works on a host, if its last status had them. */
+  /** Returns the read options of a log that works on a host, if it has sent a status. */
   readOptionsOf(node: string, log: string): string | undefined {
     const it = this.#tracked.get(node);
     if (it?.readOptions === undefined || !it.logs?.has(log)) return undefined;
@@ -367,7 +365,7 @@ export class HostMonitor implements Disposable {
     it.release = release;
     it.isDiskShort = isDiskShort;
     it.versions = new Map(versions);
-    it.readOptions = readOptions && new Map(readOptions);
+    it.readOptions = new Map(readOptions);
     it.logs = after;
     it.lastPing = ping ? { checksum, policy: policy.revision } : undefined;
     const names = new Set([...before?.keys() ?? [], ...after.keys()]);

@@ -216,7 +216,12 @@ export class Logs implements AsyncDisposable {
     if (durability === "disk" && !isPersistent(config, self)) {
       host.log.info("Leaving a durable log to the nodes with persistent storage.", { log: name });
       const notReady = () => unplaced(this.#dependencies.followed.routes(name));
-      return { primary: () => undefined, notReady, [Symbol.asyncDispose]: () => Promise.resolve() };
+      return {
+        primary: () => undefined,
+        notReady,
+        hostingProblem: () => undefined,
+        [Symbol.asyncDispose]: () => Promise.resolve(),
+      };
     }
     const storage = durability === "disk" ? this.#storage : undefined;
     if (durability === "disk" && storage === undefined) {

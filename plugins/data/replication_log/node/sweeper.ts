@@ -25,7 +25,7 @@ import type { LogStorage } from "../replication/replicator.ts";
 const delayMs = 5000;
 
 /** See `ReplicationLog.onDropped`. */
-export type EraseStates = Parameters<NonNullable<ReplicationLog["onDropped"]>>[0];
+export type EraseStates = Parameters<ReplicationLog["onDropped"]>[0];
 
 /** The dependencies of {@linkcode Sweeper}. */
 export interface SweeperDependencies {

@@ -152,11 +152,11 @@ export class Calls {
     const { key, method, call, record, effects } = invocation;
     const type = this.#type;
     const term = this.#term;
-    if (record !== undefined && type.isNewer(record) && term.primary.requestNewerHost?.()) {
+    if (record !== undefined && type.isNewer(record) && term.primary.requestNewerHost()) {
       throw notOwner(`${type.name}/${key} has a newer state, and waits for a newer host`, false);
     }
     const isForNewer = (context?.sessionCall.stateVersion ?? 0) > type.stateVersion;
-    if (isForNewer && term.primary.requestNewerHost?.()) {
+    if (isForNewer && term.primary.requestNewerHost()) {
       throw notOwner(
         `the caller of ${type.name} has newer records, and waits for a newer host`,
         false,

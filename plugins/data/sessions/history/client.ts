@@ -32,7 +32,7 @@ const revertRules = { ...queryRules, before: option.boolean };
 export function startHistoryClient(
   scope: HistoryScope,
   open: OpenShards<HistoryShards>,
-): Required<Pick<Sessions, "historyOf" | "follow">> {
+): Pick<Sessions, "historyOf" | "follow"> {
   const follower = new Follower(scope, open);
   return {
     historyOf: (definition) => Promise.resolve(historyOf(scope.host, open, definition)),

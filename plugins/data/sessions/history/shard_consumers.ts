@@ -280,7 +280,7 @@ export class ShardConsumers {
 
   #isOutdated({ origin, cursor, epoch, firstEpoch = epoch }: StoredConsumer): boolean {
     // The shard may have gone back to a snapshot, so the consumer may have changes that it lacks.
-    if (firstEpoch < (this.#history.term.primary.recovery ?? 0)) return true;
+    if (firstEpoch < this.#history.term.primary.recovery) return true;
     return origin !== this.#history.origin || cursor.position < this.#history.settings.expired;
   }
 

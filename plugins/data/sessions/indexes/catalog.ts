@@ -213,7 +213,7 @@ export class Catalog {
   }
 
   get #lineage(): number {
-    return this.#term.primary.lineage ?? 0;
+    return this.#term.primary.lineage;
   }
 
   #create(spec: IndexSpec, convertedAt?: readonly number[]): ShardIndex {

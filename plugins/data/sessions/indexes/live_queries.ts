@@ -268,7 +268,7 @@ export class LiveQueries {
   /** A new primary knows no watcher, and an old one may be unable to say so. */
   #followPlacement({ all: shards, layout }: IndexHosts): Disposable {
     const routes = this.#dependencies.routes();
-    const terms = () => shards.map((it) => `${routes.owner(it)} ${routes.term?.(it)?.epoch}`);
+    const terms = () => shards.map((it) => `${routes.owner(it)} ${routes.term(it)?.epoch}`);
     let known = terms();
     return routes.onChange(() => {
       if (layoutId(layoutsOf(routes).layout) !== layout) return this.#startOver();

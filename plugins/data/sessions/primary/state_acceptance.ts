@@ -33,7 +33,7 @@ export async function checkState(
     if (dryRun) {
       const accepted = await checkOnNewerHost(primary, key, given, neededVersion, basis);
       if (accepted !== undefined) return accepted;
-    } else if (term.primary.requestNewerHost?.()) throw term.notOwner(false);
+    } else if (term.primary.requestNewerHost()) throw term.notOwner(false);
   }
   return await checkHere(type, key, given, namesUnknownFields, basis);
 }

@@ -116,7 +116,7 @@ export const shardSteps: ShardHandlers<Primary, ReshardRequests> = {
   lineageInPlan(primary, { plan }) {
     const { term } = primary;
     checkPhase(primary, plan, layoutId(term.layout) === plan ? "loading" : "frozen");
-    return term.answer(term.primary.lineage ?? 0);
+    return term.answer(term.primary.lineage);
   },
 
   isRebuilt(primary) {

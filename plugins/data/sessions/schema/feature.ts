@@ -40,7 +40,7 @@ export class SchemaChecks {
       lead: (primary: SessionPrimary) => primary,
       review: () => {
         // Only the application's schemas change, and only a node with copies has states to check.
-        const isDue = !type.name.startsWith("mycnet.") && this.#node.log.hosts?.(type.name);
+        const isDue = !type.name.startsWith("mycnet.") && this.#node.log.hosts(type.name);
         if (check !== undefined || !isDue) return;
         check = new DeployCheck(type, this.#node);
         this.#checks.add(check);

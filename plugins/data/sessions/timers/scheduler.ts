@@ -362,7 +362,7 @@ export class Scheduler implements TermPart {
     } catch (error) {
       // A handler that was given up for a move has not failed.
       if (!term.isOpen) return false;
-      if (isTooOld && term.primary.requestNewerHost?.()) {
+      if (isTooOld && term.primary.requestNewerHost()) {
         throw new TypeError(`timer "${timer[0]}" waits for its shard to move to a newer host`);
       }
       const time = this.#host.wallTime();

@@ -3,7 +3,6 @@ import {
   codeOf,
   type Identity,
   type LiveList,
-  MycnetError,
   type Peers,
   type ReplicationLog,
   type Services,
@@ -43,9 +42,6 @@ async function dropType(
   token: string | undefined,
 ): Promise<void> {
   const { log, audits, identity: { self: { id: node, type } } } = dependencies;
-  if (log.drop === undefined) {
-    throw new MycnetError("plugin_missing", "this replication log plugin cannot drop a type");
-  }
   const hosts = await reachableHosts(dependencies, name);
   if (hosts.length > 0) throw stillHosted(name, hosts);
   const note = (reason: string): void => {

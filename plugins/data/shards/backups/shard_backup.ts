@@ -45,7 +45,7 @@ export const shardBackup: ShardHandlers<Primary, BackupRequests> = {
   },
 
   hold(primary, input) {
-    checkCanHold(primary);
+    checkServing(primary);
     primary.cut.start(input);
     startHold(primary, input.holdMs);
     return primary.participant.transactionIds();
@@ -53,7 +53,7 @@ export const shardBackup: ShardHandlers<Primary, BackupRequests> = {
 
   async holdInMemory(primary, input) {
     const { type: { host }, term, cut } = primary;
-    checkCanHold(primary);
+    checkServing(primary);
     startHold(primary, settleMs + input.holdMs);
     await host.sleep(settleMs);
     checkServing(primary);
@@ -111,16 +111,10 @@ export const shardBackup: ShardHandlers<Primary, BackupRequests> = {
   },
 };
 
-function checkCanHold(primary: Primary): void {
-  checkServing(primary);
-  if (primary.term.primary.hold !== undefined) return;
-  throw new MycnetError("plugin_missing", "a backup needs the built-in replication-log plugin");
-}
-
 function startHold(primary: Primary, holdMs: number): void {
   holds.get(primary)?.dispose();
   const hold = new DisposableStack();
-  hold.use(primary.term.primary.hold!());
+  hold.use(primary.term.primary.hold());
   hold.use(primary.type.host.after(holdMs, () => hold.dispose()));
   holds.set(primary, hold);
 }

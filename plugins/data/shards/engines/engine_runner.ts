@@ -239,7 +239,7 @@ export class EngineRunner implements CallRunner, TermPart {
         await term.handlers.hold(work, Infinity);
         return term.handlers.track(work, () => {});
       },
-      requestNewerHost: () => term.primary.requestNewerHost?.() ?? false,
+      requestNewerHost: () => term.primary.requestNewerHost(),
       number: term.primary.shard,
       mayFollowCrash: term.mayFollowCrash,
       isPaused: term.restore.isPaused,

@@ -225,13 +225,13 @@ export class HostedType implements StoredType, AsyncDisposable {
   }
 
   #notPrimary(message: string): CallError {
-    const problem = this.#hosted.hostingProblem?.();
+    const problem = this.#hosted.hostingProblem();
     return notOwner(problem === undefined ? message : `${message}, because ${problem}`, false);
   }
 
   /** Returns why this node or a shard cannot answer yet, or else undefined. */
   notReady(): string | undefined {
-    return this.#hosted.notReady?.() ?? this.#served.notReady?.();
+    return this.#hosted.notReady() ?? this.#served.notReady?.();
   }
 
   /** Returns the current statistics. */
@@ -322,7 +322,7 @@ export class HostedType implements StoredType, AsyncDisposable {
       const { term, participant } = this.#primaryOf(context.sessionCall.key);
       if (input[0] !== "move") return participant.control(input, context);
       const isNeeded = Number(input[1]) > this.type.definition.version;
-      return isNeeded && (term.primary.requestNewerHost?.() ?? false);
+      return isNeeded && term.primary.requestNewerHost();
     };
     return handlers;
   }

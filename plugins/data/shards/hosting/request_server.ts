@@ -260,7 +260,7 @@ function findHosted({ hosting, log }: ServerDependencies, type: string): HostedT
   const hosted = hosting.find(type);
   if (hosted !== undefined) return hosted;
   const details = { reason: hosting.isSettled ? "type_retired" : "not_hosted" };
-  throw log.hosts?.(type)
+  throw log.hosts(type)
     ? new MycnetError("not_found", `"${type}" is a replication log, not a session type`)
     : new MycnetError("unavailable", "that node does not host the type", { details });
 }

@@ -79,7 +79,7 @@ export function shardOpener(dependencies: ClientDependencies): OpenAnyShards {
   // A mistyped name must not start a watch, which would last until the node stops.
   const existing = new Set<string>();
   return async (type, options = {}) => {
-    const isFollowed = existing.has(type) || log.hosts?.(type);
+    const isFollowed = existing.has(type) || log.hosts(type);
     const routes = options.planned ?? (isFollowed ? log.routes(type) : undefined);
     const layout = (routes && layoutIn(routes)) ?? await findLayout(log, type);
     existing.add(type);
@@ -167,7 +167,7 @@ class ShardClient {
   }
 
   get losses(): string {
-    return lossesOf(this.all.map((it) => this.#routes.term?.(it)?.lineage));
+    return lossesOf(this.all.map((it) => this.#routes.term(it)?.lineage));
   }
 
   shardOf(key: string): number {

@@ -16,7 +16,7 @@ export class GrowthLimit {
 
   /** True while a host's disk is below its reserve. */
   get isShort(): boolean {
-    return this.#primary.diskShortage?.() !== undefined;
+    return this.#primary.diskShortage() !== undefined;
   }
 
   /** Refuses work that is known to add data. */
@@ -35,7 +35,7 @@ export class GrowthLimit {
   }
 
   #refusal(): CallError {
-    const message = `"${this.#type}" takes no more data: ${this.#primary.diskShortage?.()}`;
+    const message = `"${this.#type}" takes no more data: ${this.#primary.diskShortage()}`;
     if (!this.#keepsHistory()) return diskRefusal(message);
     return diskRefusal(
       `${message}; its history keeps even what is deleted, so run \`mycnet sessions trim-history ` +

@@ -220,7 +220,7 @@ export class Term implements PrimaryTerm {
   /** The number up to which events may have been published that the shard has lost since. */
   get lostEventFloor(): number {
     // A recovery's revision is a `restoreFloor`, of which `restoreEventFloor` is a quarter.
-    return Math.max(Math.floor((this.primary.recovery ?? 0) / 4), this.repairedEventFloor);
+    return Math.max(Math.floor(this.primary.recovery / 4), this.repairedEventFloor);
   }
 
   /** Returns the latest record of a session. */
@@ -264,7 +264,7 @@ export class Term implements PrimaryTerm {
     const bytes = sizeOf(change);
     this.#checkRoom(change, bytes);
     const { primary } = this;
-    if (this.#toLog(() => primary.reserve?.(entryBytesOf(change), this.#takeBatch))) {
+    if (this.#toLog(() => primary.reserve(entryBytesOf(change), this.#takeBatch))) {
       this.#batch ??= new ChangeBatch();
       this.#batch.add(change, this.read);
     } else {
@@ -361,9 +361,7 @@ export class Term implements PrimaryTerm {
 
   /** Returns a promise if a read of committed rows must wait before it is answered. */
   confirmRead(): Promise<void> | undefined {
-    const { primary } = this;
-    const confirming = primary.confirmed === undefined ? primary.committed() : primary.confirmed();
-    return confirming?.catch(this.#lost);
+    return this.primary.confirmed()?.catch(this.#lost);
   }
 
   /** Marks an error as a refusal: the change was fine, but cannot be taken for now. */

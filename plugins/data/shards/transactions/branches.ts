@@ -136,7 +136,7 @@ async function callBranch(
   const name = participantName(definition.name, shard);
   let branch = branches.get(name);
   if (branch === undefined) {
-    const term = routes.term?.(shard);
+    const term = routes.term(shard);
     branch = new ShardBranch(context, call, ambient, term && termId(term));
     branches.set(name, branch);
     context.enlist(name, branch);

@@ -62,7 +62,7 @@ export class ClockMonitor implements ClockCheck {
     return exceedsTolerance(nearMs) ? Math.round(nearMs) : 0;
   }
 
-  /** Nodes before release 9 never answer. A node without links can only trust its own clock. */
+  /** A node without links can only trust its own clock. */
   get isUncertain(): boolean {
     if (this.#readings.length > 0) return this.#isDisputed;
     return this.#candidates().some((id) => this.#deps.peers.link(id) !== undefined);
