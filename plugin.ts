@@ -20,21 +20,507 @@
  * @module
  */
 export {
-  type BuiltIns,
-  composeSchema,
-  type DeclaredPlugin,
-  type PluginsConfig,
-  type PluginsConfigOptions,
-  resolveDeclaration,
-  type SchemaParts,
-  type UsedPlugin,
-} from "./core/kernel/plugins_config.ts";
-export { duration, type DurationBounds, durationMs, parseDuration } from "./core/kernel/config.ts";
-export * from "./core/kernel/errors.ts";
+  type Admin,
+  admin,
+  type AdminOperation,
+  type AdminRoutes,
+  adminRoutes,
+  type AdminScope,
+  type AdminVisitor,
+} from "./core/contracts/admin.ts";
+export type {
+  Authorize,
+  AuthorizeOption,
+  GatewayRequest,
+  JobRequest,
+  MethodRequest,
+  RunRequest,
+  WithAuthorize,
+} from "./core/contracts/authorize.ts";
 export {
-  createLogger,
+  type BackupBytes,
+  type BackupOptions,
+  type Backups,
+  backups,
+  type BackupSummary,
+  type RestoreCheck,
+  type RestoredData,
+  type RestoreOptions,
+  type RestoreReport,
+  type S3CredentialProvider,
+  s3Credentials,
+} from "./core/contracts/backups.ts";
+export {
+  type Bulk,
+  bulk,
+  type BulkHandler,
+  type BulkMetadata,
+  type BulkOptions,
+  type BulkProgress,
+  type BulkResult,
+  type BulkSource,
+  type IncomingBulk,
+} from "./core/contracts/bulk.ts";
+export {
+  type CommitResult,
+  type Coordination,
+  coordination,
+  type CoordinationOptions,
+  type CoordinationStatus,
+  type Lease,
+  quorumChanged,
+  type QuorumEvent,
+  type TableChanges,
+  type TableView,
+} from "./core/contracts/coordination.ts";
+export {
+  type Cron,
+  cron,
+  type CronContext,
+  type CronJob,
+  type CronOptions,
+} from "./core/contracts/cron.ts";
+export {
+  type DiscoveredNode,
+  type Discovery,
+  discovery,
+  type DiscoveryRegistration,
+} from "./core/contracts/discovery.ts";
+export {
+  type FailoverMove,
+  type FailoverRecord,
+  type Failovers,
+  failovers,
+  type HeldKind,
+} from "./core/contracts/failover.ts";
+export {
+  type Authenticate,
+  type AuthenticatedClient,
+  type GatewayClient,
+  type PublicGateway,
+  publicGateway,
+  type UntypedAuthorize,
+  type UntypedGatewayRequest,
+} from "./core/contracts/gateway.ts";
+export {
+  type Absence,
+  type Handover,
+  type Holder,
+  holders,
+  type Holding,
+} from "./core/contracts/holders.ts";
+export {
+  type Applicant,
+  type Authenticator,
+  authenticator,
+  type CertificateRequest,
+  type CertifiedNode,
+  type Credentials,
+  type Identity,
+  identity,
+  type Invitation,
+  type InvitationOptions,
+  type Invitations,
+  invitations,
+  type IssuedCertificate,
+  type Issuer,
+  issuer,
+  type JoinedNode,
+  type NodeRemoval,
+  nodeRemoval,
+  type Policy,
+  policy,
+  type Proof,
+  type RemovalPlan,
+  type RemovalResult,
+  type RemoveOptions,
+  type Verdict,
+} from "./core/contracts/identity.ts";
+export {
+  type Candidacy,
+  type Contender,
+  type Fence,
+  type FenceFields,
+  type Leadership,
+  type Lock,
+  type LockOptions,
+  type Locks,
+  locks,
+} from "./core/contracts/locks.ts";
+export {
+  type CoalesceTimes,
+  type GossipMessage,
+  type KeyringReply,
+  type Member,
+  type MemberChanges,
+  type MemberEvent,
+  memberEvent,
+  type MemberNode,
+  type Membership,
+  membership,
+  type QueryOptions,
+  type QueryReply,
+} from "./core/contracts/membership.ts";
+export {
+  type AttachOptions,
+  type ChannelStatus,
+  type HostedRegion,
+  type HostRegionOptions,
+  type LoadRegionOptions,
+  type MemoryExchange,
+  memoryExchange,
+  type MemorySpec,
+  type MemoryStatus,
+  type ModuleMemory,
+  type PageChannel,
+  type PageTarget,
+  type PathStatus,
+  type Primary,
+  type PrimaryRegion,
+  type PrimaryStatus,
+  type Region,
+  type RegionCallback,
+  type RegionCommit,
+  type RegionOptions,
+  type RegionRunOptions,
+  type Replica,
+  type Replication,
+  replication,
+  type SavedRegion,
+  type SaveRegionOptions,
+  type SharedRegion,
+} from "./core/contracts/memory.ts";
+export {
+  type AcknowledgedLevel,
+  type ArrivedMessage,
+  type DeadLetter,
+  type DeadReason,
+  type DeliveredFields,
+  type Delivery,
+  delivery,
+  type MessageContext,
+  type MessageVerdict,
+  type Messenger,
+  messenger,
+  type NamedHandler,
+  type Reply,
+  type RequestOptions,
+  type RetriedLetter,
+  type SendOptions,
+  type WaitingMessages,
+} from "./core/contracts/messenger.ts";
+export {
+  type DrainOptions,
+  type JoinOutcome,
+  type Maintenance,
+  maintenance,
+  type NodeControl,
+  nodeControl,
+  type NodeReport,
+  type PluginReason,
+  type RollingRestartOptions,
+  type RollingRestartProgress,
+  type RollingRestartResult,
+  type RollingRestarts,
+  rollingRestarts,
+  type Settings,
+  settings,
+} from "./core/contracts/node.ts";
+export {
+  type Exchange,
+  type ExchangeHandlers,
+  type HealthStatistics,
+  type IncomingExchange,
+  type IncomingHandlers,
+  type LinkInfo,
+  type LinkUse,
+  type MessageHandler,
+  type NodeState,
+  type PathInfo,
+  peerDown,
+  type PeerHint,
+  type PeerInfo,
+  type PeerLink,
+  type Peers,
+  peers,
+  peerUp,
+  type PrivateLink,
+  routeChanged,
+} from "./core/contracts/peers.ts";
+export {
+  type AddedJob,
+  type AddOptions,
+  type BulkJobOptions,
+  type JobContext,
+  type JobHandler,
+  type JobInfo,
+  type JobInput,
+  type JobLimits,
+  type JobOptions,
+  type JobResult,
+  type JobState,
+  type QueueClient,
+  type QueueDefinition,
+  type QueueParts,
+  type Queues,
+  queues,
+  type QueueStatus,
+  type WorkOptions,
+} from "./core/contracts/queues.ts";
+export {
+  type CopyStatus,
+  type HostedLog,
+  type LogDefinition,
+  type LogRoutes,
+  type LogStatus,
+  type PendingMove,
+  type ReplicationLog,
+  replicationLog,
+  type ShardPrimary,
+  type ShardState,
+  type ShardStatus,
+} from "./core/contracts/replication_log.ts";
+export type { ReshardOptions, ReshardReport, SessionLayout } from "./core/contracts/resharding.ts";
+export {
+  type AnySchema,
+  type AttemptOutcome,
+  type Balancer,
+  balancer,
+  type CallContext,
+  type CallOptions,
+  type Candidate,
+  type Client,
+  type ClientMethod,
+  type ClientOptions,
+  type ErrorSchemas,
+  type Handler,
+  type HandlerContext,
+  type HandlerLog,
+  type HandlerResult,
+  type Handlers,
+  type InputFunction,
+  type ListedRule,
+  type MethodBase,
+  type MethodDefinition,
+  type MethodDescription,
+  type MethodResult,
+  type Methods,
+  type MethodStatistics,
+  type Middleware,
+  type MiddlewareCall,
+  type NamedCallOptions,
+  type ReadinessProbe,
+  type ReadyOptions,
+  type RouteCandidate,
+  type RouteExplanation,
+  type RouteOptions,
+  type RouteRule,
+  type RuleExplanation,
+  type RuleOutcome,
+  type Selection,
+  type ServeOptions,
+  type ServiceDefinition,
+  type ServiceDescription,
+  type ServiceListing,
+  type ServiceParts,
+  type ServiceRecord,
+  type Services,
+  services,
+  type Serving,
+  type StreamMethod,
+  type UnaryMethod,
+  type UploadContext,
+  type UploadItems,
+} from "./core/contracts/services.ts";
+export type {
+  AnyOf,
+  IndexConditions,
+  IndexDefinition,
+  IndexedItem,
+  IndexesOfSchema,
+  IndexesOfState,
+  IndexField,
+  IndexFieldValue,
+  IndexRange,
+  IndexValue,
+  SessionIndexes,
+} from "./core/contracts/session_indexes.ts";
+export type { SessionQueryOptions } from "./core/contracts/session_queries.ts";
+export {
+  type DeleteSessionOptions,
+  type HostSessionOptions,
+  type IndexFields,
+  type IndexPage,
+  type IndexPageOptions,
+  type IndexQuery,
+  type IndexWatchOptions,
+  type RepeatingSessionTimer,
+  type SessionCallOptions,
+  type SessionClient,
+  type SessionCollection,
+  type SessionContext,
+  type SessionDefinition,
+  type SessionEntry,
+  type SessionEvent,
+  type SessionHandlers,
+  type SessionJobs,
+  type SessionListOptions,
+  type SessionMethod,
+  type SessionMethods,
+  type SessionParts,
+  type SessionRuns,
+  type Sessions,
+  sessions,
+  type SessionTimer,
+  type SubscribeInput,
+} from "./core/contracts/sessions.ts";
+export {
+  type InvalidRecord,
+  type ListOptions,
+  type SharedStore,
+  type SharedStores,
+  sharedStores,
+  type StoreOptions,
+  type StoreOwner,
+  type StoreRecord,
+  type WatchAllOptions,
+  type WriteOptions,
+} from "./core/contracts/shared_stores.ts";
+export {
+  type LatentExchange,
+  latentExchange,
+  type SporeDraft,
+  type SporeExchange,
+  sporeExchange,
+  type SporeExchangeResult,
+  type Spores,
+  spores,
+} from "./core/contracts/spores.ts";
+export {
+  type BackgroundDatabase,
+  type BlobVisitor,
+  type Databases,
+  databases,
+  type FilePart,
+  type OpenedDatabase,
+  type ReservedFile,
+  type Sealer,
+  type SqlBatch,
+  type SqlDatabase,
+  type SqlRow,
+  type SqlStatement,
+  type SqlValue,
+  type Store,
+  store,
+} from "./core/contracts/store.ts";
+export type {
+  AnyTable,
+  RecordChanges,
+  RecordsOf,
+  TableDefinition,
+  TableMethods,
+  TableParts,
+  TableReadOptions,
+  TableRecords,
+} from "./core/contracts/tables.ts";
+export {
+  type HealthReport,
+  type HealthSource,
+  healthSources,
+  type HistogramValue,
+  metricFamilies,
+  type MetricFamily,
+  type MetricSample,
+  type NodeHealth,
+  type Span,
+  type SpanFields,
+  type TracedWork,
+  type Tracer,
+  tracer,
+} from "./core/contracts/telemetry.ts";
+export {
+  type BranchContext,
+  type Participant,
+  type PendingTransaction,
+  type RecoverableParticipant,
+  type TransactionAttempt,
+  type TransactionBodyContext,
+  type TransactionBranch,
+  type TransactionOptions,
+  type Transactions,
+  transactions,
+} from "./core/contracts/transactions.ts";
+export {
+  type Connection,
+  type ConnectionHandlers,
+  type Datagrams,
+  datagrams,
+  type PeerAuthentication,
+  type Port,
+  type PortOptions,
+  type Sockets,
+  sockets,
+  type Transport,
+  transport,
+} from "./core/contracts/transport.ts";
+export {
+  type ClusterEvent,
+  type ClusterLink,
+  type ClusterNode,
+  type ClusterView,
+  type FailingCheck,
+  type HistoryOptions,
+  type LogLine,
+  type MethodView,
+  type NodeAction,
+  type Reach,
+  type Views,
+  views,
+} from "./core/contracts/views.ts";
+export type {
+  RunSender,
+  SignalSchemas,
+  StartOption,
+  WorkflowDefinition,
+  WorkflowInput,
+  WorkflowParts,
+  WorkflowReplies,
+  WorkflowResult,
+  WorkflowSignals,
+} from "./core/contracts/workflow_definitions.ts";
+export {
+  type AbortOptions,
+  type BulkRunOptions,
+  type HostWorkflowOptions,
+  type ReceivedSignal,
+  type RunClient,
+  type RunCollection,
+  type RunInfo,
+  type RunState,
+  type RunSummary,
+  type RunUpdate,
+  type StepChangeOptions,
+  type StepContext,
+  type StepEmitter,
+  type StepInfo,
+  type StepOptions,
+  type StepProgress,
+  type WorkflowBody,
+  type WorkflowRun,
+  type Workflows,
+  workflows,
+  type WorkflowStatus,
+} from "./core/contracts/workflows.ts";
+export { duration, type DurationBounds, parseDuration } from "./core/kernel/config.ts";
+export {
+  codeOf,
+  type ErrorCode,
+  type errorCodes,
+  MycnetError,
+  type MycnetErrorOptions,
+} from "./core/kernel/errors.ts";
+export {
   errorFields,
-  EventHub,
   type Host,
   type LogFields,
   type Logger,
@@ -46,39 +532,49 @@ export {
   type Topic,
   topic,
 } from "./core/kernel/host.ts";
+export type { Entry } from "./core/kernel/plan.ts";
 export {
-  type BootReport,
-  Kernel,
-  type KernelOptions,
-  type RunningPlugin,
-  type StoppedPlugin,
-} from "./core/kernel/kernel.ts";
-export { didYouMean, nearest } from "./core/kernel/nearest.ts";
-export { declaredPermissions, type Entry, mergePermissions } from "./core/kernel/plan.ts";
-export * from "./core/kernel/plugin.ts";
-export * from "./core/kernel/reload_guard.ts";
-export { createHost, type HostOptions, importModule } from "./core/kernel/real_host.ts";
+  type Capability,
+  capability,
+  definePlugin,
+  live,
+  type LiveEntry,
+  type LiveList,
+  maybe,
+  type Need,
+  type Needs,
+  type Permissions,
+  type Plugin,
+  type PluginDefinition,
+  providePlugin,
+  type Providers,
+  type Scope,
+  type Slot,
+  slot,
+} from "./core/kernel/plugin.ts";
+export type { DeclaredPlugin, PluginsConfig } from "./core/kernel/plugins_config.ts";
+export { createHost, type HostOptions } from "./core/kernel/real_host.ts";
 export {
-  type ConfigIssue,
-  formatIssue,
-  formatPath,
-  type JsonSchema,
-  type ParsedConfig,
-  parseWith,
-  type Path,
-  type Schema,
-  type SchemaInput,
-  type SchemaIssue,
-  type SchemaOutput,
-  type SchemaResult,
+  type PendingChange,
+  type ReloadGuard,
+  reloadGuards,
+  type ReloadOptions,
+} from "./core/kernel/reload_guard.ts";
+export type {
+  ConfigIssue,
+  JsonSchema,
+  ParsedConfig,
+  Schema,
+  SchemaInput,
+  SchemaIssue,
+  SchemaOutput,
+  SchemaResult,
 } from "./core/kernel/schema.ts";
+export { anyOf } from "./core/kit/any_of.ts";
 export { detached } from "./core/kit/call_context.ts";
 export { defineQueue, NonRetryableError } from "./core/kit/define_queue.ts";
-export { RetryLaterError, type RetryLaterOptions } from "./core/kit/retry_later.ts";
 export { defineService } from "./core/kit/define_service.ts";
-export { anyOf } from "./core/kit/any_of.ts";
 export { defineSession } from "./core/kit/define_session.ts";
-export { defineTable } from "./core/tables/define_table.ts";
 export {
   CallError,
   type CallFailure,
@@ -86,6 +582,8 @@ export {
   type ServiceError,
   serviceError,
 } from "./core/kit/failure.ts";
+export { RetryLaterError, type RetryLaterOptions } from "./core/kit/retry_later.ts";
+export { defineTable } from "./core/tables/define_table.ts";
 export {
   type AdminRoute,
   type AdminRouteInput,
@@ -93,36 +591,55 @@ export {
   route,
   routeGroup,
 } from "./plugins/shared/http/router.ts";
-export * from "./plugins/transports/secure.ts";
-export * from "./core/contracts/admin.ts";
-export * from "./core/contracts/authorize.ts";
-export * from "./core/contracts/backups.ts";
-export * from "./core/contracts/bulk.ts";
-export * from "./core/contracts/coordination.ts";
-export * from "./core/contracts/cron.ts";
-export * from "./core/contracts/discovery.ts";
-export * from "./core/contracts/failover.ts";
-export * from "./core/contracts/gateway.ts";
-export * from "./core/contracts/identity.ts";
-export * from "./core/contracts/locks.ts";
-export * from "./core/contracts/membership.ts";
-export * from "./core/contracts/memory.ts";
-export * from "./core/contracts/messenger.ts";
-export * from "./core/contracts/holders.ts";
-export * from "./core/contracts/node.ts";
-export * from "./core/contracts/peers.ts";
-export * from "./core/contracts/queues.ts";
-export * from "./core/contracts/workflows.ts";
-export * from "./core/contracts/replication_log.ts";
-export * from "./core/contracts/services.ts";
-export * from "./core/contracts/session_indexes.ts";
-export * from "./core/contracts/sessions.ts";
-export type * from "./core/contracts/resharding.ts";
-export type * from "./core/contracts/tables.ts";
-export * from "./core/contracts/shared_stores.ts";
-export * from "./core/contracts/spores.ts";
-export * from "./core/contracts/store.ts";
-export * from "./core/contracts/telemetry.ts";
-export * from "./core/contracts/transactions.ts";
-export * from "./core/contracts/transport.ts";
-export * from "./core/contracts/views.ts";
+export {
+  type CarrierNetwork,
+  secureTransport,
+  type SecureTransportScope,
+} from "./plugins/transports/secure.ts";
+export type { Carrier } from "./plugins/transports/tls/carrier.ts";
+export type { RoutingRule } from "@mycnet/protocols/balancing";
+export { decode, encode } from "@mycnet/protocols/codec";
+export type {
+  DatacenterQuorum,
+  DeletedEntry,
+  TableChange,
+  TableComparison,
+  TableEntry,
+  TableQuery,
+  TableRange,
+  TableWrite,
+  Transaction,
+} from "@mycnet/protocols/coordination";
+export type { MessageClass, messageClasses, ResetCode } from "@mycnet/protocols/frame";
+export type { HealthStatus } from "@mycnet/protocols/health";
+export type { PairName, ProfileOverride, ProfileOverrides } from "@mycnet/protocols/negotiation";
+export type {
+  Act,
+  ActionDetails,
+  ActionKind,
+  Actor,
+  AllowRule,
+  PolicyRules,
+} from "@mycnet/protocols/policy";
+export type { CertifiedName, Removals, RemovedNode, SparedNode } from "@mycnet/protocols/removals";
+export type {
+  HeldSpore,
+  SignedSpore,
+  Spore,
+  SporeCheck,
+  SporeFields,
+  SporeHasher,
+  SporeKind,
+  SporeOutcome,
+  SporeQuota,
+  SporeRank,
+  SporeRefusal,
+  SporeRules,
+  SporeSigner,
+  SporeTable,
+  SporeTableConfig,
+  SporeTableSetup,
+  SporeTier,
+  SporeTime,
+  ValidSpore,
+} from "@mycnet/protocols/spore";

@@ -47,7 +47,6 @@ export type {
   SessionDefinition,
   SessionEntry,
   SessionEvent,
-  SessionExistence,
   SessionHandlers,
   SessionJobs,
   SessionListOptions,

@@ -44,11 +44,9 @@ import type { WorkflowScript } from "./simulator/workflows/trial.ts";
 import { catalog } from "./plugins/catalog/mod.ts";
 import { loadLazyModules } from "./plugins/shared/node/lazy_module.ts";
 
-export { DatagramSocket, maxDatagramBytes } from "./simulator/datagrams.ts";
 export {
   type DatagramTarget,
   type End,
-  lanConditions,
   type LinkConditions,
   Machine,
   MachineClock,
@@ -60,36 +58,24 @@ export {
 } from "./simulator/network.ts";
 export {
   type CrashOptions,
-  type KernelNode,
-  kernelNode,
   type NodeContext,
   type NodeState,
-  type NodeWorld,
   SimNode,
   type StartNode,
   type Stoppable,
 } from "./simulator/node.ts";
-export { type Delay, maxDelayMs, Random } from "./simulator/random.ts";
-export {
-  EventQueue,
-  Loop,
-  type QueueEntry,
-  Scheduler,
-  type SchedulerOptions,
-} from "./simulator/scheduler.ts";
-export { SimHost, type SimHostParts, type SimLogLine } from "./simulator/sim_host.ts";
+export { type Delay, Random } from "./simulator/random.ts";
+export { Loop, Scheduler, type SchedulerOptions } from "./simulator/scheduler.ts";
+export type { SimLogLine } from "./simulator/sim_host.ts";
 export {
   type Script,
   simulate,
   type SimulateOptions,
-  simulateSeeds,
   type SimulationResult,
 } from "./simulator/simulate.ts";
 export { Simulation, type SimulationOptions } from "./simulator/simulation.ts";
 export { SimDisk } from "./simulator/store.ts";
-export { type Divergence, Trace } from "./simulator/trace.ts";
 export type { SimTransportOptions } from "./simulator/transport.ts";
-export { setTraps } from "./simulator/traps.ts";
 export type { SimulateWorkflowOptions } from "./simulator/workflows/compare.ts";
 export type { WorkflowScript, WorkflowSimulation } from "./simulator/workflows/trial.ts";
 

@@ -406,6 +406,7 @@ export { followPath } from "./kit/schema_fields.ts";
 export {
   admissionKey,
   bindSession,
+  type CallFacts,
   checkSessionType,
   controlMethod,
   type DirectRead,

@@ -1,9 +1,8 @@
 /**
  * `deno task docs`: writes the API reference to dist/api.
  *
- * `deno doc --html` cannot leave out deprecated names. So it documents a facade of each entry point,
- * which re-exports only the current ones. It names a module after its file and leaves the start
- * page empty, so its pages are completed afterwards.
+ * `deno doc --html` names a module after its file, and two entry points are `mod.ts`. So it
+ * documents a facade of each. It leaves the start page empty, so its pages are completed afterwards.
  */
 import { join } from "node:path";
 import { type PublicModule, publicModules } from "./public_api.ts";
@@ -14,7 +13,7 @@ function facadeName({ specifier }: PublicModule): string {
   return `${specifier.slice("@mycnet/".length)}.ts`;
 }
 
-/** Returns a module with the doc comment and the current exports of an entry point. */
+/** Returns a module with the doc comment and the exports of an entry point. */
 async function facadeSource({ url, symbols }: PublicModule): Promise<string> {
   const source = await Deno.readTextFile(new URL(url));
   const comment = /^\/\*\*[^]*?\*\//.exec(source)?.[0] ?? "";

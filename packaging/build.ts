@@ -1,7 +1,7 @@
 /**
  * Builds the npm packages. npm runs this before it packs one, and when it installs from git.
  *
- * `runtime` writes dist/npm: bundles of the entry points and of the protocols, which share their
+ * `runtime` writes dist/npm: bundles of the entry points, which share their
  * code in chunks, with type declarations, the launcher and the client. Deno loads no TypeScript
  * from node_modules, so the sources themselves cannot be the package. `client` writes client/dist.
  */
@@ -13,8 +13,6 @@ import { deno, entryPoints, readJson, root, write } from "./workspace.ts";
 
 /** The fields of package.json that the build reads. */
 interface Manifest {
-  readonly version: string;
-  readonly license: string;
   readonly peerDependencies: Readonly<Record<string, string>>;
 }
 
@@ -31,25 +29,23 @@ async function emptyFolder(path: string): Promise<string> {
 
 async function buildRuntime(): Promise<void> {
   const out = await emptyFolder("dist/npm");
-  const runtime = Object.values(entryPoints(""));
-  const entries = [...runtime, ...Object.values(entryPoints("protocols/"))];
+  const entries = Object.values(entryPoints(""));
   const external = shared.map((it) => `--external=${it}`);
   await deno("bundle", "--code-splitting", ...external, "--outdir", out, ...entries);
   await dropCreateRequire(out);
   await buildLauncher(join(out, "bin"));
   await writeDeclarations(entries, out, "", shared);
-  for (const entry of runtime.filter((it) => it !== "service.ts")) {
+  for (const entry of entries.filter((it) => it !== "service.ts")) {
     await write(join(out, "node", withExtension(entry, ".js")), await nodeStub(entry));
   }
-  await write(join(out, "protocols/package.json"), protocolsManifest());
   await includeClient(join(out, "client"));
   await write(join(out, "THIRD_PARTY_LICENSES.txt"), await thirdPartyLicenses("mod.ts", shared));
 }
 
 /**
  * The bundler's helpers, which every chunk imports, import `node:module` so that CommonJS
- * libraries can require built-in modules. That import would keep service definitions and the
- * protocols out of browsers.
+ * libraries can require built-in modules. That import would keep service definitions
+ * out of browsers.
  */
 async function dropCreateRequire(out: string): Promise<void> {
   const shim = /^import \{ createRequire as \w+ \} from "node:module";\nvar __require = .*$/m;
@@ -75,25 +71,7 @@ async function buildLauncher(folder: string): Promise<void> {
   await write(join(folder, "package.json"), '{ "type": "commonjs" }\n');
 }
 
-/** Makes dist/npm/protocols a package, which npm links into the project's node_modules. */
-function protocolsManifest(): string {
-  const exports = Object.entries(entryPoints("protocols/")).map(([name, path]) => {
-    const file = path.replace("protocols/", "./");
-    return [name, { types: withExtension(file, ".d.ts"), default: withExtension(file, ".js") }];
-  });
-  const { version, license } = manifest;
-  const name = "@mycnet/protocols";
-  const protocols = {
-    name,
-    version,
-    license,
-    type: "module",
-    exports: Object.fromEntries(exports),
-  };
-  return `${JSON.stringify(protocols, null, 2)}\n`;
-}
-
-/** Makes dist/npm/client a package too. It is already built, so it has no scripts. */
+/** Makes dist/npm/client a package, which npm links into the project. It is already built, so it has no scripts. */
 async function includeClient(folder: string): Promise<void> {
   await buildClient(join(folder, "dist"));
   const client = { ...readJson<object>("client/package.json"), scripts: undefined };

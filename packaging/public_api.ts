@@ -1,4 +1,4 @@
-/** The exports of the runtime and the client, as `deno doc` reads them, without deprecated names. */
+/** The exports of the runtime and the client, as `deno doc` reads them. */
 import { join } from "node:path";
 import { pathToFileURL } from "node:url";
 import { deno, entryPoints, readJson, root } from "./workspace.ts";
@@ -48,7 +48,7 @@ interface ModuleDoc {
   readonly symbols: readonly ExportedSymbol[];
 }
 
-/** Returns the entry points of the runtime and the client, with their current exports. */
+/** Returns the entry points of the runtime and the client, with their exports. */
 export async function publicModules(): Promise<PublicModule[]> {
   const modules: PublicModule[] = [];
   for (const member of ["", "client/"]) {
@@ -62,26 +62,12 @@ export async function publicModules(): Promise<PublicModule[]> {
 
 async function readModule(specifier: string, path: string): Promise<PublicModule> {
   const { module_doc: comment, symbols } = await documentation(path);
-  const deprecated = await deprecatedExports(path);
   return {
     specifier,
     url: urlOf(path),
     summary: comment?.doc?.split("\n\n")[0] ?? "",
-    symbols: symbols.filter(({ name }) => !deprecated.has(name)),
+    symbols,
   };
-}
-
-/**
- * Returns the names that an entry point takes from a `compat` folder. Their tags cannot be used instead:
- * `deno doc` drops the `@deprecated` tag of a re-export.
- */
-async function deprecatedExports(path: string): Promise<Set<string>> {
-  const source = await Deno.readTextFile(join(root, path));
-  const names = new Set<string>();
-  for (const [, file] of source.matchAll(/^export (?:type )?\* from "\.\/(.+\/compat\/.+)";$/gm)) {
-    for (const { name } of (await documentation(file)).symbols) names.add(name);
-  }
-  return names;
 }
 
 async function documentation(path: string): Promise<ModuleDoc> {

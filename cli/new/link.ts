@@ -32,7 +32,7 @@ export function linkPath(clone: string, folder: string): string {
 
 /** The keys for a clone at this {@linkcode linkPath}. */
 export function linkKeys(link: string): LinkKeys {
-  return { links: [link, `${link}/protocols`, `${link}/client`], imports };
+  return { links: [link, `${link}/client`], imports };
 }
 
 /**

@@ -34,7 +34,7 @@ export interface CronJob extends AsyncDisposable {
 }
 
 /** The context passed to a cron job's handler. */
-export interface CronContext {
+export interface CronContext extends HandlerLog {
   /** The scheduled time of this run, or the time at which `mycnet cron run` asked for it. */
   readonly at: Date;
   /** Aborts when the run times out or has ended, another node may run it, or the job is disposed of. */
@@ -83,7 +83,7 @@ export interface Cron {
     name: string,
     pattern: string,
     options: CronOptions,
-    handler: (context: CronContext & HandlerLog) => unknown,
+    handler: (context: CronContext) => unknown,
   ): CronJob;
 }
 

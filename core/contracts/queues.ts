@@ -250,7 +250,7 @@ export interface QueueClient<Input = unknown, Result = unknown> {
 }
 
 /** The context of one attempt of a job. */
-export interface JobContext {
+export interface JobContext extends HandlerLog {
   /** The job's id. It is the same in every attempt, so it serves as an idempotency key. */
   readonly id: string;
   /** The job's key, if it has one. */
@@ -264,8 +264,8 @@ export interface JobContext {
 }
 
 /**
- * Runs a job. Returning completes it, and throwing fails the attempt. For a handler that logs,
- * `Extra` is {@linkcode HandlerLog}.
+ * Runs a job. Returning completes it, and throwing fails the attempt.
+ * `Extra` has the members that a wrapper of yours adds to the context.
  */
 export type JobHandler<D, Extra = unknown> = D extends QueueDefinition<infer I, infer O> ? (
     input: SchemaOutput<I>,
@@ -290,7 +290,7 @@ export interface Queues {
   /** Runs a queue's jobs until disposed. Disposal lets running jobs finish, as a drain does. */
   work<D extends QueueDefinition>(
     definition: D,
-    handler: NoInfer<JobHandler<D, HandlerLog>>,
+    handler: NoInfer<JobHandler<D>>,
     options?: WorkOptions,
   ): AsyncDisposable & ReadinessProbe;
 }

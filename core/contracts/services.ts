@@ -314,8 +314,8 @@ export type Handler<M extends MethodDefinition, Extra = unknown> = (
 ) => HandlerResult<M>;
 
 /**
- * The implementation of a service: one handler per method. For handlers that log, `Extra` is
- * {@linkcode HandlerLog}.
+ * The implementation of a service: one handler per method.
+ * `Extra` has the members that a wrapper of yours adds to the context.
  */
 export type Handlers<D, Extra = unknown> = D extends ServiceDefinition<infer M, infer _E>
   ? { readonly [K in keyof M]: Handler<M[K], Extra> }
@@ -336,7 +336,7 @@ export interface ServiceParts<M extends Methods, E extends ErrorSchemas> {
 }
 
 /** The context passed to a method's handler. */
-export interface CallContext {
+export interface CallContext extends HandlerLog {
   /** The name of the service. */
   readonly service: string;
   /** The name of the method. */
@@ -594,7 +594,7 @@ export interface Services {
    */
   serve<M extends Methods, E extends ErrorSchemas>(
     definition: ServiceDefinition<M, E>,
-    handlers: NoInfer<Handlers<ServiceDefinition<M, E>, HandlerLog>>,
+    handlers: NoInfer<Handlers<ServiceDefinition<M, E>>>,
     options?: ServeOptions,
   ): AsyncDisposable & ReadinessProbe;
   /** Creates a typed client: a plain object with one function per method. */

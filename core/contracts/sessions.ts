@@ -176,11 +176,14 @@ export type RepeatingSessionTimer<M extends SessionMethods> = {
 }[keyof M];
 
 /** The context of a session's handler. All its changes take effect together, or not at all. */
-export interface SessionContext<State, M extends SessionMethods, Event> extends CallContext {
+export interface SessionContext<State, M extends SessionMethods, Event>
+  extends CallContext, SessionJobs, SessionRuns {
   /** The session's key. */
   readonly key: string;
   /** The session's state. Modify it in place, or assign a new value. */
   state: State;
+  /** True if the session was stored before this call. Otherwise `state` is the result of `create`. */
+  readonly exists: boolean;
   /** Publishes an event to the session's subscribers. */
   publish(event: Event): void;
   /** Sets a durable timer, replacing one of the same name. */
@@ -195,12 +198,6 @@ export interface SessionContext<State, M extends SessionMethods, Event> extends 
 export interface DeleteSessionOptions {
   /** Also erases the session's history, so that the deletion cannot be undone. */
   readonly eraseHistory?: boolean | undefined;
-}
-
-/** The part of a handler's context that tells a stored session from a new one. */
-export interface SessionExistence {
-  /** True if the session was stored before this call. Otherwise `state` is the result of `create`. */
-  readonly exists: boolean;
 }
 
 /** The part of a handler's context that starts and signals runs of workflows. */
@@ -218,9 +215,8 @@ export interface SessionJobs {
 }
 
 /**
- * The implementation of a session type: `create`, and one handler per method. For handlers that add
- * jobs, start runs, read `exists` or log, `Extra` is {@linkcode SessionJobs}, {@linkcode SessionRuns},
- * {@linkcode SessionExistence} or `HandlerLog`.
+ * The implementation of a session type: `create`, and one handler per method.
+ * `Extra` has the members that a wrapper of yours adds to the context.
  */
 export type SessionHandlers<D, Extra = unknown> = D extends
   SessionDefinition<infer S, infer M, infer _E, infer V> ?

@@ -47,8 +47,8 @@ export interface TransactionAttempt {
   deadline(): number;
 }
 
-/** A transaction's access to sessions and participants. */
-export interface TransactionContext extends TransactionAttempt {
+/** The argument of a transaction's body. */
+export interface TransactionBodyContext extends TransactionAttempt {
   /**
    * Returns a client whose calls belong to the transaction. The first call locks the key.
    * @throws `invalid_argument` for an invalid key or a memory-only session type.
@@ -62,10 +62,6 @@ export interface TransactionContext extends TransactionAttempt {
    * @throws `not_found` if it is not registered on this node; `too_large`.
    */
   use<Handle>(participant: Participant<Handle>): Promise<Handle>;
-}
-
-/** The argument of a transaction's body. */
-export interface TransactionBodyContext extends TransactionContext {
   /** Returns a table whose reads and writes belong to the transaction. Each locks its key. */
   table<D extends AnyTable>(definition: D): RecordsOf<D>;
   /** Returns a queue whose jobs are added if the transaction commits. It locks nothing. */
@@ -221,5 +217,5 @@ export interface RemoteBranchContext extends BranchContext {
 
 /** The slot in which the sessions plugin provides `tx.session` for an attempt. */
 export const sessionBranches: Slot<
-  (context: RemoteBranchContext) => TransactionContext["session"]
+  (context: RemoteBranchContext) => TransactionBodyContext["session"]
 > = slot("mycnet.transactions.sessions");

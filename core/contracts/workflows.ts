@@ -84,7 +84,7 @@ export interface AbortOptions {
 }
 
 /** The context of one attempt of a step, or of its undo. */
-export interface StepContext {
+export interface StepContext extends HandlerLog {
   /** The same in every attempt, and different for every other step and undo. */
   readonly idempotencyKey: string;
   /** The attempt's number, from 1. */
@@ -114,10 +114,11 @@ export interface StepOptions<T, Context = StepContext> extends StepChangeOptions
 }
 
 /**
- * The second argument of a workflow's body. The body may await only these methods' promises. For
- * steps that log, `Extra` is {@linkcode HandlerLog}.
+ * The second argument of a workflow's body. The body may await only these methods' promises.
+ * `Extra` has the members that a wrapper of yours adds to each step's context.
  */
-export interface WorkflowRun<D extends WorkflowDefinition = WorkflowDefinition, Extra = unknown> {
+export interface WorkflowRun<D extends WorkflowDefinition = WorkflowDefinition, Extra = unknown>
+  extends HandlerLog {
   /** The run's id. */
   readonly id: string;
   /** Runs `work` with retries, and stores its outcome under a name that is unique in the run. */
@@ -190,8 +191,8 @@ export interface WorkflowRun<D extends WorkflowDefinition = WorkflowDefinition, 
 }
 
 /**
- * The body of a workflow. It runs again after each wait, so its effects belong in steps. For a body
- * or steps that log, `Extra` is {@linkcode HandlerLog}.
+ * The body of a workflow. It runs again after each wait, so its effects belong in steps.
+ * `Extra` has the members that a wrapper of yours adds to the run and its steps' contexts.
  */
 export type WorkflowBody<D, Extra = unknown> = D extends WorkflowDefinition<infer I, infer O> ? (
     input: SchemaOutput<I>,
@@ -411,7 +412,7 @@ export interface Workflows {
   /** Hosts one version of a workflow until disposed. @throws `duplicate_handler`. */
   host<D extends WorkflowDefinition>(
     definition: D,
-    body: NoInfer<WorkflowBody<D, HandlerLog>>,
+    body: NoInfer<WorkflowBody<D>>,
     options?: HostWorkflowOptions,
   ): AsyncDisposable & ReadinessProbe;
   /** Returns the client of one run. */

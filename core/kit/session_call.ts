@@ -124,6 +124,9 @@ export function outOfTurn(): CallError {
   });
 }
 
+/** What is known of a call or a timer's run. A session's handler gets this, and a log of its own. */
+export type CallFacts = Omit<CallContext, "log">;
+
 /** The context that `services.serve` gives to the handlers of a session definition. */
 export interface SessionCallContext extends CallContext {
   /** The validated session fields of the call. */

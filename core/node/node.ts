@@ -29,7 +29,6 @@ import {
   type ErrorSchemas,
   type FollowOptions,
   type GivenHandlers,
-  type HandlerLog,
   type Handlers,
   type Host,
   type HostedRegion,
@@ -88,11 +87,8 @@ import {
   type Serving,
   type SessionClient,
   type SessionDefinition,
-  type SessionExistence,
   type SessionHandlerName,
   type SessionHandlers,
-  type SessionJobs,
-  type SessionRuns,
   type SessionsOf,
   settings,
   type SharedStore,
@@ -415,7 +411,7 @@ export class Node extends NodeMessages implements AsyncDisposable {
    */
   serve<M extends Methods, E extends ErrorSchemas, Given extends PropertyKey = PropertyKey>(
     definition: WithHandlers<ServiceDefinition<M, E>, Exclude<MethodName<M>, Given>>,
-    handlers: NoInfer<Handlers<ServiceDefinition<M, E>, HandlerLog>> | GivenHandlers<Given>,
+    handlers: NoInfer<Handlers<ServiceDefinition<M, E>>> | GivenHandlers<Given>,
     options: NoInfer<WithAuthorize<NodeServeOptions, ServiceDefinition<M, E>>> = {},
   ): Serving {
     return serveService(
@@ -507,9 +503,9 @@ export class Node extends NodeMessages implements AsyncDisposable {
     // With overloads, the literal types that handlers return would widen.
     handlers:
       | NoInfer<
-        | SessionHandlers<D, SessionJobs & SessionRuns & SessionExistence & HandlerLog>
-        | TableHandlers<D, SessionJobs & SessionRuns & SessionExistence & HandlerLog>
-        | WorkflowBody<D, HandlerLog>
+        | SessionHandlers<D>
+        | TableHandlers<D>
+        | WorkflowBody<D>
       >
       | GivenHandlers<Given>,
     options?: NoInfer<WithAuthorize<HostSessionOptions, D>>,
@@ -749,7 +745,7 @@ export class Node extends NodeMessages implements AsyncDisposable {
    */
   work<D extends QueueDefinition>(
     definition: D,
-    handler: NoInfer<JobHandler<D, HandlerLog>>,
+    handler: NoInfer<JobHandler<D>>,
     options?: NoInfer<WithAuthorize<WorkOptions, D>>,
   ): Serving {
     return startWorker(this.#context, definition, handler, options as WorkOptions | undefined);
@@ -869,8 +865,8 @@ export class Node extends NodeMessages implements AsyncDisposable {
     name: string,
     pattern: string,
     ...rest:
-      | [handler: (context: CronContext & HandlerLog) => unknown]
-      | [options: CronOptions, handler: (context: CronContext & HandlerLog) => unknown]
+      | [handler: (context: CronContext) => unknown]
+      | [options: CronOptions, handler: (context: CronContext) => unknown]
   ): CronJob {
     const [options, handler] = rest.length === 1 ? [{}, ...rest] as const : rest;
     return scheduleCronJob(this.#context, name, pattern, options, handler);

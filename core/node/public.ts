@@ -56,7 +56,6 @@ export {
 export type { KnownNode } from "./program.ts";
 export type { CronJob, CronOptions } from "../contracts/cron.ts";
 export type { CronContext } from "../contracts/cron.ts";
-export type { CronRecord, CronRun } from "../contracts/cron.ts";
 export type { Candidacy, Leadership } from "../contracts/locks.ts";
 export type { Fence } from "../contracts/locks.ts";
 export type { Lock, LockOptions } from "../contracts/locks.ts";
@@ -67,7 +66,7 @@ export type {
   TrackedPresence,
 } from "../contracts/presence.ts";
 export type { SharedStore } from "../contracts/shared_stores.ts";
-export type { StoreEngine, StoreOptions, StoreRecord } from "../contracts/shared_stores.ts";
+export type { StoreOptions, StoreRecord } from "../contracts/shared_stores.ts";
 export type { WriteOptions } from "../contracts/shared_stores.ts";
 export type { InvalidRecord, ListOptions, WatchAllOptions } from "../contracts/shared_stores.ts";
 export type { CoordinationOptions, TableComparison } from "../contracts/coordination.ts";
@@ -136,7 +135,6 @@ export type {
   TransactionAttempt,
   TransactionBodyContext,
   TransactionBranch,
-  TransactionContext,
   TransactionOptions,
 } from "../contracts/transactions.ts";
 export type { LinkInfo, NodeState, PeerInfo } from "../contracts/peers.ts";
@@ -151,3 +149,23 @@ export type {
 } from "@mycnet/protocols/identity";
 export type { MessageFields, Priority } from "@mycnet/protocols/frame";
 export type { NegotiatedProfile, ReliabilityLevel } from "@mycnet/protocols/negotiation";
+export type {
+  MatchValue,
+  Rate,
+  RoutedCall,
+  RuleDestination,
+  RuleMatch,
+  StickyKey,
+} from "@mycnet/protocols/balancing";
+export type { NodeRef, TraceContext } from "@mycnet/protocols/frame";
+export type {
+  AdaptationMode,
+  AdaptationStrategy,
+  AdaptedProfile,
+  CompressionLevel,
+  EncryptionLevel,
+  Profile,
+  ProfileInForce,
+  ValidationLevel,
+} from "@mycnet/protocols/negotiation";
+export type { AllowedCaller, Who } from "@mycnet/protocols/policy";

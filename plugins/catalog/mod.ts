@@ -6,7 +6,7 @@ import { serveForProgram } from "../communication/services/program_service.ts";
 import { withReadiness } from "../communication/services/when_ready.ts";
 import { lazyModule } from "../shared/node/lazy_module.ts";
 import { warnOfUnfinishedWork } from "../shared/node/unfinished_work.ts";
-import { contractAdapter } from "./adapters/adapter.ts";
+import { contractAdapter } from "./adapter.ts";
 import { prepare } from "./prepare.ts";
 import { Resolver } from "./resolver.ts";
 import { standalone } from "./standalone.ts";

@@ -2,8 +2,10 @@
  * Type-checks source, examples, type tests and the code blocks of the documentation. `deno check`
  * has no option to leave files out.
  *
- * The dashboard is checked separately, so that the browser's globals are visible only to it.
+ * The dashboard is checked separately, so that the browser's globals are visible only to it. So is
+ * protocols/, with no globals but those of the language.
  */
+import { entryPoints } from "../../packaging/workspace.ts";
 import { writeDocExamples } from "../docs/doc_examples.ts";
 import { writeGuideBlocks } from "../docs/guide_blocks.ts";
 import { readTree, root } from "../lint/tree.ts";
@@ -12,8 +14,8 @@ import { typeCheckedFiles } from "./suites.ts";
 const dashboard = "plugins/operations/admin/dashboard/";
 
 /** Runs `deno check`. Resolves to its exit code. */
-async function check(paths: readonly string[]): Promise<number> {
-  const args = ["check", "--quiet", ...paths];
+async function check(operands: readonly string[]): Promise<number> {
+  const args = ["check", "--quiet", ...operands];
   return (await new Deno.Command(Deno.execPath(), { args, cwd: root }).spawn().status).code;
 }
 
@@ -39,6 +41,7 @@ const codes = [
     "tests/integration/admin/dashboard_types.ts",
   ]),
   await check([...paths.filter((it) => !it.startsWith(dashboard)), ...blocks]),
+  await check(["--config", "protocols/pure.json", ...Object.values(entryPoints("protocols/"))]),
 ];
 Deno.removeSync(folder, { recursive: true });
 Deno.exit(unchecked.length > 0 ? 1 : Math.max(...codes));

@@ -1,7 +1,6 @@
 // The API reference: the examples that it must have, and the pages of `deno task docs`.
 // `deno task check` checks the types of those examples, and doc_examples_test.ts runs them.
 import assert from "node:assert/strict";
-import { existsSync } from "node:fs";
 import { type DocComment, publicModules } from "../../packaging/public_api.ts";
 import { deno } from "../../packaging/workspace.ts";
 
@@ -37,7 +36,6 @@ function methodsOf(className: string): Documented[] {
   const byName = new Map(def!.methods!.map((method) => [method.name, method]));
   return [...byName.values()]
     .filter(({ kind, accessibility = "public" }) => kind === "method" && accessibility === "public")
-    .filter(({ jsDoc }) => tagsOf(jsDoc, "deprecated").length === 0)
     .filter(({ jsDoc }) => !jsDoc?.doc?.startsWith("Internal."))
     .map(({ name, jsDoc }) => ({
       name: `${className}.prototype.${name}`,
@@ -69,7 +67,6 @@ Deno.test("deno task docs writes the reference", async (test) => {
   await deno("task", "docs");
   const folder = new URL("../../dist/api/", import.meta.url);
   const read = (page: string) => Deno.readTextFileSync(new URL(page, folder));
-  const exists = (page: string) => existsSync(new URL(page, folder));
 
   await test.step("the start page links to each entry point, which shows how to import it", () => {
     const links = read("index.html").matchAll(/<h3><a href="([^"]+)">([^<]+)</g);
@@ -88,21 +85,4 @@ Deno.test("deno task docs writes the reference", async (test) => {
       assert.ok(read(`${module}/~/${name}.html`).includes('id="examples"'), name);
     }
   });
-
-  await test.step("deprecated exports have no page, and are not in the index or the search", () => {
-    const lists = read("all_symbols.html") + read("search_index.js");
-    assert.match(lists, /\bcreateNode\b/);
-    assert.doesNotMatch(lists, /\b(serviceLayer|WayStatus|Queued)\.html/);
-    assert.ok(!exists("runtime.ts/~/serviceLayer.html"));
-    // A name that has moved is documented only at its new entry point.
-    assert.ok(!exists("runtime.ts/~/Messenger.html"));
-    assert.ok(exists("runtime/plugin.ts/~/Messenger.html"));
-  });
-});
-
-Deno.test("every deprecated export is in compat/, where the reference leaves it out", () => {
-  const deprecated = symbols.filter(({ declarations }) =>
-    declarations.every(({ jsDoc }) => tagsOf(jsDoc, "deprecated").length > 0)
-  );
-  assert.deepEqual(deprecated.map(({ name }) => name), []);
 });

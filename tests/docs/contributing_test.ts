@@ -59,7 +59,12 @@ Deno.test("who follows CONTRIBUTING.md ends with code that passes", async (t) =>
     "its tests pass": ["test", "--allow-all", ...tests],
     "it is formatted": ["fmt", "--check", ...written],
     "it has no lint": ["lint", ...written],
-    "protocols/ is still pure": ["check", "--config", "protocols/pure.json", "protocols/mod.ts"],
+    "protocols/ is still pure": [
+      "check",
+      "--config",
+      "protocols/pure.json",
+      "protocols/bucket/mod.ts",
+    ],
   };
   for (const [sentence, args] of Object.entries(steps)) {
     await t.step(sentence, async () => {

@@ -1,4 +1,4 @@
-// Each setting, type, method, route and source file that docs/design-names.md maps a name to exists.
+// Each setting, type, method, route and source file that DESIGN_NAMES.md maps a name to exists.
 import assert from "node:assert/strict";
 import { existsSync } from "node:fs";
 import { cliRuntime } from "../../cli/main.ts";
@@ -10,7 +10,7 @@ import { rootPath, startDeno, tempFolder } from "../harness/processes.ts";
 import { compileMs } from "../harness/wait.ts";
 import { root } from "../lint/tree.ts";
 
-const page = Deno.readTextFileSync(`${rootPath}docs/design-names.md`);
+const page = Deno.readTextFileSync(`${rootPath}DESIGN_NAMES.md`);
 /** `node.` starts a method in the first part, and a key in the second. */
 const [aboutCalls, aboutKeys] = page.split("## Configuration keys");
 
@@ -57,7 +57,7 @@ Deno.test("each plugin and setting is in the schema of the configuration", async
   assert.deepEqual(missing, []);
 });
 
-clusterTest("each type and member is in the public API", async () => {
+clusterTest("each type and member exists", async () => {
   const names = [
     ...namesIn(aboutCalls, /^[A-Z][a-z]\w*(\.\w+)*$/g),
     ...namesIn(aboutCalls, /\bnode(\.\w+)+/g).map((it) => it.replace("node", "Node")),
@@ -70,7 +70,7 @@ clusterTest("each type and member is in the public API", async () => {
     return `${imported} type Member${at} = Type${at}${members.map((it) => `["${it}"]`).join("")};`;
   });
   await using folder = await tempFolder();
-  const api = ["mod.ts", "plugin.ts"].map((it) => `export * from "${new URL(it, root)}";`);
+  const api = ["mod.ts", "core/mod.ts"].map((it) => `export * from "${new URL(it, root)}";`);
   await Deno.writeTextFile(`${folder.path}/api.ts`, api.join("\n"));
   const file = `${folder.path}/names.ts`;
   await Deno.writeTextFile(file, lines.join("\n"));

@@ -35,11 +35,10 @@ const layers: readonly Layer[] = [
   { name: "the shard runtime", holds: /^plugins\/data\/shards\/(?!plugin\.ts)/, packages: ["*"] },
   { name: "plugins/data/shared", holds: /^plugins\/data\/shared\//, packages: ["*"] },
   { name: "plugins", holds: pluginFolder, packages: ["*"] },
-  { name: "the catalog", holds: /^plugins\/catalog\/(?!compat\/)/, packages: ["*"] },
+  { name: "the catalog", holds: /^plugins\/catalog\//, packages: ["*"] },
   { name: "simulator", holds: /^simulator\//, packages: ["*"] },
   { name: "conformance", holds: /^plugins\/conformance\//, packages: ["*"] },
   { name: "cli", holds: /^cli\/(?!new\/templates\/)/, packages: ["*"] },
-  { name: "compat", holds: /^plugins\/catalog\/compat\//, packages: ["*"] },
   { name: "entry points", holds: /^(?:bin\/|packaging\/)?[^/]+\.tsx?$/, packages: ["*"] },
   { name: "templates", holds: /^cli\/new\/templates\//, packages: ["*"] },
 ];

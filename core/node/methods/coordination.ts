@@ -12,7 +12,6 @@ import {
   type CronContext,
   type CronJob,
   type CronOptions,
-  type HandlerLog,
   type Leadership,
   type Lock,
   type LockOptions,
@@ -100,7 +99,7 @@ export function scheduleCronJob(
   name: string,
   pattern: string,
   options: CronOptions,
-  handler: (run: CronContext & HandlerLog) => unknown,
+  handler: (run: CronContext) => unknown,
 ): CronJob {
   checkArgument(
     typeof handler === "function",

@@ -1,7 +1,6 @@
 /** The methods of `Node` that add and run jobs. */
 import {
   checkQueue,
-  type HandlerLog,
   type JobHandler,
   type JobInput,
   type JobResult,
@@ -30,7 +29,7 @@ export function queueClient<D extends QueueDefinition>(
 export function startWorker<D extends QueueDefinition>(
   context: MethodContext,
   definition: D,
-  handler: NoInfer<JobHandler<D, HandlerLog>>,
+  handler: NoInfer<JobHandler<D>>,
   options: WorkOptions | undefined,
 ): Serving {
   checkQueue("node.work", definition);

@@ -13,7 +13,6 @@ import {
   describeService,
   type ErrorSchemas,
   type GossipTag,
-  type HandlerLog,
   type Handlers,
   type HealthReport,
   type Host,
@@ -324,7 +323,7 @@ export class ServiceNode implements Services, AsyncDisposable {
 
   serve<M extends Methods, E extends ErrorSchemas>(
     definition: ServiceDefinition<M, E>,
-    handlers: NoInfer<Handlers<ServiceDefinition<M, E>, HandlerLog>>,
+    handlers: NoInfer<Handlers<ServiceDefinition<M, E>>>,
     options: ServeOptions = {},
   ): AsyncDisposable & ReadinessProbe {
     if (this.#stopping !== undefined) {

@@ -4,7 +4,6 @@ import {
   type CronContext,
   type CronRun,
   errorFields,
-  type HandlerLog,
   handlerLog,
   type Host,
   inCleanContext,
@@ -25,7 +24,7 @@ export interface HandlerCall {
   readonly host: Host;
   readonly job: string;
   readonly run: CronRun;
-  readonly handler: (context: CronContext & HandlerLog) => unknown;
+  readonly handler: (context: CronContext) => unknown;
   /** Each of them aborts the handler's signal. */
   readonly signals: readonly AbortSignal[];
   readonly timeoutMs: number | undefined;

@@ -27,7 +27,6 @@ import {
   type CronOptions,
   type CronRun,
   errorFields,
-  type HandlerLog,
   type Host,
   type Lease,
   MycnetError,
@@ -103,7 +102,7 @@ export function runCron(
   name: string,
   pattern: string,
   options: CronOptions,
-  handler: (context: CronContext & HandlerLog) => unknown,
+  handler: (context: CronContext) => unknown,
 ): CronJob {
   return new Job(setup, name, pattern, options, handler);
 }
@@ -127,7 +126,7 @@ class Job implements CronJob, MonitoredJob {
   readonly #setup: CronSetup;
   readonly #options: CronOptions;
   readonly #pattern: string;
-  readonly #handler: (context: CronContext & HandlerLog) => unknown;
+  readonly #handler: (context: CronContext) => unknown;
   readonly #schedule: Schedule;
   readonly #timeoutMs: number | undefined;
   readonly #monitor: JobMonitor;
@@ -167,7 +166,7 @@ class Job implements CronJob, MonitoredJob {
     name: string,
     pattern: string,
     options: CronOptions,
-    handler: (context: CronContext & HandlerLog) => unknown,
+    handler: (context: CronContext) => unknown,
   ) {
     this.#setup = setup;
     this.name = name;

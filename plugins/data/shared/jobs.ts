@@ -18,7 +18,7 @@ import {
   parseValue,
   type QueueDefinition,
   queueLimits,
-  type TransactionContext,
+  type TransactionBodyContext,
   validateStrictly,
 } from "../../../core/mod.ts";
 import { queuesTypeName } from "../../shared/shards/internal_types.ts";
@@ -97,7 +97,7 @@ export interface JobReceiver extends OutboxReceiver<JobBatch> {
   /** Validates a job, and gives it an id and the current trace. */
   prepare(definition: QueueDefinition, input: unknown, options?: JobOptions): NewJob;
   /** Has a batch added if the transaction commits. */
-  stage(queue: string, batch: JobBatch, tx: TransactionContext): Promise<unknown>;
+  stage(queue: string, batch: JobBatch, tx: TransactionBodyContext): Promise<unknown>;
 }
 
 /** Has a job added if a session's running handler commits. */
@@ -117,7 +117,7 @@ export function addJobInHandler(
 /** Has a job added if a transaction commits. */
 export async function addJobInTransaction(
   receivers: Iterable<OutboxReceiver>,
-  tx: TransactionContext,
+  tx: TransactionBodyContext,
   definition: QueueDefinition,
   input: unknown,
   options: JobOptions | undefined,

@@ -1,5 +1,5 @@
 /** Starts and signals of runs, as transactions and sessions' handlers pass them to a workflow. */
-import type { TransactionContext, WorkflowDefinition } from "../../../core/mod.ts";
+import type { TransactionBodyContext, WorkflowDefinition } from "../../../core/mod.ts";
 import {
   type BatchNumber,
   type Destination,
@@ -47,7 +47,7 @@ export interface RunReceiver extends OutboxReceiver<RunBatch> {
     send: (destination: Destination, message: RunMessage) => Sent,
   ): RunSender<Sent>;
   /** Has a message delivered if the transaction commits. */
-  stage(destination: Destination, message: RunMessage, tx: TransactionContext): Promise<void>;
+  stage(destination: Destination, message: RunMessage, tx: TransactionBodyContext): Promise<void>;
 }
 
 /** Returns a run whose messages are sent if a session's running handler commits. */
@@ -72,9 +72,9 @@ export function runInTransaction(
   receivers: Iterable<OutboxReceiver>,
   definition: WorkflowDefinition,
   id: string,
-  track: (call: (tx: TransactionContext) => Promise<void>) => Promise<void>,
+  track: (call: (tx: TransactionBodyContext) => Promise<void>) => Promise<void>,
 ): RunSender<Promise<void>> {
-  const senderIn = (tx: TransactionContext): RunSender<Promise<void>> => {
+  const senderIn = (tx: TransactionBodyContext): RunSender<Promise<void>> => {
     const receiver = runReceiverOf(receivers);
     return receiver.sender(definition, id, (to, message) => receiver.stage(to, message, tx));
   };

@@ -12,7 +12,7 @@ import {
   defineSession,
   type Host,
   type Sessions,
-  type TransactionContext,
+  type TransactionBodyContext,
   transactionLimits,
 } from "../../../core/mod.ts";
 import { keysEnabled as marker } from "../../shared/shards/internal_types.ts";
@@ -59,7 +59,7 @@ const keyType = defineSession(keyTypeName, {
 });
 
 /** Returns the client of a key's row. */
-export function keyClient(session: TransactionContext["session"], key: string): KeyClient {
+export function keyClient(session: TransactionBodyContext["session"], key: string): KeyClient {
   return session(keyType, key);
 }
 

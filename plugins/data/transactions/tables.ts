@@ -7,12 +7,12 @@ import {
   type TableCalls,
   type TableRecords,
   tableRecords,
-  type TransactionContext,
+  type TransactionBodyContext,
 } from "../../../core/mod.ts";
 
 /** The tables of one attempt. Their calls go through `tx.session`. */
 export class AttemptTables {
-  readonly #session: TransactionContext["session"];
+  readonly #session: TransactionBodyContext["session"];
   readonly #track: <T>(work: Promise<T>) => Promise<T>;
   /**
    * The last call for each record that has had an update by a function. Such an update reads and
@@ -21,7 +21,10 @@ export class AttemptTables {
   readonly #lastCalls = new Map<string, Promise<unknown>>();
 
   /** @param track has the transaction wait for work, and notice if its body has not. */
-  constructor(session: TransactionContext["session"], track: <T>(work: Promise<T>) => Promise<T>) {
+  constructor(
+    session: TransactionBodyContext["session"],
+    track: <T>(work: Promise<T>) => Promise<T>,
+  ) {
     this.#session = session;
     this.#track = track;
   }

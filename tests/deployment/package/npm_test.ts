@@ -89,9 +89,9 @@ Deno.test("the npm packages work in projects outside the repository", async (t) 
   await t.step("building leaves the clone clean, and its tasks resolve as before", async () => {
     assert.equal(await shell.run(["git", "status", "--porcelain"], clone), "");
     const resolve =
-      'console.log(["zod", "@mycnet/protocols"].map((it) => import.meta.resolve(it)) + "")';
+      'console.log(["zod", "@mycnet/protocols/codec"].map((it) => import.meta.resolve(it)) + "")';
     const resolved = await shell.run(["npx", "deno", "eval", resolve], clone);
-    assert.match(resolved, /protocols\/mod\.ts$/);
+    assert.match(resolved, /protocols\/codec\/mod\.ts$/);
     assert.doesNotMatch(resolved, /node_modules/);
   });
 
@@ -132,13 +132,11 @@ Deno.test("the npm packages work in projects outside the repository", async (t) 
       join(plain, "all.ts"),
       `import { createNode } from "@mycnet/runtime";
       import "@mycnet/runtime/cli";
-      import "@mycnet/runtime/plugin";
       import "@mycnet/runtime/service";
       import "@mycnet/runtime/simulation";
       import "@mycnet/runtime/testing";
       import "@mycnet/client";
-      import "@mycnet/protocols";
-      import { decode, encode } from "@mycnet/protocols/codec";
+      import { decode, encode } from "@mycnet/runtime/plugin";
       import { greeter } from "./app.ts";
       await using node = await createNode({ config: false, cwd: Deno.args[0] });
       node.serve(greeter, { hello: (name) => name.toUpperCase() });

@@ -7,8 +7,6 @@ import {
   type Handlers,
   type Node,
   type SessionHandlers,
-  type SessionJobs,
-  type SessionRuns,
 } from "@mycnet/runtime";
 import assert from "node:assert/strict";
 import { z } from "zod";
@@ -71,7 +69,7 @@ export const orders = defineSession("orders", {
   },
 });
 export declare function orderHandlers(
-  part: Partial<SessionHandlers<typeof orders, SessionJobs & SessionRuns>>,
+  part: Partial<SessionHandlers<typeof orders>>,
 ): void;
 
 export const emails = defineQueue("emails", { version: 1, input: z.object({ to: z.email() }) });

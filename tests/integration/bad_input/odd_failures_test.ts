@@ -13,9 +13,9 @@ import {
   definePlugin,
   discovery,
   healthSources,
-  linkUp,
-  metricsSources,
 } from "../../../plugin.ts";
+import { linkUp } from "../../../core/contracts/peers.ts";
+import { metricsSources } from "../../../core/contracts/telemetry.ts";
 import { simulate, simulatedNode } from "../../../simulation.ts";
 import { createTestCluster } from "../../../testing.ts";
 

@@ -1,7 +1,7 @@
 /** Two PostgreSQL databases, one behind each driver, and a cluster that has both. */
 import pg from "pg";
 import postgres from "postgres";
-import type { Node, NodeOptions, Participant, TransactionContext } from "../../../mod.ts";
+import type { Node, NodeOptions, Participant, TransactionBodyContext } from "../../../mod.ts";
 import {
   type PostgresOptions,
   postgresParticipant,
@@ -35,7 +35,12 @@ export const addSql = "UPDATE accounts SET balance = balance + $2 WHERE id = $1"
 export const patient = { timeout: "80s", attempts: 1000 } as const;
 
 /** Adds an amount to an account, inside a transaction. */
-export async function add(tx: TransactionContext, database: Database, id: number, amount: number) {
+export async function add(
+  tx: TransactionBodyContext,
+  database: Database,
+  id: number,
+  amount: number,
+) {
   return await (await tx.use(database)).query(addSql, [id, amount]);
 }
 

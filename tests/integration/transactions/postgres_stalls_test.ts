@@ -1,7 +1,7 @@
 /** Poolers, deadlocks across participants, and a PostgreSQL server that does not respond. */
 import assert from "node:assert/strict";
 import { z } from "zod";
-import { defineSession, type TransactionContext } from "../../../mod.ts";
+import { defineSession, type TransactionBodyContext } from "../../../mod.ts";
 import { postgresParticipant } from "../../../postgres.ts";
 import { pgbouncerMissing, startPgbouncer } from "../../harness/pgbouncer.ts";
 import { waitFor } from "../../harness/wait.ts";
@@ -41,7 +41,7 @@ postgresTest("transactions that lock in opposite orders all commit", async (fixt
   nodes[0].host(till, { create: () => 0, add: (amount, context) => context.state += amount });
   await nodes[1].session(till, "shop").add(0, { timeout: "80s" });
   const clients = nodes.map((it) => connectAgain(fixture, it, { ...noLockTimeout, max: 12 }));
-  const step = (tx: TransactionContext, node: number, at: number) =>
+  const step = (tx: TransactionBodyContext, node: number, at: number) =>
     at === 2 ? tx.session(till, "shop").add(1) : add(tx, clients[node][at], 1, 1);
   // A session with each driver, then both databases.
   for (const pair of [[0, 2], [1, 2], [0, 1]]) {

@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { fileURLToPath } from "node:url";
 import pg from "pg";
 import { z } from "zod";
-import { createNode, defineSession, type TransactionContext } from "../../../mod.ts";
+import { createNode, defineSession, type TransactionBodyContext } from "../../../mod.ts";
 import { postgresParticipant } from "../../../postgres.ts";
 import { Child } from "../../harness/processes.ts";
 import { waitFor } from "../../harness/wait.ts";
@@ -165,10 +165,10 @@ postgresTest("a database and a session commit together, also after a deadlock", 
   });
   nodes[0].host(wallet, { create: () => 0, add: (amount, context) => context.state += amount });
   assert.equal(await nodes[1].session(wallet, "ada").add(0, { timeout: "80s" }), 0);
-  const withdraw = (tx: TransactionContext) => add(tx, database, 1, -40);
-  const deposit = (tx: TransactionContext) => tx.session(wallet, "ada").add(40);
+  const withdraw = (tx: TransactionBodyContext) => add(tx, database, 1, -40);
+  const deposit = (tx: TransactionBodyContext) => tx.session(wallet, "ada").add(40);
   const holding = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
-  const run = (i: number, [first, second]: ((tx: TransactionContext) => Promise<unknown>)[]) =>
+  const run = (i: number, [first, second]: ((tx: TransactionBodyContext) => Promise<unknown>)[]) =>
     nodes[0].transaction(async (tx) => {
       await first(tx);
       holding[i].resolve();

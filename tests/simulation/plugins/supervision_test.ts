@@ -5,7 +5,8 @@ import { providePlugin } from "../../../core/kernel/plugin.ts";
 import { definePlugin, discovery, sporeExchange, untilAborted } from "../../../core/mod.ts";
 import { resolveEntries } from "../../../core/node/configurator.ts";
 import { catalog } from "../../../plugins/catalog/mod.ts";
-import { kernelNode, simulatedNode } from "../../../simulation.ts";
+import { simulatedNode } from "../../../simulation.ts";
+import { kernelNode } from "../../../simulator/node.ts";
 import { scenario } from "../harness.ts";
 
 const once = { seeds: 1, runs: 1, maxVirtualMs: 7_200_000 } as const;

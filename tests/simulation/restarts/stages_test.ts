@@ -10,8 +10,8 @@ import {
   holders,
   type Scope,
   services,
-  stayHooks,
 } from "../../../plugin.ts";
+import { stayHooks } from "../../../core/contracts/node.ts";
 import { type SimNode, simulatedNode, type Simulation } from "../../../simulation.ts";
 import { scenario } from "../harness.ts";
 

@@ -4,7 +4,7 @@ import { peers } from "../../../core/contracts/peers.ts";
 import { services } from "../../../core/contracts/services.ts";
 import { transactions } from "../../../core/contracts/transactions.ts";
 import type { KeyedClient } from "../../../core/kit/session_call.ts";
-import type { Node, TransactionContext } from "../../../mod.ts";
+import type { Node, TransactionBodyContext } from "../../../mod.ts";
 import {
   controlMethod,
   withControlMethod,
@@ -28,7 +28,7 @@ import { restartPlugins } from "../../harness/reload.ts";
 
 scenario("changes, events and timers take effect together or not at all", once, async (sim) => {
   const { nodes: [w], keys, keys: [x, y] } = await start(sim);
-  const body = async (tx: TransactionContext) => {
+  const body = async (tx: TransactionBodyContext) => {
     const from = tx.session(account, x);
     assert.deepEqual(await Promise.all([from.add(-2), from.add(-3)]), [-2, -5]);
     await assert.rejects(from.refuse(100), { code: "not_found" });
@@ -221,7 +221,7 @@ scenario(
     const keys = [..."abcde"];
     const sum = (values: number[]) => values.reduce((a, b) => a + b);
     const audit = async ({ value }: SimNode<Node>) => {
-      const read = (tx: TransactionContext) => keys.map((it) => tx.session(account, it).add(0));
+      const read = (tx: TransactionBodyContext) => keys.map((it) => tx.session(account, it).add(0));
       const seen = await value.transaction((tx) => Promise.all(read(tx)), { timeout: "3s" });
       if (sum(seen) !== 0) sim.fail(`an audit saw ${seen}`);
     };

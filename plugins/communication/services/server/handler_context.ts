@@ -5,7 +5,6 @@ import {
   bindMethods,
   type CallContext,
   clientOf,
-  type HandlerLog,
   type Logger,
   type MiddlewareCall,
   type ParentCall,
@@ -30,12 +29,12 @@ export interface ContextSource extends ParentCall, Omit<CallContext, "service" |
 }
 
 /** Returns the context that a call's handler receives. */
-export function contextOf(call: ContextSource): CallContext & HandlerLog {
+export function contextOf(call: ContextSource): CallContext {
   if (call.sessionCall !== undefined) return new SessionContext(call);
   return call.method.uploads ? new UploadingContext(call) : new Context(call);
 }
 
-class Context implements CallContext, HandlerLog {
+class Context implements CallContext {
   static {
     bindMethods(this);
   }

@@ -4,7 +4,6 @@ import {
   abortSafely,
   errorFields,
   formatIssues,
-  type HandlerLog,
   handlerLog,
   type Host,
   inCleanContext,
@@ -35,7 +34,7 @@ import { logDroppedFields } from "../../shared/dropped_fields.ts";
 /** How long an aborted handler gets to end before its attempt is reported without it, in ms. */
 export const abortGraceMs = 1000;
 
-const withGetters = lazyFields<Pick<JobContext, "signal"> & HandlerLog>("signal", "log");
+const withGetters = lazyFields<Pick<JobContext, "signal" | "log">>("signal", "log");
 
 /** The parts of a worker that its runs share. */
 export interface RunOwner {
@@ -43,7 +42,7 @@ export interface RunOwner {
   readonly tracing: Tracing;
   readonly log: RateLimitedLogger;
   readonly definition: QueueDefinition;
-  readonly handler: (input: unknown, job: JobContext & HandlerLog) => unknown;
+  readonly handler: (input: unknown, job: JobContext) => unknown;
   /** See `SyncRequest.reader`. */
   readonly reader: string;
   /** A run has its outcome. An overdue one may get a second, if its handler still succeeds. */
@@ -189,7 +188,7 @@ export class JobRun {
     log.say("warn", "An attempt of a job failed", fields, requestId ?? name);
   }
 
-  #context(): JobContext & HandlerLog {
+  #context(): JobContext {
     const { id, key, attempts } = this.job;
     const progress = (value: unknown): void => {
       this.progress = encodeValue(value, "progress", queueLimits.progressBytes);

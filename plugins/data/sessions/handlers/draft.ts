@@ -5,11 +5,10 @@ import type { Principal } from "@mycnet/protocols/identity";
 import type { SessionRecord, StoredTimer } from "@mycnet/protocols/sessions";
 import {
   bindMethods,
-  type CallContext,
   CallError,
+  type CallFacts,
   clientOf,
   type DeleteSessionOptions,
-  type HandlerLog,
   handlerLog,
   type Host,
   type JobOptions,
@@ -20,7 +19,6 @@ import {
   type SessionCallContext,
   type SessionContext,
   type SessionDefinition,
-  type SessionExistence,
   sessionLimits,
   type SessionMethods,
   type SessionTimer,
@@ -71,15 +69,14 @@ export interface DraftOwner {
 export interface DraftSubject {
   readonly key: string;
   /** That of a timer has no `sessionCall`. */
-  readonly call: CallContext & Partial<Pick<SessionCallContext, "sessionCall">>;
+  readonly call: CallFacts & Partial<Pick<SessionCallContext, "sessionCall">>;
   /** The session before the call, or undefined if it does not exist. */
   readonly record: SessionRecord | undefined;
   readonly effects: Effects;
 }
 
 /** The context that a handler gets. */
-export class Draft
-  implements SessionContext<unknown, SessionMethods, unknown>, SessionExistence, HandlerLog {
+export class Draft implements SessionContext<unknown, SessionMethods, unknown> {
   static {
     bindMethods(this);
   }
@@ -87,11 +84,11 @@ export class Draft
   readonly key: string;
   state: unknown;
   readonly #owner: DraftOwner;
-  readonly #call: CallContext;
+  readonly #call: CallFacts;
   readonly #effects: Effects;
   readonly #subject: DraftSubject;
 
-  constructor(owner: DraftOwner, call: CallContext, subject: DraftSubject) {
+  constructor(owner: DraftOwner, call: CallFacts, subject: DraftSubject) {
     this.key = subject.key;
     this.state = undefined;
     this.#owner = owner;
@@ -129,7 +126,7 @@ export class Draft
     return this.#call.metadata;
   }
 
-  get client(): CallContext["client"] {
+  get client(): CallFacts["client"] {
     return clientOf(this.metadata);
   }
 
@@ -262,7 +259,7 @@ export function noteAssignments(draft: Draft, effects: Effects): void {
 }
 
 /** Returns the error for a change by a read-only method. */
-export function readOnlyError({ service, method }: CallContext, what: string): CallError {
+export function readOnlyError({ service, method }: CallFacts, what: string): CallError {
   return new CallError("internal", `${service}/${method} is read-only, but ${what}`, {
     remedy: "Nothing was changed. Remove the change from the handler, or readOnly from the method.",
   });

@@ -4,7 +4,7 @@ import type { Principal } from "@mycnet/protocols/identity";
 import {
   abortSafely,
   type CallBox,
-  type CallContext,
+  type CallFacts,
   errorFields,
   type Host,
   type NestedCall,
@@ -19,12 +19,12 @@ import {
  * A served call outlives the handler until the change is committed, and ends before it if the
  * handler is given up. A run ends with the handler, so it behaves as a service's call does.
  */
-export class HandlerRun implements CallContext, ParentCall, NestedCall {
+export class HandlerRun implements CallFacts, ParentCall, NestedCall {
   finished = false;
   readonly box: CallBox = { call: this };
   readonly sessions: readonly string[];
   readonly #host: Pick<Host, "log">;
-  readonly #call: CallContext;
+  readonly #call: CallFacts;
   readonly #parent: ParentCall;
   #controller: AbortController | undefined;
   #nested: Set<NestedCall> | undefined;
@@ -33,7 +33,7 @@ export class HandlerRun implements CallContext, ParentCall, NestedCall {
   /** @param sessions the sessions that wait for the handler's calls, as `type/key`. */
   constructor(
     host: Pick<Host, "log">,
-    call: CallContext,
+    call: CallFacts,
     parent: ParentCall,
     sessions: readonly string[],
   ) {

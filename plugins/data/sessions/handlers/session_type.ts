@@ -19,8 +19,8 @@ import {
   allocate as fromSlab,
   type AnySchema,
   asPromise,
-  type CallContext,
   CallError,
+  type CallFacts,
   copyOf,
   type Host,
   noRecord,
@@ -254,7 +254,7 @@ export class SessionType implements ShardType {
   }
 
   /** Runs a handler. It throws if the handler does, or if any of its output is invalid. */
-  run(invocation: Invocation, call: CallContext): Eventual<Outcome> {
+  run(invocation: Invocation, call: CallFacts): Eventual<Outcome> {
     const { record, method } = invocation;
     // A table's own handlers read the record themselves, since its layout may be the caller's.
     const startsEmpty = method.isStandard || (record === undefined && !this.#handlers.create);
@@ -394,7 +394,7 @@ export class SessionType implements ShardType {
   #runOn(
     before: Uint8Array | Unreadable,
     invocation: Invocation,
-    call: CallContext,
+    call: CallFacts,
   ): Eventual<Outcome> {
     const { key, method, input, effects } = invocation;
     const draft = new Draft(this, call, invocation);

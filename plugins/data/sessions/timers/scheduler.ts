@@ -10,8 +10,8 @@ import {
 } from "@mycnet/protocols/sessions";
 import {
   backoffMs,
-  type CallContext,
   CallError,
+  type CallFacts,
   defaultTimeoutMs,
   errorFields,
   formatIssues,
@@ -394,7 +394,7 @@ export class Scheduler implements TermPart {
     return retry;
   }
 
-  #contextOf({ name, timeout }: SessionMethod): CallContext {
+  #contextOf({ name, timeout }: SessionMethod): CallFacts {
     const deadlineAt = this.#host.now() + parseDuration(timeout ?? defaultTimeoutMs);
     return {
       service: this.#dependencies.type.name,

@@ -29,7 +29,7 @@ import {
   type SessionDefinition,
   storedKeyOf,
   textOf,
-  type TransactionContext,
+  type TransactionBodyContext,
   transactionLimits,
   withoutCallContext,
 } from "../../../../core/mod.ts";
@@ -87,7 +87,7 @@ interface Target extends SessionAddress {
 /** Returns the function that creates `tx.session` for an attempt. */
 export function transactionalSessions(
   dependencies: BranchDependencies,
-): (context: RemoteBranchContext) => TransactionContext["session"] {
+): (context: RemoteBranchContext) => TransactionBodyContext["session"] {
   const clients = new WeakMap<SessionDefinition, KeyedClient>();
   /** The methods of each type's transactional client. Their `session` is a {@linkcode Target}. */
   const clientOf = (definition: SessionDefinition): KeyedClient => {

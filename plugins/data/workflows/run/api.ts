@@ -64,7 +64,7 @@ const signalNames: OptionRule = {
 const withLog = lazyFields<HandlerLog>("log");
 
 /** Returns the `run` object. Its methods may be destructured. */
-export function runApi(owner: BodyOwner, replay: Replay): WorkflowRun & HandlerLog {
+export function runApi(owner: BodyOwner, replay: Replay): WorkflowRun {
   const effects = new EffectCalls(replay, owner.record);
   const calls = new BodyCalls(owner, replay, effects);
   const local =
@@ -85,7 +85,7 @@ export function runApi(owner: BodyOwner, replay: Replay): WorkflowRun & HandlerL
       const input = encodeValue(value, () => `the input of the step "${name}"`);
       return { kind, name, target, input, options, context: replay.rejections.stepContext() };
     });
-  const api: Record<keyof WorkflowRun, unknown> = {
+  const api: Record<Exclude<keyof WorkflowRun, "log">, unknown> = {
     id: owner.record.id,
     step: local("step"),
     transaction: local("transaction"),
@@ -109,7 +109,7 @@ export function runApi(owner: BodyOwner, replay: Replay): WorkflowRun & HandlerL
         replay.end ??= { state: "continued", value, next };
       }),
   };
-  return withLog(api, calls) as WorkflowRun & HandlerLog;
+  return withLog(api, calls) as WorkflowRun;
 }
 
 class BodyCalls {

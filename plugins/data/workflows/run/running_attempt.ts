@@ -2,7 +2,6 @@
 import {
   abortSafely,
   errorFields,
-  type HandlerLog,
   lazyFields,
   type Logger,
   MycnetError,
@@ -18,7 +17,7 @@ import { encodeResult, type Task, taskLabel, type TaskOwner } from "./task.ts";
 import { runTransaction } from "./transaction.ts";
 import { stepLog } from "./logging.ts";
 
-const withGetters = lazyFields<Pick<StepContext, "idempotencyKey" | "signal"> & HandlerLog>(
+const withGetters = lazyFields<Pick<StepContext, "idempotencyKey" | "signal" | "log">>(
   "idempotencyKey",
   "signal",
   "log",
@@ -60,7 +59,7 @@ export class RunningAttempt {
     return this.#controller.signal;
   }
 
-  /** See `HandlerLog`. */
+  /** See `StepContext.log`. */
   get log(): Logger {
     return stepLog(this.#owner, this.#task, this.#attempt);
   }

@@ -6,10 +6,10 @@ import {
   type SporeExchange,
   sporeExchange,
   transport,
-} from "../../../core/mod.ts";
-import { insecureTransports } from "../../shared/network/insecure_transports.ts";
-import { superviseDiscovery } from "../../shared/node/supervised_discovery.ts";
-import { superviseExchange } from "../../shared/node/supervised_exchange.ts";
+} from "../../core/mod.ts";
+import { insecureTransports } from "../shared/network/insecure_transports.ts";
+import { superviseDiscovery } from "../shared/node/supervised_discovery.ts";
+import { superviseExchange } from "../shared/node/supervised_exchange.ts";
 
 /** The adapter for a node's kernel. */
 export const contractAdapter: ContractAdapter = {
