@@ -166,7 +166,7 @@ export async function createTestCluster(
 
 /** The settings of the public gateway that {@linkcode asClient} stands in for. */
 export interface TestClientOptions {
-  /** Refuses requests for a name that has no `authorize` function. Default false. */
+  /** Refuses requests for a name that has no `authorize` function. Default true. */
   readonly requireAuthorize?: boolean;
   /** The time within which a refused stream ends, or false for never. Default `"30s"`. */
   readonly recheckInterval?: number | string | false;

@@ -31,7 +31,7 @@ export const commandGroups: Readonly<Record<string, readonly string[]>> = {
     "spores",
     "cp",
   ],
-  "Secure it": ["certs", "policy", "gateway-token", "authorize", "keyring", "state-key"],
+  "Secure it": ["certs", "policy", "gateway-token", "keyring", "state-key"],
   "Use gossip": ["event", "query", "rtt", "force-leave"],
 };
 

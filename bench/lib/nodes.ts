@@ -75,5 +75,5 @@ export const echoMessage = "custom.echo";
 /** Serves both echoes until the node stops. */
 export function serveEchoes(node: Node): void {
   node.handle(echoMessage, (bytes) => bytes);
-  node.serve(orders, { echo: (it) => it });
+  node.serve(orders, { echo: (it) => it }, { authorize: () => true });
 }

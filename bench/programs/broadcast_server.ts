@@ -38,7 +38,9 @@ async function runGateway(): Promise<void> {
     node: (at) => ({ plugins: { "public-gateway": at === 0 && gateway } }),
   });
   const [front, back] = cluster.nodes;
-  back.host(room, { create: () => ({}), say: (text, { publish }) => publish(text) });
+  back.host(room, { create: () => ({}), say: (text, { publish }) => publish(text) }, {
+    authorize: () => true,
+  });
   await front.session(room, "lobby").say("", { timeout: "60s" });
   const { say } = back.session(room, "lobby");
   await serve((text) => say(text, { timeout: "60s" }));

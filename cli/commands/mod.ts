@@ -47,7 +47,6 @@ export const builtInCommands: Commands = {
   "certs": () => import("./security/certs.ts").then((it) => it.certs),
   "gateway-token": () => import("./security/gateway_token.ts").then((it) => it.gatewayToken),
   "state-key": () => import("./security/state_key.ts").then((it) => it.stateKey),
-  "authorize": () => import("./security/authorize.ts").then((it) => it.authorize),
   "vm": () => import("./memory/vm.ts").then((it) => it.vm),
   "keyring": () => import("./cluster/gossip.ts").then((it) => it.keyring),
   "force-leave": () => import("./cluster/gossip.ts").then((it) => it.forceLeave),

@@ -50,7 +50,7 @@ export type Authorize<D> = (request: GatewayRequest<D>) => boolean | Promise<boo
 
 /** The option of `serve`, `host` and `work` that guards a definition from a gateway's clients. */
 export interface AuthorizeOption<D> {
-  /** Runs on this node before each request of a gateway. Default: all are allowed. */
+  /** Runs on this node before each request of a gateway. Without it, the gateway refuses them. */
   readonly authorize?: Authorize<D> | undefined;
 }
 

@@ -188,9 +188,9 @@ export interface NamedCallOptions extends CallOptions {
   readonly preferredVersion?: number;
   /** The headers of the HTTP request that makes this call. Only routing rules read them. */
   readonly headers?: RoutedCall["headers"];
-  /** Set by a gateway. Once a name has had `authorize`, the call goes only to servers with one. */
+  /** Set by a gateway. While any server has `authorize`, the call goes only to those. */
   readonly authorization?: {
-    /** Requires `authorize` even of a name that has never had it. */
+    /** Refuses the call if no server has `authorize`. */
     readonly isStrict?: boolean | undefined;
     /** The time within which a stream ends once `authorize` refuses it. Default: no rechecks. */
     readonly recheckMs?: number | undefined;
@@ -618,8 +618,6 @@ export interface Services {
    * first one added is the outermost.
    */
   use(middleware: Middleware): Disposable;
-  /** True while this node has any middleware. */
-  readonly hasMiddleware?: boolean;
   /**
    * Returns the node that a call would be routed to now, or undefined if none serves the service.
    * The balancer counts this as a selection.

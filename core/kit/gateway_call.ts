@@ -7,7 +7,7 @@ const claimPrefix = "client.";
 export interface GatewayTerms {
   /** A server without an `authorize` function must refuse the call. */
   readonly isRequired?: boolean | undefined;
-  /** The gateway has `requireAuthorize`. */
+  /** The gateway's `requireAuthorize` applies to the call. */
   readonly isStrict?: boolean | undefined;
   /** The time within which a service's stream must end once its client has lost permission. */
   readonly recheckMs?: number | undefined;

@@ -19,7 +19,7 @@ const node = await createNode({
 node.host(room, {
   create: () => ({ messages: 0 }),
   say: (message, { state, publish }) => publish({ ...message, number: ++state.messages, node: id }),
-});
+}, { authorize: () => true }); // Anyone may read and write in every room.
 
 /** Reports when the Raft group has three voters, and every shard has two backups. */
 async function reportReady(): Promise<void> {

@@ -9,7 +9,6 @@ import type { invitationRoutes } from "../cluster/identity/invitations.ts";
 import type { removalRoutes } from "../cluster/identity/removal.ts";
 import type { membershipRoutes } from "../cluster/membership/swim/routes.ts";
 import type { FileOperation } from "../communication/bulk/files/routes.ts";
-import type { authorizeRoutes } from "../communication/services/authorization/admin_routes.ts";
 import type { routingRoutes } from "../communication/services/rules/admin_routes.ts";
 import type { topicRoutes } from "../communication/topics/routes.ts";
 import type { backupRoutes } from "../data/backups/routes.ts";
@@ -57,7 +56,6 @@ type PluginRoute =
   | CertificatesRoute
   | FileOperation
   | RoutesOf<
-    | typeof authorizeRoutes
     | typeof backupRoutes
     | typeof clusterRoutes
     | typeof consumerRoutes

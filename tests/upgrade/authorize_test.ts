@@ -1,7 +1,8 @@
-// A gateway of this release in front of a server of the previous one.
+// A gateway of one release in front of a server of another.
 import { client, sessions } from "@mycnet/client";
 import assert from "node:assert/strict";
 import { TestCluster } from "../harness/cluster.ts";
+import { mycnetAt } from "../harness/cluster_cli.ts";
 import { patienceMs, waitFor } from "../harness/wait.ts";
 import { previousRelease } from "./releases.ts";
 import { Runtime } from "./runtimes.ts";
@@ -44,4 +45,68 @@ Deno.test("an older server's rule ends a subscription, and is still required aft
     );
     assert.match(outcome, /has an `authorize` function/);
   }
+});
+
+/** Returns "answered", or the message of the refusal, once the gateway has found the server. */
+async function outcomeAt(front, user: string): Promise<string> {
+  const { address } = await front.event("started");
+  const options = { headers: { "x-user": user }, timeout: patienceMs, attempts: 1 };
+  const lobby = sessions(`${address}/services/room`, options)("lobby");
+  const ask = () => lobby.say("hello").then(() => "answered", (error) => error.message);
+  return await waitFor("a decision", ask, (it) => /answered|authorize|may not call/.test(it));
+}
+
+/** Declares the server `a`, and the gateway `b` with default settings. */
+async function declareSite(): Promise<TestCluster> {
+  const cluster = await TestCluster.create([
+    { id: "a", type: "sclerotia" },
+    { id: "b", type: "rhizomorph" },
+  ]);
+  const gateway = { bindAddress: "127.0.0.1:0", services: ["room"] };
+  await cluster.declare("a", ["a"], { plugins: { greeter: undefined } });
+  await cluster.declare("b", ["a"], { plugins: { greeter: undefined, "public-gateway": gateway } });
+  return cluster;
+}
+
+Deno.test("an older gateway's list of guarded names outlasts a newer server, and a rollback", async () => {
+  await using old = await Runtime.of(previousRelease);
+  await using cluster = await declareSite();
+  const [a, b] = [cluster.configPath("a"), cluster.configPath("b")];
+  await using first = old.start("authorize_node.ts", [a, "rule"]);
+  await using front = old.start("authorize_node.ts", [b]);
+  assert.equal(await outcomeAt(front, "ada"), "answered");
+
+  await first.stop();
+  await using upgraded = Runtime.current.start("authorize_node.ts", [a, "rule"]);
+  assert.equal(await outcomeAt(front, "ada"), "answered");
+  assert.match(await outcomeAt(front, "bob"), /may not call/);
+
+  await upgraded.stop();
+  await using withoutRule = Runtime.current.start("authorize_node.ts", [a]);
+  assert.match(await outcomeAt(front, "bob"), /has an `authorize` function/);
+
+  await Promise.all([front.stop(), withoutRule.stop()]);
+  await using _rolledBack = old.start("authorize_node.ts", [a]);
+  await using newFront = old.start("authorize_node.ts", [b]);
+  assert.match(await outcomeAt(newFront, "bob"), /has an `authorize` function/);
+});
+
+Deno.test("a rolling upgrade stops before it closes a name, and at a gateway that has", async () => {
+  await using old = await Runtime.of(previousRelease);
+  await using cluster = await declareSite();
+  await using _server = old.start("authorize_node.ts", [cluster.configPath("a")]);
+  await using front = old.start("authorize_node.ts", [cluster.configPath("b")]);
+  assert.equal(await outcomeAt(front, "bob"), "answered");
+  assert.match(await mycnetAt(cluster, "a", "rolling-restart"), /close room at the gateway of b/);
+  // These pass the check, and then find that the test's nodes have no supervisor.
+  for (const flags of [["--only", "a"], ["--force"]]) {
+    assert.match(await mycnetAt(cluster, "a", "rolling-restart", ...flags), /no supervisor/);
+  }
+
+  await front.stop();
+  await using upgraded = Runtime.current.start("authorize_node.ts", [cluster.configPath("b")]);
+  assert.match(await outcomeAt(upgraded, "bob"), /has an `authorize` function/);
+  const { blocksDeploy, reason } = await upgraded.event("degraded");
+  assert.match(reason, /refuses requests for "room"/);
+  assert.equal(blocksDeploy, true);
 });

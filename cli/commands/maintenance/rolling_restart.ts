@@ -20,6 +20,7 @@ import { type Command, type CommandContext, defineCommand, exitCodes } from "../
 import { type Output, printable } from "../../output.ts";
 import { askRelease } from "../../releases.ts";
 import { isInNodeContainer } from "../../supervisor.ts";
+import { closingUpgrade } from "./closing_upgrade.ts";
 import { currentRelease } from "../../../plugins/shared/node/release.ts";
 import { isOutdated, oldestFormat } from "../../../plugins/shared/node/cluster_format.ts";
 
@@ -200,7 +201,12 @@ async function run(context: Context): Promise<number> {
     onWarning: (message) => warn(out, message),
     onProgress: (progress) => printProgress(out, progress, releases.get(progress.id)),
   });
-  const plan = await restart.prepare();
+  const plan = await restart.prepare(async (ids) => {
+    const refusal = await closingUpgrade(await AdminClient.open(context), ids);
+    if (refusal === undefined) return;
+    if (!context.options.force) throw refusal;
+    warn(out, `Going on by force, although ${refusal.message}.`);
+  });
   warnOfOwnContainer(context, plan, restart.connectedNode);
   const { restarted, skipped } = await restart.run();
   const done = `Restarted: ${restarted.map(printable).join(", ")}`;

@@ -3,7 +3,7 @@ import { clientMetadata, type GatewayClient, type Host, type Services } from "..
 import { callOptions } from "./http/call_options.ts";
 import { type Caller, HttpCalls } from "./http/calls.ts";
 import { gatewayKeys } from "./http/idempotency.ts";
-import { authorizationOf, type Config } from "./public/config.ts";
+import type { Config } from "./public/config.ts";
 
 /**
  * Returns a `fetch` function that answers as a public gateway would, if it listed every name.
@@ -26,13 +26,14 @@ export function inProcessGateway(
   };
   const caller: Caller = {
     name: client.name,
+    settings: config,
     sees: () => true,
     publishes: (subject) => !subject.includes("/"),
     renewed: () => caller,
     options(headers) {
       const options = callOptions(headers);
       const metadata = { ...options.metadata, ...clientMetadata(client) };
-      return { ...options, metadata, authorization: authorizationOf(config) };
+      return { ...options, metadata };
     },
   };
   return async (url, init) => {

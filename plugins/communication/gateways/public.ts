@@ -13,14 +13,15 @@ import { resolve } from "node:path";
 import {
   type Authenticate,
   definePlugin,
-  type HealthReport,
   healthSources,
   holders,
   live,
+  membership,
   metricFamilies,
   MycnetError,
   nodeControl,
   nodesRemoved,
+  peers,
   type Plugin,
   privatePaths,
   type PublicGateway,
@@ -34,12 +35,14 @@ import {
   type SocketHolder,
 } from "../../../core/mod.ts";
 import { maxDrainMs } from "./http/limits.ts";
-import { uncheckedNames } from "../../shared/calls/unchecked_names.ts";
+import { lastOpenRelease } from "../../shared/calls/closed_names.ts";
+import { releaseOfTags } from "../../shared/node/release.ts";
 import { tokenFiles } from "../../shared/http/token_files.ts";
 import { unpublishedQueues } from "../../shared/shards/unpublished_queues.ts";
 import { HttpCalls } from "./http/calls.ts";
 import { gatewayKeys } from "./http/idempotency.ts";
 import { Access } from "./public/access.ts";
+import { closedHealth } from "./public/closed_health.ts";
 import { type Config, config } from "./public/config.ts";
 import { backendAddress } from "./public/front.ts";
 import { ListedNames } from "./public/listed_names.ts";
@@ -54,7 +57,8 @@ const needs = {
   settings,
   control: nodeControl,
   unpublishedQueues: live(unpublishedQueues),
-  unchecked: live(uncheckedNames),
+  peers,
+  memberships: live(membership),
 };
 type GatewayScope = Scope<Config, typeof needs>;
 
@@ -182,35 +186,21 @@ function isListedIn(lists: Iterable<(name: string) => boolean>, name: string): b
   return [...lists].some((has) => has(name));
 }
 
-function isRefused({ needs, config }: GatewayScope, name: string): boolean {
-  return [...needs.unchecked].some((it) => it(name, config.requireAuthorize));
-}
-
-/** The deploy that brings the function must not be held up. */
-function authorizeHealth(scope: GatewayScope): HealthReport {
-  const name = scope.config.services.map((it) => it.split("/")[0]).find((it) =>
-    isRefused(scope, it)
-  );
-  if (name === undefined) return { status: "healthy" };
-  const reason = `the gateway refuses all requests for "${name}", because no server has an ` +
-    "`authorize` function; deploy one, or `authorize: () => true` if it is public";
-  return { status: "degraded", reason, allowsDeploy: true };
+/** True while this node knows of a running one whose gateway would be open by default. */
+function isUpgrading({ needs: { peers, memberships } }: GatewayScope): boolean {
+  const linked = peers.links().map(({ peer }) => peers.get(peer.id)?.release);
+  const members = [...memberships].flatMap((it) => it.members());
+  const alive = members.filter((it) => it.state === "alive").map((it) => releaseOfTags(it.tags));
+  return [...linked, ...alive].includes(lastOpenRelease);
 }
 
 /** Returns a function that checks the names of a configuration, in place of the previous one's. */
 function nameChecker(
   scope: GatewayScope,
-  hasAuthenticators: () => boolean,
   isUnpublishedQueue: (name: string) => boolean,
 ): (config: Config) => void {
   const { host, needs: { services, control } } = scope;
-  const dependencies = {
-    host,
-    services,
-    hasAuthenticators,
-    isUnpublishedQueue,
-    isRefused: (name: string) => isRefused(scope, name),
-  };
+  const dependencies = { host, services, isUnpublishedQueue };
   let current: ListedNames | undefined;
   scope.own({ [Symbol.dispose]: () => current?.[Symbol.dispose]() });
   return (config) => {
@@ -279,10 +269,13 @@ const plugin: Plugin<PublicGateway> = definePlugin({
     const listener = scope.own(openListener(scope, answer, starting));
     const { address } = listener;
     scope.contribute(healthSources, () => listener.health());
-    scope.contribute(healthSources, () => authorizeHealth(scope));
+    scope.contribute(
+      healthSources,
+      () => closedHealth(services, access.config, () => isUpgrading(scope)),
+    );
     mount.open(requests, starting);
     closeOnStop(scope, { listener, mount, requests, calls });
-    const checkNames = nameChecker(scope, () => functions.size > 0, isUnpublishedQueue);
+    const checkNames = nameChecker(scope, isUnpublishedQueue);
     checkNames(config);
     scope.onReconfigure((next) => {
       access = access.successor = accessBy(next);

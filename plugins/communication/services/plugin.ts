@@ -32,7 +32,6 @@ import {
 } from "../../../core/mod.ts";
 import { ownTopicsChanged } from "../../shared/calls/topic_record.ts";
 import { Tracing } from "../../shared/calls/tracing.ts";
-import { uncheckedNames } from "../../shared/calls/unchecked_names.ts";
 import { memoryShortages, nativeMemory } from "../../shared/node/memory_shortage.ts";
 import { MemoryGuard } from "./server/memory_guard.ts";
 import { methodFamilies } from "./server/meter.ts";
@@ -129,9 +128,7 @@ const plugin: Plugin<Services> = definePlugin({
     scope.own(memberships.each((gossip) => node.heardOf(gossip.members())));
     scope.own(scope.needs.logs.each((log) => node.routeSessionsBy(log)));
     scope.contribute(adminRoutes, node.routingRoutes());
-    scope.contribute(adminRoutes, node.authorizeRoutes());
     for (const family of node.callerMetrics()) scope.contribute(metricFamilies, family);
-    scope.contribute(uncheckedNames, node.isUnchecked);
     scope.contribute(gossipTags, node.tag);
     scope.contribute(reloadGuards, {
       holds: () => node.hasOpenCalls ? "open calls or streams" : undefined,

@@ -8,6 +8,7 @@ import {
   withFencing,
 } from "../../../core/mod.ts";
 import type { PluginCatalog, ServingContext } from "../../../core/node/catalog.ts";
+import { checkNoAuthorizeHandler } from "../../shared/calls/misplaced_authorize.ts";
 import { withReadiness } from "./when_ready.ts";
 import { type AnyHandler, noMajority, QuorumGuard } from "./server/quorum_guard.ts";
 
@@ -18,6 +19,7 @@ export function serveForProgram(
   handlers: object,
   { requires, ...options }: Parameters<PluginCatalog["serve"]>[3],
 ): Serving {
+  checkNoAuthorizeHandler(definition, handlers);
   const { host, program, node } = context;
   const { name } = definition;
   return withReadiness(context, `service "${name}"`, services, (provider) => {

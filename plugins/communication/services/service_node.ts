@@ -94,8 +94,7 @@ import { FinishingWork } from "./server/finishing_work.ts";
 import { ServiceServer } from "./server/server.ts";
 import { SessionRouter } from "./sessions/session_router.ts";
 import type { LayerSettings } from "./config.ts";
-import { GuardedNames } from "./authorization/guarded_names.ts";
-import { authorizeRoutes } from "./authorization/admin_routes.ts";
+import { AuthorizingServers } from "./authorization/authorizing_servers.ts";
 import { MethodDeployCheck } from "./fields/deploy_check.ts";
 import { HostFields } from "./fields/host_fields.ts";
 
@@ -151,7 +150,6 @@ export class ServiceNode implements Services, AsyncDisposable {
   readonly #rules: RouteRules;
   readonly #clusterRules: ClusterRules;
   readonly #unknownMethods = new UnknownMethodWarnings();
-  readonly #guardedNames: GuardedNames;
   readonly #directory: Directory;
   readonly #deployCheck: MethodDeployCheck;
   readonly #gossip: DirectoryGossip;
@@ -198,7 +196,6 @@ export class ServiceNode implements Services, AsyncDisposable {
       policy,
       self: self.id,
       memoryGuard: deps.memoryGuard,
-      isGuarded: (name) => this.#guardedNames.has(name),
     });
     const directory = this.#directory = new Directory({
       host,
@@ -211,7 +208,7 @@ export class ServiceNode implements Services, AsyncDisposable {
     });
     this.#deployCheck = new MethodDeployCheck(directory);
     this.#drift = this.#stop.use(this.#newPolicyDrift());
-    const guardedNames = this.#guardedNames = this.#stop.use(this.#newGuardedNames());
+    const authorizing = new AuthorizingServers(host, directory, (id) => this.#gone(id));
     const routing = this.#routing = new Routing({
       host,
       peers,
@@ -221,7 +218,7 @@ export class ServiceNode implements Services, AsyncDisposable {
       left: (id) => this.#stateOf(id) === "left",
     });
     this.#sessions = new SessionRouter({ host, peers, policy, directory, self: self.id, server });
-    const shared = { deadlines, routing, guardedNames, outcomes };
+    const shared = { deadlines, routing, authorizing, outcomes };
     const caller = this.#caller = new Caller({
       ...shared,
       host,
@@ -305,22 +302,6 @@ export class ServiceNode implements Services, AsyncDisposable {
     }));
   }
 
-  /** See `uncheckedNames`. */
-  readonly isUnchecked = (name: string, isRequired: boolean): boolean =>
-    this.#guardedNames.isUnchecked(name, isRequired);
-
-  #newGuardedNames(): GuardedNames {
-    const { host, spores, identity: { self } } = this.#deps;
-    return new GuardedNames({
-      host,
-      spores,
-      self,
-      directory: this.#directory,
-      isCheckedHere: (name) => this.#descriptions.get(name)?.authorizes === true,
-      isGone: (node) => this.#gone(node),
-    });
-  }
-
   serve<M extends Methods, E extends ErrorSchemas>(
     definition: ServiceDefinition<M, E>,
     handlers: NoInfer<Handlers<ServiceDefinition<M, E>>>,
@@ -349,7 +330,6 @@ export class ServiceNode implements Services, AsyncDisposable {
       void this.#server.drain(name, 0);
       throw error;
     }
-    if (options.authorize) this.#guardedNames.remember(name);
     if (check !== undefined) this.#checks.set(name, this.#checked(name, check));
     const denied = this.#denied(name);
     if (denied !== undefined) {
@@ -372,10 +352,6 @@ export class ServiceNode implements Services, AsyncDisposable {
     };
     const isBusy = () => this.#server.hasLongCalls(this.drainTimeoutMs / 2, name);
     return guardOwner(serving, () => isBusy() ? `open calls or streams of "${name}"` : undefined);
-  }
-
-  get hasMiddleware(): boolean {
-    return !this.#server.chain.isEmpty;
   }
 
   /** True if a restart of this plugin could fail one of the application's calls or streams. */
@@ -430,11 +406,6 @@ export class ServiceNode implements Services, AsyncDisposable {
   /** Returns the admin routes of routing rules. */
   routingRoutes(): AdminRoutes {
     return routingRoutes(this.#rules, this.#clusterRules, this.#directory, this.#deps.host.log);
-  }
-
-  /** Returns the admin routes of the names that need `authorize`. */
-  authorizeRoutes(): AdminRoutes {
-    return authorizeRoutes(this.#guardedNames, this.#deps.host.log);
   }
 
   /** Returns the metrics of this node's calls: by routing rule, and by outcome. */
@@ -826,7 +797,6 @@ export class ServiceNode implements Services, AsyncDisposable {
     this.#warnOfClash(record);
     this.#drift?.recordChanged(record);
     if (this.#deployCheck.updateBrokenCalls()) this.#publishAfterChange();
-    if (!gone) this.#guardedNames.recordChanged(record);
     if (record.node !== this.#deps.identity.self.id) this.#hint(record, gone);
     this.#gossip.recordChanged(record.node);
     this.#routesChanged();

@@ -6,7 +6,6 @@ import { isUnder } from "./mounts.ts";
 
 /** The mount points of the optional plugins. An absent plugin cannot declare its own. */
 export const pluginsByPath: Readonly<Record<string, string>> = {
-  "/api/v1/authorize": "services",
   "/api/v1/backup": "mycnet.backups",
   "/api/v1/coordination": "raft",
   "/api/v1/failovers": "failovers",

@@ -28,7 +28,7 @@ import {
   type TableWrite,
   type Transaction,
 } from "../../../core/mod.ts";
-import { guardedNamesStore } from "../calls/guarded_names.ts";
+import { guardedNamesStore } from "./reserved_stores.ts";
 
 const kind = "store";
 /** The lifetime of a tombstone in ms, for ordinary and for bound values. */

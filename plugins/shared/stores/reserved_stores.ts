@@ -2,11 +2,16 @@
 import { encode } from "@mycnet/protocols/codec";
 import type { Spore } from "@mycnet/protocols/spore";
 import type { SporeDraft } from "../../../core/mod.ts";
-import { guardedNamesStore } from "../calls/guarded_names.ts";
 import { formatVersions } from "../storage/formats.ts";
 
 /** The store of the cluster's routing rules. */
 export const routingStore = "mycnet.routing";
+
+/**
+ * The store in which nodes of release 9 list the names that have had an `authorize` function. Later
+ * nodes only keep and relay its values, on which the older gateways rely, also after a rollback.
+ */
+export const guardedNamesStore = "mycnet.authorize";
 
 /** What any value of another node amounts to: it sets no rules, and lifts no requirement. */
 const powerlessValues = new Map<string, object>([

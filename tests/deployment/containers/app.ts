@@ -29,7 +29,7 @@ export default function app(node: Node): void {
     node.host(type, {
       create: () => ({ count: 0 }),
       add: (amount, { state }) => state.count += amount,
-    });
+    }, { authorize: () => true });
   }
   if (node.self.type !== "sclerotia") node.serve(greeter, { hello: () => node.id });
   node.serve(sleeper, {

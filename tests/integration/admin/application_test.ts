@@ -49,7 +49,7 @@ async function start() {
       log.info("Buying", { item });
       return a.client(stock).buy(item);
     },
-  });
+  }, { authorize: () => true });
   await a.client(stock).buy("pear", { timeout: "2m" });
   return Object.assign(stack.move(), {
     a,

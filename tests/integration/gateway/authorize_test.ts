@@ -2,8 +2,6 @@
 import { client, queue, sessions, workflows } from "@mycnet/client";
 import assert from "node:assert/strict";
 import { z } from "zod";
-import { cli, FakeIo } from "../../../cli/fakes.ts";
-import { admin } from "../../../core/contracts/admin.ts";
 import { publicGateway } from "../../../core/contracts/gateway.ts";
 import { services } from "../../../core/contracts/services.ts";
 import {
@@ -15,7 +13,6 @@ import {
   defineWorkflow,
 } from "../../../mod.ts";
 import { createTestCluster } from "../../../testing.ts";
-import { tempFolder } from "../../harness/processes.ts";
 import { patienceMs, waitFor } from "../../harness/wait.ts";
 
 const account = defineSession("account", {
@@ -140,7 +137,8 @@ Deno.test("a rule and its handler get the same generated default, and null is no
   let seen;
   const authorize = ({ input }) => Boolean(seen = input);
   const served = it.node.serve(stamped, { pay: (id) => id }, { authorize: null });
-  assert.equal(await client(it.url("bank"), as("ada")).pay("x"), "x");
+  const once = { ...as("ada"), attempts: 1 };
+  await assert.rejects(client(it.url("bank"), once).pay("x"), /has an `authorize` function/);
   await served[Symbol.asyncDispose]();
   it.node.serve(stamped, { pay: (id) => id }, { authorize });
   assert.equal(await client(it.url("bank"), as("ada")).pay(), seen);
@@ -148,38 +146,30 @@ Deno.test("a rule and its handler get the same generated default, and null is no
 
 Deno.test("a gateway forwards nothing in its start-up, nor to a server that has lost its rule", async () => {
   const started = Promise.withResolvers();
-  const token = "0123456789abcdef0123";
-  await using folder = await tempFolder();
   await using node = await createNode({
     config: false,
-    cwd: folder.path,
     log() {},
     readyAfter: started.promise,
-    plugins: { "public-gateway": gateway, admin: { bindAddress: "127.0.0.1:0", token } },
+    plugins: { "public-gateway": gateway },
   });
   const url = authenticate(node);
   const pay = async () =>
     await client(url("bank"), { ...as("ada"), attempts: 1 }).pay({ to: "bob" });
-  const command = (...words) =>
-    cli(
-      ["authorize", ...words, "--admin", node.get(admin).address, "--token", token],
-      new FakeIo(),
-    );
   const served = node.serve(bank, { pay: () => 1 }, { authorize: () => true });
   await assert.rejects(pay(), { code: "unavailable", message: /is starting/ });
   started.resolve();
   assert.equal(await pay(), 1);
-  assert.match((await command("forget", "bank")).err, /still has an `authorize` function/);
-  assert.match((await command("forget", "bnak")).err, /did you mean/);
+  assert.equal(node.health().status, "healthy");
 
   await served[Symbol.asyncDispose]();
   node.serve(bank, { pay: () => 2 });
   await assert.rejects(pay(), { code: "unavailable", mayHaveRun: false });
-  assert.match((await command()).out, new RegExp(`bank +- +${node.id}`));
-  await command("forget", "bank");
+  assert.match(node.health().reasons.join(), /refuses requests for "bank"/);
+  await node.reconfigure({
+    plugins: { "public-gateway": { ...gateway, requireAuthorize: false } },
+  });
   assert.equal(await pay(), 2);
-  await node.reconfigure({ plugins: { "public-gateway": { ...gateway, requireAuthorize: true } } });
-  await assert.rejects(pay(), { code: "unavailable" });
+  assert.equal(node.health().status, "healthy");
 });
 
 Deno.test("the newest worker answers for a job's result, and ends its waits when it stops", async () => {
@@ -252,13 +242,13 @@ Deno.test("a run's start is checked by its version, and its other requests by th
   const body = async (input, run) => (await run.signal("go"), input);
   it.node.host(flow(1, z.int()), body, { authorize: rule(1) });
   assert.throws(() => it.node.host(flow(2, z.string()), body), /need an authorize, or none/);
-  await it.node.host(flow(2, z.string().trim()), body, { authorize: rule(2) })
+  await it.node.host(flow(2, z.coerce.string().trim()), body, { authorize: rule(2) })
     .whenReady({ timeout: patienceMs });
   const run = (user, id, version) => workflows(it.url("order"), { ...as(user), version })(id);
   await run("ada", "ada", 1).start(5);
   await run("bob", "bob").start(" five ");
   await run("ada", "ada").signal("go", null);
-  assert.deepEqual(seen, [[1, "start", 5], [2, "start", "five"], [2, "signal", {
+  assert.deepEqual(seen, [[1, "start", 5], [2, "start", "5"], [2, "start", "five"], [2, "signal", {
     name: "go",
     value: null,
   }]]);
@@ -325,10 +315,12 @@ Deno.test("a gateway warns of open keys, misspelt methods and unpublished queues
   node.serve(bank, { pay: () => 0 });
   node.work(mails, () => "");
   const logged = (pattern) => lines.filter((it) => pattern.test(it));
-  for (const it of [/every key.*"account"/, /pya.*did you mean.*pay/, /do not publish.*mails/]) {
+  for (
+    const it of [/has no `authorize`.*"account"/, /pya.*did you mean.*pay/, /do not publish.*mails/]
+  ) {
     await waitFor(`${it}`, () => logged(it).length === 1);
   }
-  assert.deepEqual(logged(/every key.*"order"/), []);
+  assert.deepEqual(logged(/has no `authorize`.*"order"/), []);
   const added = queue(url("mails"), as("ada")).add({ from: "ada", text: "" });
   await assert.rejects(added, { code: "not_found", message: /is a queue/ });
 });

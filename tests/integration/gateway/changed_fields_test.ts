@@ -19,7 +19,8 @@ Deno.test("a request goes to a version that has its fields, or fails", async () 
     const parts = { version: at + 1, methods: { save: { input, output: z.string() } } };
     cluster.nodes[at].serve(defineService("posts", parts), { save });
     const type = defineSession("post", { ...parts, shards: 1, state: z.int() });
-    await cluster.nodes[at].host(type, { create: () => 0, save }).whenReady();
+    await cluster.nodes[at].host(type, { create: () => 0, save }, { authorize: () => true })
+      .whenReady();
   }
   const [node] = cluster.nodes;
   await waitFor(

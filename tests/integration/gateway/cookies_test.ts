@@ -44,7 +44,7 @@ async function signedIn(browser: Browser, host: string, origin: string) {
   node.host(show, {
     create: () => ({}),
     hold: (_, { publish, metadata }) => (publish("held"), metadata.client ?? ""),
-  });
+  }, { authorize: () => true });
   await node.session(show, "s").hold(undefined, { timeout: patienceMs });
   const gateway = node.get(publicGateway);
   const admitted: string[] = [];

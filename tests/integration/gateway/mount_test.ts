@@ -71,11 +71,3 @@ Deno.test("an application on the gateway's port is answered until that port clos
   }
   await stopped;
 });
-
-Deno.test("health names a service that is refused for the lack of authorize", async () => {
-  await using it = await openShop({});
-  await client<typeof shop>(`${it.gateway.address}/services/shop`, { token }).echo(1);
-  assert.equal(it.front.health().status, "healthy");
-  await it.change({ requireAuthorize: true });
-  assert.match(it.front.health().reasons.join(), /refuses all requests for "shop"/);
-});

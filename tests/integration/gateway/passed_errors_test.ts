@@ -13,7 +13,9 @@ const kiosk = defineService("kiosk", {
 
 clusterTest("an error that passed through a service has that service's status", async () => {
   await using it = await openShop({ services: ["kiosk"] });
-  it.front.serve(kiosk, { buy: (count) => it.front.client(shop).buy(count) });
+  it.front.serve(kiosk, { buy: (count) => it.front.client(shop).buy(count) }, {
+    authorize: () => true,
+  });
   const response = await fetch(`${it.gateway.address}/services/kiosk/buy`, {
     method: "POST",
     headers: { "authorization": `Bearer ${token}`, "content-type": "application/json" },

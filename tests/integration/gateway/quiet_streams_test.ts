@@ -29,7 +29,7 @@ async function start(limits: object, plugins: object = {}) {
       yield "open";
       await ended;
     },
-  });
+  }, { authorize: () => true });
   await front.client(news).ping();
   const gateway = front.get(publicGateway);
   const users = gateway.use(({ headers }) => ({ name: headers.get("authorization")! }));

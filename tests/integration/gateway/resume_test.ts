@@ -46,7 +46,9 @@ Deno.test("only an endless, idempotent stream is reopened, over either transport
     opened.add(id);
     throw new CallError("unavailable", "old code", { details: { reason: "newer_state" } });
   }
-  it.front.serve(feed, { both: failOnce, endless: failOnce, idempotent: failOnce });
+  it.front.serve(feed, { both: failOnce, endless: failOnce, idempotent: failOnce }, {
+    authorize: () => true,
+  });
   for (const webSocket of [true, false]) {
     opened.clear();
     const page = client(`${it.gateway.address}/services/feed`, { token, webSocket });

@@ -39,10 +39,12 @@ async function start() {
     return { name: sub, claims };
   });
   let sold = 0;
-  node.serve(till, { add: () => ++sold });
+  node.serve(till, { add: () => ++sold }, { authorize: () => true });
   const hosted = [
-    node.host(cart, { create: () => ({ items: 0 }), add: (_, { state }) => ++state.items }),
-    node.host(order, async (_, run) => void await run.signal("done")),
+    node.host(cart, { create: () => ({ items: 0 }), add: (_, { state }) => ++state.items }, {
+      authorize: () => true,
+    }),
+    node.host(order, async (_, run) => void await run.signal("done"), { authorize: () => true }),
     ...[unkept, forgetful].map((it) => node.work(it, () => {}, { authorize: () => true })),
   ];
   await Promise.all(hosted.map((it) => it.whenReady()));

@@ -13,6 +13,7 @@ async function openJournal() {
     bindAddress: "127.0.0.1:0",
     services: ["journal"],
     anonymous: ["journal"],
+    requireAuthorize: false,
     drainTimeout: 1,
   };
   const cluster = await createTestCluster(3, {

@@ -58,7 +58,7 @@ export async function openShop(config: object = {}, log?: NodeOptions["log"]) {
       await over;
     },
     sum: async (_, { upload }) => (await Array.fromAsync(upload)).reduce((a, b) => a + b),
-  });
+  }, { authorize: () => true });
   await front.client(shop).echo(0);
   const gateway = front.get(publicGateway);
   return {

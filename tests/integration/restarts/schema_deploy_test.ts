@@ -19,7 +19,12 @@ function writeProject(folder: string): string[] {
     node: { bindAddress: `${host}:${links}` },
     plugins: {
       "admin": { bindAddress: `${host}:${admin}` },
-      "public-gateway": { bindAddress: `${host}:${gateway}`, services, anonymous: services },
+      "public-gateway": {
+        bindAddress: `${host}:${gateway}`,
+        services,
+        anonymous: services,
+        requireAuthorize: false,
+      },
     },
   };
   Deno.writeTextFileSync(`${folder}/deno.json`, JSON.stringify({ mycnet }));

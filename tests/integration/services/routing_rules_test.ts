@@ -30,7 +30,7 @@ clusterTest(
     // So that a busy machine makes nobody look ill.
     const peers = { healthCheck: { timeout: "20s", maxLatency: "20s" } };
     const bindAddress = `127.0.0.1:${freePort()}`;
-    const gateway = { bindAddress, services: ["greeter"], tokens };
+    const gateway = { bindAddress, services: ["greeter"], tokens, requireAuthorize: false };
     await cluster.declare("full", [], { plugins: { peers } });
     await cluster.declare("pinned", ["full"], { plugins: { peers } });
     // Its own word that it is the tenant's must not count.

@@ -26,5 +26,5 @@ export function hostCart(node: Node) {
       run.setStatus({ total });
       next.reply(total);
     }
-  });
+  }, { authorize: () => true });
 }

@@ -62,7 +62,7 @@ Deno.test("a request whose answers are lost arrives once, and gets its reply or 
 
 Deno.test("a request that gets no reply ends at its timeout or signal", async () => {
   await using it = await start();
-  it.node.host(cart, (_, run) => run.sleep("long", "1d"));
+  it.node.host(cart, (_, run) => run.sleep("long", "1d"), { authorize: () => true });
   const run = await workflows<typeof cart>(it.url)("r").start(null, { timeout: patienceMs });
   await assert.rejects(run.request("add", 1, { timeout: 300 }), { code: "deadline_exceeded" });
   const signal = AbortSignal.timeout(300);
@@ -72,7 +72,9 @@ Deno.test("a request that gets no reply ends at its timeout or signal", async ()
 Deno.test("gateways offer only the methods that a hosted version declares", async () => {
   await using it = await start();
   const host = (version: number, parts: object) =>
-    it.node.host(defineWorkflow("cart", { version, input: z.null(), ...parts }), () => {});
+    it.node.host(defineWorkflow("cart", { version, input: z.null(), ...parts }), () => {}, {
+      authorize: () => true,
+    });
   const offers = (...more: string[]) => {
     const expected = ["start", "signal", "result", ...more].sort().join();
     const read = async () => {

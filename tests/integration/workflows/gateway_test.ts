@@ -41,7 +41,7 @@ async function start() {
           });
         }
         return [definition.workflow.version, await run.signal("add"), await run.signal("add")];
-      });
+      }, { authorize: () => true });
     }
   }
   await cluster.nodes[0].workflows(second).status();
@@ -131,7 +131,7 @@ Deno.test("result polls beyond the client's timeout and attempts", async () => {
 Deno.test("no gateway reaches a workflow's other methods", async () => {
   await using it = await lab(1, {}, { plugins: { "graphql": {}, "public-gateway": gateway } });
   const [node] = it.cluster.nodes;
-  node.host(second, async (_, run) => [await run.signal("add")]);
+  node.host(second, async (_, run) => [await run.signal("add")], { authorize: () => true });
   await node.workflow(second, "r").start("wait");
   const reached = new Set<string>();
   node.use((call, next) => (call.service === "order" && reached.add(call.method), next()));

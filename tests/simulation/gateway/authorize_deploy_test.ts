@@ -1,12 +1,10 @@
 // `authorize` while only some servers have it, and after a rollback.
 import assert from "node:assert/strict";
-import { encode } from "@mycnet/protocols/codec";
 import { z } from "zod";
-import { defineWorkflow } from "../../../mod.ts";
-import { spores } from "../../../plugin.ts";
+import { defineTable, defineWorkflow } from "../../../mod.ts";
 import { simulate, simulatedNode } from "../../../simulation.ts";
 import { asClient } from "../../../testing.ts";
-import { desk, hostAll, requests, room } from "./guarded_app.ts";
+import { hostAll, requests, room } from "./guarded_app.ts";
 
 const once = { seed: 1, runs: 1, stopNodes: false };
 const onlyAda = ({ client }) => client.name === "ada";
@@ -32,9 +30,7 @@ Deno.test("requests go to the one server with authorize, and to none after a rol
     const keys = ["k1", "k2", "k3", "k4"];
     for (const key of keys) await a.value.session(room, key).say(1);
     const as = (name) => asClient(a.value, { name });
-    await requests.session(as("bob"), "k1");
-    const ticks = Array.fromAsync(as("bob").client(desk).ticks()).catch((error) => error.code);
-    await sim.run(100);
+    await assert.rejects(async () => await requests.session(as("bob"), "k1"), unchecked);
 
     rule = onlyAda;
     await start(sim, "c", (node) => hostAll(node, rule));
@@ -45,7 +41,6 @@ Deno.test("requests go to the one server with authorize, and to none after a rol
         await request(as("ada"), key);
       }
     }
-    assert.equal(await ticks, "unavailable");
 
     rule = undefined;
     await sim.run(10_000);
@@ -56,36 +51,23 @@ Deno.test("requests go to the one server with authorize, and to none after a rol
     for (const kind of ["call", "session", "run"]) {
       await assert.rejects(async () => await requests[kind](as("bob"), "k5"), unchecked, kind);
     }
-    // This is how a gateway of release 5 calls.
-    const metadata = { client: "bob" };
-    await assert.rejects(
-      a.value.client(desk).whoAmI(undefined, { metadata, timeout: 200 }),
-      /no `authorize`/,
-    );
     assert.equal(await a.value.session(room, "k1").whoAmI(), undefined);
   }));
 
-Deno.test("neither a worker nor a deletion lifts the requirement", () =>
+Deno.test("without requireAuthorize, a server with a rule gets all requests, and a table needs one", () =>
   simulate(once, async (sim) => {
-    const { value: a } = await start(sim, "a", () => {});
-    const { value: worker } = await start(sim, "w", () => {}, "rhizomorph");
-    const handlers = { whoAmI: () => 1, ticks: () => [] };
-    await a.serve(desk, handlers, { authorize: onlyAda })[Symbol.asyncDispose]();
-    a.serve(desk, handlers);
-    for (const body of [encode({ format: 1, forgottenAt: 1e15 }), new Uint8Array()]) {
-      await sim.run(2000);
-      const expiresAt = worker.get(spores).now.wallMs + 1000;
-      worker.get(spores).publish({
-        kind: "store",
-        subject: "mycnet.authorize/desk",
-        body,
-        expiresAt,
-      });
-      await sim.run(2000);
-      await assert.rejects(
-        async () => await requests.call(asClient(worker, { name: "bob" })),
-        unchecked,
-      );
+    const { value: a } = await start(sim, "a", hostAll);
+    const notes = defineTable("note", { state: z.object({}), shards: 1 });
+    await a.host(notes).whenReady();
+    await sim.run(5000);
+    const bob = asClient(a, { name: "bob" }, { requireAuthorize: false });
+    await requests.call(bob, "k");
+    await requests.session(bob, "k");
+    await assert.rejects(async () => await bob.session(notes, "k").put({}), unchecked);
+    await start(sim, "b", (node) => hostAll(node, onlyAda));
+    await sim.run(5000);
+    for (const request of [requests.call, requests.call, requests.session]) {
+      await assert.rejects(async () => await request(bob, "k"), denied);
     }
   }));
 
@@ -98,8 +80,8 @@ Deno.test("requireAuthorize refuses a name without a rule, and a start that the 
     await node.host(flow(2, z.int()), () => {}, { authorize: ({ input }) => input <= 100 })
       .whenReady();
     const ada = { name: "ada", claims: { role: "agent" } };
-    const lax = asClient(node, ada);
-    const strict = asClient(node, ada, { requireAuthorize: true });
+    const lax = asClient(node, ada, { requireAuthorize: false });
+    const strict = asClient(node, ada);
     for (const request of [requests.call, requests.session]) {
       assert.deepEqual(await request(lax, "k"), ada);
       await assert.rejects(async () => await request(strict, "k"), unchecked);

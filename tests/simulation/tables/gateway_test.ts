@@ -48,7 +48,7 @@ Deno.test("a gateway describes no table without authorize", () =>
     assert.match(await get("/services"), /"open"/);
     assert.doesNotMatch(await get("/services"), /"closed"/);
     assert.match(await get("/services/open"), /likes/);
-    assert.match(await get("/services/closed"), /has no `authorize` function/);
+    assert.match(await get("/services/closed"), /has an `authorize` function/);
   }));
 
 Deno.test("a client that may only update does not get the record", () =>

@@ -49,6 +49,7 @@ import {
   partsOf,
   RateLimitedLogger,
   requestIdKey,
+  type ServiceDescription,
   type ServiceListing,
   type Services,
   statedReason,
@@ -64,7 +65,11 @@ import {
   readNdjson,
   toJsonValue,
 } from "../../../shared/http/json_values.ts";
-import { isUnpublishedTable, unpublishedTable } from "../../../shared/calls/unpublished_tables.ts";
+import {
+  closedNameError,
+  type Publication,
+  requiresAuthorize,
+} from "../../../shared/calls/closed_names.ts";
 import { publishQueueRemedy } from "../../../shared/shards/unpublished_queues.ts";
 import { CallHeaders, type MutableOptions, type OptionHeaders } from "./call_options.ts";
 import { type MethodRoute, Routes } from "./routes.ts";
@@ -80,10 +85,18 @@ import type { KeyedRequest, KeyedRequests } from "../../../shared/calls/keyed.ts
 
 type Limits = InFlightLimits & { readonly maxBodyBytes: number };
 
+/** The part of a public gateway's configuration that says how its calls are authorized. */
+interface AuthorizeSettings extends Publication {
+  /** In ms. */
+  readonly recheckInterval: number | false;
+}
+
 /** The authenticated client of a request. */
 export interface Caller {
   /** The name that scopes its quota of calls and its idempotency keys. */
   readonly name: string;
+  /** Absent for an operator, whose calls `authorize` does not check. */
+  readonly settings?: AuthorizeSettings;
   /** True if it may subscribe to a session with GET, as a browser's `EventSource` does. */
   readonly subscribesByGet?: boolean;
   /** True if its request arrived in this turn of the event loop, so it cannot have disconnected yet. */
@@ -121,7 +134,7 @@ interface AnswerFormat {
   readonly encoding: Encoding;
   readonly requestId: string;
   /** The HTTP statuses of the service's declared errors, once its method has been found. */
-  statuses?: PublishedMethod["statuses"];
+  statuses?: ServiceDescription["httpStatuses"];
 }
 
 /** The input of a call, and the items that go with it. */
@@ -261,8 +274,9 @@ export class HttpCalls implements AsyncDisposable {
       return carryTrace(trace, () => this.#call(request, headers, caller, route, options, call));
     }
     const offered = this.#list(caller).find((it) => it.service.name === name);
-    if (offered === undefined) throw this.#unserved(caller, name);
-    return json(offered);
+    if (offered !== undefined) return json(offered);
+    const isServed = this.#services.list().some((it) => it.service.name === name);
+    throw isServed ? closedNameError(name) : this.#unserved(caller, name);
   }
 
   #mustSee(caller: Caller, service: string, method?: string): void {
@@ -273,17 +287,24 @@ export class HttpCalls implements AsyncDisposable {
   /** The services and methods that a caller sees. */
   #list(caller: Caller): Listing[] {
     const seen = this.#services.list().filter((it) => caller.sees(it.service.name));
-    return seen.filter((it) => !this.#hides(it.service)).map(
-      ({ service, ...where }) => {
-        const methods = service.methods.filter((it) => caller.sees(service.name, it.name));
-        return { service: { ...service, methods }, ...(this.#namesNodes && where) };
-      },
-    );
+    return seen.flatMap(({ service, ...where }) => {
+      const visible = service.methods.filter((it) => caller.sees(service.name, it.name));
+      const methods = this.#openMethods(caller, service, visible);
+      if (methods.length === 0 && visible.length > 0) return [];
+      return [{ service: { ...service, methods }, ...(this.#namesNodes && where) }];
+    });
   }
 
-  /** An operator's gateway, which alone names nodes, reaches every table. */
-  #hides(service: Listing["service"]): boolean {
-    return !this.#namesNodes && isUnpublishedTable(this.#services, service);
+  /** Leaves out the methods that need an `authorize` function which no server has. */
+  #openMethods(
+    { settings }: Caller,
+    service: ServiceDescription,
+    methods: readonly MethodDescription[],
+  ): readonly MethodDescription[] {
+    if (settings === undefined || service.authorizes) return methods;
+    const offers = this.#services.records().flatMap((it) => it.services);
+    if (offers.some((it) => it.name === service.name && it.authorizes)) return methods;
+    return methods.filter((it) => !requiresAuthorize(settings, service, it.name));
   }
 
   #missing(caller: Caller, service: string, method = ""): MycnetError {
@@ -314,12 +335,6 @@ export class HttpCalls implements AsyncDisposable {
 
   /** Returns the error for a service or method that the caller may see but no node serves. */
   #unserved(caller: Caller, service: string, method?: string): Error {
-    if (
-      this.#services.list().some((it) => it.service.name === service && this.#hides(it.service))
-    ) {
-      const { code, message, remedy } = unpublishedTable(service);
-      return new MycnetError(code, message, { remedy });
-    }
     // A service may have the name of a queue.
     if (
       this.#isUnpublishedQueue?.(service) && !this.#catalog.wasServed(service, this.#host.now())
@@ -409,9 +424,10 @@ export class HttpCalls implements AsyncDisposable {
       // The timeout counts from the arrival of the request.
       const left = () =>
         Math.max(1, (timeout ?? inputMs) - Math.floor(this.#host.now() - arrivedMs));
-      const { method, version, statuses, isSession } = this.#catalog.cached(subject, arrivedMs) ??
+      const { method, version, description } = this.#catalog.cached(subject, arrivedMs) ??
         await this.#find(caller, service, name, timeout ?? Infinity, call.signal);
-      format.statuses = statuses;
+      const isSession = description.session === true;
+      format.statuses = description.httpStatuses;
       const streaming = method.kind === "stream" || method.kind === "duplex";
       checkTransport(request, call.isOverSocket, subject, method, isSession);
       const { input, upload } = await call.atMost(
@@ -421,6 +437,7 @@ export class HttpCalls implements AsyncDisposable {
       );
       all.signal = call.signal;
       all.headers = request.headers;
+      if (caller.settings) all.authorization = authorizationOf(caller, description, name);
       if (version > 1) all.preferredVersion = version;
       if (timeout !== undefined) all.timeout = left();
       if (upload !== undefined) all.upload = upload;
@@ -430,7 +447,7 @@ export class HttpCalls implements AsyncDisposable {
       call.isEndless = method.endless === true;
       call.uploads = upload !== undefined;
       if (isLightStream(method, headers, input)) this.#inFlight.countAsStream(call);
-      if (method.kind !== "unary") this.#keepWhileAllowed(call, caller, service, name);
+      if (method.kind !== "unary") this.#keepWhileAllowed(call, caller, description, name);
       isSent = true;
       if (streaming) {
         const isResumable = headers.resumes && call.isEndless && method.idempotent && !upload;
@@ -459,10 +476,19 @@ export class HttpCalls implements AsyncDisposable {
     }
   }
 
-  #keepWhileAllowed(call: InFlightCall, caller: Caller, service: string, method: string): void {
+  #keepWhileAllowed(
+    call: InFlightCall,
+    caller: Caller,
+    service: ServiceDescription,
+    method: string,
+  ): void {
+    const isStrict = (): boolean => authorizationOf(caller, service, method)?.isStrict === true;
+    const wasStrict = isStrict();
     call.keepWhile(async () => {
       caller = await caller.renewed();
-      this.#mustSee(caller, service, method);
+      this.#mustSee(caller, service.name, method);
+      // Its server has no rule to ask again, so a change of the configuration has to end it.
+      if (!wasStrict && !service.authorizes && isStrict()) throw closedNameError(service.name);
     });
   }
 
@@ -505,6 +531,18 @@ export class HttpCalls implements AsyncDisposable {
       return { ...found, data: undefined }; // The code and the message still say most of it.
     }
   }
+}
+
+/** Returns the option that makes a call subject to its gateway's settings for `authorize`. */
+function authorizationOf(
+  { settings }: Caller,
+  service: ServiceDescription,
+  method: string,
+): MutableOptions["authorization"] {
+  return settings && {
+    isStrict: requiresAuthorize(settings, service, method) || undefined,
+    recheckMs: settings.recheckInterval || undefined,
+  };
 }
 
 /** A session deduplicates calls itself, so every gateway must give it the same key. */

@@ -8,10 +8,8 @@ export interface PublishedMethod {
   readonly method: MethodDescription;
   /** The lowest version from which on every server has the same schemas for it. */
   readonly version: number;
-  /** The HTTP statuses of the service's declared errors. */
-  readonly statuses: ServiceDescription["httpStatuses"];
-  /** True for a method of a session type. */
-  readonly isSession: boolean;
+  /** The highest version of its service. */
+  readonly description: ServiceDescription;
 }
 
 /** How long a lookup is cached, in ms: it reads the records of all nodes. */
@@ -72,8 +70,7 @@ export class Catalog {
     const found = {
       method,
       version: isComparable ? (differing?.version ?? 0) + 1 : highest,
-      statuses: listing.service.httpStatuses,
-      isSession: listing.service.session === true,
+      description: listing.service,
     };
     this.#see(`${service}/${name}`, nowMs);
     this.#cache.set(`${service}/${name}`, found);

@@ -21,6 +21,7 @@
 import { RateLimiter } from "@mycnet/protocols/balancing";
 import { isIP } from "node:net";
 import { isDeepStrictEqual } from "node:util";
+import { covers } from "../../../shared/calls/closed_names.ts";
 import { invalidFields } from "../../../shared/http/body.ts";
 import { hostCheck } from "../../../shared/http/server.ts";
 import {
@@ -36,7 +37,7 @@ import {
 } from "../../../../core/mod.ts";
 import { callOptions, type MutableOptions, type OptionHeaders } from "../http/call_options.ts";
 import type { Caller } from "../http/calls.ts";
-import { authorizationOf, type Config, covers } from "./config.ts";
+import type { Config } from "./config.ts";
 import { jwtClients, Tokens, unauthenticated } from "./credentials.ts";
 import { isFromForeignPage } from "./cross_origin.ts";
 
@@ -75,7 +76,6 @@ export class Access {
   readonly #authenticators: ReadonlySet<Authenticate>;
   readonly #checkHost: (request: Request) => void;
   readonly #rate: RateLimiter;
-  readonly #authorization: MutableOptions["authorization"];
   /** Requests that are being authenticated, by client address. */
   readonly #authenticating: FairShareQuota;
 
@@ -87,7 +87,6 @@ export class Access {
     this.#jwt = config.jwt === undefined ? [] : [jwtClients(host, config.jwt)];
     this.#authenticators = own;
     this.#checkHost = hostCheck(parseHostPort(config.bindAddress).host, config.allowedHosts);
-    this.#authorization = authorizationOf(config);
     this.#rate = new RateLimiter(config.rate);
     this.#authenticating = new FairShareQuota(config.maxCalls);
   }
@@ -164,6 +163,7 @@ export class Access {
       covers(this.#config.services, service, method);
     return {
       name,
+      settings: this.#config,
       subscribesByGet: true,
       hasJustArrived,
       sees: (service, method) =>
@@ -255,13 +255,6 @@ export class Access {
     }
     const { affinity, idempotencyKey, version } = options;
     const timeout = options.timeout && Math.min(options.timeout, this.#config.maxTimeout);
-    return {
-      affinity,
-      idempotencyKey,
-      timeout,
-      metadata,
-      version,
-      authorization: this.#authorization,
-    };
+    return { affinity, idempotencyKey, timeout, metadata, version };
   }
 }

@@ -5,10 +5,10 @@ import {
   bindField,
   duration,
   isLoopback,
-  type NamedCallOptions,
   parseHostPort,
   requiredDuration,
 } from "../../../../core/mod.ts";
+import { covers } from "../../../shared/calls/closed_names.ts";
 import { recheckLimits } from "../../../shared/calls/recheck.ts";
 import { limitsConfig } from "../http/limits.ts";
 
@@ -17,16 +17,6 @@ const names = z.array(
     .regex(/^[a-zA-Z][\w.-]*(\/[^/\s*]+)?$/, 'must be "service" or "service/method"')
     .refine((it) => !it.startsWith("mycnet."), "internal mycnet.* services cannot be made public"),
 ).max(1000);
-
-/**
- * True if a list of `service` and `service/method` includes the method or, without `method`, any
- * method of the service.
- */
-export function covers(list: readonly string[], service: string, method?: string): boolean {
-  if (list.includes(service)) return true;
-  if (method !== undefined) return list.includes(`${service}/${method}`);
-  return list.some((it) => it.startsWith(`${service}/`));
-}
 
 /** True for an Origin as browsers send it: scheme, host, and the port unless it is the default. */
 function isOrigin(text: string): boolean {
@@ -115,10 +105,12 @@ export const config = z.strictObject({
     'The services to expose, each as "service" or "service/method".',
   ),
   anonymous: names.default([]).describe(
-    "The public services and methods that can be called without credentials.",
+    "The public services and methods that can be called without credentials. Those of a service " +
+      "need no `authorize` function.",
   ),
-  requireAuthorize: z.boolean().default(false).describe(
-    "Send requests only to servers with an `authorize` function, whatever they serve.",
+  // Not filled in, because an upgrade closes nothing where it is set.
+  requireAuthorize: z.boolean().optional().meta({ default: true }).describe(
+    "Refuse requests for what has no `authorize` function, except a service's anonymous methods.",
   ),
   recheckInterval: z.union([requiredDuration(recheckLimits), z.literal(false)]).prefault("30s")
     .describe(
@@ -187,11 +179,3 @@ export const config = z.strictObject({
 
 /** The validated configuration. */
 export type Config = z.output<typeof config>;
-
-/** Returns the option that makes a call subject to a gateway's settings for `authorize`. */
-export function authorizationOf(config: Config): NamedCallOptions["authorization"] {
-  return {
-    isStrict: config.requireAuthorize || undefined,
-    recheckMs: config.recheckInterval || undefined,
-  };
-}

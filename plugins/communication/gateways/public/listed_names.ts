@@ -5,11 +5,11 @@ import {
   type ServiceDescription,
   type Services,
 } from "../../../../core/mod.ts";
-import { isUnpublishedTable, unpublishedTable } from "../../../shared/calls/unpublished_tables.ts";
+import { authorizeRemedy, isClosed } from "../../../shared/calls/closed_names.ts";
 import { publishQueueRemedy } from "../../../shared/shards/unpublished_queues.ts";
-import { type Config, covers } from "./config.ts";
+import type { Config } from "./config.ts";
 
-/** The wait before the first check, in ms. It lets a program add its middleware. */
+/** The wait before the first check, in ms. It lets a program serve its names. */
 const firstCheckMs = 1000;
 const maxCheckMs = 60_000;
 /** A name that is still missing after this wait is reported, about 15 s after the start. */
@@ -19,11 +19,7 @@ const missingCheckMs = 8 * firstCheckMs;
 export interface ListedNamesDependencies {
   readonly host: Host;
   readonly services: Services;
-  /** True if the application has added an authenticator. */
-  hasAuthenticators(): boolean;
   isUnpublishedQueue(name: string): boolean;
-  /** True if its requests are refused for the lack of an `authorize` function. */
-  isRefused(name: string): boolean;
 }
 
 /** Checks each listed name once, as soon as it is served, until disposed. */
@@ -71,7 +67,7 @@ export class ListedNames implements Disposable {
       .filter((it) => it.name === name);
     if (versions.length > 0) {
       this.#checkMethods(name, versions);
-      this.#checkGuard(name, versions);
+      this.#checkAuthorize(name, versions);
       return true;
     }
     if (!isUnpublishedQueue(name)) return false;
@@ -105,23 +101,9 @@ export class ListedNames implements Disposable {
     }
   }
 
-  /** Tokens are given to programs, which are often meant to use every key. */
-  #checkGuard(name: string, versions: readonly ServiceDescription[]): void {
-    const { host, services, hasAuthenticators } = this.#dependencies;
-    if (versions.every((it) => isUnpublishedTable(services, it))) {
-      const { remedy } = unpublishedTable(name);
-      host.log.warn("The gateway lists a table without an `authorize` function.", { name, remedy });
-      return;
-    }
-    const { anonymous, jwt } = this.#config;
-    const hasJwtUsers = jwt !== undefined && covers(jwt.services ?? [name], name);
-    const hasUsers = hasJwtUsers || hasAuthenticators() || covers(anonymous, name);
-    const isOpen = versions.every((it) => it.session && !it.authorizes) &&
-      !this.#dependencies.isRefused(name);
-    if (!hasUsers || !isOpen || services.hasMiddleware) return;
-    host.log.warn("Every user of the gateway may use every key of a session type or workflow.", {
-      name,
-      remedy: "Pass an `authorize` function to node.host, or `() => true` if the data is public.",
-    });
+  #checkAuthorize(name: string, versions: readonly ServiceDescription[]): void {
+    if (!versions.every((it) => isClosed(this.#config, it))) return;
+    const line = "The gateway refuses requests for a name that has no `authorize` function.";
+    this.#dependencies.host.log.warn(line, { name, remedy: authorizeRemedy });
   }
 }

@@ -15,7 +15,7 @@ Deno.test("a listed service that stays missing is reported once, with the neares
     list: () => served.map((service) => ({ service })),
   };
   using _names = new ListedNames(
-    { host, services, hasAuthenticators: () => false, isUnpublishedQueue: () => false },
+    { host, services, isUnpublishedQueue: () => false },
     config.parse({ services: ["legcy", "late"] }),
     undefined,
   );

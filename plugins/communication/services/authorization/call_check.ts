@@ -21,6 +21,7 @@ import {
   type ServiceDefinition,
   type UntypedAuthorize,
 } from "../../../../core/mod.ts";
+import { authorizeRemedy } from "../../../shared/calls/closed_names.ts";
 import { isRefusalCode } from "../../../shared/calls/recheck.ts";
 import { withRemovals } from "../../../shared/fields/record_fields.ts";
 import { declaredErrorOf } from "../server/declared_error.ts";
@@ -40,7 +41,7 @@ export const lacksAuthorize: Failure = Object.freeze({
   code: "unavailable",
   message: "the server has no `authorize` function, which a gateway's request needs",
   mayHaveRun: false,
-  remedy: "Finish the deploy, or see `mycnet authorize`.",
+  remedy: authorizeRemedy,
 });
 
 /** True for a call that a gateway has sent. A nested call only inherits the client's name. */

@@ -7,7 +7,6 @@ import {
   type SchemaResult,
 } from "../../../../core/mod.ts";
 import { Recheck, type RecheckedStream, undecided } from "../../../shared/calls/recheck.ts";
-import { unpublishedTable } from "../../../shared/calls/unpublished_tables.ts";
 import { undeclaredFailure } from "../server/call_failures.ts";
 import { type IncomingCall, nothing, type ServedCallOwner } from "../server/incoming_call.ts";
 import { type CallCheck, lacksAuthorize } from "./call_check.ts";
@@ -26,26 +25,18 @@ export class GatewayRequest {
 
   /** Lets the call proceed, or answers it. */
   start(input: unknown): void {
-    const { check, service } = this.#call.method;
-    if (check === undefined && isTable(service)) this.#call.fail(unpublishedTable(service.name));
-    else if (check === undefined) this.#proceedUnchecked(input);
+    const { check } = this.#call.method;
+    if (check === undefined) this.#proceedUnchecked(input);
     else if (this.#call.terms?.isRecheck) this.#answerRecheck(check, input);
     else runIn(this.#call, () => this.#authorize(check, input));
   }
 
-  /** Serves a gateway's request without `authorize`, for as long as the cluster has never had one. */
+  /** Serves a request without `authorize`, if its gateway allows that. */
   #proceedUnchecked(input: unknown): void {
-    const isGuarded = (): boolean => this.#owner.isGuarded(this.#call.method.service.name);
-    const { terms } = this.#call;
-    if (terms?.isRequired || terms?.isRecheck || isGuarded()) {
-      return this.#call.fail(lacksAuthorize);
-    }
-    const { code, message } = lacksAuthorize;
-    this.#recheckBy(
-      () => isGuarded() ? Promise.reject(new CallError(code, message)) : undefined,
-      () => true,
-    );
-    this.#call.proceed(input);
+    const { terms, method: { service } } = this.#call;
+    // A gateway of release 9 leaves it to the host to refuse a request for a table.
+    if (terms?.isRequired || terms?.isRecheck || isTable(service)) this.#call.fail(lacksAuthorize);
+    else this.#call.proceed(input);
   }
 
   #answerRecheck(check: CallCheck, input: unknown): void {

@@ -28,14 +28,14 @@ import {
   type NamedOptions,
   type StreamOptions,
 } from "./client.ts";
-import type { GuardedNames } from "../authorization/guarded_names.ts";
+import type { AuthorizingServers } from "../authorization/authorizing_servers.ts";
 import { CallerFields } from "../fields/comparison.ts";
 import { hostedMethod } from "../fields/host_fields.ts";
 
 interface CallsByNameDependencies {
   readonly caller: Caller;
   readonly directory: Directory;
-  readonly guardedNames: GuardedNames;
+  readonly authorizing: AuthorizingServers;
   readonly routing: Routing;
   readonly outcomes: CallOutcomes;
   readonly deadlines: Deadlines;
@@ -118,10 +118,6 @@ export class CallsByName {
       throw failure("invalid_argument", `${service}/${method}: ${textOf(error)}`, service, method);
     }
     const options = { ...given }; // The caller may change its object while the call waits.
-    const loading = options.authorization && this.#deps.guardedNames.loading;
-    if (loading) {
-      return loading.then(() => this.#prepare(service, method, input, options, streaming));
-    }
     const target = this.#find(service, method, options);
     if (target !== undefined && this.#needsOlderVersion(target, input)) {
       const anyVersion = this.#find(service, method, { ...options, preferredVersion: 1 })!;
@@ -180,7 +176,7 @@ export class CallsByName {
 
   #needsAuthorize(service: string, { authorization }: NamedOptions): boolean {
     if (!authorization) return false;
-    return authorization.isStrict === true || this.#deps.guardedNames.has(service);
+    return authorization.isStrict === true || this.#deps.authorizing.existFor(service);
   }
 
   /** @throws `unavailable` if the call needs an `authorize` function that no server has. */
@@ -191,7 +187,7 @@ export class CallsByName {
     const isServiceStream = kind !== "unary" && session === undefined;
     const recheckMs = isServiceStream ? options.authorization?.recheckMs : undefined;
     if (!this.#needsAuthorize(service, options)) return recheckMs ? { recheckMs } : undefined;
-    const refusal = this.#deps.guardedNames.refusal(service);
+    const refusal = this.#deps.authorizing.refusal(service);
     if (refusal !== undefined) throw refusal;
     return { isRequired: true, isStrict: options.authorization!.isStrict, recheckMs };
   }

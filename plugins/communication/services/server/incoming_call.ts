@@ -52,8 +52,6 @@ export interface ServedCallOwner<Call = never> {
   readonly loadHint: number | undefined;
   /** True if a caller's session call may wait on this node for the one before it. */
   mayWaitForTurn(caller: Principal): boolean;
-  /** True if the cluster has had an `authorize` function for a service. */
-  isGuarded(service: string): boolean;
   /** Returns why a call may not start, if the node is short of memory and the call is new work. */
   memoryRefusal(call: Call): Failure | undefined;
   /** Returns why the policy does not let a session call's sender use a key, if it does not. */

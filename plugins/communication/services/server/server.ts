@@ -51,6 +51,7 @@ import { IntrusiveSet } from "../../../shared/collections/intrusive_set.ts";
 import type { KeyedRequests, ResultLimits } from "../../../shared/calls/keyed.ts";
 import type { Tracing } from "../../../shared/calls/tracing.ts";
 import { mayBeLate } from "../../../shared/calls/late_request.ts";
+import { checkNoAuthorizeHandler } from "../../../shared/calls/misplaced_authorize.ts";
 import { claimsDigest, withoutClient } from "../../../shared/calls/gateway_client.ts";
 import { actorOf } from "../../../shared/node/actors.ts";
 import { CallCheck } from "../authorization/call_check.ts";
@@ -154,7 +155,6 @@ interface ServiceServerDependencies {
   readonly policy: Policy;
   /** The id of this node. */
   readonly self: string;
-  readonly isGuarded: ServedCallOwner["isGuarded"];
   /** Default: the node has no memory limit. */
   readonly memoryGuard?: MemoryGuard | undefined;
 }
@@ -179,7 +179,6 @@ export class ServiceServer implements ServedCallOwner<ServedCall>, MessageHandle
   readonly deadlines: Deadlines;
   readonly chain: MiddlewareChain;
   readonly callTurns: CallTurns;
-  readonly isGuarded: ServedCallOwner["isGuarded"];
   readonly counts: ServerCounts = { served: 0, failed: 0, refused: 0 };
   readonly #limits: () => ServerLimits;
   readonly #keyed: KeyedRequests;
@@ -203,7 +202,6 @@ export class ServiceServer implements ServedCallOwner<ServedCall>, MessageHandle
     const { host, clock, deadlines, chain, limits, keys, tracing } = deps;
     this.#policy = deps.policy;
     this.#self = deps.self;
-    this.isGuarded = deps.isGuarded;
     this.host = host;
     this.clock = clock;
     this.deadlines = deadlines;
@@ -364,6 +362,7 @@ export class ServiceServer implements ServedCallOwner<ServedCall>, MessageHandle
         "be above 0 and burst at least 1";
       throw new MycnetError("invalid_argument", message);
     }
+    checkNoAuthorizeHandler(definition, handlers);
     const service = new Service(definition, options);
     const authorize = options.authorize ?? undefined;
     const routes = Object.entries(definition.methods).map(([method, declared]): Route => {

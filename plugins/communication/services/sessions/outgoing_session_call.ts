@@ -39,7 +39,7 @@ import {
 import { type Isolation, isolationOf, lossLimits } from "../../../shared/calls/suspects.ts";
 import { readableCopies } from "../../../shared/shards/local_reads.ts";
 import { placementKey } from "../../../shared/shards/placement.ts";
-import type { GuardedNames } from "../authorization/guarded_names.ts";
+import type { AuthorizingServers } from "../authorization/authorizing_servers.ts";
 import {
   type CallArguments,
   type CallDependencies,
@@ -87,7 +87,7 @@ const ignoreAnswer: ExchangeHandlers = {
 /** The dependencies of session calls. */
 export interface SessionCallDependencies extends CallDependencies {
   readonly sessions: SessionRouter;
-  readonly guardedNames: GuardedNames;
+  readonly authorizing: AuthorizingServers;
 }
 
 /** The routing and retries that unary calls and subscriptions share. */

@@ -25,9 +25,12 @@ export function subscriptionCheck(
     needsAuthorize: true,
     metadata: encodeMetadata(subscription.plainMetadata, 0, undefined, terms),
   };
+  // Once a function has applied to a subscription, a rollback pauses it.
+  let wasAuthorized = subscription.needsAuthorize;
   return (after) => {
-    if (!deps.guardedNames.has(service)) return undefined;
-    const refusal = deps.guardedNames.refusal(service);
+    wasAuthorized ||= deps.authorizing.existFor(service);
+    if (!wasAuthorized) return undefined;
+    const refusal = deps.authorizing.refusal(service);
     if (refusal !== undefined) return Promise.reject(refusal);
     // A rule may allow new events and refuse the history.
     const input = partsOf(requested, "after").after === undefined ? requested : { after };

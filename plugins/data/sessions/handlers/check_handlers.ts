@@ -5,9 +5,11 @@ import {
   type SessionDefinition,
   stateVersionOf,
 } from "../../../../core/mod.ts";
+import { checkNoAuthorizeHandler } from "../../../shared/calls/misplaced_authorize.ts";
 
 /** @throws `invalid_argument` if a handler is missing, or would never run. */
 export function checkHandlers(definition: SessionDefinition, handlers: unknown): void {
+  checkNoAuthorizeHandler(definition, handlers);
   checkNoStandardHandler(definition, handlers);
   const { stateVersion = 1 } = definition.session;
   const methods = Object.entries(definition.methods)

@@ -10,7 +10,6 @@ import {
   textOf,
   type WorkflowDefinition,
 } from "../../../../core/mod.ts";
-import { authorizeRegistered } from "../../../shared/calls/guarded_names.ts";
 import { servedMethodsChanged } from "../../../shared/calls/served_methods.ts";
 import type { PlacedType } from "../../../shared/shards/placement.ts";
 import type { Shards } from "../../shards/contract.ts";
@@ -86,7 +85,6 @@ export class HostedWorkflow implements WorkflowContext {
     this.#allow = JSON.stringify(allow);
     this.#authorizes = authorize !== undefined;
     this.hosted = this.#host(allow);
-    if (this.#authorizes) parts.host.emit(authorizeRegistered, this.name);
   }
 
   #host(allow: HostWorkflowOptions["allow"]): Hosting {

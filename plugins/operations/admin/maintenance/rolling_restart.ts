@@ -170,11 +170,12 @@ export class RollingRestart {
 
   /**
    * Chooses the nodes and keeps other rolling restarts out. Restarts nothing.
+   * @param checkPlan rejects to refuse the chosen nodes.
    * @returns the ids, in the order of their restarts.
    * @throws `usage`, `unavailable`, `unhandled`, `unsupervised`, `restart_running` or
    * `permission_denied`.
    */
-  async prepare(): Promise<string[]> {
+  async prepare(checkPlan?: (ids: readonly string[]) => Promise<void>): Promise<string[]> {
     const { self, nodes, silent: unreported, withoutUpkeep = [] } = await this.#channel.nodes();
     this.#self = self;
     const silent = unreported.filter((id) => !withoutUpkeep.some((it) => it.id === id));
@@ -198,6 +199,7 @@ export class RollingRestart {
         remedy: `Run \`mycnet rolling-restart\`, or first restart this node alone: --only ${self}`,
       });
     }
+    await checkPlan?.(ids);
     const alone = this.#plan.filter(({ supervised }) => !supervised).map(({ id }) => id);
     if (alone.length > 0) {
       throw new MycnetError(

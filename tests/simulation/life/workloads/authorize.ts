@@ -1,18 +1,14 @@
 /**
- * Release 2 adds `authorize` functions. From then on, a forbidden client gets no answer from any
- * node, even after a rollback. It never gets one from a gateway with `requireAuthorize`.
+ * Release 2 adds `authorize` functions. A forbidden client gets no answer from any node, before,
+ * during and after that deploy, nor after a rollback.
  */
 import { asClient } from "../../../../testing.ts";
 import { hostAll, requests, room } from "../../gateway/guarded_app.ts";
 import type { Life } from "../life.ts";
 import type { Workload } from "../workload.ts";
 
-/** The time in which news of the first function reaches the other nodes, in ms. */
-const spreadMs = 1000;
-
 export function authorize(life: Life): Workload {
   const { sim, cluster } = life;
-  let knownFromMs = Infinity;
   let checks = 0;
   const releases = new Map<string, number>();
   return {
@@ -21,11 +17,10 @@ export function authorize(life: Life): Workload {
       releases.set(node.id, release);
       if (release === 1) return hostAll(node);
       hostAll(node, ({ client }) => client.name === "ada");
-      if (!life.isDisturbed) knownFromMs = Math.min(knownFromMs, sim.now + spreadMs);
     },
     async request(node, id) {
       await node.session(room, id).say(1);
-      const bob = asClient(node, { name: "bob" }, { requireAuthorize: sim.now < knownFromMs });
+      const bob = asClient(node, { name: "bob" });
       for (const [kind, request] of Object.entries(requests)) {
         // Not awaited: a request that waits for a server with the function would hold up a drain.
         request(bob, id).then(() => sim.fail(`the ${kind} of ${id} answered bob`), () => {});
