@@ -109,10 +109,6 @@ export class FakeRuntime implements CliRuntime {
     return Promise.resolve([]);
   }
 
-  pluginWarnings(): string[] {
-    return [];
-  }
-
   permissions(config: string | undefined, module?: string): Promise<Record<string, unknown>> {
     return Promise.resolve({ read: [config ?? "none", ...module === undefined ? [] : [module]] });
   }

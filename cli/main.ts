@@ -23,7 +23,7 @@ import {
 } from "../core/mod.ts";
 import { checkShape, mergeConfig, type NodeConfig } from "../core/node/config/options.ts";
 import { DisabledPlugins } from "../core/node/config/disabled_plugins.ts";
-import { type ConfigFile, findConfig, readConfig } from "../core/node/config/file.ts";
+import { findConfig, readConfig } from "../core/node/config/file.ts";
 import { controlPlugin } from "../core/node/control.ts";
 import { resolveEntries } from "../core/node/configurator.ts";
 import { createNodeWith } from "../core/node/create_node.ts";
@@ -102,7 +102,6 @@ export function cliRuntime(
       }),
     schema: (config) => schemaOf(catalog, config),
     plugins: (path, node) => pluginsOf(catalog, path, node),
-    pluginWarnings: (file) => pluginWarningsOf(catalog, file),
     permissions: async (path, module) => ({
       ...await permissionsOf({ catalog }, path, module),
     }),
@@ -267,16 +266,6 @@ export async function permissionsOf(
   ]);
 }
 
-/** Implements `CliRuntime.pluginWarnings`. */
-function pluginWarningsOf(catalog: PluginCatalog, { path, value }: ConfigFile): string[] {
-  const warnings: string[] = [];
-  const disabled = new DisabledPlugins(catalog, {
-    warn: (message, fields) => void warnings.push(`${fields?.key}: ${message}. ${fields?.remedy}`),
-  });
-  disabled.check(checkShape(value, `${path}: mycnet`));
-  return warnings;
-}
-
 /** Implements `CliRuntime.plugins`. It refuses what a start would refuse, and starts nothing. */
 async function pluginsOf(
   catalog: PluginCatalog,
@@ -288,6 +277,9 @@ async function pluginsOf(
   const config = mergeConfig(declared, { node });
   const baseDir = file === undefined ? Deno.cwd() : dirname(file.path);
   const entries = await resolveEntries(catalog, config, baseDir);
+  const disabled = new DisabledPlugins(catalog);
+  disabled.addLayer(file?.base);
+  disabled.check(config);
   catalog.checkNeeds(entries, config);
   const reasons = new Map(entries.map((it) => [it.id, it.reason]));
   return prepareEntries([...entries, { id: "node", plugin: control }]).map(({ id, plugin }) => ({

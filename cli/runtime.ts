@@ -1,6 +1,5 @@
 /** The command line's interface to the rest of the runtime, implemented in main.ts. */
 import type { Connection, Host, LogLevel, LogSink, NodeControl } from "../core/mod.ts";
-import type { ConfigFile } from "../core/node/config/file.ts";
 import type { NodeConfig } from "../core/node/config/options.ts";
 import type { Invocation } from "./program.ts";
 
@@ -106,8 +105,6 @@ export interface CliRuntime {
    * @param node overrides its `node` settings.
    */
   plugins(config: string | undefined, node: NodeConfig): Promise<readonly ListedPlugin[]>;
-  /** Returns the warnings of a starting node about the plugins that a file switches off. */
-  pluginWarnings(config: ConfigFile): readonly string[];
   /** Connects to a node in order to join it. Rejects as `Transport.dial`. */
   readonly dialToJoin: DialToJoin;
   /** Returns the command line that starts this program for a node, up to the command's name. */

@@ -35,22 +35,13 @@ const rules: Record<keyof (ClientOptions & CallOptions), Rule> = {
   onStatus: isFunction,
 };
 
-const warned = new Set<string>();
-
-/** Describes a malformed value or a misspelled name. Other unknown keys get one warning. */
+/** Describes a malformed value or an unknown name. */
 export function optionsProblem(options: object): string | undefined {
   for (const [key, value] of Object.entries(options)) {
     if (value === undefined || value === null) continue;
     const known = Object.keys(rules).find((it) => resembles(key, it)) as keyof typeof rules;
-    if (known === key) {
-      if (!rules[known](value)) return `invalid option "${key}"`;
-    } else if (known && !(known in options)) {
-      return `unknown option "${key}", did you mean "${known}"?`;
-    } else if (warned.size < 256 && !warned.has(key)) {
-      warned.add(key);
-      // deno-lint-ignore no-console -- there is no node, and so no log, here
-      console.warn(`mycnet: unknown option "${key}"`);
-    }
+    if (known !== key) return `unknown option "${key}"${known ? `, did you mean "${known}"?` : ""}`;
+    if (!rules[known](value)) return `invalid option "${key}"`;
   }
 }
 

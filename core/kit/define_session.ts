@@ -41,9 +41,9 @@ const partRules: OptionRules<AnyParts> = {
 
 const sessionMethodRules: OptionRules<StreamMethod & Omit<SessionMethods[string], "output">> = {
   ...methodRules,
-  readOnly: { ...option.delegated, toleratesMisspelling: true },
-  anyCopy: { ...option.delegated, toleratesMisspelling: true },
-  outsideEffects: { ...option.delegated, toleratesMisspelling: true },
+  readOnly: option.delegated,
+  anyCopy: option.delegated,
+  outsideEffects: option.delegated,
 };
 
 /** Handlers and client functions that are not methods of the definition. */

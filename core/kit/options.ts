@@ -2,7 +2,7 @@
 import { durationMs } from "../kernel/config.ts";
 import { MycnetError } from "../kernel/errors.ts";
 import type { Logger } from "../kernel/host.ts";
-import { nearest } from "../kernel/nearest.ts";
+import { didYouMean } from "../kernel/nearest.ts";
 import { unknownKey } from "../kernel/schema.ts";
 
 /** What one option accepts. `undefined` always counts as absent. */
@@ -10,8 +10,6 @@ export interface OptionRule {
   /** Completes the sentence "must be ...". */
   readonly expected: string;
   accepts(value: unknown): boolean;
-  /** A misspelling of the name gets only a warning, because earlier releases accepted it. */
-  readonly toleratesMisspelling?: boolean;
 }
 
 /** A rule for every option of `T`, so that the type checker notices a missing one. */
@@ -90,38 +88,28 @@ export const consoleWarnings: OptionWarnings = {
   log: { warn: (message, fields) => console.warn(`mycnet: ${message}`, fields) },
 };
 
-/** The most unknown options that one node warns about. */
-const maxWarnings = 256;
-/** By log: the unknown options that were reported, each with the known name that it resembles. */
-const warned = new WeakMap<object, Map<string, string | undefined>>();
-
-/**
- * Validates an options argument. An unknown key that resembles no known one only gets a warning,
- * once, because programs pass larger objects such as a handler's context.
- * @param method the name that the caller knows, such as `store.set`.
- * @throws `invalid_argument` for a malformed value or a misspelled name.
- */
+/** Like {@linkcode validateStrictly}, for options that may be absent. */
 export function validateOptions<T extends object>(
-  { log }: OptionWarnings,
+  _warnings: OptionWarnings,
   method: string,
   options: T | undefined,
   rules: NoInfer<OptionRules<T>>,
 ): void {
-  if (options === undefined) return;
-  const problem = findProblem(options, rules, (key) => {
-    return checkUnknown(log, method, key, options, rules);
-  });
-  if (problem !== undefined) throw invalidOption(method, problem);
+  if (options !== undefined) validateStrictly(method, options, rules);
 }
 
-/** Like {@linkcode validateOptions}, but refuses every unknown key. */
+/**
+ * Validates an options argument.
+ * @param method the name that the caller knows, such as `store.set`.
+ * @throws `code`, for a malformed value or an unknown name.
+ */
 export function validateStrictly<T extends object>(
   method: string,
   options: T,
   rules: NoInfer<OptionRules<T>>,
   code: "invalid_argument" | "config_invalid" = "invalid_argument",
 ): void {
-  const problem = findProblem(options, rules, (key) => unknownKey(key, Object.keys(rules)));
+  const problem = findProblem(options, rules);
   if (problem === undefined) return;
   if (code === "invalid_argument") throw invalidOption(method, problem);
   throw new MycnetError(code, `${method}: ${problem}`);
@@ -130,7 +118,6 @@ export function validateStrictly<T extends object>(
 function findProblem(
   options: unknown,
   rules: Readonly<Record<string, OptionRule>>,
-  onUnknown: (key: string) => string | undefined,
 ): string | undefined {
   if (typeof options !== "object" || options === null || Array.isArray(options)) {
     return "the options must be an object";
@@ -138,38 +125,17 @@ function findProblem(
   if (options instanceof AbortSignal) return "pass the signal as { signal }";
   for (const key of Object.keys(options)) {
     const value = (options as Record<string, unknown>)[key];
-    if (!Object.hasOwn(rules, key)) {
-      const problem = onUnknown(key);
-      if (problem !== undefined) return problem;
-    } else if (value !== undefined && !rules[key].accepts(value)) {
-      return `the option "${key}" must be ${rules[key].expected}`;
-    }
+    if (value === undefined) continue;
+    if (!Object.hasOwn(rules, key)) return unknownOption(key, Object.keys(rules));
+    if (!rules[key].accepts(value)) return `the option "${key}" must be ${rules[key].expected}`;
   }
   return undefined;
 }
 
-/** Returns the problem if the key is a misspelling; otherwise warns, once. */
-function checkUnknown(
-  log: OptionWarnings["log"],
-  method: string,
-  key: string,
-  options: object,
-  rules: Readonly<Record<string, OptionRule>>,
-): string | undefined {
-  if (Reflect.get(options, key) === undefined) return undefined;
-  const seen = warned.get(log) ?? new Map<string, string | undefined>();
-  const id = `${method} ${key}`;
-  const meant = seen.has(id)
-    ? seen.get(id)
-    : nearest(key.replace(/_?(ms|millis|seconds|secs)$/i, "") || key, Object.keys(rules));
-  // Next to the correct name, a similar one is part of a larger object.
-  const isMisspelled = meant !== undefined && !(meant in options);
-  const hint = isMisspelled ? `, did you mean "${meant}"?` : "";
-  if (isMisspelled && !rules[meant]?.toleratesMisspelling) return `unknown option "${key}"${hint}`;
-  if (seen.has(id) || seen.size >= maxWarnings) return undefined;
-  warned.set(log, seen.set(id, meant));
-  log.warn(`Ignoring an unknown option${hint}`, { method, option: key, known: Object.keys(rules) });
-  return undefined;
+/** Describes an unknown key. Durations take any unit, so `timeoutMs` stands for `timeout`. */
+function unknownOption(key: string, known: readonly string[]): string {
+  const hint = didYouMean(key.replace(/(?<=.)_?(ms|millis|seconds|secs)$/i, ""), known);
+  return hint === "" ? unknownKey(key, known) : `unknown key "${key}"${hint}`;
 }
 
 /** The error for a mistake in a call's arguments. */

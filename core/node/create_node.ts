@@ -78,7 +78,7 @@ export async function createNodeWith(
   const { host } = recorder;
   // Before any await, or an early rejection of `readyAfter` would be unhandled.
   const startup = new Startup(host, options.readyAfter);
-  const source = new ConfigSource(catalog, options, inOptions, host.log);
+  const source = new ConfigSource(catalog, options, inOptions);
   await source.findFile();
   const config = source.read(source.file);
   const prepared = { node: await catalog.prepare?.(config, source.baseDir, host, options.signal) };

@@ -61,8 +61,7 @@ export const extendedTests: readonly string[] = [
   "tests/integration/sessions/tickets_test.ts",
   // the life simulation
   "tests/integration/restarts/replacement_test.ts",
-  // surface_test.ts, and the other upgrade tests
-  "tests/upgrade/examples_test.ts",
+  // the other upgrade tests
   "tests/upgrade/reshard_test.ts",
   // the other simulations of their folders, and the life simulation
   "tests/simulation/poison/stored_work_test.ts",

@@ -1,10 +1,10 @@
 /** `mycnet plugins`: lists a node's plugins, with the kind of each and why it runs. */
 import type { NodeType } from "@mycnet/protocols/identity";
 import { resolve } from "node:path";
-import { codeOf, MycnetError, type PluginReason, textOf } from "../../../core/mod.ts";
+import { codeOf, MycnetError, type PluginReason } from "../../../core/mod.ts";
 import { AdminClient, adminOptions } from "../../admin_client.ts";
 import { type Command, type CommandContext, defineCommand } from "../../command.ts";
-import { exitCodes, printable } from "../../output.ts";
+import { exitCodes } from "../../output.ts";
 import type { ListedPlugin } from "../../runtime.ts";
 import { configOf } from "../../state_folder.ts";
 
@@ -64,20 +64,6 @@ async function configuredPlugins(
   return await runtime.plugins(file?.path, { id: options.node, type, stateDir });
 }
 
-/** Prints what a starting node would warn of, unless the command is about another machine. */
-async function warnOfFile({ io, out, options, runtime, positionals }: Context): Promise<void> {
-  if ((positionals[0] ?? options.admin ?? io.env("MYCNET_ADMIN")) !== undefined) return;
-  try {
-    const file = await configOf(io, options.config);
-    for (const it of file ? runtime.pluginWarnings(file) : []) {
-      out.note(`Warning: ${printable(it)}`);
-    }
-  } catch (error) {
-    // A running node can be listed although its file has become invalid.
-    out.note(`Warning: ${printable(textOf(error))}`);
-  }
-}
-
 export const plugins: Command = defineCommand({
   summary: "List a node's plugins, with the kind of each and why it runs.",
   usage: ["plugins [id] [options]"],
@@ -100,7 +86,6 @@ export const plugins: Command = defineCommand({
     const listed = (running ?? await configuredPlugins(context))
       .filter((it) => !internalIds.includes(it.id))
       .map(({ id, plugin, provides, reason }) => ({ id, plugin, kind: kindOf(provides), reason }));
-    await warnOfFile(context);
     if (out.json) {
       out.value({ isRunning: running !== undefined, plugins: listed });
       return exitCodes.ok;

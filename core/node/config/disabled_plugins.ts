@@ -1,25 +1,20 @@
-/**
- * Warns of a `false` in `mycnet.plugins` that disables nothing, because no plugin has that name.
- * Earlier releases accepted it, so it is not refused.
- */
-import { isRecord, type Logger, nearest } from "../../mod.ts";
+/** Refuses a `false` in `mycnet.plugins` that disables nothing, because no plugin has that name. */
+import { isRecord, MycnetError, nearest } from "../../mod.ts";
 import type { PluginCatalog } from "../catalog.ts";
 import type { MycnetConfig } from "./options.ts";
 import { choosesPlugin, idBesideNamesake } from "./presets.ts";
 
-/** The most instance ids that are remembered. Beyond it there are no more warnings. */
+/** The most instance ids that are remembered. Beyond it every id is accepted. */
 const maxIds = 1024;
 
 /** Checks the disabled plugins of one node's configurations. */
 export class DisabledPlugins {
   readonly #catalog: PluginCatalog;
-  readonly #log: Pick<Logger, "warn">;
-  /** The ids that need no warning: they have named an instance, or have had their warning. */
+  /** The ids that have named an instance, in any layer or earlier configuration. */
   readonly #known = new Set<string>();
 
-  constructor(catalog: PluginCatalog, log: Pick<Logger, "warn">) {
+  constructor(catalog: PluginCatalog) {
     this.#catalog = catalog;
-    this.#log = log;
   }
 
   /** Notes the instances of an unvalidated `mycnet` key, which a later layer may disable. */
@@ -30,7 +25,7 @@ export class DisabledPlugins {
     }
   }
 
-  /** Warns once of each disabled id that is neither a built-in plugin nor a known instance. */
+  /** @throws `config_invalid` for a disabled id that is neither a built-in plugin nor a known instance. */
   check(config: MycnetConfig): void {
     this.addLayer(config);
     const { builtIns } = this.#catalog;
@@ -40,18 +35,9 @@ export class DisabledPlugins {
     for (const [id, value] of Object.entries(config.plugins ?? {})) {
       if (value !== false || Object.hasOwn(builtIns, id) || besideNamesakes.includes(id)) continue;
       if (this.#known.has(id) || this.#known.size >= maxIds) continue;
-      this.#known.add(id);
-      this.#log.warn(this.#message(id), {
-        key: `mycnet.plugins.${id}`,
-        remedy: this.#remedy(id),
-      });
+      const message = `mycnet.plugins.${id}: there is no plugin "${id}" to disable`;
+      throw new MycnetError("config_invalid", message, { remedy: this.#remedy(id) });
     }
-  }
-
-  #message(id: string): string {
-    return Object.hasOwn(this.#catalog.builtIns, `mycnet.${id}`)
-      ? 'Ignoring false for a plugin whose name lacks "mycnet."'
-      : "Ignoring false for an unknown plugin";
   }
 
   #remedy(id: string): string {

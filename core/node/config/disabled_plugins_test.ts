@@ -4,33 +4,22 @@ import { createNode } from "../../../mod.ts";
 import { catalog } from "../../../plugins/catalog/mod.ts";
 import { DisabledPlugins } from "./disabled_plugins.ts";
 
-Deno.test("false for an unknown plugin gets one warning with its remedy", () => {
-  const remedies: unknown[] = [];
-  const disabled = new DisabledPlugins(catalog, { warn: (_, it) => remedies.push(it?.remedy) });
+Deno.test("false for an unknown plugin is refused, with a remedy", () => {
+  const disabled = new DisabledPlugins(catalog);
   disabled.check({ plugins: { lan: { use: "tcp" } } });
-  const names = ["suspects", "queues", "promethues", "nothing-alike", "quic", "lan"];
-  const plugins = Object.fromEntries(names.map((it) => [it, false]));
-  disabled.check({ plugins });
-  disabled.check({ plugins });
-  assert.deepEqual(remedies, [
-    'Did you mean "mycnet.suspects"?',
-    'Did you mean "mycnet.queues"?',
-    'Did you mean "prometheus"?',
-    "Remove the entry, or correct it: `mycnet schema` lists the names.",
-  ]);
+  disabled.check({ plugins: { lan: false, quic: false } });
+  const remedies = {
+    "queues": 'Did you mean "mycnet.queues"?',
+    "promethues": 'Did you mean "prometheus"?',
+    "nothing-alike": "Remove the entry, or correct it: `mycnet schema` lists the names.",
+  };
+  for (const [id, remedy] of Object.entries(remedies)) {
+    const check = () => disabled.check({ plugins: { [id]: false } });
+    assert.throws(check, { code: "config_invalid", remedy });
+  }
 });
 
-Deno.test("false for a built-in plugin's short name is not called unknown", () => {
-  const messages: string[] = [];
-  const disabled = new DisabledPlugins(catalog, { warn: (it) => messages.push(it) });
-  disabled.check({ plugins: { queues: false, promethues: false } });
-  assert.deepEqual(messages, [
-    'Ignoring false for a plugin whose name lacks "mycnet."',
-    "Ignoring false for an unknown plugin",
-  ]);
-});
-
-Deno.test("a node starts with the warning, and has none for an instance of its file", async () => {
+Deno.test("a program may disable an instance of its file, but no misspelt plugin", async () => {
   const folder = await Deno.makeTempDir();
   try {
     const config = join(folder, "deno.json");
@@ -39,13 +28,8 @@ Deno.test("a node starts with the warning, and has none for an instance of its f
       plugins: { identity: { insecure: true }, tls: false, admin: false, lan: { use: "tcp" } },
     };
     await Deno.writeTextFile(config, JSON.stringify({ mycnet }));
-    const keys: unknown[] = [];
-    await using _node = await createNode({
-      config,
-      plugins: { lan: false, suspects: false },
-      log: (_, message, fields) => void (/^Ignoring false/.test(message) && keys.push(fields.key)),
-    });
-    assert.deepEqual(keys, ["mycnet.plugins.suspects"]);
+    await assert.rejects(createNode({ config, plugins: { admn: false } }), /mycnet.plugins.admn/);
+    await using _node = await createNode({ config, plugins: { lan: false } });
   } finally {
     await Deno.remove(folder, { recursive: true });
   }

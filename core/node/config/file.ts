@@ -112,7 +112,7 @@ export async function readConfig(path: string): Promise<ConfigFile> {
 }
 
 /** Returns the nearest file with a `mycnet` key, from `folder` upward. */
-async function searchUpward(folder: string, log?: Host["log"]): Promise<ConfigFile | undefined> {
+async function searchUpward(folder: string): Promise<ConfigFile | undefined> {
   for (let at = resolve(folder);; at = dirname(at)) {
     for (const name of names) {
       const file = await loadConfigFile(join(at, name)).catch((error) => {
@@ -121,13 +121,11 @@ async function searchUpward(folder: string, log?: Host["log"]): Promise<ConfigFi
       });
       if (file === undefined) continue;
       if (file.value !== undefined) return file;
-      // Only a warning: the key may be another tool's, or renamed to turn it off.
-      const key = log && await misspeltKey(file);
+      const key = await misspeltKey(file);
       if (key === undefined) continue;
-      log?.warn('Ignoring a configuration key that looks like a misspelt "mycnet".', {
-        path: file.path,
-        key,
-        remedy: 'Rename it to "mycnet".',
+      const message = `${file.path}: unknown key ${JSON.stringify(key)}, did you mean "mycnet"?`;
+      throw new MycnetError("config_invalid", message, {
+        remedy: 'Rename it to "mycnet". To turn it off, give it a name that is not similar.',
       });
     }
     if (dirname(at) === at) return undefined;
@@ -138,14 +136,12 @@ async function searchUpward(folder: string, log?: Host["log"]): Promise<ConfigFi
  * Finds and reads the configuration, with its overlay.
  * @param given a path that overrides the search.
  * @param cwd where the search starts. Default: the working directory.
- * @param log gets a warning for each file that is passed over because its key is misspelt.
  */
 export async function findConfig(
   given: string | undefined,
   cwd: string = Deno.cwd(),
-  log?: Host["log"],
 ): Promise<ConfigFile | undefined> {
-  const file = await findBase(given, cwd, log);
+  const file = await findBase(given, cwd);
   const path = readEnvIfGranted("MYCNET_CONFIG_OVERLAY");
   if (!path) return file;
   const overlay = await readConfig(resolve(cwd, path));
@@ -170,13 +166,12 @@ function mergePatch(target: unknown, patch: unknown): unknown {
 async function findBase(
   given: string | undefined,
   cwd: string,
-  log?: Host["log"],
 ): Promise<ConfigFile | undefined> {
   const named = given ?? readEnvIfAllowed("MYCNET_CONFIG");
   if (named !== undefined) return await readConfig(resolve(cwd, named));
-  const found = await searchUpward(cwd, log);
+  const found = await searchUpward(cwd);
   if (found !== undefined || !Deno.build.standalone) return found;
-  return await searchUpward(dirname(fileURLToPath(Deno.mainModule)), log);
+  return await searchUpward(dirname(fileURLToPath(Deno.mainModule)));
 }
 
 // Watching: detects a changed file, or a `mycnet` key that was added to a nearer or first file.

@@ -59,16 +59,14 @@ Deno.test("upward, a file without a mycnet key is passed over, and deno.json com
 Deno.test("a misspelt mycnet key is named, whether its file is searched for or given", async () => {
   await inFolder(async (folder) => {
     const path = join(folder, "deno.json");
-    const named: unknown[] = [];
-    const log = {
-      ...createHost().log,
-      warn: (_: string, { key }: Record<string, unknown> = {}) => void named.push(key),
-    };
-    for (const key of ["mycent", "Mycnet", "imports", "lint"]) {
+    const findWith = async (key: string) => {
       await Deno.writeTextFile(path, `{ "${key}": {} } // A comment.`);
-      assert.equal(await findConfig(undefined, folder, log), undefined);
+      return await findConfig(undefined, folder);
+    };
+    for (const key of ["mycent", "Mycnet"]) {
+      await assert.rejects(findWith(key), { code: "config_invalid", message: new RegExp(key) });
     }
-    assert.deepEqual(named, ["mycent", "Mycnet"]);
+    for (const key of ["imports", "lint"]) assert.equal(await findWith(key), undefined);
     await Deno.writeTextFile(path, '{ "mycent": {} }');
     await assert.rejects(readConfig(path), { message: /no "mycnet" key; rename "mycent"$/ });
   });

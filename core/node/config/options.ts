@@ -75,7 +75,7 @@ export interface ProfileConfig {
   /** The minimum delivery guarantee for messages. */
   readonly reliability?: "best-effort" | "high" | "guaranteed";
   /** Algorithms in order of preference: `"zstd"`, `"lz4"`, `"snappy"`. Unknown names are skipped. */
-  readonly compressions?: readonly ("zstd" | "none" | string & Record<never, never>)[];
+  readonly compressions?: readonly ("zstd" | "lz4" | "snappy" | "none")[];
   /** How strictly a link validates incoming messages. A violation closes the link. */
   readonly validation?: "basic" | "standard" | "strict";
   /** Whether the link adapts with proposals from both ends, instead of from one. */

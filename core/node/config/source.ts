@@ -1,6 +1,6 @@
 /** Where a node's configuration comes from: a file, and the program's options over it. */
 import { dirname, resolve } from "node:path";
-import { type Logger, validateStrictly } from "../../mod.ts";
+import { validateStrictly } from "../../mod.ts";
 import type { PluginCatalog } from "../catalog.ts";
 import * as rules from "../option_rules.ts";
 import { DisabledPlugins } from "./disabled_plugins.ts";
@@ -27,15 +27,13 @@ export class ConfigSource {
   file: ConfigFile | undefined;
   readonly #options: NodeOptions;
   readonly #inOptions: MycnetConfig;
-  readonly #log: Logger;
 
   /** @param inOptions the result of {@linkcode declaredIn}. */
-  constructor(catalog: PluginCatalog, options: NodeOptions, inOptions: MycnetConfig, log: Logger) {
+  constructor(catalog: PluginCatalog, options: NodeOptions, inOptions: MycnetConfig) {
     this.cwd = options.cwd ?? Deno.cwd();
-    this.disabled = new DisabledPlugins(catalog, log);
+    this.disabled = new DisabledPlugins(catalog);
     this.#options = options;
     this.#inOptions = inOptions;
-    this.#log = log;
   }
 
   /** The folder against which that file's relative paths are resolved. */
@@ -54,7 +52,7 @@ export class ConfigSource {
   /** Looks for the file. Call it once, before the start. */
   async findFile(): Promise<void> {
     const { config } = this.#options;
-    if (config !== false) this.file = await findConfig(config, this.cwd, this.#log);
+    if (config !== false) this.file = await findConfig(config, this.cwd);
   }
 
   /** Returns a file's configuration, with the program's options merged over it. */

@@ -58,9 +58,9 @@ const override = z.lazy(() =>
       .describe("Minimum encryption level; high also signs messages. Links below it are refused."),
     compression: z.enum(["none", "low", "medium", "high"]).optional()
       .describe("Compression level."),
-    compressions: z.array(nonEmptyString(32)).max(8).optional()
+    compressions: z.array(z.enum(["zstd", ...blockCodecNames, "none"])).max(8).optional()
       .describe(
-        "Compression algorithms in order of preference: zstd, lz4, snappy or none. Other names are ignored.",
+        "Compression algorithms in order of preference.",
       ),
     transports: z.array(
       z.string().regex(/^[a-z][a-z0-9+.-]{0,31}$/, "must be a scheme, such as quic"),
@@ -109,18 +109,6 @@ const overridesSchema: z.ZodType<ProfileOverrides, ProfilesConfig> = z.partialRe
   }
 }) as unknown as z.ZodType<ProfileOverrides, ProfilesConfig>;
 
-function warnOfUnknownCompressions(profiles: ProfileOverrides, log: Logger): void {
-  const known = ["zstd", ...blockCodecNames, "none"];
-  for (const [pair, profile] of Object.entries(profiles)) {
-    const unknown = profile?.compressions?.filter((it) => !known.includes(it)) ?? [];
-    if (unknown.length === 0) continue;
-    log.warn(
-      `profiles.${pair}.compressions: only zstd, lz4, snappy and none are supported; other names are ignored.`,
-      { unknown },
-    );
-  }
-}
-
 function namedCodecs(profiles: ProfileOverrides): string[] {
   const named = Object.values(profiles).flatMap((it) => it?.compressions ?? []);
   return blockCodecNames.filter((it) => named.includes(it));
@@ -144,7 +132,6 @@ function profileSetter(
   let latest = settings.profiles;
   return async (profiles) => {
     latest = profiles;
-    warnOfUnknownCompressions(profiles, host.log);
     const isLoaded = namedCodecs(profiles).every((it) => blockCodec(it) !== undefined);
     if (!isLoaded) await loadCompressions(profiles, host.log);
     if (latest !== profiles) return;
@@ -407,7 +394,6 @@ export const settingsPlugin: Plugin<Settings> = definePlugin({
   },
   async setup(scope) {
     const { node, profiles } = scope.config;
-    warnOfUnknownCompressions(profiles, scope.host.log);
     await loadCompressions(profiles, scope.host.log);
     const fixed = await fixedSettingsOf(scope.config);
     const { stateDir } = fixed;

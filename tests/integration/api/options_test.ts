@@ -1,4 +1,4 @@
-/** Every public method refuses malformed and misspelled options, and warns once about others. */
+/** Every public method refuses malformed, misspelled and unknown options. */
 import assert from "node:assert/strict";
 import { z } from "zod";
 import { client as httpClient } from "../../../client/mod.ts";
@@ -19,22 +19,10 @@ const bytes = new Uint8Array(1);
 type Row = [string, "throws" | "rejects", (options: never) => unknown, object, string];
 
 Deno.test("public methods validate their options", async (t) => {
-  const warnings: unknown[] = [];
-  await using cluster = await createTestCluster(2, {
-    node: () => ({
-      log: (_level, message, fields) => {
-        if (message === "Ignoring an unknown option") warnings.push(fields.option);
-      },
-    }),
-  });
+  await using cluster = await createTestCluster(2);
   const [node, peer] = cluster.nodes;
   const client = node.client(echo);
   peer.handle("custom.a", () => bytes);
-  peer.handle("custom.relay", async (_, context) => {
-    await peer.send(node.id, "custom.a", bytes, context);
-    await peer.client(echo).say("x", { ...context });
-    return await peer.request(node.id, "custom.a", bytes, { ...context });
-  });
   node.handle("custom.a", () => bytes);
   peer.serve(echo, {
     say: (it) => it,
@@ -102,21 +90,25 @@ Deno.test("public methods validate their options", async (t) => {
     });
   }
 
-  await t.step("other keys get one warning", async () => {
-    for (let i = 0; i < 2; i++) await client.say("x", { colour: 1 } as never);
-    assert.deepEqual(warnings, ["colour"]);
-    await client.say("x", { timeout: 5000, timeoutMs: 5000 } as never);
-    await assert.rejects(client.say("x", { timeoutMs: 5000 } as never), /did you mean/);
+  await t.step("a name that resembles no option is refused too", async () => {
+    for (const [name, , call] of rows) {
+      await assert.rejects(async () => await call({ colour: 1 } as never), /"colour"/, name);
+    }
   });
 
-  await t.step("null, contexts and fences pass", async () => {
+  await t.step("a reason in place of its options bans no node", async () => {
+    const removing = node.cluster.remove(id, "maintenance" as never);
+    await assert.rejects(removing, { message: /the options must be an object/ });
+    await node.request(id, "custom.a", bytes);
+  });
+
+  await t.step("null, a call's context and fences pass", async () => {
     const nulls = { signal: null, priority: null, metadata: null } as never;
     await node.client(echo, null as never).say("x", nulls);
     await node.send(id, "custom.a", bytes, nulls);
     await http.say("x", nulls);
     await Promise.all(["a", "b"].map(client.say as (input: string) => Promise<string>));
     await client.relay("x");
-    await node.request(id, "custom.relay", bytes);
     await using lock = await node.lock("a", { signal: null } as never);
     await client.say("x", lock.fence);
     await node.request(id, "custom.a", bytes, lock.fence);

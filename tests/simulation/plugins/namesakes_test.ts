@@ -37,7 +37,6 @@ scenario("a simulated node keeps its presets beside namesakes", once, async (sim
   const { value: node } = await sim.node("a", simulatedNode({ plugins }));
   assert.deepEqual(ids.sort(), ["admin", "file"]);
   assert.ok(!node.plugins().some(({ plugin }) => plugin === "admin"));
-  assert.doesNotMatch(JSON.stringify(sim.logs), /Ignoring false/);
 });
 
 Deno.test("a test cluster keeps its presets beside namesakes", async () => {

@@ -90,9 +90,8 @@ scenario("a table refuses a condition of a kind that its field never has", once,
   ] as const;
   for (const [index, where] of right) assert.equal(await table.index(index, where).count(), 1);
 
-  // Programs of release 6 get an empty result, and may rely on it.
   const methods = { read: { input: z.void(), output: z.void() } };
-  const type = defineSession("old", { version: 1, shards: 1, state, indexes, methods });
+  const type = defineSession("person", { version: 1, shards: 1, state, indexes, methods });
   await node.host(type, { create: () => ada, read() {} }).whenReady();
-  assert.equal(await node.sessions(type).index("byEmail", { email: 5 }).count(), 0);
+  assert.throws(() => node.sessions(type).index("byEmail", { email: 5 }), refused(/"email" needs/));
 });

@@ -8,7 +8,6 @@ import {
   indexLimits,
   type IndexRange,
   invalidOption,
-  isTable,
   type OptionRules,
   type SessionDefinition,
   validateStrictly,
@@ -62,17 +61,13 @@ export function entriesFor(type: string, spec: IndexSpec, conditions: object): E
   return { signature, name, ...wanted, range, stateVersion, defaulted, unchangedSince };
 }
 
-/**
- * Like {@linkcode entriesFor}, for a program. A table also refuses a value of the wrong kind. Other
- * session types find nothing for it, on which existing programs may rely.
- */
+/** Like {@linkcode entriesFor}, for a program. It also refuses a value of the wrong kind. */
 export function declaredEntries(
   definition: SessionDefinition,
   spec: IndexSpec,
   conditions: object,
 ): EntriesInput {
   const entries = entriesFor(definition.name, spec, conditions);
-  if (!isTable(definition)) return entries;
   for (const [field, condition] of Object.entries(conditions)) {
     checkKinds(definition, spec, field, valuesOf(condition));
   }

@@ -149,8 +149,8 @@ Deno.test("lists and watches skip a record that does not match, and report it", 
   await Promise.all([all.return(), one.return()]);
 });
 
-Deno.test("malformed and misspelled options are refused, and other keys are logged once", async () => {
-  const { open, warnings } = setup();
+Deno.test("malformed, misspelled and unknown options are refused", async () => {
+  const { open } = setup();
   const store = open(z.int());
   const wrong = [{ expect: 3 }, { expect: new Map() }, { expected: {} }, { ttlMs: 5 }, { ttl: 0 }];
   for (const options of [...wrong, { under: Promise.resolve() }, { signal: true }, "5s"]) {
@@ -161,9 +161,9 @@ Deno.test("malformed and misspelled options are refused, and other keys are logg
   await assert.rejects(store.write([["k", 1]]), { code: "invalid_argument" });
   await assert.rejects(store.get(undefined), { message: /key/ });
   assert.deepEqual(await store.list(), []);
-  for (const value of [1, 2]) await store.write(new Map([["k", value]]), { colour: "red" });
+  await assert.rejects(store.set("k", 1, { colour: "red" }), { message: /unknown key "colour"/ });
+  await store.write(new Map([["k", 2]]));
   for (const options of [null, { signal: null }]) assert.equal(await store.get("k", options), 2);
-  assert.deepEqual(warnings, ["Ignoring an unknown option"]);
 });
 
 Deno.test("an update takes effect when the schema migrates the stored record", async () => {

@@ -49,10 +49,9 @@ export function runClient(
   const run = { name, id };
   const client: RunClient = shortLived<RunClient>({
     id,
-    async start(input, options) {
-      // Earlier releases ignored a second argument, so unknown options are not refused.
-      const { timeout, signal } = options ?? {};
-      validateStrictly("start", { timeout, signal }, waitRules);
+    async start(input, options = {}) {
+      validateStrictly("start", options, waitRules);
+      const { timeout, signal } = options;
       const idempotencyKey = connection.host.id();
       const send = (attempt: SessionCallOptions) =>
         connection.ask(run, "start", { input, version }, { ...attempt, signal });
