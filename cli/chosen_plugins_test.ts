@@ -25,13 +25,14 @@ Deno.test("a configuration without admin is named as the reason why no node answ
     assert.match(brought.err, /no node is running/);
   }));
 
-Deno.test("mycnet plugins warns of a false that switches nothing off", () =>
+Deno.test("mycnet plugins refuses a false that switches nothing off", () =>
   inFolder(async (folder) => {
-    const plugins = { defaults: false, locks: false };
-    const { code, err } = await runWith(folder, { plugins }, "plugins");
-    assert.equal(code, 0, err);
-    assert.match(err, /mycnet\.plugins\.defaults.*beside "plugins"/);
-    assert.match(err, /mycnet\.plugins\.locks.*Did you mean "mycnet\.locks"/);
+    const remedies = { defaults: /beside "plugins"/, locks: /Did you mean "mycnet\.locks"/ };
+    for (const [id, remedy] of Object.entries(remedies)) {
+      const { code, err } = await runWith(folder, { plugins: { [id]: false } }, "plugins");
+      assert.notEqual(code, 0);
+      assert.match(err, remedy);
+    }
   }));
 
 Deno.test("a node without views is named, and does not hold up the others", async () => {

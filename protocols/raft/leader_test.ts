@@ -271,13 +271,6 @@ Deno.test("a busy leader without a quorum steps down as soon as if it never idle
   assert.equal(leader.machine.role, "follower");
 });
 
-Deno.test("idle heartbeats are offered once a minute, and begin as soon as all accept", () => {
-  const leader = Leader.settled(idleConfig);
-  assert.deepEqual(idleRecipients(leader.beat(100)), [2, 3]);
-  leader.ackAll({ idle: true });
-  assert.deepEqual(idleRecipients(leader.wait()), [2, 3]);
-});
-
 Deno.test("a group is not idle while a follower lacks an entry", () => {
   const leader = Leader.settled(idleConfig);
   leader.propose();
@@ -285,11 +278,10 @@ Deno.test("a group is not idle while a follower lacks an entry", () => {
   assert.equal(leader.machine.isIdle, false);
 });
 
-Deno.test("a follower that reconnects must accept idle heartbeats again", () => {
+Deno.test("a broken connection ends idleness", () => {
   const leader = Leader.idle();
   leader.machine.handleDisconnected(2, leader.nowMs);
   assert.equal(leader.machine.isIdle, false);
-  assert.deepEqual(idleRecipients(leader.beat(30)), [2]);
 });
 
 Deno.test("a background read takes the place of an idle heartbeat", () => {

@@ -11,7 +11,6 @@ import {
   isAheadOfCopy,
   nextShardMembers,
   rankHostsEvenly,
-  rankHostsEvenly,
   ShardCopy,
   ShardLeader,
   shardOfKey,

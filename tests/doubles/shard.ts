@@ -63,9 +63,14 @@ export class FakeShard implements AsyncDisposable {
       shard: this.#options.number ?? 0,
       epoch: ++this.#epoch,
       lineage,
+      recovery: 0,
       signal: this.#ended.signal,
       append: (entry) => this.#append(entry),
+      reserve: () => false,
       committed: () => this.#committed(),
+      confirmed: () => this.#committed(),
+      diskShortage: () => undefined,
+      requestNewerHost: () => false,
     };
     const deadlines = new Deadlines(this.host);
     const { layout } = this.#options;

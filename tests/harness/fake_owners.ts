@@ -40,6 +40,7 @@ export class FakeOwners {
 
   constructor() {
     const routes: LogRoutes = {
+      term: () => undefined,
       shards: 1,
       shardOf: () => this.#owner === undefined ? undefined : 0,
       owner: () => this.#owner,
@@ -50,7 +51,7 @@ export class FakeOwners {
         return { [Symbol.dispose]: () => void this.#listeners.delete(listener) };
       },
     };
-    const log = { routes: () => routes } as unknown as ReplicationLog;
+    const log = { routes: () => routes, hosts: () => false } as unknown as ReplicationLog;
     this.plugin = providePlugin("fake-log", replicationLog, log);
   }
 

@@ -59,7 +59,7 @@ class FakeTree implements Tree {
       await Promise.resolve();
       this.#check(`list ${folder}`);
       const skipped = { ...none, links: 1 };
-      yield { entries: entries.slice(at, at + this.#pageNames), unfit: [], skipped };
+      yield { entries: entries.slice(at, at + this.#pageNames), unfit: [], skipped, links: [] };
     }
   }
 

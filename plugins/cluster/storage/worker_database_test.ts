@@ -33,9 +33,6 @@ Deno.test("the writes that share a transaction keep their own values", async () 
   ]);
   const values = (await file.read(select, [1, 6])).map((it) => it.data);
   assert.deepEqual(values, [filled(3, 1), 7, filled(100, 3), filled(10, 4), "text", null]);
-  let visited;
-  await file.visit(select, [1, 6], (rows) => visited = rows.map((it) => it.data));
-  assert.deepEqual(visited, values);
 });
 
 Deno.test("each lookup sees its own blobs, whatever their size and number", async () => {

@@ -402,7 +402,6 @@ Deno.test("a job is reported as overdue when coordination fails or hangs", async
     await host.advance(hourMs);
     assert.match(monitor.health().reason!, hangs ? /not responding/ : /no_quorum/);
     assert.deepEqual([...monitor.family.read()][0].labels, {
-      job: "nightly",
       cron_job: "nightly",
       reason: "overdue",
     });

@@ -103,7 +103,7 @@ Deno.test("public methods validate their options", async (t) => {
   });
 
   await t.step("null, a call's context and fences pass", async () => {
-    const nulls = { signal: null, priority: null, metadata: null } as never;
+    const nulls = { signal: null, priority: null } as never;
     await node.client(echo, null as never).say("x", nulls);
     await node.send(id, "custom.a", bytes, nulls);
     await http.say("x", nulls);

@@ -1,11 +1,11 @@
 /** Nodes whose handlers can kill their process, and a supervisor that restarts them. */
 import type { Node } from "../../../mod.ts";
 import {
-  type BuiltInStart,
   type CrashOptions,
   type SimNode,
   simulatedNode,
   type Simulation,
+  type StartNode,
 } from "../../../simulation.ts";
 
 /** The supervisor gives up after this many crashes, so that an endless loop ends its test. */
@@ -43,7 +43,7 @@ export class Supervised {
   /** Starts the hosts. */
   async start(program: (program: Program) => void): Promise<this> {
     const plain = this.#plain();
-    const start: BuiltInStart<Node> = async (host, context) => {
+    const start: StartNode<Node> = async (host, context) => {
       const node = await plain(host, context);
       program({ node, die: () => this.#kill(node.id), sleep: (ms) => host.sleep(ms) });
       return node;
@@ -65,7 +65,7 @@ export class Supervised {
     return this.#sim.logs.filter((it) => message.test(it.message)).map((it) => JSON.stringify(it));
   }
 
-  #plain(node = {}): BuiltInStart<Node> {
+  #plain(node = {}): StartNode<Node> {
     const { hosts, raft = false } = this.#options;
     const seeds = hosts.map((it) => `${it}:7000`);
     return simulatedNode({ node, plugins: { raft, static: { seeds } } });

@@ -1,7 +1,8 @@
 // A host answers reads from its own copies. The caller cannot tell, except by the speed.
 import assert from "node:assert/strict";
 import { z } from "zod";
-import { defineSession, defineTable, services } from "../../../mod.ts";
+import { defineSession, defineTable } from "../../../mod.ts";
+import { services } from "../../../plugin.ts";
 import { LocalReads } from "../../../plugins/data/replication_log/reads/local_reads.ts";
 import { scenario } from "../harness.ts";
 import { once, patient } from "../sessions/fixture.ts";
