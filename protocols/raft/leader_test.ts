@@ -64,7 +64,6 @@ class Leader extends ScriptedMember {
 }
 
 const recipients = (messages, type) => messages.filter((it) => it.type === type).map((it) => it.to);
-const idleRecipients = (messages) => messages.filter((it) => it.idle).map((it) => it.to);
 
 Deno.test("a new leader knows itself, and sends its next heartbeat one interval later", () => {
   const { machine, nowMs } = new Leader();

@@ -7,7 +7,7 @@ import { Client } from "./routes.ts";
 Deno.test("a download fails at once if the link is lost before the first byte", async () => {
   const host = fakeHost();
   const client = new Client({
-    policy: {},
+    policy: { allowAnswer: () => new DisposableStack() },
     host,
     messenger: { request: () => Promise.resolve(written({ bytes: 5 })) },
     bulk: { handle: () => new DisposableStack() },
