@@ -34,6 +34,8 @@ export interface SessionCall {
   readonly tableCaller?: TableCaller | undefined;
   /** Set by the host if the caller, or its gateway's client, may update a record, but not read it. */
   readonly hidesRecord?: boolean | undefined;
+  /** Set by the host for a gateway's call whose `authorize` function may have read the session. */
+  readonly permit?: Permit | undefined;
   /** For a table's `get`: further keys on the same host. The answer has a result for each key. */
   readonly otherKeys?: readonly string[] | undefined;
   /** Set by the host for such a read: how many bytes of states its answer may still take. */
@@ -42,6 +44,18 @@ export interface SessionCall {
   readonly after?: number | undefined;
   /** True if the client's next call to the key may be sent before this one is answered. */
   readonly isPipelined?: boolean | undefined;
+}
+
+/** The decision of an `authorize` function, which holds for one state of a session. */
+export interface Permit {
+  /** How long the decision took, in ms. */
+  readonly tookMs: number;
+  /** True if the decision holds for this encoded state, which is undefined without a session. */
+  covers(state: Uint8Array | undefined): boolean;
+  /** Has the function decide on the committed state. Never rejects: see `refusal`. */
+  renew(state: Uint8Array | undefined): Promise<void>;
+  /** Set once the function has refused the call, or has failed. */
+  readonly refusal: { readonly error: unknown } | undefined;
 }
 
 /** What the caller of a table's method says about its own schema. */
@@ -164,6 +178,8 @@ export interface SessionAdmission {
   isNewWork(method: string, call: SessionCall): boolean;
   /** True if an earlier attempt of the call has stored its result. */
   hasResult?(method: string, call: SessionCall): Promise<boolean>;
+  /** Returns the committed state of a key on this node. Absent for a type that has no states. */
+  stateOf?(key: string): Promise<Uint8Array | undefined>;
   /** Returns the id of the node that leads a key's shard, if that is known. */
   ownerOf?(key: string): string | undefined;
   /**

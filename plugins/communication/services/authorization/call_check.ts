@@ -74,9 +74,14 @@ export class CallCheck {
   async admit(call: CheckedCall, sent: unknown): Promise<SchemaResult<unknown>> {
     const parsed = await parseValue(this.#service.methods[this.#method].input, sent);
     if (parsed.issues !== undefined) throw inputError(parsed.issues);
-    const table = this.#service as AnyTable;
-    await this.#ask(call, this.isTableUpdate ? await parseChanges(table, sent) : parsed.value);
+    await this.admitParsed(call, sent, parsed.value);
     return parsed;
+  }
+
+  /** Like {@linkcode admit}, for an input that it has parsed. */
+  async admitParsed(call: CheckedCall, sent: unknown, parsed: unknown): Promise<void> {
+    const table = this.#service as AnyTable;
+    await this.#ask(call, this.isTableUpdate ? await parseChanges(table, sent) : parsed);
   }
 
   /** True if the client may not `get` the record, which an `update` would return. */

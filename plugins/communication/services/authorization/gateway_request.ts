@@ -10,17 +10,21 @@ import { Recheck, type RecheckedStream, undecided } from "../../../shared/calls/
 import { undeclaredFailure } from "../server/call_failures.ts";
 import { type IncomingCall, nothing, type ServedCallOwner } from "../server/incoming_call.ts";
 import { type CallCheck, lacksAuthorize } from "./call_check.ts";
+import { RuleRun } from "./rule_run.ts";
+import { refusedPermit, type SeenState, StatePermit } from "./state_permit.ts";
 
 /** Authorizes one request, and checks it again for as long as it streams. */
 export class GatewayRequest {
   readonly #call: IncomingCall;
   readonly #owner: ServedCallOwner;
+  readonly #rule: RuleRun;
   /** Set if the gateway has asked for rechecks. */
   recheck: Recheck | undefined;
 
   constructor(call: IncomingCall, owner: ServedCallOwner) {
     this.#call = call;
     this.#owner = owner;
+    this.#rule = new RuleRun(call);
   }
 
   /** Lets the call proceed, or answers it. */
@@ -28,7 +32,7 @@ export class GatewayRequest {
     const { check } = this.#call.method;
     if (check === undefined) this.#proceedUnchecked(input);
     else if (this.#call.terms?.isRecheck) this.#answerRecheck(check, input);
-    else runIn(this.#call, () => this.#authorize(check, input));
+    else runIn(this.#rule, () => this.#authorize(check, input));
   }
 
   /** Serves a request without `authorize`, if its gateway allows that. */
@@ -58,6 +62,11 @@ export class GatewayRequest {
   }
 
   async #authorize(check: CallCheck, input: unknown): Promise<void> {
+    const { sessionCall, method: { admission, streaming } } = this.#call;
+    const stateOf = streaming ? undefined : admission?.stateOf;
+    // The call itself will meet whatever keeps this node from reading the state.
+    const state = stateOf && await stateOf(sessionCall!.key).catch(() => null);
+    const sinceMs = this.#owner.clock.now();
     let parsed: SchemaResult<unknown> | undefined;
     try {
       parsed = await check.admit(this.#call, input).catch((refusal) => this.#allowRepeat(refusal));
@@ -69,7 +78,28 @@ export class GatewayRequest {
     }
     if (this.#call.over) return this.#call.finish();
     if (this.#call.terms?.recheckMs !== undefined) this.#recheckAsAdmitted(check, parsed);
-    this.#call.proceed(input, parsed);
+    if (stateOf !== undefined && this.#rule.hasMadeCalls && parsed && !parsed.issues) {
+      this.#bindToState(check, { sent: input, parsed: parsed.value }, state, sinceMs);
+    }
+    runIn(this.#call, () => this.#call.proceed(input, parsed));
+  }
+
+  /** Has the session's owner ask the function again if the call meets another state. */
+  #bindToState(
+    check: CallCheck,
+    input: { readonly sent: unknown; readonly parsed: unknown },
+    state: SeenState,
+    sinceMs: number,
+  ): void {
+    const sessionCall = { ...this.#call.sessionCall! };
+    const admitted = { metadata: this.#call.metadata, sessionCall };
+    const decide = async (): Promise<void> => {
+      await check.admitParsed(admitted, input.sent, input.parsed);
+      if (check.isTableUpdate && await check.hidesRecord(admitted)) sessionCall.hidesRecord = true;
+    };
+    const tookMs = this.#owner.clock.now() - sinceMs;
+    sessionCall.permit = new StatePermit(state, tookMs, () => runIn(this.#call, decide));
+    this.#call.sessionCall = sessionCall;
   }
 
   /** Middleware and the handler may go on to change the call's metadata and input. */
@@ -101,7 +131,7 @@ export class GatewayRequest {
     ) {
       throw refusal;
     }
-    this.#call.sessionCall = { ...sessionCall, refusal };
+    this.#call.sessionCall = { ...sessionCall, permit: refusedPermit(refusal) };
   }
 }
 

@@ -2,7 +2,13 @@
 import { createHash } from "node:crypto";
 import { sameBytes } from "@mycnet/protocols/bytes";
 import { decode, encode } from "@mycnet/protocols/codec";
-import { type Change, decodeRecord, idempotencyRow, recordRow } from "@mycnet/protocols/sessions";
+import {
+  type Change,
+  decodeRecord,
+  idempotencyRow,
+  recordRow,
+  type SessionRecord,
+} from "@mycnet/protocols/sessions";
 import {
   BackgroundCall,
   CallError,
@@ -35,6 +41,7 @@ import type { Subscriptions } from "../../shards/term/subscriptions.ts";
 import type { Term } from "../../shards/term/term.ts";
 import type { Staging } from "../../shards/transactions/staging.ts";
 import { type Admission, admitAll } from "./admission.ts";
+import { renewPermit } from "./permits.ts";
 import { GrowthCredit } from "./growth_credit.ts";
 import { decodeOutcome, encodeError, encodeResult } from "./stored_outcomes.ts";
 
@@ -69,14 +76,42 @@ export class Calls {
   /** Runs a call when its turn comes, and answers once its outcome is committed. */
   call(method: SessionMethod, input: unknown, context: SessionCallContext): Promise<unknown> {
     const term = this.#term;
-    const { key } = context.sessionCall;
+    const { key, permit } = context.sessionCall;
     const turn = term.locks.acquire(key);
     // A handler that may call others must not tell them about changes that could still be lost.
     const mustWait = (hasOutsideEffects(method) && term.isChanging(key)) ||
       (!method.isSynchronous && term.handlers.isMoving);
-    const isLater = turn !== undefined || mustWait || term.prefetch(key) !== undefined;
+    const isLater = turn !== undefined || mustWait || term.prefetch(key) !== undefined ||
+      permit?.covers(term.recordOf(key)?.state) === false;
     if (isLater) return this.#runLater(turn, method, input, context);
     return this.#runAndRelease(method, input, context);
+  }
+
+  /** Returns a committed record that a read may use, after its permit has become outdated. */
+  async permittedRecord(context: SessionCallContext): Promise<SessionRecord | undefined> {
+    const term = this.#term;
+    const { key, permit } = context.sessionCall;
+    await this.#lock(context);
+    await this.#renewPermit(context);
+    try {
+      if (permit?.refusal !== undefined) throw permit.refusal.error;
+      if (term.isChanging(key)) await term.answer(null);
+      return term.recordOf(key);
+    } finally {
+      term.locks.release(key);
+    }
+  }
+
+  #lock(context: SessionCallContext): Promise<void> | undefined {
+    const { key } = context.sessionCall;
+    const turn = this.#term.locks.acquire(key);
+    return turn && this.#awaitTurn(turn, key, context.deadline());
+  }
+
+  #renewPermit(context: SessionCallContext): Promise<void> {
+    const { key, permit } = context.sessionCall;
+    const relock = () => this.#lock(context);
+    return renewPermit({ host: this.#type.host, term: this.#term, key, relock }, permit!);
   }
 
   /** See `TransactionRunner.callInTransaction`. */
@@ -257,6 +292,7 @@ export class Calls {
     const { host } = this.#type;
     const arrivedMs = host.now();
     if (turn !== undefined) await this.#awaitTurn(turn, key, context.deadline());
+    if (context.sessionCall.permit !== undefined) await this.#renewPermit(context);
     try {
       const reading = term.prefetch(key);
       if (reading !== undefined) await reading;
@@ -336,8 +372,8 @@ export class Calls {
       this.#counters.duplicates++;
       return decodeOutcome(this.#type.name, earlier);
     }
-    if ("refusal" in context.sessionCall) throw context.sessionCall.refusal;
-    const { key } = context.sessionCall;
+    const { key, permit } = context.sessionCall;
+    if (permit?.refusal !== undefined) throw permit.refusal.error;
     const record = this.#term.recordOf(key);
     if (record !== undefined && record.state.length >= largeStateBytes) this.#saveForBackup(key);
     const effects = new Effects(record?.timers ?? []);

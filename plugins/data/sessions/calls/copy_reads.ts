@@ -68,6 +68,7 @@ export async function readCopy(
   if (found === undefined) throw reader.decline();
 
   const { record } = found;
+  if (context.sessionCall.permit?.covers(record?.state) === false) throw reader.decline();
   const effects = new Effects(record?.timers ?? []);
   const invocation = { key, method, input, call: context, record, effects };
   const run = new HandlerRun(type.host, context, context.ambient, chain);

@@ -28,7 +28,7 @@ export class Reads {
   /** Runs a call, and answers once the backups have confirmed that this node is the primary. */
   async call(method: SessionMethod, input: unknown, context: SessionCallContext): Promise<unknown> {
     const term = this.#term;
-    const { key } = context.sessionCall;
+    const { key, permit } = context.sessionCall;
     const reading = term.copy.prefetch(recordRow(key));
     if (reading !== undefined) {
       await reading;
@@ -46,7 +46,10 @@ export class Reads {
     let result: unknown;
     try {
       const stored = term.copy.get(recordRow(key));
-      const record = stored && viewRecord(stored);
+      let record = stored && viewRecord(stored);
+      if (permit?.covers(record?.state) === false) {
+        record = await this.#calls.permittedRecord(context);
+      }
       const effects = new Effects(record?.timers ?? []);
       const invocation = { key, method, input, call: context, record, effects };
       const outcome = this.#calls.run(invocation, context);

@@ -1,4 +1,5 @@
 /** A type on this node: its service, its replication log, and the shards between them. */
+import { recordRow, viewRecord } from "@mycnet/protocols/sessions";
 import { type HotKey, HotKeys } from "@mycnet/protocols/sessions";
 import {
   admissionKey,
@@ -304,6 +305,7 @@ export class HostedType implements StoredType, AsyncDisposable {
       getAtOnce: (key, mayWait) => this.#getAtOnce(key, mayWait),
       hasResult: async (method, call) =>
         await this.#primaryOf(call.key).runner.hasResult?.(method, call) ?? false,
+      ...!this.type.hasEngine && { stateOf: (key: string) => this.#stateOf(key) },
     };
     const handlers: Record<string, unknown> = { [admissionKey]: admission };
     for (const [method, { readOnly = false }] of Object.entries(this.type.definition.methods)) {
@@ -325,6 +327,14 @@ export class HostedType implements StoredType, AsyncDisposable {
       return isNeeded && term.primary.requestNewerHost();
     };
     return handlers;
+  }
+
+  async #stateOf(key: string): Promise<Uint8Array | undefined> {
+    const copy = this.#findShard(key)?.copy;
+    if (copy === undefined) throw notOwner("this node has no copy of the shard", false);
+    await copy.prefetch(recordRow(key));
+    const stored = copy.get(recordRow(key));
+    return stored && viewRecord(stored).state;
   }
 
   /** A retry gets its stored result, and a call to a former owner is sent on to the next. */

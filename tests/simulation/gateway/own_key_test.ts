@@ -1,0 +1,121 @@
+// An `authorize` function that reads its own key, while other requests change that key.
+import assert from "node:assert/strict";
+import { z } from "zod";
+import { defineService, defineTable, detached } from "../../../mod.ts";
+import { simulate, simulatedNode } from "../../../simulation.ts";
+import { asClient } from "../../../testing.ts";
+
+const pages = defineTable("page", {
+  state: z.object({ name: z.string(), owner: z.string(), likes: z.int().default(0) }),
+  shards: 1,
+  indexes: { byName: { on: ["name"] } },
+  methods: {
+    owner: { input: z.void(), output: z.string().optional(), readOnly: true },
+    ownerUnderLock: { input: z.void(), output: z.string().optional() },
+    like: { input: z.void(), output: z.void() },
+  },
+});
+const owners = defineService("owners", {
+  version: 1,
+  methods: { of: { input: z.string(), output: z.string().optional() } },
+});
+const handlers = {
+  owner: (_, { state }) => state.owner,
+  ownerUnderLock: (_, { state }) => state.owner,
+  like: (_, { state }) => void state.likes++,
+};
+
+const pause = (ms: number) => new Promise((resolve) => setTimeout(resolve, ms));
+const outcomeOf = (call) => call.then(() => "answered", (error) => error.code);
+const absent = (error) => error.code === "not_found" ? undefined : Promise.reject(error);
+
+/** The ways in which a rule can learn who owns a page. */
+const reads = {
+  get: async (node, key) => (await node.table(pages).get(key))?.owner,
+  getMany: async (node, key) => (await node.table(pages).getMany([key, "other"]))[0]?.owner,
+  method: (node, key) => node.session(pages, key).owner().catch(absent),
+  "locking method": (node, key) => node.session(pages, key).ownerUnderLock().catch(absent),
+  index: async (node, key) =>
+    (await node.sessions(pages).index("byName", { name: key }).page()).items[0]?.state.owner,
+  transaction: (node, key) =>
+    node.transaction(async (tx) => (await tx.table(pages).get(key))?.owner),
+  service: (node, key) => node.client(owners).of(key),
+  detached: (node, key) => detached(() => reads.get(node, key)),
+};
+
+function pageTest(title: string, body) {
+  Deno.test(title, () =>
+    simulate({ seed: 1, runs: 1, stopNodes: false }, async (sim) => {
+      const plugins = { file: {}, raft: { bootstrap: true } };
+      const { value: node } = await sim.node(
+        "a",
+        simulatedNode({ node: { type: "sclerotia" }, plugins }),
+      );
+      // One node sends its calls of a key in order, so Eve uses another.
+      const { value: other } = await sim.node(
+        "b",
+        simulatedNode({
+          node: { type: "rhizomorph" },
+          plugins: { static: { seeds: ["a:7000"] }, raft: {} },
+        }),
+      );
+      node.serve(owners, { of: (key) => reads.get(node, key) });
+      const rule = { runs: 0, read: reads.get, onRead: () => {} };
+      await node.host(pages, handlers, {
+        async authorize({ client, key }) {
+          rule.runs++;
+          const owner = await rule.read(node, key);
+          rule.onRead();
+          await pause(client.name === "eve" ? 100 : 5);
+          return owner === undefined || owner === client.name;
+        },
+      }).whenReady();
+      await sim.run(3000);
+      const as = (name: string, key: string) =>
+        asClient(name === "eve" ? other : node, { name }).session(pages, key);
+      await body({ node, rule, as });
+    }));
+}
+
+pageTest("a request does not overtake the owner's first write", async ({ node, rule, as }) => {
+  for (const [name, read] of Object.entries(reads)) {
+    rule.read = read;
+    for (const method of ["put", "get", "delete"]) {
+      const key = `${name} ${method}`;
+      const hasRead = new Promise((resolve) => rule.onRead = resolve);
+      const input = method === "put" ? { name: key, owner: "eve" } : undefined;
+      const byEve = outcomeOf(as("eve", key)[method](input));
+      assert.equal(await Promise.race([hasRead, byEve]), undefined, key);
+      await as("ada", key).put({ name: key, owner: "ada" });
+      assert.equal(await byEve, "permission_denied", key);
+      assert.equal((await node.table(pages).get(key)).owner, "ada", key);
+    }
+  }
+});
+
+pageTest("the calls of a key that keeps changing pass at the second try", async (it) => {
+  await it.node.table(pages).put("hot", { name: "hot", owner: "ada" });
+  let ticks = 0;
+  const tick = () => it.node.session(pages, "hot").like().then(() => ticks++);
+  const ticking = setInterval(tick, 2);
+  const page = it.as("ada", "hot");
+  await Promise.all(Array.from({ length: 40 }, (_, at) => at % 2 ? page.like() : page.get()));
+  clearInterval(ticking);
+  await tick();
+  assert.ok(it.rule.runs <= 80, `${it.rule.runs} runs`);
+  assert.equal((await it.node.table(pages).get("hot")).likes, ticks + 20);
+});
+
+pageTest("a rule that reads nothing from the cluster runs once", async ({ node, rule, as }) => {
+  await node.table(pages).put("hot", { name: "hot", owner: "ada" });
+  rule.read = () => "ada";
+  await Promise.all(Array.from({ length: 20 }, () => as("ada", "hot").like()));
+  assert.equal(rule.runs, 20);
+});
+
+pageTest("a rule that changes its key each time fails, and frees the key", async (it) => {
+  await it.node.table(pages).put("hot", { name: "hot", owner: "ada" });
+  it.rule.read = (node, key) => node.session(pages, key).like();
+  await assert.rejects(it.as("ada", "hot").delete(), { code: "conflict" });
+  assert.equal(await it.node.session(pages, "hot").ownerUnderLock(), "ada");
+});
