@@ -2,6 +2,11 @@
 import type { AuthenticatedClient, GatewayClient } from "../contracts/gateway.ts";
 
 const claimPrefix = "client.";
+/**
+ * A claim that is no string travels as JSON text. This key lists the claims that only look like
+ * that, such as the string "42". It is no `client.` key, so a digest of the claims leaves it out.
+ */
+const textClaimsKey = "client:text-claims";
 
 /** What a gateway demands of the server of one call. */
 export interface GatewayTerms {
@@ -18,11 +23,14 @@ export interface GatewayTerms {
 /** Returns the metadata that names a client. */
 export function clientMetadata({ name, claims }: GatewayClient): Record<string, string> {
   const metadata: Record<string, string> = { client: name };
+  const textClaims: string[] = [];
   for (const key in claims) {
-    const value: unknown = claims[key];
+    const value = claims[key];
     if (value === undefined) continue;
     metadata[claimPrefix + key] = typeof value === "string" ? value : JSON.stringify(value);
+    if (typeof value === "string" && decodeClaim(value) !== value) textClaims.push(key);
   }
+  if (textClaims.length > 0) metadata[textClaimsKey] = JSON.stringify(textClaims);
   return metadata;
 }
 
@@ -31,10 +39,48 @@ export function clientOf(
   metadata: Readonly<Record<string, string>>,
 ): AuthenticatedClient | undefined {
   if (metadata.client === undefined) return undefined;
+  const textClaims = decodeClaim(metadata[textClaimsKey] ?? "");
   // Without a prototype, a claim named by a user's input is not found by accident.
   const claims: Record<string, string> = Object.create(null);
-  for (const [key, value] of Object.entries(metadata)) {
-    if (key.startsWith(claimPrefix)) claims[key.slice(claimPrefix.length)] = value;
+  const typedClaims: Record<string, unknown> = Object.create(null);
+  for (const [key, text] of Object.entries(metadata)) {
+    if (!key.startsWith(claimPrefix)) continue;
+    const name = key.slice(claimPrefix.length);
+    const isText = Array.isArray(textClaims) && textClaims.includes(name);
+    const value = isText ? text : decodeClaim(text);
+    typedClaims[name] = value;
+    if (typeof value === "string" || typeof value === "number") claims[name] = text;
+    else if (value !== null) refuseAsText(claims, name, value);
   }
-  return { name: metadata.client, claims };
+  return { name: metadata.client, claims, typedClaims };
+}
+
+/** Returns the value other than a string that `JSON.stringify` has written, or else the text. */
+function decodeClaim(text: string): unknown {
+  if (!/^(?:[[{]|(?:true|false|null|-?\d[\d.e+-]*)$)/.test(text)) return text;
+  try {
+    const value: unknown = JSON.parse(text);
+    return JSON.stringify(value) === text ? value : text;
+  } catch {
+    return text;
+  }
+}
+
+/**
+ * As text, `false` is truthy and a list includes parts of its items. If the claim were absent
+ * instead, a rule such as `claims.banned !== "true"` would allow everyone.
+ */
+function refuseAsText(claims: object, name: string, value: unknown): void {
+  const type = Array.isArray(value)
+    ? "a list"
+    : value === Object(value)
+    ? "an object"
+    : "a boolean";
+  const message = `the claim "${name}" is ${type}, and no text: read it from client.typedClaims`;
+  Object.defineProperty(claims, name, {
+    enumerable: true,
+    get(): never {
+      throw new TypeError(message);
+    },
+  });
 }

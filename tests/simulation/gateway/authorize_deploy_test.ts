@@ -80,10 +80,11 @@ Deno.test("requireAuthorize refuses a name without a rule, and a start that the 
     await node.host(flow(2, z.int()), () => {}, { authorize: ({ input }) => input <= 100 })
       .whenReady();
     const ada = { name: "ada", claims: { role: "agent" } };
+    const described = { ...ada, typedClaims: ada.claims };
     const lax = asClient(node, ada, { requireAuthorize: false });
     const strict = asClient(node, ada);
     for (const request of [requests.call, requests.session]) {
-      assert.deepEqual(await request(lax, "k"), ada);
+      assert.deepEqual(await request(lax, "k"), described);
       await assert.rejects(async () => await request(strict, "k"), unchecked);
     }
     for (const input of [7, 5000]) {

@@ -1,0 +1,36 @@
+import assert from "node:assert/strict";
+import { clientMetadata, clientOf } from "./gateway_call.ts";
+
+const received = (claims) => clientOf(clientMetadata({ name: "ada", claims }))!;
+
+Deno.test("claims keep their types, also strings that look like JSON", () => {
+  const claims = {
+    admin: false,
+    roles: ["admin-trainee"],
+    address: { city: "Paris" },
+    level: -1.5e-7,
+    email: null,
+    role: "agent",
+    id: "42",
+    verified: "true",
+    nickname: "[1]",
+    broken: "{",
+  };
+  assert.deepEqual({ ...received(claims).typedClaims }, claims);
+});
+
+Deno.test("only strings and numbers can be read as text, and null is absent", () => {
+  const texts = { role: "agent", verified: "true", level: 9, email: null };
+  assert.deepEqual({ ...received(texts).claims }, { role: "agent", verified: "true", level: "9" });
+  for (const banned of [true, false, ["a"], { a: 1 }]) {
+    const { claims } = received({ banned });
+    assert.throws(() => claims.banned, /"banned" is .* client.typedClaims/);
+    assert.throws(() => ({ ...claims }), TypeError);
+  }
+});
+
+Deno.test("the claims of a gateway of release 9 get their types too", () => {
+  const client = clientOf({ "client": "ada", "client.admin": "false", "client.id": "007" })!;
+  assert.deepEqual({ ...client.typedClaims }, { admin: false, id: "007" });
+  assert.throws(() => client.claims.admin, TypeError);
+});
