@@ -11,17 +11,20 @@ export interface GatewayClient {
   /** The public services that it may call, each `"service"` or `"service/method"`. Default: all. */
   readonly services?: readonly string[] | undefined;
   /**
-   * Further attributes of the client, such as its tenant. `authorize` and handlers get them as
-   * `client.claims`, and middleware sees each as `metadata["client.<name>"]`.
+   * Further attributes of the client, such as its tenant, as JSON values. `authorize` and handlers
+   * get them with the client, and middleware sees each as the text `metadata["client.<name>"]`.
    */
-  readonly claims?: Readonly<Record<string, string>> | undefined;
+  readonly claims?: Readonly<Record<string, unknown>> | undefined;
   /** When the client's streams and uploads are closed, in ms since the epoch. Default: never. */
   readonly expiresAt?: number | undefined;
+  /** False keeps the function from running again for an open stream, as a single-use ticket needs. */
+  readonly recheck?: boolean | undefined;
 }
 
 /**
  * Authenticates a request within 5 s, without reading its body. Return undefined to defer to the
- * next function. Throw to reject the request with the error's `code`, or else `internal`.
+ * next function. Throw to reject the request with the error's `code`, or else `internal`. It runs
+ * again in each `recheckInterval` of a stream.
  */
 export type Authenticate = (
   request: Request,
@@ -31,8 +34,13 @@ export type Authenticate = (
 export interface AuthenticatedClient {
   /** Such as `jwt:<sub>`, `token:<name>` or `anonymous:<address>`. */
   readonly name: string;
-  /** The listed claims of its JWT, or those that a custom authenticator has returned. */
+  /**
+   * The listed claims of its JWT, or those that a custom authenticator has returned, as text. Reading
+   * a boolean, a list or an object here throws a `TypeError`.
+   */
   readonly claims: Readonly<Record<string, string | undefined>>;
+  /** The same claims, as the JSON values that they are. */
+  readonly typedClaims: Readonly<Record<string, unknown>>;
 }
 
 /** A request for any method. Its input has passed the method's schema. */
@@ -56,12 +64,12 @@ export interface PublicGateway {
   readonly address: string;
   /** True while it neither listens nor publishes anything, as in a new project. */
   readonly isUnused?: boolean;
-  /** Adds an authenticator for requests without a configured token or a JWT, until disposed. */
+  /** Adds an authenticator for requests without a configured token or a JWT of the issuer, until disposed. */
   use(authenticate: Authenticate): Disposable;
   /**
    * Answers a request that the application's own server has received, WebSockets included.
    *
-   * @param request The request as `Deno.serve` has made it. A path before `/services` is ignored.
+   * @param request The request as `Deno.serve` has made it. Its path starts with `basePath`.
    * @param info The second argument of the server's handler, which is `c.env` in Hono. Without it,
    * all clients appear to have one address.
    */
@@ -70,9 +78,10 @@ export interface PublicGateway {
     info?: { readonly remoteAddr?: { readonly transport?: string; readonly hostname?: string } },
   ) => Promise<Response>;
   /**
-   * Has the application answer the requests on the gateway's own port, except `/readyz`, until
-   * disposed. It passes those for services on to {@linkcode PublicGateway.fetch}.
-   * @throws `duplicate_handler`; `config_invalid` with `listen: false`.
+   * Has the application answer the requests on the gateway's own port, except `/readyz`, and the
+   * streams of its WebSockets, until disposed. It passes those for services on to
+   * {@linkcode PublicGateway.fetch}. With `listen: false`, it gets only the streams.
+   * @throws `duplicate_handler`.
    */
   serve(
     handler: (

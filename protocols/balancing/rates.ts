@@ -37,13 +37,23 @@ export class RateLimiter {
 
   /** Admits one request and returns 0, or returns how long the caller must wait, in ms. */
   take(caller: string, nowMs: number): number {
-    const fromMs = Math.max(nowMs, this.#spread.get(caller) ?? nowMs);
-    const waitMs = fromMs - nowMs - this.#aheadMs;
+    const waitMs = this.waitMs(caller, nowMs);
+    if (waitMs === 0) this.charge(caller, nowMs);
+    return waitMs;
+  }
+
+  /** Returns how long the caller must wait before its next request, in ms. It counts nothing. */
+  waitMs(caller: string, nowMs: number): number {
+    const waitMs = (this.#spread.get(caller) ?? nowMs) - nowMs - this.#aheadMs;
     // Less than a microsecond is a rounding error.
-    if (waitMs > 0.001) return waitMs;
+    return waitMs > 0.001 ? waitMs : 0;
+  }
+
+  /** Counts a request that has been served, even if it exceeds the rate. */
+  charge(caller: string, nowMs: number): void {
+    const fromMs = Math.max(nowMs, this.#spread.get(caller) ?? nowMs);
     this.#spread.set(caller, fromMs + this.#everyMs);
     if (this.#spread.size >= this.#sweepAt) this.#forget(nowMs);
-    return 0;
   }
 
   #forget(nowMs: number): void {

@@ -18,7 +18,6 @@ import {
   live,
   membership,
   metricFamilies,
-  MycnetError,
   nodeControl,
   nodesRemoved,
   peers,
@@ -49,6 +48,7 @@ import { ListedNames } from "./public/listed_names.ts";
 import { type Answer, connectionLimit, Listener, readKeyPair } from "./public/listener.ts";
 import { Mount } from "./public/mount.ts";
 import { Requests } from "./public/requests.ts";
+import type { Forward } from "./socket/forwarding.ts";
 import { checkRebind } from "../../shared/network/listening.ts";
 import { credentialHider } from "../../shared/certificates/private_files.ts";
 
@@ -261,10 +261,11 @@ const plugin: Plugin<PublicGateway> = definePlugin({
       isUnpublishedQueue,
     });
     const { control, control: { starting } } = scope.needs;
-    const requests = new Requests({ host, control, calls, access: () => access });
+    const forward: Forward = (...args) => mount.forward(...args);
+    const requests = new Requests({ host, control, calls, forward, access: () => access });
     contributeMetrics(scope, requests);
     scope.contribute(reloadGuards, guardOf(scope, calls, requests));
-    const mount = scope.lasting("mount", () => new Mount(host, requests));
+    const mount: Mount = scope.lasting("mount", () => new Mount(host, requests));
     const answer: Answer = (request, peer) => mount.answer(requests, request, peer);
     const listener = scope.own(openListener(scope, answer, starting));
     const { address } = listener;
@@ -293,12 +294,7 @@ const plugin: Plugin<PublicGateway> = definePlugin({
         return isUnused(access.config);
       },
       fetch: mount.fetch,
-      serve(handler) {
-        if (config.listen) return mount.serve(handler);
-        throw new MycnetError("config_invalid", "gateway.serve needs the gateway's own port", {
-          remedy: 'Remove "listen": false from plugins.public-gateway.',
-        });
-      },
+      serve: (handler) => mount.serve(handler),
       use(authenticate) {
         functions.add(authenticate);
         return { [Symbol.dispose]: () => void functions.delete(authenticate) };

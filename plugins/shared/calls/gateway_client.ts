@@ -1,6 +1,7 @@
 /** Tells a gateway client's retry from a call on behalf of someone else, by the call's metadata. */
 import { createHash } from "node:crypto";
-import { CallError, requestIdKey } from "../../../core/mod.ts";
+import { isDeepStrictEqual } from "node:util";
+import { CallError, clientMetadata, type GatewayClient, requestIdKey } from "../../../core/mod.ts";
 import { inputBytes } from "./keyed.ts";
 
 type Metadata = Readonly<Record<string, string>>;
@@ -24,13 +25,26 @@ export function claimsDigest(metadata: Metadata, depth: number): string | undefi
   if (depth > 0 || metadata.client === undefined) return undefined;
   // A program may use the key `client` for metadata of its own.
   if (metadata[requestIdKey] === undefined) return undefined;
-  const claims = Object.entries(metadata).filter(([name]) => lastingClaim.test(name));
-  return shortDigest(Object.fromEntries(claims));
+  return shortDigest(lastingClaims(metadata));
+}
+
+/** True if two descriptions of a client differ in no claim but a token's times and id. */
+export function hasSameClaims(a: GatewayClient, b: GatewayClient): boolean {
+  return isDeepStrictEqual(lastingClaims(clientMetadata(a)), lastingClaims(clientMetadata(b)));
+}
+
+function lastingClaims(metadata: Metadata): Metadata {
+  return Object.fromEntries(Object.entries(metadata).filter(([name]) => lastingClaim.test(name)));
+}
+
+/** True for a metadata key that describes a client, which only a gateway may set. */
+export function isClientKey(key: string): boolean {
+  return /^client([.:]|$)/.test(key);
 }
 
 /** Returns metadata without a client's name and claims. */
 export function withoutClient(metadata: Metadata): Metadata {
-  return Object.fromEntries(Object.entries(metadata).filter(([key]) => !/^client(\.|$)/.test(key)));
+  return Object.fromEntries(Object.entries(metadata).filter(([key]) => !isClientKey(key)));
 }
 
 /** Returns the refusal of a repeated key whose client's claims have changed. */

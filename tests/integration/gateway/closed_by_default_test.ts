@@ -138,6 +138,15 @@ Deno.test("with a rule, an anonymous user, another user and a signed-out user ge
   assert.deepEqual(await outcomesOf(it.base, "ada"), ["unauthenticated"]);
 });
 
+Deno.test("signing out ends every kind of stream, over HTTP and a WebSocket", async () => {
+  await using it = await publish(onlyAda, { recheckInterval: 200 });
+  const streams = [false, true].flatMap((over) => Object.values(streamsOf(it.base, "ada", over)))
+    .map((open) => open()[Symbol.asyncIterator]());
+  for (const stream of streams) assert.equal((await stream.next()).done, false);
+  it.signedIn.delete("ada");
+  await Promise.all(streams.map((it) => assert.rejects(it.next(), { code: "unauthenticated" })));
+});
+
 Deno.test("anonymous opens a service's method without a rule, and nothing else", async () => {
   await using it = await publish({}, { anonymous: ["desk/feed", "room", "note", "order"] });
   assert.deepEqual(await listed(it.base, "bob"), ["desk/feed"]);

@@ -75,6 +75,7 @@ import { CallHeaders, type MutableOptions, type OptionHeaders } from "./call_opt
 import { type MethodRoute, Routes } from "./routes.ts";
 import { Catalog, type PublishedMethod } from "./catalog.ts";
 import { checkTransport } from "./transport_check.ts";
+import { keepAuthenticated } from "./reauthentication.ts";
 import { Feeds } from "./feeds.ts";
 import { openServiceStream, ResponseStream, type StreamRequest } from "./response_stream.ts";
 import { sessionKey, subscribeInput } from "./sessions.ts";
@@ -116,6 +117,8 @@ export interface Caller {
    * @throws if its credentials have expired or were revoked.
    */
   renewed(): Caller | Promise<Caller>;
+  /** Runs the application's authenticator again. @throws unless that gives the same client. */
+  readonly reauthenticate?: (() => Promise<void>) | undefined;
 }
 
 /**
@@ -490,6 +493,9 @@ export class HttpCalls implements AsyncDisposable {
       // Its server has no rule to ask again, so a change of the configuration has to end it.
       if (!wasStrict && !service.authorizes && isStrict()) throw closedNameError(service.name);
     });
+    const { reauthenticate: check, settings } = caller;
+    const limitMs = settings?.recheckInterval;
+    if (check && limitMs) keepAuthenticated(this.#host, this.#log, call, { check, limitMs });
   }
 
   /**

@@ -8,6 +8,7 @@
  * rest with `closed` at its drain timeout. A stream declared `endless` would never finish, so it is
  * ended at its next pause, and its reader can reconnect elsewhere.
  */
+import type { Recheck } from "../../../shared/calls/recheck.ts";
 import { jsonTextResponse } from "../../../shared/http/problem.ts";
 import {
   IntrusiveSet,
@@ -79,6 +80,8 @@ export class InFlightCall implements IntrusiveSetMember {
   isOverSocket = false;
   /** True once it counts against `maxStreams` instead of `maxCalls`. */
   countsAsStream = false;
+  /** The repeated runs of its authenticator, which end with it. */
+  recheck: Recheck | undefined;
   readonly #deadlines: Deadlines;
   #step: Step | undefined;
   readonly #abort = new AbortController();
@@ -173,15 +176,18 @@ export class InFlightCall implements IntrusiveSetMember {
   keepWhile(allowed: () => Promise<void>): void {
     let isPending = false;
     const passed = (): void => void (isPending = false);
-    const failed = (error: unknown): void => {
-      this.#abort.abort(error);
-      this.finish(); // Its client may not be reading.
-    };
+    const failed = (error: unknown): void => this.refuse(error);
     this.#checking = this.#checks.add(() => {
       if (isPending) return;
       isPending = true;
       allowed().then(passed, failed);
     });
+  }
+
+  /** Aborts the call with an error, because its client has lost access. */
+  refuse(error: unknown): void {
+    this.#abort.abort(error);
+    this.finish(); // Its client may not be reading.
   }
 
   /** Aborts the call. */
@@ -250,6 +256,7 @@ export class InFlightCall implements IntrusiveSetMember {
   #stopChecking(): void {
     this.#checking?.[Symbol.dispose]();
     this.#checking = undefined;
+    this.recheck?.[Symbol.dispose]();
   }
 }
 

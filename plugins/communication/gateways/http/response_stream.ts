@@ -74,6 +74,11 @@ export class ResponseStream {
   async next(): Promise<StreamItem | undefined> {
     this.#call.quietSinceMs = this.#host.now();
     const item = await this.#items.next();
+    const paused = this.#call.recheck?.paused;
+    if (paused !== undefined) {
+      await paused;
+      this.signal.throwIfAborted();
+    }
     this.#call.quietSinceMs = undefined;
     return item;
   }
@@ -90,6 +95,12 @@ export class ResponseStream {
     this.#items.close();
   }
 
+  /** Ends a stream that nobody will read. */
+  cancel(): void {
+    this.#call.end("cancelled", "the client disconnected");
+    this.finish();
+  }
+
   /** Returns the HTTP response that sends the stream, and finishes it. */
   asServerSentEvents(): Response {
     const body = eventStream(this.#host, {
@@ -98,10 +109,7 @@ export class ResponseStream {
         return { done: item === undefined, frame: item?.frame(this.encoding) };
       },
       problem: (error) => this.problem(error),
-      finished: (clientGone) => {
-        if (clientGone) this.#call.end("cancelled", "the client disconnected");
-        this.finish();
-      },
+      finished: (clientGone) => clientGone ? this.cancel() : this.finish(),
     });
     return new Response(body, { headers: eventHeaders });
   }

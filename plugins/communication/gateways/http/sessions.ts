@@ -10,7 +10,12 @@ import { invalidFields } from "../../../shared/http/body.ts";
 function parameter(url: string, field: string): string | undefined {
   const at = url.indexOf("?");
   if (at < 0) return undefined;
-  const given = url.slice(at + 1).split("&").filter((it) => it.startsWith(`${field}=`));
+  const query = url.slice(at + 1);
+  // Middleware would take `%6Bey=a&key=b` for a request for "a".
+  if (/(^|&)[^&=]*%/.test(query)) {
+    throw invalidFields([{ field: "query", message: "must not have a percent-encoded name" }]);
+  }
+  const given = query.split("&").filter((it) => it === field || it.startsWith(`${field}=`));
   if (given.length > 1) throw invalidFields([{ field, message: "must be given only once" }]);
   try {
     return given[0] && decodeURIComponent(given[0].slice(field.length + 1).replaceAll("+", " "));

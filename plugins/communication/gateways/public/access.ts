@@ -10,10 +10,9 @@
  *   order. A client without credentials is anonymous and named by its address.
  * - The client is within its rate limit.
  *
- * A streaming client is checked again periodically, which is cheap for a token. A JWT is verified
- * again only if the issuer's configuration has changed. A function is never called twice, because
- * its credentials may be single-use. Such clients stay valid until `expiresAt`, or until the
- * function is disposed.
+ * A streaming client is checked again every second, which is cheap for a token. A JWT is verified
+ * again only if the issuer's configuration has changed. A function may read a database, so it runs
+ * again only once in each `recheckInterval`, and never for credentials that it calls single-use.
  *
  * Handlers trust metadata, so a client may set only the listed keys, and the gateway sets the
  * client's identity. Clients cannot choose the node, priority or attempts.
@@ -22,13 +21,13 @@ import { RateLimiter } from "@mycnet/protocols/balancing";
 import { isIP } from "node:net";
 import { isDeepStrictEqual } from "node:util";
 import { covers } from "../../../shared/calls/closed_names.ts";
+import { hasSameClaims } from "../../../shared/calls/gateway_client.ts";
 import { invalidFields } from "../../../shared/http/body.ts";
 import { hostCheck } from "../../../shared/http/server.ts";
 import {
   type Authenticate,
   CallError,
   clientMetadata,
-  FairShareQuota,
   type GatewayClient,
   type Host,
   MycnetError,
@@ -37,12 +36,11 @@ import {
 } from "../../../../core/mod.ts";
 import { callOptions, type MutableOptions, type OptionHeaders } from "../http/call_options.ts";
 import type { Caller } from "../http/calls.ts";
+import { permissionsChanged } from "../http/reauthentication.ts";
+import { type Authentication, Authenticators } from "./authenticators.ts";
 import type { Config } from "./config.ts";
-import { jwtClients, Tokens, unauthenticated } from "./credentials.ts";
+import { Tokens, unauthenticated } from "./credentials.ts";
 import { isFromForeignPage } from "./cross_origin.ts";
-
-/** The timeout for authentication, in ms. */
-const authenticationMs = 5000;
 
 const reservedOptions = ["node", "priority", "attempts"] as const;
 
@@ -57,12 +55,8 @@ export interface Peer {
   readonly keepBusy?: () => void;
   /** Makes the connection limiter close the connection. */
   readonly drop?: () => void;
-}
-
-/** A client, and the method that authenticated it. */
-interface Authentication {
-  readonly client: GatewayClient;
-  readonly by: "token" | "jwt" | "nobody" | Authenticate;
+  /** True if the application has passed the request on. */
+  readonly isMounted?: boolean;
 }
 
 /** Authenticates, authorizes and rate-limits requests to the public gateway. */
@@ -72,23 +66,18 @@ export class Access {
   successor: Access | undefined;
   readonly #host: Host;
   readonly #config: Config;
-  readonly #jwt: readonly Authenticate[];
-  readonly #authenticators: ReadonlySet<Authenticate>;
+  readonly #authenticators: Authenticators;
   readonly #checkHost: (request: Request) => void;
   readonly #rate: RateLimiter;
-  /** Requests that are being authenticated, by client address. */
-  readonly #authenticating: FairShareQuota;
 
   /** @param own the application's authentication functions, which can change at any time. */
   constructor(host: Host, baseDir: string, config: Config, own: ReadonlySet<Authenticate>) {
     this.tokens = new Tokens(host, baseDir, config.tokens);
     this.#host = host;
     this.#config = config;
-    this.#jwt = config.jwt === undefined ? [] : [jwtClients(host, config.jwt)];
-    this.#authenticators = own;
+    this.#authenticators = new Authenticators(host, config, own);
     this.#checkHost = hostCheck(parseHostPort(config.bindAddress).host, config.allowedHosts);
     this.#rate = new RateLimiter(config.rate);
-    this.#authenticating = new FairShareQuota(config.maxCalls);
   }
 
   /** The configuration by which it decides. */
@@ -118,7 +107,7 @@ export class Access {
   #refuseForgery(request: Request): void {
     const { credentials, origins } = this.#config;
     const isAtRisk = credentials ||
-      (this.#authenticators.size > 0 && request.headers.has("cookie"));
+      (this.#authenticators.functions.size > 0 && request.headers.has("cookie"));
     if (!isAtRisk || !isFromForeignPage(request, origins)) return;
     throw new MycnetError(
       "permission_denied",
@@ -142,7 +131,7 @@ export class Access {
     const client = await this.tokens.clientOf(request, nowMs);
     const known: Authentication = client !== undefined
       ? { client, by: "token" }
-      : await this.#ask(request, peer) ?? { client: this.#anonymous(request, peer), by: "nobody" };
+      : await this.#recognize(request, peer);
     this.#limitRate(known.client, nowMs);
     return this.#caller(known, request);
   }
@@ -182,53 +171,54 @@ export class Access {
       },
       options: (headers) => this.#options(headers, client),
       renewed: () => this.#renewed(known, request, this.#config),
+      reauthenticate: typeof known.by === "function" && client.recheck !== false
+        ? this.#reauthenticate.bind(this, known.by, client, request)
+        : undefined,
     };
   }
 
   /** @param was the configuration under which the client was authenticated. */
   async #renewed(known: Authentication, request: Request, was: Config): Promise<Caller> {
     if (this.successor !== undefined) return await this.successor.#renewed(known, request, was);
-    const { by, client: { name, expiresAt = Infinity } } = known;
-    if (expiresAt <= this.#host.wallTime()) throw unauthenticated("the credentials have expired");
+    const { by, client: { name } } = known;
+    this.#checkExpiry(known.client);
     let client: GatewayClient | undefined = known.client;
     if (by === "token") client = await this.tokens.clientOf(request, this.#host.now());
     else if (by === "nobody") client = { name, services: this.#config.anonymous };
-    else if (by !== "jwt") client = this.#authenticators.has(by) ? client : undefined;
-    else if (!isDeepStrictEqual(was.jwt, this.#config.jwt)) client = await this.#jwt[0]?.(request);
+    else if (by !== "jwt") client = this.#authenticators.functions.has(by) ? client : undefined;
+    else if (!isDeepStrictEqual(was.jwt, this.#config.jwt)) {
+      client = await this.#authenticators.jwt?.(request);
+    }
     if (client?.name !== name) throw unauthenticated("the credentials were revoked");
     return this.#caller({ client, by }, request);
   }
 
-  /**
-   * Tries the asynchronous authenticators. A call that never settles keeps its slot, which bounds
-   * such calls.
-   */
-  async #ask(request: Request, peer: Peer): Promise<Authentication | undefined> {
-    if (this.#jwt.length + this.#authenticators.size === 0) return undefined;
-    const address = this.#addressOf(request, peer);
-    if (!this.#authenticating.take(address)) {
-      throw new MycnetError("overloaded", "too many requests are waiting for authentication");
-    }
-    const first = async (): Promise<Authentication | undefined> => {
-      for (const authenticate of [...this.#jwt, ...this.#authenticators]) {
-        const client = await authenticate(request);
-        const by = this.#jwt.includes(authenticate) ? "jwt" : authenticate;
-        if (typeof client?.name === "string") return { client, by };
-      }
-    };
-    const { promise, resolve, reject } = Promise.withResolvers<Authentication | undefined>();
-    using _limit = this.#host.after(authenticationMs, () => {
-      reject(new MycnetError("timeout", "authentication timed out"));
-    });
-    first().finally(() => this.#authenticating.give(address)).then(resolve, reject);
-    return await promise;
+  #checkExpiry({ expiresAt = Infinity }: GatewayClient): void {
+    if (expiresAt <= this.#host.wallTime()) throw unauthenticated("the credentials have expired");
   }
 
-  #anonymous(request: Request, peer: Peer): GatewayClient {
+  /** Asks the function that has recognized a client whether it still does. */
+  async #reauthenticate(by: Authenticate, was: GatewayClient, request: Request): Promise<void> {
+    const client = await this.#authenticators.recheck(by, request, was.name);
+    if (client?.name !== was.name) throw unauthenticated("the credentials were revoked");
+    this.#checkExpiry(client);
+    if (hasSameClaims(client, was) && isDeepStrictEqual(client.services, was.services)) return;
+    // Its server has the claims with which the stream was opened.
+    throw new MycnetError("closed", `the permissions of ${was.name} have changed`, {
+      remedy: "Open the stream again.",
+      details: permissionsChanged,
+    });
+  }
+
+  /** Returns the client that an authenticator recognizes, or else an anonymous one. */
+  async #recognize(request: Request, peer: Peer): Promise<Authentication> {
+    const address = this.#addressOf(request, peer);
+    const known = await this.#authenticators.recognize(request, address);
+    if (known !== undefined) return known;
     const { anonymous: services } = this.#config;
     if (request.headers.has("authorization")) throw unauthenticated("unknown token");
     if (services.length === 0) throw unauthenticated("no token was presented");
-    return { name: `anonymous:${this.#addressOf(request, peer)}`, services };
+    return { client: { name: `anonymous:${address}`, services }, by: "nobody" };
   }
 
   /**

@@ -9,6 +9,7 @@ import {
   requiredDuration,
 } from "../../../../core/mod.ts";
 import { covers } from "../../../shared/calls/closed_names.ts";
+import { isClientKey } from "../../../shared/calls/gateway_client.ts";
 import { recheckLimits } from "../../../shared/calls/recheck.ts";
 import { limitsConfig } from "../http/limits.ts";
 
@@ -64,7 +65,7 @@ const jwt = z.strictObject({
   keys: z.array(z.looseObject({ kty: z.enum(["RSA", "EC", "OKP"]) })).min(1).optional()
     .describe("The issuer's public keys as JWKs, as an alternative to jwksUrl."),
   claims: z.array(z.string().min(1)).max(16).default([])
-    .describe("Claims passed to handlers in the call metadata as `client.<claim>`."),
+    .describe("The claims that `authorize` and handlers get with the client."),
   services: names.optional().describe(
     "The public services that these credentials may call. Default: all.",
   ),
@@ -80,6 +81,9 @@ export const config = z.strictObject({
     "Open the port. Set it to false if your own server listens on bindAddress, and passes " +
       "requests to the gateway's `fetch`.",
   ),
+  basePath: z.string().regex(/^(\/|(\/[\w~-][\w.~-]*)+)$/, 'must be a path such as "/api", or "/"')
+    .default("/api")
+    .describe("The path under which your application passes requests to the gateway's `fetch`."),
   tls: z.strictObject({
     certPath: z.string().describe("Path of the certificate and its chain (PEM)."),
     keyPath: z.string().describe("Path of the certificate's private key (PEM)."),
@@ -114,7 +118,8 @@ export const config = z.strictObject({
   ),
   recheckInterval: z.union([requiredDuration(recheckLimits), z.literal(false)]).prefault("30s")
     .describe(
-      "The time within which an open stream ends once `authorize` refuses it; false for never.",
+      "The time within which an open stream ends once its authenticator or `authorize` refuses " +
+        "it; false for never.",
     ),
   tokens: z.record(z.string().min(1).max(64), token).default({})
     .describe("Bearer tokens, by client name."),
@@ -122,7 +127,7 @@ export const config = z.strictObject({
     "Accept JSON Web Tokens from an issuer. Tokens must have `sub` and `exp` claims.",
   ),
   metadata: z.array(
-    z.string().refine((it) => !/^client(\.|$)/.test(it), "is reserved for the gateway"),
+    z.string().refine((it) => !isClientKey(it), "is reserved for the gateway"),
   ).max(32).default([]).describe("Metadata keys that clients may set."),
   webSocket: z.lazy(() =>
     z.union([

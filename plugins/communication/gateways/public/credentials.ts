@@ -133,6 +133,15 @@ async function verify(
   }
 }
 
+/** Returns a token's unverified `iss`. Undefined if it is no JWT, as an API key with dots is not. */
+function statedIssuer(jose: Jose, token: string): string | undefined {
+  try {
+    return jose.decodeJwt(token).iss;
+  } catch {
+    return undefined;
+  }
+}
+
 /** True if a key that the issuer has published since the last fetch could verify the token. */
 function mayNeedNewKey(jose: Jose, token: string, error: unknown): boolean {
   return error instanceof jose.errors.JWKSNoMatchingKey ||
@@ -142,7 +151,8 @@ function mayNeedNewKey(jose: Jose, token: string, error: unknown): boolean {
 
 /**
  * Accepts the JSON Web Tokens of one issuer, as RFC 8725 advises: signed by one of its public keys,
- * for this audience, with a subject and an expiry. jose is loaded for the first token.
+ * for this audience, with a subject and an expiry. It leaves other issuers' tokens to the next
+ * authenticator. jose is loaded for the first token.
  */
 export function jwtClients(host: Host, config: NonNullable<Config["jwt"]>): Authenticate {
   const { issuer, audience, jwksUrl, claims, services } = config;
@@ -154,6 +164,7 @@ export function jwtClients(host: Host, config: NonNullable<Config["jwt"]>): Auth
     const token = bearerToken(request.headers);
     if (token?.split(".").length !== 3) return undefined;
     const jose = await (library ??= import("jose"));
+    if (statedIssuer(jose, token) !== issuer) return undefined;
     if (jwksUrl === undefined) local ??= jose.createLocalJWKSet({ keys: config.keys! });
     else remote ??= new IssuerKeys(host, jwksUrl, jose.createLocalJWKSet);
     const currentDate = new Date(host.wallTime());
@@ -183,8 +194,7 @@ export function jwtClients(host: Host, config: NonNullable<Config["jwt"]>): Auth
       throw unauthenticated('invalid JWT: "sub" must be a non-empty string');
     }
     const expiresAt = (payload.exp! + clockTolerance) * 1000;
-    const passed = Object.entries(payload).filter(([name]) => claims.includes(name))
-      .map(([name, value]) => [name, typeof value === "string" ? value : JSON.stringify(value)]);
+    const passed = Object.entries(payload).filter(([name]) => claims.includes(name));
     return { name: `jwt:${payload.sub}`, services, claims: Object.fromEntries(passed), expiresAt };
   };
 }

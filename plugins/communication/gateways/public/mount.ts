@@ -1,4 +1,9 @@
-/** Lets the gateway and the application's routes share a port, whichever of them owns it. */
+/**
+ * Lets the gateway and the application's routes share a port, whichever of them owns it.
+ *
+ * The application's middleware may guard a method by its path. So a method has exactly one URL, and
+ * each stream of a WebSocket passes through the application as a request for that URL.
+ */
 import {
   errorFields,
   type Host,
@@ -9,11 +14,17 @@ import {
 } from "../../../../core/mod.ts";
 import { problemOf, problemResponse } from "../../../shared/http/problem.ts";
 import { pathOf } from "../http/routes.ts";
-import { isHandshake } from "../socket/messages.ts";
+import type { Forward } from "../socket/forwarding.ts";
+import { isHandshake, needsHttp } from "../socket/messages.ts";
 import type { Peer } from "./access.ts";
 import type { Requests } from "./requests.ts";
 
 type Handler = Parameters<PublicGateway["serve"]>[0];
+
+/** Marks the request of a socket's stream. Unlike its identity, a header survives a copy. */
+const streamHeader = "x-mycnet-stream";
+/** The gateway's paths. No name needs percent-encoding, which would give it further spellings. */
+const ownPath = /^\/(readyz|services(\/|(\/[A-Za-z][\w.-]*){0,2}))$/;
 
 /** Passes requests to the running gateway. It outlives a restart of the plugin, as the server does. */
 export class Mount {
@@ -23,9 +34,13 @@ export class Mount {
   #handler: Handler | undefined;
   /** The senders of the requests that the gateway's own port has passed to the handler. */
   readonly #peers = new WeakMap<Request, Peer>();
+  /** The answers to the streams that are passing through the handler, by their random ids. */
+  readonly #streams = new Map<string, Parameters<Forward>[2]>();
+  readonly #host: Host;
   readonly #log: RateLimitedLogger;
 
   constructor(host: Host, requests: Requests) {
+    this.#host = host;
     this.#log = new RateLimitedLogger(host);
     this.#requests = requests;
   }
@@ -47,7 +62,7 @@ export class Mount {
   /** See `PublicGateway.serve`. */
   serve(handler: Handler): Disposable {
     if (this.#handler !== undefined) {
-      throw new MycnetError("duplicate_handler", "the gateway's port already has a handler");
+      throw new MycnetError("duplicate_handler", "the gateway already has a handler");
     }
     this.#handler = handler;
     const registration = new DisposableStack();
@@ -62,6 +77,32 @@ export class Mount {
       return requests.answer(request, peer);
     }
     this.#peers.set(request, peer);
+    return this.#handle(handler, request, peer);
+  }
+
+  /** See `Forward`. A socket on the gateway's own port needs no handler. */
+  readonly forward: Forward = async (request, peer, answer) => {
+    const handler = this.#handler;
+    if (handler === undefined) {
+      return peer.isMounted ? new Response(null, { status: 404 }) : await answer(request);
+    }
+    const id = this.#host.id();
+    const mounted = withPath(request, this.#requests.basePath + pathOf(request.url));
+    mounted.headers.set(streamHeader, id);
+    // A copy may have lost the signal.
+    this.#streams.set(id, (passed) => {
+      const own = new Request(passed, { signal: request.signal });
+      own.headers.delete(streamHeader);
+      return answer(own);
+    });
+    try {
+      return await this.#handle(handler, mounted, { remoteAddr: peer.remoteAddr });
+    } finally {
+      this.#streams.delete(id);
+    }
+  };
+
+  #handle(handler: Handler, request: Request, peer: Peer): Promise<Response> {
     return inCleanContext(() => Promise.try(handler, request, peer)).catch((error) => {
       this.#log.say("error", "The handler of the gateway's port failed", errorFields(error));
       return problemResponse(problemOf(undefined));
@@ -78,24 +119,67 @@ export class Mount {
       );
       return Promise.reject(error);
     }
-    // That port is open only while the gateway can answer.
-    const peer = this.#peers.get(request);
-    if (peer !== undefined) return this.#requests.answer(withoutPrefix(request), peer);
-    const hostname = info?.remoteAddr?.hostname ?? "unknown";
-    const closed = this.#state === "running"
-      ? undefined
-      : new MycnetError("closed", `the gateway is ${this.#state}`);
-    return this.#requests.answer(withoutPrefix(request), { remoteAddr: { hostname } }, closed);
+    const sender = this.#peers.get(request);
+    const peer: Peer = {
+      remoteAddr: sender?.remoteAddr ?? { hostname: info?.remoteAddr?.hostname ?? "unknown" },
+      keepBusy: sender?.keepBusy,
+      drop: sender?.drop,
+      isMounted: true,
+    };
+    const path = this.#ownPathOf(request);
+    if (path === undefined) return this.#requests.answer(request, peer, this.#notFound(request));
+    // Deno upgrades only the request that it has made, and a handshake's path is not read.
+    const isKept = isHandshake(request) || this.#requests.basePath === "";
+    const own = isKept ? request : withPath(request, path);
+    const answer = this.#takeStream(request);
+    if (answer !== undefined) return answer(own);
+    // The gateway's own port is open only while it can answer.
+    const isClosed = sender === undefined && this.#state !== "running";
+    const refusal = isClosed
+      ? new MycnetError("closed", `the gateway is ${this.#state}`)
+      : this.#socketRefusal(request);
+    return this.#requests.answer(own, peer, refusal);
   };
+
+  /** Returns a request's path without `basePath`, if it is one of the gateway's. */
+  #ownPathOf({ url }: Request): string | undefined {
+    const { basePath } = this.#requests;
+    const path = pathOf(url);
+    if (path === "/readyz") return path;
+    if (!path.startsWith(basePath) || url.includes("#")) return undefined;
+    const own = path.slice(basePath.length);
+    return ownPath.test(own) ? own : undefined;
+  }
+
+  #notFound({ url }: Request): MycnetError {
+    const { basePath } = this.#requests;
+    const remedy = "If the gateway is mounted under another path, set its `basePath`.";
+    if (url.includes("/services/")) {
+      const line = "The gateway's `fetch` got a request for a path that it does not answer.";
+      this.#log.say("warn", line, { path: pathOf(url).slice(0, 200), basePath, remedy });
+    }
+    return new MycnetError("not_found", `write ${basePath}/services/{name}/{method}`, { remedy });
+  }
+
+  /** Returns the answer to a socket's stream, once. */
+  #takeStream({ headers }: Request): Parameters<Forward>[2] | undefined {
+    const id = this.#streams.size > 0 ? headers.get(streamHeader) : null;
+    if (id === null) return undefined;
+    const answer = this.#streams.get(id);
+    this.#streams.delete(id);
+    return answer;
+  }
+
+  #socketRefusal(request: Request): MycnetError | undefined {
+    if (this.#handler !== undefined || !isHandshake(request)) return undefined;
+    const remedy = "Pass the handler to gateway.serve. Until then, streams use server-sent events.";
+    return needsHttp("a WebSocket's streams would bypass the application's handler", remedy);
+  }
 }
 
-/** Removes the path under which the gateway is mounted, such as `/api`. */
-function withoutPrefix(request: Request): Request {
-  const start = pathOf(request.url).search(/\/services(\/|$)|\/readyz$/);
-  // Deno upgrades only the request that it has made, and a handshake's path is not read.
-  if (start <= 0 || isHandshake(request)) return request;
+function withPath(request: Request, path: string): Request {
   const url = new URL(request.url);
-  url.pathname = pathOf(request.url).slice(start);
+  url.pathname = path;
   const { method, headers, body, signal } = request;
   return new Request(url, { method, headers, body, signal });
 }

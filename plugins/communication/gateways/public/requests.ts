@@ -12,6 +12,7 @@ import { isInternal, problemOf, problemResponse } from "../../../shared/http/pro
 import { isServing } from "../../../shared/node/readiness.ts";
 import type { HttpCalls } from "../http/calls.ts";
 import { pathOf } from "../http/routes.ts";
+import type { Forward } from "../socket/forwarding.ts";
 import { cookieDigest } from "../socket/handshake.ts";
 import { isHandshake } from "../socket/messages.ts";
 import { Sockets } from "../socket/sockets.ts";
@@ -23,6 +24,7 @@ interface RequestsDependencies {
   readonly host: Host;
   readonly control: NodeControl;
   readonly calls: HttpCalls;
+  readonly forward: Forward;
   access(): Access;
 }
 
@@ -45,14 +47,20 @@ export class Requests {
     });
   }
 
+  /** The path under which the application mounts the gateway. Empty for the root. */
+  get basePath(): string {
+    const { basePath } = this.#deps.access().config;
+    return basePath === "/" ? "" : basePath;
+  }
+
   /**
    * Answers a request. Never rejects.
-   * @param closed the error to answer with, if the gateway takes no requests now.
+   * @param closed the error to answer with, if the gateway does not take the request.
    */
-  readonly answer = async (request: Request, peer: Peer, closed?: Error): Promise<Response> => {
+  readonly answer = async (request: Request, peer: Peer, refusal?: Error): Promise<Response> => {
     const { host, control, calls, access } = this.#deps;
     if (request.method !== "POST" && pathOf(request.url) === "/readyz") {
-      const serving = closed === undefined && isServing(control);
+      const serving = refusal === undefined && isServing(control);
       return new Response(null, { status: serving ? 200 : 503 });
     }
     const requestId = host.id();
@@ -61,7 +69,7 @@ export class Requests {
     const wantsSocket = isHandshake(request);
     try {
       origin = access().originOf(request);
-      if (closed !== undefined && request.method !== "OPTIONS") throw closed;
+      if (refusal !== undefined && request.method !== "OPTIONS") throw refusal;
       if (wantsSocket) return await this.sockets.accept(request, peer);
       if (request.method === "OPTIONS") response = preflight(request);
       else if (request.method === "GET" && request.url.endsWith("/services/?cookies")) {

@@ -8,9 +8,12 @@ export const subprotocol = "mycnet.v1";
 /** The longest JSON text of a request's head, in characters. */
 export const maxHeadLength: number = 16 * 1024;
 
+/** A URL parser leaves such a path as it is, so that it cannot reach the application's own routes. */
+const streamPath = /^\/services(\/\w[^/\\?#\s]*){2}(\?[^#]*)?$/;
+
 const head = z.lazy(() =>
   z.object({
-    path: z.string().regex(/^\/services\/[^/?#]+\/[^/?#]+(\?[^#]*)?$/),
+    path: z.string().regex(streamPath),
     headers: z.record(z.string(), z.string()).default({}),
     cookies: z.boolean().default(false),
   })

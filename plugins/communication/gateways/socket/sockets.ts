@@ -24,6 +24,7 @@ import { StreamQuota } from "../http/stream_quota.ts";
 import type { Access, Peer } from "../public/access.ts";
 import type { Config } from "../public/config.ts";
 import { Connection, type Opening } from "./connection.ts";
+import { type Answered, type Forward, openThrough } from "./forwarding.ts";
 import { Handshake } from "./handshake.ts";
 import { firstHead, type Head, subprotocol } from "./messages.ts";
 
@@ -31,6 +32,8 @@ import { firstHead, type Head, subprotocol } from "./messages.ts";
 const closingMs = 1000;
 /** The total length of the requests that have no answer yet, in characters. */
 const maxUnansweredLength = 64 * 1024 * 1024;
+/** The first stream is authenticated again if it opens later than this after the handshake, in ms. */
+const maxFirstDelayMs = 5000;
 /** The refusals that happen although everything is set up correctly. */
 const routineCodes: readonly unknown[] = ["unauthenticated", "rate_limited", "closed"];
 
@@ -38,6 +41,7 @@ const routineCodes: readonly unknown[] = ["unauthenticated", "rate_limited", "cl
 interface SocketsDependencies {
   readonly host: Host;
   readonly calls: HttpCalls;
+  readonly forward: Forward;
   access(): Access;
   config(): Config;
   /** Returns the response for a request that was not admitted. */
@@ -46,12 +50,19 @@ interface SocketsDependencies {
   count(status: number): void;
 }
 
+/** The request that a handshake has authenticated. */
+interface FirstRequest {
+  readonly request: Request;
+  readonly caller: Caller;
+  readonly atMs: number;
+}
+
 /** The origin of one socket's requests. */
 interface SocketClient {
   readonly handshake: Handshake;
   readonly peer: Peer;
-  /** The request that the handshake has authenticated, until the first stream is opened. */
-  first: { readonly head: Head; readonly caller: Caller } | undefined;
+  /** Set until the first stream is opened. */
+  first: FirstRequest | undefined;
 }
 
 /** Accepts WebSockets, and closes them when the gateway stops. */
@@ -78,19 +89,24 @@ export class Sockets {
   }
 
   /** Answers a handshake whose origin has been checked. @throws as `Access.callerOf`. */
-  async accept(request: Request, { remoteAddr, keepBusy, drop }: Peer): Promise<Response> {
+  async accept(
+    request: Request,
+    { remoteAddr, keepBusy, drop, isMounted }: Peer,
+  ): Promise<Response> {
     const { host, access, config } = this.#deps;
-    const peer = { remoteAddr };
+    const peer = { remoteAddr, isMounted };
     const head = firstHead(request);
     const handshake = new Handshake(request);
-    const caller = await access().callerOf(handshake.request(head, config()), peer);
+    const named = handshake.request(head, config());
+    const caller = await access().callerOf(named, peer);
     if (!this.#quota.fits(caller.name)) {
       throw new MycnetError("overloaded", `${this.#quota.total} WebSockets are already open`);
     }
     const { socket, response } = upgrade(request);
     this.#quota.hold(caller.name);
     keepBusy?.();
-    const client: SocketClient = { handshake, peer, first: { head, caller } };
+    const first = { request: named, caller, atMs: host.now() };
+    const client: SocketClient = { handshake, peer, first };
     const closed = Promise.withResolvers<void>();
     const connection = new Connection(socket, {
       host,
@@ -142,29 +158,67 @@ export class Sockets {
     body: string | null | undefined,
     signal: AbortSignal,
   ): Promise<Opening> {
-    const { host, calls, access, config, refusal, count } = this.#deps;
+    const { host, forward, config, count } = this.#deps;
     const requestId = host.id();
-    const { first } = client;
+    const { first, handshake, peer } = client;
     client.first = undefined;
-    let stream: ResponseStream | undefined;
-    let response: Response;
+    let answered: Answered;
     try {
-      const request = client.handshake.request(head, config(), body, signal);
+      const request = handshake.request(head, config(), body, signal);
+      answered = await openThrough(
+        (answer) => forward(request, peer, answer),
+        (passed) => this.#answer(passed, peer, first, requestId),
+        requestId,
+      );
+    } catch (error) {
+      answered = await this.#refused(error, requestId);
+    }
+    count(answered.status);
+    return answered;
+  }
+
+  async #answer(
+    request: Request,
+    peer: Peer,
+    first: FirstRequest | undefined,
+    requestId: string,
+  ): Promise<Answered> {
+    const { calls, access } = this.#deps;
+    try {
       access().originOf(request); // The configuration may have changed since the handshake.
-      const caller = first !== undefined && isDeepStrictEqual(first.head, head)
-        ? await first.caller.renewed()
-        : await access().callerOf(request, client.peer);
+      const caller = first !== undefined && isSameRequest(first.request, request)
+        ? await this.#firstCaller(first)
+        : await access().callerOf(request, peer);
+      let stream: ResponseStream | undefined;
       const takeStream = (it: ResponseStream) => void (stream = it);
       const overSocket = { ...caller, hasJustArrived: false, takeStream };
-      response = await calls.answer(request, overSocket, requestId);
+      const response = await calls.answer(request, overSocket, requestId);
+      if (stream !== undefined) return { requestId, stream, status: response.status };
+      return await asRefusal(response, requestId);
     } catch (error) {
-      if (codeOf(error) === "not_acceptable") this.logRefusal(error);
-      response = refusal(error, requestId);
+      return await this.#refused(error, requestId);
     }
-    count(response.status);
-    if (stream !== undefined) return { requestId, stream };
-    return { requestId, refusal: (await response.text()).trimEnd() };
   }
+
+  async #firstCaller({ caller, atMs }: FirstRequest): Promise<Caller> {
+    if (this.#deps.host.now() - atMs > maxFirstDelayMs) await caller.reauthenticate?.();
+    return await caller.renewed();
+  }
+
+  #refused(error: unknown, requestId: string): Promise<Answered> {
+    if (codeOf(error) === "not_acceptable") this.logRefusal(error);
+    return asRefusal(this.#deps.refusal(error, requestId), requestId);
+  }
+}
+
+async function asRefusal(response: Response, requestId: string): Promise<Answered> {
+  return { requestId, status: response.status, refusal: (await response.text()).trimEnd() };
+}
+
+/** True if an authenticator cannot tell two requests apart, except by the length of their bodies. */
+function isSameRequest(a: Request, b: Request): boolean {
+  const headersOf = (it: Request) => [...it.headers].filter(([name]) => name !== "content-length");
+  return a.url === b.url && isDeepStrictEqual(headersOf(a), headersOf(b));
 }
 
 /** @throws `invalid_argument`. */
