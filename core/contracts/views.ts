@@ -234,6 +234,11 @@ export interface Views {
       readonly request?: string | undefined;
     },
   ): AsyncIterable<LogLine>;
+  /**
+   * Returns these views as a token with the scope `read` sees them: without logs, users' keys and
+   * errors, or the settings of users' plugins.
+   */
+  withoutUserData(): Views;
 }
 
 /** The capability token of {@linkcode Views}. Every node has a provider. */

@@ -29,7 +29,11 @@ export type PluginsConfig = Readonly<Record<string, DeclaredPlugin>>;
 
 /** Loaders of the built-in plugins by name, each a literal `import()`. */
 export type BuiltIns = Readonly<
-  Record<string, () => Promise<{ readonly default: Plugin<unknown> }>>
+  Record<string, {
+    (): Promise<{ readonly default: Plugin<unknown> }>;
+    /** True for a program's own plugin, which a configuration names as it does a built-in one. */
+    readonly isOwn?: boolean;
+  }>
 >;
 
 /** Options of {@linkcode resolveDeclaration}. */

@@ -74,6 +74,7 @@ export async function createNodeWith(
     options.logLevel,
     // Only a running node gets overrides, so `assembly` exists by then.
     (it) => assembly.configurator.override(it),
+    Object.keys(catalog.builtIns).filter((name) => !catalog.builtIns[name].isOwn),
   );
   const { host } = recorder;
   // Before any await, or an early rejection of `readyAfter` would be unhandled.

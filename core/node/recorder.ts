@@ -60,6 +60,8 @@ export class Recorder {
    */
   level: LogLevel | undefined;
   config: ConfigView = { declared: {}, running: {}, changes: [] };
+  /** The plugins in `config` that are not users' own. */
+  readonly builtInNames: readonly string[];
   /** Applies an override. If that fails, it rejects like a reload and nothing changes. */
   readonly set: (override: Override) => Promise<unknown>;
   #overrides: Overrides = new Map();
@@ -69,7 +71,13 @@ export class Recorder {
   /** A lost server causes thousands of retry events, which must not evict the event of the loss. */
   readonly #repeats = new RateLimiter({ perSecond: 1, burst: 5 });
 
-  constructor(host: Host, level: LogLevel | undefined, set: Recorder["set"]) {
+  constructor(
+    host: Host,
+    level: LogLevel | undefined,
+    set: Recorder["set"],
+    builtInNames: readonly string[] = [],
+  ) {
+    this.builtInNames = builtInNames;
     this.level = level;
     this.set = set;
     this.events = new History(host.wallTime(), historyLength);

@@ -43,7 +43,10 @@ export class Resolver {
     for (const it of own) rows.set(it.name, { load: () => Promise.resolve({ default: it }) });
     this.#rows = rows;
     this.builtIns = Object.fromEntries(
-      Array.from(this.#rows, ([name, { load }]) => [name, lazyModule(load)]),
+      Array.from(this.#rows, ([name, { load }]) => {
+        const isOwn = own.some((it) => it.name === name);
+        return [name, Object.assign(lazyModule(load), { isOwn })];
+      }),
     );
   }
 

@@ -21,6 +21,11 @@ interface Problem {
   readonly atMs: number;
 }
 
+/** Names a value by its store. Health names no key. */
+function labelOf(subject: string): string {
+  return `a value of the store "${subject.split("/", 1)[0]}"`;
+}
+
 /** Reports why this node's values differ from other nodes' when gossip cannot repair them. */
 export class Divergence implements Disposable {
   readonly #spores: Spores;
@@ -38,7 +43,8 @@ export class Divergence implements Disposable {
         this.#full = { reason: problem, atMs: host.now() };
       }
       if (isFault || !key.startsWith("store/") || !(check in remedies)) return;
-      const problem = `this node refuses ${key} from ${from} (${reason}): ${remedies[check]}`;
+      const value = labelOf(key.slice("store/".length));
+      const problem = `this node refuses ${value} from ${from} (${reason}): ${remedies[check]}`;
       this.#refused = { key, reason: problem, atMs: host.now() };
     }));
     this.#stop.use(host.on(sporeChanged, ({ held: { spore: { key, kind, clock } } }) => {
@@ -74,7 +80,7 @@ export class Divergence implements Disposable {
     for (const { spore: { kind, subject, clock } } of table.tier("latent").values()) {
       if (kind !== "store" || clock <= limit) continue;
       const minutes = Math.round((clock / 1000 - wallMs) / 60_000);
-      return `the value ${subject} has a timestamp ${minutes} minutes ahead of this machine's ` +
+      return `${labelOf(subject)} has a timestamp ${minutes} minutes ahead of this machine's ` +
         "clock: correct the clock or, if it is right, write the value again on this node";
     }
     this.#latest = limit;

@@ -56,9 +56,10 @@ export function sporeRoutes(
     }),
     typedRoute("GET", `${path}/explain`, {
       summary: "Explains which spore won for a ?subject=.",
+      scope: "operate",
       documented: { query: z.lazy(() => z.object({ subject: z.string() })) },
-      handler: async ({ query, visitor }: RawQueryInput<"subject">) =>
-        (await handlers()).explain(node, query.subject ?? "", visitor.administers),
+      handler: async ({ query }: RawQueryInput<"subject">) =>
+        (await handlers()).explain(node, query.subject ?? ""),
     }),
     typedRoute("POST", `${path}/exchange`, {
       summary: "Triggers a spore exchange now.",

@@ -101,11 +101,11 @@ export function overview(
   };
 }
 
-function says({ spore: { kind, body }, value }: HeldSpore, showsValues: boolean): string {
+function says({ spore: { kind, body }, value }: HeldSpore): string {
   if (kind === "node") return (value as NodeEntry).addresses[0] ?? "";
   if (kind !== "store") return "";
   if (body.length === 0) return "deleted";
-  if (!showsValues || body.length > preview.bytes) return `${body.length} bytes`;
+  if (body.length > preview.bytes) return `${body.length} bytes`;
   try {
     const text = inspect(decode(body), { breakLength: Infinity, compact: true });
     return text.length > preview.length ? `${text.slice(0, preview.length - 1)}…` : text;
@@ -118,13 +118,11 @@ function says({ spore: { kind, body }, value }: HeldSpore, showsValues: boolean)
  * Explains which spore won for a subject, and why.
  * @param subject With its kind, or without to match all kinds. A store matches its values, and a
  * node also matches the values that it wrote.
- * @param showsValues False to show only the size of a store's value.
  * @returns The first subjects, and how many more there are.
  */
 export function explain(
   { table }: Spores,
   subject: string,
-  showsValues: boolean,
 ): { subjects: Explanation[]; more: number } {
   const all = [...new Set(sporeTiers.flatMap((it) => [...table.tier(it).keys()]))].sort();
   const bare = (key: string) => key.slice(key.indexOf("/") + 1);
@@ -152,7 +150,7 @@ export function explain(
   };
   const subjects = keys.slice(0, maxSubjects).map((key) => ({
     key,
-    says: says(table.about(key)[0], showsValues),
+    says: says(table.about(key)[0]),
     spores: table.about(key).flatMap(({ spore, replaced }, _, [winner]) => [
       row(spore, winner.spore),
       ...replaced === undefined ? [] : [row(replaced, spore)],

@@ -204,7 +204,7 @@ export const store: Command = defineCommand({
     '{"$date": "2030-01-01T00:00:00Z"}, {"$map": [[key, value]]} and {"$set": [value]} for the types\n' +
     "that JSON lacks. Put `--` before a key or value that starts with a dash.\n\n" +
     "`set` checks the value if the node's program has opened the store with a schema. A token with\n" +
-    "the scope read can list keys; values and changes need the scope operate.\n\n" +
+    "the scope read can list the stores; keys, values and changes need the scope operate.\n\n" +
     "Without a store, `list` shows the non-empty stores that running nodes have opened.",
   maxPositionals: 4,
   options,

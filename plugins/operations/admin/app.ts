@@ -28,6 +28,7 @@ import { unservedPath } from "./absent_routes.ts";
 import type { Access, Grant } from "./access.ts";
 import { isMountable, isServed, isUnder } from "./mounts.ts";
 import { Misses } from "./misses.ts";
+import { readerResponse } from "./views/user_data.ts";
 import { bytesOf, limitBody, maxBodyBytes, requestError } from "../../shared/http/body.ts";
 import {
   isInternal,
@@ -186,7 +187,8 @@ function mountBuiltIn(app: Hono<Env>, route: AdminRoute, deps: AdminAppDependenc
     const { req } = context;
     const visitor = visitorOf(req.raw, deps);
     const input = { request: req.raw, visitor, params: req.param(), query: req.query() };
-    const response = await runRoute(route, input);
+    const whole = await runRoute(route, input);
+    const response = visitor.administers ? whole : await readerResponse(route, whole);
     const { status, headers } = response;
     const isStream = headers.get("content-type") === "text/event-stream";
     if (route.method !== "GET" || status !== 200 || isStream) return response;
@@ -242,6 +244,17 @@ function visitorOf(request: Request, { access }: AdminAppDependencies): AdminVis
   };
 }
 
+/** Passes a request to a group, and hides from a reader the users' data in the answer. */
+async function fetchFor(
+  group: AdminRoutes,
+  request: Request,
+  visitor: AdminVisitor,
+): Promise<Response> {
+  const [operation] = visitor.administers ? [] : operationsFor(group, request);
+  const response = await group.fetch(request, visitor);
+  return operation === undefined ? response : await readerResponse(operation, response);
+}
+
 /**
  * Mounts groups. A request goes on to the next matching group, and finally to `later`, after a 404,
  * a declared path's 405, or a reader's 403 for a route that the group does not list.
@@ -266,7 +279,7 @@ function mount(
         isAdmitted = true;
         // A body can be read only once, so a group that may fall through gets a copy.
         const request = shared && owner === undefined && raw.body !== null ? raw.clone() : raw;
-        response = await group.fetch(request, visitorOf(raw, deps));
+        response = await fetchFor(group, request, visitorOf(raw, deps));
       } catch (error) {
         response = failure(error, raw, context.env.requestId, deps.host);
       }

@@ -1,6 +1,7 @@
 /** The admin routes under /api/v1/cluster, which expose `Views` over HTTP. */
 import { z } from "zod";
 import {
+  type AdminVisitor,
   type ClusterEvent,
   type ClusterView,
   type ConfigView,
@@ -92,6 +93,12 @@ function requireViews(deps: ClusterRoutesDependencies): Views {
   return views;
 }
 
+/** Returns the views that a request's token may see. */
+function viewsFor(deps: ClusterRoutesDependencies, { administers }: AdminVisitor): Views {
+  const views = requireViews(deps);
+  return administers ? views : views.withoutUserData();
+}
+
 /** Creates the routes. */
 export function clusterRoutes(deps: ClusterRoutesDependencies) {
   return [
@@ -113,7 +120,7 @@ export function clusterRoutes(deps: ClusterRoutesDependencies) {
     }),
     typedRoute("GET", `${root}/sessions`, {
       summary: "Lists all session types and replication logs, with shards, lag and hot keys.",
-      handler: () => clusterSessions(deps.host, requireViews(deps)),
+      handler: ({ visitor }) => clusterSessions(deps.host, viewsFor(deps, visitor)),
     }),
     typedRoute("GET", `${root}/application`, {
       summary: "Returns the failed jobs and runs, the oldest waiting job and the last backup.",
@@ -132,7 +139,7 @@ export function clusterRoutes(deps: ClusterRoutesDependencies) {
     }),
     typedRoute("GET", `${root}/nodes/:id/:view`, {
       summary: "Returns one view of any node. The view `views` lists the available views.",
-      handler: ({ params }) => requireViews(deps).read(params.id, params.view),
+      handler: ({ params, visitor }) => viewsFor(deps, visitor).read(params.id, params.view),
     }),
     ...streamRoutes(deps),
   ];
@@ -146,9 +153,9 @@ function streamRoutes(deps: ClusterRoutesDependencies) {
     typedRoute("GET", `${root}/events`, {
       summary: "Lists or streams the events of all nodes. A stream resumes after Last-Event-ID.",
       query: eventsQuery,
-      async handler({ request, query: { follow, tail, ...query } }) {
+      async handler({ request, visitor, query: { follow, tail, ...query } }) {
         const after = lastEventId(request) ?? query.after;
-        const views = requireViews(deps);
+        const views = viewsFor(deps, visitor);
         if (!follow) return json({ events: await Array.fromAsync(views.events({ after, tail })) });
         return stream<ClusterEvent>(request, async function* (follow) {
           for await (const it of views.events({ after, tail, follow })) {
@@ -159,6 +166,7 @@ function streamRoutes(deps: ClusterRoutesDependencies) {
     }),
     typedRoute("GET", `${root}/logs`, {
       summary: "Lists or streams the latest log lines of one node or all nodes.",
+      scope: "operate",
       query: logsQuery,
       async handler({ request, query: { follow, ...query } }) {
         const views = requireViews(deps);
@@ -171,9 +179,9 @@ function streamRoutes(deps: ClusterRoutesDependencies) {
     typedRoute("GET", `${root}/watch`, {
       summary: "Streams the cluster state once per second, as server-sent events.",
       query: watchQuery,
-      handler({ request, query: { events: tail, ...query } }) {
+      handler({ request, visitor, query: { events: tail, ...query } }) {
         let after = lastEventId(request) ?? query.after;
-        const views = requireViews(deps);
+        const views = viewsFor(deps, visitor);
         return stream<ClusterView>(request, async function* (signal) {
           for await (const cluster of views.watch(signal)) {
             for await (const it of tail ? views.events({ after, tail }) : []) {

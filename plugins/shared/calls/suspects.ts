@@ -49,7 +49,7 @@ export function setAsideReason(losses: number): string {
   return `its process was lost ${losses} times in a row while it ran, so it is set aside`;
 }
 
-/** Lists work that was set aside, for health. */
+/** Lists the first few of some names, for health. */
 export function listCulprits(labels: readonly string[]): string {
   const shown = labels.slice(0, 3).join(", ");
   return labels.length > 3 ? `${shown} and ${labels.length - 3} more` : shown;
@@ -57,7 +57,7 @@ export function listCulprits(labels: readonly string[]): string {
 
 /** One suspect, for the time that it runs. */
 export interface Suspect {
-  /** Names it in health, such as `the job "7" of "images"`. */
+  /** Names it in health, and so without a key or an id, such as `a job of "images"`. */
   readonly label: string;
   /** Durably records whether it runs without its slot, so that a loss then is not blamed on it. */
   recordWaiting?(isWaiting: boolean): Promise<unknown>;

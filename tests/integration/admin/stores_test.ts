@@ -64,8 +64,12 @@ browserTest("stores of both tiers are searched by prefix and paged", async (brow
 
   const reader = await open("read");
   await go(reader.page, `stores?${new URLSearchParams({ store: name, key: odd[0] })}`);
-  await shows(reader.page, odd[0], "td");
+  await shows(reader.page, "Keys and values need the scope operate.");
   assert.equal(await reader.page.locator("td button, pre").count(), 0);
-  assert.deepEqual(reader.requests.filter((url) => /\/record\?|values=/.test(url)), []);
+  assert.deepEqual(reader.requests.filter((url) => /\/records?\?/.test(url)), []);
+  for (const page of ["logs", `node/${node.id}?tab=logs`]) {
+    await go(reader.page, page);
+    await shows(reader.page, "Logs need the scope operate.");
+  }
   assert.deepEqual(reader.complaints, []);
 });

@@ -79,14 +79,14 @@ engineTest("a write is refused for its schema, revision, form or token", async (
   assert.match((await set("big", "x".repeat(1 << 20), "--string", "--force")).err, /1048576/);
 
   const asViewer = (line: string) => cli(["store", ...line.split(" ")], terminal(viewer));
-  assert.match((await asViewer("list limits")).out, /^api /m);
-  for (const line of ["list s --values", "get s k", "set s k 1", "delete s k", "watch s"]) {
+  assert.match((await asViewer("list")).out, /^limits /m);
+  for (const line of ["list s", "get s k", "set s k 1", "delete s k", "watch s"]) {
     assert.equal((await asViewer(line)).code, exitCodes.refused, line);
   }
   const headers = { authorization: `Bearer ${token}` };
   const { paths } = await (await fetch(`${nodes[0].adminAddress}/openapi.json`, { headers }))
     .json();
-  assert.deepEqual(paths["/api/v1/stores/primary/records"].get.security, [{ token: ["read"] }]);
+  assert.deepEqual(paths["/api/v1/stores/primary/records"].get.security, [{ token: ["operate"] }]);
   assert.deepEqual(paths["/api/v1/coordination/jobs/run"].post.security, [{ token: ["operate"] }]);
 });
 

@@ -85,7 +85,7 @@ scenario(
     };
     await items.deploy(item({ byOwner, byEmail }, { stateVersion: 2 }));
     assert.deepEqual(await items.keys("byOwner", { owner: "O0" }), even(600));
-    assert.match(items.reasons, /session "k00007" of "item" cannot be migrated/);
+    assert.match(items.reasons, /a session of "item" cannot be migrated/);
     await assert.rejects(
       items.index("byOwner", { owner: "o1" }).page({ timeout: "3s" }),
       /item\/k00007.*it is odd/,

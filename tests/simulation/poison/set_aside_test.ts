@@ -8,6 +8,12 @@ import { addNeighbours, assertFinished, kinds, setAsideInLog, World } from "./wo
 
 const options = { ...once, stopNodes: false };
 
+/** Health says that work is set aside. Its id is users' data, and so is only in the log. */
+function assertReported({ cluster: { reasons } }: World): void {
+  assert.match(reasons, /are (set aside|parked|stuck).*see `mycnet/);
+  if (!reasons.includes("are stuck")) assert.doesNotMatch(reasons, /"bad"/);
+}
+
 for (const hosts of sampled(["abc", "a"])) {
   for (const kind of kinds) {
     const name = `on ${hosts.length} hosts, a poison ${kind} is set aside, named and retried`;
@@ -21,13 +27,13 @@ for (const hosts of sampled(["abc", "a"])) {
       assert.ok(crashes === 3 || crashes === 4, `${crashes} crashes`);
       assertFinished(world, neighbours);
       assert.deepEqual(setAsideInLog(sim), ["bad"]);
-      assert.match(world.cluster.reasons, /"bad"/);
+      assertReported(world);
 
       // A retry that comes too early costs one more crash.
       assert.equal(await world.retry(kind, "bad"), true);
       await world.settle();
       assert.equal(world.crashes.length, crashes + 1);
-      assert.match(world.cluster.reasons, /"bad"/);
+      assertReported(world);
 
       world.poison.clear();
       assert.equal(await world.retry(kind, "bad"), true);

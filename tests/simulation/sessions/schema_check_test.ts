@@ -24,7 +24,9 @@ scenario("a host without the shard blocks before it lets a restart go on", once,
   verdict.resolve(false);
   await sim.until(() => blocks(canary));
   assert.notEqual(items.ownerOf(0), canary);
-  assert.match(items.reasons, /the field "rank" is invalid in the session "eve"/);
+  assert.match(items.reasons, /the field "rank" is invalid in a session/);
+  assert.doesNotMatch(items.reasons, /"eve"/);
+  assert.ok(sim.logs.some((it) => it.fields?.key === "eve"));
   assert.doesNotMatch(items.reasons + JSON.stringify(sim.logs), /secret/);
   assert.equal(canary.value.health().waitingFor, undefined);
 
@@ -42,7 +44,8 @@ scenario("states beyond the sample block the next host too, until corrected", on
   assert.deepEqual(items.hosts.map(blocks), [false, true, true]);
   await items.set(keyOf(300), { rank: 1 });
   await sim.run(6000);
-  assert.match(items.reasons, /"k00599"/);
+  assert.match(items.reasons, /is invalid in a session|is missing in a session/);
+  assert.ok(sim.logs.some((it) => it.fields?.key === "k00599"));
   await items.session(keyOf(599)).remove(undefined, patient);
   await sim.run(6000);
   assert.equal(items.reasons, "");

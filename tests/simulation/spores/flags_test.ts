@@ -67,7 +67,7 @@ scenario("a value from a fast clock degrades health until it is rewritten", once
   b.clock.step(7_200_000);
   await flags(b).set("x", "on");
   await sim.run(90_000);
-  assert.match(a.value.health().reasons.join(), /refuses store\/flags\/x from b/);
+  assert.match(a.value.health().reasons.join(), /refuses a value of the store "flags" from b/);
   b.clock.step(-7_200_000);
   await flags(b).set("x", "on");
   await sim.run(1000);

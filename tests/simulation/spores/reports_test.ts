@@ -105,7 +105,10 @@ scenario(
     await flags(b).set("x", "astray");
     b.clock.step(-2 * hourMs);
     await sim.run(20_000);
-    assert.match(b.value.health().reasons.join(), /flags\/x has a timestamp 120 minutes ahead/);
+    assert.match(
+      b.value.health().reasons.join(),
+      /of the store "flags" has a timestamp 120 minutes ahead/,
+    );
     await flags(b).set("x", "again");
     await sim.run(20_000);
     await assertAll([a, b], { x: "again" });

@@ -43,7 +43,7 @@ test("force ends a child whose parent's workflow is no longer hosted", async (it
   await it.restart();
   const orphan = it.node.workflow(child, "own");
   await orphan.signal("go", 7);
-  await it.sim.until(() => /"own" of "child" cannot go on/.test(it.cluster.reasons));
+  await it.sim.until(() => /a run of "child" cannot go on/.test(it.cluster.reasons));
   assert.equal(await orphan.cancel({ force: true }), true);
   assert.equal(await orphan.result(soon), 7);
 });

@@ -108,7 +108,7 @@ test("children, jobs and transactions return their results", async (t) => {
 test("a parent waits for a child that no node hosts, and health says so", async (t) => {
   const child = workflowOf({}, "child");
   await t.start((_, run) => run.child("c", child, 1));
-  await t.sim.until(() => /step "c".*waits for "child"/.test(t.cluster.reasons));
+  await t.sim.until(() => /a run of .* waits for "child"/.test(t.cluster.reasons));
   t.node.host(child, () => 2);
   assert.equal(await t.run.result(), 2);
   await t.sim.until(() => !t.cluster.reasons.includes("waits for"));

@@ -42,10 +42,17 @@ function remoteField<A>(resolve: (args: A, context: Context) => unknown) {
   };
 }
 
-function subscription<A>(source: (args: A, signal: AbortSignal) => AsyncIterable<unknown>) {
+/** Returns the views that a request's token may see. */
+function viewsFor({ views }: Sources, { visitor }: Context): Views {
+  return visitor.administers ? views : views.withoutUserData();
+}
+
+function subscription<A>(
+  source: (args: A, signal: AbortSignal, context: Context) => AsyncIterable<unknown>,
+) {
   return {
-    subscribe: (_: unknown, args: A, { subscribe }: Context) =>
-      subscribe((signal) => source(args, signal)),
+    subscribe: (_: unknown, args: A, context: Context) =>
+      context.subscribe((signal) => source(args, signal, context)),
     resolve: (item: unknown) => item,
   };
 }
@@ -85,12 +92,12 @@ function queries(sources: Sources) {
       };
     },
     networkStats: remoteField((args: OfNode) => networkStats(sources, args)),
-    view: remoteField(({ nodeId, name }: OfNode & { name: string }) =>
-      views.read(nodeId ?? self, name)
+    view: remoteField(({ nodeId, name }: OfNode & { name: string }, context) =>
+      viewsFor(sources, context).read(nodeId ?? self, name)
     ),
-    events: remoteField(({ tail }: { tail: number }) => {
+    events: remoteField(({ tail }: { tail: number }, context) => {
       checkRange("tail", tail, 1000);
-      return Array.fromAsync(views.events({ tail }));
+      return Array.fromAsync(viewsFor(sources, context).events({ tail }));
     }),
   };
 }
@@ -145,8 +152,8 @@ function shapeOf({ nodes, links }: ClusterView): string {
 function subscriptions(sources: Sources) {
   const { host, views } = sources;
   return {
-    peerEvents: subscription(({ after }: { after?: string | null }, follow) =>
-      views.events({ after: after ?? undefined, follow })
+    peerEvents: subscription(({ after }: { after?: string | null }, follow, context) =>
+      viewsFor(sources, context).events({ after: after ?? undefined, follow })
     ),
     topologyChanges: subscription(async function* (_, signal) {
       let last;

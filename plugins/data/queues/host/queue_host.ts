@@ -7,7 +7,6 @@ import type { EngineShard, HostEngine } from "../../shards/engines/engine.ts";
 import { listCulprits } from "../../../shared/calls/suspects.ts";
 import { queueBundling } from "../state/jobs.ts";
 import { repairQueues } from "../state/repair.ts";
-import { jobLabel } from "../state/place.ts";
 import { queuesType, shardCount } from "../requests/wire.ts";
 import { type EngineDependencies, QueueEngine, type StageContext } from "./engine.ts";
 import type { HostedQueue } from "./hosted_queue.ts";
@@ -65,16 +64,13 @@ export class QueueHost {
       return `jobs of the queue "${it.name}" wait for a version of the worker that can read them; ` +
         `see \`mycnet queues list ${it.name} waiting\``;
     }
-    const culprits = this.#queues().flatMap(({ name, queue }) =>
-      (queue.meta.setAside ?? []).filter((id) => queue.isSetAside(id)).map((id) =>
-        jobLabel(name, id)
-      )
-    );
-    if (culprits.length === 0) return undefined;
-    return `jobs that keep killing or blocking their worker are set aside: ${
-      listCulprits(culprits)
-    }; ` +
-      "see `mycnet queues get`, `retry` and `cancel`";
+    const names = this.#queues()
+      .filter(({ queue }) => queue.meta.setAside?.some((id) => queue.isSetAside(id)))
+      .map((it) => it.name);
+    if (names.length === 0) return undefined;
+    const queues = listCulprits(names.map((it) => `"${it}"`));
+    return `jobs of ${queues} that keep killing or blocking their worker are set aside; ` +
+      `see \`mycnet queues list ${names[0]} failed\`, \`retry\` and \`cancel\``;
   }
 
   metrics(): MetricFamily[] {

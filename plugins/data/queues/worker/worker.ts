@@ -28,7 +28,6 @@ import { abortGraceMs, JobRun, type RunOwner } from "./job_run.ts";
 import type { JobStarts } from "./job_starts.ts";
 import { Lease, leaseMarginMs } from "./lease.ts";
 import type { Outcome } from "../state/outcome.ts";
-import { jobLabel } from "../state/place.ts";
 import {
   type Assignment,
   longPollMs,
@@ -360,11 +359,11 @@ export class Worker {
 
   /** Returns undefined if two primaries have used the same offer of a slot. */
   #accept(job: Assignment, request: SyncRequest): JobRun | undefined {
-    const { token, id, isSuspect } = job;
+    const { token, isSuspect } = job;
     if (!isSuspect) return new JobRun(this.#owner, job);
     const slot = this.#suspects.assign(token, request);
     const suspect = {
-      label: jobLabel(this.#owner.definition.name, id),
+      label: `a job of "${this.#owner.definition.name}"`,
       recordWaiting: (isWaiting: boolean) => this.#suspects.recordWaiting(token, isWaiting),
     };
     return slot && new JobRun(this.#owner, job, (start) => slot.run(suspect, start));

@@ -38,6 +38,8 @@ export class Builder {
   problem: string | undefined;
   /** A problem that stopping a deploy or a rollback would not help with. */
   warning: string | undefined;
+  /** The latest key that was logged, by the id of its index. */
+  readonly #loggedCounterexamples = new Map<ShardIndex["id"], string>();
   readonly #dependencies: BuilderDependencies;
   readonly #indexes: ShardIndexes;
   readonly #task: BackgroundTask;
@@ -175,14 +177,24 @@ export class Builder {
   #faultsOf(index: ShardIndex, projection: Projection): string[] {
     const { name } = this.#indexes.type;
     const { stateVersion, unchangedSince, counterexample } = projection;
-    const faults = this.projector.failuresOf(index, projection, 1).map(({ key }) =>
-      `the session ${JSON.stringify(key)} of "${name}" cannot be migrated to state version ` +
+    const faults = this.projector.failuresOf(index, projection, 1).map(() =>
+      `a session of "${name}" cannot be migrated to state version ` +
       `${stateVersion}; ${remedyFor(name)}`
     );
     if (counterexample === undefined) return faults;
+    this.#logCounterexample(index, counterexample);
     const misdeclared = `${labelOf(name, index.spec)} has unchangedSince: ${unchangedSince}, but ` +
-      `migrate changes its values for ${JSON.stringify(counterexample)}; correct one of the two`;
+      "migrate changes its values for a session that this node's log names; correct one of the two";
     return [...faults, misdeclared];
+  }
+
+  /** Health names no key, so the log does, once. */
+  #logCounterexample({ id, spec }: ShardIndex, key: string): void {
+    if (this.#loggedCounterexamples.get(id) === key) return;
+    this.#loggedCounterexamples.set(id, key);
+    const { host, name } = this.#indexes.type;
+    const fields = { index: labelOf(name, spec), key };
+    host.log.error("A migration changes the values of an index despite unchangedSince", fields);
   }
 
   #warningsOf(signature: string): string[] {

@@ -1,5 +1,4 @@
 /** Registers an operator's requests about sessions, and the conversion of states. */
-import { listCulprits } from "../../../shared/calls/suspects.ts";
 import { rowsAreLinked } from "../../../shared/shards/internal_types.ts";
 import { SessionType } from "../handlers/session_type.ts";
 import type { ConvertInput } from "../requests/states.ts";
@@ -41,8 +40,7 @@ export const sessionsFeature: ShardFeature<SessionPrimary, HostedSessions> = {
 };
 
 function parkedTimers(type: SessionType, primaries: readonly SessionPrimary[]): string | undefined {
-  const parked = primaries.flatMap((it) => it.runner.scheduler.losses.parked);
-  if (parked.length === 0) return undefined;
-  return `timers that keep killing their host are parked: ${listCulprits(parked)}; ` +
+  if (!primaries.some((it) => it.runner.scheduler.losses.hasParked)) return undefined;
+  return `timers of "${type.name}" that keep killing their host are parked; ` +
     `see \`mycnet sessions timers ${type.name}\``;
 }

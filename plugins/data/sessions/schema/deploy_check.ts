@@ -55,6 +55,12 @@ export interface DeployCheckDependencies {
   readonly self: () => { readonly id: string };
 }
 
+/** A session whose state does not match the schema. Health has only the problem. */
+interface Mismatch {
+  readonly key: string;
+  readonly problem: string;
+}
+
 /** The check of one hosted type. It runs until it has passed or is disposed of. */
 export class DeployCheck implements Disposable {
   readonly #type: SessionType;
@@ -63,7 +69,7 @@ export class DeployCheck implements Disposable {
   /** For each unfinished shard, the key up to which its states match. */
   readonly #cursors = new Map<number, string>();
   /** For each shard, the mismatch in the page after its cursor. */
-  readonly #mismatches = new Map<number, string>();
+  readonly #mismatches = new Map<number, Mismatch>();
   /** True from the first mismatch until all states have passed. */
   #hasFailed = false;
   #holdsUntilMs: number;
@@ -100,8 +106,9 @@ export class DeployCheck implements Disposable {
     const change = `the state schema of "${this.#type.name}" has changed without its stateVersion`;
     const [mismatch] = this.#mismatches.values();
     if (mismatch === undefined) return `${change}, and the remaining states are being checked`;
-    return `${change}, and ${mismatch}; raise stateVersion and add migrate, go back to the ` +
-      "earlier schema, or correct or delete such sessions";
+    return `${change}, and ${mismatch.problem} in a session that this node's log names; raise ` +
+      "stateVersion and add migrate, go back to the earlier schema, or correct or delete such " +
+      "sessions";
   }
 
   [Symbol.dispose](): void {
@@ -192,6 +199,11 @@ export class DeployCheck implements Disposable {
     const { sessions, next } = await this.#retry(() => shards.ask(shard, "list", query));
     const mismatch = await firstMismatch(this.#type, sessions);
     if (mismatch !== undefined) {
+      const { problem, key } = mismatch;
+      if (this.#mismatches.get(shard)?.key !== key) {
+        const fields = { type: this.#type.name, key, problem };
+        this.#type.host.log.error("A session's state does not match its changed schema", fields);
+      }
       this.#mismatches.set(shard, mismatch);
       this.#hasFailed = true;
       return;
@@ -237,7 +249,7 @@ export class DeployCheck implements Disposable {
 async function firstMismatch(
   type: SessionType,
   sessions: readonly ListedSession[],
-): Promise<string | undefined> {
+): Promise<Mismatch | undefined> {
   const schema = type.definition.session.state;
   for (const [key, , , , stateVersion, bytes] of sessions) {
     if (stateVersion < type.stateVersion) {
@@ -245,16 +257,14 @@ async function firstMismatch(
         it
       );
       // The schema throws this. Other errors are those of `migrate`, and may quote a value.
-      if (outcome instanceof TypeError) {
-        return `${outcome.message} in the session ${JSON.stringify(key)}`;
-      }
+      if (outcome instanceof TypeError) return { key, problem: outcome.message };
     }
     // Newer versions have their own code, and no schema is to blame for an undecodable state.
     const state = stateVersion === type.stateVersion ? tryDecode(bytes!) : undefined;
     if (state === undefined) continue;
     fillDefaults(schema, state);
     const mismatch = await mismatchOf(schema, state);
-    if (mismatch !== undefined) return `${mismatch} in the session ${JSON.stringify(key)}`;
+    if (mismatch !== undefined) return { key, problem: mismatch };
   }
   return undefined;
 }

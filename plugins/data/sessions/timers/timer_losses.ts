@@ -32,15 +32,13 @@ export class TimerLosses {
     this.#crashTime = term.mayFollowCrash ? type.host.wallTime() : -Infinity;
   }
 
-  /** Names the parked timers. It needs no lock. */
-  get parked(): string[] {
-    const labels: string[] = [];
+  /** True if a timer is parked. It needs no lock. */
+  get hasParked(): boolean {
     for (const key of this.#parkedKeys) {
-      const timers = this.#term.recordOf(key)?.timers.filter(isParked) ?? [];
-      if (timers.length === 0) this.#parkedKeys.delete(key);
-      labels.push(...timers.map((it) => this.#labelOf(key, it)));
+      if (this.#term.recordOf(key)?.timers.some(isParked)) return true;
+      this.#parkedKeys.delete(key);
     }
-    return labels;
+    return false;
   }
 
   /** Has health report the parked timers of a due session. */
@@ -69,7 +67,7 @@ export class TimerLosses {
   /** Returns a timer as a suspect. @param isRunning is true while its run has the key's lock. */
   suspectOf(key: string, timer: StoredTimer, isRunning: () => boolean): Suspect {
     return {
-      label: this.#labelOf(key, timer),
+      label: `a timer of "${this.#type.name}"`,
       recordWaiting: async (isWaiting) => {
         if (isRunning()) await this.recordStart(key, timer, isWaiting ? "waiting" : "running");
       },
@@ -134,10 +132,5 @@ export class TimerLosses {
     } catch {
       // The term has ended, so the run counts as lost.
     }
-  }
-
-  #labelOf(key: string, [name]: StoredTimer): string {
-    const session = `the session ${JSON.stringify(key)} of "${this.#type.name}"`;
-    return `the timer ${JSON.stringify(name)} of ${session}`;
   }
 }

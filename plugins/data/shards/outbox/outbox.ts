@@ -7,7 +7,7 @@
  */
 import { decode, encode } from "@mycnet/protocols/codec";
 import type { Row } from "@mycnet/protocols/sessions";
-import { backOff, CallError, textOf, withoutCallContext } from "../../../../core/mod.ts";
+import { backOff, CallError, codeOf, textOf, withoutCallContext } from "../../../../core/mod.ts";
 import { deletionOf } from "../rows/row_order.ts";
 import type { ShardType } from "../term/shard_type.ts";
 import type { Term } from "../term/term.ts";
@@ -26,6 +26,7 @@ import {
   type BatchNumber,
   destinationLabel,
   itemsOf,
+  keylessLabel,
   type OutboxReceiver,
   parseDestination,
   receiverOf,
@@ -128,13 +129,23 @@ export class Outbox implements TermPart {
         failures = 0;
         delivery.problem = undefined;
       } catch (error) {
-        const destination = parseDestination(name);
-        delivery.problem = `${itemsOf(destination.type)} of "${this.#type.name}" wait for ` +
-          `${destinationLabel(destination)}: ${textOf(error)}`;
+        delivery.problem = this.#reportFailure(name, error, failures === 0);
         await backOff(host, retries, failures++, term.primary.signal);
       }
     }
     this.#deliveries.delete(name);
+  }
+
+  /** Logs the first failure, and returns the problem for health, which names no key. */
+  #reportFailure(name: string, error: unknown, isFirst: boolean): string {
+    const destination = parseDestination(name);
+    const items = `${itemsOf(destination.type)} of "${this.#type.name}"`;
+    if (isFirst) {
+      const fields = { items, to: destinationLabel(destination), reason: textOf(error) };
+      this.#type.host.log.warn("A shard's messages could not be delivered", fields);
+    }
+    return `${items} wait for ${keylessLabel(destination)} (${codeOf(error) ?? "internal"}); ` +
+      "this node's log has the error";
   }
 
   #deliver(name: string, { value }: Row): Promise<unknown> {

@@ -93,6 +93,12 @@ export function itemsOf(type: string): string {
   return internalTypes.get(type)?.nouns?.items ?? "messages";
 }
 
+/** Names a destination in health. A queue is named, and a run or a session only by its type. */
+export function keylessLabel(destination: Destination): string {
+  const isGroup = internalTypes.get(destination.type)?.nouns?.group !== undefined;
+  return isGroup ? destinationLabel(destination) : `"${destination.type}"`;
+}
+
 /** Names a destination in a message. */
 export function destinationLabel({ type, key }: Destination): string {
   const group = internalTypes.get(type)?.nouns?.group;

@@ -84,18 +84,8 @@ export class StoreApi {
 
   async list(
     { store, prefix, after, limit, values }: z.output<typeof listQuery>,
-    visitor: AdminVisitor,
     signal: AbortSignal,
   ): Promise<RecordPage> {
-    if (values === "true" && !visitor.administers) {
-      throw new MycnetError(
-        "permission_denied",
-        "values: reading values requires the operate scope",
-        {
-          remedy: "List only the keys, or use a token with the operate scope.",
-        },
-      );
-    }
     using _place = this.#listings.enter();
     const query = { prefix, after, limit: limit + 1, signal };
     const { entries } = await this.#setup.engine.read(storeTable(store), query);

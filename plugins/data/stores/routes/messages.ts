@@ -34,7 +34,7 @@ export const listQuery = z.lazy(() =>
     ),
     limit: z.coerce.number().int().min(1).max(maxPageRecords).default(100)
       .describe("Maximum number of records in the page."),
-    values: flag.describe("Include the values. Requires the operate scope."),
+    values: flag.describe("Include the values."),
   })
 );
 /** The query for one record. */

@@ -28,9 +28,9 @@ export function storeRoutes(
   return typedGroup(path, [
     typedRoute("GET", `${path}/records`, {
       summary: "Lists one page of a store's keys.",
+      scope: "operate",
       query: listQuery,
-      handler: async ({ query, visitor, request }) =>
-        (await api()).list(query, visitor, request.signal),
+      handler: async ({ query, request }) => (await api()).list(query, request.signal),
     }),
     typedRoute("GET", `${path}/record`, {
       summary: "Reads a value.",

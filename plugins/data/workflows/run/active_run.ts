@@ -1,10 +1,10 @@
 /** A run in memory. It advances the body, starts the tasks that are due, and rests when none is. */
 import { decode, encode } from "@mycnet/protocols/codec";
 import {
+  errorFields,
   microtasksEnded,
   MycnetError,
   type RunState,
-  textOf,
   workflowLimits,
 } from "../../../../core/mod.ts";
 import type { EngineShard } from "../../shards/engines/engine.ts";
@@ -21,13 +21,13 @@ import {
   isSetAside,
   needsUndo,
   type Outcome,
-  runLabel,
   type RunRecord,
   type StepRecord,
   unhandledFailures,
 } from "../state/records.ts";
 import { cancelledError, isAborted } from "./cancellation.ts";
 import { endOfJob } from "./jobs.ts";
+import { logProblem } from "./logging.ts";
 import { OutcomeOrder } from "./outcome_order.ts";
 import { publish } from "./publishing.ts";
 import type { RunChanges } from "./run_changes.ts";
@@ -473,8 +473,9 @@ export class ActiveRun implements TaskOwner {
     if (this.isClosed) return;
     this.#watch?.end();
     this.close(error);
+    logProblem(this.workflow, this.record, "warn", "A run failed to advance", errorFields(error));
     this.workflow.report(
-      `${runLabel(this.workflow.name, this.record.id)} cannot go on: ${textOf(error)}`,
+      `a run of "${this.workflow.name}" cannot go on; this node's log has the error`,
     );
     this.#rest("waiting", { wakesAt: retryTime(this, 3) });
   }

@@ -2,7 +2,6 @@
 import { inContext, textOf } from "../../../../core/mod.ts";
 import { parseTraceparent } from "../../../shared/calls/tracing.ts";
 import type { Suspect, SuspectSlot } from "../../../shared/calls/suspects.ts";
-import { runLabel } from "../state/records.ts";
 import {
   type AttemptEnd,
   isolationOfAttempt,
@@ -13,7 +12,7 @@ import { isUnwanted } from "./cancellation.ts";
 import { probe } from "./probe.ts";
 import { holdAfterRestore } from "./restores.ts";
 import { RunningAttempt } from "./running_attempt.ts";
-import { releaseWhenCommitted, type Task, taskLabel, type TaskOwner } from "./task.ts";
+import { releaseWhenCommitted, type Task, type TaskOwner } from "./task.ts";
 
 /** Runs a task's next attempt, and stores how it ended. */
 export async function attempt(owner: TaskOwner, task: Task): Promise<void> {
@@ -71,7 +70,7 @@ function suspectOf(owner: TaskOwner, task: Task): Suspect {
   const { store, record, workflow } = owner;
   const { step, progress, progress: { attempts } } = task;
   return {
-    label: `${taskLabel(task)} of ${runLabel(workflow.name, record.id)}`,
+    label: `a step of "${workflow.name}"`,
     async recordWaiting(isWaiting) {
       const isRunning = progress.node !== undefined && progress.attempts === attempts;
       if (owner.isClosed || !isRunning) return;

@@ -5,7 +5,7 @@
  * that a crash would mean is stored before them, and erased after them.
  */
 import { isolationOf, lossesIfLost, type SuspectSlot } from "../../../shared/calls/suspects.ts";
-import { runLabel, type StepRecord } from "../state/records.ts";
+import { type StepRecord } from "../state/records.ts";
 import { releaseWhenCommitted, type TaskOwner } from "./task.ts";
 
 /** Watches a body until it has got the outcomes of the steps that were open at the crash. */
@@ -33,7 +33,7 @@ export class BodyWatch {
     const isolation = isolationOf(record.losses);
     if (isolation !== undefined) {
       this.#slot = await this.#owner.acquireSlot(isolation, signal);
-      this.#slot.run({ label: runLabel(workflow.name, record.id) }, () => {});
+      this.#slot.run({ label: `a run of "${workflow.name}"` }, () => {});
     }
     signal.throwIfAborted();
     record.losses = lossesIfLost(record.losses);

@@ -6,18 +6,17 @@ import {
   codeOf,
   hasTrait,
   requestFields,
-  textOf,
   type WorkflowDefinition,
 } from "../../../../core/mod.ts";
 import { runError } from "../client/client.ts";
-import { nextRound, runLabel, type RunRecord } from "../state/records.ts";
+import { nextRound, type RunRecord } from "../state/records.ts";
 import { idempotencyKeyOf, storedError } from "../state/values.ts";
 import { traced } from "./attempt.ts";
 import { isCancelled } from "./cancellation.ts";
 import { askQueue } from "./jobs.ts";
 import { type AttemptEnd, noteFailure, recordFailure } from "./failures.ts";
 import { holdAfterRestore } from "./restores.ts";
-import { type Task, taskLabel, type TaskOwner } from "./task.ts";
+import { type Task, type TaskOwner } from "./task.ts";
 
 const retries = { initial: 1000, cap: 10_000, least: 0.5 };
 const timeout = 10_000;
@@ -54,9 +53,10 @@ export async function request(owner: TaskOwner, task: Task): Promise<void> {
   if (end !== undefined && end.kind !== "failed") return recordFailure(owner, task, end);
   if (end !== undefined) {
     noteFailure(owner, task, end.error);
-    const run = runLabel(workflow.name, record.id);
+    const code = codeOf(end.error) ?? "internal";
     workflow.report(
-      `${taskLabel(task)} of ${run} waits for "${step.target.name}": ${textOf(end.error)}`,
+      `a run of "${workflow.name}" waits for "${step.target.name}" (${code}); ` +
+        "this node's log has the error",
     );
   }
   step.dueAt = end && retryTime(owner, step.failures!.length - 1);

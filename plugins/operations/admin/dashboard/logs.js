@@ -1,6 +1,7 @@
 /** Log lines: the page with those of all nodes, and the table that a node's page shares. */
 // @ts-check
 /** @import { LogLine } from "./types.ts" */
+import { mayOperate } from "./browse.js";
 import { read } from "./state.js";
 import {
   badge,
@@ -63,6 +64,7 @@ function requestInput() {
 }
 
 function matchingLines() {
+  if (!mayOperate()) return empty("Logs need the scope operate.");
   if (!/^[\w.-]{0,64}$/.test(chosen("request"))) {
     return empty("A request id is the value of a response's header mycnet-request-id.");
   }

@@ -2,6 +2,7 @@
 // @ts-check
 /** @import { ClusterNode } from "./types.ts" */
 import { actionButtons } from "./actions.js";
+import { mayOperate } from "./browse.js";
 import { chart, loadHistory, units } from "./chart.js";
 import { logTable } from "./logs.js";
 import { kindOf, reasonOf } from "./plugins.js";
@@ -15,6 +16,7 @@ import {
   chosen,
   code,
   count,
+  empty,
   figure,
   h,
   heading,
@@ -139,6 +141,7 @@ function configuration({ id }) {
 
 /** @param {ClusterNode} node */
 function logs({ id }) {
+  if (!mayOperate()) return card("Log", empty("Logs need the scope operate."));
   return card(
     "Log (newest first)",
     loaded(view("logs", id, 700), ({ lines }) => logTable(lines, false)),

@@ -1,7 +1,7 @@
-/** Stores of both tiers: their keys by prefix and in pages, and values for tokens that may see them. */
+/** Stores of both tiers: their keys by prefix and in pages, and their values. */
 // @ts-check
 import { read, state, view } from "./state.js";
-import { bytes, card, choose, chosen, h, heading, loaded, plural, table } from "./ui.js";
+import { bytes, card, choose, chosen, empty, h, heading, loaded, plural, table } from "./ui.js";
 
 const pageKeys = 50;
 /** The most characters of a value that are shown. */
@@ -126,33 +126,36 @@ function valueCard(tier, store, key) {
 /** @param {string} store */
 function storePage(store) {
   const tier = chosen("tier") === "latent" ? "latent" : "primary";
+  const all = h("a", { href: "#/stores" }, "All stores");
+  if (state.session?.scope !== "operate") {
+    return [
+      heading(displayName(store), `A store of the ${tier} tier.`, all),
+      card("Keys", empty("Keys and values need the scope operate.")),
+    ];
+  }
   const [prefix, after, selected] = ["prefix", "after", "key"].map(chosen);
   const listing = JSON.stringify([tier, store, prefix]);
   const page = read(`GET /api/v1/stores/${tier}/records`, {
     query: { store, prefix, limit: pageKeys, after },
   }, refreshMs);
-  const seesValues = state.session?.scope === "operate";
   const noKeys = prefix === "" ? "No keys." : "No keys start with this prefix.";
   const keys = loaded(page, ({ records }) =>
     table(records, {
       Key: ({ key }) =>
-        seesValues
-          ? h("button.link.mono.wrap", { onClick: () => choose("key", key) }, displayName(key))
-          : h("span.mono.wrap", displayName(key)),
+        h("button.link.mono.wrap", { onClick: () => choose("key", key) }, displayName(key)),
       "#Size": (it) => bytes(it.bytes),
       "#Revision": (it) => it.revision,
     }, after === "" ? noKeys : "No more keys. Select First to see the earlier ones."));
   const list = card("Keys", keys, prefixSearch(), pager(listing, page.value?.next));
-  const hint = seesValues ? "Select a key to see its value." : "Values need the scope operate.";
   return [
     heading(
       displayName(store),
-      `A store of the ${tier} tier. ${hint}`,
-      h("a", { href: "#/stores" }, "All stores"),
+      `A store of the ${tier} tier. Select a key to see its value.`,
+      all,
     ),
-    h(seesValues && selected ? ".split.record" : ".stack", [
+    h(selected ? ".split.record" : ".stack", [
       list,
-      seesValues && selected !== "" && valueCard(tier, store, selected),
+      selected !== "" && valueCard(tier, store, selected),
     ]),
   ];
 }

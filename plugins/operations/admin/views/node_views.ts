@@ -36,6 +36,7 @@ import {
   questionSchema,
 } from "./wire.ts";
 import { currentRelease } from "../../../shared/node/release.ts";
+import { readerViews } from "./user_data.ts";
 import { maxAnswerBytes } from "./limits.ts";
 
 const name = "node.views";
@@ -174,6 +175,9 @@ export class NodeViews implements Views {
   };
 
   logs: Views["logs"] = (options) => this.#logs(options);
+
+  withoutUserData: Views["withoutUserData"] = () =>
+    readerViews(this, this.#deps.recorder.builtInNames);
 
   async *#logs(
     { node, level = "debug", request, tail = 0, follow }: Parameters<Views["logs"]>[0] = {},

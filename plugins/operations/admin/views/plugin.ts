@@ -88,5 +88,6 @@ function forwardTo(started: () => Promise<Views>): Views {
     async *logs(options) {
       yield* (await started()).logs(options);
     },
+    withoutUserData: () => forwardTo(async () => (await started()).withoutUserData()),
   };
 }
