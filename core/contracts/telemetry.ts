@@ -11,7 +11,10 @@ export type { HealthStatus };
 export interface HealthReport {
   /** The health status. */
   readonly status: HealthStatus;
-  /** A one-sentence reason, if the status is not healthy. */
+  /**
+   * A one-sentence reason, if the status is not healthy. Every member and every admin token sees it,
+   * so it must contain no user's key or value.
+   */
   readonly reason?: string;
   /** True if the problem is no reason to stop a rolling restart, such as a new type's single copy. */
   readonly allowsDeploy?: boolean;
