@@ -178,7 +178,7 @@ export interface SessionAdmission {
   isNewWork(method: string, call: SessionCall): boolean;
   /** True if an earlier attempt of the call has stored its result. */
   hasResult?(method: string, call: SessionCall): Promise<boolean>;
-  /** Returns the committed state of a key on this node. Absent for a type that has no states. */
+  /** Returns what an `authorize` function could read of a key now, for a {@linkcode Permit}. */
   stateOf?(key: string): Promise<Uint8Array | undefined>;
   /** Returns the id of the node that leads a key's shard, if that is known. */
   ownerOf?(key: string): string | undefined;

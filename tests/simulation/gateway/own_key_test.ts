@@ -1,7 +1,7 @@
 // An `authorize` function that reads its own key, while other requests change that key.
 import assert from "node:assert/strict";
 import { z } from "zod";
-import { defineService, defineTable, detached } from "../../../mod.ts";
+import { defineService, defineTable, defineWorkflow, detached } from "../../../mod.ts";
 import { simulate, simulatedNode } from "../../../simulation.ts";
 import { asClient } from "../../../testing.ts";
 
@@ -73,7 +73,7 @@ function pageTest(title: string, body) {
       await sim.run(3000);
       const as = (name: string, key: string) =>
         asClient(name === "eve" ? other : node, { name }).session(pages, key);
-      await body({ node, rule, as });
+      await body({ node, other, rule, as });
     }));
 }
 
@@ -118,4 +118,29 @@ pageTest("a rule that changes its key each time fails, and frees the key", async
   it.rule.read = (node, key) => node.session(pages, key).like();
   await assert.rejects(it.as("ada", "hot").delete(), { code: "conflict" });
   assert.equal(await it.node.session(pages, "hot").ownerUnderLock(), "ada");
+});
+
+pageTest("a signal does not overtake the start of another user's run", async ({ node, other }) => {
+  const order = defineWorkflow("order", {
+    version: 1,
+    shards: 1,
+    input: z.string(),
+    signals: { cancel: z.null() },
+  });
+  const hasRead = Promise.withResolvers<void>();
+  await node.host(order, (_, run) => run.signal("cancel"), {
+    async authorize({ client, key }) {
+      const run = await node.workflow(order, key).get();
+      hasRead.resolve();
+      await pause(100);
+      return run === undefined || run.input === client.name;
+    },
+  }).whenReady();
+  const byEve = outcomeOf(
+    asClient(other, { name: "eve" }).workflow(order, "1").signal("cancel", null),
+  );
+  await hasRead.promise;
+  await node.workflow(order, "1").start("ada");
+  assert.equal(await byEve, "permission_denied");
+  await asClient(other, { name: "ada" }).workflow(order, "1").signal("cancel", null);
 });

@@ -1,6 +1,9 @@
 /** Ties the decision of an `authorize` function to the state of the session that it may have read. */
 import { Buffer } from "node:buffer";
-import type { SessionCall } from "../../../../core/mod.ts";
+import { CallError, type SessionCall } from "../../../../core/mod.ts";
+
+/** A function that changes its own key each time would otherwise run until the deadline. */
+const maxRuns = 16;
 
 type Permit = NonNullable<SessionCall["permit"]>;
 
@@ -13,6 +16,7 @@ export class StatePermit implements Permit {
   refusal: Permit["refusal"];
   readonly #decide: () => Promise<void>;
   #state: SeenState;
+  #runs = 1;
 
   /**
    * @param state the state from before the function ran.
@@ -32,8 +36,15 @@ export class StatePermit implements Permit {
 
   async renew(state: Uint8Array | undefined): Promise<void> {
     this.#state = state;
-    await this.#decide().catch((error) => this.refusal = { error });
+    this.#runs++;
+    if (this.#runs > maxRuns) this.refusal = { error: keepsChanging() };
+    else await this.#decide().catch((error) => this.refusal = { error });
   }
+}
+
+function keepsChanging(): CallError {
+  const remedy = "Have that function use only read-only methods of the key, outside transactions.";
+  return new CallError("conflict", "the key keeps changing while `authorize` runs", { remedy });
 }
 
 /** Returns the permit of a call that may get its earlier result, and nothing else. */

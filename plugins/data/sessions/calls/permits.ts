@@ -8,11 +8,9 @@
  * A rule may need that lock itself, for a transaction or a method that is not read-only. One that
  * takes too long therefore goes on without the lock, and is repeated until the state has stayed.
  */
-import { CallError, type Host, raceTimeout, type SessionCall } from "../../../../core/mod.ts";
+import { type Host, raceTimeout, type SessionCall } from "../../../../core/mod.ts";
 import type { Term } from "../../shards/term/term.ts";
 
-/** A rule that changes its own key each time would otherwise run until the deadline. */
-const maxRuns = 16;
 /** A rule keeps the lock for this many times as long as its first run took, within these limits. */
 const hold = { factor: 4, minMs: 50, maxMs: 1000 };
 
@@ -34,7 +32,6 @@ export async function renewPermit(locked: LockedKey, permit: Permit): Promise<vo
   let isHeld = true;
   try {
     for (let runs = 1; !await isCovered(locked, permit); runs++) {
-      if (runs >= maxRuns) throw keepsChanging(key);
       const renewed = permit.renew(term.recordOf(key)?.state).then(() => true);
       if (runs === 1 && await raceTimeout(host, holdMs, renewed, () => false)) continue;
       term.locks.release(key);
@@ -56,10 +53,4 @@ async function isCovered({ term, key }: LockedKey, permit: Permit): Promise<bool
   if (permit.covers(term.recordOf(key)?.state)) return true;
   if (term.isChanging(key)) await term.answer(null);
   return false;
-}
-
-function keepsChanging(key: string): CallError {
-  const message = `${JSON.stringify(key)} keeps changing while its \`authorize\` function runs`;
-  const remedy = "Have that function use only read-only methods of the key, outside transactions.";
-  return new CallError("conflict", message, { remedy });
 }

@@ -143,6 +143,8 @@ export interface ShardEngine {
   isEmpty(): boolean;
   /** A transaction has committed this key's row. */
   committed(key: string): void;
+  /** For a type that gateways can call: see `SessionAdmission`. `call` must honour a `permit`. */
+  stateOf?(key: string): Promise<Uint8Array | undefined>;
   /** For a type with `events`: returns the row that a subscriber of a key follows. */
   followedRow?(key: string): FollowedRow;
 }

@@ -210,6 +210,11 @@ export class EngineRunner implements CallRunner, TermPart {
     return this.#definition.start(this.#shardFor(signal)).isEmpty();
   }
 
+  /** See `ShardEngine.stateOf`. */
+  stateOf(key: string): Promise<Uint8Array | undefined> | undefined {
+    return this.#running?.engine.stateOf?.(key);
+  }
+
   /** See `ShardEngine.followedRow`. */
   followedRow(key: string): FollowedRow | undefined {
     return this.#running?.engine.followedRow?.(key);

@@ -305,7 +305,7 @@ export class HostedType implements StoredType, AsyncDisposable {
       getAtOnce: (key, mayWait) => this.#getAtOnce(key, mayWait),
       hasResult: async (method, call) =>
         await this.#primaryOf(call.key).runner.hasResult?.(method, call) ?? false,
-      ...!this.type.hasEngine && { stateOf: (key: string) => this.#stateOf(key) },
+      stateOf: (key) => this.#stateOf(key),
     };
     const handlers: Record<string, unknown> = { [admissionKey]: admission };
     for (const [method, { readOnly = false }] of Object.entries(this.type.definition.methods)) {
@@ -330,6 +330,7 @@ export class HostedType implements StoredType, AsyncDisposable {
   }
 
   async #stateOf(key: string): Promise<Uint8Array | undefined> {
+    if (this.type.hasEngine) return await this.#primaryOf(key).runner.stateOf?.(key);
     const copy = this.#findShard(key)?.copy;
     if (copy === undefined) throw notOwner("this node has no copy of the shard", false);
     await copy.prefetch(recordRow(key));

@@ -46,6 +46,8 @@ export interface CallRunner extends TransactionRunner {
   /** See `SessionAdmission`. Default: false. */
   mayRunAhead?(method: string, call: SessionCall): boolean;
   hasResult?(method: string, call: SessionCall): Promise<boolean>;
+  /** See `ShardEngine.stateOf`. */
+  stateOf?(key: string): Promise<Uint8Array | undefined> | undefined;
   /** Returns the row whose events a subscriber of a key gets. Default: the key's record. */
   followedRow?(key: string): FollowedRow | undefined;
   /** Returns a record of an older `stateVersion` as this host would store it. */

@@ -1,4 +1,5 @@
 /** Applies the `authorize` functions of a workflow's versions to the requests of gateways. */
+import { encode } from "@mycnet/protocols/codec";
 import {
   currentCall,
   inputError,
@@ -7,10 +8,17 @@ import {
 } from "../../../../core/mod.ts";
 import type { Version } from "../run/task.ts";
 import type { Requests } from "../requests/wire.ts";
+import type { ShardRuns } from "./shard_runs.ts";
 
 /** A hosted version of a workflow. */
 export interface AuthorizingVersion extends Version {
   readonly authorize?: UntypedAuthorize | undefined;
+}
+
+/** Returns what a function's decision on a run holds for: this very run, with its status. */
+export function visibleState(runs: ShardRuns, id: string): Uint8Array | undefined {
+  const run = runs.find(id);
+  return run && encode([run.seed, runs.store.status(run) ?? null]);
 }
 
 /**

@@ -28,7 +28,7 @@ import { answerCommit } from "../run/transaction.ts";
 import { runBundling } from "../state/layouts.ts";
 import { isFinished } from "../state/records.ts";
 import { checkWholeShardKey, rowGroupOf, shardsOf } from "../state/shard_keys.ts";
-import { authorizeRuns, type AuthorizingVersion } from "./authorization.ts";
+import { authorizeRuns, type AuthorizingVersion, visibleState } from "./authorization.ts";
 import { authorizeMessage, type Call } from "./call.ts";
 import { Deliveries, type StageContext } from "./deliveries.ts";
 import { gatewayMethods } from "./gateway_methods.ts";
@@ -234,6 +234,10 @@ export class HostedWorkflow implements WorkflowContext {
     return {
       call: (method, input, context) => this.#answer(open(), method, input, context),
       prefetch: (method, _input, id) => prefetchRun(open().runs, method, id),
+      async stateOf(id) {
+        await prefetchRun(open().runs, "result", id);
+        return visibleState(open().runs, id);
+      },
       isEmpty: () => Object.values(open().runs.store.meta.counts).every((it) => it === 0),
       committed(key) {
         if (!key.includes("/staged/")) return;
@@ -266,12 +270,17 @@ export class HostedWorkflow implements WorkflowContext {
     if (!Object.hasOwn(requests, method)) {
       throw new CallError("invalid_argument", `${method} needs a transaction`);
     }
-    const id = context.sessionCall.key;
+    const { key: id, permit } = context.sessionCall;
     if (shardRequests.includes(method)) checkWholeShardKey(this.name, id, this.shardCount);
     const call = { runs, deliveries, policy, held, context, receipt: context, id };
     const answer = (): unknown => {
       if (runs.store.refusal !== undefined) throw runs.store.refusal;
       if (context.sessionCall.isKeyMarked && !runs.find(call.id)) throw markedKeyError();
+      const state = permit && visibleState(runs, id);
+      if (permit?.covers(state) === false) {
+        return permit.renew(state).then(() => runs.shard.load([], context, answer));
+      }
+      if (permit?.refusal !== undefined) throw permit.refusal.error;
       return requests[method as keyof typeof requests](call, input as never);
     };
     try {
