@@ -101,7 +101,8 @@ scenario("a backup has the queues and the undelivered jobs of sessions", once, a
     key: "k",
   }]);
   for (const input of [2, 3]) await old.node.session(order, "ada").place({ input, key: "k" });
-  await sim.until(() => /jobs of "order" wait .* is full/.test(old.reasons));
+  await sim.until(() => /jobs of "order" wait for the queue .*overloaded/.test(old.reasons));
+  assert.ok(sim.logs.some((it) => /is full/.test(`${it.fields?.reason}`)));
   const file = await Array.fromAsync(old.node.get(backups).take());
 
   const ran = [];
