@@ -1,9 +1,13 @@
 // It walks the routes that /openapi.json lists, so it covers a new route without a change.
 import assert from "node:assert/strict";
+import { views } from "../../../core/mod.ts";
+import { createNodeWith } from "../../../core/node/create_node.ts";
+import { catalog } from "../../../plugins/catalog/mod.ts";
 import { clusterTest } from "../../harness/leaks.ts";
+import { tempFolder } from "../../harness/processes.ts";
 import { waitFor } from "../../harness/wait.ts";
 import { bearer, lab, token } from "./fixture.ts";
-import { mark, markedPlugins, names, plant } from "./planted.ts";
+import { mark, markedPlugins, names, plant, tenants } from "./planted.ts";
 
 type Lab = Awaited<ReturnType<typeof lab>>;
 type Paths = Record<string, Record<string, { security: { token: string[] }[] }>>;
@@ -54,9 +58,9 @@ async function textOf(response: Response): Promise<string> {
 }
 
 /** Returns the requests for a route, with each planted name in the place of its parameters. */
-function requestsFor(path: string, views: readonly string[], runAt: number): string[] {
+function requestsFor(path: string, viewNames: readonly string[], runAt: number): string[] {
   const ofNode = path.replace(/\{(id|node)\}/, "node-1");
-  const fillings = path.includes("{view}") ? views : names;
+  const fillings = path.includes("{view}") ? viewNames : names;
   const filled = new Set(fillings.map((it) => ofNode.replace(/\{\w+\}/g, it)));
   const ofRun = path.endsWith("/jobs/run") ? `?job=report&at=${runAt}` : "";
   return [...filled].flatMap((it) => (queries[path] ?? [ofRun]).map((query) => it + query));
@@ -89,7 +93,7 @@ clusterTest(
     await using it = await start();
     const reader = bearer(it.viewer);
     const paths: Paths = (await it.ask("/openapi.json")).body.paths;
-    const { views } = (await it.ask("/api/v1/cluster/nodes/node-1/views")).body;
+    const viewNames = (await it.ask("/api/v1/cluster/nodes/node-1/views")).body.views;
     const { jobs: [{ runs }] } = (await it.ask("/api/v1/coordination/jobs")).body;
     const runAt = runs.find((run: { error?: string }) => run.error).at;
     const leaks: string[] = [];
@@ -105,14 +109,14 @@ clusterTest(
       .sort((a, b) => Number(b.endsWith("/run")) - Number(a.endsWith("/run")));
     for (const path of new Set([...routes, "/metrics"])) {
       let isAnswered = false;
-      for (const request of requestsFor(path, views, runAt)) {
+      for (const request of requestsFor(path, viewNames, runAt)) {
         const response = await it.send(request, reader);
         isAnswered ||= response.ok || response.status === 403;
         await check(request, response);
       }
       if (!isAnswered) silent.push(path);
     }
-    for (const query of [...graphqlQueries, ...views.map(graphqlViews)]) {
+    for (const query of [...graphqlQueries, ...viewNames.map(graphqlViews)]) {
       const response = await it.send("POST /graphql", reader, { query });
       assert.equal(response.status, 200, query);
       await check(query, response);
@@ -146,4 +150,17 @@ clusterTest("a reader sees the figures, and is told what needs operate", async (
   assert.ok(
     (await textOf(await it.send("POST /graphql", bearer(token), { query }))).includes(mark),
   );
+});
+
+clusterTest("a plugin that an executable has built in is a user's plugin too", async () => {
+  await using folder = await tempFolder();
+  await using node = await createNodeWith(catalog.withPlugins([tenants]), {
+    config: false,
+    log() {},
+    node: { id: "a", stateDir: folder.path, bindAddress: false },
+    plugins: { identity: { insecure: true }, admin: false, swim: false, tenants: { ada: mark } },
+  });
+  const all = node.get(views);
+  assert.ok(JSON.stringify(await all.read("a", "config")).includes(mark));
+  assert.ok(!JSON.stringify(await all.withoutUserData().read("a", "config")).includes(mark));
 });
