@@ -44,7 +44,7 @@ for (const release of releases) {
 }
 
 /** Tables of this release that the previous one never reads, by the end of their file's path. */
-const ignoredTables = { "/issued.db": "granted" };
+const ignoredTables: Record<string, string> = {};
 
 function withoutIgnoredTables(layout: Record<string, unknown>): Record<string, unknown> {
   for (const [file, table] of Object.entries(ignoredTables)) {

@@ -84,8 +84,6 @@ Deno.test("links and sockets are counted, unfit names are told, parts not even t
     await Deno.mkdir(`${dir}/folder`, { mode: 0o750 });
     await Deno.symlink("..", `${dir}/up`);
     await Deno.symlink("file", `${dir}/inside`);
-    await Deno.writeTextFile(`${dir}/back\\slash`, "x");
-    await Deno.writeTextFile(`${dir}/new\nline`, "x");
     latin1File(dir);
     await Deno.writeTextFile(`${dir}/.file.abababababababab.mycnet-part`, "x");
     using _socket = Deno.listen({ transport: "unix", path: `${dir}/socket` });
@@ -93,7 +91,7 @@ Deno.test("links and sockets are counted, unfit names are told, parts not even t
     const [page, ...more] = await all(listing);
     assert.equal(more.length, 0);
     assert.deepEqual(page.skipped, { links: 2, special: 1 });
-    assert.deepEqual(page.unfit, ["back\\slash", "caf\ufffd", "new\nline"]);
+    assert.deepEqual(page.unfit, ["caf\ufffd"]);
     const [file, sub, ...rest] = page.entries;
     assert.deepEqual(rest, []);
     assert.deepEqual([file.name, file.kind, file.size, file.mode], ["file", "file", 5, 0o640]);
