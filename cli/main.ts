@@ -22,7 +22,7 @@ import {
   type UsedPlugin,
 } from "../core/mod.ts";
 import { checkShape, mergeConfig, type NodeConfig } from "../core/node/config/options.ts";
-import { DisabledPlugins } from "../core/node/config/disabled_plugins.ts";
+import { checkDisabled } from "../core/node/config/disabled_plugins.ts";
 import { findConfig, readConfig } from "../core/node/config/file.ts";
 import { controlPlugin } from "../core/node/control.ts";
 import { resolveEntries } from "../core/node/configurator.ts";
@@ -277,9 +277,7 @@ async function pluginsOf(
   const config = mergeConfig(declared, { node });
   const baseDir = file === undefined ? Deno.cwd() : dirname(file.path);
   const entries = await resolveEntries(catalog, config, baseDir);
-  const disabled = new DisabledPlugins(catalog);
-  disabled.addLayer(file?.base);
-  disabled.check(config);
+  checkDisabled(catalog, config, [file?.base]);
   catalog.checkNeeds(entries, config);
   const reasons = new Map(entries.map((it) => [it.id, it.reason]));
   return prepareEntries([...entries, { id: "node", plugin: control }]).map(({ id, plugin }) => ({

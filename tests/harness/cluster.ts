@@ -91,6 +91,7 @@ export class TestCluster implements AsyncDisposable {
         greeter: { use: pluginPath("greeter") },
         swim: false, // Most tests here are of links; those of gossip declare it.
         ...declared.plugins,
+        ...declared.plugins?.greeter === false && { greeter: undefined },
       },
     };
     await Deno.writeTextFile(this.configPath(id), JSON.stringify({ mycnet }, undefined, 2));

@@ -7,6 +7,21 @@ import { choosesPlugin, idBesideNamesake } from "./presets.ts";
 /** The most instance ids that are remembered. Beyond it every id is accepted. */
 const maxIds = 1024;
 
+/**
+ * Checks the configuration that a node would start with.
+ * @param layers the unvalidated `mycnet` keys that were merged into it.
+ * @throws `config_invalid`.
+ */
+export function checkDisabled(
+  catalog: PluginCatalog,
+  config: MycnetConfig,
+  layers: readonly unknown[],
+): void {
+  const disabled = new DisabledPlugins(catalog);
+  for (const layer of layers) disabled.addLayer(layer);
+  disabled.check(config);
+}
+
 /** Checks the disabled plugins of one node's configurations. */
 export class DisabledPlugins {
   readonly #catalog: PluginCatalog;
@@ -48,7 +63,7 @@ export class DisabledPlugins {
       ? prefixed
       : nearest(id, [...Object.keys(builtIns), ...this.#known].filter((it) => it !== id));
     if (meant === undefined) {
-      return "Remove the entry, or correct it: `mycnet schema` lists the names.";
+      return "Remove the entry: your own plugin is off without one. `mycnet schema` lists the built-in names.";
     }
     if (required.includes(meant)) return `Remove the entry: "${meant}" cannot be disabled.`;
     return `Did you mean "${meant}"?`;

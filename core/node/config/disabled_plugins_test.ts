@@ -3,6 +3,7 @@ import { join } from "node:path";
 import { createNode } from "../../../mod.ts";
 import { catalog } from "../../../plugins/catalog/mod.ts";
 import { DisabledPlugins } from "./disabled_plugins.ts";
+import { ConfigSource } from "./source.ts";
 
 Deno.test("false for an unknown plugin is refused, with a remedy", () => {
   const disabled = new DisabledPlugins(catalog);
@@ -11,7 +12,7 @@ Deno.test("false for an unknown plugin is refused, with a remedy", () => {
   const remedies = {
     "queues": 'Did you mean "mycnet.queues"?',
     "promethues": 'Did you mean "prometheus"?',
-    "nothing-alike": "Remove the entry, or correct it: `mycnet schema` lists the names.",
+    "nothing-alike": /^Remove the entry/,
   };
   for (const [id, remedy] of Object.entries(remedies)) {
     const check = () => disabled.check({ plugins: { [id]: false } });
@@ -33,4 +34,12 @@ Deno.test("a program may disable an instance of its file, but no misspelt plugin
   } finally {
     await Deno.remove(folder, { recursive: true });
   }
+});
+
+Deno.test("a reload refuses a file that the next start would refuse", () => {
+  const source = new ConfigSource(catalog, {}, {});
+  const read = (lan: unknown) =>
+    source.read({ path: "deno.json", text: "", value: { plugins: { lan } } });
+  read({ use: "tcp" });
+  assert.throws(() => read(false), { code: "config_invalid" });
 });

@@ -3,7 +3,7 @@ import { dirname, resolve } from "node:path";
 import { validateStrictly } from "../../mod.ts";
 import type { PluginCatalog } from "../catalog.ts";
 import * as rules from "../option_rules.ts";
-import { DisabledPlugins } from "./disabled_plugins.ts";
+import { checkDisabled, DisabledPlugins } from "./disabled_plugins.ts";
 import { type ConfigFile, findConfig, type WatchedConfig } from "./file.ts";
 import { checkShape, mergeConfig, type MycnetConfig, type NodeOptions } from "./options.ts";
 
@@ -25,6 +25,7 @@ export class ConfigSource {
   readonly disabled: DisabledPlugins;
   /** The file that the node has started with, if any. */
   file: ConfigFile | undefined;
+  readonly #catalog: PluginCatalog;
   readonly #options: NodeOptions;
   readonly #inOptions: MycnetConfig;
 
@@ -32,6 +33,7 @@ export class ConfigSource {
   constructor(catalog: PluginCatalog, options: NodeOptions, inOptions: MycnetConfig) {
     this.cwd = options.cwd ?? Deno.cwd();
     this.disabled = new DisabledPlugins(catalog);
+    this.#catalog = catalog;
     this.#options = options;
     this.#inOptions = inOptions;
   }
@@ -60,7 +62,10 @@ export class ConfigSource {
     if (file === undefined) return this.#inOptions;
     this.disabled.addLayer(file.base);
     this.disabled.addLayer(file.value);
-    return mergeConfig(checkShape(file.value, `${file.path}: mycnet`), this.#inOptions);
+    const config = mergeConfig(checkShape(file.value, `${file.path}: mycnet`), this.#inOptions);
+    // A reload must refuse what the next start would, so earlier versions of the file do not count.
+    checkDisabled(this.#catalog, config, [file.base, file.value]);
+    return config;
   }
 
   /** Returns a configuration that is merged over the program's options. */
