@@ -158,7 +158,14 @@ clusterTest("a plugin that an executable has built in is a user's plugin too", a
     config: false,
     log() {},
     node: { id: "a", stateDir: folder.path, bindAddress: false },
-    plugins: { identity: { insecure: true }, admin: false, swim: false, tenants: { ada: mark } },
+    plugins: {
+      identity: { insecure: true },
+      tls: false,
+      tcp: { insecure: true },
+      admin: false,
+      swim: false,
+      tenants: { ada: mark },
+    },
   });
   const all = node.get(views);
   assert.ok(JSON.stringify(await all.read("a", "config")).includes(mark));
