@@ -193,12 +193,14 @@ export {
 export {
   type AcknowledgedLevel,
   type ArrivedMessage,
+  type ByteSender,
   type DeadLetter,
   type DeadReason,
   type DeliveredFields,
   type Delivery,
   delivery,
   type MessageContext,
+  type MessageReceiver,
   type MessageVerdict,
   type Messenger,
   messenger,
@@ -207,6 +209,7 @@ export {
   type RequestOptions,
   type RetriedLetter,
   type SendOptions,
+  type TypedSender,
   type WaitingMessages,
 } from "./core/contracts/messenger.ts";
 export {
@@ -346,6 +349,7 @@ export type {
   SessionIndexes,
 } from "./core/contracts/session_indexes.ts";
 export type { SessionQueryOptions } from "./core/contracts/session_queries.ts";
+export { type Sessions, sessions } from "./core/contracts/session_provider.ts";
 export {
   type DeleteSessionOptions,
   type HostSessionOptions,
@@ -369,8 +373,6 @@ export {
   type SessionMethods,
   type SessionParts,
   type SessionRuns,
-  type Sessions,
-  sessions,
   type SessionTimer,
   type SubscribeInput,
 } from "./core/contracts/sessions.ts";
@@ -438,6 +440,15 @@ export {
   type Tracer,
   tracer,
 } from "./core/contracts/telemetry.ts";
+export {
+  type TopicContext,
+  type TopicDefinition,
+  type TopicGap,
+  type TopicParams,
+  type Topics,
+  topics,
+  type TopicSubscribeOptions,
+} from "./core/contracts/topics.ts";
 export {
   type BranchContext,
   type Participant,
@@ -572,9 +583,12 @@ export type {
 } from "./core/kernel/schema.ts";
 export { anyOf } from "./core/kit/any_of.ts";
 export { detached } from "./core/kit/call_context.ts";
+export { defineMessage } from "./core/kit/define_message.ts";
 export { defineQueue, NonRetryableError } from "./core/kit/define_queue.ts";
 export { defineService } from "./core/kit/define_service.ts";
 export { defineSession } from "./core/kit/define_session.ts";
+export { defineTopic } from "./core/kit/define_topic.ts";
+export { defineWorkflow } from "./core/kit/define_workflow.ts";
 export {
   CallError,
   type CallFailure,

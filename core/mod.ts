@@ -101,7 +101,7 @@ export {
 } from "./kernel/plugins_config.ts";
 export { printable, printableJson, printableStack } from "./kernel/printable.ts";
 export { createHost, importModule, seedTlsRandom, untrappedNow } from "./kernel/real_host.ts";
-export { ownerGuard } from "./kernel/owner_guard.ts";
+export { adopt, type Owner, setOwner } from "./kernel/owner.ts";
 export {
   type PendingChange,
   type ReloadGuard,
@@ -220,6 +220,8 @@ export {
 export type * from "./contracts/presence.ts";
 export type * from "./contracts/queues.ts";
 export { queueLimits, queues } from "./contracts/queues.ts";
+export type * from "./contracts/reloads.ts";
+export { programRestarting, reloadPausing } from "./contracts/reloads.ts";
 export type * from "./contracts/replication_log.ts";
 export type * from "./contracts/resharding.ts";
 export { logLimits, replicationLog, shardsTable } from "./contracts/replication_log.ts";
@@ -232,7 +234,8 @@ export type * from "./contracts/session_indexes.ts";
 export { anyOfKey, indexLimits } from "./contracts/session_indexes.ts";
 export type * from "./contracts/session_queries.ts";
 export type * from "./contracts/sessions.ts";
-export { sessionLimits, sessions } from "./contracts/sessions.ts";
+export { sessionLimits } from "./contracts/sessions.ts";
+export { type Sessions, sessions } from "./contracts/session_provider.ts";
 export type * from "./contracts/shared_stores.ts";
 export { sharedStores } from "./contracts/shared_stores.ts";
 export type * from "./contracts/spores.ts";
@@ -262,6 +265,7 @@ export {
   sockets,
   transport,
 } from "./contracts/transport.ts";
+export type * from "./contracts/typed_messages.ts";
 export type * from "./contracts/views.ts";
 export { views } from "./contracts/views.ts";
 export type * from "./contracts/vm.ts";
@@ -330,6 +334,14 @@ export {
   kindOf,
   serviceName,
 } from "./kit/define_service.ts";
+export { bytesHandler } from "./kit/define_message.ts";
+export {
+  broadcastTyped,
+  quorumTyped,
+  requestTyped,
+  scatterTyped,
+  sendTyped,
+} from "./kit/typed_sending.ts";
 export { defineSession } from "./kit/define_session.ts";
 export { checkWorkflow, defineWorkflow, isWorkflow } from "./kit/define_workflow.ts";
 export { exitOnOldDeno, unsupportedDeno } from "./kit/deno_version.ts";
@@ -427,6 +439,7 @@ export {
   type SubscriptionMarker,
 } from "./kit/session_call.ts";
 export type { RecordToCheck, TableCaller } from "./kit/session_call.ts";
+export { sessionsOf } from "./kit/sessions_of.ts";
 export { shortLived } from "./kit/short_lived.ts";
 export { allocate, copyOf, maxSlabMessageBytes, ownedBytes, stagedOf } from "./kit/slab.ts";
 export {
@@ -464,9 +477,11 @@ export {
 export {
   defineTable,
   isTable,
+  isTableMethod,
   stateVersionOf,
   type TableMethodName,
 } from "./tables/define_table.ts";
 export { checkTable, noRecord, type TableCalls, tableRecords } from "./tables/table_client.ts";
+export { tableOf } from "./tables/table_of.ts";
 export { editOf, recordChanged, type RecordEdit } from "./tables/record_edit.ts";
 export { givenFields, hasRecordRules, schemaOfFields } from "./tables/table_fields.ts";

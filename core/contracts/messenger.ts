@@ -10,6 +10,14 @@ import type { NodeDescription, Principal } from "@mycnet/protocols/identity";
 import type { ReliabilityLevel } from "@mycnet/protocols/negotiation";
 import { type Capability, capability } from "../kernel/plugin.ts";
 import type { SqlDatabase } from "./store.ts";
+import type {
+  MessageDefinition,
+  MessageValue,
+  ReceivedReply,
+  ReceivedValue,
+  ReplyValue,
+  RequestDefinition,
+} from "./typed_messages.ts";
 
 /** The context passed to a message handler. */
 export interface MessageContext {
@@ -21,7 +29,7 @@ export interface MessageContext {
   readonly priority: Priority;
   /** The sender's affinity key, which groups related messages. */
   readonly affinity: string | undefined;
-  /** The sender's fencing token, if any. `node.handle` rejects messages with a stale one. */
+  /** The sender's fencing token, if any. A message with a stale one reaches no handler. */
   readonly fencingEpoch: number | undefined;
   /** Aborts when the sender cancels, the deadline passes or this node stops. */
   readonly signal: AbortSignal;
@@ -130,8 +138,72 @@ export type Reply =
     readonly error: Error & { readonly code: string };
   };
 
-/** Sends messages and requests. Errors have a `code`, as those of service calls do. */
-export interface Messenger {
+/** One node's parsed reply, or its error, in a typed `scatter` or `quorum`. */
+export type TypedReply<D extends RequestDefinition> =
+  | { readonly node: string; readonly ok: true; readonly value: ReceivedReply<D> }
+  | Extract<Reply, { readonly ok: false }>;
+
+/** The handler of a message type. */
+export type MessageHandlerOf<D extends MessageDefinition> = (
+  value: ReceivedValue<D>,
+  context: MessageContext,
+) => ReplyValue<D> | Promise<ReplyValue<D>>;
+
+/** The result of a broadcast: how many nodes it reached, and which ones failed. */
+export interface BroadcastResult {
+  /** The number of nodes that it reached. */
+  readonly sent: number;
+  /** The other nodes, each with its error. */
+  readonly failed: readonly Reply[];
+}
+
+/** The options of `scatter`. */
+export type ScatterOptions = RequestOptions & { readonly nodes?: readonly string[] };
+
+/** The options of `quorum`. */
+export type QuorumOptions = RequestOptions & {
+  readonly nodes: readonly string[];
+  readonly need: number;
+};
+
+/** Sends the values of message types. Each method works like that of {@linkcode ByteSender}. */
+export interface TypedSender {
+  /** Sends a one-way message. */
+  send<D extends MessageDefinition>(
+    node: string,
+    message: D,
+    value: MessageValue<D>,
+    options?: SendOptions,
+  ): Promise<void>;
+  /** Sends a request, and waits for the reply. */
+  request<D extends RequestDefinition>(
+    node: string,
+    message: D,
+    value: MessageValue<D>,
+    options?: RequestOptions,
+  ): Promise<ReceivedReply<D>>;
+  /** Sends to every other node that is up. */
+  broadcast<D extends MessageDefinition>(
+    message: D,
+    value: MessageValue<D>,
+    options?: SendOptions,
+  ): Promise<BroadcastResult>;
+  /** Sends a request to several nodes, and yields their replies. */
+  scatter<D extends RequestDefinition>(
+    message: D,
+    value: MessageValue<D>,
+    options?: ScatterOptions,
+  ): AsyncIterable<TypedReply<D>>;
+  /** Sends a request to several nodes, and resolves with the first `need` valid replies. */
+  quorum<D extends RequestDefinition>(
+    message: D,
+    value: MessageValue<D>,
+    options: QuorumOptions,
+  ): Promise<readonly Extract<TypedReply<D>, { readonly ok: true }>[]>;
+}
+
+/** Sends bytes under a message name. */
+export interface ByteSender {
   /** Sends a one-way message with the delivery guarantee in `options.reliability`. */
   send(node: string, name: string, bytes: Uint8Array, options?: SendOptions): Promise<void>;
   /** Sends a request and waits for the reply. Never retried automatically; see `idempotencyKey`. */
@@ -153,12 +225,12 @@ export interface Messenger {
     name: string,
     bytes: Uint8Array,
     options?: SendOptions,
-  ): Promise<{ readonly sent: number; readonly failed: readonly Reply[] }>;
+  ): Promise<BroadcastResult>;
   /** Sends a request to `nodes` (default: all others) and yields one reply each, as they arrive. */
   scatter(
     name: string,
     bytes: Uint8Array,
-    options?: RequestOptions & { readonly nodes?: readonly string[] },
+    options?: ScatterOptions,
   ): AsyncIterable<Reply>;
   /**
    * Sends a request to `nodes` and resolves with the first `need` successful replies. The
@@ -169,9 +241,21 @@ export interface Messenger {
   quorum(
     name: string,
     bytes: Uint8Array,
-    options: RequestOptions & { readonly nodes: readonly string[]; readonly need: number },
+    options: QuorumOptions,
     validate?: (reply: Uint8Array) => unknown,
   ): Promise<readonly Reply[]>;
+}
+
+/** Sends messages and requests. Errors have a `code`, as those of service calls do. */
+export type Messenger = TypedSender & ByteSender & MessageReceiver;
+
+/** The receiving side of a {@linkcode Messenger}. */
+export interface MessageReceiver {
+  /** Registers the handler of a message type. An invalid message is counted, and never reaches it. */
+  handle<D extends MessageDefinition>(
+    message: D,
+    handler: NoInfer<MessageHandlerOf<D>>,
+  ): Disposable;
   /** Registers the handler for a message name. Each name can have one handler. */
   handle(name: string, handler: NamedHandler): Disposable;
   /**

@@ -4,13 +4,10 @@
  * A session type is a service whose calls carry a key and go to that key's owner. Its state is
  * replicated by the replication log.
  */
-import type { ReshardOptions, ReshardReport } from "./resharding.ts";
-import { type Capability, capability } from "../kernel/plugin.ts";
 import type { SchemaInput, SchemaOutput } from "../kernel/schema.ts";
-import type { Leadership } from "./locks.ts";
 import type { JobInput, JobOptions, QueueDefinition } from "./queues.ts";
 import type { SessionBulk } from "./session_bulk.ts";
-import type { Consumer, SessionHistory } from "./session_history.ts";
+import type { SessionHistory } from "./session_history.ts";
 import type { SessionQueryOptions } from "./session_queries.ts";
 import type { RunSender, WorkflowDefinition } from "./workflow_definitions.ts";
 import type { LogDefinition } from "./replication_log.ts";
@@ -19,7 +16,6 @@ import type {
   CallContext,
   CallOptions,
   ErrorSchemas,
-  ReadinessProbe,
   ServeOptions,
   ServiceDefinition,
   ServiceParts,
@@ -386,44 +382,3 @@ export type SessionsOf<D extends SessionDefinition> = PartitionedSessions<
   SchemaOutput<D["session"]["state"]>,
   NonNullable<D["session"]["indexes"]>
 >;
-
-/** Hosts and calls sessions. */
-export interface Sessions {
-  /**
-   * Hosts shards of a session type until disposed. Disposal moves them to other hosts.
-   * @throws `duplicate_handler` if this node already serves that name; `invalid_argument` if a
-   * handler is missing.
-   */
-  host<D extends SessionDefinition>(
-    definition: D,
-    handlers: NoInfer<SessionHandlers<D>>,
-    options?: HostSessionOptions,
-  ): AsyncDisposable & ReadinessProbe;
-  /** Returns the client of one session. @throws `invalid_argument` for an invalid key. */
-  session<D extends SessionDefinition>(definition: D, key: string): SessionClient<D>;
-  /** Returns all sessions of a type, or lists and counts those of one partition. */
-  collection(definition: SessionDefinition, partition?: string): SessionCollection;
-  /** See {@linkcode IndexedSessions.index}. */
-  query(
-    definition: SessionDefinition,
-    index: string,
-    conditions: object,
-    partition?: string,
-  ): IndexQuery;
-  /** Returns the bulk operations of a type. */
-  bulkOf(definition: SessionDefinition): Promise<SessionBulk>;
-  /** Returns the history of a type. */
-  historyOf(definition: SessionDefinition): Promise<SessionHistory>;
-  /** Runs a consumer of a type's change feed until the leadership ends. */
-  follow(definition: SessionDefinition, consumer: Consumer, leadership: Leadership): Promise<void>;
-  /**
-   * Changes the number of a type's shards, or its partitioning. Its calls wait while it is copied.
-   * After an error, the old shards serve again.
-   * @throws `conflict` during a backup or a restore, or for a history; `too_large` without room;
-   * `cancelled`; `permission_denied` unless this is a full node.
-   */
-  reshard(type: string, options: ReshardOptions): Promise<ReshardReport>;
-}
-
-/** The capability token of {@linkcode Sessions}. */
-export const sessions: Capability<Sessions> = capability("mycnet.sessions");

@@ -1,6 +1,7 @@
 /** Topics: publish and subscribe between the nodes that are running. */
 import type { Principal } from "@mycnet/protocols/identity";
 import { type Capability, capability } from "../kernel/plugin.ts";
+import type { SchemaInput, SchemaOutput } from "../kernel/schema.ts";
 import type { AnySchema } from "./services.ts";
 
 /** A topic, created by `defineTopic`. */
@@ -61,17 +62,21 @@ export interface TopicSubscriber extends TopicSubscribeOptions {
   readonly handler: (value: unknown, context: TopicContext) => unknown;
 }
 
-/** Implements `node.publish` and `node.subscribe`. */
+/** Publishes and subscribes, for both programs and plugins. */
 export interface Topics {
-  /** Resolves when the methods below can be called. Undefined if they can be called now. */
-  loading(): Promise<unknown> | undefined;
-  /**
-   * Sends an encoded value to the matching subscriptions.
-   * @returns a promise, which never rejects, if the caller should pause so that the node can send.
-   */
-  publish(subject: TopicSubject, value: Uint8Array): Promise<void> | undefined;
-  /** Adds a subscription, which outlives reloads. Resolves when the publishers know of it. */
-  subscribe(subscriber: TopicSubscriber): Promise<Disposable>;
+  /** See `Node.publish`. */
+  publish<Name extends string, S extends AnySchema>(
+    definition: TopicDefinition<Name, S>,
+    params: NoInfer<TopicParams<Name>>,
+    value: NoInfer<SchemaInput<S>>,
+  ): Promise<void>;
+  /** See `Node.subscribe`. A plugin passes the result to `own`. */
+  subscribe<Name extends string, S extends AnySchema>(
+    definition: TopicDefinition<Name, S>,
+    params: NoInfer<Partial<TopicParams<Name>>>,
+    handler: NoInfer<(value: SchemaOutput<S>, context: TopicContext<Name>) => unknown>,
+    options?: TopicSubscribeOptions,
+  ): Promise<AsyncDisposable>;
 }
 
 /** The capability token of {@linkcode Topics}. */

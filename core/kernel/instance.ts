@@ -22,7 +22,7 @@ import type { PreparedEntry } from "./plan.ts";
 import type { ContractAdapter, LiveList, Need, Needs, Plugin, Scope, Slot } from "./plugin.ts";
 import { slowdownOf } from "./starvation.ts";
 import { orAborted } from "./or_aborted.ts";
-import { guardOf } from "./owner_guard.ts";
+import { adopt } from "./owner.ts";
 import { type ReloadGuard, reloadGuards } from "./reload_guard.ts";
 import { reasonOf } from "./reason.ts";
 import { throwSiteOf } from "./throw_site.ts";
@@ -398,8 +398,9 @@ class PluginScope {
       throw this.#ended();
     }
     this.#undos.add(dispose);
-    const guard = guardOf(resource);
-    if (guard !== undefined && this.#phase !== "withdrawing") this.#contribute(reloadGuards, guard);
+    adopt(resource, {
+      guard: (it) => this.#phase === "withdrawing" ? undefined : this.#contribute(reloadGuards, it),
+    });
     return resource;
   }
 

@@ -56,6 +56,19 @@ export interface KernelOptions {
   readonly adapter?: ContractAdapter;
 }
 
+/** Options of {@linkcode Kernel.apply}. */
+export interface ApplyOptions extends ReloadOptions {
+  /**
+   * Called with their ids before any plugins stop. If it returns a promise, they wait for it. Its result is
+   * disposed of when the change or its rollback is over.
+   * @param signal aborts when the kernel stops.
+   */
+  readonly beforeStop?: (
+    ids: readonly string[],
+    signal: AbortSignal,
+  ) => Promise<Disposable> | undefined;
+}
+
 /** How to start the plugins of a plan that do not run. */
 interface StartOptions {
   readonly transition: Transition;
@@ -119,12 +132,12 @@ export class Kernel implements AsyncDisposable {
    */
   async apply(
     wanted: readonly Entry[],
-    { force = false }: ReloadOptions = {},
+    options: ApplyOptions = {},
   ): Promise<BootReport> {
     this.#closing.signal.throwIfAborted();
     const plan = prepare(wanted); // Copy it now, because the caller may change it later.
     this.#retries.interrupt();
-    return await this.#queue.take(() => this.#apply(plan, force).finally(() => this.#endApply()));
+    return await this.#queue.take(() => this.#apply(plan, options).finally(() => this.#endApply()));
   }
 
   /**
@@ -187,14 +200,31 @@ export class Kernel implements AsyncDisposable {
     return plan.filter(({ id }) => !this.#running.some((it) => it.id === id));
   }
 
-  async #apply(wanted: readonly PreparedEntry[], force: boolean): Promise<BootReport> {
+  async #apply(
+    wanted: readonly PreparedEntry[],
+    { force = false, beforeStop }: ApplyOptions,
+  ): Promise<BootReport> {
     this.#closing.signal.throwIfAborted();
     if (!force && this.#running.length > 0) await this.#check(wanted);
     const transition = new Transition(this.#host);
-    const protection: Protection = force ? new Map() : this.#protection(wanted);
+    let protection: Protection = force ? new Map() : this.#protection(wanted);
+    using preparations = new DisposableStack();
     try {
-      const { plan, pending } = reducePlan(wanted, this.#inEffect(), protection);
-      await this.#transition(plan, transition, (error) => {
+      let { plan, pending } = reducePlan(wanted, this.#inEffect(), protection);
+      let kept = this.#survivors(plan);
+      const stopping = this.#running.filter((it) => !kept.has(it));
+      const preparing = beforeStop?.(stopping.map((it) => it.id), this.#closing.signal);
+      if (preparing !== undefined) {
+        preparations.use(await preparing);
+        // A handler that has finished meanwhile may have given a plugin something to hold.
+        const latest: Protection = force ? new Map() : this.#protection(wanted);
+        if (stopping.some((it) => latest.has(it))) {
+          protection = latest;
+          ({ plan, pending } = reducePlan(wanted, this.#inEffect(), protection));
+          kept = this.#survivors(plan);
+        }
+      }
+      await this.#transition(plan, kept, transition, (error) => {
         throw error;
       });
       this.#closing.signal.throwIfAborted();
@@ -276,7 +306,7 @@ export class Kernel implements AsyncDisposable {
         return instance.entry;
       }
     });
-    await this.#transition(plan, new Transition(this.#host), (failure) => {
+    await this.#transition(plan, this.#survivors(plan), new Transition(this.#host), (failure) => {
       failures.push(failure as MycnetError);
     });
     if (failures.length === 0 || this.#closing.signal.aborted) return error;
@@ -291,13 +321,18 @@ export class Kernel implements AsyncDisposable {
 
   async #transition(
     plan: readonly PreparedEntry[],
+    kept: ReadonlySet<Instance>,
     transition: Transition,
     failed: (error: unknown) => void,
   ): Promise<void> {
     this.#applying = { plan, sinceMs: this.#applying?.sinceMs ?? this.#host.now() };
-    const kept = this.#survivors(plan, transition);
+    for (const instance of kept) {
+      const isUnchanged = this.#declared.some((it) => it.id === instance.id && instance.runs(it));
+      if (isUnchanged) transition.kept.push(instance.id);
+      else transition.reconfigured.push(instance.id);
+    }
     for (const instance of this.#running.toReversed()) {
-      if (kept.get(instance.id) === instance) continue;
+      if (kept.has(instance)) continue;
       this.#running = this.#running.filter((other) => other !== instance);
       this.#found.clear();
       await transition.stop(instance);
@@ -349,22 +384,19 @@ export class Kernel implements AsyncDisposable {
   /**
    * Returns the instances that keep running under a plan, and offers them changed configurations.
    */
-  #survivors(plan: readonly PreparedEntry[], transition: Transition): Map<string, Instance> {
-    const kept = new Map<string, Instance>();
+  #survivors(plan: readonly PreparedEntry[]): Set<Instance> {
+    const kept = new Set<Instance>();
     for (const entry of plan) {
       const instance = this.#running.find(({ id }) => id === entry.id);
       if (instance === undefined || instance.plugin !== entry.plugin) continue;
       const providers = hardProviders(entry, plan);
       const hasSameProviders = providers.length === instance.providers.length &&
         instance.providers.every((provider) =>
-          providers.includes(provider.id) && kept.get(provider.id) === provider
+          providers.includes(provider.id) && kept.has(provider)
         );
       if (!hasSameProviders) continue;
       if (!instance.runs(entry) && !instance.reconfigure(entry)) continue;
-      const isUnchanged = this.#declared.some((it) => it.id === entry.id && instance.runs(it));
-      if (isUnchanged) transition.kept.push(entry.id);
-      else transition.reconfigured.push(entry.id);
-      kept.set(entry.id, instance);
+      kept.add(instance);
     }
     return kept;
   }
@@ -381,7 +413,7 @@ export class Kernel implements AsyncDisposable {
     this.#retries.interrupt();
     await this.#queue.idle;
     const transition = new Transition(this.#host);
-    await this.#transition([], transition, () => {});
+    await this.#transition([], new Set(), transition, () => {});
     const { stopFailure } = transition.report();
     if (stopFailure !== undefined) throw stopFailure;
   }

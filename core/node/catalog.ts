@@ -69,6 +69,8 @@ export interface PluginCatalog {
   providerOf(capability: string): string | undefined;
   /** True if a built-in plugin is a default under a configuration, on the types that can use it. @internal */
   isDefault(name: string, config: MycnetConfig): boolean;
+  /** True unless a plugin is the user's own. @internal */
+  isBuiltIn(plugin: Plugin<unknown>): boolean;
   /** Says which line of a configuration makes a built-in plugin run. @internal */
   remedyFor(name: string, config: MycnetConfig): string;
   /** Returns a catalog in which further plugins, or the names of built-in ones, count as declared. @internal */

@@ -7,6 +7,7 @@ import {
   type Kernel,
   type ReloadOptions,
   SerialQueue,
+  services,
 } from "../mod.ts";
 import type { PluginCatalog, ResolvedEntry } from "./catalog.ts";
 import type { ChosenPlugins } from "./chosen_plugins.ts";
@@ -16,6 +17,8 @@ import { PluginModules } from "./config/plugin_modules.ts";
 import { checkBalancers, checkRemoteChange, checkRemoteDefaults } from "./config/remote_changes.ts";
 import type { ConfigSource } from "./config/source.ts";
 import type { Override, Recorder } from "./recorder.ts";
+import { usualDrainMs } from "./drain.ts";
+import { pauseInboundWork } from "./reload_pause.ts";
 
 /**
  * Resolves a configuration to kernel entries, without starting them.
@@ -73,6 +76,8 @@ export class Configurator {
   readonly #dependencies: ConfiguratorDependencies;
   /** Serializes whole reloads, module loading included, so that the last configuration wins. */
   readonly #changes = new SerialQueue(16, "configuration changes are already queued");
+  /** The ids that have ever belonged to plugins that are not built in. */
+  readonly #userPlugins = new Set<string>();
   #baseDir: string;
   /** Those of the latest file. */
   #fileModules: PluginModules | undefined;
@@ -145,9 +150,24 @@ export class Configurator {
     const { adapt = (all) => all } = options;
     const all = adapt([...await this.#withoutUnusedNetwork(entries, wanted), ...ownEntries]);
     catalog.checkNeeds(all, wanted);
-    const report = await kernel.apply(all, reload);
+    const report = await kernel.apply(all, {
+      ...reload,
+      beforeStop: (...args) => this.#pauseFor(...args),
+    });
     chosen.noteReasons(entries);
+    for (const { id, plugin } of entries) {
+      if (!catalog.isBuiltIn(plugin)) this.#userPlugins.add(id);
+    }
     return report;
+  }
+
+  /** Pauses inbound work if a user's plugin stops. A program that restarts has its own pause. */
+  #pauseFor(stopping: readonly string[], signal: AbortSignal): Promise<Disposable> | undefined {
+    const { kernel, recorder, ownEntries } = this.#dependencies;
+    if (ownEntries.some(({ id }) => stopping.includes(id))) return undefined;
+    if (!stopping.some((id) => this.#userPlugins.has(id))) return undefined;
+    const [provider] = kernel.live(services);
+    return pauseInboundWork(recorder.host, provider?.drainTimeoutMs ?? usualDrainMs, signal);
   }
 
   /** Drops the network plugins if the node runs standalone. */

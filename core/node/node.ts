@@ -35,6 +35,7 @@ import {
   type HostRegionOptions,
   type HostSessionOptions,
   identity,
+  inCleanContext,
   isWorkflow,
   type JobHandler,
   type JobInput,
@@ -118,7 +119,6 @@ import { type NodeEvent, NodeEvents } from "./events.ts";
 import { NodeMessages } from "./messages/node_messages.ts";
 import type { ChosenPlugins } from "./chosen_plugins.ts";
 import { type MethodContext, requirePlugin } from "./methods/context.ts";
-import { tableClient } from "./methods/tables.ts";
 import { TopicMethods } from "./methods/topics.ts";
 import * as rules from "./option_rules.ts";
 import { type Attach, Joiner, type Program, programMembership } from "./program.ts";
@@ -128,7 +128,6 @@ import {
   acquireLock,
   checkStoreArguments,
   openPresence,
-  relyOnStores,
   scheduleCronJob,
   standForElection,
   storeOwner,
@@ -141,6 +140,7 @@ import {
   hostSessionType,
   sessionCollection,
   sessionTypeClient,
+  tableClient,
 } from "./methods/sessions.ts";
 import { hostWorkflow, runClient, runCollection } from "./methods/workflows.ts";
 
@@ -894,7 +894,7 @@ export class Node extends NodeMessages implements AsyncDisposable {
     options: StoreOptions = {},
   ): SharedStore<S> {
     checkStoreArguments(schema, options);
-    relyOnStores(this.#context, options);
+    requirePlugin(this.#context, "node.store", sharedStores, "mycnet.stores");
     const owner = storeOwner(this.get, () => this.#lifecycle.stopStarted);
     return (this.#stores ?? this.get(sharedStores)).open(owner, name, schema, options);
   }
@@ -1027,7 +1027,6 @@ export class Node extends NodeMessages implements AsyncDisposable {
     options?: TransactionOptions,
   ): Promise<Awaited<T>> {
     if (this.#program.running === undefined) await this.#program.reloaded({ ...options });
-    this.#program.relyOn(transactions, "transactions");
     return await this.get(transactions).run(body, options);
   }
 
@@ -1225,7 +1224,8 @@ export class Node extends NodeMessages implements AsyncDisposable {
    * here. The file applies again the next time it changes.
    */
   reconfigure(config: MycnetConfig, options: ReloadOptions = {}): Promise<BootReport> {
-    return this.#reconfigure(config, { force: options?.force === true });
+    // What a plugin registers in its setup must not end with the term of the calling code.
+    return inCleanContext(() => this.#reconfigure(config, { force: options?.force === true }));
   }
 
   /**

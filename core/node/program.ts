@@ -8,6 +8,7 @@
 import { z } from "zod";
 import * as rules from "./option_rules.ts";
 import {
+  adopt,
   type Bulk,
   bulk,
   CallError,
@@ -19,13 +20,11 @@ import {
   definePlugin,
   type Disposer,
   disposerOf,
-  type Holder,
   holders,
   type Host,
   inCleanContext,
   type JoinOutcome,
   type Kernel,
-  type LiveEntry,
   type Locks,
   locks,
   maybe,
@@ -33,13 +32,14 @@ import {
   membership,
   type Messenger,
   messenger,
-  metricsSources,
   MycnetError,
+  type Owner,
   parseAddress,
   parseDuration,
   type Peers,
   peers,
   type Plugin,
+  programRestarting,
   RegistrationScope,
   type ReloadGuard,
   reloadGuards,
@@ -49,7 +49,6 @@ import {
   validateOptions,
   withoutCallContext,
 } from "../mod.ts";
-import { type Pausable, pauseHolder } from "./pause_holder.ts";
 
 /** The capabilities that programs use most. */
 export interface ProgramLayers {
@@ -65,7 +64,7 @@ export interface ProgramLayers {
 export type Attach<T> = (provided: T) => Disposable | AsyncDisposable | void;
 
 /** A registration with one provider. Repeated disposal returns the same promise. */
-export class Attachment implements AsyncDisposable {
+class Attachment implements AsyncDisposable {
   /** True if disposal is asynchronous, as for a service that drains. */
   readonly drains: boolean;
   readonly #undo: Disposer | undefined;
@@ -88,9 +87,16 @@ class Registration<T = unknown> implements AsyncDisposable {
   readonly #kernel: Pick<Kernel, "live">;
   readonly #capability: Capability<T>;
   readonly #attach: Attach<T>;
+  readonly #owner: Owner;
   #following: AsyncDisposable | undefined;
 
-  constructor(kernel: Pick<Kernel, "live">, capability: Capability<T>, attach: Attach<T>) {
+  constructor(
+    kernel: Pick<Kernel, "live">,
+    capability: Capability<T>,
+    attach: Attach<T>,
+    owner: Owner,
+  ) {
+    this.#owner = owner;
     this.#kernel = kernel;
     this.#capability = capability;
     this.#attach = attach;
@@ -129,8 +135,11 @@ class Registration<T = unknown> implements AsyncDisposable {
 
   #attachTo(provided: T): AsyncDisposable {
     // A job that a handler registers must not inherit that call's deadline, metadata or context.
-    const attach = () => withoutCallContext(() => this.#attach(provided));
-    const attachment = new Attachment(inCleanContext(attach));
+    const attachment = inCleanContext(() => {
+      const attached = withoutCallContext(() => this.#attach(provided));
+      if (attached) adopt(attached, this.#owner);
+      return new Attachment(attached);
+    });
     this.attached.add(attachment);
     return {
       [Symbol.asyncDispose]: () => {
@@ -197,16 +206,20 @@ interface WaitOptions {
 
 /** The registrations of one node. */
 export class Program {
-  /** The number of received messages that failed validation. */
-  invalidMessages = 0;
   /** Checks the fencing tokens of incoming calls and messages. */
   readonly fences: Pick<Locks, "admit">;
   readonly #kernel: Pick<Kernel, "live">;
   readonly #registrations = new Set<Registration>();
-  /** The guards of the capabilities that the program relies on, by capability. */
-  readonly #guards = new Map<string, ReloadGuard>();
-  #addGuard: ((guard: ReloadGuard) => void) | undefined;
-  #addHolder: ((holder: Holder) => AsyncDisposable) | undefined;
+  /** The guards that its registrations have brought. */
+  readonly #guards = new Set<ReloadGuard>();
+  readonly #owner: Owner = {
+    guard: (guard) => {
+      this.#guards.add(guard);
+      return { [Symbol.asyncDispose]: () => Promise.resolve(void this.#guards.delete(guard)) };
+    },
+  };
+  /** Ends the pause that the latest stop of that plugin has begun. */
+  #resume: (() => void) | undefined;
   readonly #lacks: (capability: string) => MycnetError;
   #layers: ProgramLayers | undefined;
   /** Undefined while there are no layers, and on a node without services. */
@@ -251,22 +264,15 @@ export class Program {
           return this.#detachAll();
         },
       });
-      contribute(metricsSources, {
-        category: "communication",
-        read: () => ({ messages_invalid: this.invalidMessages }),
-      });
       this.#services = needs.services;
       this.#layers = layersOf(needs, () => this.#lacks(services.id));
-      this.#addGuard = (guard) => void contribute(reloadGuards, guard);
-      this.#guards.forEach(this.#addGuard);
-      this.#addHolder = (holder) => contribute(holders, holder);
-      for (const holder of this.#ownHolders()) this.#addHolder(holder);
+      contribute(reloadGuards, {
+        holds: () => this.#guards.values().map((it) => it.holds?.()).find(Boolean),
+      });
+      contribute(holders, { holdings: () => [], isBusy: () => this.#isFinishingWork });
       for (const registration of this.#registrations) registration.start();
       if (this.#isDraining) void needs.services?.drain(0);
-      else {
-        needs.messenger.resume();
-        needs.bulk?.resume();
-      }
+      else this.#resume?.();
       this.#reload?.resolve();
       this.#reload = undefined;
       return this;
@@ -296,22 +302,6 @@ export class Program {
     this.#isDraining = true;
     void this.#watchWork(worked);
     await this.#services?.drain(limitMs, Promise.all([worked, moved]), needed, finishLast);
-  }
-
-  /** Contributes a holder, now and after every reload, until disposed. */
-  hold(holder: Holder): AsyncDisposable {
-    return this.with(program, () => this.#addHolder?.(holder));
-  }
-
-  #ownHolders(): Holder[] {
-    const providers: readonly LiveEntry<Pausable>[] = [
-      ...this.#kernel.live(messenger).entries(),
-      ...this.#kernel.live(bulk).entries(),
-    ];
-    return [
-      ...providers.map(({ plugin, value }) => pauseHolder(value, plugin)),
-      { holdings: () => [], isBusy: () => this.#isFinishingWork },
-    ];
   }
 
   /** Makes the node count as busy during the `work` stage, even for holders without `isBusy`. */
@@ -381,7 +371,7 @@ export class Program {
    */
   with<T>(capability: Capability<T>, attach: Attach<T>): AsyncDisposable {
     const scope = RegistrationScope.current();
-    const registration = new Registration(this.#kernel, capability, attach);
+    const registration = new Registration(this.#kernel, capability, attach, this.#owner);
     // During a reload, it is started with the others when the reload ends.
     if (this.#layers !== undefined || !this.reloading) {
       void this.layers;
@@ -399,25 +389,15 @@ export class Program {
     return handle;
   }
 
-  /**
-   * Keeps reloads from stopping a capability's provider from now on. This is for features whose
-   * handles are never closed, and whose calls would fail during a restart.
-   */
-  relyOn(capability: Capability<unknown>, what: string): void {
-    if (this.#guards.has(capability.id)) return;
-    const providers = this.#kernel.live(capability);
-    const guard = { holds: () => providers.size > 0 ? what : undefined, uses: [capability] };
-    this.#guards.set(capability.id, guard);
-    // The plugin leaves this list when it starts to stop. Its next instance adds all guards.
-    if (this.#kernel.live(program).size > 0) this.#addGuard?.(guard);
-  }
-
   /** Detaches all registrations, newest first, and keeps them for the next start. */
   async #detachAll(): Promise<void> {
     // Finish running message handlers first, while they can still send and call local services.
-    const results = await Promise.allSettled(
-      [this.#layers?.messenger.pause(), this.#layers?.bulk?.pause()],
-    );
+    const pauses: Promise<void>[] = [];
+    this.#host?.emit(programRestarting, {
+      ended: new Promise<void>((resolve) => this.#resume = resolve),
+      waitUntil: (work) => void pauses.push(work),
+    });
+    const results = await Promise.allSettled(pauses);
     const latestFirst = [...this.#registrations].reverse();
     // Then drain all services in parallel. They still need their middleware, and may make calls.
     results.push(

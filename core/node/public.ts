@@ -16,17 +16,22 @@ export { type BulkControl, Node, type NodeServeOptions } from "./node.ts";
 export type { ClusterControl } from "./cluster_control.ts";
 export type { NodeEvent } from "./events.ts";
 export type { ReaderOptions } from "../kit/bounded_queue.ts";
-export {
-  defineMessage,
-  type MessageDefinition,
-  type MessageHandlerOf,
-  type MessageValue,
-  type ReceivedReply,
-  type ReceivedValue,
-  type ReplyValue,
-  type RequestDefinition,
-  type TypedReply,
-} from "./messages/define.ts";
+export { defineMessage } from "../kit/define_message.ts";
+export type {
+  BroadcastResult,
+  MessageHandlerOf,
+  QuorumOptions,
+  ScatterOptions,
+  TypedReply,
+} from "../contracts/messenger.ts";
+export type {
+  MessageDefinition,
+  MessageValue,
+  ReceivedReply,
+  ReceivedValue,
+  ReplyValue,
+  RequestDefinition,
+} from "../contracts/typed_messages.ts";
 export {
   type ConsensusMessage,
   type CustomMessage,
@@ -46,13 +51,7 @@ export {
   type TransactionMessage,
   type TransactionPrepareMessage,
 } from "./messages/registry.ts";
-export {
-  type BroadcastResult,
-  NodeMessages,
-  type QuorumOptions,
-  type ReceivedMessage,
-  type ScatterOptions,
-} from "./messages/node_messages.ts";
+export { NodeMessages, type ReceivedMessage } from "./messages/node_messages.ts";
 export type { KnownNode } from "./program.ts";
 export type { CronJob, CronOptions } from "../contracts/cron.ts";
 export type { CronContext } from "../contracts/cron.ts";

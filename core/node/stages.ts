@@ -25,12 +25,6 @@ export interface StageRequest extends Omit<Handover, "signal"> {
   readonly isExplicit?: boolean;
 }
 
-/** A holder that core contributes for another plugin. */
-export interface AdaptedHolder extends Holder {
-  /** The id of that plugin, for the log. */
-  readonly plugin?: string | undefined;
-}
-
 /** Runs one step of a stop for at most `limitMs`. It never rejects. */
 export async function runStep(
   host: Host,
@@ -47,14 +41,13 @@ export async function runStep(
 /** Has one holder hand over. It never rejects. */
 export function runHolder(
   host: Host,
-  { plugin: contributor, value: holder }: LiveEntry<AdaptedHolder>,
+  { plugin, value: holder }: LiveEntry<Holder>,
   request: StageRequest,
 ): Promise<void> {
   const stage = stageOf(holder);
   const timeoutMs = timeoutOf(holder, request);
   const limitMs = timeoutMs + (endsHandlers(stage) ? handlerOverrunMs : overrunMs);
   const handover: Handover = { ...request, timeoutMs, signal: new AbortController().signal };
-  const plugin = holder.plugin ?? contributor;
   return runStep(host, { plugin, stage }, limitMs, () => holder.handOver?.(handover));
 }
 

@@ -68,6 +68,13 @@ export function isTable(definition: ServiceDefinition): definition is AnyTable {
   return (definition as Partial<AnyTable> | undefined)?.isTable === true;
 }
 
+const standardNames: readonly TableMethodName[] = ["get", "insert", "put", "update", "delete"];
+
+/** True for the name of a method that every table has. */
+export function isTableMethod(name: string): boolean {
+  return standardNames.includes(name as TableMethodName);
+}
+
 /** Returns the table's `stateVersion` for a method that every table has, or else undefined. */
 export function stateVersionOf(method: MethodDefinition): number | undefined {
   return (method as { readonly stateVersion?: number }).stateVersion;

@@ -1,5 +1,5 @@
 /** Joins the built-in plugins to core, which imports none of them. Start reading at table.ts. */
-import { type BuiltIns, seedTlsRandom } from "../../core/mod.ts";
+import { type BuiltIns, type Plugin, seedTlsRandom } from "../../core/mod.ts";
 import type { PluginCatalog } from "../../core/node/catalog.ts";
 import { nodeTypeOf, settingsPlugin } from "../cluster/settings/plugin.ts";
 import { serveForProgram } from "../communication/services/program_service.ts";
@@ -11,9 +11,29 @@ import { prepare } from "./prepare.ts";
 import { Resolver } from "./resolver.ts";
 import { standalone } from "./standalone.ts";
 import { table } from "./table.ts";
+import type { PluginTable } from "./built_in.ts";
 
 /** As a lazy module, it runs once, and before a simulation starts. */
 const warmUp = lazyModule(seedTlsRandom);
+
+/** The built-in plugins that have been loaded. A user's plugin may have the name of one. */
+const loaded = new WeakSet<Plugin<unknown>>();
+
+/** Returns a row of the table that notes its plugin in {@linkcode loaded}. */
+function notingLoad(row: PluginTable[string]): PluginTable[string] {
+  return {
+    ...row,
+    async load() {
+      const module = await row.load();
+      loaded.add(module.default);
+      return module;
+    },
+  };
+}
+
+const rows: PluginTable = Object.fromEntries(
+  Object.entries(table).map(([name, row]) => [name, notingLoad(row)]),
+);
 
 /** @param named the plugins that count as declared, whatever the configuration. */
 function catalogOf(resolver: Resolver, named: readonly string[]): PluginCatalog {
@@ -30,6 +50,7 @@ function catalogOf(resolver: Resolver, named: readonly string[]): PluginCatalog 
     checkNeeds: (entries, config) => resolver.checkNeeds(entries, config),
     providerOf: (capability) => resolver.providerOf(capability),
     isDefault: (name, config) => resolver.isDefault(name, config),
+    isBuiltIn: (plugin) => plugin === settingsPlugin || loaded.has(plugin),
     remedyFor: (name, config) => resolver.remedyFor(name, config),
     withPlugins(plugins) {
       const own = plugins.filter((it) => typeof it !== "string");
@@ -48,7 +69,7 @@ function catalogOf(resolver: Resolver, named: readonly string[]): PluginCatalog 
 }
 
 /** The plugin catalog that the entry points pass to core. */
-export const catalog: PluginCatalog = catalogOf(new Resolver(table), []);
+export const catalog: PluginCatalog = catalogOf(new Resolver(rows), []);
 
 /** The loader of every built-in plugin, by name. */
 export const builtIns: BuiltIns = catalog.builtIns;

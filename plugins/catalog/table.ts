@@ -52,6 +52,7 @@ import {
   hasServices,
   isClustered,
 } from "./conditions.ts";
+import { withGuards } from "../communication/services/served_services.ts";
 
 /** A client has no gossip key. */
 const gossiping = ["sclerotia", "rhizomorph"] as const;
@@ -133,7 +134,10 @@ export const table: PluginTable = {
     isReplacedBy: isOwnExchange,
   },
   "services": {
-    load: () => import("../communication/services/plugin.ts"),
+    async load() {
+      const { default: plugin } = await import("../communication/services/plugin.ts");
+      return { default: withGuards(plugin) };
+    },
     isDefault: always,
     defaultFor: services,
     needs: ["latent"],

@@ -24,6 +24,7 @@ import {
   definePlugin,
   healthSources,
   holders,
+  type HostedRegion,
   identity,
   live,
   maybe,
@@ -58,6 +59,7 @@ import { Regions } from "./replication/regions.ts";
 import { Suspension } from "./replication/suspension.ts";
 import { memoryFamilies, memoryHealth, memoryRoutes } from "./replication/views.ts";
 import { RestoreVerifier } from "./replication/restore_verifier.ts";
+import { guardOwner } from "../shared/node/owner_guard.ts";
 
 /** The replication plugin. */
 const plugin: Plugin<Replication> = definePlugin({
@@ -157,10 +159,20 @@ const plugin: Plugin<Replication> = definePlugin({
       remove: (name) => replicas.remove(name),
       list: () => lost.list(),
       region: (name, options) => regions.open(name, options),
-      hostRegion: (name, options, run) => hosts.add(name, options, run),
+      hostRegion: (name, options, run) => guardedRegion(name, hosts.add(name, options, run)),
       saveRegion: (name, to, options) => files.save(name, to, options),
       loadRegion: (name, from, options) => files.load(name, from, options),
     };
   },
 });
 export default plugin;
+
+/** A restart of its owner would move the region, or lose it if it has no backup. */
+function guardedRegion(name: string, hosted: HostedRegion): HostedRegion {
+  return guardOwner({
+    get isPrimary() {
+      return hosted.isPrimary;
+    },
+    [Symbol.asyncDispose]: () => hosted[Symbol.asyncDispose](),
+  }, () => `the region "${name}"`);
+}

@@ -5,7 +5,8 @@ import type { MessageContext } from "../../contracts/messenger.ts";
 import { codeOf } from "../../kernel/errors.ts";
 import { encode } from "@mycnet/protocols/codec";
 import { messageAliases, messageTypes } from "@mycnet/protocols/frame";
-import { bytesHandler, defineMessage, type MessageDefinition, replyOf, toBytes } from "./define.ts";
+import type { MessageDefinition } from "../../contracts/typed_messages.ts";
+import { bytesHandler, defineMessage, replyOf, toBytes } from "../../kit/define_message.ts";
 import { maxFieldBytes, messageNamed, messages } from "./registry.ts";
 
 const id = "0190a1b2-c3d4-7e5f-8a9b-0c1d2e3f4a5b";

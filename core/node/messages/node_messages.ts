@@ -1,7 +1,7 @@
 /**
  * The messaging methods of `Node`.
  *
- * Each takes either a name and bytes, or a definition and a value (define.ts), which is validated
+ * Each takes either a name and bytes, or a definition and a value (core/kit/define_message.ts), which is validated
  * and encoded. Both forms are the same on the wire. Either is read before the method returns, so
  * the caller may change it at once. Only a `high` message keeps raw bytes until it settles.
  *
@@ -13,46 +13,37 @@ import type { Principal } from "@mycnet/protocols/identity";
 import * as rules from "../option_rules.ts";
 import type { Program } from "../program.ts";
 import {
-  bytesHandler,
-  checkHasReply,
-  type MessageDefinition,
-  type MessageHandlerOf,
-  type MessageValue,
-  type ReceivedReply,
-  replyOf,
-  type RequestDefinition,
-  toBytes,
-  type TypedReply,
-  typedReply,
-} from "./define.ts";
-import {
   bindAndCacheMethods,
   bindMethods,
   BoundedQueue,
+  type BroadcastResult,
+  broadcastTyped,
+  type ByteSender,
   copyOf,
   defaultTimeoutMs,
   type Host,
   type MessageContext,
-  type Messenger,
+  type MessageDefinition,
+  type MessageHandlerOf,
+  type MessageValue,
   messenger,
   MycnetError,
   type NamedHandler,
+  type QuorumOptions,
+  quorumTyped,
   type ReaderOptions,
+  type ReceivedReply,
   type Reply,
+  type RequestDefinition,
   type RequestOptions,
+  requestTyped,
+  type ScatterOptions,
+  scatterTyped,
   type SendOptions,
+  sendTyped,
+  type TypedReply,
   validateOptions,
-  withFencing,
 } from "../../mod.ts";
-
-/** The result of a broadcast: how many nodes it reached, and which ones failed. */
-export type BroadcastResult = Awaited<ReturnType<Messenger["broadcast"]>>;
-
-/** The options of `node.scatter`. */
-export type ScatterOptions = NonNullable<Parameters<Messenger["scatter"]>[2]>;
-
-/** The options of `node.quorum`. */
-export type QuorumOptions = Parameters<Messenger["quorum"]>[2];
 
 /** The messaging methods of a node: send, request, broadcast and handle. */
 export abstract class NodeMessages {
@@ -118,15 +109,7 @@ export abstract class NodeMessages {
     message: string | MessageDefinition,
     handler: NamedHandler | MessageHandlerOf<MessageDefinition>,
   ): AsyncDisposable {
-    const { fences } = this.#program;
-    if (typeof message === "string") {
-      const fenced = withFencing(fences, handler as NamedHandler);
-      return this.#program.with(messenger, (it) => it.handle(message, fenced));
-    }
-    const refused = () => void this.#program.invalidMessages++;
-    const typed = bytesHandler(message, handler as MessageHandlerOf<MessageDefinition>, refused);
-    const fenced = withFencing(fences, typed);
-    return this.#program.with(messenger, (it) => it.handle(message.name, fenced));
+    return this.#program.with(messenger, (it) => it.handle(message as never, handler as never));
   }
 
   /**
@@ -185,7 +168,7 @@ export abstract class NodeMessages {
     value: unknown,
     options?: SendOptions,
   ): Promise<void> {
-    if (typeof message !== "string") return this.#sendTyped(node, message, value, options);
+    if (typeof message !== "string") return sendTyped(this, node, message, value, options);
     if (options !== undefined) {
       try {
         validateOptions(this.#host, "node.send", options, rules.send);
@@ -238,7 +221,7 @@ export abstract class NodeMessages {
     value: unknown,
     options?: RequestOptions,
   ): Promise<unknown> {
-    if (typeof message !== "string") return this.#ask(node, message, value, options);
+    if (typeof message !== "string") return requestTyped(this, node, message, value, options);
     if (options !== undefined) {
       try {
         validateOptions(this.#host, "node.request", options, rules.request);
@@ -284,11 +267,10 @@ export abstract class NodeMessages {
     options?: SendOptions,
   ): Promise<BroadcastResult> {
     validateOptions(this.#host, "node.broadcast", options, rules.send);
-    const payload = payloadOf(message, value);
-    const bytes = payload instanceof Promise ? await payload : payload;
+    if (typeof message !== "string") return await broadcastTyped(this, message, value, options);
+    const bytes = snapshot(value);
     if (this.#program.running === undefined) await this.#program.reloaded(options ?? {});
-    const { messenger } = this.#program.layers;
-    return await messenger.broadcast(nameOf(message), bytes, options);
+    return await this.#program.layers.messenger.broadcast(message, bytes, options);
   }
 
   /** Sends a typed request to several nodes. An invalid reply is yielded as that node's error. */
@@ -298,7 +280,7 @@ export abstract class NodeMessages {
     options?: ScatterOptions,
   ): AsyncIterable<TypedReply<D>>;
   /** Sends a request to several nodes and yields the replies. See {@linkcode Messenger.scatter}. */
-  scatter(...args: Parameters<Messenger["scatter"]>): AsyncIterable<Reply>;
+  scatter(...args: Parameters<ByteSender["scatter"]>): AsyncIterable<Reply>;
   /**
    * Sends a request to several nodes and yields the replies: for a message type and a value, or for
    * a name and bytes.
@@ -320,10 +302,9 @@ export abstract class NodeMessages {
     value: unknown,
     options: ScatterOptions = {},
   ): AsyncIterable<Reply | TypedReply<RequestDefinition>> {
+    if (typeof message !== "string") return scatterTyped(this, message, value, options);
     // A generator's body starts only with its loop, when the value may have changed.
-    const payload = Promise.try(payloadOf, message, value);
-    payload.catch(() => {}); // The loop throws the error.
-    return this.#scatter(message, payload, options);
+    return this.#scatter(message, snapshot(value), options);
   }
 
   /** Sends a typed request and waits for a quorum, toward which an invalid reply does not count. */
@@ -357,33 +338,18 @@ export abstract class NodeMessages {
     options: QuorumOptions,
   ): Promise<readonly (Reply | TypedReply<RequestDefinition>)[]> {
     validateOptions(this.#host, "node.quorum", options, rules.quorum);
-    if (typeof message !== "string") checkHasReply(message);
-    const payload = payloadOf(message, value);
-    const bytes = payload instanceof Promise ? await payload : payload;
-    const left = this.#program.running === undefined
-      ? await this.#program.reloaded(options)
-      : options;
-    const { messenger } = this.#program.layers;
-    if (typeof message === "string") return await messenger.quorum(message, bytes, left);
-    const validate = (reply: Uint8Array) => replyOf(message, reply);
-    const replies = await messenger.quorum(message.name, bytes, left, validate);
-    return await Promise.all(replies.map((reply) => typedReply(message, reply)));
+    if (typeof message === "string") return await this.#quorum(message, snapshot(value), options);
+    return await quorumTyped(
+      { quorum: (...args) => this.#quorum(...args) },
+      message,
+      value,
+      options,
+    );
   }
 
   /** Ends all message streams. Buffered messages can still be read. */
   protected endMessages(): void {
     this.#readers[Symbol.dispose]();
-  }
-
-  async #sendTyped(
-    node: string,
-    message: MessageDefinition,
-    value: unknown,
-    options?: SendOptions,
-  ): Promise<void> {
-    const payload = toBytes(message, value);
-    const bytes = payload instanceof Promise ? await payload : payload;
-    await this.send(node, message.name, bytes, options);
   }
 
   async #sendAfterReload(
@@ -407,46 +373,22 @@ export abstract class NodeMessages {
     return await this.request(node, name, bytes, left);
   }
 
-  async *#scatter(
-    message: string | RequestDefinition,
-    payload: Promise<Uint8Array>,
-    options: ScatterOptions,
-  ): AsyncIterable<Reply | TypedReply<RequestDefinition>> {
+  async *#scatter(name: string, bytes: Uint8Array, options: ScatterOptions): AsyncIterable<Reply> {
     validateOptions(this.#host, "node.scatter", options, rules.scatter);
-    if (typeof message !== "string") checkHasReply(message);
-    const bytes = await payload;
     const left = this.#program.running === undefined
       ? await this.#program.reloaded(options)
       : options;
-    const { messenger } = this.#program.layers;
-    for await (const reply of messenger.scatter(nameOf(message), bytes, left)) {
-      yield typeof message === "string" ? reply : await typedReply(message, reply);
-    }
+    yield* this.#program.layers.messenger.scatter(name, bytes, left);
   }
 
-  async #ask(
-    node: string,
-    message: RequestDefinition,
-    value: unknown,
-    options: RequestOptions | undefined,
-  ): Promise<unknown> {
-    checkHasReply(message);
-    const payload = toBytes(message, value);
-    const bytes = payload instanceof Promise ? await payload : payload;
-    return await replyOf(message, await this.request(node, message.name, bytes, options));
+  async #quorum(
+    ...[name, bytes, options, validate]: Parameters<ByteSender["quorum"]>
+  ): Promise<readonly Reply[]> {
+    const left = this.#program.running === undefined
+      ? await this.#program.reloaded(options)
+      : options;
+    return await this.#program.layers.messenger.quorum(name, bytes, left, validate);
   }
-}
-
-function nameOf(message: string | MessageDefinition): string {
-  return typeof message === "string" ? message : message.name;
-}
-
-/** Returns the bytes that a value has now. Later changes to the value do not reach them. */
-function payloadOf(
-  message: string | MessageDefinition,
-  value: unknown,
-): Uint8Array | Promise<Uint8Array> {
-  return typeof message === "string" ? snapshot(value) : toBytes(message, value);
 }
 
 /** Copies bytes. Any other value is left for the messenger to refuse. */

@@ -11,8 +11,13 @@
 import { z } from "zod";
 import { messageAliases, type Priority } from "@mycnet/protocols/frame";
 import type { ReliabilityLevel } from "@mycnet/protocols/negotiation";
-import { boundedNumber, nonEmptyString, type Schema, stringUpTo } from "../../mod.ts";
-import type { MessageDefinition } from "./define.ts";
+import {
+  boundedNumber,
+  type MessageDefinition,
+  nonEmptyString,
+  type Schema,
+  stringUpTo,
+} from "../../mod.ts";
 
 /** The largest field of bytes, so that a message fits a frame of the default size. */
 export const maxFieldBytes: number = 15 * 1024 * 1024;

@@ -18,18 +18,14 @@ import {
   locks,
   MycnetError,
   type Presence,
-  raceTimeout,
   type Schema,
   type SharedStores,
   sharedStores,
   spores,
   type StoreOptions,
   type StoreOwner,
-  tableUsed,
   validateStrictly,
 } from "../../mod.ts";
-import { Attachment } from "../program.ts";
-import { RunningHandlers } from "../running_handlers.ts";
 
 /** Implements `node.lock`. */
 export function acquireLock(
@@ -39,58 +35,30 @@ export function acquireLock(
 ): Promise<Lock> {
   validateStrictly("node.lock", options, rules.lock);
   requirePlugin(context, "node.lock", locks, "mycnet.locks");
-  context.program.relyOn(locks, "locks");
-  context.program.relyOn(coordination, "locks");
-  context.host.emit(tableUsed, `lock/${name}`);
   const contender = contenderOf(context, context.node.get(coordination));
   return context.node.get(locks).lock(contender, name, options);
 }
 
-/**
- * Implements `node.elect`.
- * @param handlers given if the callback runs handlers, which a stop ends in its `work` stage.
- */
+/** Implements `node.elect`. */
 export function standForElection(
   context: MethodContext,
   name: string,
   run: (leadership: Leadership) => unknown,
-  handlers?: RunningHandlers,
 ): Candidacy {
   checkArgument(typeof run === "function", "elect", "the callback must be a function");
   requirePlugin(context, "node.elect", locks, "mycnet.locks");
   void context.node.get(coordination); // Throws if there is none.
-  context.program.relyOn(locks, "elections");
-  context.program.relyOn(coordination, "elections");
-  context.host.emit(tableUsed, `election/${name}`);
   let candidate: Candidacy | undefined;
-  let attachment: Attachment | undefined;
   const registration = context.program.with(coordination, (engine) => {
-    if (context.lifecycle.drainStarted) return;
     candidate = context.node.get(locks).elect(contenderOf(context, engine), name, run);
-    attachment = new Attachment(candidate);
-    return attachment;
+    return candidate;
   });
-  const withdraw = async (): Promise<void> => await attachment?.[Symbol.asyncDispose]();
-  const holder = context.program.hold({
-    stage: "last",
-    holdings: () => [],
-    async handOver({ operation, timeoutMs }) {
-      const mustWait = operation === "drain" || candidate?.elected === true;
-      const withdrawn = withdraw().catch(() => {}); // The node's cleanup reports a failure.
-      if (mustWait) await raceTimeout(context.host, timeoutMs, withdrawn, () => {});
-    },
-  });
-  const ofHandlers = handlers && context.program.hold(handlers.holder(withdraw));
   return {
+    ...registration,
     get elected() {
       return candidate?.elected ?? false;
     },
-    [Symbol.asyncDispose]: () => disposeAll(registration, holder, ofHandlers),
   };
-}
-
-async function disposeAll(...all: (AsyncDisposable | undefined)[]): Promise<void> {
-  await Promise.all(all.map((it) => it?.[Symbol.asyncDispose]()));
 }
 
 /** Implements `node.cron`. */
@@ -109,25 +77,18 @@ export function scheduleCronJob(
   validateStrictly<CronOptions>("node.cron", options, rules.cron);
   requirePlugin(context, "node.cron", cron, "mycnet.cron");
   void context.node.get(coordination); // Throws if there is none.
-  context.program.relyOn(cron, "cron jobs");
-  context.program.relyOn(coordination, "cron jobs");
   let job: CronJob | undefined;
-  const handlers = new RunningHandlers();
-  const tracked = handlers.track(handler);
-  let attachment: Attachment | undefined;
   const registration = context.program.with(coordination, (engine) => {
     const contender = contenderOf(context, engine);
-    job = context.node.get(cron).schedule(contender, name, pattern, options, tracked);
-    attachment = new Attachment(job);
-    return attachment;
+    job = context.node.get(cron).schedule(contender, name, pattern, options, handler);
+    return job;
   });
-  const holder = context.program.hold(handlers.holder(() => attachment?.[Symbol.asyncDispose]()));
   return {
+    ...registration,
     name,
     get next() {
       return job?.next;
     },
-    [Symbol.asyncDispose]: () => disposeAll(registration, holder),
   };
 }
 
@@ -139,13 +100,6 @@ export function storeOwner(
   return { coordination: () => get(coordination), spores: () => get(spores), isStopping };
 }
 
-/** Keeps reloads from stopping the engine of a store's tier. */
-export function relyOnStores(context: MethodContext, { tier }: StoreOptions): void {
-  requirePlugin(context, "node.store", sharedStores, "mycnet.stores");
-  context.program.relyOn(sharedStores, "shared stores");
-  context.program.relyOn(tier === "latent" ? spores : coordination, "shared stores");
-}
-
 /** Implements `node.presence`. */
 export function openPresence<S extends Schema<unknown, unknown>>(
   context: MethodContext,
@@ -153,15 +107,13 @@ export function openPresence<S extends Schema<unknown, unknown>>(
   topic: string,
   schema: S,
 ): Presence<S> {
-  const { node, program, lifecycle } = context;
+  const { node, lifecycle } = context;
   const isSchema = schema?.["~standard"] !== undefined;
   checkArgument(isSchema, "presence", "the second argument must be the schema of the values");
   requirePlugin(context, "node.presence", sharedStores, "mycnet.stores");
   if (stores === undefined) {
     throw new MycnetError("plugin_missing", "node.presence needs the mycnet.stores plugin");
   }
-  program.relyOn(sharedStores, "presence");
-  program.relyOn(spores, "presence");
   const owner = storeOwner(node.get, () => lifecycle.stopStarted);
   return stores.presence({ ...owner, id: node.id }, topic, schema);
 }

@@ -21,7 +21,6 @@ export function queueClient<D extends QueueDefinition>(
 ): QueueClient<JobInput<D>, JobResult<D>> {
   checkQueue("node.queue", definition);
   requirePlugin(context, "node.queue", queues, "mycnet.queues");
-  context.program.relyOn(queues, "queues");
   return programQueue(currentPlugin(context, () => context.node.get(queues).queue(definition)));
 }
 
@@ -34,7 +33,6 @@ export function startWorker<D extends QueueDefinition>(
 ): Serving {
   checkQueue("node.work", definition);
   requirePlugin(context, "node.work", queues, "mycnet.queues");
-  context.program.relyOn(queues, "queues");
   const attach = (it: Queues) => it.work(definition, handler, options);
   return context.catalog.withReadiness(
     context,

@@ -21,7 +21,6 @@ export function hostWorkflow(
   options: HostSessionOptions,
 ): Serving {
   requirePlugin(context, "node.host", workflows, "mycnet.workflows");
-  context.program.relyOn(workflows, "workflows");
   const attach = (it: Workflows) => it.host(definition, body as never, options);
   const subject = `workflow "${definition.name}"`;
   return context.catalog.withReadiness(context, subject, workflows, attach);
@@ -40,7 +39,6 @@ export function runClient<D extends WorkflowDefinition>(
     "the second argument must be the run's id",
   );
   requirePlugin(context, "node.workflow", workflows, "mycnet.workflows");
-  context.program.relyOn(workflows, "workflows");
   const of = (it: Workflows) => it.run<WorkflowDefinition>(definition, id);
   return programRun(currentPlugin(context, () => context.node.get(workflows)), id, of) as never;
 }
@@ -52,6 +50,5 @@ export function runCollection(
 ): RunCollection {
   checkWorkflow("node.workflows", definition);
   requirePlugin(context, "node.workflows", workflows, "mycnet.workflows");
-  context.program.relyOn(workflows, "workflows");
   return programRuns(currentPlugin(context, () => context.node.get(workflows).runs(definition)));
 }

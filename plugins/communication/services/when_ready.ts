@@ -36,6 +36,7 @@ export function withReadiness<T>(
   const registration = program.with(capability, (provided) => {
     const attached = current = attach(provided);
     return {
+      ...attached, // So that the program becomes its owner.
       [Symbol.asyncDispose]: () => {
         if (current === attached) current = undefined;
         return attached[Symbol.asyncDispose]();

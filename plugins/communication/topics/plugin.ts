@@ -3,6 +3,7 @@ import { definePlugin, emptyConfig, type Plugin, type Topics, topics } from "../
 import { deferOnClient } from "../../shared/node/deferred_part.ts";
 import { lazyModule } from "../../shared/node/lazy_module.ts";
 import { needs } from "./needs.ts";
+import { TypedTopics } from "./typed_topics.ts";
 
 const serverModule = lazyModule(() => import("./server.ts"));
 
@@ -15,11 +16,9 @@ const plugin: Plugin<Topics> = definePlugin({
   async setup(scope): Promise<Topics> {
     const { self } = scope.needs.identity;
     const part = await deferOnClient(scope, self, serverModule, (it) => it.startServer(scope));
-    return {
-      loading: () => part.current === undefined ? part.get() : undefined,
-      publish: (subject, value) => part.current!.publish(subject, value),
-      subscribe: (subscriber) => part.current!.subscribe(subscriber),
-    };
+    const typed = scope.lasting("typed", () => new TypedTopics(scope.host, scope.closing));
+    scope.own(typed.attach(part));
+    return { publish: typed.publish, subscribe: typed.subscribe } as Topics;
   },
 });
 export default plugin;

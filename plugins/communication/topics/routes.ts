@@ -10,7 +10,6 @@ import {
   MycnetError,
   topicFilter,
   type TopicGap,
-  type Topics,
   topicSubject,
 } from "../../../core/mod.ts";
 import { event, eventResponse } from "../../shared/http/event_stream.ts";
@@ -19,6 +18,7 @@ import { problemOf } from "../../shared/http/problem.ts";
 import type { EventResponse } from "../../shared/http/route_types.ts";
 import { typedGroup, typedRoute } from "../../shared/http/router.ts";
 import { defaultBacklog, maxBacklogBytes } from "./subscription.ts";
+import type { TopicNode } from "./topic_node.ts";
 
 const maxListeners = 64;
 
@@ -44,7 +44,7 @@ const listenQuery = z.strictObject({
   params: z.string().default("").describe("The parameters to match, as a URL's query string."),
 });
 
-type Plugin = Omit<Topics, "loading">;
+type Plugin = Pick<TopicNode, "publish" | "subscribe">;
 
 /** Creates the routes. @param signal aborts when the plugin stops. */
 export function topicRoutes(host: Host, topics: Plugin, signal: AbortSignal) {

@@ -20,6 +20,7 @@ import type { Tracing } from "../../shared/calls/tracing.ts";
 import { type ArrivedValue, Backlog, type BacklogItem } from "./backlog.ts";
 import type { TopicCounters } from "./counters.ts";
 import type { MemoryBudget } from "./memory_budget.ts";
+import type { ReloadGate } from "../../shared/node/reload_gate.ts";
 
 export const defaultBacklog = 10_000;
 export const maxBacklogBytes = 16 * 1024 * 1024;
@@ -33,6 +34,7 @@ export interface SubscriptionDependencies {
   readonly counters: TopicCounters;
   readonly budget: MemoryBudget;
   readonly tracing: Tracing;
+  readonly gate: ReloadGate;
 }
 
 /** What a call of user code returns: a promise, which never rejects, if it is asynchronous. */
@@ -41,7 +43,8 @@ type Running = Promise<unknown> | undefined;
 /** One call of `node.subscribe`. */
 export class Subscription {
   readonly id: number;
-  readonly subscriber: TopicSubscriber;
+  /** It is replaced when a restarted plugin takes the subscription over. */
+  subscriber: TopicSubscriber;
   /** True once `subscribe` has resolved. Earlier values were never promised to it. */
   isEstablished = false;
   readonly #dependencies: SubscriptionDependencies;
@@ -68,6 +71,11 @@ export class Subscription {
     return this.#phase === "busy" || this.#phase === "finishing";
   }
 
+  /** True while its handler or `onGap` runs. */
+  get isHandling(): boolean {
+    return this.#handlingSinceMs !== undefined;
+  }
+
   /** True if its handler has been at one value for too long. */
   get isHung(): boolean {
     return this.#handlingSinceMs !== undefined &&
@@ -87,7 +95,8 @@ export class Subscription {
 
   /** Handles a value now if possible. Call it in a clean context. */
   receive(value: ArrivedValue): void {
-    if (this.#phase !== "idle") return this.enqueue(value);
+    const mustWait = this.#phase !== "idle" || this.#dependencies.gate.pause !== undefined;
+    if (mustWait) return this.enqueue(value);
     this.#phase = "busy"; // The handler may publish to its own topic.
     const running = this.#handle(value);
     const isDone = running === undefined && this.#phase === "busy" && this.#backlog.isEmpty;
@@ -141,10 +150,11 @@ export class Subscription {
   }
 
   async #drain(running: Running): Promise<void> {
-    const { host } = this.#dependencies;
+    const { host, gate } = this.#dependencies;
     // Waiting for a turn keeps a handler that publishes to itself from starving the event loop.
     await (running === undefined ? host.barrier() : this.#watch(running));
     for (let handled = 1; this.#phase !== "ended"; handled++) {
+      if (gate.pause !== undefined) await gate.opened();
       const item = this.#backlog.shift();
       if (item === undefined) {
         this.#phase = this.#phase === "finishing" ? "ended" : "idle";

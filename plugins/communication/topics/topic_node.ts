@@ -1,4 +1,5 @@
 /** Connects the publishing and the subscribing side of a node to its links and its directory. */
+import { isDeepStrictEqual } from "node:util";
 import { encode } from "@mycnet/protocols/codec";
 import {
   type HealthReport,
@@ -43,6 +44,8 @@ import {
   topicHash,
   writeRefusal,
 } from "./wire.ts";
+import { ReloadGate } from "../../shared/node/reload_gate.ts";
+import type { Subscription } from "./subscription.ts";
 
 /** How long a topic stays in the record after its last subscription, in ms. Another may follow. */
 const lingerMs = 30_000;
@@ -52,6 +55,9 @@ interface LastingState {
   readonly table: SubscriptionTable;
   readonly receiver: Receiver;
   readonly tracing: Tracing;
+  readonly gate: ReloadGate;
+  /** The subscriptions that were disposed of while a plugin restarts. They still collect values. */
+  readonly orphans: Set<Subscription>;
   /** See `Publisher.unflushedTopics`. It is set when an instance stops. */
   unflushedTopics?: readonly string[];
   /** The instance that is running. */
@@ -81,11 +87,19 @@ export class TopicNode implements AsyncDisposable {
     this.#scope = scope;
     this.#self = self;
     this.#counters = counters;
-    this.#state = scope.lasting("subscriptions", () => {
+    this.#state = scope.lasting("subscriptions", (): LastingState => {
       const budget = new MemoryBudget(settings.memoryLimitBytes);
       const tracing = new Tracing();
-      const table = new SubscriptionTable(host.id(), { host, log, counters, budget, tracing });
-      return { table, receiver: new Receiver(table), tracing };
+      const gate = new ReloadGate(host, "requests", (): boolean => table.isHandling);
+      const table = new SubscriptionTable(host.id(), {
+        host,
+        log,
+        counters,
+        budget,
+        tracing,
+        gate,
+      });
+      return { table, receiver: new Receiver(table), tracing, gate, orphans: new Set() };
     });
     this.#state.current = this;
     scope.own(this.#state.tracing.follow(scope.needs.tracers));
@@ -183,7 +197,10 @@ export class TopicNode implements AsyncDisposable {
     return { status: "degraded", reason, allowsDeploy: true };
   }
 
-  /** See `Topics.publish`. */
+  /**
+   * Sends an encoded value to the matching subscriptions.
+   * @returns a promise, which never rejects, if the caller should pause so that the node can send.
+   */
   publish(subject: TopicSubject, bytes: Uint8Array): Promise<void> | undefined {
     this.#checkRunning();
     this.#checkOwn("publish", subject);
@@ -206,21 +223,20 @@ export class TopicNode implements AsyncDisposable {
     return isClient ? this.#publisher.searchOf(name!) : undefined;
   }
 
-  /** See `Topics.subscribe`. */
+  /** Adds a subscription, which outlives reloads. Resolves when the publishers know of it. */
   async subscribe(subscriber: TopicSubscriber): Promise<Disposable> {
     this.#checkRunning();
     this.#checkOwn("subscribe", subscriber.filter);
     const state = this.#state;
     const { name } = subscriber.definition;
-    const subscription = state.table.add(subscriber);
+    const subscription = takeOrphan(state, subscriber) ?? state.table.add(subscriber);
     for (const node of await this.#announce(name)) state.receiver.noteLate(node, subscription.id);
     subscription.isEstablished = true;
-    return {
-      [Symbol.dispose]: () => {
-        state.table.delete(subscription);
-        if (state.current !== undefined) state.current.#withdraw(name);
-      },
+    const end = (): void => {
+      state.table.delete(subscription);
+      if (state.current !== undefined) state.current.#withdraw(name);
     };
+    return { [Symbol.dispose]: () => endAfterReload(state, subscription, end) };
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
@@ -343,4 +359,35 @@ export class TopicNode implements AsyncDisposable {
       exchange.reset("protocol", textOf(error));
     }
   }
+}
+
+/**
+ * Ends a subscription. During the restart of a plugin, which is likely to subscribe again, it
+ * collects values until that is over.
+ */
+function endAfterReload(
+  { gate, orphans }: LastingState,
+  subscription: Subscription,
+  end: () => void,
+): void {
+  if (!gate.pause?.isRestarting) return end();
+  subscription.subscriber = { ...subscription.subscriber, handler() {}, onGap() {} };
+  orphans.add(subscription);
+  void gate.pause.ended.then(() => {
+    if (orphans.delete(subscription)) end();
+  });
+}
+
+/** Gives a subscriber the subscription with its filter that was disposed of during this reload. */
+function takeOrphan(
+  { orphans }: LastingState,
+  subscriber: TopicSubscriber,
+): Subscription | undefined {
+  const orphan = orphans.values().find((it) =>
+    isDeepStrictEqual(it.subscriber.filter, subscriber.filter)
+  );
+  if (orphan === undefined) return undefined;
+  orphans.delete(orphan);
+  orphan.subscriber = subscriber;
+  return orphan;
 }

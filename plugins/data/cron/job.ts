@@ -68,6 +68,8 @@ import {
 const lateMs = 60_000;
 /** The longest sleep between two readings of the wall clock, in ms. */
 const pollIntervalMs = 60_000;
+/** The time between two checks for the end of a reload, in ms. */
+const reloadPollMs = 100;
 /** How long a due time stays in the future, in ms. A node finds out sooner that its clock is wrong. */
 const rewindAfterMs = 30_000;
 /** A due time that is in the future again this soon after it was set back was restored, in ms. */
@@ -86,6 +88,8 @@ export interface CronSetup {
   readonly owner: string;
   /** True once the node takes no new work. */
   readonly drains?: () => boolean;
+  /** True while a reload keeps handlers waiting. Another node may claim a run meanwhile. */
+  readonly isReloading?: () => boolean;
   /** Reports on all jobs of the node. Without it, problems are only logged. */
   readonly monitor?: JobMonitor;
   /** Keeps runs apart that may have killed a process. Without it, they are only counted. */
@@ -359,6 +363,7 @@ class Job implements CronJob, MonitoredJob {
     const [run] = record.runs;
     if (record.last <= nowMs) this.#passed = Math.max(this.#passed, record.last);
     if (this.#run !== undefined || this.#isPaused) return pollIntervalMs;
+    if (this.#setup.isReloading?.()) return reloadPollMs;
     if (run?.state === "running") {
       if (known.runner !== this.#id && run.startedBy?.includes(this.#id)) {
         await this.#recordSurvival(known);

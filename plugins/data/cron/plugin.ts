@@ -15,8 +15,9 @@ import { suspects } from "../../shared/calls/suspects.ts";
 import { clockChecks, ClusterClock } from "../../shared/node/cluster_clock.ts";
 import { applicationSources } from "../../shared/views/application_status.ts";
 import { cronSource } from "./application.ts";
-import { runCron } from "./job.ts";
 import { JobMonitor } from "./monitor.ts";
+import { guardOnceUsed } from "../../shared/node/owner_guard.ts";
+import { registerJob } from "./registration.ts";
 
 /** Its one required dependency has no settings, so its counters outlive every reload. */
 const plugin: Plugin<Cron> = definePlugin({
@@ -25,7 +26,8 @@ const plugin: Plugin<Cron> = definePlugin({
   provides: cron,
   needs: { suspects, clocks: live(clockChecks), engines: live(coordination) },
   config: emptyConfig,
-  setup({ host, needs: { suspects, clocks, engines }, contribute }): Cron {
+  setup(scope): Cron {
+    const { host, needs: { suspects, clocks, engines }, contribute } = scope;
     const clock = new ClusterClock(host, clocks);
     const monitor = new JobMonitor();
     contribute(healthSources, () => monitor.health());
@@ -33,9 +35,12 @@ const plugin: Plugin<Cron> = definePlugin({
     contribute(metricFamilies, monitor.family);
     contribute(metricFamilies, monitor.failures);
     contribute(applicationSources, cronSource(clock, engines));
+    const noteUse = guardOnceUsed(scope, "cron jobs", [coordination]);
     return {
-      schedule: (contender, name, pattern, options, handler) =>
-        runCron({ ...contender, host, monitor, suspects, clock }, name, pattern, options, handler),
+      schedule(contender, ...job) {
+        noteUse();
+        return registerJob(scope, { ...contender, host, monitor, suspects, clock }, ...job);
+      },
     };
   },
 });

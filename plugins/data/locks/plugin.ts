@@ -7,10 +7,12 @@ import {
   type Locks,
   locks,
   type Plugin,
+  tableUsed,
 } from "../../../core/mod.ts";
-import { joinElection } from "../../shared/coordination/elections.ts";
 import { takeLock } from "../../shared/coordination/locks.ts";
 import { Fences } from "./fences.ts";
+import { guardOnceUsed } from "../../shared/node/owner_guard.ts";
+import { standForElection } from "./candidacy.ts";
 
 /** Its only dependency is weak, so the tokens that it has seen outlive every reload. */
 const plugin: Plugin<Locks> = definePlugin({
@@ -19,11 +21,22 @@ const plugin: Plugin<Locks> = definePlugin({
   provides: locks,
   needs: { engines: live(coordination) },
   config: emptyConfig,
-  setup({ host, needs }): Locks {
+  setup(scope): Locks {
+    const { host, needs } = scope;
     const fences = new Fences(() => [...needs.engines][0]);
+    const noteLock = guardOnceUsed(scope, "locks", [coordination]);
+    const noteElection = guardOnceUsed(scope, "elections", [coordination]);
     return {
-      lock: (contender, name, options) => takeLock({ ...contender, host }, name, options),
-      elect: (contender, name, run) => joinElection({ ...contender, host }, name, run),
+      lock(contender, name, options) {
+        noteLock();
+        host.emit(tableUsed, `lock/${name}`);
+        return takeLock({ ...contender, host }, name, options);
+      },
+      elect(contender, name, run) {
+        noteElection();
+        host.emit(tableUsed, `election/${name}`);
+        return standForElection(scope, contender, name, run);
+      },
       admit: (fields) => fences.admit(fields),
     };
   },

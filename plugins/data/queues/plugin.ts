@@ -3,16 +3,21 @@ import {
   checkQueue,
   definePlugin,
   emptyConfig,
+  type HandlerLog,
   holders,
+  type Host,
+  type JobHandler,
+  parseDuration,
   type Plugin,
   type QueueClient,
   type QueueDefinition,
   type Queues,
   queues,
   reloadGuards,
+  type WorkOptions,
 } from "../../../core/mod.ts";
-import { guardOwner } from "../../shared/node/owner_guard.ts";
-import { deferOnClient } from "../../shared/node/deferred_part.ts";
+import { guardOnceUsed, guardOwner } from "../../shared/node/owner_guard.ts";
+import { deferOnClient, type DeferredPart } from "../../shared/node/deferred_part.ts";
 import { lazyModule } from "../../shared/node/lazy_module.ts";
 import { unpublishedQueues } from "../../shared/shards/unpublished_queues.ts";
 import { queueClient } from "./client/client.ts";
@@ -25,6 +30,8 @@ import { shards } from "../shards/contract.ts";
 import { outboxReceivers } from "../shards/outbox/receiver.ts";
 import { watchedJobs } from "../shared/watched_jobs.ts";
 import { needs } from "./needs.ts";
+import { RunningHandlers } from "../../shared/node/running_handlers.ts";
+import type { QueueServer } from "./server.ts";
 
 const serverModule = lazyModule(() => import("./server.ts"));
 
@@ -67,19 +74,48 @@ const plugin: Plugin<Queues> = definePlugin({
       isBusy: () => connection.isAdding,
     });
     contribute(reloadGuards, { uses: [shards] });
+    const noteUse = guardOnceUsed(scope, "queues");
     return {
       queue(definition) {
         if (!clients.has(definition)) checkQueue("queue", definition);
+        noteUse();
         return clientOf(definition) as never;
       },
       work(definition, handler, options = {}) {
         checkWork(definition, handler, options);
-        const { name } = definition;
-        const worker = server.register((it) => it.work(definition, handler, options));
-        const isBusy = () => server.current?.hasRunningJobs(name) ?? false;
-        return guardOwner(worker, () => isBusy() ? `running jobs of "${name}"` : undefined);
+        noteUse();
+        return startWorker(host, server, definition, handler as never, options);
       },
     };
   },
 });
 export default plugin;
+
+/** Registers a worker, whose new jobs wait while a plugin restarts. */
+function startWorker(
+  host: Host,
+  server: DeferredPart<QueueServer>,
+  definition: QueueDefinition,
+  handler: JobHandler<QueueDefinition, HandlerLog>,
+  options: WorkOptions,
+): ReturnType<Queues["work"]> {
+  const { name, queue: { timeout } } = definition;
+  using failure = new DisposableStack();
+  const handlers = failure.use(new RunningHandlers(host));
+  const tracked = handlers.track(
+    handler,
+    timeout === undefined ? undefined : parseDuration(timeout),
+  );
+  const worker = server.register((it) => it.work(definition, tracked, options));
+  failure.move();
+  // A job that waits for the reload starts when the worker is disposed of, which waits for it.
+  const isBusy = () =>
+    handlers.isPaused ? handlers.isRunning : server.current?.hasRunningJobs(name);
+  return guardOwner({
+    notReady: () => worker.notReady?.(),
+    [Symbol.asyncDispose]() {
+      handlers[Symbol.dispose]();
+      return worker[Symbol.asyncDispose]();
+    },
+  }, () => isBusy() ? `running jobs of "${name}"` : undefined);
+}

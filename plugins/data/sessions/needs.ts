@@ -7,6 +7,7 @@ import {
   replicationLog,
   type Scope,
   services,
+  transactions,
 } from "../../../core/mod.ts";
 import { suspects } from "../../shared/calls/suspects.ts";
 import { historyNeeds } from "./history/scope.ts";
@@ -22,6 +23,7 @@ export const needs = {
   policy,
   suspects,
   engines: live(coordination),
+  transactions: live(transactions),
   receivers: live(outboxReceivers),
 };
 

@@ -1,12 +1,22 @@
 /** The `sessions` plugin: hosts and calls keyed state that has one owner at a time. */
 import {
+  type AnyTable,
+  checkSessionType,
+  checkTable,
   definePlugin,
   emptyConfig,
+  type HostSessionOptions,
+  type KeyedClient,
   type Plugin,
+  type SessionDefinition,
   type Sessions,
   sessions,
+  sessionsOf,
+  type TableOf,
+  tableOf,
+  type Transactions,
 } from "../../../core/mod.ts";
-import { guardOwner } from "../../shared/node/owner_guard.ts";
+import { guardOnceUsed, guardOwner } from "../../shared/node/owner_guard.ts";
 import { deferOnClient } from "../../shared/node/deferred_part.ts";
 import { lazyModule } from "../../shared/node/lazy_module.ts";
 import { type BulkDependencies, bulkOf } from "./bulk/client.ts";
@@ -17,7 +27,9 @@ import { IndexClient } from "./indexes/client.ts";
 import { declaredFilter } from "./indexes/filter.ts";
 import { collectionOf } from "./requests/collection.ts";
 import { QueryAdmission } from "../shards/queries/query_admission.ts";
-import { needs } from "./needs.ts";
+import { needs, type SessionsScope } from "./needs.ts";
+import { missingPlugin } from "../../shared/node/missing_plugin.ts";
+import type { ProgramClientOptions } from "../../../core/node/program.ts";
 
 const serverModule = lazyModule(() => import("./server.ts"));
 
@@ -41,8 +53,15 @@ const plugin: Plugin<Sessions> = definePlugin({
     const admission = new QueryAdmission(host);
     const indexes = new IndexClient({ host, log, open, admission, signal });
     const bulk: BulkDependencies = { host, open, filterOf: declaredFilter };
-    return {
-      host(definition, handlers, options) {
+    const history = startHistoryClient(scope, open);
+    const noteQuery = guardOnceUsed(scope, "session queries");
+    const queried = <T>(result: T): T => {
+      noteQuery();
+      return result;
+    };
+    const tables = new WeakMap<AnyTable, unknown>();
+    const provided: Sessions = {
+      host(definition: SessionDefinition, handlers?: unknown, options?: HostSessionOptions) {
         if (server.current === undefined) {
           checkHandlers(definition, handlers);
           policy.demand(identity.self, "host", definition.name);
@@ -52,14 +71,43 @@ const plugin: Plugin<Sessions> = definePlugin({
         );
         return guardOwner(hosted, () => `the sessions of "${definition.name}"`);
       },
-      bulkOf: (definition) => Promise.resolve(bulkOf(bulk, definition)),
-      ...startHistoryClient(scope, open),
+      table: (definition) =>
+        tables.getOrInsertComputed(
+          definition,
+          () => tableClient(scope, provided, definition),
+        ) as never,
+      all(definition) {
+        checkSessionType("sessions.all", definition);
+        return sessionsOf(() => provided, definition);
+      },
+      bulkOf: (definition) => queried(Promise.resolve(bulkOf(bulk, definition))),
+      historyOf: (definition) => queried(history.historyOf(definition)),
+      follow: (...args) => queried(history.follow(...args)),
       reshard: async (type, options) => await (await server.get()).reshard(type, options),
       session: keyClient,
-      collection: (definition, partition) => collectionOf(open, admission, definition, partition),
-      query: (...args) => indexes.query(...args),
+      collection: (definition, partition) =>
+        queried(collectionOf(open, admission, definition, partition)),
+      query: (...args) => queried(indexes.query(...args)),
     };
+    return provided;
   },
 });
 
 export default plugin;
+
+/** Implements `Sessions.table`. */
+function tableClient(
+  { host, needs }: SessionsScope,
+  provided: Sessions,
+  definition: AnyTable,
+): TableOf<AnyTable> {
+  checkTable("sessions.table", definition);
+  const options: ProgramClientOptions = { keyed: true };
+  const client = needs.services.client(definition, options) as KeyedClient;
+  const transaction: Transactions["run"] = (body, options) => {
+    const [transactions] = needs.transactions;
+    if (transactions !== undefined) return transactions.run(body, options);
+    throw missingPlugin("transactions", "an update with a function needs the transactions plugin");
+  };
+  return tableOf({ host, client, transaction, plugin: () => provided }, definition);
+}

@@ -2,6 +2,7 @@
 import {
   adminRoutes,
   type Coordination,
+  coordination,
   definePlugin,
   emptyConfig,
   type Host,
@@ -9,6 +10,7 @@ import {
   type Plugin,
   type SharedStores,
   sharedStores,
+  spores,
   type StoreOwner,
   tableUsed,
 } from "../../../core/mod.ts";
@@ -22,6 +24,7 @@ import { OpenedSchemas } from "./routes/opened_schemas.ts";
 import { storeRoutes } from "./routes/routes.ts";
 import { TableStore } from "./table/table_store.ts";
 import { limitTombstones } from "./table/tombstone_limit.ts";
+import { guardOnceUsed } from "../../shared/node/owner_guard.ts";
 
 /** How often a watch checks for the engine that replaces a stopped one, in ms. */
 const pollIntervalMs = 100;
@@ -49,13 +52,20 @@ const plugin: Plugin<SharedStores> = definePlugin({
       return gate = new RestoreGate(host, engine);
     };
     const openPresence = startPresence(scope);
+    const notePresence = guardOnceUsed(scope, "presence", [spores]);
+    const noteStore = {
+      primary: guardOnceUsed(scope, "shared stores", [coordination]),
+      latent: guardOnceUsed(scope, "latent stores", [spores]),
+    };
     return {
       presence(owner, topic, schema) {
         checkName(topic);
+        notePresence();
         return openPresence(owner, topic, schema);
       },
       open(owner, name, schema, options) {
         const tier = options.tier ?? "primary";
+        noteStore[tier]();
         if (tier === "primary") host.emit(tableUsed, storeTable(name));
         host.emit(storeOpened, { name, tier, schema });
         if (options.tier === "latent") {

@@ -9,6 +9,7 @@
 import { xidTag } from "@mycnet/protocols/transactions";
 import {
   adminRoutes,
+  type Coordination,
   coordination,
   definePlugin,
   emptyConfig,
@@ -38,6 +39,7 @@ import { enableKeys, hostKeys, whenKeysEnabled } from "./key_rows.ts";
 import { listPending, resolvePending, transactionRoutes } from "./operations.ts";
 import { TransactionRecords } from "./records.ts";
 import { Recovery } from "./recovery.ts";
+import { guardOnceUsed } from "../../shared/node/owner_guard.ts";
 
 /** Provides distributed transactions by two-phase commit. */
 const plugin: Plugin<Transactions> = definePlugin({
@@ -53,7 +55,7 @@ const plugin: Plugin<Transactions> = definePlugin({
     receivers: live(outboxReceivers),
   },
   config: emptyConfig,
-  setup({ host, needs, signal, own, contribute }): Transactions {
+  setup({ host, needs, signal, own, contribute, lasting }): Transactions {
     const engine = () => first(needs.engines, "raft");
     const records = new TransactionRecords(host, engine);
     const self = needs.identity.self.id;
@@ -83,20 +85,16 @@ const plugin: Plugin<Transactions> = definePlugin({
         receivers: needs.receivers,
         isRegistered: (participant) => recovery.has(participant),
         sessions: (context) => first(needs.sessions, "sessions")(context),
-        async enableKeys() {
-          if (needs.hosts.size === 0) {
-            throw missingPlugin(
-              "sessions",
-              "a transaction's idempotencyKey needs the sessions plugin",
-            );
-          }
-          await enableKeys(engine());
-        },
+        enableKeys: () => enableKeysIn(needs.hosts, engine),
       }),
     );
     own(host.on(peerDown, ({ peer }) => recovery.peerDown(peer.id)));
+    const noteUse = guardOnceUsed({ contribute, lasting }, "transactions");
     const provided: Transactions = {
-      run: (body, options) => coordinator.run(body, options),
+      run(body, options) {
+        noteUse();
+        return coordinator.run(body, options);
+      },
       register: (participant) => recovery.register(checked(participant)),
       pending: () => listPending(setup),
       resolve: async (id, outcome) => {
@@ -115,6 +113,13 @@ const plugin: Plugin<Transactions> = definePlugin({
   },
 });
 export default plugin;
+
+async function enableKeysIn(hosts: LiveList<unknown>, engine: () => Coordination): Promise<void> {
+  if (hosts.size === 0) {
+    throw missingPlugin("sessions", "a transaction's idempotencyKey needs the sessions plugin");
+  }
+  await enableKeys(engine());
+}
 
 function first<T>([provider]: LiveList<T>, name: string): T {
   if (provider !== undefined) return provider;

@@ -12,7 +12,7 @@ import {
   type Workflows,
   workflows,
 } from "../../../core/mod.ts";
-import { guardOwner } from "../../shared/node/owner_guard.ts";
+import { guardOnceUsed, guardOwner } from "../../shared/node/owner_guard.ts";
 import { Tracing } from "../../shared/calls/tracing.ts";
 import { deferOnClient } from "../../shared/node/deferred_part.ts";
 import { lazyModule } from "../../shared/node/lazy_module.ts";
@@ -44,6 +44,7 @@ const plugin: Plugin<Workflows> = definePlugin({
       (it) => it.startServer(scope, connection, tracing),
     );
     contribute(reloadGuards, { uses: [transactions, queues] });
+    const noteUse = guardOnceUsed(scope, "workflows");
     return {
       host(definition, body, options = {}) {
         validateStrictly("node.host", options, {
@@ -56,11 +57,18 @@ const plugin: Plugin<Workflows> = definePlugin({
         if (server.current === undefined) {
           needs.policy.demand(needs.identity.self, "host", definition.name);
         }
+        noteUse();
         const hosted = server.register((it) => it.host(definition, body, options));
         return guardOwner(hosted, () => `the runs of "${definition.name}"`);
       },
-      run: (definition, id) => runClient(connection, definition, id) as never,
-      runs: ({ name }) => runCollection(connection, name),
+      run(definition, id) {
+        noteUse();
+        return runClient(connection, definition, id) as never;
+      },
+      runs({ name }) {
+        noteUse();
+        return runCollection(connection, name);
+      },
     };
   },
 });

@@ -41,7 +41,7 @@ export class Lane {
       const work = this.work(input.id);
       work.starts.push(structuredClone(input));
       work.node = node.id;
-      await this.behave(input.id, node);
+      await this.behave(input.id, this.kind.methodsOf?.(node) ?? node);
       work.returns++;
     });
   }

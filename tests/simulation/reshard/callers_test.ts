@@ -1,7 +1,7 @@
 // Callers and readers that a resharding meets.
 import assert from "node:assert/strict";
 import { z } from "zod";
-import { sessions } from "../../../core/contracts/sessions.ts";
+import { sessions } from "../../../core/contracts/session_provider.ts";
 import { replicationLog } from "../../../core/contracts/replication_log.ts";
 import { defineSession } from "../../../mod.ts";
 import { scenario } from "../harness.ts";

@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { z } from "zod";
 import { backups } from "../../../core/contracts/backups.ts";
 import { replicationLog } from "../../../core/contracts/replication_log.ts";
-import { sessions } from "../../../core/contracts/sessions.ts";
+import { sessions } from "../../../core/contracts/session_provider.ts";
 import { defineTable } from "../../../mod.ts";
 import { scenario } from "../harness.ts";
 import { assertHeals } from "../liveness.ts";

@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { backups } from "../../../core/contracts/backups.ts";
 import { coordination } from "../../../core/contracts/coordination.ts";
 import { replicationLog, shardsTable } from "../../../core/contracts/replication_log.ts";
-import { sessions } from "../../../core/contracts/sessions.ts";
+import { sessions } from "../../../core/contracts/session_provider.ts";
 import { databases } from "../../../core/contracts/store.ts";
 import { transactions } from "../../../core/contracts/transactions.ts";
 import { formatRecord } from "../../../plugins/shared/node/cluster_format.ts";

@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { z } from "zod";
 import { coordination } from "../../../core/contracts/coordination.ts";
 import { shardsTable } from "../../../core/contracts/replication_log.ts";
-import { sessions } from "../../../core/contracts/sessions.ts";
+import { sessions } from "../../../core/contracts/session_provider.ts";
 import { store } from "../../../core/contracts/store.ts";
 import { defineQueue, defineSession } from "../../../mod.ts";
 import { patient } from "../sessions/fixture.ts";

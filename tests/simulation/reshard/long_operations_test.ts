@@ -1,7 +1,7 @@
 // Operations of many requests that a switch interrupts. Each goes on, or fails with a reason.
 import assert from "node:assert/strict";
 import { replicationLog } from "../../../core/contracts/replication_log.ts";
-import { sessions } from "../../../core/contracts/sessions.ts";
+import { sessions } from "../../../core/contracts/session_provider.ts";
 import { cursorInLayout } from "../../../plugins/shared/shards/layout.ts";
 import { scenario } from "../harness.ts";
 import { askAdmin } from "../sessions/admin.ts";

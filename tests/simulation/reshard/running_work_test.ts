@@ -1,7 +1,7 @@
 // Reshardings under loads that involve several shards of the type.
 import assert from "node:assert/strict";
 import { z } from "zod";
-import { sessions } from "../../../core/contracts/sessions.ts";
+import { sessions } from "../../../core/contracts/session_provider.ts";
 import { defineSession } from "../../../mod.ts";
 import { scenario } from "../harness.ts";
 import { once, patient } from "../sessions/fixture.ts";

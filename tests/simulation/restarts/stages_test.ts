@@ -3,7 +3,6 @@ import assert from "node:assert/strict";
 import { z } from "zod";
 import { defineService, defineSession, defineTable, type Node } from "../../../mod.ts";
 import {
-  bulk,
   capability,
   definePlugin,
   type Holder,
@@ -250,23 +249,6 @@ for (const [name, fault] of Object.entries(faults)) {
     assert.deepEqual(skipped(sim).sort(), [...expected, "program ingress"].sort());
     assert.ok(isDisposed);
   });
-
-  scenario(
-    `a stop pauses a plugin's own bulk, and skips it if it ${name}`,
-    options,
-    async (sim) => {
-      const limits: unknown[] = [];
-      const pause = (limitMs?: number) => limits.push(limitMs) === 1 ? fault() : Promise.resolve();
-      const use = pluginOf(
-        () => ({ pause, resume() {}, handle: () => new DisposableStack() }),
-        bulk,
-      );
-      const node = await sim.node("a", simulatedNode({ plugins: { bulk: false, mail: { use } } }));
-      await node.stop();
-      assert.deepEqual(skipped(sim), ["mail work"]);
-      assert.equal(limits[0], undefined, "it was not left its own default");
-    },
-  );
 }
 
 scenario(

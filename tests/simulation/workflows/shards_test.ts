@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { z } from "zod";
 import { replicationLog } from "../../../core/contracts/replication_log.ts";
-import { sessions } from "../../../core/contracts/sessions.ts";
+import { sessions } from "../../../core/contracts/session_provider.ts";
 import { defineSession } from "../../../mod.ts";
 import { backups } from "../../../plugin.ts";
 import { workflowType } from "../../../plugins/data/workflows/requests/wire.ts";

@@ -5,7 +5,7 @@
  */
 import { backups } from "../../../core/contracts/backups.ts";
 import { delivery } from "../../../core/contracts/messenger.ts";
-import { sessions } from "../../../core/contracts/sessions.ts";
+import { sessions } from "../../../core/contracts/session_provider.ts";
 import { CallError } from "../../../mod.ts";
 import { waitFor } from "../../harness/wait.ts";
 import { setClock, startNode, writtenAt } from "./fixture_node.ts";

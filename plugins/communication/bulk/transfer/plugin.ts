@@ -23,6 +23,7 @@ import {
   failureOf,
   FairShareQuota,
   type Host,
+  type IncomingBulk,
   type IncomingExchange,
   type IncomingHandlers,
   metricsSources,
@@ -42,6 +43,8 @@ import { OutgoingTransfer } from "./outgoing_transfer.ts";
 import { decodeHead, encodeHead, maxNameBytes } from "./wire.ts";
 import { register } from "../../../shared/collections/registration.ts";
 import { checkWellFormed } from "../../../shared/encoding/well_formed.ts";
+import { pauseInStops } from "../../../shared/node/pausable.ts";
+import { ReloadGate } from "../../../shared/node/reload_gate.ts";
 
 const config = z.strictObject({
   idleTimeout: duration("30s", { minMs: 10, maxMs: 3_600_000 })
@@ -68,6 +71,7 @@ const plugin: Plugin<Bulk> = definePlugin({
   setup(scope): Bulk {
     scope.onReconfigure(() => true); // The configuration is read at each use.
     const node = scope.own(new NodeBulk(scope.host, scope.needs.peers, () => scope.config));
+    pauseInStops(scope, node);
     scope.contribute(reloadGuards, {
       holds: () => node.metrics().bulk_active > 0 ? "transfers" : undefined,
     });
@@ -110,6 +114,9 @@ export class NodeBulk implements Bulk, Disposable {
   readonly #stop = new AbortController();
   readonly #finder: LinkFinder;
   readonly #registration: Disposable;
+  readonly #gate: ReloadGate;
+  /** The transfers that wait at the gate. */
+  readonly #waiting = new Set<IncomingBulk>();
   #ticker: Disposable | undefined;
   #paused = false;
   /** Called when the last transfer ends. */
@@ -123,6 +130,7 @@ export class NodeBulk implements Bulk, Disposable {
     this.#host = host;
     this.#config = config;
     this.#finder = new LinkFinder(peers, this.#stop.signal);
+    this.#gate = new ReloadGate(host, "background", () => !this.#runningNames.every(isRuntimeName));
     const newQuota = () => new FairShareQuota(() => 2 * config().maxTransfers);
     this.#application = { sending: newQuota(), receiving: newQuota() };
     this.#runtime = { sending: newQuota(), receiving: newQuota() };
@@ -205,7 +213,7 @@ export class NodeBulk implements Bulk, Disposable {
       );
     }
     const handling = register(this.#handlers, name, handler);
-    const isBusy = () => this.#incoming.values().some((it) => it.name === name);
+    const isBusy = () => this.#runningNames.includes(name);
     return guardOwner(handling, () => isBusy() ? `transfers of "${name}"` : undefined);
   }
 
@@ -238,6 +246,11 @@ export class NodeBulk implements Bulk, Disposable {
     };
   }
 
+  /** The names of the transfers whose handlers run. */
+  get #runningNames(): string[] {
+    return [...this.#incoming].filter((it) => !this.#waiting.has(it)).map((it) => it.name);
+  }
+
   get #active(): number {
     return this.#outgoing.size + this.#incoming.size;
   }
@@ -246,6 +259,7 @@ export class NodeBulk implements Bulk, Disposable {
   [Symbol.dispose](): void {
     this.#stop.abort(new MycnetError("closed", "this node is stopping or reloading"));
     this.#registration[Symbol.dispose]();
+    this.#gate[Symbol.dispose]();
     for (const transfer of [...this.#outgoing, ...this.#incoming]) transfer.stop();
     this.#ticker?.[Symbol.dispose]();
     this.#ticker = undefined;
@@ -261,12 +275,13 @@ export class NodeBulk implements Bulk, Disposable {
       exchange.reset("shutting_down", "the receiving node is stopping or reloading");
       return undefined;
     }
-    const handler = this.#handlers.get(route);
+    const mustWait = this.#gate.pause !== undefined && !isRuntimeName(route);
+    const handler = mustWait ? this.#afterReload(route) : this.#handlers.get(route);
     const from = exchange.link.peer.id;
     const head = upload ? decodeHead(body) : undefined;
     const { receiving } = this.#quotasFor(route);
     const refusal = handler === undefined
-      ? new MycnetError("unhandled", `this node has no handler for "${route}" transfers`)
+      ? unhandled(route)
       : head === undefined
       ? new MycnetError("invalid_argument", "malformed transfer header")
       : receiving.take(from)
@@ -298,6 +313,19 @@ export class NodeBulk implements Bulk, Disposable {
     return transfer.over ? undefined : transfer;
   }
 
+  /** Returns a handler that waits for a plugin to restart, since the name may be that plugin's. */
+  #afterReload(name: string): BulkHandler {
+    return async (transfer) => {
+      this.#waiting.add(transfer);
+      await this.#gate.opened({ leftMs: this.#config().idleTimeout, signal: transfer.signal });
+      this.#waiting.delete(transfer);
+      transfer.signal.throwIfAborted();
+      const handler = this.#handlers.get(name);
+      if (handler === undefined) throw unhandled(name);
+      await handler(transfer);
+    };
+  }
+
   #quotasFor(name: string): TransferQuotas {
     return isRuntimeName(name) ? this.#runtime : this.#application;
   }
@@ -321,6 +349,10 @@ export class NodeBulk implements Bulk, Disposable {
       for (const transfer of [...this.#outgoing, ...this.#incoming]) transfer.idle(ticks);
     });
   }
+}
+
+function unhandled(name: string): MycnetError {
+  return new MycnetError("unhandled", `this node has no handler for "${name}" transfers`);
 }
 
 function checkName(name: string): void {

@@ -10,16 +10,21 @@
  * messages are still accepted, because running handlers may depend on them. That ends when those
  * handlers are done or half of the time has passed, so that every handler that starts has time to
  * finish.
+ *
+ * While a user's plugin restarts, the application's messages wait: guaranteed ones in their channels,
+ * and the others here. Their handler is looked up afterwards, since it may be that plugin's.
  */
 import { type MessageFields, messageTypeName, type ResolvedType } from "@mycnet/protocols/frame";
 import {
   type ArrivedMessage,
+  CannotFenceError,
   codeOf,
   type Deadlines,
   type Delivery,
   type Host,
   type IncomingExchange,
   type IncomingHandlers,
+  type MessageContext,
   type MessageVerdict,
   MycnetError,
   type NamedHandler,
@@ -39,6 +44,8 @@ import { HandlerQuota } from "./handler_quota.ts";
 import { holdRequest } from "./held_request.ts";
 import { Invocation, type InvocationSetup, stopping } from "./invocation.ts";
 import { runKeyed } from "./keyed_request.ts";
+import { isRuntimeMessage } from "../../../shared/network/runtime_traffic.ts";
+import { ReloadGate } from "../../../shared/node/reload_gate.ts";
 
 /**
  * A message takes one slot of the quota per this many bytes, because a small compressed frame can
@@ -84,6 +91,9 @@ export class Handlers implements Disposable {
    */
   readonly #handled = new HandlerQuota();
   readonly #held = new HeldMessages();
+  readonly #gate: ReloadGate;
+  /** The invocations that wait at the gate. */
+  readonly #waiting = new Set<MessageContext>();
   #disposed = false;
   /** Which messages may start: all, all except guaranteed ones, or none. */
   #begins: "all" | "unkept" | "nothing" = "all";
@@ -91,7 +101,7 @@ export class Handlers implements Disposable {
   constructor(
     peers: Peers,
     delivery: Delivery,
-    host: Pick<Host, "now" | "log">,
+    host: Pick<Host, "now" | "log" | "after" | "on">,
     deadlines: Deadlines,
     tracing: Tracing,
     keyed: KeyedRequests,
@@ -112,6 +122,8 @@ export class Handlers implements Disposable {
       lost: () => void this.lost++,
       failedRequest: () => void this.failedRequests++,
     };
+    const isBusy = (): boolean => !this.runningNames.every(isRuntimeMessage);
+    this.#gate = new ReloadGate(host, "requests", isBusy, () => delivery.retryUnhandled());
     this.#receiving = delivery.receive((message) => this.#acknowledged(message));
   }
 
@@ -131,11 +143,39 @@ export class Handlers implements Disposable {
         if (!registered) return;
         registered = false;
         handlers.byRoute.delete(key);
-        if (handlers.byRoute.size > 0 || this.#types.get(type) !== handlers) return;
-        this.#types.delete(type);
-        handlers.registration[Symbol.dispose]();
+        if (this.#gate.pause === undefined) this.#unregisterIfUnused(type);
+        else void this.#gate.pause.ended.then(() => this.#unregisterIfUnused(type));
       },
     };
+  }
+
+  #unregisterIfUnused(type: number): void {
+    const handlers = this.#types.get(type);
+    if (handlers === undefined || handlers.byRoute.size > 0) return;
+    this.#types.delete(type);
+    handlers.registration[Symbol.dispose]();
+  }
+
+  /** True if a message must wait for a plugin to restart. */
+  #mustWait(type: number, route: string | undefined): boolean {
+    return this.#gate.pause !== undefined && !isRuntimeMessage(messageTypeName(type, route));
+  }
+
+  /** Returns a handler that waits for the reload, and then calls the one that is registered. */
+  #afterReload(type: number, route: string | undefined, isRequest: boolean): HandlerEntry {
+    const name = messageTypeName(type, route);
+    const handler: NamedHandler = async (bytes, context) => {
+      const { timeLeftMs = Infinity, signal } = context;
+      this.#waiting.add(context);
+      await this.#gate.opened({ leftMs: timeLeftMs, signal });
+      this.#waiting.delete(context);
+      if (signal.aborted) return;
+      const known = this.#types.get(type)?.byRoute.get(route ?? "");
+      if (known !== undefined) return await known.handler(bytes, context);
+      if (!isRequest) return void this.dropped++;
+      throw new MycnetError("unhandled", `this node has no handler for "${name}"`);
+    };
+    return { name, handler };
   }
 
   /**
@@ -165,7 +205,7 @@ export class Handlers implements Disposable {
 
   /** The message names of the running handlers. */
   get runningNames(): string[] {
-    return Array.from(this.#invocations, (it) => it.name);
+    return [...this.#invocations].filter((it) => !this.#waiting.has(it)).map((it) => it.name);
   }
 
   /** Aborts the running invocations and unregisters all handlers. */
@@ -173,17 +213,21 @@ export class Handlers implements Disposable {
     this.#disposed = true;
     this.#receiving[Symbol.dispose]();
     for (const invocation of this.#invocations) invocation.stop();
+    this.#gate[Symbol.dispose]();
     for (const { registration } of this.#types.values()) registration[Symbol.dispose]();
     this.#types.clear();
   }
 
   #register(type: number): TypeHandlers {
     const byRoute = new Map<string, HandlerEntry>();
+    const find = ({ route }: MessageFields, isRequest: boolean): HandlerEntry | undefined =>
+      this.#mustWait(type, route)
+        ? this.#afterReload(type, route, isRequest)
+        : byRoute.get(route ?? "");
     const registration = this.#peers.handle(type, {
-      message: (link, fields, body) =>
-        this.#message(byRoute.get(fields.route ?? ""), link, fields, body),
+      message: (link, fields, body) => this.#message(find(fields, false), link, fields, body),
       request: (exchange, fields, body, upload) => {
-        const known = byRoute.get(fields.route ?? "");
+        const known = find(fields, true);
         if (this.#begins === "nothing" && !isRaft(known)) {
           return void exchange.reset("shutting_down", stopping);
         }
@@ -254,7 +298,11 @@ export class Handlers implements Disposable {
     const { type, fields, from, level, body } = message;
     if (this.#begins === "nothing") return "busy";
     if (this.#begins === "unkept" && level === "guaranteed") return "busy";
-    const known = this.#types.get(type)?.byRoute.get(fields.route ?? "");
+    const mustWait = this.#mustWait(type, fields.route);
+    if (mustWait && level === "guaranteed") return "busy";
+    const known = mustWait
+      ? this.#afterReload(type, fields.route, false)
+      : this.#types.get(type)?.byRoute.get(fields.route ?? "");
     if (known === undefined) {
       this.dropped++;
       return "unhandled";
@@ -267,6 +315,10 @@ export class Handlers implements Disposable {
     invocation.places = places;
     invocation.run(known.handler, ownedBytes(body));
     if (!invocation.over) this.#keep(invocation);
+    // The sender of a fenced message waits for the check, which follows the reload.
+    if (mustWait && fields.fencingEpoch !== undefined) {
+      return invocation.finished().catch(throwIfFenced);
+    }
     if (level === "high") return highVerdict(invocation);
     if (!invocation.over) return invocation.finished();
     return invocation.failure === undefined ? "taken" : Promise.reject(invocation.failure);
@@ -348,6 +400,11 @@ function highVerdict({ failure, fencingEpoch, fenceCheck }: Invocation): Message
   const code = codeOf(failure);
   if (code === "lease_lost" && fencingEpoch !== undefined) return "stale";
   return code === "invalid_argument" ? "invalid" : "taken";
+}
+
+/** Passes on a failed check of the fencing token. Any other error is the handler's own. */
+function throwIfFenced(error: unknown): void {
+  if (codeOf(error) === "lease_lost" || CannotFenceError.is(error)) throw error;
 }
 
 function slotsOf(body: Uint8Array): number {

@@ -5,7 +5,7 @@ import { MycnetError } from "../../../../core/kernel/errors.ts";
 import type { NamedHandler } from "../../../../core/contracts/messenger.ts";
 import { deliveryConfigOf, MemoryDatabases } from "../../../../tests/doubles/delivery.ts";
 import { bytes } from "../../../../tests/doubles/connections.ts";
-import { bytesHandler, defineMessage, toBytes } from "../../../../core/node/messages/define.ts";
+import { bytesHandler, defineMessage, toBytes } from "../../../../core/kit/define_message.ts";
 import { NodeDelivery } from "../delivery/delivery.ts";
 import { FakeNet, FakeNode } from "../../../../tests/doubles/network.ts";
 import { Cluster } from "../../../../tests/doubles/messenger.ts";

@@ -29,6 +29,7 @@ import {
   type AcknowledgedLevel,
   anySignal,
   bindAndCacheMethods,
+  type ByteSender,
   codeOf,
   copyOf,
   type Deadline,
@@ -43,7 +44,6 @@ import {
   type ExchangeLoss,
   type Host,
   lossError,
-  type Messenger,
   MycnetError,
   type NamedHandler,
   orAborted,
@@ -121,7 +121,7 @@ export class NoQuorumError extends MycnetError {
 }
 
 /** The messenger of one node. */
-export class NodeMessenger implements Messenger, Disposable {
+export class NodeMessenger implements ByteSender, Disposable {
   static {
     bindAndCacheMethods(this);
   }

@@ -7,6 +7,7 @@ import {
   duration,
   identity,
   live,
+  locks,
   membership,
   type Messenger,
   messenger,
@@ -21,6 +22,9 @@ import { defaultResultLimits, KeyedRequests } from "../../../shared/calls/keyed.
 import { Tracing } from "../../../shared/calls/tracing.ts";
 import { KnownServers } from "./known_servers.ts";
 import { NodeMessenger } from "./messenger.ts";
+import { fencesOf } from "../../../shared/calls/fences.ts";
+import { pauseInStops } from "../../../shared/node/pausable.ts";
+import { typedMessenger } from "./typed_messenger.ts";
 
 /**
  * The plugin that provides named messages: send, request, broadcast, scatter, quorum and handle.
@@ -36,6 +40,7 @@ const plugin: Plugin<Messenger> = definePlugin({
     tracers: live(tracer),
     memberships: live(membership),
     sporeTables: live(spores),
+    locks: live(locks),
   },
   config: z.strictObject({
     maxResults: boundedInt(1, 1_000_000).default(defaultResultLimits.maxEntries)
@@ -77,11 +82,16 @@ const plugin: Plugin<Messenger> = definePlugin({
     const node = scope.own(
       new NodeMessenger(scope.host, peers, delivery, tracing, keyed, () => scope.config, servers),
     );
-    scope.contribute(metricsSources, { category: "communication", read: () => node.metrics() });
+    const counts = scope.lasting("counts", () => ({ messages_invalid: 0 }));
+    scope.contribute(metricsSources, {
+      category: "communication",
+      read: () => ({ ...node.metrics(), ...counts }),
+    });
+    pauseInStops(scope, node);
     scope.contribute(reloadGuards, {
       holds: () => node.hasOpenRequests ? "requests in flight" : undefined,
     });
-    return node;
+    return typedMessenger(node, fencesOf(scope.needs.locks), () => void counts.messages_invalid++);
   },
 });
 

@@ -35,7 +35,9 @@ export interface ServedMethod {
  * Returns true if a drain need not wait for a stream. The runtime's own clients reopen theirs
  * elsewhere.
  */
-export function isEndless({ definition, service }: ServedMethod): boolean {
+export function isEndless(
+  { definition, service }: Pick<ServedMethod, "definition" | "service">,
+): boolean {
   return definition.stream !== undefined &&
     (definition.endless ?? isRuntimeService(service.name));
 }

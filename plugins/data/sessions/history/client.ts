@@ -1,5 +1,6 @@
 /** A program's use of histories. */
 import {
+  type ChangeHandler,
   type Host,
   invalidOption,
   option,
@@ -22,6 +23,7 @@ import { shardOfValidKey, undoSome } from "./operations.ts";
 import type { HistoryShards } from "./requests.ts";
 import { decodeChange, endPosition } from "./rows.ts";
 import type { HistoryScope } from "./scope.ts";
+import { checkConsumer, registerConsumer } from "./consumers.ts";
 
 const pageChanges = 64;
 const queryRules = { timeout: option.duration, signal: option.signal };
@@ -36,7 +38,11 @@ export function startHistoryClient(
   const follower = new Follower(scope, open);
   return {
     historyOf: (definition) => Promise.resolve(historyOf(scope.host, open, definition)),
-    follow: (...args) => follower.follow(...args),
+    follow(definition, name, handler, options = {}) {
+      checkConsumer(definition, name, handler, options);
+      const consumer = { ...options, name, handler: handler as ChangeHandler<unknown> };
+      return registerConsumer(scope, follower, definition, consumer);
+    },
   };
 }
 

@@ -4,6 +4,9 @@ import {
   databases,
   identity,
   live,
+  locks,
+  maybe,
+  nodeControl,
   replicationLog,
   type Scope,
   store,
@@ -17,6 +20,8 @@ export const historyNeeds = {
   log: replicationLog,
   engines: live(coordination),
   stores: live(store),
+  locks: live(locks),
+  control: maybe(nodeControl),
 };
 
 /** The plugin's scope. */

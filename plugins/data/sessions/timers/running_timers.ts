@@ -1,8 +1,10 @@
 /** The part of session timers in a stop. A timer that loses its shard midway would run again. */
 import { type Holder, type Host, raceTimeout } from "../../../../core/mod.ts";
+import { ReloadGate } from "../../../shared/node/reload_gate.ts";
 
 /** The timers that run on this node, of all types. */
-export class RunningTimers {
+export class RunningTimers implements Disposable {
+  readonly #gate: ReloadGate;
   readonly #host: Host;
   #count = 0;
   #isStopping = false;
@@ -29,6 +31,16 @@ export class RunningTimers {
 
   constructor(host: Host) {
     this.#host = host;
+    this.#gate = new ReloadGate(host, "background", () => this.#count > 0);
+  }
+
+  /** True while due timers wait for a plugin to restart. */
+  get isPaused(): boolean {
+    return this.#gate.pause !== undefined;
+  }
+
+  [Symbol.dispose](): void {
+    this.#gate[Symbol.dispose]();
   }
 
   /** True once due timers are left to their shard's next primary. */

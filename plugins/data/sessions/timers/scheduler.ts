@@ -143,8 +143,9 @@ export class Scheduler implements TermPart {
   }
 
   #scan(): void {
-    const { term } = this.#dependencies;
+    const { term, runningTimers } = this.#dependencies;
     if (!this.#mayStart) return;
+    if (runningTimers.isPaused) return this.scanAt(1);
     const time = this.#host.wallTime();
     try {
       const { keys, next } = term.copy.due(time, this.#room, this.#active);

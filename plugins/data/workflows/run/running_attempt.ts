@@ -74,6 +74,8 @@ export class RunningAttempt {
     const abort = (error: unknown): void => this.#abort(error);
     task.abort = abort;
     task.interrupt = () => this.#interrupt();
+    const { gate } = this.#owner.workflow.parts;
+    if (gate.pause !== undefined) await gate.opened({ signal: this.signal });
     using _timer = this.#startTimer();
     const returned = task.spec.kind === "step"
       ? runStep(task, context)

@@ -23,6 +23,7 @@ import type { Connection } from "../requests/connection.ts";
 import type { RunStore } from "../state/store.ts";
 import type { Outcome, Progress, RunRecord, StepRecord } from "../state/records.ts";
 import { encodeValue } from "../state/values.ts";
+import type { ReloadGate } from "../../../shared/node/reload_gate.ts";
 
 /** One hosted version of a workflow. */
 export interface Version {
@@ -101,6 +102,8 @@ export interface NodeParts {
   readonly commitTokens: Set<string>;
   /** The attempts that a drain waits for. */
   readonly attempts: ChurnSet<Promise<unknown>>;
+  /** Keeps attempts waiting while a plugin restarts. */
+  readonly gate: ReloadGate;
   isDraining: boolean;
 }
 

@@ -38,6 +38,8 @@ export interface Kind {
   readonly maxBytes?: number;
   /** The entries of `plugins` that every node needs for the work under these names. */
   plugins?(names: readonly string[]): NodeOptions["plugins"];
+  /** What its handlers use of their node. Default: the node itself. */
+  methodsOf?(node: Node): Node;
   define(name: string, version: number): Adapter;
 }
 

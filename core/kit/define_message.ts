@@ -6,61 +6,14 @@
  */
 import { CodecError, decodeViews, encodeAndCopy } from "@mycnet/protocols/codec";
 import { resolveMessageType } from "@mycnet/protocols/frame";
-import {
-  type AnySchema,
-  asPromise,
-  copyOf,
-  formatIssues,
-  type MessageContext,
-  MycnetError,
-  type NamedHandler,
-  parseValue,
-  type Reply,
-  type SchemaInput,
-  type SchemaOutput,
-  textOf,
-} from "../../mod.ts";
-
-/** A message type, created by {@linkcode defineMessage} or predefined in {@linkcode messages}. */
-export interface MessageDefinition<
-  S extends AnySchema = AnySchema,
-  R extends AnySchema | undefined = AnySchema | undefined,
-> {
-  /** The message name on the wire. */
-  readonly name: string;
-  /** The schema of the payload. */
-  readonly schema: S;
-  /** The schema of the reply, or undefined for a one-way message. */
-  readonly reply: R;
-}
-
-/** A message type that has a reply. */
-export type RequestDefinition = MessageDefinition<AnySchema, AnySchema>;
-
-/** The payload type that a sender passes. */
-export type MessageValue<D extends MessageDefinition> = SchemaInput<D["schema"]>;
-
-/** The payload type that a receiver gets, after parsing. */
-export type ReceivedValue<D extends MessageDefinition> = SchemaOutput<D["schema"]>;
-
-/** The type that a handler returns; void for a one-way message. */
-export type ReplyValue<D extends MessageDefinition> = D["reply"] extends AnySchema
-  ? SchemaInput<D["reply"]>
-  : void;
-
-/** The reply type that a requester gets, after parsing. */
-export type ReceivedReply<D extends RequestDefinition> = SchemaOutput<D["reply"]>;
-
-/** One node's parsed reply, or its error, in a typed `scatter` or `quorum`. */
-export type TypedReply<D extends RequestDefinition> =
-  | { readonly node: string; readonly ok: true; readonly value: ReceivedReply<D> }
-  | Extract<Reply, { readonly ok: false }>;
-
-/** The handler of a message type. */
-export type MessageHandlerOf<D extends MessageDefinition> = (
-  value: ReceivedValue<D>,
-  context: MessageContext,
-) => ReplyValue<D> | Promise<ReplyValue<D>>;
+import { textOf } from "@mycnet/protocols/text";
+import type { MessageHandlerOf, NamedHandler, Reply, TypedReply } from "../contracts/messenger.ts";
+import type { AnySchema } from "../contracts/services.ts";
+import type { MessageDefinition, RequestDefinition } from "../contracts/typed_messages.ts";
+import { asPromise } from "../kernel/callback.ts";
+import { MycnetError } from "../kernel/errors.ts";
+import { formatIssues, parseValue } from "./parsing.ts";
+import { copyOf } from "./slab.ts";
 
 /** The maximum length of a route in a frame, in bytes of UTF-8. */
 const maxRouteLength = 255;

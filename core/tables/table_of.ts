@@ -1,38 +1,42 @@
-/** The method of `Node` that returns the client of a table. */
+/** The whole client of a table, for programs and plugins. */
 import { hash } from "node:crypto";
-import {
-  type AnyTable,
-  CallError,
-  checkTable,
-  defaultTimeoutMs,
-  parseDuration,
-  type SessionCallOptions,
-  type TableOf,
-  type TableRecords,
-  tableRecords,
-  type Transactions,
-} from "../../mod.ts";
-import type { MethodContext } from "./context.ts";
-import { sessionCollection, sessionTypeClient } from "./sessions.ts";
+import type { Sessions } from "../contracts/session_provider.ts";
+import type { SessionCallOptions } from "../contracts/sessions.ts";
+import type { AnyTable, TableOf, TableRecords } from "../contracts/tables.ts";
+import type { Transactions } from "../contracts/transactions.ts";
+import { parseDuration } from "../kernel/config.ts";
+import type { Host } from "../kernel/host.ts";
+import { CallError } from "../kit/failure.ts";
+import type { KeyedClient } from "../kit/session_call.ts";
+import { sessionsOf } from "../kit/sessions_of.ts";
+import { defaultTimeoutMs } from "../kit/time.ts";
+import { tableRecords } from "./table_client.ts";
 
 /** The longest pause between two attempts to update a record in memory, in ms. */
 const maxPauseMs = 200;
 
-/** Implements `node.table`. */
-export function tableClient<D extends AnyTable>(
-  context: MethodContext,
+/** How a table's client reaches the cluster. */
+export interface TableAccess {
+  readonly host: Host;
+  /** The client of the table's session type. */
+  readonly client: KeyedClient;
+  readonly transaction: Transactions["run"];
+  /** Returns the running sessions plugin. */
+  readonly plugin: () => Sessions;
+}
+
+/** Returns the client of a table. */
+export function tableOf<D extends AnyTable>(
+  { host, client, transaction, plugin }: TableAccess,
   definition: D,
-  transaction: Transactions["run"],
 ): TableOf<D> {
-  checkTable("node.table", definition);
-  const client = sessionTypeClient(context, definition);
   // A type in memory takes part in no transaction.
   const isOptimistic = definition.session.durability === "memory";
   const records: TableRecords = tableRecords(definition.name, {
     isOptimistic,
     call: (method, key, input, options, batch) => client[method](input, options, { key, batch }),
     atomically(key, work, options) {
-      if (isOptimistic) return untilUnchanged(context, (it) => work(records, it), options);
+      if (isOptimistic) return untilUnchanged(host, (it) => work(records, it), options);
       const { timeout, signal, idempotencyKey, ...ofCalls } = options ?? {};
       return transaction((tx) => work(tx.table(definition), ofCalls), {
         timeout,
@@ -41,12 +45,12 @@ export function tableClient<D extends AnyTable>(
       });
     },
   });
-  return { ...sessionCollection(context, definition), ...records } as TableOf<D>;
+  return { ...sessionsOf(plugin, definition), ...records } as TableOf<D>;
 }
 
 /** Repeats a read and its conditional write. Each repeat means that another write has succeeded. */
 async function untilUnchanged<T>(
-  { host }: MethodContext,
+  host: Host,
   attempt: (options: SessionCallOptions) => Promise<T>,
   options: SessionCallOptions | undefined,
 ): Promise<T> {

@@ -1,0 +1,143 @@
+/** What each of the application's services gets, whoever serves it: fencing, `requires` and reloads. */
+import {
+  coordination,
+  isSessionType,
+  live,
+  type Locks,
+  locks,
+  type Plugin,
+  type ReadinessProbe,
+  reloadPausing,
+  type Scope,
+  type ServeOptions,
+  type ServiceDefinition,
+  type Services,
+  withFencing,
+} from "../../../core/mod.ts";
+import { fencesOf } from "../../shared/calls/fences.ts";
+import { missingPlugin } from "../../shared/node/missing_plugin.ts";
+import { isRuntimeService } from "./runtime_services.ts";
+import { isAwaitedByReload, serviceEnding } from "./server/paused_calls.ts";
+import { type AnyHandler, noMajority, QuorumGuard } from "./server/quorum_guard.ts";
+import type { ServiceNode } from "./service_node.ts";
+
+type Registration = AsyncDisposable & ReadinessProbe;
+type Serve = (
+  definition: ServiceDefinition,
+  handlers: object,
+  options: ServeOptions,
+) => Registration;
+type Options = ServeOptions & { readonly requires?: "quorum" };
+
+/** The dependencies of {@linkcode guardServices}. */
+const guardNeeds = { locks: live(locks), engines: live(coordination) };
+
+type GuardScope = Pick<Scope<unknown, typeof guardNeeds>, "host" | "needs" | "own">;
+
+/** Returns the `services` plugin with these guards. */
+export function withGuards(plugin: Plugin<Services>): Plugin<Services> {
+  return {
+    ...plugin,
+    needs: { ...plugin.needs, ...guardNeeds },
+    setup: (scope) => guardServices(scope as never, plugin.setup(scope) as ServiceNode),
+  };
+}
+
+/** Makes `node.serve` guard the application's services, and a reload wait for their calls. */
+function guardServices(scope: GuardScope, node: ServiceNode): ServiceNode {
+  const { host, own } = scope;
+  const serve = node.serve as Serve;
+  const served = new Map<string, ServiceDefinition>();
+  const hasRunningCalls = (): boolean => {
+    let calls = 0;
+    for (const { service, method, active } of node.statistics()) {
+      const definition = served.get(service);
+      if (definition !== undefined && isAwaitedByReload(definition, method)) calls += active;
+    }
+    return calls > node.metrics("communication").calls_waiting;
+  };
+  own(host.on(reloadPausing, ({ step, waitWhile }) => {
+    if (step === "requests") waitWhile(hasRunningCalls);
+  }));
+  const guardedServe = (
+    definition: ServiceDefinition,
+    handlers: object,
+    options: Options = {},
+  ): Registration => {
+    const { name } = definition;
+    if (isRuntimeService(name)) return serve(definition, handlers, options);
+    // A session's single owner orders its calls, and its handlers are the runtime's.
+    const serving = isSessionType(definition)
+      ? serve(definition, handlers, options)
+      : serveGuarded(scope, serve, definition, handlers, options);
+    served.set(name, definition);
+    return onDisposal(serving, async (dispose) => {
+      host.emit(serviceEnding, name);
+      await dispose();
+      if (served.get(name) === definition) served.delete(name);
+    });
+  };
+  return Object.assign(node, { serve: guardedServe });
+}
+
+function serveGuarded(
+  { host, needs }: GuardScope,
+  serve: Serve,
+  definition: ServiceDefinition,
+  handlers: object,
+  { requires, ...options }: Options,
+): Registration {
+  const fences = fencesOf(needs.locks);
+  if (requires === undefined) {
+    return serve(definition, guardedHandlers(definition, handlers, fences), options);
+  }
+  const [engine] = needs.engines;
+  if (engine === undefined) {
+    throw missingPlugin("raft", 'requires: "quorum" needs a coordination plugin');
+  }
+  const quorum = new QuorumGuard(host, engine);
+  try {
+    const serving = serve(
+      definition,
+      guardedHandlers(definition, handlers, fences, quorum),
+      options,
+    );
+    const notReady = (): string | undefined => quorum.held ? serving.notReady?.() : noMajority;
+    return onDisposal({ ...serving, notReady }, async (dispose) => {
+      await using _quorum = quorum;
+      await dispose();
+    });
+  } catch (error) {
+    void quorum[Symbol.asyncDispose]();
+    throw error;
+  }
+}
+
+/** Returns a registration whose disposal is wrapped. */
+function onDisposal(
+  serving: Registration,
+  around: (dispose: () => PromiseLike<void>) => Promise<void>,
+): Registration {
+  return { ...serving, [Symbol.asyncDispose]: () => around(serving[Symbol.asyncDispose]) };
+}
+
+/** Returns handlers that refuse stale fencing tokens, and calls without a required quorum. */
+function guardedHandlers(
+  { methods }: ServiceDefinition,
+  handlers: object,
+  fences: Pick<Locks, "admit">,
+  quorum?: QuorumGuard,
+): Record<string, unknown> {
+  const guarded: Record<string, unknown> = {};
+  for (const [name, { stream }] of Object.entries(methods)) {
+    const handler: unknown = Object(handlers)[name];
+    guarded[name] = handler; // The provider refuses anything that is not a function.
+    if (typeof handler !== "function") continue;
+    const own: AnyHandler = handler.bind(handlers);
+    const isStream = stream !== undefined;
+    const guard = (inner: AnyHandler): AnyHandler => quorum?.guard(inner, isStream) ?? inner;
+    // The check of a token may wait for the majority, so the quorum is checked before and after.
+    guarded[name] = guard(withFencing(fences, guard(own), isStream));
+  }
+  return guarded;
+}

@@ -1,0 +1,41 @@
+/** The part of a cron job in its node's stops and reloads. */
+import {
+  type CronContext,
+  type CronJob,
+  type CronOptions,
+  type HandlerLog,
+  holders,
+  type Needs,
+  type Scope,
+} from "../../../core/mod.ts";
+import { guardOwner } from "../../shared/node/owner_guard.ts";
+import { RunningHandlers } from "../../shared/node/running_handlers.ts";
+import { parseJob } from "./arguments.ts";
+import { type CronSetup, runCron } from "./job.ts";
+
+/** Implements `Cron.schedule`. */
+export function registerJob(
+  { contribute }: Pick<Scope<unknown, Needs>, "contribute">,
+  setup: CronSetup,
+  name: string,
+  pattern: string,
+  options: CronOptions,
+  handler: (context: CronContext & HandlerLog) => unknown,
+): CronJob {
+  const { timeoutMs } = parseJob(name, pattern, options);
+  const handlers = new RunningHandlers(setup.host);
+  const tracked = handlers.track(handler, timeoutMs);
+  const isReloading = (): boolean => handlers.isPaused;
+  const job = runCron({ ...setup, isReloading }, name, pattern, options, tracked);
+  const holder = contribute(holders, handlers.holder(() => job[Symbol.asyncDispose]()));
+  return guardOwner({
+    name,
+    get next() {
+      return job.next;
+    },
+    async [Symbol.asyncDispose]() {
+      handlers[Symbol.dispose]();
+      await Promise.all([job[Symbol.asyncDispose](), holder[Symbol.asyncDispose]()]);
+    },
+  }, () => handlers.isRunning ? `a run of the cron job "${name}"` : undefined);
+}
