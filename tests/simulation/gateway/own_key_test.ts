@@ -73,7 +73,7 @@ function pageTest(title: string, body) {
       await sim.run(3000);
       const as = (name: string, key: string) =>
         asClient(name === "eve" ? other : node, { name }).session(pages, key);
-      await body({ node, other, rule, as });
+      await body({ sim, node, other, rule, as });
     }));
 }
 
@@ -143,4 +143,30 @@ pageTest("a signal does not overtake the start of another user's run", async ({ 
   await node.workflow(order, "1").start("ada");
   assert.equal(await byEve, "permission_denied");
   await asClient(other, { name: "ada" }).workflow(order, "1").signal("cancel", null);
+});
+
+pageTest("a read from a backup does not overtake the owner's first write", async (it) => {
+  const plugins = { static: { seeds: ["a:7000"] }, file: {}, raft: {} };
+  const { value: second } = await it.sim.node(
+    "c",
+    simulatedNode({ node: { type: "sclerotia" }, plugins }),
+  );
+  await second.host(pages, handlers, {
+    async authorize({ key }) {
+      const owner = await reads.get(second, key);
+      it.rule.onRead();
+      await pause(100);
+      return owner === undefined;
+    },
+  }).whenReady();
+  await it.sim.run(20_000);
+  // One of the two hosts is the backup.
+  for (const [reader, writer] of [[second, it.node], [it.node, second]]) {
+    const key = reader.id;
+    const hasRead = new Promise((resolve) => it.rule.onRead = resolve);
+    const byEve = outcomeOf(asClient(reader, { name: "eve" }).session(pages, key).get());
+    assert.equal(await Promise.race([hasRead, byEve]), undefined);
+    await writer.table(pages).put(key, { name: key, owner: "ada" });
+    assert.equal(await byEve, "permission_denied");
+  }
 });
