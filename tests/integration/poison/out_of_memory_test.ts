@@ -68,6 +68,7 @@ Deno.test("work that runs out of memory is set aside and retried, and other work
     step: runKind("step"),
     body: runKind("body"),
   };
+  const setAside = /are (set aside|parked|stuck)/;
   await waitFor("the queue", () => queue.status());
 
   for (const [name, { add, isDone, retry }] of Object.entries(kinds)) {
@@ -76,8 +77,8 @@ Deno.test("work that runs out of memory is set aside and retried, and other work
     await Promise.all(neighbours.map(([kind, id]) => waitFor(id, () => kind.add(id), () => true)));
     await waitFor(id, () => add(id), () => true);
     // Each command takes a second of CPU time from the node's restarts.
-    const isNamed = (status) => status.includes(`"${id}"`);
-    await waitFor("health to name it", () => mycnet("status"), isNamed, { intervalMs: 3000 });
+    const isReported = (status) => setAside.test(status);
+    await waitFor("health to report it", () => mycnet("status"), isReported, { intervalMs: 3000 });
     for (const [kind, id] of neighbours) await waitFor(id, () => kind.isDone(id));
     const crashes = Deno.readTextFileSync(`${cluster.folder}/crashes.log`).split("\n");
     const count = crashes.filter((it) => it === id).length;
@@ -93,7 +94,7 @@ Deno.test("work that runs out of memory is set aside and retried, and other work
     Deno.writeTextFileSync(`${cluster.folder}/fixed`, "");
     await mycnet(...retry, id);
     await waitFor("the retry", () => isDone(id));
-    assert.doesNotMatch(await mycnet("status"), /huge/);
+    assert.doesNotMatch(await mycnet("status"), setAside);
     Deno.removeSync(`${cluster.folder}/fixed`);
   }
 });

@@ -162,7 +162,11 @@ clusterTest("join renews a node that the token's node never had a link to", asyn
     provides: capability("members"),
     config: emptyConfig,
     setup({ contribute }) {
-      contribute(memberStates, { stateOf: (id) => id === "kiosk" ? "dead" : undefined });
+      contribute(memberStates, {
+        stateOf: (id) => id === "kiosk" ? "dead" : undefined,
+        phi: () => undefined,
+        doubt() {},
+      });
     },
   });
   const kiosk = await createNode({
