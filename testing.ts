@@ -33,7 +33,6 @@ import type { SessionCode, SessionFinding } from "./core/contracts/session_check
 import type { WorkflowCode, WorkflowFinding } from "./core/contracts/workflow_checks.ts";
 import { bindMethods } from "./core/kit/bind_methods.ts";
 import {
-  consoleWarnings,
   invalidOption,
   nullable,
   option,
@@ -150,7 +149,7 @@ export async function createTestCluster(
   if (!Number.isInteger(size) || size < 1 || size > 100) {
     throw new MycnetError("invalid_argument", `size: ${size} is not a whole number from 1 to 100`);
   }
-  validateOptions(consoleWarnings, "createTestCluster", options, clusterRules);
+  validateOptions("createTestCluster", options, clusterRules);
   const nodes = Array.from({ length: size }, (_, index) => options.node?.(index) ?? {});
   const hasFounder = nodes.some((it) => raftConfigOf(it)?.bootstrap === true);
   const cluster = new MemoryCluster(options.linkTimeoutMs ?? 10_000, hasFounder);

@@ -186,7 +186,7 @@ export async function benchSignatures(
 /** Measures the compression algorithms on loopback. */
 export async function benchAlgorithms({ seconds }: BenchOptions): Promise<Report> {
   const rows: Row[] = [];
-  for (const algorithm of ["none", "zstd", "lz4", "snappy"]) {
+  for (const algorithm of ["none", "zstd", "lz4", "snappy"] as const) {
     await using pair = await EchoPair.start({ compressions: [algorithm] });
     await pair.client.ask("start", bulk);
     await delay(warmUpMs);

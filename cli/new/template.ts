@@ -26,7 +26,7 @@ export function projectFiles(name: string, dependency: Dependency): Record<strin
     "Dockerfile": dockerfile(name, dependency),
   };
   // It opens no port until the project has something to publish.
-  const gateway = { listen: false, services: [], requireAuthorize: true };
+  const gateway = { listen: false, services: [] };
   const config = {
     unstable: ["net", "no-legacy-abort"],
     exclude: ["dist"],

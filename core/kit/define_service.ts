@@ -22,7 +22,7 @@ import { parseDuration } from "../kernel/config.ts";
 import { MycnetError } from "../kernel/errors.ts";
 import type { SchemaIssue } from "../kernel/schema.ts";
 import { CallError } from "./failure.ts";
-import { consoleWarnings, nullable, option, type OptionRules, validateOptions } from "./options.ts";
+import { nullable, option, type OptionRules, validateOptions } from "./options.ts";
 import { formatIssues, problemsOf } from "./parsing.ts";
 
 /** With `name`, so that a new version can spread the previous definition. */
@@ -79,7 +79,7 @@ export function defineWithRules<M extends Methods, E extends ErrorSchemas>(
   parts: ServiceParts<M, E>,
   rules: OptionRules<StreamMethod>,
 ): ServiceDefinition<M, E> {
-  validateOptions<Partial<AnyParts>>(consoleWarnings, "defineService", parts, partRules);
+  validateOptions<Partial<AnyParts>>("defineService", parts, partRules);
   const { version, methods, errors = {} as E } = parts;
   if (typeof name !== "string" || !serviceName.test(name)) {
     throw invalid(
@@ -162,7 +162,7 @@ function checkMethod(
   if (typeof method !== "object" || method === null) {
     throw invalid(`${where} must be an object with input, and either output or stream`);
   }
-  validateOptions(consoleWarnings, where, method as StreamMethod, rules);
+  validateOptions(where, method as StreamMethod, rules);
   checkSchema(`${where}: input`, method.input);
   if ((method.output === undefined) === (method.stream === undefined)) {
     throw invalid(`${where} needs either output (one response) or stream (items), but not both`);

@@ -1,7 +1,6 @@
 /** Checks the options of public methods, because `deno run` checks no types. */
 import { durationMs } from "../kernel/config.ts";
 import { MycnetError } from "../kernel/errors.ts";
-import type { Logger } from "../kernel/host.ts";
 import { didYouMean } from "../kernel/nearest.ts";
 import { unknownKey } from "../kernel/schema.ts";
 
@@ -77,20 +76,8 @@ export function nullable<T>(rules: NoInfer<OptionRules<T>>): OptionRules<T> {
   return Object.fromEntries(entries);
 }
 
-/** Where warnings about unknown options go: a host, or {@linkcode consoleWarnings}. */
-export interface OptionWarnings {
-  readonly log: Pick<Logger, "warn">;
-}
-
-/** For functions that run without a node. */
-export const consoleWarnings: OptionWarnings = {
-  // deno-lint-ignore no-console -- there is no node, and so no log, here
-  log: { warn: (message, fields) => console.warn(`mycnet: ${message}`, fields) },
-};
-
 /** Like {@linkcode validateStrictly}, for options that may be absent. */
 export function validateOptions<T extends object>(
-  _warnings: OptionWarnings,
   method: string,
   options: T | undefined,
   rules: NoInfer<OptionRules<T>>,

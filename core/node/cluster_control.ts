@@ -3,7 +3,6 @@ import type { NodeDescription } from "@mycnet/protocols/identity";
 import {
   anySignal,
   type Capability,
-  type Host,
   MycnetError,
   nodeRemoval,
   peers,
@@ -71,7 +70,6 @@ interface ControlledNode {
 /** Creates `node.cluster`. @param leave stops the node and takes it out of the cluster. */
 export function clusterControl(
   node: ControlledNode,
-  host: Host,
   joiner: Joiner,
   leave: (reason: string) => Promise<void>,
 ): ClusterControl {
@@ -88,12 +86,12 @@ export function clusterControl(
       throw new MycnetError("unreachable", `No seed could be reached: ${reasons.join("; ")}`);
     },
     add(known) {
-      validateOptions(host, "node.cluster.add", known, rules.knownNode);
+      validateOptions("node.cluster.add", known, rules.knownNode);
       return joiner.add(known);
     },
     disconnect,
     async remove(id, options) {
-      validateOptions(host, "node.cluster.remove", options ?? undefined, rules.remove);
+      validateOptions("node.cluster.remove", options ?? undefined, rules.remove);
       return await node.get(nodeRemoval).remove(id, options);
     },
     async rollingRestart(options = {}) {

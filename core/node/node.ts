@@ -211,7 +211,7 @@ export class Node extends NodeMessages implements AsyncDisposable {
   /** Byte streams for files, snapshots and other data too large for a message. */
   readonly bulk: BulkControl = {
     send: async (...args) => {
-      validateOptions(this.#host, "node.bulk.send", args[3], rules.bulk);
+      validateOptions("node.bulk.send", args[3], rules.bulk);
       if (this.#program.running === undefined) await this.#program.reloaded({});
       requirePlugin(this.#context, "node.bulk.send", bulk, "bulk");
       return await this.#program.layers.bulk!.send(...args);
@@ -244,11 +244,10 @@ export class Node extends NodeMessages implements AsyncDisposable {
     this.#topics = new TopicMethods(this.#context);
     this.cluster = clusterControl(
       this,
-      parts.host,
       parts.joiner,
       (reason) => lifecycle.leave(reason),
     );
-    this.#membership = programMembership(parts.program, parts.host, () => this.get(membership));
+    this.#membership = programMembership(parts.program, () => this.get(membership));
   }
 
   /** The description that this node advertises. After a stop, the last one it advertised. */
@@ -938,7 +937,7 @@ export class Node extends NodeMessages implements AsyncDisposable {
    * `plugin_missing`; the signal's abort reason.
    */
   async memory(name: string, options: RegionOptions): Promise<Region> {
-    validateOptions(this.#host, "node.memory", options, rules.region);
+    validateOptions("node.memory", options, rules.region);
     return await this.get(replication).region(name, options);
   }
 
@@ -1095,7 +1094,7 @@ export class Node extends NodeMessages implements AsyncDisposable {
    * ```
    */
   route(...args: Parameters<Services["route"]>): string | undefined {
-    validateOptions(this.#host, "node.route", args[1], rules.route);
+    validateOptions("node.route", args[1], rules.route);
     return this.#program.layers.services.route(...args);
   }
 
@@ -1184,7 +1183,7 @@ export class Node extends NodeMessages implements AsyncDisposable {
    * ```
    */
   events(options?: ReaderOptions): AsyncIterableIterator<NodeEvent> {
-    validateOptions(this.#host, "node.events", options, rules.reader);
+    validateOptions("node.events", options, rules.reader);
     return this.#events.subscribe(options);
   }
 
@@ -1275,7 +1274,7 @@ export class Node extends NodeMessages implements AsyncDisposable {
    * ```
    */
   drain(options: DrainOptions = {}): Promise<void> {
-    validateOptions(this.#host, "node.drain", options, rules.drain);
+    validateOptions("node.drain", options, rules.drain);
     const { timeout } = options;
     const limitMs = timeout === undefined ? undefined : parseDuration(timeout, "timeout");
     return this.#lifecycle.drain("drain", limitMs);

@@ -553,7 +553,6 @@ const dispose = (kept: KnownSeed): PromiseLike<void> => kept[Symbol.asyncDispose
 /** Creates `node.membership`, whose handlers survive reloads. */
 export function programMembership(
   program: Pick<Program, "with">,
-  host: Pick<Host, "log">,
   current: () => Membership,
 ): Membership {
   const stays = (attach: Attach<Membership>): Disposable => {
@@ -569,14 +568,14 @@ export function programMembership(
     setTags: (tags) => current().setTags(tags),
     event: (name, payload, coalesce) => current().event(name, payload, coalesce),
     query: (name, payload, options) => {
-      validateOptions(host, "node.membership.query", options, rules.query);
+      validateOptions("node.membership.query", options, rules.query);
       return current().query(name, payload, options);
     },
     keyring: async (operation, key) => await current().keyring(operation, key),
     distanceMs: (a, b) => current().distanceMs(a, b),
     onMember: (handler) => stays((it) => it.onMember(handler)),
     onMembers: (handler, times) => {
-      validateOptions(host, "node.membership.onMembers", times ?? undefined, rules.coalesce);
+      validateOptions("node.membership.onMembers", times ?? undefined, rules.coalesce);
       return stays((it) => it.onMembers(handler, times));
     },
     onEvent: (name, handler) => stays((it) => it.onEvent(name, handler)),

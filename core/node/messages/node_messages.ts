@@ -134,7 +134,7 @@ export abstract class NodeMessages {
    * @throws `duplicate_handler` if the name already has a handler.
    */
   messages(name: string, options?: ReaderOptions): AsyncIterableIterator<ReceivedMessage> {
-    validateOptions(this.#host, "node.messages", options, rules.reader);
+    validateOptions("node.messages", options, rules.reader);
     return this.#readers.receive(this.#host, (handler) => this.handle(name, handler), options);
   }
 
@@ -171,7 +171,7 @@ export abstract class NodeMessages {
     if (typeof message !== "string") return sendTyped(this, node, message, value, options);
     if (options !== undefined) {
       try {
-        validateOptions(this.#host, "node.send", options, rules.send);
+        validateOptions("node.send", options, rules.send);
       } catch (error) {
         return Promise.reject(error);
       }
@@ -224,7 +224,7 @@ export abstract class NodeMessages {
     if (typeof message !== "string") return requestTyped(this, node, message, value, options);
     if (options !== undefined) {
       try {
-        validateOptions(this.#host, "node.request", options, rules.request);
+        validateOptions("node.request", options, rules.request);
       } catch (error) {
         return Promise.reject(error);
       }
@@ -266,7 +266,7 @@ export abstract class NodeMessages {
     value: unknown,
     options?: SendOptions,
   ): Promise<BroadcastResult> {
-    validateOptions(this.#host, "node.broadcast", options, rules.send);
+    validateOptions("node.broadcast", options, rules.send);
     if (typeof message !== "string") return await broadcastTyped(this, message, value, options);
     const bytes = snapshot(value);
     if (this.#program.running === undefined) await this.#program.reloaded(options ?? {});
@@ -337,7 +337,7 @@ export abstract class NodeMessages {
     value: unknown,
     options: QuorumOptions,
   ): Promise<readonly (Reply | TypedReply<RequestDefinition>)[]> {
-    validateOptions(this.#host, "node.quorum", options, rules.quorum);
+    validateOptions("node.quorum", options, rules.quorum);
     if (typeof message === "string") return await this.#quorum(message, snapshot(value), options);
     return await quorumTyped(
       { quorum: (...args) => this.#quorum(...args) },
@@ -374,7 +374,7 @@ export abstract class NodeMessages {
   }
 
   async *#scatter(name: string, bytes: Uint8Array, options: ScatterOptions): AsyncIterable<Reply> {
-    validateOptions(this.#host, "node.scatter", options, rules.scatter);
+    validateOptions("node.scatter", options, rules.scatter);
     const left = this.#program.running === undefined
       ? await this.#program.reloaded(options)
       : options;

@@ -45,7 +45,7 @@ export function serviceClient<M extends Methods, E extends ErrorSchemas>(
   definition: ServiceDefinition<M, E>,
   options: ClientOptions | undefined,
 ): Client<ServiceDefinition<M, E>> {
-  validateOptions(context.host, "node.client", options ?? undefined, rules.client);
+  validateOptions("node.client", options ?? undefined, rules.client);
   checkArgument(!isSessionType(definition), "client", "this is a session type; use node.session");
   checkArgument(!isWorkflow(definition), "client", "this is a workflow; use node.workflow");
   requirePlugin(context, "node.client", services, "services");

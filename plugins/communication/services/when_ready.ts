@@ -71,7 +71,7 @@ async function untilReady(
   notReady: () => string | undefined,
   options: ReadyOptions,
 ): Promise<void> {
-  validateOptions(host, "whenReady", options, rules);
+  validateOptions("whenReady", options, rules);
   const { timeout = defaultTimeout, signal } = options;
   const limitMs = parseDuration(timeout, "timeout");
   let endMs = host.now() + limitMs;

@@ -98,7 +98,7 @@ export class TypedTopics {
     if (typeof handler !== "function") {
       throw invalidOption("node.subscribe", "the handler must be a function");
     }
-    validateOptions(this.#host, "node.subscribe", options, subscribeRules);
+    validateOptions("node.subscribe", options, subscribeRules);
     const node = this.#part?.current ?? await this.#load();
     const subscription = await node.subscribe({ ...options, definition, filter, handler });
     return guardOwner({ [Symbol.asyncDispose]: () => Promise.try(subscription[Symbol.dispose]) });

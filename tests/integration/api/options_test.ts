@@ -4,7 +4,6 @@ import { z } from "zod";
 import { client as httpClient } from "../../../client/mod.ts";
 import { services } from "../../../core/contracts/services.ts";
 import { programMembership } from "../../../core/node/program.ts";
-import { createHost } from "../../../core/kernel/real_host.ts";
 import { createNode, defineService } from "../../../mod.ts";
 import { createTestCluster } from "../../../testing.ts";
 
@@ -34,7 +33,7 @@ Deno.test("public methods validate their options", async (t) => {
     items: async function* () {},
   });
   const named = node.get(services);
-  const gossip = programMembership(undefined as never, createHost(), undefined as never);
+  const gossip = programMembership(undefined as never, undefined as never);
   const fetch = () => Promise.resolve(Response.json("x"));
   const http = httpClient<typeof echo>("http://gateway.invalid", { fetch });
   const all = Array.fromAsync;

@@ -239,13 +239,13 @@ export class Caller {
 
   /** @throws `invalid_argument` for a malformed or misspelled option of a call by name. */
   validateNamed(options: StreamOptions): void {
-    validateOptions(this.#deps.host, "call", options, optionRules.namedCall);
+    validateOptions("call", options, optionRules.namedCall);
   }
 
   #validate(defaults: ClientDefaults, options: CallOptions): void {
     // `inputs.map(client.method)` passes the index.
     if (defaults.isValidated || typeof options === "number") return;
-    validateOptions(this.#deps.host, "call", options, optionRules.call);
+    validateOptions("call", options, optionRules.call);
   }
 
   #beginStream(plan: CallPlan, args: CallArguments): AsyncIterableIterator<unknown> {

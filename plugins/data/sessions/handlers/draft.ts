@@ -172,7 +172,7 @@ export class Draft implements SessionContext<unknown, SessionMethods, unknown> {
     const { method, input } = timer;
     const effects = this.#open("setTimer");
     if (typeof name !== "string") throw new TypeError("setTimer: the name must be a string");
-    validateOptions(this.#owner.host, "setTimer", timer, timerRules);
+    validateOptions("setTimer", timer, timerRules);
     if (method === "subscribe" || !Object.hasOwn(this.#owner.definition.methods, method)) {
       throw new TypeError(`setTimer: ${this.service} has no method "${method}"`);
     }

@@ -86,7 +86,7 @@ export class TableStore<S extends Schema<unknown, unknown>> implements SharedSto
   }
 
   async get(key: string, options?: CoordinationOptions): Promise<SchemaOutput<S> | undefined> {
-    validateOptions(this.#host, "store.get", options ??= undefined, readRules);
+    validateOptions("store.get", options ??= undefined, readRules);
     const entry = await this.#entry(this.#table, key, options);
     return entry && await this.#codec.parse(key, entry.value) as SchemaOutput<S>;
   }
@@ -95,13 +95,13 @@ export class TableStore<S extends Schema<unknown, unknown>> implements SharedSto
     key: string,
     options?: CoordinationOptions,
   ): Promise<StoreRecord<SchemaOutput<S>> | undefined> {
-    validateOptions(this.#host, "store.record", options ??= undefined, readRules);
+    validateOptions("store.record", options ??= undefined, readRules);
     const entry = await this.#entry(this.#table, key, options);
     return entry && await this.#parsed(entry);
   }
 
   async list(options: ListOptions = {}): Promise<StoreRecord<SchemaOutput<S>>[]> {
-    validateOptions(this.#host, "store.list", options, listRules);
+    validateOptions("store.list", options, listRules);
     const { prefix, limit, timeout, signal } = options;
     const order = limit === undefined ? undefined : "key";
     let records: StoreRecord<SchemaOutput<S>>[] = [];
@@ -145,7 +145,7 @@ export class TableStore<S extends Schema<unknown, unknown>> implements SharedSto
     change: (present: SchemaOutput<S> | undefined) => R | Promise<R>,
     options: Omit<WriteOptions, "expect"> = {},
   ): Promise<R> {
-    validateOptions<WriteOptions>(this.#host, "store.update", options, updateRules);
+    validateOptions<WriteOptions>("store.update", options, updateRules);
     const untilMs = this.#host.now() + parseDuration(options.timeout ?? "10s", "timeout");
     for (let tries = 1;; tries++) {
       const { entry, extras } = await this.#readForUpdate(key, options);
@@ -170,7 +170,7 @@ export class TableStore<S extends Schema<unknown, unknown>> implements SharedSto
     options: Omit<WatchAllOptions, "prefix"> = {},
   ): AsyncGenerator<StoreRecord<SchemaOutput<S> | undefined>, void, undefined> {
     const { prefix: _, ...rules } = watchAllRules;
-    validateOptions(this.#host, "store.watch", options, rules);
+    validateOptions("store.watch", options, rules);
     checkKey(key);
     let last: number | undefined;
     for await (const { revision, entries } of this.#follow({ key }, options.signal)) {
@@ -185,7 +185,7 @@ export class TableStore<S extends Schema<unknown, unknown>> implements SharedSto
   async *watchAll(
     options: WatchAllOptions = {},
   ): AsyncGenerator<StoreRecord<SchemaOutput<S> | undefined>[], void, undefined> {
-    validateOptions(this.#host, "store.watchAll", options, watchAllRules);
+    validateOptions("store.watchAll", options, watchAllRules);
     const { prefix, signal } = options;
     const known = new Map<string, number>();
     for await (const { kind, revision, entries } of this.#follow({ prefix }, signal)) {
@@ -228,7 +228,7 @@ export class TableStore<S extends Schema<unknown, unknown>> implements SharedSto
     options: WriteOptions = {},
     { expiresAt, guard }: Extras = {},
   ): Promise<number> {
-    if (method !== undefined) validateOptions(this.#host, method, options, writeRules);
+    if (method !== undefined) validateOptions(method, options, writeRules);
     const { expect = {}, under, ttl } = options;
     const [table, engine] = [this.#table, this.#engine()];
     const at = ttl === undefined ? expiresAt : this.#expiryTime(engine, ttl, values.length);
