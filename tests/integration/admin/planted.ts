@@ -1,4 +1,5 @@
 /** Plants marked keys, values and errors through every feature of a node. */
+import { once } from "node:events";
 import { z } from "zod";
 import {
   capability,
@@ -92,7 +93,10 @@ async function plantWork(node: Node): Promise<void> {
   node.work(mails, fail);
   await node.queue(mails).add(mark, { id: mark, key: mark });
   await node.host(orders, async (_, run) => {
-    await run.step(`charge ${mark}`, fail, { attempts: 1 });
+    await run.step(`charge ${mark}`, fail, { attempts: 1 }).catch(() => {});
+    // A step with an undo that times out leaves its run stuck.
+    const options = { attempts: 1, timeout: 10, undo() {} };
+    await run.step("ship", async ({ signal }) => void await once(signal, "abort"), options);
   }).whenReady();
   await node.workflow(orders, mark).start(mark);
   node.cron("report", "* * * * * *", fail);

@@ -43,6 +43,7 @@ const plantedAt = [
   "/api/v1/routing",
   "/api/v1/services/shop/route",
   "/api/v1/sessions/resets/history",
+  "/api/v1/workflows/orders/runs?state=stuck",
   ...["config", "locks", "logs", "stores"].map((it) => `/api/v1/cluster/nodes/node-1/${it}`),
 ];
 

@@ -11,7 +11,7 @@ const options = { ...once, stopNodes: false };
 /** Health says that work is set aside. Its id is users' data, and so is only in the log. */
 function assertReported({ cluster: { reasons } }: World): void {
   assert.match(reasons, /are (set aside|parked|stuck).*see `mycnet/);
-  if (!reasons.includes("are stuck")) assert.doesNotMatch(reasons, /"bad"/);
+  assert.doesNotMatch(reasons, /"bad"/);
 }
 
 for (const hosts of sampled(["abc", "a"])) {

@@ -162,9 +162,7 @@ export class HostedWorkflow implements WorkflowContext {
     const counts = this.sum("counts");
     const state = (["stuck", "blocked"] as const).find((it) => counts[it] > 0);
     if (state) {
-      const example = this.#shards.values().map((it) => it.store.first(state)).find(Boolean);
-      return `runs of "${name}" are ${state}, such as ${JSON.stringify(example?.id)}; ` +
-        `see \`mycnet workflows list ${name} ${state}\``;
+      return `runs of "${name}" are ${state}; see \`mycnet workflows list ${name} ${state}\``;
     }
     const { problem, untilMs = 0 } = this.#reported ?? {};
     return this.parts.host.now() < untilMs ? problem : undefined;
