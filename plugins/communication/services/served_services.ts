@@ -5,6 +5,7 @@ import {
   live,
   type Locks,
   locks,
+  MycnetError,
   type Plugin,
   type ReadinessProbe,
   reloadPausing,
@@ -12,6 +13,7 @@ import {
   type ServeOptions,
   type ServiceDefinition,
   type Services,
+  textOf,
   withFencing,
 } from "../../../core/mod.ts";
 import { fencesOf } from "../../shared/calls/fences.ts";
@@ -20,6 +22,7 @@ import { isRuntimeService } from "./runtime_services.ts";
 import { isAwaitedByReload, serviceEnding } from "./server/paused_calls.ts";
 import { type AnyHandler, noMajority, QuorumGuard } from "./server/quorum_guard.ts";
 import type { ServiceNode } from "./service_node.ts";
+import { checkNoAuthorizeHandler } from "../../shared/calls/misplaced_authorize.ts";
 
 type Registration = AsyncDisposable & ReadinessProbe;
 type Serve = (
@@ -87,9 +90,14 @@ function serveGuarded(
   handlers: object,
   { requires, ...options }: Options,
 ): Registration {
+  checkNoAuthorizeHandler(definition, handlers);
   const fences = fencesOf(needs.locks);
   if (requires === undefined) {
     return serve(definition, guardedHandlers(definition, handlers, fences), options);
+  }
+  if (requires !== "quorum") {
+    const message = `requires: must be "quorum", not ${textOf(requires)}`;
+    throw new MycnetError("invalid_argument", message);
   }
   const [engine] = needs.engines;
   if (engine === undefined) {

@@ -62,6 +62,19 @@ for (const [owner, of] of Object.entries(owners)) {
     await assert.rejects(a.client(ledger).write("alone"), { code: "no_quorum" });
   });
 
+  scenario(
+    `a ${owner}'s service is refused if its options would not apply`,
+    options,
+    async (sim) => {
+      const [node] = await startNodes(sim, ["a"]);
+      const handlers = { write() {} };
+      const misplaced = () => of(node).serve(ledger, { ...handlers, authorize: () => false });
+      assert.throws(misplaced, { code: "invalid_argument", message: /among the handlers/ });
+      const unknown = () => of(node).serve(ledger, handlers, { requires: "majority" });
+      assert.throws(unknown, { code: "invalid_argument", message: /must be "quorum"/ });
+    },
+  );
+
   scenario(`a drained node gives up its ${owner}'s leadership`, options, async (sim) => {
     const nodes = await startNodes(sim, ["a", "b", "c"]);
     const lead = ({ signal }) => new Promise((end) => signal.addEventListener("abort", end));
