@@ -1,6 +1,6 @@
 /** `mycnet backup`. */
 import { defined } from "@mycnet/protocols/codec";
-import { MycnetError } from "../../../core/mod.ts";
+import { didYouMean, MycnetError } from "../../../core/mod.ts";
 import { backupFile, readBlocks } from "../../../plugins/shared/backup/file.ts";
 import { isS3Url } from "../../../plugins/shared/backup/s3/location.ts";
 import { summarize } from "../../../plugins/shared/backup/summary.ts";
@@ -73,8 +73,19 @@ async function verify(context: Context, file: string): Promise<void> {
 
 const verbs = new Map([["verify", verify], ["export", exportLines], ["list", listBackups]]);
 
+function usage(message: string, remedy: string = ""): MycnetError {
+  return new MycnetError("usage", message, { remedy });
+}
+
+function unknownVerb(word: string): MycnetError {
+  return usage(
+    `backup: unknown subcommand ${JSON.stringify(word)}${didYouMean(word, verbs.keys())}`,
+    "Use verify, export or list. To take a backup, name one file, such as shop.backup.",
+  );
+}
+
 export const backup: Command = defineCommand({
-  summary: "Back up the cluster's data while it runs, or list, check or export backups.",
+  summary: "Back up the cluster's data while it runs, or list, verify or export backups.",
   usage: [
     "backup <file> [options]",
     "backup verify <file>",
@@ -94,14 +105,14 @@ export const backup: Command = defineCommand({
   async run(context) {
     const [first, file] = context.positionals;
     const verb = verbs.get(first);
-    if (verb !== undefined && file) {
+    if (verb !== undefined) {
+      if (!file) throw usage(`backup ${first} needs a ${first === "list" ? "folder" : "file"}`);
       await verb(context, file);
       return exitCodes.ok;
     }
-    if (!first || file !== undefined || verb !== undefined) {
-      const message = "backup: expected a file, verify or export and a file, or list and a folder";
-      throw new MycnetError("usage", message);
-    }
+    if (!first) throw usage("backup needs a file");
+    // A guessed subcommand must not put all the data into a file that git does not ignore.
+    if (file !== undefined || /^[a-z]+$/i.test(first)) throw unknownVerb(first);
     await take(context, first).catch((cause) => {
       if (!context.signal.aborted) throw cause;
       const remedy = "Nothing was saved. An earlier file of that name is unchanged.";

@@ -128,7 +128,7 @@ clusterTest("an encrypted backup is verified, exported and restored by the comma
     /^code\n.*is not a backup/s,
   );
   assert.match(await old.sh("mycnet backup missing/x"), /the folder .*missing does not exist/);
-  assert.match(await old.sh(":>empty; mycnet backup empty && mycnet backup empty"), /exit 0/);
+  assert.match(await old.sh(":>empty; mycnet backup ./empty && mycnet backup ./empty"), /exit 0/);
 
   await using it = await start();
   assert.match(await it.sh('head -c 200 "$1" | mycnet restore -', file), /truncated.*exit 1/s);

@@ -25,8 +25,10 @@ export function requireConfined(policy: Policy, node: Actor): void {
     (node.type === "rhizomorph" && !confinesNodes(policy));
   if (isServer || policy.isConfined(node)) return;
   const kind = node.type === "hyphae" ? "client" : "worker";
-  const message = `trusted: no rule with "only" confines this ${kind}, so it could call every ` +
-    "service, and read and change every record";
+  const tags = Object.entries(node.tags ?? {}).map(([name, value]) => `${name}=${value}`);
+  const tagged = tags.length === 0 ? "without tags" : `with the tags ${tags.join(", ")}`;
+  const message = `trusted: no rule with "only" confines this ${kind} ${tagged}, so it could ` +
+    "call every service, and read and change every record";
   throw new MycnetError("invalid_argument", message, {
     remedy: "For a device, pass the --tag of a rule with `only` in plugins.policy.allow. For a " +
       "machine that you trust with all data, pass --trusted.",
