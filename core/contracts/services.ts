@@ -543,6 +543,12 @@ export interface ServeOptions {
    * client of a public gateway counts as a caller, unless the gateway runs on a hyphae.
    */
   readonly rate?: Rate;
+  /**
+   * With `"quorum"`, this node refuses calls unless it can reach a majority of the cluster, so that
+   * only one side of a partition serves. A refused call goes to another server, or fails with
+   * `no_quorum`. Default: always serve.
+   */
+  readonly requires?: "quorum";
   /** Runs before each request of a gateway, and before middleware. Only `true` allows it. */
   readonly authorize?: UntypedAuthorize | undefined;
   /**

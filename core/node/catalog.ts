@@ -9,8 +9,6 @@ import type {
   Plugin,
   PluginReason,
   ReadinessProbe,
-  ServeOptions,
-  ServiceDefinition,
   Serving,
 } from "../mod.ts";
 import type { MycnetConfig, NodeConfig } from "./config/options.ts";
@@ -97,13 +95,6 @@ export interface PluginCatalog {
   ): Promise<ClientPlan>;
   /** Supervises what plugins provide. */
   readonly adapter: ContractAdapter;
-  /** Implements `node.serve`. */
-  serve(
-    context: ServingContext,
-    definition: ServiceDefinition,
-    handlers: object,
-    options: ServeOptions & { readonly requires?: "quorum" },
-  ): Serving;
   /** Registers like `Program.with`, and adds `whenReady`, whose errors name `subject`. */
   withReadiness<T>(
     context: ServingContext,

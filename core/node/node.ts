@@ -144,16 +144,6 @@ import {
 } from "./methods/sessions.ts";
 import { hostWorkflow, runClient, runCollection } from "./methods/workflows.ts";
 
-/** Options of {@linkcode Node.serve}. */
-export interface NodeServeOptions extends ServeOptions {
-  /**
-   * With `"quorum"`, this node refuses calls unless it can reach a majority of the cluster, so that
-   * only one side of a partition serves. A refused call goes to another server, or fails with
-   * `no_quorum`. Default: always serve.
-   */
-  readonly requires?: "quorum";
-}
-
 /** Byte streams to and from other nodes; see {@linkcode Bulk}. */
 export interface BulkControl {
   /** Sends a byte stream to a node. See {@linkcode Bulk.send}. */
@@ -411,13 +401,13 @@ export class Node extends NodeMessages implements AsyncDisposable {
   serve<M extends Methods, E extends ErrorSchemas, Given extends PropertyKey = PropertyKey>(
     definition: WithHandlers<ServiceDefinition<M, E>, Exclude<MethodName<M>, Given>>,
     handlers: NoInfer<Handlers<ServiceDefinition<M, E>>> | GivenHandlers<Given>,
-    options: NoInfer<WithAuthorize<NodeServeOptions, ServiceDefinition<M, E>>> = {},
+    options: NoInfer<WithAuthorize<ServeOptions, ServiceDefinition<M, E>>> = {},
   ): Serving {
     return serveService(
       this.#context,
       definition as ServiceDefinition<M, E>,
       handlers as never,
-      options as NodeServeOptions,
+      options as ServeOptions,
     );
   }
 

@@ -29,7 +29,6 @@ import {
 } from "../mod.ts";
 
 // Restated, because node.ts and program.ts import this file.
-type NodeServeOptions = ServeOptions & { readonly requires?: unknown };
 type KnownNode = { readonly id?: unknown; readonly addresses: unknown };
 
 const { boolean, delegated, number, object, signal, string, strings } = option;
@@ -72,7 +71,7 @@ export const connect: OptionRules<ConnectOptions> = {
 };
 
 /** For `serve`. */
-export const serve: OptionRules<NodeServeOptions> = nullable<NodeServeOptions>({
+export const serve: OptionRules<ServeOptions> = nullable<ServeOptions>({
   drainTimeoutMs: number,
   allow: {
     expected: "an array of callers",

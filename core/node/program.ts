@@ -12,7 +12,6 @@ import {
   type Bulk,
   bulk,
   CallError,
-  CannotFenceError,
   type Capability,
   capability,
   type ClientOptions,
@@ -25,8 +24,6 @@ import {
   inCleanContext,
   type JoinOutcome,
   type Kernel,
-  type Locks,
-  locks,
   maybe,
   type Membership,
   membership,
@@ -206,8 +203,6 @@ interface WaitOptions {
 
 /** The registrations of one node. */
 export class Program {
-  /** Checks the fencing tokens of incoming calls and messages. */
-  readonly fences: Pick<Locks, "admit">;
   readonly #kernel: Pick<Kernel, "live">;
   readonly #registrations = new Set<Registration>();
   /** The guards that its registrations have brought. */
@@ -240,13 +235,6 @@ export class Program {
   ) {
     this.#kernel = kernel;
     this.#lacks = lacks;
-    this.fences = {
-      admit(fields) {
-        const [provider] = kernel.live(locks);
-        if (provider !== undefined) return provider.admit(fields);
-        throw new CannotFenceError(lacks(locks.id).remedy);
-      },
-    };
   }
 
   /** The plugin that restarts with the layers, and registers everything again. */

@@ -12,7 +12,7 @@ export type {
 } from "./config/options.ts";
 export type { DeclaredPlugin } from "../kernel/plugins_config.ts";
 export type { Attach } from "./program.ts";
-export { type BulkControl, Node, type NodeServeOptions } from "./node.ts";
+export { type BulkControl, Node } from "./node.ts";
 export type { ClusterControl } from "./cluster_control.ts";
 export type { NodeEvent } from "./events.ts";
 export type { ReaderOptions } from "../kit/bounded_queue.ts";

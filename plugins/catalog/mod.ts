@@ -2,7 +2,6 @@
 import { type BuiltIns, type Plugin, seedTlsRandom } from "../../core/mod.ts";
 import type { PluginCatalog } from "../../core/node/catalog.ts";
 import { nodeTypeOf, settingsPlugin } from "../cluster/settings/plugin.ts";
-import { serveForProgram } from "../communication/services/program_service.ts";
 import { withReadiness } from "../communication/services/when_ready.ts";
 import { lazyModule } from "../shared/node/lazy_module.ts";
 import { warnOfUnfinishedWork } from "../shared/node/unfinished_work.ts";
@@ -63,7 +62,6 @@ function catalogOf(resolver: Resolver, named: readonly string[]): PluginCatalog 
     warnOfUnfinishedWork,
     planClient: async (...args) => await (await import("./connect/plan.ts")).planClient(...args),
     adapter: contractAdapter,
-    serve: serveForProgram,
     withReadiness,
   };
 }

@@ -52,7 +52,6 @@ import {
   hasServices,
   isClustered,
 } from "./conditions.ts";
-import { withGuards } from "../communication/services/served_services.ts";
 
 /** A client has no gossip key. */
 const gossiping = ["sclerotia", "rhizomorph"] as const;
@@ -134,10 +133,7 @@ export const table: PluginTable = {
     isReplacedBy: isOwnExchange,
   },
   "services": {
-    async load() {
-      const { default: plugin } = await import("../communication/services/plugin.ts");
-      return { default: withGuards(plugin) };
-    },
+    load: () => import("../communication/services/plugin.ts"),
     isDefault: always,
     defaultFor: services,
     needs: ["latent"],

@@ -6,12 +6,11 @@ import {
   isSessionType,
   isWorkflow,
   type Methods,
-  MycnetError,
   type ServeOptions,
   type ServiceDefinition,
+  type Services,
   services,
   type Serving,
-  textOf,
   validateOptions,
   validateStrictly,
 } from "../../mod.ts";
@@ -25,18 +24,14 @@ export function serveService<M extends Methods, E extends ErrorSchemas>(
   context: MethodContext,
   definition: ServiceDefinition<M, E>,
   handlers: object,
-  options: ServeOptions & { readonly requires?: "quorum" },
+  options: ServeOptions,
 ): Serving {
   validateStrictly("node.serve", options, rules.serve);
   checkArgument(!isSessionType(definition), "serve", "this is a session type; use node.host");
   checkArgument(!isWorkflow(definition), "serve", "this is a workflow; use node.host");
-  const { requires } = options;
-  if (requires !== undefined && requires !== "quorum") {
-    const message = `requires: must be "quorum", not ${textOf(requires)}`;
-    throw new MycnetError("invalid_argument", message);
-  }
   requirePlugin(context, "node.serve", services, "services");
-  return context.catalog.serve(context, definition, handlers, options);
+  const attach = (it: Services) => it.serve(definition, handlers as never, options);
+  return context.catalog.withReadiness(context, `service "${definition.name}"`, services, attach);
 }
 
 /** Implements `node.client`. */

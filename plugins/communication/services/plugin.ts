@@ -38,6 +38,7 @@ import { methodFamilies } from "./server/meter.ts";
 import { config, settingsOf } from "./config.ts";
 import { DirectoryExchange } from "./directory/directory_exchange.ts";
 import { ServiceMemory, ServiceNode } from "./service_node.ts";
+import { guardNeeds, guardServices } from "./served_services.ts";
 
 const gauges = ["calls_being_served", "calls_waiting", "directory_records", "idempotency_keys"];
 
@@ -47,6 +48,7 @@ const plugin: Plugin<Services> = definePlugin({
   summary: "Typed, load-balanced service calls and the service directory.",
   provides: services,
   needs: {
+    ...guardNeeds,
     peers,
     identity,
     policy,
@@ -142,7 +144,7 @@ const plugin: Plugin<Services> = definePlugin({
     for (const family of methodFamilies(identity.self.id, () => node.statistics())) {
       scope.contribute(metricFamilies, family);
     }
-    return node;
+    return guardServices(scope, node);
   },
 });
 

@@ -6,13 +6,11 @@ import {
   type Locks,
   locks,
   MycnetError,
-  type Plugin,
   type ReadinessProbe,
   reloadPausing,
   type Scope,
   type ServeOptions,
   type ServiceDefinition,
-  type Services,
   textOf,
   withFencing,
 } from "../../../core/mod.ts";
@@ -30,24 +28,14 @@ type Serve = (
   handlers: object,
   options: ServeOptions,
 ) => Registration;
-type Options = ServeOptions & { readonly requires?: "quorum" };
 
 /** The dependencies of {@linkcode guardServices}. */
-const guardNeeds = { locks: live(locks), engines: live(coordination) };
+export const guardNeeds = { locks: live(locks), engines: live(coordination) };
 
 type GuardScope = Pick<Scope<unknown, typeof guardNeeds>, "host" | "needs" | "own">;
 
-/** Returns the `services` plugin with these guards. */
-export function withGuards(plugin: Plugin<Services>): Plugin<Services> {
-  return {
-    ...plugin,
-    needs: { ...plugin.needs, ...guardNeeds },
-    setup: (scope) => guardServices(scope as never, plugin.setup(scope) as ServiceNode),
-  };
-}
-
 /** Makes `node.serve` guard the application's services, and a reload wait for their calls. */
-function guardServices(scope: GuardScope, node: ServiceNode): ServiceNode {
+export function guardServices(scope: GuardScope, node: ServiceNode): ServiceNode {
   const { host, own } = scope;
   const serve = node.serve as Serve;
   const served = new Map<string, ServiceDefinition>();
@@ -65,7 +53,7 @@ function guardServices(scope: GuardScope, node: ServiceNode): ServiceNode {
   const guardedServe = (
     definition: ServiceDefinition,
     handlers: object,
-    options: Options = {},
+    options: ServeOptions = {},
   ): Registration => {
     const { name } = definition;
     if (isRuntimeService(name)) return serve(definition, handlers, options);
@@ -88,7 +76,7 @@ function serveGuarded(
   serve: Serve,
   definition: ServiceDefinition,
   handlers: object,
-  { requires, ...options }: Options,
+  { requires, ...options }: ServeOptions,
 ): Registration {
   checkNoAuthorizeHandler(definition, handlers);
   const fences = fencesOf(needs.locks);

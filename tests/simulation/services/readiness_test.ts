@@ -2,7 +2,6 @@
 import assert from "node:assert/strict";
 import { z } from "zod";
 import { CallError, defineService } from "../../../mod.ts";
-import { type Services, services } from "../../../plugin.ts";
 import { simulatedNode, type Simulation } from "../../../simulation.ts";
 import { cluster, once } from "../coordination/fixture.ts";
 import { scenario } from "../harness.ts";
@@ -177,20 +176,4 @@ scenario("whenReady rejects on a signal, disposal, a drain and a stop", once, as
   await Promise.all([assert.rejects(waiting.whenReady(), stopping), node.drain()]);
   await node.stop();
   await assert.rejects(waiting.whenReady(), stopping);
-});
-
-scenario("whenReady works with a provider whose result is only disposable", once, async (sim) => {
-  const node = await single(sim);
-  const provider = node.get(services);
-  const { serve } = provider;
-  const plain: Services["serve"] = (...args): AsyncDisposable => ({
-    [Symbol.asyncDispose]: serve(...args)[Symbol.asyncDispose],
-  });
-  Object.defineProperty(provider, "serve", { value: plain });
-  let isUp = false;
-  const serving = node.serve(desk, handlers, { check: () => isUp ? undefined : failing.check() });
-  await assert.rejects(serving.whenReady({ timeout: 100 }), { message: /has not passed yet/ });
-  isUp = true;
-  await serving.whenReady();
-  await using _typed: AsyncDisposable = serving;
 });
