@@ -44,7 +44,7 @@ Deno.test("a line that makes no sense is refused with what was meant", async () 
     [["status", "--jsn"], /unknown option --jsn, did you mean "--json"\?/],
     [["status", "-z"], /unknown option -z/],
     [["backup", "list"], /backup list needs a folder/],
-    [["backup", "check"], /unknown subcommand "check".*verify/s],
+    [["backup", "check"], /unknown subcommand "check"/],
     [["status", "extra"], /status does not take "extra"/],
     [["status", "--admin"], /--admin needs a value: --admin <URL>/],
     [["status", "--json=yes"], /--json takes no value/],

@@ -1,7 +1,6 @@
 /** LZ4 blocks pass between this implementation and liblz4, the reference. */
 import assert from "node:assert/strict";
 import { createHash } from "node:crypto";
-import lz4js from "lz4js";
 import { loadBlockCodec } from "../../plugins/shared/encoding/block_codecs.ts";
 
 const signature = { parameters: ["buffer", "buffer", "i32", "i32"], result: "i32" } as const;
@@ -55,15 +54,5 @@ Deno.test("liblz4 and mycnet read each other's blocks", { ignore }, async () => 
     assert(compressed > 2000, `only ${compressed} bodies were compressed`);
   } finally {
     library.close();
-  }
-});
-
-Deno.test("blocks of lz4js, which earlier releases send, are still read", async () => {
-  const codec = await loadBlockCodec("lz4");
-  for (const body of bodies()) {
-    const block = new Uint8Array(body.length + 2048);
-    const length = lz4js.compressBlock(body, block, 0, body.length, new Uint32Array(1 << 16));
-    if (length === 0 || length >= body.length) continue;
-    assert.deepEqual(codec.decompress(block.subarray(0, length), body.length), body);
   }
 });

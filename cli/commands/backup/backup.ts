@@ -73,15 +73,13 @@ async function verify(context: Context, file: string): Promise<void> {
 
 const verbs = new Map([["verify", verify], ["export", exportLines], ["list", listBackups]]);
 
-function usage(message: string, remedy: string = ""): MycnetError {
-  return new MycnetError("usage", message, { remedy });
-}
-
 function unknownVerb(word: string): MycnetError {
-  return usage(
-    `backup: unknown subcommand ${JSON.stringify(word)}${didYouMean(word, verbs.keys())}`,
-    "Use verify, export or list. To take a backup, name one file, such as shop.backup.",
-  );
+  const message = `backup: unknown subcommand ${JSON.stringify(word)}${
+    didYouMean(word, verbs.keys())
+  }`;
+  return new MycnetError("usage", message, {
+    remedy: "To take a backup, name one file, such as shop.backup. See `mycnet help backup`.",
+  });
 }
 
 export const backup: Command = defineCommand({
@@ -106,11 +104,16 @@ export const backup: Command = defineCommand({
     const [first, file] = context.positionals;
     const verb = verbs.get(first);
     if (verb !== undefined) {
-      if (!file) throw usage(`backup ${first} needs a ${first === "list" ? "folder" : "file"}`);
+      if (!file) {
+        throw new MycnetError(
+          "usage",
+          `backup ${first} needs a ${first === "list" ? "folder" : "file"}`,
+        );
+      }
       await verb(context, file);
       return exitCodes.ok;
     }
-    if (!first) throw usage("backup needs a file");
+    if (!first) throw new MycnetError("usage", "backup needs a file");
     // A guessed subcommand must not put all the data into a file that git does not ignore.
     if (file !== undefined || /^[a-z]+$/i.test(first)) throw unknownVerb(first);
     await take(context, first).catch((cause) => {

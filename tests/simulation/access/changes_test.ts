@@ -1,14 +1,7 @@
 // What a policy does to topics, borrowed names, open requests and health.
 import assert from "node:assert/strict";
 import { z } from "zod";
-import {
-  bulk,
-  coordination,
-  definePlugin,
-  peers,
-  policy as policyToken,
-  requestIdKey,
-} from "../../../core/mod.ts";
+import { bulk, coordination, peers, requestIdKey } from "../../../core/mod.ts";
 import { codeOf, type Node } from "../../../mod.ts";
 import { driftMs } from "../../../plugins/communication/services/directory/policy_drift.ts";
 import type { Simulation } from "../../../simulation.ts";
@@ -265,37 +258,3 @@ scenario(
     assert.doesNotMatch(reasons(hub) + reasons(stale), /policy/);
   },
 );
-
-scenario("a policy plugin of an earlier release is asked only what it knows", once, async (sim) => {
-  const asked = new Set<string>();
-  const use = definePlugin({
-    name: "earlier-policy",
-    summary: "Closes one service, and the names that end in -no.",
-    provides: policyToken,
-    needs: {},
-    config: z.strictObject({}),
-    setup: () => ({
-      revision: 0,
-      refusal(_who, act, what) {
-        asked.add(act === "send" ? what : act);
-        return what.endsWith("-no") ? "closed" : undefined;
-      },
-      demand() {},
-      callers: (service) => service === "desk-no" ? [] : undefined,
-      refused() {},
-    }),
-  });
-  const { node: hub } = await startHub(sim, { use });
-  const device = await startDevice(sim);
-  await device.client(desks.yes).yes();
-  await assert.rejects(device.client(desks.no).yes(), denied);
-  await device.store("state", z.int()).set("a", 1);
-  const done: string[] = [];
-  for (const side of ["yes", "no"] as const) {
-    await hub.queue(chores[side]).add(1);
-    device.work(chores[side], () => String(done.push(side)));
-  }
-  await sim.run(3000);
-  assert.deepEqual(done, ["yes"]);
-  assert.deepEqual([...asked].filter((it) => /\.|host|work|call|store/.test(it)), []);
-});

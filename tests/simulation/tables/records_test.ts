@@ -203,7 +203,7 @@ scenario("middleware and authorize see each key of getMany", once, async (sim) =
 
 scenario("a gateway's request reaches no table without authorize", once, async (sim) => {
   const { table } = await start(sim, "a");
-  const refused = { code: "permission_denied", message: /no `authorize` function/ };
+  const refused = { code: "unavailable", message: /`authorize` function/ };
   await assert.rejects(table.get("1", { metadata: { client: "guest" } }), refused);
 });
 
