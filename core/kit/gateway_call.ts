@@ -25,13 +25,20 @@ export function clientMetadata({ name, claims }: GatewayClient): Record<string, 
   const metadata: Record<string, string> = { client: name };
   const textClaims: string[] = [];
   for (const key in claims) {
-    const value = claims[key];
+    const value = jsonValueOf(claims[key]);
     if (value === undefined) continue;
     metadata[claimPrefix + key] = typeof value === "string" ? value : JSON.stringify(value);
     if (typeof value === "string" && decodeClaim(value) !== value) textClaims.push(key);
   }
   if (textClaims.length > 0) metadata[textClaimsKey] = JSON.stringify(textClaims);
   return metadata;
+}
+
+/** Returns what JSON makes of a value: a Date is a string, and a function is undefined. */
+function jsonValueOf(value: unknown): unknown {
+  if (typeof value !== "object" && typeof value !== "function") return value;
+  const text: string | undefined = JSON.stringify(value);
+  return text === undefined ? undefined : JSON.parse(text);
 }
 
 /** Returns the client that a call's metadata names, if any. */

@@ -34,3 +34,10 @@ Deno.test("the claims of a gateway of release 9 get their types too", () => {
   assert.deepEqual({ ...client.typedClaims }, { admin: false, id: "007" });
   assert.throws(() => client.claims.admin, TypeError);
 });
+
+Deno.test("a claim with toJSON arrives as its JSON value", () => {
+  const date = new Date(0);
+  const client = received({ date, id: { toJSON: () => "42" }, gone: { toJSON() {} } });
+  assert.deepEqual({ ...client.typedClaims }, { date: date.toJSON(), id: "42" });
+  assert.equal(client.claims.date, date.toJSON());
+});
