@@ -50,11 +50,11 @@ function mapFields(fields: Fields, change: (value: unknown, name: string) => unk
   return Object.fromEntries(Object.entries(fields).map(([name, it]) => [name, change(it, name)]));
 }
 
-/** Replaces every text in a JSON value. */
-function hideTexts(value: unknown): unknown {
-  if (typeof value === "string") return hidden;
-  if (Array.isArray(value)) return value.map(hideTexts);
-  return isRecord(value) ? mapFields(value, hideTexts) : value;
+/** Replaces every string, number and boolean in a JSON value. */
+function hideValues(value: unknown): unknown {
+  if (value === null || value === undefined) return value;
+  if (Array.isArray(value)) return value.map(hideValues);
+  return isRecord(value) ? mapFields(value, hideValues) : hidden;
 }
 
 function hideFields(value: unknown, isHidden: FieldTest): unknown {
@@ -62,7 +62,7 @@ function hideFields(value: unknown, isHidden: FieldTest): unknown {
   if (!isRecord(value)) return value;
   return mapFields(
     value,
-    (it, name) => isHidden(name, value) ? hideTexts(it) : hideFields(it, isHidden),
+    (it, name) => isHidden(name, value) ? hideValues(it) : hideFields(it, isHidden),
   );
 }
 

@@ -46,3 +46,13 @@ Deno.test("a user's plugin is hidden under any id, and in changes", async () => 
     },
   );
 });
+
+Deno.test("what a routing rule matches is hidden, whatever its type", async () => {
+  const view = (phone: unknown, ids: unknown[], isIll: unknown) => ({
+    rules: [{ match: { input: { phone, ids, isIll } }, to: [{ version: 1 }] }],
+  });
+  assert.deepEqual(
+    await readAsReader("routing", view(4915112345678, [7, "a"], true)),
+    view(hidden, [hidden, hidden], hidden),
+  );
+});
