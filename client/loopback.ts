@@ -10,7 +10,9 @@ interface DenoApi {
 }
 
 const deno = (globalThis as { Deno?: DenoApi }).Deno;
-const localUrl = /^(http|ws):\/\/(localhost|127(\.\d+){3}|0\.0\.0\.0|\[::1?\])(:\d+)?([/?]|$)/i;
+/** The node's `isLocalUrl`, for the origin of a parsed URL. A test keeps the two the same. */
+const localOrigin =
+  /^(http|ws):\/\/((.*\.)?localhost\.?|127(\.\d+){3}|0\.0\.0\.0|\[::(1?|ffff:7f\w\w:\w+)\])(:\d+)?$/;
 const proxyVariables = ["HTTP_PROXY", "http_proxy", "ALL_PROXY", "all_proxy"];
 /** By host and port. */
 const clients = new Map<string, object>();
@@ -23,8 +25,9 @@ function mayHaveProxy({ permissions, env }: DenoApi): boolean {
 
 /** Returns the option of Deno's `fetch` and `WebSocket` that bypasses a proxy, if a URL needs it. */
 export function directOption(url: string): object | undefined {
-  if (!deno?.createHttpClient || !localUrl.test(url) || !mayHaveProxy(deno)) return undefined;
-  const { host, hostname, port } = new URL(url);
+  if (!deno?.createHttpClient || !URL.canParse(url)) return undefined;
+  const { origin, host, hostname, port } = new URL(url);
+  if (!localOrigin.test(origin) || !mayHaveProxy(deno)) return undefined;
   let client = clients.get(host);
   if (client === undefined) {
     const proxy = { transport: "tcp", hostname, port: Number(port || 80) } as const;
