@@ -99,7 +99,7 @@ Deno.test("a rolling upgrade stops before it closes a name, and at a gateway tha
   assert.equal(await outcomeAt(front, "bob"), "answered");
   assert.match(await mycnetAt(cluster, "a", "rolling-restart"), /close room at the gateway of b/);
   // These pass the check, and then find that the test's nodes have no supervisor.
-  for (const flags of [["--only", "a"], ["--force"]]) {
+  for (const flags of [["--only", "a"], ["--adds-authorize"], ["--force"]]) {
     assert.match(await mycnetAt(cluster, "a", "rolling-restart", ...flags), /no supervisor/);
   }
 

@@ -51,6 +51,7 @@ export async function closingUpgrade(
     `${[...gateways].join(", ")}, because everything that a gateway publishes needs an ` +
     "`authorize` function";
   const remedy = `First deploy the functions on release ${lastOpenRelease}, with ` +
-    "`authorize: () => true` for what is public. If this deploy brings them, add --force.";
+    "`authorize: () => true` for what is public. If this deploy brings them, add " +
+    "--adds-authorize.";
   return new MycnetError("conflict", message, { remedy });
 }

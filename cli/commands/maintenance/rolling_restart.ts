@@ -51,6 +51,10 @@ const options = {
     type: "boolean",
     description: "Also restart nodes that cannot be spared, to repair a broken cluster.",
   },
+  "adds-authorize": {
+    type: "boolean",
+    description: "This deploy adds the `authorize` functions that published names lack.",
+  },
 } as const;
 
 type Context = CommandContext<typeof options>;
@@ -202,6 +206,7 @@ async function run(context: Context): Promise<number> {
     onProgress: (progress) => printProgress(out, progress, releases.get(progress.id)),
   });
   const plan = await restart.prepare(async (ids) => {
+    if (context.options["adds-authorize"]) return;
     const refusal = await closingUpgrade(await AdminClient.open(context), ids);
     if (refusal === undefined) return;
     if (!context.options.force) throw refusal;
