@@ -1,7 +1,14 @@
 // An `authorize` function that reads its own key, while other requests change that key.
 import assert from "node:assert/strict";
+import { AsyncLocalStorage } from "node:async_hooks";
 import { z } from "zod";
-import { defineService, defineTable, defineWorkflow, detached } from "../../../mod.ts";
+import {
+  defineService,
+  defineSession,
+  defineTable,
+  defineWorkflow,
+  detached,
+} from "../../../mod.ts";
 import { simulate, simulatedNode } from "../../../simulation.ts";
 import { asClient } from "../../../testing.ts";
 
@@ -29,6 +36,9 @@ const pause = (ms: number) => new Promise((resolve) => setTimeout(resolve, ms));
 const outcomeOf = (call) => call.then(() => "answered", (error) => error.code);
 const absent = (error) => error.code === "not_found" ? undefined : Promise.reject(error);
 
+/** A batching loader reads in the async context of whoever has started the batch. */
+const inOtherContext = AsyncLocalStorage.snapshot();
+
 /** The ways in which a rule can learn who owns a page. */
 const reads = {
   get: async (node, key) => (await node.table(pages).get(key))?.owner,
@@ -41,6 +51,7 @@ const reads = {
     node.transaction(async (tx) => (await tx.table(pages).get(key))?.owner),
   service: (node, key) => node.client(owners).of(key),
   detached: (node, key) => detached(() => reads.get(node, key)),
+  loader: (node, key) => inOtherContext(() => reads.get(node, key)),
 };
 
 function pageTest(title: string, body) {
@@ -61,13 +72,16 @@ function pageTest(title: string, body) {
       );
       node.serve(owners, { of: (key) => reads.get(node, key) });
       const rule = { runs: 0, read: reads.get, onRead: () => {} };
+      const isFreeOrOwn = async (client, key) => {
+        const owner = await rule.read(node, key);
+        rule.onRead();
+        await pause(client.name === "eve" ? 100 : 5);
+        return owner === undefined || owner === client.name;
+      };
       await node.host(pages, handlers, {
-        async authorize({ client, key }) {
+        authorize({ client, key }) {
           rule.runs++;
-          const owner = await rule.read(node, key);
-          rule.onRead();
-          await pause(client.name === "eve" ? 100 : 5);
-          return owner === undefined || owner === client.name;
+          return client.name === "agent" || isFreeOrOwn(client, key);
         },
       }).whenReady();
       await sim.run(3000);
@@ -106,10 +120,9 @@ pageTest("the calls of a key that keeps changing pass at the second try", async 
   assert.equal((await it.node.table(pages).get("hot")).likes, ticks + 20);
 });
 
-pageTest("a rule that reads nothing from the cluster runs once", async ({ node, rule, as }) => {
+pageTest("a rule that returns no promise runs once", async ({ node, rule, as }) => {
   await node.table(pages).put("hot", { name: "hot", owner: "ada" });
-  rule.read = () => "ada";
-  await Promise.all(Array.from({ length: 20 }, () => as("ada", "hot").like()));
+  await Promise.all(Array.from({ length: 20 }, () => as("agent", "hot").like()));
   assert.equal(rule.runs, 20);
 });
 
@@ -169,4 +182,82 @@ pageTest("a read from a backup does not overtake the owner's first write", async
     await writer.table(pages).put(key, { name: key, owner: "ada" });
     assert.equal(await byEve, "permission_denied");
   }
+});
+
+/** Collects a subscription's events, and the code of its error. */
+function follow(events) {
+  const seen = { values: [], end: undefined };
+  (async () => {
+    for await (const { value } of events) seen.values.push(value);
+    seen.end = "done";
+  })().catch((error) => seen.end = error.code);
+  return seen;
+}
+
+pageTest("a subscription to a free key gets nothing of another owner", async (it) => {
+  const { sim, node, other } = it;
+  const diary = defineSession("diary", {
+    version: 1,
+    shards: 1,
+    state: z.object({ owner: z.string().optional() }),
+    events: z.string(),
+    methods: {
+      write: { input: z.string(), output: z.void() },
+      owner: { input: z.void(), output: z.string().optional(), readOnly: true },
+    },
+  });
+  const isFreeOrOwn = async ({ name }, key) => {
+    const owner = await node.session(diary, key).owner();
+    await pause(100);
+    return owner === undefined || owner === name;
+  };
+  await node.host(diary, {
+    create: () => ({}),
+    write(text, { state, publish }) {
+      state.owner = "ada";
+      publish(text);
+    },
+    owner: handlers.owner,
+  }, { authorize: ({ client, key }) => client.name === "agent" || isFreeOrOwn(client, key) })
+    .whenReady();
+  await sim.run(3000);
+  // Ada takes the key while the rule runs, or after the subscriptions have started.
+  for (const delayMs of [50, 1000]) {
+    const key = `after ${delayMs}`;
+    const streams = ["agent", "eve", "ada"].map((name) =>
+      follow(asClient(other, { name }).session(diary, key).subscribe({ after: 0 }))
+    );
+    await sim.run(delayMs);
+    for (const text of ["one", "two"]) await node.session(diary, key).write(text);
+    await sim.run(1000);
+    const all = { values: ["one", "two"], end: undefined };
+    assert.deepEqual(streams, [all, { values: [], end: "permission_denied" }, all], key);
+  }
+});
+
+pageTest("a subscription to a free id gets nothing of another user's run", async (it) => {
+  const { sim, node, other } = it;
+  const order = defineWorkflow("order", {
+    version: 1,
+    shards: 1,
+    input: z.string(),
+    events: z.string(),
+  });
+  await node.host(order, async (_, run) => {
+    await run.emit("paid");
+  }, {
+    async authorize({ client, key }) {
+      const run = await node.workflow(order, key).get();
+      return run === undefined || run.input === client.name;
+    },
+  }).whenReady();
+  await sim.run(3000);
+  const [eve, ada] = ["eve", "ada"].map((name) =>
+    follow(asClient(other, { name }).workflow(order, "1").subscribe({ after: 0 }))
+  );
+  await sim.run(1000);
+  await node.workflow(order, "1").start("ada");
+  await sim.run(2000);
+  assert.deepEqual(eve, { values: [], end: "permission_denied" });
+  assert.deepEqual(ada, { values: [{ type: "event", event: "paid" }], end: "done" });
 });

@@ -6,6 +6,7 @@
  */
 import {
   type AnyTable,
+  asPromise,
   CallError,
   clientOf,
   errorFields,
@@ -34,6 +35,8 @@ const maxRechecks = 4096;
 interface CheckedCall {
   readonly metadata: Readonly<Record<string, string>>;
   readonly sessionCall?: { readonly key: string } | undefined;
+  /** Called if the function returns a promise, which it must do to read any session. */
+  readonly onPromise?: () => void;
 }
 
 /** The refusal of a server that needs an `authorize` function. The caller tries another. */
@@ -85,15 +88,9 @@ export class CallCheck {
   }
 
   /** True if the client may not `get` the record, which an `update` would return. */
-  async hidesRecord({ metadata, sessionCall }: CheckedCall): Promise<boolean> {
-    const request = {
-      client: clientOf(metadata)!,
-      key: sessionCall?.key,
-      method: "get",
-      input: undefined,
-    };
+  async hidesRecord(call: CheckedCall): Promise<boolean> {
     try {
-      return await this.#authorize(request) !== true;
+      return await this.#run(call, "get", undefined) !== true;
     } catch {
       return true;
     }
@@ -134,12 +131,19 @@ export class CallCheck {
     return isRefusalCode(meantForCaller(error, false, false)?.code);
   }
 
-  async #ask({ metadata, sessionCall }: CheckedCall, input: unknown): Promise<void> {
+  #run(call: CheckedCall, method: string, input: unknown): unknown {
+    const client = clientOf(call.metadata)!;
+    const verdict = this.#authorize({ client, key: call.sessionCall?.key, method, input });
+    const later = asPromise(verdict);
+    if (later !== undefined) call.onPromise?.();
+    return later ?? verdict;
+  }
+
+  async #ask(call: CheckedCall, input: unknown): Promise<void> {
     const service = this.#service.name;
     const method = this.#method;
-    const client = clientOf(metadata)!;
-    const key = sessionCall?.key;
-    const isAllowed = await this.#authorize({ client, key, method, input });
+    const key = call.sessionCall?.key;
+    const isAllowed = await this.#run(call, method, input);
     if (isAllowed === true) return;
     if (isAllowed !== false && !this.#hasWarned) {
       this.#hasWarned = true;
@@ -148,7 +152,7 @@ export class CallCheck {
       this.#log.say("warn", line, { service, method, returned: typeof isAllowed, remedy });
     }
     const subject = `${service}/${method}${key === undefined ? "" : ` for ${JSON.stringify(key)}`}`;
-    throw new CallError("permission_denied", `${client.name} may not call ${subject}`, {
+    throw new CallError("permission_denied", `${call.metadata.client} may not call ${subject}`, {
       remedy: "Use the credentials of a client that the server's `authorize` function allows.",
     });
   }

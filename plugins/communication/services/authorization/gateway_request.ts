@@ -10,21 +10,18 @@ import { Recheck, type RecheckedStream, undecided } from "../../../shared/calls/
 import { undeclaredFailure } from "../server/call_failures.ts";
 import { type IncomingCall, nothing, type ServedCallOwner } from "../server/incoming_call.ts";
 import { type CallCheck, lacksAuthorize } from "./call_check.ts";
-import { RuleRun } from "./rule_run.ts";
 import { refusedPermit, type SeenState, StatePermit } from "./state_permit.ts";
 
 /** Authorizes one request, and checks it again for as long as it streams. */
 export class GatewayRequest {
   readonly #call: IncomingCall;
   readonly #owner: ServedCallOwner;
-  readonly #rule: RuleRun;
   /** Set if the gateway has asked for rechecks. */
   recheck: Recheck | undefined;
 
   constructor(call: IncomingCall, owner: ServedCallOwner) {
     this.#call = call;
     this.#owner = owner;
-    this.#rule = new RuleRun(call);
   }
 
   /** Lets the call proceed, or answers it. */
@@ -32,7 +29,7 @@ export class GatewayRequest {
     const { check } = this.#call.method;
     if (check === undefined) this.#proceedUnchecked(input);
     else if (this.#call.terms?.isRecheck) this.#answerRecheck(check, input);
-    else runIn(this.#rule, () => this.#authorize(check, input));
+    else runIn(this.#call, () => this.#authorize(check, input));
   }
 
   /** Serves a request without `authorize`, if its gateway allows that. */
@@ -62,23 +59,25 @@ export class GatewayRequest {
   }
 
   async #authorize(check: CallCheck, input: unknown): Promise<void> {
-    const { sessionCall, method: { admission, streaming } } = this.#call;
-    const stateOf = streaming ? undefined : admission?.stateOf;
+    const { metadata, sessionCall, method: { admission } } = this.#call;
+    const stateOf = admission?.stateOf;
     // The call itself will meet whatever keeps this node from reading the state.
     const state = stateOf && await stateOf(sessionCall!.key).catch(() => null);
     const sinceMs = this.#owner.clock.now();
+    let mayHaveRead = false;
+    const checked = { metadata, sessionCall, onPromise: (): void => void (mayHaveRead = true) };
     let parsed: SchemaResult<unknown> | undefined;
     try {
-      parsed = await check.admit(this.#call, input).catch((refusal) => this.#allowRepeat(refusal));
+      parsed = await check.admit(checked, input).catch((refusal) => this.#allowRepeat(refusal));
     } catch (error) {
       return this.#authorizeThrew(check, error);
     }
-    if (check.isTableUpdate && await check.hidesRecord(this.#call)) {
+    if (check.isTableUpdate && await check.hidesRecord(checked)) {
       this.#call.sessionCall = { ...this.#call.sessionCall!, hidesRecord: true };
     }
     if (this.#call.over) return this.#call.finish();
     if (this.#call.terms?.recheckMs !== undefined) this.#recheckAsAdmitted(check, parsed);
-    if (stateOf !== undefined && this.#rule.hasMadeCalls && parsed && !parsed.issues) {
+    if (stateOf !== undefined && mayHaveRead && parsed && !parsed.issues) {
       this.#bindToState(check, { sent: input, parsed: parsed.value }, state, sinceMs);
     }
     runIn(this.#call, () => this.#call.proceed(input, parsed));

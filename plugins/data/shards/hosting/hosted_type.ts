@@ -38,6 +38,7 @@ import type { HostFacts } from "../requests/requests.ts";
 import type { ShardDatabases, StoredType } from "../store/mod.ts";
 import { restoreProblem } from "../term/restore_state.ts";
 import { type Counters, newCounters, type ShardType } from "../term/shard_type.ts";
+import { permittedEvents } from "./permitted_events.ts";
 import { type Control, controlMethod, withControlMethod } from "../transactions/wire.ts";
 import type { HostedShard, LedShard, ShardDependencies } from "./hosted_shard.ts";
 import { ShardGenerations } from "./shard_generations.ts";
@@ -316,8 +317,9 @@ export class HostedType implements StoredType, AsyncDisposable {
     if (this.type.definition.session.events !== undefined) {
       handlers.subscribe = (input: SubscribeInput, { sessionCall }: SessionCallContext) => {
         const { subscriptions, runner } = this.#primaryFor(sessionCall);
-        const { key } = sessionCall;
-        return subscriptions.open(key, input?.after, runner.followedRow?.(key));
+        const { key, permit } = sessionCall;
+        const events = subscriptions.open(key, input?.after, runner.followedRow?.(key));
+        return permit ? permittedEvents(events, permit, () => this.#stateOf(key)) : events;
       };
     }
     handlers[controlMethod] = (input: Control, context: SessionCallContext) => {

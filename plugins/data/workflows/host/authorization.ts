@@ -27,25 +27,33 @@ export function visibleState(runs: ShardRuns, id: string): Uint8Array | undefine
  * newest alone checks all other requests.
  */
 export function authorizeRuns(versions: ReadonlyMap<number, AuthorizingVersion>): UntypedAuthorize {
-  return async (request) => {
-    const newest = Math.max(...versions.keys());
-    const latest = versions.get(newest)!;
-    const isStrict = currentCall()?.terms?.isStrict === true;
+  // Only a function that returns a promise is asked again when the run changes.
+  return (request) => {
     const isStart = request.method === "start" || request.method === "execute";
-    if (!isStart) return await latest.authorize!(request);
-    const start = request.input as Parameters<Requests["start"]>[0];
-    const wanted = start.version ?? newest;
-    const number = Math.min(newest, ...versions.keys().filter((it) => it >= wanted));
-    const { definition, authorize } = versions.get(number)!;
-    const parsed = await parseValue(definition.workflow.input, start.input);
-    // A start of a newer version cannot run here, but must be let through to have its shard moved.
-    if (parsed.issues !== undefined && wanted <= newest) throw inputError(parsed.issues);
-    const input = parsed.issues === undefined ? parsed.value : start.input;
-    const verdict = await authorize!({ ...request, method: "start", input });
-    if (verdict !== true || number === newest) return verdict;
-    const asNewest = await parseValue(latest.definition.workflow.input, start.input);
-    // The newest function cannot judge an input of another shape.
-    if (asNewest.issues !== undefined) return !isStrict;
-    return await latest.authorize!({ ...request, method: "start", input: asNewest.value });
+    if (isStart) return authorizeStart(versions, request);
+    return versions.get(Math.max(...versions.keys()))!.authorize!(request);
   };
+}
+
+async function authorizeStart(
+  versions: ReadonlyMap<number, AuthorizingVersion>,
+  request: Parameters<UntypedAuthorize>[0],
+): Promise<boolean> {
+  const newest = Math.max(...versions.keys());
+  const latest = versions.get(newest)!;
+  const isStrict = currentCall()?.terms?.isStrict === true;
+  const start = request.input as Parameters<Requests["start"]>[0];
+  const wanted = start.version ?? newest;
+  const number = Math.min(newest, ...versions.keys().filter((it) => it >= wanted));
+  const { definition, authorize } = versions.get(number)!;
+  const parsed = await parseValue(definition.workflow.input, start.input);
+  // A start of a newer version cannot run here, but must be let through to have its shard moved.
+  if (parsed.issues !== undefined && wanted <= newest) throw inputError(parsed.issues);
+  const input = parsed.issues === undefined ? parsed.value : start.input;
+  const verdict = await authorize!({ ...request, method: "start", input });
+  if (verdict !== true || number === newest) return verdict;
+  const asNewest = await parseValue(latest.definition.workflow.input, start.input);
+  // The newest function cannot judge an input of another shape.
+  if (asNewest.issues !== undefined) return !isStrict;
+  return await latest.authorize!({ ...request, method: "start", input: asNewest.value });
 }
