@@ -245,7 +245,7 @@ const plugin: Plugin<PublicGateway> = definePlugin({
         hidden.add(path);
         scope.contribute(privatePaths, resolve(baseDir, path));
       }
-      return new Access(host, baseDir, next, functions);
+      return new Access(host, baseDir, next, functions, (): Mount => mount);
     };
     let access = accessBy(config);
     await access.tokens.ready;

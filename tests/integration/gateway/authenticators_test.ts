@@ -40,7 +40,7 @@ async function openNews(config: object = {}) {
 
 for (const webSocket of [false, true]) {
   Deno.test(`an authenticator's error holds a stream back (webSocket: ${webSocket})`, async () => {
-    await using it = await openNews();
+    await using it = await openNews({ recheckInterval: 400 });
     let isDown = false;
     let failures = 0;
     it.gateway.use(() => {
@@ -55,12 +55,24 @@ for (const webSocket of [false, true]) {
     it.publish(1);
     const item = items.next().then(({ value }) => ({ value, isDown }));
     const before = failures;
-    await waitFor("two more", () => failures >= before + 2);
+    await waitFor("another", () => failures > before);
     isDown = false;
     assert.deepEqual(await item, { value: 1, isDown: false });
     await items.return();
   });
 }
+
+Deno.test("a stream ends with a retryable error if its authenticator keeps throwing", async () => {
+  await using it = await openNews();
+  let failures = -1;
+  it.gateway.use(() => {
+    if (++failures > 0) throw new Error("the token has expired");
+    return { name: "ada" };
+  });
+  const items = it.as({ token: "ada" }).follow(undefined, { signal: AbortSignal.timeout(3000) });
+  await assert.rejects(Array.fromAsync(items), { code: "closed" });
+  assert.equal(failures, 5);
+});
 
 Deno.test("a stream ends when its authenticator gives another answer, unless that has opted out", async () => {
   await using it = await openNews();

@@ -117,8 +117,12 @@ export interface Caller {
    * @throws if its credentials have expired or were revoked.
    */
   renewed(): Caller | Promise<Caller>;
-  /** Runs the application's authenticator again. @throws unless that gives the same client. */
-  readonly reauthenticate?: (() => Promise<void>) | undefined;
+  /**
+   * Runs the application's middleware and authenticator again.
+   * @param isEndless true for a stream whose reader expects to reconnect.
+   * @throws unless they admit the same client.
+   */
+  readonly reauthenticate?: ((isEndless?: boolean) => Promise<void>) | undefined;
 }
 
 /**

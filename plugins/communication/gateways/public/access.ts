@@ -13,11 +13,13 @@
  * A streaming client is checked again every second, which is cheap for a token. A JWT is verified
  * again only if the issuer's configuration has changed. A function may read a database, so it runs
  * again only once in each `recheckInterval`, and never for credentials that it calls single-use.
+ * For a mounted gateway, the application's middleware runs with it.
  *
  * Handlers trust metadata, so a client may set only the listed keys, and the gateway sets the
  * client's identity. Clients cannot choose the node, priority or attempts.
  */
 import { RateLimiter } from "@mycnet/protocols/balancing";
+import { AsyncLocalStorage } from "node:async_hooks";
 import { isIP } from "node:net";
 import { isDeepStrictEqual } from "node:util";
 import { covers } from "../../../shared/calls/closed_names.ts";
@@ -36,7 +38,7 @@ import {
 } from "../../../../core/mod.ts";
 import { callOptions, type MutableOptions, type OptionHeaders } from "../http/call_options.ts";
 import type { Caller } from "../http/calls.ts";
-import { permissionsChanged } from "../http/reauthentication.ts";
+import { reopenError } from "../http/reauthentication.ts";
 import { type Authentication, Authenticators } from "./authenticators.ts";
 import type { Config } from "./config.ts";
 import { Tokens, unauthenticated } from "./credentials.ts";
@@ -59,6 +61,17 @@ export interface Peer {
   readonly isMounted?: boolean;
 }
 
+/** The application in which the gateway is mounted. */
+export interface Application {
+  /** True if it has passed its handler to `gateway.serve`. */
+  readonly hasHandler: boolean;
+  /**
+   * Sends an open stream's request through the handler again, and runs `check` in place of the call.
+   * @throws `closed` unless the handler lets it pass; the error of `check`.
+   */
+  recheck(request: Request, peer: Peer, check: (passed: Request) => Promise<void>): Promise<void>;
+}
+
 /** Authenticates, authorizes and rate-limits requests to the public gateway. */
 export class Access {
   readonly tokens: Tokens;
@@ -69,9 +82,17 @@ export class Access {
   readonly #authenticators: Authenticators;
   readonly #checkHost: (request: Request) => void;
   readonly #rate: RateLimiter;
+  readonly #application: () => Application;
 
   /** @param own the application's authentication functions, which can change at any time. */
-  constructor(host: Host, baseDir: string, config: Config, own: ReadonlySet<Authenticate>) {
+  constructor(
+    host: Host,
+    baseDir: string,
+    config: Config,
+    own: ReadonlySet<Authenticate>,
+    application: () => Application,
+  ) {
+    this.#application = application;
     this.tokens = new Tokens(host, baseDir, config.tokens);
     this.#host = host;
     this.#config = config;
@@ -124,7 +145,7 @@ export class Access {
     const client = this.tokens.cachedClientOf(request, nowMs);
     if (client === undefined) return this.#authenticate(request, peer, nowMs);
     this.#limitRate(client, nowMs);
-    return this.#caller({ client, by: "token" }, request, true);
+    return this.#caller({ client, by: "token" }, request, peer, true);
   }
 
   async #authenticate(request: Request, peer: Peer, nowMs: number): Promise<Caller> {
@@ -133,7 +154,7 @@ export class Access {
       ? { client, by: "token" }
       : await this.#recognize(request, peer);
     this.#limitRate(known.client, nowMs);
-    return this.#caller(known, request);
+    return this.#caller(known, request, peer);
   }
 
   #limitRate({ name }: GatewayClient, nowMs: number): void {
@@ -146,7 +167,7 @@ export class Access {
     }
   }
 
-  #caller(known: Authentication, request: Request, hasJustArrived = false): Caller {
+  #caller(known: Authentication, request: Request, peer: Peer, hasJustArrived = false): Caller {
     const { client, client: { name, services } } = known;
     const isPublic: Caller["sees"] = (service, method) =>
       covers(this.#config.services, service, method);
@@ -170,16 +191,21 @@ export class Access {
         );
       },
       options: (headers) => this.#options(headers, client),
-      renewed: () => this.#renewed(known, request, this.#config),
-      reauthenticate: typeof known.by === "function" && client.recheck !== false
-        ? this.#reauthenticate.bind(this, known.by, client, request)
-        : undefined,
+      renewed: () => this.#renewed(known, request, peer, this.#config),
+      reauthenticate: this.#reauthentication(known, request, peer),
     };
   }
 
   /** @param was the configuration under which the client was authenticated. */
-  async #renewed(known: Authentication, request: Request, was: Config): Promise<Caller> {
-    if (this.successor !== undefined) return await this.successor.#renewed(known, request, was);
+  async #renewed(
+    known: Authentication,
+    request: Request,
+    peer: Peer,
+    was: Config,
+  ): Promise<Caller> {
+    if (this.successor !== undefined) {
+      return await this.successor.#renewed(known, request, peer, was);
+    }
     const { by, client: { name } } = known;
     this.#checkExpiry(known.client);
     let client: GatewayClient | undefined = known.client;
@@ -190,24 +216,44 @@ export class Access {
       client = await this.#authenticators.jwt?.(request);
     }
     if (client?.name !== name) throw unauthenticated("the credentials were revoked");
-    return this.#caller({ client, by }, request);
+    return this.#caller({ client, by }, request, peer);
   }
 
   #checkExpiry({ expiresAt = Infinity }: GatewayClient): void {
     if (expiresAt <= this.#host.wallTime()) throw unauthenticated("the credentials have expired");
   }
 
-  /** Asks the function that has recognized a client whether it still does. */
-  async #reauthenticate(by: Authenticate, was: GatewayClient, request: Request): Promise<void> {
-    const client = await this.#authenticators.recheck(by, request, was.name);
+  /** Returns the check that repeats what the application's code has decided about a request. */
+  #reauthentication(known: Authentication, request: Request, peer: Peer): Caller["reauthenticate"] {
+    const { by, client: { name, recheck } } = known;
+    if (recheck === false || (typeof by !== "function" && !peer.isMounted)) return undefined;
+    const check = (passed: Request): Promise<void> => this.#reauthenticate(known, passed);
+    if (!peer.isMounted) return () => this.#authenticators.recheck(name, () => check(request));
+    const application = this.#application();
+    if (application.hasHandler) {
+      return () =>
+        this.#authenticators.recheck(name, () => application.recheck(request, peer, check));
+    }
+    // The authenticator may read what middleware has left in the async context.
+    const inRequestContext = AsyncLocalStorage.snapshot();
+    return (isEndless) => {
+      if (!isEndless) {
+        return this.#authenticators.recheck(name, () => inRequestContext(check, request));
+      }
+      const remedy = "Open the stream again. To keep it open, pass the handler to gateway.serve.";
+      return Promise.reject(reopenError("the stream must pass the application again", remedy));
+    };
+  }
+
+  /** Asks the function that has recognized a client, if any, whether it still does. */
+  async #reauthenticate({ by, client: was }: Authentication, request: Request): Promise<void> {
+    if (typeof by !== "function") return;
+    const client = await by(request);
     if (client?.name !== was.name) throw unauthenticated("the credentials were revoked");
     this.#checkExpiry(client);
     if (hasSameClaims(client, was) && isDeepStrictEqual(client.services, was.services)) return;
     // Its server has the claims with which the stream was opened.
-    throw new MycnetError("closed", `the permissions of ${was.name} have changed`, {
-      remedy: "Open the stream again.",
-      details: permissionsChanged,
-    });
+    throw reopenError(`the permissions of ${was.name} have changed`);
   }
 
   /** Returns the client that an authenticator recognizes, or else an anonymous one. */

@@ -58,13 +58,9 @@ export class Authenticators {
     return this.#bounded(this.#requests, address, () => this.#first(request, address));
   }
 
-  /** Runs a function again for an open stream. @throws `overloaded`, `timeout`; its own error. */
-  recheck(
-    authenticate: Authenticate,
-    request: Request,
-    name: string,
-  ): Promise<GatewayClient | undefined> {
-    return this.#bounded(this.#rechecks, name, async () => await authenticate(request));
+  /** Runs the check of a client's open stream. @throws `overloaded`, `timeout`; its own error. */
+  recheck(name: string, check: () => Promise<void>): Promise<void> {
+    return this.#bounded(this.#rechecks, name, check);
   }
 
   async #first(request: Request, address: string): Promise<Authentication | undefined> {

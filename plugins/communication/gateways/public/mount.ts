@@ -2,7 +2,8 @@
  * Lets the gateway and the application's routes share a port, whichever of them owns it.
  *
  * The application's middleware may guard a method by its path. So a method has exactly one URL, and
- * each stream of a WebSocket passes through the application as a request for that URL.
+ * each stream of a WebSocket passes through the application as a request for that URL. So does
+ * each recheck of an open stream, since the middleware may be what signs a user out.
  */
 import {
   errorFields,
@@ -13,21 +14,22 @@ import {
   RateLimitedLogger,
 } from "../../../../core/mod.ts";
 import { problemOf, problemResponse } from "../../../shared/http/problem.ts";
+import { reopenError } from "../http/reauthentication.ts";
 import { pathOf } from "../http/routes.ts";
 import type { Forward } from "../socket/forwarding.ts";
 import { isHandshake, needsHttp } from "../socket/messages.ts";
-import type { Peer } from "./access.ts";
+import type { Application, Peer } from "./access.ts";
 import type { Requests } from "./requests.ts";
 
 type Handler = Parameters<PublicGateway["serve"]>[0];
 
-/** Marks the request of a socket's stream. Unlike its identity, a header survives a copy. */
+/** Marks a socket's stream, or a recheck. Unlike its identity, a header survives a copy. */
 const streamHeader = "x-mycnet-stream";
 /** The gateway's paths. No name needs percent-encoding, which would give it further spellings. */
 const ownPath = /^\/(readyz|services(\/|(\/[A-Za-z][\w.-]*){0,2}))$/;
 
 /** Passes requests to the running gateway. It outlives a restart of the plugin, as the server does. */
-export class Mount {
+export class Mount implements Application {
   #requests: Requests;
   #state: "starting" | "running" | "stopping" = "starting";
 
@@ -101,6 +103,29 @@ export class Mount {
       this.#streams.delete(id);
     }
   };
+
+  get hasHandler(): boolean {
+    return this.#handler !== undefined;
+  }
+
+  async recheck(
+    request: Request,
+    peer: Peer,
+    check: (passed: Request) => Promise<void>,
+  ): Promise<void> {
+    let checking: Promise<void> | undefined;
+    const response = await this.forward(recheckOf(request), peer, async (passed) => {
+      checking = check(passed);
+      const status = await checking.then(() => 200, () => 401);
+      return new Response(null, { status });
+    });
+    response.body?.cancel().catch(() => {}); // The application may be reading it.
+    await checking;
+    // The client gets the application's own answer when it reconnects.
+    if (checking === undefined || !response.ok) {
+      throw reopenError("the application has not let the stream's recheck pass");
+    }
+  }
 
   #handle(handler: Handler, request: Request, peer: Peer): Promise<Response> {
     return inCleanContext(() => Promise.try(handler, request, peer)).catch((error) => {
@@ -182,4 +207,16 @@ function withPath(request: Request, path: string): Request {
   url.pathname = path;
   const { method, headers, body, signal } = request;
   return new Request(url, { method, headers, body, signal });
+}
+
+/**
+ * Copies a request whose body has been read. The new body is no JSON, so that no method runs if
+ * middleware drops the header that marks the copy.
+ */
+function recheckOf({ url, method, headers }: Request): Request {
+  const body = method === "POST" ? "recheck" : undefined;
+  const copy = new Request(url, { method, headers, body });
+  copy.headers.delete("transfer-encoding");
+  if (body !== undefined) copy.headers.set("content-length", `${body.length}`);
+  return copy;
 }
