@@ -35,6 +35,8 @@ import { choosesPlugin, overPresets } from "./core/node/config/presets.ts";
 import type { PluginsConfig } from "./core/kernel/plugins_config.ts";
 // @ts-types="./core/node/opaque.d.ts"
 import { createNodeWith } from "./core/node/create_node.ts";
+import { validateOptions } from "./core/kit/options.ts";
+import * as rules from "./core/node/option_rules.ts";
 import type { Node } from "./core/node/node.ts";
 import type { StartNode } from "./simulator/node.ts";
 import { bindNode } from "./simulator/process.ts";
@@ -93,6 +95,8 @@ await loadLazyModules();
 export function simulatedNode(
   options: Pick<NodeOptions, "defaults" | "node" | "plugins" | "profiles"> = {},
 ): StartNode<Node> {
+  const { defaults, node, plugins, profiles } = rules.createNode;
+  validateOptions("simulatedNode", options, { defaults, node, plugins, profiles });
   const decides = options.plugins?.raft === true &&
     (options.node?.type ?? "sclerotia") === "sclerotia";
   const presets = {

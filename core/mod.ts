@@ -385,6 +385,7 @@ export { microtasksEnded } from "./kit/microtasks.ts";
 export {
   invalidOption,
   nullable,
+  objectWith,
   oneOf,
   option,
   type OptionRule,

@@ -15,12 +15,15 @@ import {
   Kernel,
   type KernelOptions,
   MycnetError,
+  oneOf,
+  option,
   type Plugin,
   sockets as socketsCapability,
   type Store,
   store as storeCapability,
   type Transport,
   transport as transportCapability,
+  validateOptions,
 } from "../core/mod.ts";
 import { Node } from "../core/node/node.ts";
 import type { Machine, MachineClock, Network } from "./network.ts";
@@ -249,6 +252,10 @@ export class SimNode<T extends Stoppable = Stoppable> {
 
   /** Crashes the node immediately. A no-op if it is not running. */
   crash(options: CrashOptions = {}): void {
+    validateOptions("crash", options, {
+      connections: oneOf(["reset", "clean", "silent"]),
+      loseUnsynced: option.boolean,
+    });
     if (!this.#loop.alive) return;
     const victims = options.connections === "silent" ? this.#residents : [this];
     for (const node of victims) node.#crash(options);

@@ -7,7 +7,17 @@
  * I/O would break this, and are simulated or trapped. Remaining nondeterminism is found by running
  * twice and comparing the traces.
  */
-import { codeOf, type ErrorCode, MycnetError, textOf } from "../core/mod.ts";
+import {
+  codeOf,
+  type ErrorCode,
+  MycnetError,
+  objectWith,
+  option,
+  type OptionRules,
+  textOf,
+  validateOptions,
+} from "../core/mod.ts";
+import type { LinkConditions } from "./network.ts";
 import { MachineClock } from "./network.ts";
 import { registerProcess, runOnLoop } from "./process.ts";
 import { Loop } from "./scheduler.ts";
@@ -27,6 +37,26 @@ export interface SimulateOptions extends SimulationOptions {
   /** Whether to gracefully stop nodes that are still running when the script ends. Default true. */
   readonly stopNodes?: boolean;
 }
+
+const { boolean, delegated, number } = option;
+const optionRules: OptionRules<SimulateOptions> = {
+  seed: delegated,
+  network: objectWith<LinkConditions>({
+    delay: delegated,
+    loss: number,
+    duplicate: number,
+    reorder: number,
+    reorderMs: number,
+    bytesPerSecond: number,
+    queueMs: number,
+  }),
+  transport: option.object,
+  startWallTime: number,
+  runs: number,
+  maxVirtualMs: number,
+  maxEvents: number,
+  stopNodes: boolean,
+};
 
 /** The result of a simulation. */
 export interface SimulationResult<T> {
@@ -60,6 +90,7 @@ export async function simulate<T>(
   options: SimulateOptions,
   script: Script<T>,
 ): Promise<SimulationResult<T>> {
+  validateOptions("simulate", options, optionRules);
   const first = new Trace();
   const result = await runOnce(options, script, first);
   if (options.runs !== 1) await runOnce(options, script, new Trace(first));

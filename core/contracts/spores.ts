@@ -46,7 +46,7 @@ export interface Spores {
    * Resolves after this node's first exchange with its peers, after a few seconds without a peer,
    * or after a minute. Returns undefined from then on.
    */
-  catchingUp?(): Promise<void> | undefined;
+  catchingUp(): Promise<void> | undefined;
   /** Aborts when the table is closed. */
   readonly closed: AbortSignal;
   /**
@@ -120,7 +120,7 @@ export interface LatentExchange extends SporeExchange {
    * Like `heard`, and also compares all spores with the linked full nodes. In a large cluster those
    * delay their announcements, so only this brings everything that they know.
    */
-  synchronize?(limitMs: number): Promise<void>;
+  synchronize(limitMs: number): Promise<void>;
 }
 
 /** The capability token of {@linkcode LatentExchange}. It has no provider if `latent` is off. */

@@ -10,6 +10,7 @@ import type { SchemaResult } from "../kernel/schema.ts";
 import { checkIndexes } from "./define_indexes.ts";
 import { checkSchema, defineWithRules, jsonSchema, methodRules } from "./define_service.ts";
 import { parseValue } from "./parsing.ts";
+import { unknownKey } from "../kernel/schema.ts";
 import { oneOf, option, type OptionRules, validateStrictly } from "./options.ts";
 
 type AnyParts = SessionParts<AnySchema, SessionMethods, ErrorSchemas, AnySchema | undefined>;
@@ -160,6 +161,8 @@ function mapMethods<M extends SessionMethods>(methods: M, map: (it: M[string]) =
 function subscribeMethod(events: AnySchema): StreamMethod {
   const position = { type: "integer", minimum: 0 };
   const input = schemaOf((value = {}) => {
+    const unknown = Object.keys(value ?? {}).find((it) => it !== "after");
+    if (unknown !== undefined) return { issues: [{ message: unknownKey(unknown, ["after"]) }] };
     const after = (value as { after?: number } | null)?.after;
     if (typeof value === "object" && after === undefined) return { value: {} };
     if (Number.isSafeInteger(after) && after! >= 0) return { value: { after } };

@@ -67,6 +67,15 @@ export function oneOf(values: readonly string[]): OptionRule {
   };
 }
 
+/** A rule that accepts an object whose members pass these rules. */
+export function objectWith<T extends object>(rules: NoInfer<OptionRules<T>>): OptionRule {
+  const members = Object.entries<OptionRule>(rules).map(([key, it]) => `"${key}" (${it.expected})`);
+  return {
+    expected: `an object with no other keys than ${members.join(", ")}`,
+    accepts: (it) => findProblem(it, rules) === undefined,
+  };
+}
+
 /** The same rules, but `null` passes too: programs use it for an absent option. */
 export function nullable<T>(rules: NoInfer<OptionRules<T>>): OptionRules<T> {
   const entries = Object.entries<OptionRule>(rules).map(([key, { expected, accepts }]) => [

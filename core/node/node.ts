@@ -56,6 +56,7 @@ import {
   MycnetError,
   nodeControl,
   type NodeHealth,
+  option,
   parseDuration,
   type Participant,
   type PeerInfo,
@@ -126,7 +127,6 @@ import { type ClusterControl, clusterControl } from "./cluster_control.ts";
 import { NodeLifecycle } from "./lifecycle.ts";
 import {
   acquireLock,
-  checkStoreArguments,
   openPresence,
   scheduleCronJob,
   standForElection,
@@ -882,7 +882,6 @@ export class Node extends NodeMessages implements AsyncDisposable {
     schema: S,
     options: StoreOptions = {},
   ): SharedStore<S> {
-    checkStoreArguments(schema, options);
     requirePlugin(this.#context, "node.store", sharedStores, "mycnet.stores");
     const owner = storeOwner(this.get, () => this.#lifecycle.stopStarted);
     return (this.#stores ?? this.get(sharedStores)).open(owner, name, schema, options);
@@ -927,7 +926,6 @@ export class Node extends NodeMessages implements AsyncDisposable {
    * `plugin_missing`; the signal's abort reason.
    */
   async memory(name: string, options: RegionOptions): Promise<Region> {
-    validateOptions("node.memory", options, rules.region);
     return await this.get(replication).region(name, options);
   }
 
@@ -1213,6 +1211,7 @@ export class Node extends NodeMessages implements AsyncDisposable {
    * here. The file applies again the next time it changes.
    */
   reconfigure(config: MycnetConfig, options: ReloadOptions = {}): Promise<BootReport> {
+    validateOptions("node.reconfigure", options ?? undefined, { force: option.boolean });
     // What a plugin registers in its setup must not end with the term of the calling code.
     return inCleanContext(() => this.#reconfigure(config, { force: options?.force === true }));
   }

@@ -1,6 +1,11 @@
-/** The validation rules for the options of `createNode` and of a node's methods. */
+/**
+ * The validation rules for the options of `createNode` and of a node's methods. The plugins apply
+ * them too, so that the calls of a user's plugin get the same checks.
+ */
+import type { Rate } from "@mycnet/protocols/balancing";
 import { priorities } from "@mycnet/protocols/frame";
 import { reliabilityLevels } from "@mycnet/protocols/negotiation";
+import type { AllowedCaller } from "@mycnet/protocols/policy";
 import type { ConnectOptions, NodeOptions } from "./config/options.ts";
 import {
   type BulkOptions,
@@ -13,6 +18,7 @@ import {
   type LockOptions,
   type NamedCallOptions,
   nullable,
+  objectWith,
   oneOf,
   option,
   type OptionRule,
@@ -70,14 +76,22 @@ export const connect: OptionRules<ConnectOptions> = {
   plugins: object,
 };
 
+// An entry matches whom its keys do not rule out, so a misspelt key would admit every node.
+const caller = objectWith<AllowedCaller>({
+  types: strings,
+  nodes: strings,
+  tags: object,
+  minTrust: number,
+});
+
 /** For `serve`. */
 export const serve: OptionRules<ServeOptions> = nullable<ServeOptions>({
   drainTimeoutMs: number,
   allow: {
-    expected: "an array of callers",
-    accepts: (it) => Array.isArray(it) || it instanceof Set,
+    expected: 'an array of callers, each with some of "types", "nodes", "tags" and "minTrust"',
+    accepts: (it) => (Array.isArray(it) || it instanceof Set) && [...it].every(caller.accepts),
   },
-  rate: { ...object, expected: "an object such as { perSecond: 10 }" },
+  rate: objectWith<Rate>({ perSecond: number, burst: number }),
   check: option.function,
   authorize: option.function,
   requires: delegated,
@@ -223,15 +237,6 @@ export const cron: OptionRules<CronOptions> = nullable<CronOptions>({
   missed: oneOf(["skip", "once"]),
   timeout: delegated,
 });
-
-/** The options of `store`, for either tier. */
-export interface AnyStoreOptions {
-  readonly tier?: unknown;
-  readonly bound?: unknown;
-}
-
-/** For `store`. */
-export const store: OptionRules<AnyStoreOptions> = { tier: delegated, bound: boolean };
 
 /** For `memory`. */
 export const region: OptionRules<RegionOptions> = nullable<RegionOptions>({

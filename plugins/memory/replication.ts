@@ -44,7 +44,9 @@ import {
   settings,
   spores,
   store,
+  validateOptions,
 } from "../../core/mod.ts";
+import * as rules from "../../core/node/option_rules.ts";
 import { seemsToRun } from "./replication/departed_holders.ts";
 import { auditLogs } from "../shared/node/audit.ts";
 import type { ReplicationDependencies } from "./replication/dependencies.ts";
@@ -158,7 +160,10 @@ const plugin: Plugin<Replication> = definePlugin({
       failOver: (name) => replicas.failOver(name),
       remove: (name) => replicas.remove(name),
       list: () => lost.list(),
-      region: (name, options) => regions.open(name, options),
+      async region(name, options) {
+        validateOptions("node.memory", options, rules.region);
+        return await regions.open(name, options);
+      },
       hostRegion: (name, options, run) => guardedRegion(name, hosts.add(name, options, run)),
       saveRegion: (name, to, options) => files.save(name, to, options),
       loadRegion: (name, from, options) => files.load(name, from, options),

@@ -85,7 +85,7 @@ export class LatentHolder implements Holder {
   async #expectsPeer(): Promise<boolean> {
     const { type, spores, peers } = this.#dependencies;
     if (type !== "sclerotia") return true;
-    if (peers.addresses.length > 0) await spores.catchingUp?.();
+    if (peers.addresses.length > 0) await spores.catchingUp();
     return false;
   }
 

@@ -74,7 +74,7 @@ export interface ProfileConfig {
   readonly transports?: readonly string[];
   /** The minimum delivery guarantee for messages. */
   readonly reliability?: "best-effort" | "high" | "guaranteed";
-  /** Algorithms in order of preference: `"zstd"`, `"lz4"`, `"snappy"`. Unknown names are skipped. */
+  /** Algorithms in order of preference: `"zstd"`, `"lz4"`, `"snappy"`. */
   readonly compressions?: readonly ("zstd" | "lz4" | "snappy" | "none")[];
   /** How strictly a link validates incoming messages. A violation closes the link. */
   readonly validation?: "basic" | "standard" | "strict";

@@ -22,7 +22,6 @@ import {
   type SharedStores,
   sharedStores,
   spores,
-  type StoreOptions,
   type StoreOwner,
   validateStrictly,
 } from "../../mod.ts";
@@ -116,25 +115,6 @@ export function openPresence<S extends Schema<unknown, unknown>>(
   }
   const owner = storeOwner(node.get, () => lifecycle.stopStarted);
   return stores.presence({ ...owner, id: node.id }, topic, schema);
-}
-
-/** Checks the arguments of `node.store`. @throws `invalid_argument`. */
-export function checkStoreArguments(schema: Schema<unknown, unknown>, options: StoreOptions): void {
-  checkArgument(
-    schema?.["~standard"] !== undefined,
-    "store",
-    "the second argument must be the schema of the values",
-  );
-  validateStrictly<rules.AnyStoreOptions>("node.store", options, rules.store);
-  const { bound } = options as rules.AnyStoreOptions;
-  checkArgument(
-    !bound || options.tier === "latent",
-    "store",
-    '"bound" needs { tier: "latent" }; to expire a key, write it with a ttl',
-  );
-  if (!["primary", "latent"].includes(options.tier ?? "primary")) {
-    throw new MycnetError("invalid_argument", 'tier: must be "primary" or "latent"');
-  }
 }
 
 function contenderOf({ node, lifecycle }: MethodContext, engine: Coordination): Contender {

@@ -34,6 +34,8 @@ import {
   memberStates,
   messenger,
   MycnetError,
+  option,
+  type OptionRules,
   parseHostPort,
   type Peers,
   peers,
@@ -43,6 +45,7 @@ import {
   requiredDuration,
   settings,
   stringUpTo,
+  validateOptions,
 } from "../../../core/mod.ts";
 import { json } from "../../shared/http/problem.ts";
 import { lazyModule } from "../../shared/node/lazy_module.ts";
@@ -60,6 +63,15 @@ import { typedGroup, typedRoute } from "../../shared/http/router.ts";
 
 const life = { minMs: 60_000, maxMs: 366 * 86_400_000 };
 const maxUses = 10_000;
+const optionRules: OptionRules<InvitationOptions> = {
+  type: option.delegated,
+  node: option.delegated,
+  uses: option.delegated,
+  lifeMs: option.delegated,
+  tags: option.delegated,
+  trusted: option.boolean,
+  addresses: option.delegated,
+};
 /** Maximum other full nodes that a joiner gets as seeds. It finds the rest through any of them. */
 const maxOthers = 4;
 
@@ -163,6 +175,7 @@ class NodeInvitations implements Invitations {
 
   async invite(options: InvitationOptions = {}): Promise<Invitation & { readonly token: string }> {
     const { host, identity, issuer, peers, store, policy, grants, isAlive } = this.#dependencies;
+    validateOptions("invite", options, optionRules);
     const { node, uses = 1, lifeMs = 3_600_000 } = options;
     check({ ...options, uses, lifeMs });
     if (node !== undefined && isAlive(node)) {

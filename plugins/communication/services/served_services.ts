@@ -12,8 +12,10 @@ import {
   type ServeOptions,
   type ServiceDefinition,
   textOf,
+  validateStrictly,
   withFencing,
 } from "../../../core/mod.ts";
+import * as rules from "../../../core/node/option_rules.ts";
 import { fencesOf } from "../../shared/calls/fences.ts";
 import { missingPlugin } from "../../shared/node/missing_plugin.ts";
 import { isRuntimeService } from "./runtime_services.ts";
@@ -76,8 +78,10 @@ function serveGuarded(
   serve: Serve,
   definition: ServiceDefinition,
   handlers: object,
-  { requires, ...options }: ServeOptions,
+  given: ServeOptions,
 ): Registration {
+  validateStrictly("serve", given, rules.serve);
+  const { requires, ...options } = given;
   checkNoAuthorizeHandler(definition, handlers);
   const fences = fencesOf(needs.locks);
   if (requires === undefined) {

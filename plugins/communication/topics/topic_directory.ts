@@ -64,9 +64,9 @@ export class TopicDirectory implements Disposable {
    */
   async synchronize(): Promise<void> {
     const { host, spores, latent } = this.#dependencies;
-    const catchingUp = spores.catchingUp?.();
+    const catchingUp = spores.catchingUp();
     if (catchingUp !== undefined) await raceTimeout(host, firstRecordsMs, catchingUp, () => {});
-    await (latent?.synchronize?.(answerMs) ?? latent?.heard(answerMs));
+    await latent?.synchronize(answerMs);
   }
 
   /** Forgets a node that has said goodbye. Its record stays for a while. */

@@ -7,7 +7,9 @@ import {
   holders,
   type Needs,
   type Scope,
+  validateOptions,
 } from "../../../core/mod.ts";
+import * as rules from "../../../core/node/option_rules.ts";
 import { guardOwner } from "../../shared/node/owner_guard.ts";
 import { RunningHandlers } from "../../shared/node/running_handlers.ts";
 import { parseJob } from "./arguments.ts";
@@ -22,6 +24,7 @@ export function registerJob(
   options: CronOptions,
   handler: (context: CronContext & HandlerLog) => unknown,
 ): CronJob {
+  validateOptions("schedule", options, rules.cron);
   const { timeoutMs } = parseJob(name, pattern, options);
   const handlers = new RunningHandlers(setup.host);
   const tracked = handlers.track(handler, timeoutMs);

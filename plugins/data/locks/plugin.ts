@@ -8,7 +8,9 @@ import {
   locks,
   type Plugin,
   tableUsed,
+  validateOptions,
 } from "../../../core/mod.ts";
+import * as rules from "../../../core/node/option_rules.ts";
 import { takeLock } from "../../shared/coordination/locks.ts";
 import { Fences } from "./fences.ts";
 import { guardOnceUsed } from "../../shared/node/owner_guard.ts";
@@ -28,6 +30,7 @@ const plugin: Plugin<Locks> = definePlugin({
     const noteElection = guardOnceUsed(scope, "elections", [coordination]);
     return {
       lock(contender, name, options) {
+        validateOptions("lock", options, rules.lock);
         noteLock();
         host.emit(tableUsed, `lock/${name}`);
         return takeLock({ ...contender, host }, name, options);

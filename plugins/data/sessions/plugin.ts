@@ -15,7 +15,9 @@ import {
   type TableOf,
   tableOf,
   type Transactions,
+  validateOptions,
 } from "../../../core/mod.ts";
+import * as rules from "../../../core/node/option_rules.ts";
 import { guardOnceUsed, guardOwner } from "../../shared/node/owner_guard.ts";
 import { deferOnClient } from "../../shared/node/deferred_part.ts";
 import { lazyModule } from "../../shared/node/lazy_module.ts";
@@ -62,6 +64,7 @@ const plugin: Plugin<Sessions> = definePlugin({
     const tables = new WeakMap<AnyTable, unknown>();
     const provided: Sessions = {
       host(definition: SessionDefinition, handlers?: unknown, options?: HostSessionOptions) {
+        validateOptions("host", options, rules.host);
         if (server.current === undefined) {
           checkHandlers(definition, handlers);
           policy.demand(identity.self, "host", definition.name);

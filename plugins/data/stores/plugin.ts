@@ -14,6 +14,7 @@ import {
   type StoreOwner,
   tableUsed,
 } from "../../../core/mod.ts";
+import { checkStoreArguments } from "./arguments.ts";
 import { checkName } from "../../shared/coordination/names.ts";
 import { LatentTables } from "../../shared/stores/latent_tables.ts";
 import { storeOpened, storeTable } from "../../shared/stores/tables.ts";
@@ -64,6 +65,7 @@ const plugin: Plugin<SharedStores> = definePlugin({
         return openPresence(owner, topic, schema);
       },
       open(owner, name, schema, options) {
+        checkStoreArguments(schema, options);
         const tier = options.tier ?? "primary";
         noteStore[tier]();
         if (tier === "primary") host.emit(tableUsed, storeTable(name));

@@ -50,7 +50,7 @@ function startNodePresence(scope: StoresScope, first: Spores, self: string): Nod
     roster,
     closed: closing,
     async followOthers() {
-      await current.catchingUp?.();
+      await current.catchingUp();
       if (!closing.aborted) {
         others ??= own(new RemotePages({ host, spores, self, roster, stateOf }));
       }

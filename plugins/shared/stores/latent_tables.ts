@@ -168,7 +168,7 @@ export class LatentTables implements StoreEngine {
 
   /** Waits for the first exchange. After the caller's timeout, the local copy has to do. */
   #catchingUp({ timeout, signal }: CoordinationOptions): Promise<void> | undefined {
-    const exchange = this.#spores.catchingUp?.();
+    const exchange = this.#spores.catchingUp();
     if (exchange === undefined) return undefined;
     const waiting = signal ? orAborted(exchange, signal) : exchange;
     if (timeout === undefined) return waiting;

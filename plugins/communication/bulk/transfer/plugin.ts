@@ -34,7 +34,9 @@ import {
   type Plugin,
   reloadGuards,
   repeatEvery,
+  validateOptions,
 } from "../../../../core/mod.ts";
+import * as rules from "../../../../core/node/option_rules.ts";
 import { guardOwner } from "../../../shared/node/owner_guard.ts";
 import { LinkFinder } from "../../../shared/network/link_finder.ts";
 import { isRuntimeName } from "../../../shared/network/runtime_traffic.ts";
@@ -145,6 +147,7 @@ export class NodeBulk implements Bulk, Disposable {
     source: BulkSource,
     options: BulkOptions = {},
   ): Promise<BulkResult> {
+    validateOptions("bulk.send", options, rules.bulk);
     checkName(name);
     const { total, metadata = {}, sha256 = false, priority = "low" } = options;
     const head = encodeHead({ total, metadata, sha256 });

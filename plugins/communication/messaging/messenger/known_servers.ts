@@ -39,7 +39,7 @@ export class KnownServers implements Disposable {
    */
   learning(): Promise<unknown> | undefined {
     const waits: (Promise<void> | undefined)[] = [];
-    for (const spores of this.#spores) waits.push(spores.loaded, spores.catchingUp?.());
+    for (const spores of this.#spores) waits.push(spores.loaded, spores.catchingUp());
     for (const membership of this.#memberships) waits.push(membership.joining?.());
     const open = waits.filter((it) => it !== undefined).filter((it) => !this.#settled.has(it));
     if (open.length === 0) return undefined;

@@ -1,6 +1,7 @@
 /** What the plugin provides: the messenger, with message types and the check of fencing tokens. */
 import {
   broadcastTyped,
+  type ByteSender,
   bytesHandler,
   type Locks,
   type MessageDefinition,
@@ -15,8 +16,10 @@ import {
   scatterTyped,
   type SendOptions,
   sendTyped,
+  validateOptions,
   withFencing,
 } from "../../../../core/mod.ts";
+import * as rules from "../../../../core/node/option_rules.ts";
 import type { NodeMessenger } from "./messenger.ts";
 
 /** Returns the capability. @param refused is called for each invalid message. */
@@ -25,6 +28,7 @@ export function typedMessenger(
   fences: Pick<Locks, "admit">,
   refused: () => void,
 ): Messenger {
+  const sender = checkedSender(node);
   return {
     send: (
       to: string,
@@ -33,8 +37,8 @@ export function typedMessenger(
       options?: SendOptions,
     ) =>
       typeof name === "string"
-        ? node.send(to, name, value, options)
-        : sendTyped(node, to, name, value, options),
+        ? sender.send(to, name, value, options)
+        : sendTyped(sender, to, name, value, options),
     request: (
       to: string,
       name: string | RequestDefinition,
@@ -42,16 +46,16 @@ export function typedMessenger(
       options?: RequestOptions,
     ) =>
       typeof name === "string"
-        ? node.request(to, name, value, options)
-        : requestTyped(node, to, name, value, options),
+        ? sender.request(to, name, value, options)
+        : requestTyped(sender, to, name, value, options),
     broadcast: (name: string | MessageDefinition, value: Uint8Array, options?: SendOptions) =>
       typeof name === "string"
-        ? node.broadcast(name, value, options)
-        : broadcastTyped(node, name, value, options),
+        ? sender.broadcast(name, value, options)
+        : broadcastTyped(sender, name, value, options),
     scatter: (name: string | RequestDefinition, value: Uint8Array, options?: ScatterOptions) =>
       typeof name === "string"
-        ? node.scatter(name, value, options)
-        : scatterTyped(node, name, value, options),
+        ? sender.scatter(name, value, options)
+        : scatterTyped(sender, name, value, options),
     quorum: (
       name: string | RequestDefinition,
       value: Uint8Array,
@@ -59,8 +63,8 @@ export function typedMessenger(
       validate?: (reply: Uint8Array) => unknown,
     ) =>
       typeof name === "string"
-        ? node.quorum(name, value, options, validate)
-        : quorumTyped(node, name, value, options),
+        ? sender.quorum(name, value, options, validate)
+        : quorumTyped(sender, name, value, options),
     handle(name: string | MessageDefinition, handler: NamedHandler): Disposable {
       if (typeof name === "string") return node.handle(name, withFencing(fences, handler));
       const typed = bytesHandler(name, handler as never, refused);
@@ -69,4 +73,30 @@ export function typedMessenger(
     pause: node.pause,
     resume: node.resume,
   } as Messenger;
+}
+
+/** Returns a sender that refuses wrong options. */
+function checkedSender(node: NodeMessenger): ByteSender {
+  return {
+    send(to, name, payload, options) {
+      validateOptions("send", options, rules.send);
+      return node.send(to, name, payload, options);
+    },
+    request(to, name, payload, options) {
+      validateOptions("request", options, rules.request);
+      return node.request(to, name, payload, options);
+    },
+    broadcast(name, payload, options) {
+      validateOptions("broadcast", options, rules.send);
+      return node.broadcast(name, payload, options);
+    },
+    scatter(name, payload, options) {
+      validateOptions("scatter", options, rules.scatter);
+      return node.scatter(name, payload, options);
+    },
+    quorum(name, payload, options, validate) {
+      validateOptions("quorum", options, rules.quorum);
+      return node.quorum(name, payload, options, validate);
+    },
+  };
 }

@@ -29,6 +29,8 @@ import {
   type Methods,
   type MiddlewareCall,
   type NamedCallOptions,
+  option,
+  type OptionRules,
   type ParentCall,
   parseDuration,
   partsOf,
@@ -164,6 +166,12 @@ interface CallerDependencies extends DirectGetDependencies {
 const defaultAttempts = 3;
 const noOptions: CallOptions = Object.freeze({});
 
+const clientRules: OptionRules<ProgramClientOptions> = {
+  ...optionRules.client,
+  takeOver: option.function,
+  keyed: option.boolean,
+};
+
 /** Makes the calls of one node. */
 export class Caller {
   readonly #deps: CallerDependencies;
@@ -174,6 +182,7 @@ export class Caller {
 
   /** Checks client options. @throws {CallError} `invalid_argument` naming the option. */
   defaults(options: ProgramClientOptions = {}): ClientDefaults {
+    validateOptions("client", options, clientRules);
     const { balance, failover, timeout, attempts, priority, metadata, takeOver } = options;
     encodeMetadata(metadata, 0);
     return {

@@ -13,6 +13,7 @@ import {
   type Host,
   type JobOptions,
   type Logger,
+  option,
   type QueueDefinition,
   type RepeatingSessionTimer,
   requestIdOf,
@@ -217,6 +218,7 @@ export class Draft implements SessionContext<unknown, SessionMethods, unknown> {
   }
 
   delete(options?: DeleteSessionOptions): void {
+    validateOptions("delete", options, { eraseHistory: option.boolean });
     const effects = this.#open("delete");
     effects.deleted = true;
     if (options?.eraseHistory) effects.erasesHistory = true;

@@ -63,7 +63,7 @@ export class RemotePages implements Disposable {
 
   #checkOrigins(): void {
     const spores = this.#dependencies.spores();
-    if (spores.closed.aborted || spores.catchingUp?.() !== undefined) return;
+    if (spores.closed.aborted || spores.catchingUp() !== undefined) return;
     if (spores !== this.#checked) this.#forgetMissingPages(spores);
     for (const [node, origin] of this.#origins) {
       const generation = this.#runningGeneration(node);
