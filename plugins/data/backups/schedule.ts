@@ -2,6 +2,7 @@
 import { decode, encode } from "@mycnet/protocols/codec";
 import {
   backoffMs,
+  codeOf,
   type Cron,
   type CronJob,
   drained,
@@ -170,7 +171,7 @@ export class ScheduledBackups implements AsyncDisposable {
       await this.#removeExpired(time, signal);
     } catch (cause) {
       // A stop is no failure: the job is idempotent, so this backup starts again.
-      if (this.#owned.disposed) throw cause;
+      if (this.#owned.disposed || codeOf(signal.reason) === "aborted") throw cause;
       const error = `on "${self.id}": ${textOf(cause)}`;
       // This node reports the failure even if the cluster cannot store it.
       this.#status = { ...this.#status, ...saved, error, failures: this.#failures + 1 };

@@ -18,7 +18,9 @@ const bytes = new Uint8Array(1);
 type Row = [string, "throws" | "rejects", (options: never) => unknown, object, string];
 
 Deno.test("public methods validate their options", async (t) => {
-  await using cluster = await createTestCluster(2);
+  await using cluster = await createTestCluster(2, {
+    node: () => ({ plugins: { replication: {} } }),
+  });
   const [node, peer] = cluster.nodes;
   const client = node.client(echo);
   peer.handle("custom.a", () => bytes);

@@ -60,7 +60,7 @@ clusterTest("a certificate's tag confines a device, whatever its metadata say", 
   });
 });
 
-clusterTest("a read token sees the size of a latent value, and not the value", async () => {
+clusterTest("only a token that may operate sees a latent value", async () => {
   await using authority = await testAuthority(["hub"]);
   const path = (name) => `${authority.stateDir}/${name}.token`;
   const tokens = {
@@ -73,8 +73,8 @@ clusterTest("a read token sees the size of a latent value, and not the value", a
   const explain = async (name) => {
     const headers = { authorization: `Bearer ${(await Deno.readTextFile(path(name))).trim()}` };
     const url = `${hub.adminAddress}/api/v1/spores/explain?subject=settings`;
-    return (await (await fetch(url, { headers })).json()).subjects[0].says;
+    return await (await fetch(url, { headers })).text();
   };
-  assert.match(await explain("monitoring"), /^\d+ bytes$/);
+  assert.match(await explain("monitoring"), /permission_denied/);
   assert.match(await explain("deploy"), /open sesame/);
 });

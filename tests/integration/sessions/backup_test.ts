@@ -164,7 +164,7 @@ clusterTest("a file is uploaded with its length, also to a proxy without HTTP/2"
   });
   await once(proxy.listen(0, "127.0.0.1"), "listening");
   const admin = `--admin http://127.0.0.1:${proxy.address().port}`;
-  const printed = await it.sh(`mycnet backup file; mycnet restore file ${admin}`);
+  const printed = await it.sh(`mycnet backup ./file; mycnet restore file ${admin}`);
   const { size } = await Deno.stat(`${it.folder}/file`);
   assert.deepEqual(uploads, [[`${size}`, size]], printed);
 });

@@ -12,15 +12,14 @@ Deno.test("explain tells what a value is, and finds it by its key, its store or 
   const [node] = cluster.nodes;
   await node.store("flags", z.unknown(), { tier: "latent" })
     .write({ on: { percent: 5n }, off: undefined, red: `\x1b[31m${"x".repeat(999)}` });
-  const values = (subject: string, showsValues = true) =>
-    explain(node.get(spores), subject, showsValues).subjects
+  const values = (subject: string) =>
+    explain(node.get(spores), subject).subjects
       .filter(({ key }) => key.startsWith("store/")).map((it) => it.says);
 
   const all = ["deleted", "{ percent: 5n }", `'\\x1b[31m${"x".repeat(50)}…`];
   assert.deepEqual(values("flags/off"), ["deleted"]);
   assert.deepEqual(values("flags"), all);
   assert.deepEqual(values(node.id), all);
-  assert.match(values("flags/on", false)[0], /^\d+ bytes$/);
   assert.deepEqual(overview(node.get(spores), [], false).stores, [{
     name: "flags",
     values: 2,

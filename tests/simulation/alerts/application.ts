@@ -33,7 +33,9 @@ export const gateway = { listen: false, services: ["pdf"], anonymous: ["pdf"] };
 
 export function renderOverHttp(node: Node): Promise<Response> {
   const init = { method: "POST", headers: { "content-type": "application/json" } };
-  return node.get(publicGateway).fetch(new Request("http://localhost/services/pdf/render", init));
+  return node.get(publicGateway).fetch(
+    new Request("http://localhost/api/services/pdf/render", init),
+  );
 }
 
 /** What handlers use. */
