@@ -399,6 +399,7 @@ class PluginScope {
     }
     this.#undos.add(dispose);
     adopt(resource, {
+      id: this.#id,
       guard: (it) => this.#phase === "withdrawing" ? undefined : this.#contribute(reloadGuards, it),
     });
     return resource;

@@ -3,6 +3,8 @@ import type { ReloadGuard } from "./reload_guard.ts";
 
 /** A plugin that has passed a registration to `own`, or the program. */
 export interface Owner {
+  /** The id of its plugin. */
+  readonly id: string;
   /** Protects the owner from reloads until the result is disposed of, unless it is stopping. */
   guard(guard: ReloadGuard): AsyncDisposable | undefined;
 }

@@ -18,7 +18,7 @@ import { checkBalancers, checkRemoteChange, checkRemoteDefaults } from "./config
 import type { ConfigSource } from "./config/source.ts";
 import type { Override, Recorder } from "./recorder.ts";
 import { usualDrainMs } from "./drain.ts";
-import { pauseInboundWork } from "./reload_pause.ts";
+import type { NodeReloads, PauseFor } from "./reload_pause.ts";
 
 /**
  * Resolves a configuration to kernel entries, without starting them.
@@ -50,6 +50,7 @@ export interface ConfiguratorDependencies {
   readonly kernel: Kernel;
   readonly recorder: Recorder;
   readonly chosen: ChosenPlugins;
+  readonly reloads: NodeReloads;
   readonly source: ConfigSource;
   /** What the steps before the start have found out. Every configuration is merged over it. */
   readonly prepared: MycnetConfig;
@@ -139,7 +140,7 @@ export class Configurator {
     { baseDir, override, reload }: Change,
     modules: PluginModules,
   ): Promise<BootReport> {
-    const { catalog, kernel, chosen, source, ownEntries, options } = this.#dependencies;
+    const { catalog, kernel, chosen, source, ownEntries, options, reloads } = this.#dependencies;
     const entriesOf = (config: MycnetConfig) =>
       resolveEntries(catalog, config, baseDir, modules.load);
     const entries = await entriesOf(wanted);
@@ -150,10 +151,11 @@ export class Configurator {
     const { adapt = (all) => all } = options;
     const all = adapt([...await this.#withoutUnusedNetwork(entries, wanted), ...ownEntries]);
     catalog.checkNeeds(all, wanted);
-    const report = await kernel.apply(all, {
-      ...reload,
-      beforeStop: (...args) => this.#pauseFor(...args),
-    });
+    reloads.hasUserPlugins ||= entries.some(({ plugin }) => !catalog.isBuiltIn(plugin));
+    const applyInPause = (pauseFor: PauseFor): Promise<BootReport> =>
+      kernel.apply(all, { ...reload, beforeStop: (...args) => this.#pause(pauseFor, ...args) });
+    const mayPause = this.#userPlugins.size > 0;
+    const report = await (mayPause ? reloads.run(applyInPause) : kernel.apply(all, reload));
     chosen.noteReasons(entries);
     for (const { id, plugin } of entries) {
       if (!catalog.isBuiltIn(plugin)) this.#userPlugins.add(id);
@@ -162,12 +164,17 @@ export class Configurator {
   }
 
   /** Pauses inbound work if a user's plugin stops. A program that restarts has its own pause. */
-  #pauseFor(stopping: readonly string[], signal: AbortSignal): Promise<Disposable> | undefined {
-    const { kernel, recorder, ownEntries } = this.#dependencies;
+  #pause(
+    pauseFor: PauseFor,
+    stopping: readonly string[],
+    signal: AbortSignal,
+  ): Promise<Disposable> | undefined {
+    const { kernel, ownEntries } = this.#dependencies;
     if (ownEntries.some(({ id }) => stopping.includes(id))) return undefined;
     if (!stopping.some((id) => this.#userPlugins.has(id))) return undefined;
     const [provider] = kernel.live(services);
-    return pauseInboundWork(recorder.host, provider?.drainTimeoutMs ?? usualDrainMs, signal);
+    const plugins = kernel.running().filter(({ id }) => stopping.includes(id));
+    return pauseFor(plugins, provider?.drainTimeoutMs ?? usualDrainMs, signal);
   }
 
   /** Drops the network plugins if the node runs standalone. */

@@ -31,6 +31,7 @@ import type { NodeOptions } from "./config/options.ts";
 import { ConfigSource, declaredIn } from "./config/source.ts";
 import { Configurator, type ConfiguratorDependencies } from "./configurator.ts";
 import { controlPlugin } from "./control.ts";
+import { NodeReloads } from "./reload_pause.ts";
 import { Node } from "./node.ts";
 import { Joiner, Program } from "./program.ts";
 import { Recorder } from "./recorder.ts";
@@ -117,7 +118,8 @@ class NodeAssembly {
       { id: "node", plugin: this.#controlPlugin(chosen, program, joiner) },
       { id: "program", plugin: program.plugin },
     ];
-    this.configurator = new Configurator({ ...inputs, kernel, chosen, ownEntries });
+    const reloads = new NodeReloads(host);
+    this.configurator = new Configurator({ ...inputs, kernel, chosen, ownEntries, reloads });
     this.node = new Node({
       catalog,
       kernel,
@@ -125,6 +127,7 @@ class NodeAssembly {
       program,
       joiner,
       chosen,
+      reloads,
       owned: this.#owned,
       supervised: options.supervised ?? false,
       reconfigure: (config, reload) => this.configurator.reconfigure(config, reload),

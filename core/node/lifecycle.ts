@@ -8,6 +8,7 @@ import {
   RegistrationScope,
   settings,
 } from "../mod.ts";
+import type { NodeReloads } from "./reload_pause.ts";
 import { Drain, type DrainReason } from "./drain.ts";
 import {
   describeHoldings,
@@ -31,6 +32,7 @@ export interface LifecycleDependencies {
   readonly host: Host;
   readonly kernel: Kernel;
   readonly program: Program;
+  readonly reloads: NodeReloads;
   /** Disposed of when the node stops, before its plugins. */
   readonly owned: AsyncDisposable;
   /** Ends the program's streams of messages and events, after the plugins have stopped. */
@@ -94,6 +96,7 @@ export class NodeLifecycle {
 
   /** Drains the node. Repeated calls return the same promise. See {@linkcode Drain}. */
   drain(reason: DrainReason, limitMs?: number): Promise<void> {
+    this.#parts.reloads.drain();
     return this.#draining ??= new Drain(this.#parts, reason, limitMs).run();
   }
 
@@ -171,7 +174,8 @@ export class NodeLifecycle {
   }
 
   async #stop(reason: string): Promise<void> {
-    const { host, kernel, owned } = this.#parts;
+    const { host, kernel, owned, reloads } = this.#parts;
+    reloads.drain();
     if (this.started) {
       host.log.info("The node is stopping", { reason });
       await this.#runStages();

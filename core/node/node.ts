@@ -56,6 +56,7 @@ import {
   MycnetError,
   nodeControl,
   type NodeHealth,
+  noteUse,
   option,
   parseDuration,
   type Participant,
@@ -124,6 +125,7 @@ import { TopicMethods } from "./methods/topics.ts";
 import * as rules from "./option_rules.ts";
 import { type Attach, Joiner, type Program, programMembership } from "./program.ts";
 import { type ClusterControl, clusterControl } from "./cluster_control.ts";
+import type { NodeReloads } from "./reload_pause.ts";
 import { NodeLifecycle } from "./lifecycle.ts";
 import {
   acquireLock,
@@ -159,6 +161,7 @@ export interface NodeDependencies {
   readonly host: Host;
   readonly program: Program;
   readonly joiner: Joiner;
+  readonly reloads: NodeReloads;
   /** @internal */
   readonly chosen: ChosenPlugins;
   readonly reconfigure: (config: MycnetConfig, options: ReloadOptions) => Promise<BootReport>;
@@ -227,7 +230,8 @@ export class Node extends NodeMessages implements AsyncDisposable {
       this.endMessages();
       this.#events[Symbol.dispose]();
     };
-    const lifecycle = new NodeLifecycle({ host, kernel, program, owned, endStreams });
+    const { reloads } = parts;
+    const lifecycle = new NodeLifecycle({ host, kernel, program, reloads, owned, endStreams });
     this.#lifecycle = lifecycle;
     const isDraining = () => lifecycle.isWindingDown;
     this.#context = { catalog, host, kernel, program, lifecycle, chosen, node: this, isDraining };
@@ -338,6 +342,7 @@ export class Node extends NodeMessages implements AsyncDisposable {
    */
   get<T>(capability: Capability<T>): T {
     checkToken("get", capability);
+    noteUse(capability.id);
     try {
       return this.#kernel.get(capability);
     } catch (error) {

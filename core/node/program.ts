@@ -208,6 +208,7 @@ export class Program {
   /** The guards that its registrations have brought. */
   readonly #guards = new Set<ReloadGuard>();
   readonly #owner: Owner = {
+    id: "program",
     guard: (guard) => {
       this.#guards.add(guard);
       return { [Symbol.asyncDispose]: () => Promise.resolve(void this.#guards.delete(guard)) };

@@ -11,7 +11,6 @@
  */
 import { resolve } from "node:path";
 import {
-  type Authenticate,
   definePlugin,
   healthSources,
   holders,
@@ -40,6 +39,7 @@ import { tokenFiles } from "../../shared/http/token_files.ts";
 import { unpublishedQueues } from "../../shared/shards/unpublished_queues.ts";
 import { HttpCalls } from "./http/calls.ts";
 import { gatewayKeys } from "./http/idempotency.ts";
+import { OwnAuthenticators } from "./public/own_authenticators.ts";
 import { Access } from "./public/access.ts";
 import { closedHealth } from "./public/closed_health.ts";
 import { type Config, config } from "./public/config.ts";
@@ -238,14 +238,14 @@ const plugin: Plugin<PublicGateway> = definePlugin({
   }),
   async setup(scope) {
     const { host, config, needs: { services, settings: { baseDir } } } = scope;
-    const functions = scope.lasting("functions", () => new Set<Authenticate>());
+    const authenticators = scope.lasting("authenticators", () => new OwnAuthenticators(host));
     const hidden = new Set<string>();
     const accessBy = (next: Config) => {
       for (const path of new Set(tokenPaths(next)).difference(hidden)) {
         hidden.add(path);
         scope.contribute(privatePaths, resolve(baseDir, path));
       }
-      return new Access(host, baseDir, next, functions, (): Mount => mount);
+      return new Access(host, baseDir, next, authenticators.functions, (): Mount => mount);
     };
     let access = accessBy(config);
     await access.tokens.ready;
@@ -295,10 +295,7 @@ const plugin: Plugin<PublicGateway> = definePlugin({
       },
       fetch: mount.fetch,
       serve: (handler) => mount.serve(handler),
-      use(authenticate) {
-        functions.add(authenticate);
-        return { [Symbol.dispose]: () => void functions.delete(authenticate) };
-      },
+      use: (authenticate) => authenticators.use(authenticate),
     };
   },
 });

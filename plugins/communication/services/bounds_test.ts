@@ -9,6 +9,7 @@ import { defaultResultLimits, KeyedRequests } from "../../shared/calls/keyed.ts"
 import { CachedClock, Deadlines } from "../../../core/kit/time.ts";
 import { Tracing } from "../../shared/calls/tracing.ts";
 import { cluster, FakeNetwork, server } from "../../../tests/doubles/services.ts";
+import { ReloadGates } from "../../shared/node/reload_gate.ts";
 import { MiddlewareChain } from "./middleware.ts";
 import { type CallError, defineService } from "../../../service.ts";
 import { ServiceServer } from "./server/server.ts";
@@ -60,7 +61,11 @@ Deno.test("ten thousand calls may wait for a server; one more fails at once, and
 Deno.test("the inputs of calls that were given up count until their handlers have finished", async () => {
   const host = new FakeHost();
   const clock = new CachedClock(host);
-  const [deadlines, chain, tracing] = [new Deadlines(host), new MiddlewareChain(), new Tracing()];
+  const [deadlines, chain, tracing] = [
+    new Deadlines(host),
+    new MiddlewareChain(new ReloadGates(host, "requests")),
+    new Tracing(),
+  ];
   const results = defaultResultLimits;
   const limits = () => ({
     maxConcurrentCalls: 1000,

@@ -17,13 +17,24 @@ import {
   CancellableIterator,
   type Middleware,
   type MiddlewareCall,
+  type Owner,
+  setOwner,
   sourceFromHere,
 } from "../../../core/mod.ts";
+import type { ReloadGate, ReloadGates } from "../../shared/node/reload_gate.ts";
 import { isRuntimeService } from "./runtime_services.ts";
 
 /** The registered middleware, in order. */
 export class MiddlewareChain {
+  readonly gates: ReloadGates;
+  /** Depends on the plugins that own a middleware. */
+  readonly gate: ReloadGate;
   #all: readonly Middleware[] = [];
+
+  constructor(gates: ReloadGates) {
+    this.gates = gates;
+    this.gate = gates.create();
+  }
 
   get isEmpty(): boolean {
     return this.#all.length === 0;
@@ -41,7 +52,15 @@ export class MiddlewareChain {
   use(middleware: Middleware): Disposable {
     const own: Middleware = (call, next) => middleware(call, next);
     this.#all = [...this.#all, own];
-    return { [Symbol.dispose]: () => void (this.#all = this.#all.filter((it) => it !== own)) };
+    const ownedBy = ({ id }: Owner): void => this.gate.addOwner(id);
+    return Object.assign({ [Symbol.dispose]: () => this.#remove(own) }, { [setOwner]: ownedBy });
+  }
+
+  /** In a restart, a placeholder keeps reads from taking the paths that have no middleware. */
+  #remove(middleware: Middleware): void {
+    const placeholder: Middleware = (_call, next) => next();
+    this.#all = this.#all.map((it) => it === middleware ? placeholder : it);
+    this.gate.vacate(() => this.#all = this.#all.filter((it) => it !== placeholder));
   }
 
   /**

@@ -1,4 +1,4 @@
-/** What each of the application's services gets, whoever serves it: fencing, `requires` and reloads. */
+/** What each of the application's services gets, whoever serves it: fencing and `requires`. */
 import {
   coordination,
   isSessionType,
@@ -7,7 +7,6 @@ import {
   locks,
   MycnetError,
   type ReadinessProbe,
-  reloadPausing,
   type Scope,
   type ServeOptions,
   type ServiceDefinition,
@@ -19,7 +18,6 @@ import * as rules from "../../../core/node/option_rules.ts";
 import { fencesOf } from "../../shared/calls/fences.ts";
 import { missingPlugin } from "../../shared/node/missing_plugin.ts";
 import { isRuntimeService } from "./runtime_services.ts";
-import { isAwaitedByReload, serviceEnding } from "./server/paused_calls.ts";
 import { type AnyHandler, noMajority, QuorumGuard } from "./server/quorum_guard.ts";
 import type { ServiceNode } from "./service_node.ts";
 import { checkNoAuthorizeHandler } from "../../shared/calls/misplaced_authorize.ts";
@@ -34,41 +32,20 @@ type Serve = (
 /** The dependencies of {@linkcode guardServices}. */
 export const guardNeeds = { locks: live(locks), engines: live(coordination) };
 
-type GuardScope = Pick<Scope<unknown, typeof guardNeeds>, "host" | "needs" | "own">;
+type GuardScope = Pick<Scope<unknown, typeof guardNeeds>, "host" | "needs">;
 
-/** Makes `node.serve` guard the application's services, and a reload wait for their calls. */
+/** Makes `node.serve` guard the application's services. */
 export function guardServices(scope: GuardScope, node: ServiceNode): ServiceNode {
-  const { host, own } = scope;
   const serve = node.serve as Serve;
-  const served = new Map<string, ServiceDefinition>();
-  const hasRunningCalls = (): boolean => {
-    let calls = 0;
-    for (const { service, method, active } of node.statistics()) {
-      const definition = served.get(service);
-      if (definition !== undefined && isAwaitedByReload(definition, method)) calls += active;
-    }
-    return calls > node.metrics("communication").calls_waiting;
-  };
-  own(host.on(reloadPausing, ({ step, waitWhile }) => {
-    if (step === "requests") waitWhile(hasRunningCalls);
-  }));
   const guardedServe = (
     definition: ServiceDefinition,
     handlers: object,
     options: ServeOptions = {},
   ): Registration => {
-    const { name } = definition;
-    if (isRuntimeService(name)) return serve(definition, handlers, options);
     // A session's single owner orders its calls, and its handlers are the runtime's.
-    const serving = isSessionType(definition)
+    return isRuntimeService(definition.name) || isSessionType(definition)
       ? serve(definition, handlers, options)
       : serveGuarded(scope, serve, definition, handlers, options);
-    served.set(name, definition);
-    return onDisposal(serving, async (dispose) => {
-      host.emit(serviceEnding, name);
-      await dispose();
-      if (served.get(name) === definition) served.delete(name);
-    });
   };
   return Object.assign(node, { serve: guardedServe });
 }

@@ -49,6 +49,7 @@ import {
   type Spores,
   textOf,
 } from "../../../core/mod.ts";
+import { ReloadGates } from "../../shared/node/reload_gate.ts";
 import { guardOwner } from "../../shared/node/owner_guard.ts";
 import { relayFound } from "../../shared/network/reachability.ts";
 import { defaultResultLimits, KeyedRequests } from "../../shared/calls/keyed.ts";
@@ -143,7 +144,7 @@ export class ServiceNode implements Services, AsyncDisposable {
 
   readonly #deps: ServiceNodeDependencies;
   readonly #deadlines: Deadlines;
-  readonly #chain = new MiddlewareChain();
+  readonly #chain: MiddlewareChain;
   readonly #memory: ServiceMemory;
   readonly #server: ServiceServer;
   readonly #routing: Routing;
@@ -182,6 +183,7 @@ export class ServiceNode implements Services, AsyncDisposable {
 
   constructor(deps: ServiceNodeDependencies) {
     this.#deps = deps;
+    this.#chain = new MiddlewareChain(new ReloadGates(deps.host, "requests"));
     const { host, peers, policy, balancers, settings, tracing = new Tracing() } = deps;
     const { spores, exchange, identity: { self } } = deps;
     const deadlines = this.#deadlines = new Deadlines(host);
@@ -351,7 +353,8 @@ export class ServiceNode implements Services, AsyncDisposable {
       [Symbol.asyncDispose]: () => left ??= leave(),
     };
     const isBusy = () => this.#server.hasLongCalls(this.drainTimeoutMs / 2, name);
-    return guardOwner(serving, () => isBusy() ? `open calls or streams of "${name}"` : undefined);
+    const holds = () => isBusy() ? `open calls or streams of "${name}"` : undefined;
+    return guardOwner(serving, holds, (plugin) => this.#server.addOwner(name, plugin));
   }
 
   /** True if a restart of this plugin could fail one of the application's calls or streams. */

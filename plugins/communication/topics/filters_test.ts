@@ -1,6 +1,7 @@
 import assert from "node:assert/strict";
 import fc from "fast-check";
 import { Batch, BatchReader } from "./batch.ts";
+import { ReloadGates } from "../../shared/node/reload_gate.ts";
 import { TopicCounters } from "./counters.ts";
 import { FilterTree } from "./filter_tree.ts";
 import { RemoteFilters } from "./remote_filters.ts";
@@ -20,7 +21,8 @@ const viewOf = (...names) => ({
 });
 
 function newTable() {
-  const table = new SubscriptionTable("table", { counters: new TopicCounters() });
+  const gates = new ReloadGates({ emit() {} }, "requests");
+  const table = new SubscriptionTable("table", { counters: new TopicCounters(), gates });
   const add = (filter) => table.add({ definition: { name: filter[0] }, filter });
   return { table, add };
 }

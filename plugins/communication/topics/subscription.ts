@@ -20,7 +20,7 @@ import type { Tracing } from "../../shared/calls/tracing.ts";
 import { type ArrivedValue, Backlog, type BacklogItem } from "./backlog.ts";
 import type { TopicCounters } from "./counters.ts";
 import type { MemoryBudget } from "./memory_budget.ts";
-import type { ReloadGate } from "../../shared/node/reload_gate.ts";
+import type { ReloadGate, ReloadGates } from "../../shared/node/reload_gate.ts";
 
 export const defaultBacklog = 10_000;
 export const maxBacklogBytes = 16 * 1024 * 1024;
@@ -34,7 +34,7 @@ export interface SubscriptionDependencies {
   readonly counters: TopicCounters;
   readonly budget: MemoryBudget;
   readonly tracing: Tracing;
-  readonly gate: ReloadGate;
+  readonly gates: ReloadGates;
 }
 
 /** What a call of user code returns: a promise, which never rejects, if it is asynchronous. */
@@ -47,6 +47,7 @@ export class Subscription {
   subscriber: TopicSubscriber;
   /** True once `subscribe` has resolved. Earlier values were never promised to it. */
   isEstablished = false;
+  readonly gate: ReloadGate;
   readonly #dependencies: SubscriptionDependencies;
   readonly #backlog: Backlog;
   /**
@@ -63,17 +64,13 @@ export class Subscription {
     this.id = id;
     this.subscriber = subscriber;
     this.#dependencies = dependencies;
+    this.gate = dependencies.gates.create();
     this.#backlog = new Backlog(dependencies.budget);
   }
 
   /** True while its handler runs, or values wait for it. */
   get isBusy(): boolean {
     return this.#phase === "busy" || this.#phase === "finishing";
-  }
-
-  /** True while its handler or `onGap` runs. */
-  get isHandling(): boolean {
-    return this.#handlingSinceMs !== undefined;
   }
 
   /** True if its handler has been at one value for too long. */
@@ -95,7 +92,7 @@ export class Subscription {
 
   /** Handles a value now if possible. Call it in a clean context. */
   receive(value: ArrivedValue): void {
-    const mustWait = this.#phase !== "idle" || this.#dependencies.gate.pause !== undefined;
+    const mustWait = this.#phase !== "idle" || this.gate.isHolding;
     if (mustWait) return this.enqueue(value);
     this.#phase = "busy"; // The handler may publish to its own topic.
     const running = this.#handle(value);
@@ -110,6 +107,8 @@ export class Subscription {
     const backlog = this.#backlog;
     const { backlog: maxLength = defaultBacklog } = this.subscriber;
     backlog.push(value);
+    const isFilling = backlog.length > maxLength / 4 || backlog.bytes > maxBacklogBytes / 4;
+    if (isFilling) this.gate.giveWay();
     while (backlog.length > maxLength || backlog.bytes > maxBacklogBytes) this.#dropOldest();
     this.#startDraining();
   }
@@ -150,11 +149,11 @@ export class Subscription {
   }
 
   async #drain(running: Running): Promise<void> {
-    const { host, gate } = this.#dependencies;
+    const { host } = this.#dependencies;
     // Waiting for a turn keeps a handler that publishes to itself from starving the event loop.
     await (running === undefined ? host.barrier() : this.#watch(running));
     for (let handled = 1; this.#phase !== "ended"; handled++) {
-      if (gate.pause !== undefined) await gate.opened();
+      if (this.gate.isHolding) await this.gate.opened();
       const item = this.#backlog.shift();
       if (item === undefined) {
         this.#phase = this.#phase === "finishing" ? "ended" : "idle";
@@ -230,7 +229,7 @@ export class Subscription {
 
   #run(call: () => unknown, span?: Span): Running {
     try {
-      return asPromise(call())?.catch((error) => this.#fail(error, span));
+      return asPromise(this.gate.run(call))?.catch((error) => this.#fail(error, span));
     } catch (error) {
       this.#fail(error, span);
       return undefined;

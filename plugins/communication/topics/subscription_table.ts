@@ -133,11 +133,6 @@ export class SubscriptionTable {
     return this.#all().some((it) => it.isBusy);
   }
 
-  /** True while any handler runs. */
-  get isHandling(): boolean {
-    return this.#all().some((it) => it.isHandling);
-  }
-
   /** See `Subscription.finish`. */
   async finish(): Promise<void> {
     await Promise.all(this.#all().map((it) => it.finish()));

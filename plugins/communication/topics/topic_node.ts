@@ -44,7 +44,7 @@ import {
   topicHash,
   writeRefusal,
 } from "./wire.ts";
-import { ReloadGate } from "../../shared/node/reload_gate.ts";
+import { type ReloadGate, ReloadGates } from "../../shared/node/reload_gate.ts";
 import type { Subscription } from "./subscription.ts";
 
 /** How long a topic stays in the record after its last subscription, in ms. Another may follow. */
@@ -55,7 +55,6 @@ interface LastingState {
   readonly table: SubscriptionTable;
   readonly receiver: Receiver;
   readonly tracing: Tracing;
-  readonly gate: ReloadGate;
   /** The subscriptions that were disposed of while a plugin restarts. They still collect values. */
   readonly orphans: Set<Subscription>;
   /** See `Publisher.unflushedTopics`. It is set when an instance stops. */
@@ -90,16 +89,16 @@ export class TopicNode implements AsyncDisposable {
     this.#state = scope.lasting("subscriptions", (): LastingState => {
       const budget = new MemoryBudget(settings.memoryLimitBytes);
       const tracing = new Tracing();
-      const gate = new ReloadGate(host, "requests", (): boolean => table.isHandling);
+      const gates = new ReloadGates(host, "requests");
       const table = new SubscriptionTable(host.id(), {
         host,
         log,
         counters,
         budget,
         tracing,
-        gate,
+        gates,
       });
-      return { table, receiver: new Receiver(table), tracing, gate, orphans: new Set() };
+      return { table, receiver: new Receiver(table), tracing, orphans: new Set() };
     });
     this.#state.current = this;
     scope.own(this.#state.tracing.follow(scope.needs.tracers));
@@ -224,7 +223,9 @@ export class TopicNode implements AsyncDisposable {
   }
 
   /** Adds a subscription, which outlives reloads. Resolves when the publishers know of it. */
-  async subscribe(subscriber: TopicSubscriber): Promise<Disposable> {
+  async subscribe(
+    subscriber: TopicSubscriber,
+  ): Promise<Disposable & { readonly gate: ReloadGate }> {
     this.#checkRunning();
     this.#checkOwn("subscribe", subscriber.filter);
     const state = this.#state;
@@ -236,7 +237,10 @@ export class TopicNode implements AsyncDisposable {
       state.table.delete(subscription);
       if (state.current !== undefined) state.current.#withdraw(name);
     };
-    return { [Symbol.dispose]: () => endAfterReload(state, subscription, end) };
+    return {
+      gate: subscription.gate,
+      [Symbol.dispose]: () => endAfterReload(state, subscription, end),
+    };
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
@@ -366,14 +370,13 @@ export class TopicNode implements AsyncDisposable {
  * collects values until that is over.
  */
 function endAfterReload(
-  { gate, orphans }: LastingState,
+  { orphans }: LastingState,
   subscription: Subscription,
   end: () => void,
 ): void {
-  if (!gate.pause?.isRestarting) return end();
   subscription.subscriber = { ...subscription.subscriber, handler() {}, onGap() {} };
   orphans.add(subscription);
-  void gate.pause.ended.then(() => {
+  subscription.gate.vacate(() => {
     if (orphans.delete(subscription)) end();
   });
 }
@@ -389,5 +392,6 @@ function takeOrphan(
   if (orphan === undefined) return undefined;
   orphans.delete(orphan);
   orphan.subscriber = subscriber;
+  orphan.gate.isVacant = false;
   return orphan;
 }

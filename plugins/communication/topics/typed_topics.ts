@@ -101,7 +101,8 @@ export class TypedTopics {
     validateOptions("node.subscribe", options, subscribeRules);
     const node = this.#part?.current ?? await this.#load();
     const subscription = await node.subscribe({ ...options, definition, filter, handler });
-    return guardOwner({ [Symbol.asyncDispose]: () => Promise.try(subscription[Symbol.dispose]) });
+    const registration = { [Symbol.asyncDispose]: () => Promise.try(subscription[Symbol.dispose]) };
+    return guardOwner(registration, undefined, subscription.gate.addOwner);
   }
 
   async #publishInTurn(

@@ -31,14 +31,18 @@ export function registerJob(
   const isReloading = (): boolean => handlers.isPaused;
   const job = runCron({ ...setup, isReloading }, name, pattern, options, tracked);
   const holder = contribute(holders, handlers.holder(() => job[Symbol.asyncDispose]()));
-  return guardOwner({
-    name,
-    get next() {
-      return job.next;
+  return guardOwner(
+    {
+      name,
+      get next() {
+        return job.next;
+      },
+      async [Symbol.asyncDispose]() {
+        handlers[Symbol.dispose]();
+        await Promise.all([job[Symbol.asyncDispose](), holder[Symbol.asyncDispose]()]);
+      },
     },
-    async [Symbol.asyncDispose]() {
-      handlers[Symbol.dispose]();
-      await Promise.all([job[Symbol.asyncDispose](), holder[Symbol.asyncDispose]()]);
-    },
-  }, () => handlers.isRunning ? `a run of the cron job "${name}"` : undefined);
+    () => handlers.isRunning ? `a run of the cron job "${name}"` : undefined,
+    handlers.gate.addOwner,
+  );
 }

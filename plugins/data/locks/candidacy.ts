@@ -11,7 +11,7 @@ import {
 import { joinElection } from "../../shared/coordination/elections.ts";
 import { checkName } from "../../shared/coordination/names.ts";
 import { guardOwner } from "../../shared/node/owner_guard.ts";
-import { ReloadGate } from "../../shared/node/reload_gate.ts";
+import { ReloadGates } from "../../shared/node/reload_gate.ts";
 
 /** Implements `Locks.elect`. A drained node may be switched off, so it withdraws. */
 export function standForElection(
@@ -23,11 +23,11 @@ export function standForElection(
   checkName(name);
   if (contender.drains()) return { elected: false, [Symbol.asyncDispose]: () => Promise.resolve() };
   // A term has no end that a reload could wait for.
-  const gate = new ReloadGate(host, "background", () => false);
+  const gate = new ReloadGates(host, "background").create();
   const lead = async (leadership: Leadership): Promise<void> => {
     const { signal } = leadership;
-    if (gate.pause !== undefined) await gate.opened({ signal });
-    if (!signal.aborted) await run(leadership);
+    if (gate.isHolding) await gate.opened({ signal });
+    if (!signal.aborted) await gate.observe(() => run(leadership));
   };
   const candidate = joinElection({ ...contender, host }, name, lead);
   const withdraw = async (): Promise<void> => await candidate[Symbol.asyncDispose]();
@@ -40,13 +40,16 @@ export function standForElection(
       if (mustWait) await raceTimeout(host, timeoutMs, withdrawn, () => {});
     },
   });
-  return guardOwner({
-    get elected() {
-      return candidate.elected;
+  return guardOwner(
+    {
+      get elected() {
+        return candidate.elected;
+      },
+      async [Symbol.asyncDispose]() {
+        await Promise.all([withdraw(), holder[Symbol.asyncDispose]()]);
+      },
     },
-    async [Symbol.asyncDispose]() {
-      using _gate = gate;
-      await Promise.all([withdraw(), holder[Symbol.asyncDispose]()]);
-    },
-  });
+    undefined,
+    gate.addOwner,
+  );
 }

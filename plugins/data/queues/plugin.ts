@@ -5,9 +5,7 @@ import {
   emptyConfig,
   type HandlerLog,
   holders,
-  type Host,
   type JobHandler,
-  parseDuration,
   type Plugin,
   type QueueClient,
   type QueueDefinition,
@@ -30,7 +28,7 @@ import { shards } from "../shards/contract.ts";
 import { outboxReceivers } from "../shards/outbox/receiver.ts";
 import { watchedJobs } from "../shared/watched_jobs.ts";
 import { needs } from "./needs.ts";
-import { RunningHandlers } from "../../shared/node/running_handlers.ts";
+import { type ReloadGate, ReloadGates } from "../../shared/node/reload_gate.ts";
 import type { QueueServer } from "./server.ts";
 
 const serverModule = lazyModule(() => import("./server.ts"));
@@ -74,48 +72,44 @@ const plugin: Plugin<Queues> = definePlugin({
       isBusy: () => connection.isAdding,
     });
     contribute(reloadGuards, { uses: [shards] });
+    const gates = new ReloadGates(host, "background");
     const noteUse = guardOnceUsed(scope, "queues");
     return {
       queue(definition) {
         if (!clients.has(definition)) checkQueue("queue", definition);
         noteUse();
+        gates.noteSentWork();
         return clientOf(definition) as never;
       },
       work(definition, handler, options = {}) {
         checkWork(definition, handler, options);
         noteUse();
-        return startWorker(host, server, definition, handler as never, options);
+        return startWorker(gates.create(), server, definition, handler as never, options);
       },
     };
   },
 });
 export default plugin;
 
-/** Registers a worker, whose new jobs wait while a plugin restarts. */
+/** Registers a worker, which takes no jobs while a plugin that it needs restarts. */
 function startWorker(
-  host: Host,
+  gate: ReloadGate,
   server: DeferredPart<QueueServer>,
   definition: QueueDefinition,
   handler: JobHandler<QueueDefinition, HandlerLog>,
   options: WorkOptions,
 ): ReturnType<Queues["work"]> {
-  const { name, queue: { timeout } } = definition;
-  using failure = new DisposableStack();
-  const handlers = failure.use(new RunningHandlers(host));
-  const tracked = handlers.track(
-    handler,
-    timeout === undefined ? undefined : parseDuration(timeout),
-  );
-  const worker = server.register((it) => it.work(definition, tracked, options));
-  failure.move();
-  // A job that waits for the reload starts when the worker is disposed of, which waits for it.
-  const isBusy = () =>
-    handlers.isPaused ? handlers.isRunning : server.current?.hasRunningJobs(name);
-  return guardOwner({
-    notReady: () => worker.notReady?.(),
-    [Symbol.asyncDispose]() {
-      handlers[Symbol.dispose]();
-      return worker[Symbol.asyncDispose]();
+  const { name } = definition;
+  const observed: typeof handler = (...args) => gate.run(() => handler(...args));
+  const worker = server.register((it) => it.work(definition, observed, options, gate));
+  // A job that has ended may not be reported yet.
+  const isBusy = () => gate.isHolding ? gate.isRunning : server.current?.hasRunningJobs(name);
+  return guardOwner(
+    {
+      notReady: () => worker.notReady?.(),
+      [Symbol.asyncDispose]: () => worker[Symbol.asyncDispose](),
     },
-  }, () => isBusy() ? `running jobs of "${name}"` : undefined);
+    () => isBusy() ? `running jobs of "${name}"` : undefined,
+    gate.addOwner,
+  );
 }

@@ -2,12 +2,17 @@
 import {
   adminRoutes,
   defaultTimeoutMs,
+  type HandlerLog,
   healthSources,
   holders,
+  type JobHandler,
   metricFamilies,
+  type QueueDefinition,
   type Queues,
+  type WorkOptions,
 } from "../../../core/mod.ts";
 import { followKey } from "../../shared/coordination/follow_key.ts";
+import type { ReloadGate } from "../../shared/node/reload_gate.ts";
 import { queuesEnabled } from "../../shared/shards/internal_types.ts";
 import { applicationSources } from "../../shared/views/application_status.ts";
 import { queuesSource } from "./admin/application.ts";
@@ -22,7 +27,14 @@ import { HeldCalls } from "../shards/engines/held_calls.ts";
 import type { QueuesScope } from "./needs.ts";
 
 /** What the rest of the plugin uses of this part. */
-export interface QueueServer extends Pick<Queues, "work"> {
+export interface QueueServer {
+  /** Like `Queues.work`. The worker takes no jobs while the gate holds them. */
+  work(
+    definition: QueueDefinition,
+    handler: JobHandler<QueueDefinition, HandlerLog>,
+    options: WorkOptions,
+    gate: ReloadGate,
+  ): ReturnType<Queues["work"]>;
   /** True while this node runs a job of a queue. */
   hasRunningJobs(queue: string): boolean;
   /** Answers the held requests, and waits for the running jobs. */
@@ -67,10 +79,11 @@ export function startServer(
       await Promise.all(workers.values().map((it) => it.drain(limitMs)));
       workers.clear();
     },
-    work(definition, handler, options = {}) {
+    work(definition, handler, options, gate) {
       const { generation } = needs.identity.self;
       const { suspects } = needs;
-      const dependencies = { connection, suspects, starts, generation, isShortOfMemory };
+      const mustWait = (): boolean => isShortOfMemory() || gate.isHolding;
+      const dependencies = { connection, suspects, starts, generation, mustWait };
       const worker = new Worker(dependencies, definition, handler, options);
       if (draining.aborted) void worker.drain(0);
       else workers.add(worker);

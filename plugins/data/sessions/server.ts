@@ -72,7 +72,7 @@ export function startServer(scope: SessionsScope, hosting: ShardHost): SessionSe
     uses: [outboxReceivers],
   });
   contribute(holders, { holdings: (absence) => absence === "short" ? schemas.holdings : [] });
-  const runningTimers = own(new RunningTimers(host));
+  const runningTimers = new RunningTimers(host);
   for (const holder of runningTimers.holders) contribute(holders, holder);
   contribute(healthSources, () => schemas.health());
   contribute(healthSources, () => hosting.health());

@@ -24,7 +24,7 @@ import type { NodeParts } from "./run/task.ts";
 import { applicationSources } from "../../shared/views/application_status.ts";
 import { TimeSlicer } from "../../shared/node/time_slicer.ts";
 import { workflowsSource } from "./admin/application.ts";
-import { ReloadGate } from "../../shared/node/reload_gate.ts";
+import { ReloadGates } from "../../shared/node/reload_gate.ts";
 
 /** Starts the part. */
 export function startServer(
@@ -47,7 +47,7 @@ export function startServer(
     slicer: new TimeSlicer(host),
     commitTokens: new Set(),
     attempts: new ChurnSet(),
-    gate: own(new ReloadGate(host, "background", () => parts.attempts.size > parts.gate.waiting)),
+    gate: new ReloadGates(host, "background").create(),
     isDraining: false,
   };
   const hosting = new WorkflowHost({ ...needs, parts, held: own(new HeldCalls(host)) });

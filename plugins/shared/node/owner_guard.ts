@@ -15,10 +15,12 @@ import {
  * owned in a region's callback, it ends with that callback's term.
  * @param registration an object literal, which is copied.
  * @param holds see {@linkcode ReloadGuard.holds}.
+ * @param onOwner is called with the id of the owner's plugin.
  */
 export function guardOwner<R extends Partial<Disposable & AsyncDisposable>>(
   registration: R,
   holds: () => string | undefined = () => undefined,
+  onOwner?: (plugin: string) => void,
 ): R {
   const key = Symbol.asyncDispose in registration ? Symbol.asyncDispose : Symbol.dispose;
   let isDisposed = false;
@@ -47,6 +49,7 @@ export function guardOwner<R extends Partial<Disposable & AsyncDisposable>>(
     }
     term?.registrations.add(inTerm);
     guard = owner.guard({ holds });
+    onOwner?.(owner.id);
   }
   const copy = Object.defineProperties({}, Object.getOwnPropertyDescriptors(registration));
   return Object.assign(copy as R, { [key]: dispose, [setOwner]: ownedBy });

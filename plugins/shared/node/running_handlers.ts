@@ -1,27 +1,29 @@
 /** The part of a registration's background handlers in a stop and a reload. */
 import type { Holder, Host } from "../../../core/mod.ts";
-import { ReloadGate } from "./reload_gate.ts";
+import { type ReloadGate, ReloadGates } from "./reload_gate.ts";
 
 /** How long an aborted handler has to return, and its plugin to record the outcome, in ms. */
 const abortedHandlerMs = 6000;
 
 /** Counts the running handlers of one registration, and keeps new ones waiting during a reload. */
 export class RunningHandlers implements Disposable {
-  readonly #gate: ReloadGate;
+  readonly gate: ReloadGate;
   #count = 0;
+  #waiting = 0;
+  #isDisposed = false;
 
-  constructor(host: Pick<Host, "after" | "on">) {
-    this.#gate = new ReloadGate(host, "background", () => this.isRunning);
+  constructor(host: Pick<Host, "after" | "emit">) {
+    this.gate = new ReloadGates(host, "background").create();
   }
 
   /** True while new handlers wait for a reload. */
   get isPaused(): boolean {
-    return this.#gate.pause !== undefined;
+    return !this.#isDisposed && this.gate.isHolding;
   }
 
   /** True while a tracked handler runs. */
   get isRunning(): boolean {
-    return this.#count > this.#gate.waiting;
+    return this.#count > this.#waiting;
   }
 
   /** True while a tracked handler runs, or waits for a reload. */
@@ -37,8 +39,12 @@ export class RunningHandlers implements Disposable {
     return async (...args): Promise<Awaited<R>> => {
       this.#count++;
       try {
-        if (this.isPaused) await this.#gate.opened({ leftMs: timeoutMs });
-        return await handler(...args);
+        if (this.isPaused) {
+          this.#waiting++;
+          await this.gate.opened({ leftMs: timeoutMs });
+          this.#waiting--;
+        }
+        return await this.gate.run(() => handler(...args));
       } finally {
         this.#count--;
       }
@@ -66,6 +72,7 @@ export class RunningHandlers implements Disposable {
 
   /** Starts the waiting handlers. Call it before the registration ends, which waits for them. */
   [Symbol.dispose](): void {
-    this.#gate[Symbol.dispose]();
+    this.#isDisposed = true;
+    this.gate.release();
   }
 }

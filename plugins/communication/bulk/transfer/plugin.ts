@@ -46,7 +46,11 @@ import { decodeHead, encodeHead, maxNameBytes } from "./wire.ts";
 import { register } from "../../../shared/collections/registration.ts";
 import { checkWellFormed } from "../../../shared/encoding/well_formed.ts";
 import { pauseInStops } from "../../../shared/node/pausable.ts";
-import { ReloadGate } from "../../../shared/node/reload_gate.ts";
+import {
+  pluginRestarting,
+  type ReloadGate,
+  ReloadGates,
+} from "../../../shared/node/reload_gate.ts";
 
 const config = z.strictObject({
   idleTimeout: duration("30s", { minMs: 10, maxMs: 3_600_000 })
@@ -116,7 +120,7 @@ export class NodeBulk implements Bulk, Disposable {
   readonly #stop = new AbortController();
   readonly #finder: LinkFinder;
   readonly #registration: Disposable;
-  readonly #gate: ReloadGate;
+  readonly #gates: ReloadGates;
   /** The transfers that wait at the gate. */
   readonly #waiting = new Set<IncomingBulk>();
   #ticker: Disposable | undefined;
@@ -132,7 +136,7 @@ export class NodeBulk implements Bulk, Disposable {
     this.#host = host;
     this.#config = config;
     this.#finder = new LinkFinder(peers, this.#stop.signal);
-    this.#gate = new ReloadGate(host, "background", () => !this.#runningNames.every(isRuntimeName));
+    this.#gates = new ReloadGates(host, "background");
     const newQuota = () => new FairShareQuota(() => 2 * config().maxTransfers);
     this.#application = { sending: newQuota(), receiving: newQuota() };
     this.#runtime = { sending: newQuota(), receiving: newQuota() };
@@ -215,9 +219,13 @@ export class NodeBulk implements Bulk, Disposable {
         `a handler for "${name}" transfers is already registered`,
       );
     }
-    const handling = register(this.#handlers, name, handler);
-    const isBusy = () => this.#runningNames.includes(name);
-    return guardOwner(handling, () => isBusy() ? `transfers of "${name}"` : undefined);
+    const holds = () => this.#runningNames.includes(name) ? `transfers of "${name}"` : undefined;
+    if (isRuntimeName(name)) return guardOwner(register(this.#handlers, name, handler), holds);
+    const gate = this.#gates.add(name);
+    const handling = new DisposableStack();
+    handling.use(register(this.#handlers, name, (it) => gate.run(() => handler(it))));
+    handling.defer(() => this.#gates.delete(name));
+    return guardOwner({ [Symbol.dispose]: () => handling.dispose() }, holds, gate.addOwner);
   }
 
   /** The default limit of `pause`, in ms. */
@@ -262,7 +270,6 @@ export class NodeBulk implements Bulk, Disposable {
   [Symbol.dispose](): void {
     this.#stop.abort(new MycnetError("closed", "this node is stopping or reloading"));
     this.#registration[Symbol.dispose]();
-    this.#gate[Symbol.dispose]();
     for (const transfer of [...this.#outgoing, ...this.#incoming]) transfer.stop();
     this.#ticker?.[Symbol.dispose]();
     this.#ticker = undefined;
@@ -278,8 +285,8 @@ export class NodeBulk implements Bulk, Disposable {
       exchange.reset("shutting_down", "the receiving node is stopping or reloading");
       return undefined;
     }
-    const mustWait = this.#gate.pause !== undefined && !isRuntimeName(route);
-    const handler = mustWait ? this.#afterReload(route) : this.#handlers.get(route);
+    const gate = this.#gates.get(route);
+    const handler = gate?.isClosed ? this.#afterReload(route, gate) : this.#handlers.get(route);
     const from = exchange.link.peer.id;
     const head = upload ? decodeHead(body) : undefined;
     const { receiving } = this.#quotasFor(route);
@@ -317,12 +324,13 @@ export class NodeBulk implements Bulk, Disposable {
   }
 
   /** Returns a handler that waits for a plugin to restart, since the name may be that plugin's. */
-  #afterReload(name: string): BulkHandler {
+  #afterReload(name: string, gate: ReloadGate): BulkHandler {
     return async (transfer) => {
       this.#waiting.add(transfer);
-      await this.#gate.opened({ leftMs: this.#config().idleTimeout, signal: transfer.signal });
+      await gate.opened({ leftMs: this.#config().idleTimeout, signal: transfer.signal });
       this.#waiting.delete(transfer);
       transfer.signal.throwIfAborted();
+      if (gate.isMissingPlugin) throw pluginRestarting(`the transfer "${name}"`);
       const handler = this.#handlers.get(name);
       if (handler === undefined) throw unhandled(name);
       await handler(transfer);

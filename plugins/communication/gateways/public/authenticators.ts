@@ -19,7 +19,7 @@ import type { Config } from "./config.ts";
 import { jwtClients } from "./credentials.ts";
 
 /** The timeout for authentication, in ms. */
-const authenticationMs = 5000;
+export const authenticationMs = 5000;
 
 /** A client, and the method that authenticated it. */
 export interface Authentication {

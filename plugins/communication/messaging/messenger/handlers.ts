@@ -11,7 +11,7 @@
  * handlers are done or half of the time has passed, so that every handler that starts has time to
  * finish.
  *
- * While a user's plugin restarts, the application's messages wait: guaranteed ones in their channels,
+ * While a user's plugin restarts, the messages that need it wait: guaranteed ones in their channels,
  * and the others here. Their handler is looked up afterwards, since it may be that plugin's.
  */
 import { type MessageFields, messageTypeName, type ResolvedType } from "@mycnet/protocols/frame";
@@ -24,6 +24,7 @@ import {
   type Host,
   type IncomingExchange,
   type IncomingHandlers,
+  isInHandler,
   type MessageContext,
   type MessageVerdict,
   MycnetError,
@@ -45,7 +46,12 @@ import { holdRequest } from "./held_request.ts";
 import { Invocation, type InvocationSetup, stopping } from "./invocation.ts";
 import { runKeyed } from "./keyed_request.ts";
 import { isRuntimeMessage } from "../../../shared/network/runtime_traffic.ts";
-import { ReloadGate } from "../../../shared/node/reload_gate.ts";
+import {
+  isInRestart,
+  pluginRestarting,
+  type ReloadGate,
+  ReloadGates,
+} from "../../../shared/node/reload_gate.ts";
 
 /**
  * A message takes one slot of the quota per this many bytes, because a small compressed frame can
@@ -78,6 +84,7 @@ export class Handlers implements Disposable {
   /** Requests whose handler failed with an error that has no known code. */
   failedRequests = 0;
   readonly #peers: Peers;
+  readonly #self: string | undefined;
   readonly #host: Pick<Host, "now">;
   readonly #types = new Map<number, TypeHandlers>();
   readonly #invocations = new IntrusiveSet<Invocation>();
@@ -91,7 +98,11 @@ export class Handlers implements Disposable {
    */
   readonly #handled = new HandlerQuota();
   readonly #held = new HeldMessages();
-  readonly #gate: ReloadGate;
+  readonly #gates: ReloadGates;
+  /** Counts the requests of this node that a reload waits for, and that so pass their gate. */
+  readonly #passes = new WeakMap<ReloadGate, number>();
+  /** The closed gates that have turned a guaranteed message away. */
+  readonly #retried = new Set<ReloadGate>();
   /** The invocations that wait at the gate. */
   readonly #waiting = new Set<MessageContext>();
   #disposed = false;
@@ -101,12 +112,14 @@ export class Handlers implements Disposable {
   constructor(
     peers: Peers,
     delivery: Delivery,
-    host: Pick<Host, "now" | "log" | "after" | "on">,
+    host: Pick<Host, "now" | "log" | "after" | "emit">,
     deadlines: Deadlines,
     tracing: Tracing,
     keyed: KeyedRequests,
     longestMs: () => number,
+    self: string | undefined,
   ) {
+    this.#self = self;
     this.#peers = peers;
     this.#host = host;
     this.#keyed = keyed;
@@ -122,29 +135,35 @@ export class Handlers implements Disposable {
       lost: () => void this.lost++,
       failedRequest: () => void this.failedRequests++,
     };
-    const isBusy = (): boolean => !this.runningNames.every(isRuntimeMessage);
-    this.#gate = new ReloadGate(host, "requests", isBusy, () => delivery.retryUnhandled());
+    this.#gates = new ReloadGates(host, "requests");
     this.#receiving = delivery.receive((message) => this.#acknowledged(message));
   }
 
   /** Registers the handler of a type and route. @throws `duplicate_handler`. */
-  handle({ type, route }: ResolvedType, handler: NamedHandler): Disposable {
+  handle(
+    { type, route }: ResolvedType,
+    handler: NamedHandler,
+  ): Disposable & { readonly gate: ReloadGate | undefined } {
     const name = messageTypeName(type, route);
     const key = route ?? "";
     if (this.#types.get(type)?.byRoute.has(key)) {
       throw new MycnetError("duplicate_handler", `a handler for "${name}" is already registered`);
     }
     const handlers = this.#types.get(type) ?? this.#register(type);
-    handlers.byRoute.set(key, { name, handler });
+    const gate = isRuntimeMessage(name) ? undefined : this.#gates.add(name);
+    handlers.byRoute.set(key, { name, handler: gate ? observed(gate, handler) : handler });
     this.#delivery.retryUnhandled();
     let registered = true;
     return {
+      gate,
       [Symbol.dispose]: () => {
         if (!registered) return;
         registered = false;
         handlers.byRoute.delete(key);
-        if (this.#gate.pause === undefined) this.#unregisterIfUnused(type);
-        else void this.#gate.pause.ended.then(() => this.#unregisterIfUnused(type));
+        this.#gates.delete(name);
+        const { pause } = this.#gates.reloads;
+        if (pause === undefined) this.#unregisterIfUnused(type);
+        else void pause.ended.then(() => this.#unregisterIfUnused(type));
       },
     };
   }
@@ -156,20 +175,55 @@ export class Handlers implements Disposable {
     handlers.registration[Symbol.dispose]();
   }
 
-  /** True if a message must wait for a plugin to restart. */
-  #mustWait(type: number, route: string | undefined): boolean {
-    return this.#gate.pause !== undefined && !isRuntimeMessage(messageTypeName(type, route));
+  /** Notes a request that this node sends, since a reload may be waiting for its sender. */
+  noteRequest({ type, route }: ResolvedType, to: string): void {
+    const { pause } = this.#gates.reloads;
+    if (pause === undefined) return;
+    this.#gates.noteSentWork();
+    const isAwaited = pause.phase === "restarting" ? isInRestart() : isInHandler();
+    const gate = this.#closedGate(type, route);
+    if (gate === undefined || to !== this.#self || !isAwaited) return;
+    this.#passes.set(gate, (this.#passes.get(gate) ?? 0) + 1);
+  }
+
+  /** Returns the gate at which a message must wait for a plugin to restart, if any. */
+  #closedGate(type: number, route: string | undefined): ReloadGate | undefined {
+    if (this.#gates.reloads.pause === undefined) return undefined;
+    const gate = this.#gates.get(messageTypeName(type, route));
+    return gate?.isClosed ? gate : undefined;
+  }
+
+  #takePass(gate: ReloadGate): boolean {
+    const passes = this.#passes.get(gate) ?? 0;
+    if (passes > 0) this.#passes.set(gate, passes - 1);
+    return passes > 0;
+  }
+
+  /** Has the guaranteed messages that wait for a gate delivered again when it opens. */
+  async #retryWhenOpen(gate: ReloadGate): Promise<void> {
+    if (this.#retried.has(gate)) return;
+    this.#retried.add(gate);
+    await gate.opened();
+    if (gate.isMissingPlugin) await this.#gates.reloads.pause?.ended;
+    this.#retried.delete(gate);
+    if (!this.#disposed) this.#delivery.retryUnhandled();
   }
 
   /** Returns a handler that waits for the reload, and then calls the one that is registered. */
-  #afterReload(type: number, route: string | undefined, isRequest: boolean): HandlerEntry {
+  #afterReload(
+    gate: ReloadGate,
+    type: number,
+    route: string | undefined,
+    isRequest: boolean,
+  ): HandlerEntry {
     const name = messageTypeName(type, route);
     const handler: NamedHandler = async (bytes, context) => {
       const { timeLeftMs = Infinity, signal } = context;
       this.#waiting.add(context);
-      await this.#gate.opened({ leftMs: timeLeftMs, signal });
+      await gate.opened({ leftMs: timeLeftMs, signal });
       this.#waiting.delete(context);
       if (signal.aborted) return;
+      if (isRequest && gate.isMissingPlugin) throw pluginRestarting(`"${name}"`);
       const known = this.#types.get(type)?.byRoute.get(route ?? "");
       if (known !== undefined) return await known.handler(bytes, context);
       if (!isRequest) return void this.dropped++;
@@ -213,21 +267,26 @@ export class Handlers implements Disposable {
     this.#disposed = true;
     this.#receiving[Symbol.dispose]();
     for (const invocation of this.#invocations) invocation.stop();
-    this.#gate[Symbol.dispose]();
     for (const { registration } of this.#types.values()) registration[Symbol.dispose]();
     this.#types.clear();
   }
 
   #register(type: number): TypeHandlers {
     const byRoute = new Map<string, HandlerEntry>();
-    const find = ({ route }: MessageFields, isRequest: boolean): HandlerEntry | undefined =>
-      this.#mustWait(type, route)
-        ? this.#afterReload(type, route, isRequest)
-        : byRoute.get(route ?? "");
+    const find = (
+      { route }: MessageFields,
+      isRequest: boolean,
+      link: PeerLink,
+    ): HandlerEntry | undefined => {
+      const gate = this.#closedGate(type, route);
+      if (gate === undefined) return byRoute.get(route ?? "");
+      const mayPass = isRequest && link.peer.id === this.#self && this.#takePass(gate);
+      return mayPass ? byRoute.get(route ?? "") : this.#afterReload(gate, type, route, isRequest);
+    };
     const registration = this.#peers.handle(type, {
-      message: (link, fields, body) => this.#message(find(fields, false), link, fields, body),
+      message: (link, fields, body) => this.#message(find(fields, false, link), link, fields, body),
       request: (exchange, fields, body, upload) => {
-        const known = find(fields, true);
+        const known = find(fields, true, exchange.link);
         if (this.#begins === "nothing" && !isRaft(known)) {
           return void exchange.reset("shutting_down", stopping);
         }
@@ -298,10 +357,13 @@ export class Handlers implements Disposable {
     const { type, fields, from, level, body } = message;
     if (this.#begins === "nothing") return "busy";
     if (this.#begins === "unkept" && level === "guaranteed") return "busy";
-    const mustWait = this.#mustWait(type, fields.route);
-    if (mustWait && level === "guaranteed") return "busy";
-    const known = mustWait
-      ? this.#afterReload(type, fields.route, false)
+    const gate = this.#closedGate(type, fields.route);
+    if (gate !== undefined && level === "guaranteed") {
+      void this.#retryWhenOpen(gate);
+      return "busy";
+    }
+    const known = gate !== undefined
+      ? this.#afterReload(gate, type, fields.route, false)
       : this.#types.get(type)?.byRoute.get(fields.route ?? "");
     if (known === undefined) {
       this.dropped++;
@@ -316,7 +378,7 @@ export class Handlers implements Disposable {
     invocation.run(known.handler, ownedBytes(body));
     if (!invocation.over) this.#keep(invocation);
     // The sender of a fenced message waits for the check, which follows the reload.
-    if (mustWait && fields.fencingEpoch !== undefined) {
+    if (gate !== undefined && fields.fencingEpoch !== undefined) {
       return invocation.finished().catch(throwIfFenced);
     }
     if (level === "high") return highVerdict(invocation);
@@ -392,6 +454,11 @@ export class Handlers implements Disposable {
     this.#keep(invocation);
     return handlers;
   }
+}
+
+/** Returns a handler that a gate observes. */
+function observed(gate: ReloadGate, handler: NamedHandler): NamedHandler {
+  return (bytes, context) => gate.run(() => handler(bytes, context));
 }
 
 /** Returns what the sender of a `high` message learns, once its invocation has started. */

@@ -155,6 +155,7 @@ export class NodeMessenger implements ByteSender, Disposable {
     keyed: KeyedRequests = new KeyedRequests(host),
     times: () => HandlingTimes = () => defaultTimes,
     knownServers?: KnownServers,
+    self?: string,
   ) {
     this.#knownServers = knownServers;
     this.#times = times;
@@ -174,6 +175,7 @@ export class NodeMessenger implements ByteSender, Disposable {
       tracing,
       keyed,
       longestMs,
+      self,
     );
   }
 
@@ -230,6 +232,7 @@ export class NodeMessenger implements ByteSender, Disposable {
       checkRelation(options);
       if (options.idempotencyKey !== undefined) checkIdempotencyKey(options.idempotencyKey);
       this.#finder.check(options.signal);
+      this.#handlers.noteRequest(resolved, node);
       const link = this.#peers.link(node, "spread");
       return link === undefined || link.full
         ? this.#askLater(node, resolved, name, copyOf(bytes), timeoutMs, options)
@@ -338,9 +341,13 @@ export class NodeMessenger implements ByteSender, Disposable {
   }
 
   handle(name: string, handler: NamedHandler): Disposable {
-    const handling = this.#handlers.handle(this.#resolve(name), handler);
+    const { gate, ...handling } = this.#handlers.handle(this.#resolve(name), handler);
     const isBusy = () => isApplicationMessage(name) && this.#handlers.runningNames.includes(name);
-    return guardOwner(handling, () => isBusy() ? `running handlers of "${name}"` : undefined);
+    return guardOwner(
+      handling,
+      () => isBusy() ? `running handlers of "${name}"` : undefined,
+      gate?.addOwner,
+    );
   }
 
   pause(limitMs: number = this.drainTimeoutMs): Promise<void> {

@@ -80,7 +80,16 @@ const plugin: Plugin<Messenger> = definePlugin({
       new KnownServers(scope.host, identity.self, memberships, sporeTables),
     );
     const node = scope.own(
-      new NodeMessenger(scope.host, peers, delivery, tracing, keyed, () => scope.config, servers),
+      new NodeMessenger(
+        scope.host,
+        peers,
+        delivery,
+        tracing,
+        keyed,
+        () => scope.config,
+        servers,
+        identity.self.id,
+      ),
     );
     const counts = scope.lasting("counts", () => ({ messages_invalid: 0 }));
     scope.contribute(metricsSources, {

@@ -23,7 +23,6 @@ import {
 } from "../../../../core/mod.ts";
 import { yieldToEventLoop } from "../../../shared/network/input_budget.ts";
 import type { ServedCall } from "./served_call.ts";
-import { PausedCalls } from "./paused_calls.ts";
 
 /** No further handler starts once the handlers of one turn have run for this long. */
 const sliceMs = 4;
@@ -65,7 +64,6 @@ export class Backlog implements Disposable {
   readonly #deps: BacklogDependencies;
   readonly #queue = new WorkQueue<WaitingCall>();
   readonly #lag: Lag;
-  readonly #paused: PausedCalls;
   #working = false;
   #unseen = 1;
   #stride = 1;
@@ -85,11 +83,10 @@ export class Backlog implements Disposable {
   constructor(deps: BacklogDependencies) {
     this.#deps = deps;
     this.#lag = new Lag(deps.host);
-    this.#paused = new PausedCalls(deps.host, (call, body) => this.#enqueue(call, body));
   }
 
   get size(): number {
-    return this.#queue.size + this.#paused.size;
+    return this.#queue.size;
   }
 
   /**
@@ -97,7 +94,6 @@ export class Backlog implements Disposable {
    * up.
    */
   admits(call: ServedCall): boolean {
-    if (this.#paused.mustWait(call)) return false;
     if (this.#turnMs === undefined) this.#turn();
     if (this.#lateMs > 0) {
       call.arrivedBefore(this.#lateMs);
@@ -132,11 +128,6 @@ export class Backlog implements Disposable {
 
   /** Queues a call. @param body Valid only until this method returns. */
   add(call: ServedCall, body: Uint8Array): void {
-    if (this.#paused.mustWait(call)) this.#paused.add(call, body);
-    else this.#enqueue(call, body);
-  }
-
-  #enqueue(call: ServedCall, body: Uint8Array): void {
     const { clock, deadlines } = this.#deps;
     const limitMs = this.#waitLimitMs(call);
     const waiting: WaitingCall = {
@@ -167,7 +158,6 @@ export class Backlog implements Disposable {
 
   [Symbol.dispose](): void {
     this.#lag[Symbol.dispose]();
-    this.#paused[Symbol.dispose]();
   }
 
   /** Returns how much longer a call may wait. */

@@ -3,108 +3,128 @@
  * middleware, which may need that plugin too. The server's call limit bounds them.
  */
 import {
-  anySignal,
   controlMethod,
   defaultTimeoutMs,
-  type Host,
   isSessionType,
   isTable,
   isTableMethod,
   ownedBytes,
-  reloadPausing,
+  restartMark,
   type ServiceDefinition,
-  type Topic,
-  topic,
 } from "../../../../core/mod.ts";
-import { ReloadGate } from "../../../shared/node/reload_gate.ts";
+import {
+  pluginRestarting,
+  type ReloadGate,
+  type ReloadGates,
+} from "../../../shared/node/reload_gate.ts";
 import { isFromGateway } from "../authorization/call_check.ts";
+import { isLongPollOf } from "../long_polls.ts";
+import type { MiddlewareChain } from "../middleware.ts";
 import { isRuntimeService } from "../runtime_services.ts";
 import type { ServedCall } from "./served_call.ts";
 import { isEndless } from "./served_method.ts";
 
-/** How long calls that other handlers make still start, so that those can finish, in ms. */
-const nestedMs = 1000;
+/** @param gate learns which plugins the call gets. */
+type Start = (call: ServedCall, body: Uint8Array, gate?: ReloadGate) => void;
 
-/** Emitted with its name when a service is disposed of. Its drain waits for its calls. */
-export const serviceEnding: Topic<string> = topic("mycnet.service_ending");
+/** The gates of one served service. */
+export class PausedCalls {
+  readonly #gates: ReloadGates;
+  readonly #chain: MiddlewareChain;
+  readonly #start: Start;
+  readonly #self: string;
+  readonly #byMethod = new Map<string, ReloadGate>();
+  /** Holds what all methods depend on. */
+  readonly #shared: ReloadGate;
+  /** The running calls that a reload waits for. */
+  readonly #running = new Map<ServedCall, ReloadGate>();
+  #isLeaving = false;
 
-/**
- * True if the application's handler answers a method, and ends by itself. Tables and workflows are
- * answered by the runtime, so a plugin's `setup` can use them while all nodes reload.
- */
-export function isAwaitedByReload(service: ServiceDefinition, method: string): boolean {
-  const definition = service.methods[method];
-  return hasOwnHandler(service, method) && !isEndless({ service, definition });
+  /** @param self the id of this node. */
+  constructor(chain: MiddlewareChain, self: string, start: Start) {
+    this.#gates = chain.gates;
+    this.#chain = chain;
+    this.#self = self;
+    this.#start = start;
+    this.#shared = chain.gates.create(chain.gate);
+  }
+
+  /** Notes the plugin that owns the service. */
+  addOwner(plugin: string): void {
+    this.#shared.addOwner(plugin);
+  }
+
+  /** Starts a call, now or after the pause. @param body Valid only until this method returns. */
+  begin(call: ServedCall, body: Uint8Array): void {
+    if (!this.#gates.reloads.hasUserPlugins || !this.#runsApplicationCode(call)) {
+      return this.#start(call, body);
+    }
+    const gate = this.#gateOf(call);
+    if (!gate.isClosed || this.#isAwaitedByReload(call)) this.#run(gate, call, body);
+    else void this.#runWhenOpen(gate, call, ownedBytes(body));
+  }
+
+  /** Notes that a call's handler has finished. */
+  released(call: ServedCall): void {
+    if (this.#running.size === 0) return;
+    this.#running.get(call)?.leave();
+    this.#running.delete(call);
+  }
+
+  /** Ends all waits, because the service drains. The callers of its next instance try again. */
+  leave(): void {
+    this.#isLeaving = true;
+    for (const gate of this.#byMethod.values()) gate.release();
+  }
+
+  async #runWhenOpen(gate: ReloadGate, call: ServedCall, body: Uint8Array): Promise<void> {
+    const { service, name, streaming } = call.method;
+    const released = new AbortController();
+    call.waiting = { [Symbol.dispose]: () => released.abort() };
+    // The caller of a stream does not send its timeout.
+    const isAssumed = streaming && gate.isMissingPlugin;
+    const leftMs = Math.min(call.deadline(), isAssumed ? defaultTimeoutMs : Infinity);
+    if (!this.#isLeaving) await gate.opened({ leftMs, signal: released.signal });
+    if (call.over) return;
+    if (!gate.isMissingPlugin) return this.#run(gate, call, body);
+    const { code, message } = pluginRestarting(`${service.name}/${name}`);
+    call.fail({ code, message, mayHaveRun: false });
+  }
+
+  #run(gate: ReloadGate, call: ServedCall, body: Uint8Array): void {
+    const { method } = call;
+    if (!isEndless(method) && !isLongPollOf(method.service, method.name)) {
+      gate.enter();
+      this.#running.set(call, gate);
+    }
+    this.#start(call, body, gate);
+  }
+
+  /** A session type has one gate, which keeps the calls of a session in order. */
+  #gateOf({ method: { isSession, name } }: ServedCall): ReloadGate {
+    const create = (): ReloadGate => this.#gates.create(this.#shared);
+    return this.#byMethod.getOrInsertComputed(isSession ? "" : name, create);
+  }
+
+  /** True for a call that a finishing handler or a restarting plugin has made. */
+  #isAwaitedByReload({ depth, sessions, caller }: ServedCall): boolean {
+    if (this.#gates.reloads.pause?.phase !== "restarting") return depth > 0;
+    // Such a call passes no middleware of the plugin, as at the node's start.
+    const isTrusted = caller.id === this.#self || caller.type === "sclerotia";
+    return isTrusted && (sessions?.includes(restartMark) ?? false);
+  }
+
+  #runsApplicationCode(call: ServedCall): boolean {
+    const { service, name, isSession } = call.method;
+    if (isSession && name === controlMethod) return false;
+    return hasOwnHandler(service, name) || this.#chain.wraps(service.name) || isFromGateway(call);
+  }
 }
 
+/** True if the application answers a method. The runtime answers those of tables and workflows. */
 function hasOwnHandler(service: ServiceDefinition, method: string): boolean {
   if (isRuntimeService(service.name)) return false;
   if (!isSessionType(service)) return true;
-  if (method === controlMethod || "workflowMethods" in service) return false;
+  if ("workflowMethods" in service) return false;
   return !isTable(service) || !isTableMethod(method);
-}
-
-/** The waiting calls of one server. */
-export class PausedCalls implements Disposable {
-  readonly gate: ReloadGate;
-  /** The number of waiting calls whose method {@linkcode isAwaitedByReload}. */
-  size = 0;
-  readonly #host: Host;
-  readonly #begin: (call: ServedCall, body: Uint8Array) => void;
-  readonly #owned = new DisposableStack();
-  /** By service. It aborts if the service ends during the pause. */
-  readonly #endings = new Map<string, AbortController>();
-  #closedMs = 0;
-
-  constructor(host: Host, begin: (call: ServedCall, body: Uint8Array) => void) {
-    this.#host = host;
-    this.#begin = begin;
-    const gate = new ReloadGate(host, "requests", () => false, () => this.#endings.clear());
-    this.gate = this.#owned.use(gate);
-    this.#owned.use(host.on(reloadPausing, () => this.#closedMs = host.now()));
-    this.#owned.use(host.on(serviceEnding, (name) => {
-      if (gate.pause !== undefined) this.#endingOf(name).abort();
-    }));
-  }
-
-  /** True if a call that arrives now has to wait. */
-  mustWait(call: ServedCall): boolean {
-    const { pause } = this.gate;
-    if (pause === undefined) return false;
-    const { service, name } = call.method;
-    if (this.#endings.get(service.name)?.signal.aborted) return false;
-    if (!hasOwnHandler(service, name)) return isFromGateway(call) && name !== controlMethod;
-    if (pause.isRestarting || this.#host.now() - this.#closedMs >= nestedMs) return true;
-    return call.depth === 0;
-  }
-
-  /** Starts a call after the pause. @param body Valid only until this method returns. */
-  add(call: ServedCall, body: Uint8Array): void {
-    const { service, name } = call.method;
-    const bytes = ownedBytes(body);
-    const count = isAwaitedByReload(service, name) ? 1 : 0;
-    const released = new AbortController();
-    const signal = anySignal(released.signal, this.#endingOf(service.name).signal);
-    const leave = (): void => {
-      if (released.signal.aborted) return;
-      this.size -= count;
-      released.abort();
-    };
-    this.size += count;
-    call.waiting = { [Symbol.dispose]: leave };
-    // The caller of a stream does not send its timeout.
-    const leftMs = Math.min(call.deadline(), call.method.streaming ? defaultTimeoutMs : Infinity);
-    void this.gate.opened({ leftMs, signal }).then(() => {
-      leave();
-      if (!call.over) this.#begin(call, bytes);
-    });
-  }
-
-  [Symbol.dispose](): void {
-    this.#owned.dispose();
-  }
-
-  #endingOf(service: string): AbortController {
-    return this.#endings.getOrInsertComputed(service, () => new AbortController());
-  }
 }

@@ -63,6 +63,8 @@ import type { CallerVersions } from "../sessions/direct_get.ts";
 import { type MemoryGuard, memoryRemedy } from "./memory_guard.ts";
 import { MethodMeter } from "./meter.ts";
 import type { MiddlewareChain } from "../middleware.ts";
+import { PausedCalls } from "./paused_calls.ts";
+import type { ReloadGate } from "../../../shared/node/reload_gate.ts";
 import { ServedCall } from "./served_call.ts";
 import { isEndless, type ServedMethod } from "./served_method.ts";
 import { decodeSessionCall, isSessionCall } from "../sessions/session_wire.ts";
@@ -126,8 +128,14 @@ class Service {
   leaving = false;
   /** False until its check has passed once. */
   ready: boolean;
+  readonly paused: PausedCalls;
 
-  constructor(definition: ServiceDefinition, { allow, rate, check }: ServeOptions) {
+  constructor(
+    definition: ServiceDefinition,
+    { allow, rate, check }: ServeOptions,
+    paused: PausedCalls,
+  ) {
+    this.paused = paused;
     this.ready = check === undefined;
     this.definition = definition;
     this.allow = allow;
@@ -363,7 +371,12 @@ export class ServiceServer implements ServedCallOwner<ServedCall>, MessageHandle
       throw new MycnetError("invalid_argument", message);
     }
     checkNoAuthorizeHandler(definition, handlers);
-    const service = new Service(definition, options);
+    const paused = new PausedCalls(
+      this.chain,
+      this.#self,
+      (call, body, gate) => this.#start(call, body, gate),
+    );
+    const service = new Service(definition, options, paused);
     const authorize = options.authorize ?? undefined;
     const routes = Object.entries(definition.methods).map(([method, declared]): Route => {
       const handler = handlers[method];
@@ -395,6 +408,11 @@ export class ServiceServer implements ServedCallOwner<ServedCall>, MessageHandle
     for (const route of routes) this.#routes.set(`${name}/${route.name}`, route);
   }
 
+  /** Notes the plugin that owns a service. */
+  addOwner(name: string, plugin: string): void {
+    this.#services.get(name)?.paused.addOwner(plugin);
+  }
+
   /** Admits calls to a service whose check has passed for the first time. */
   markReady(name: string): void {
     const service = this.#services.get(name);
@@ -409,6 +427,7 @@ export class ServiceServer implements ServedCallOwner<ServedCall>, MessageHandle
     const service = this.#services.get(name);
     if (service === undefined) return;
     service.leaving = true;
+    service.paused.leave();
     for (const call of service.calls) call.leave();
     const hasCalls = () => this.#services.values().some((it) => it.leaving && it.calls.size > 0);
     if (drainMs > 0 && hasCalls()) await this.waitWhile(hasCalls, drainMs);
@@ -610,7 +629,12 @@ export class ServiceServer implements ServedCallOwner<ServedCall>, MessageHandle
   }
 
   #begin(call: ServedCall, body: Uint8Array): void {
-    inCleanContext(() => this.#serve(call, body));
+    (call.method as Route).owner.paused.begin(call, body);
+  }
+
+  #start(call: ServedCall, body: Uint8Array, gate: ReloadGate | undefined): void {
+    const serve = (): void => this.#serve(call, body);
+    inCleanContext(gate === undefined ? serve : () => gate.observe(serve));
   }
 
   #serve(call: ServedCall, body: Uint8Array): void {
@@ -643,6 +667,7 @@ export class ServiceServer implements ServedCallOwner<ServedCall>, MessageHandle
       else this.counts.served++;
     }
     owner.calls.delete(call);
+    owner.paused.released(call);
     if (this.#draining.size > 0) { for (const wake of this.#draining) wake(); }
   }
 

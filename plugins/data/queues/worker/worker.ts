@@ -42,7 +42,7 @@ const maxNamedJobs = 10;
 const requestMs = 10_000;
 /** How long a stopping worker tries to report its last outcomes, in ms. It outlasts a failover. */
 const reportMs = 3000;
-/** How often a worker that is short of memory checks whether it has recovered, in ms. */
+/** How often a worker that takes no jobs checks whether it may again, in ms. */
 const recoveryCheckMs = 250;
 const retries = { initial: 50, cap: 1000, least: 0.5 };
 const released: Outcome = { kind: "released" };
@@ -58,7 +58,8 @@ export interface WorkerDependencies {
   readonly starts: JobStarts;
   /** That of this node's process. */
   readonly generation: number;
-  readonly isShortOfMemory: () => boolean;
+  /** True while the node is short of memory, or a plugin that the handler needs restarts. */
+  readonly mustWait: () => boolean;
 }
 
 /** One `node.work`. */
@@ -77,9 +78,9 @@ export class Worker {
   readonly #suspects: WorkerSuspects;
   readonly #starts: JobStarts;
   readonly #lease: Lease;
-  readonly #isShortOfMemory: () => boolean;
-  /** True from a shortage of memory until the worker has seen its end. */
-  #awaitsMemory = false;
+  readonly #mustWait: () => boolean;
+  /** True from the start of a wait until the worker has seen its end. */
+  #isWaiting = false;
   /** The number of the latest request that was answered. */
   #answered = 0;
   #concurrency: number;
@@ -92,7 +93,7 @@ export class Worker {
 
   /** Its arguments must have passed `checkWork`. */
   constructor(
-    { connection, suspects, starts, generation, isShortOfMemory }: WorkerDependencies,
+    { connection, suspects, starts, generation, mustWait }: WorkerDependencies,
     definition: QueueDefinition,
     handler: RunOwner["handler"],
     options: WorkOptions,
@@ -117,7 +118,7 @@ export class Worker {
     this.#concurrency = options.concurrency ?? 1;
     this.#suspects = new WorkerSuspects(suspects, () => this.#sendSoon());
     this.#starts = starts;
-    this.#isShortOfMemory = isShortOfMemory;
+    this.#mustWait = mustWait;
     this.#lease = new Lease(host, {
       isNeeded: () => this.#runs.size > 0,
       stalled: (lateMs) => this.#reportBlock(lateMs),
@@ -218,7 +219,7 @@ export class Worker {
         bytes += sizeOf(outcome);
       }
     }
-    const concurrency = this.#hasMemory()
+    const concurrency = this.#takesJobs()
       ? this.#concurrency
       : Math.min(this.#concurrency, holding.length);
     this.#suspects.prepare(holding.length < concurrency);
@@ -244,19 +245,19 @@ export class Worker {
     };
   }
 
-  /** Returns false while the node is short of memory. The worker asks for jobs again afterwards. */
-  #hasMemory(): boolean {
-    if (!this.#awaitsMemory && this.#isShortOfMemory()) void this.#awaitMemory();
-    return !this.#awaitsMemory;
+  /** Returns false while it must wait. The worker asks for jobs again afterwards. */
+  #takesJobs(): boolean {
+    if (!this.#isWaiting && this.#mustWait()) void this.#waitToResume();
+    return !this.#isWaiting;
   }
 
-  async #awaitMemory(): Promise<void> {
+  async #waitToResume(): Promise<void> {
     const { signal } = this.#stopped;
-    this.#awaitsMemory = true;
+    this.#isWaiting = true;
     do {
       await this.#owner.host.sleep(recoveryCheckMs, signal).catch(() => {});
-    } while (!signal.aborted && this.#isShortOfMemory());
-    this.#awaitsMemory = false;
+    } while (!signal.aborted && this.#mustWait());
+    this.#isWaiting = false;
     this.#hasNews = true;
     this.#sendSoon();
   }
@@ -324,7 +325,7 @@ export class Worker {
         remedy,
       }, name);
     }
-    const isWanted = !isLate && this.#concurrency > 0 && this.#hasMemory();
+    const isWanted = !isLate && this.#concurrency > 0 && this.#takesJobs();
     const accepted = isWanted ? jobs.flatMap((it) => this.#accept(it, request) ?? []) : [];
     for (const run of accepted) runs.set(run.job.token, run);
     // The next request hands the others back.

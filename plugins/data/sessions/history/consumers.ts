@@ -48,17 +48,21 @@ export function registerConsumer(
   });
   const withdraw = async (): Promise<void> => await candidacy?.[Symbol.asyncDispose]();
   const holder = contribute(holders, handlers.holder(withdraw));
-  return guardOwner({
-    async [Symbol.asyncDispose]() {
-      const withdrawn = withdraw();
-      handlers[Symbol.dispose]();
-      await Promise.all([
-        withdrawn,
-        standing[Symbol.asyncDispose](),
-        holder[Symbol.asyncDispose](),
-      ]);
+  return guardOwner(
+    {
+      async [Symbol.asyncDispose]() {
+        const withdrawn = withdraw();
+        handlers[Symbol.dispose]();
+        await Promise.all([
+          withdrawn,
+          standing[Symbol.asyncDispose](),
+          holder[Symbol.asyncDispose](),
+        ]);
+      },
     },
-  }, () => handlers.isRunning ? `a running batch of the consumer "${given.name}"` : undefined);
+    () => handlers.isRunning ? `a running batch of the consumer "${given.name}"` : undefined,
+    handlers.gate.addOwner,
+  );
 }
 
 /** Checks the arguments of `follow`. @throws `invalid_argument`. */

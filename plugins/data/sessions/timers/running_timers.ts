@@ -1,9 +1,9 @@
 /** The part of session timers in a stop. A timer that loses its shard midway would run again. */
 import { type Holder, type Host, raceTimeout } from "../../../../core/mod.ts";
-import { ReloadGate } from "../../../shared/node/reload_gate.ts";
+import { type ReloadGate, ReloadGates } from "../../../shared/node/reload_gate.ts";
 
 /** The timers that run on this node, of all types. */
-export class RunningTimers implements Disposable {
+export class RunningTimers {
   readonly #gate: ReloadGate;
   readonly #host: Host;
   #count = 0;
@@ -31,16 +31,12 @@ export class RunningTimers implements Disposable {
 
   constructor(host: Host) {
     this.#host = host;
-    this.#gate = new ReloadGate(host, "background", () => this.#count > 0);
+    this.#gate = new ReloadGates(host, "background").create();
   }
 
   /** True while due timers wait for a plugin to restart. */
   get isPaused(): boolean {
-    return this.#gate.pause !== undefined;
-  }
-
-  [Symbol.dispose](): void {
-    this.#gate[Symbol.dispose]();
+    return this.#gate.isHolding;
   }
 
   /** True once due timers are left to their shard's next primary. */
@@ -56,7 +52,7 @@ export class RunningTimers implements Disposable {
     };
     this.#count++;
     try {
-      return await fire();
+      return await this.#gate.run(fire);
     } finally {
       Promise.try(committed).then(end, end);
     }

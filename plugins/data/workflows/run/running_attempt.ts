@@ -75,11 +75,13 @@ export class RunningAttempt {
     task.abort = abort;
     task.interrupt = () => this.#interrupt();
     const { gate } = this.#owner.workflow.parts;
-    if (gate.pause !== undefined) await gate.opened({ signal: this.signal });
+    if (gate.isHolding) await gate.opened({ signal: this.signal });
     using _timer = this.#startTimer();
-    const returned = task.spec.kind === "step"
-      ? runStep(task, context)
-      : runTransaction(this.#owner, task, context);
+    const returned = gate.run(() =>
+      task.spec.kind === "step"
+        ? runStep(task, context)
+        : runTransaction(this.#owner, task, context)
+    );
     returned.then((end) => {
       this.#ended.resolve(this.#isInterrupted ? asAborted(task, end) : end);
     }, abort);
