@@ -21,7 +21,12 @@ import {
   setOwner,
   sourceFromHere,
 } from "../../../core/mod.ts";
-import type { ReloadGate, ReloadGates } from "../../shared/node/reload_gate.ts";
+import {
+  isInRestart,
+  pluginRestarting,
+  type ReloadGate,
+  type ReloadGates,
+} from "../../shared/node/reload_gate.ts";
 import { isRuntimeService } from "./runtime_services.ts";
 
 /** The registered middleware, in order. */
@@ -56,9 +61,15 @@ export class MiddlewareChain {
     return Object.assign({ [Symbol.dispose]: () => this.#remove(own) }, { [setOwner]: ownedBy });
   }
 
-  /** In a restart, a placeholder keeps reads from taking the paths that have no middleware. */
+  /**
+   * In a restart, a placeholder keeps reads from taking the paths that have no middleware. It
+   * refuses a call that passed its gate earlier, and was delayed, as by `authorize`.
+   */
   #remove(middleware: Middleware): void {
-    const placeholder: Middleware = (_call, next) => next();
+    const placeholder: Middleware = ({ side, service, method }, next) => {
+      const wouldSkip = side === "server" && this.gate.isMissingPlugin && !isInRestart();
+      return wouldSkip ? Promise.reject(pluginRestarting(`${service}/${method}`)) : next();
+    };
     this.#all = this.#all.map((it) => it === middleware ? placeholder : it);
     this.gate.vacate(() => this.#all = this.#all.filter((it) => it !== placeholder));
   }

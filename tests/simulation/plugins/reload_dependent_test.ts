@@ -167,3 +167,45 @@ for (const owner of ["program", "plugin"]) {
     assert.deepEqual(await underLoad(sim, reload, submit), ["ok"]);
   });
 }
+
+scenario("the setups of two full nodes with middleware can call each other", once, async (sim) => {
+  const start = (id: string, served: typeof shop, called: typeof shop) => {
+    const setup: Setup = async ({ needs, own, config, host }) => {
+      await host.sleep(50);
+      if (config.revision > 0) await needs.services.client(called).price(1);
+      own(needs.services.use((_call, next) => next()));
+    };
+    return startServer(sim, setup, (node) => node.serve(served, { price() {} }), { id });
+  };
+  const servers = [await start("a", shop, stock), await start("b", stock, shop)];
+  await sim.run(3000);
+  const sinceMs = sim.now;
+  await sim.track("reloads", Promise.all(servers.map((it) => it.reload())));
+  assert.ok(sim.now - sinceMs < 1000);
+});
+
+scenario("a call that is authorized late does not skip the middleware", once, async (sim) => {
+  let runs = 0;
+  const setup: Setup = async ({ needs, own, host }) => {
+    await host.sleep(2000);
+    own(needs.services.use(({ side }, next) => {
+      if (side === "server") throw new MycnetError("permission_denied", "locked");
+      return next();
+    }));
+  };
+  const gateway = { listen: false, services: ["shop"], anonymous: ["shop"] };
+  const { node, reload } = await startServer(sim, setup, (node) => {
+    node.serve(shop, { price: () => void runs++ }, {
+      authorize: () => sleep(1500).then(() => true),
+    });
+  }, { plugins: { "public-gateway": gateway } });
+  await sim.run(3000);
+  const submit = () => {
+    const headers = { host: "localhost", "content-type": "application/json" };
+    const url = "http://localhost/api/services/shop/price";
+    const request = new Request(url, { method: "POST", body: "1", headers });
+    return Promise.resolve(node.get(publicGateway).fetch(request));
+  };
+  await underLoad(sim, reload, submit, 300);
+  assert.equal(runs, 0);
+});
