@@ -92,7 +92,7 @@ export class Subscription {
 
   /** Handles a value now if possible. Call it in a clean context. */
   receive(value: ArrivedValue): void {
-    const mustWait = this.#phase !== "idle" || this.gate.isHolding;
+    const mustWait = this.#phase !== "idle" || this.gate.isHolding || this.gate.isVacant;
     if (mustWait) return this.enqueue(value);
     this.#phase = "busy"; // The handler may publish to its own topic.
     const running = this.#handle(value);
@@ -154,6 +154,8 @@ export class Subscription {
     await (running === undefined ? host.barrier() : this.#watch(running));
     for (let handled = 1; this.#phase !== "ended"; handled++) {
       if (this.gate.isHolding) await this.gate.opened();
+      // Without a handler the values would be lost, so they wait for as long as the restart takes.
+      if (this.gate.isVacant) await this.#dependencies.gates.reloads.pause?.ended;
       const item = this.#backlog.shift();
       if (item === undefined) {
         this.#phase = this.#phase === "finishing" ? "ended" : "idle";

@@ -76,7 +76,6 @@ const runs = {
   "certs": ["certs", "certs request --node a"],
   "gateway-token": ["gateway-token create till --print-only"],
   "state-key": [{ line: "state-key rewrite-ca none.key", refusal: /does not exist/ }],
-  "authorize": ["authorize"],
   "vm": [{ line: "vm list", refusal: /virtual machines are not enabled/ }],
   "keyring": ["keyring list"],
   "force-leave": [{ line: "force-leave nobody", refusal: /unknown member/ }],

@@ -11,10 +11,11 @@ import {
   type Scope,
   services,
   sessions,
+  topics,
 } from "../../../plugin.ts";
 import { simulatedNode, type Simulation } from "../../../simulation.ts";
 
-const needs = { services, messenger, queues, sessions, gateway: maybe(publicGateway) };
+const needs = { services, messenger, queues, sessions, topics, gateway: maybe(publicGateway) };
 export type Setup = (scope: Scope<{ revision: number }, typeof needs>) => unknown;
 
 export const once = { seeds: 1, runs: 1, stopNodes: false } as const;
