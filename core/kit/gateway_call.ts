@@ -50,6 +50,7 @@ export function clientOf(
   // Without a prototype, a claim named by a user's input is not found by accident.
   const claims: Record<string, string> = Object.create(null);
   const typedClaims: Record<string, unknown> = Object.create(null);
+  const otherNames: string[] = [];
   for (const [key, text] of Object.entries(metadata)) {
     if (!key.startsWith(claimPrefix)) continue;
     const name = key.slice(claimPrefix.length);
@@ -57,9 +58,14 @@ export function clientOf(
     const value = isText ? text : decodeClaim(text);
     typedClaims[name] = value;
     if (typeof value === "string" || typeof value === "number") claims[name] = text;
-    else if (value !== null) refuseAsText(claims, name, value);
+    else if (value !== null) otherNames.push(name);
   }
-  return { name: metadata.client, claims, typedClaims };
+  const client = { name: metadata.client, claims, typedClaims };
+  if (otherNames.length === 0) return client;
+  // `JSON.stringify` would read every claim as text.
+  const json = { ...client, claims: { ...claims } };
+  for (const name of otherNames) refuseAsText(claims, name, typedClaims[name]);
+  return Object.defineProperty(client, "toJSON", { value: () => json });
 }
 
 /** Returns the value other than a string that `JSON.stringify` has written, or else the text. */

@@ -41,3 +41,11 @@ Deno.test("a claim with toJSON arrives as its JSON value", () => {
   assert.deepEqual({ ...client.typedClaims }, { date: date.toJSON(), id: "42" });
   assert.equal(client.claims.date, date.toJSON());
 });
+
+Deno.test("a client with a boolean claim can be written as JSON, as for an audit log", () => {
+  assert.deepEqual(JSON.parse(JSON.stringify(received({ admin: false, level: 9 }))), {
+    name: "ada",
+    claims: { level: "9" },
+    typedClaims: { admin: false, level: 9 },
+  });
+});
