@@ -120,7 +120,10 @@ export interface IndexRange<Value = IndexValue> {
   readonly lte?: Value | undefined;
 }
 
-/** The key of the values in {@linkcode AnyOf}. All copies of the runtime in a process share it. */
+/**
+ * The key of the values in {@linkcode AnyOf}. All copies of the runtime in a process share it.
+ * @internal
+ */
 export const anyOfKey: unique symbol = Symbol.for("mycnet.any_of");
 
 /** A condition that matches any of several values. Create it with `anyOf`. */

@@ -28,7 +28,7 @@ const maxRestartMs = 10_000;
 export class NodeReloads implements Reloads {
   hasUserPlugins = false;
   pause: Pause | undefined;
-  readonly busy = new Set<BusyGate>();
+  readonly busy: Set<BusyGate> = new Set();
   readonly #host: Host;
   #isDraining = false;
 
@@ -97,7 +97,7 @@ class Pause implements ReloadPause, Disposable {
   holds: ReloadPause["holds"] = "untried";
   readonly plugins: ReadonlySet<string>;
   readonly capabilities: ReadonlySet<string>;
-  readonly listeners = new Set<() => void>();
+  readonly listeners: Set<() => void> = new Set();
   readonly #ended = Promise.withResolvers<void>();
   readonly ended: Promise<void> = this.#ended.promise;
   readonly #host: Host;
