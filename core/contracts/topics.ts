@@ -33,7 +33,10 @@ export interface TopicContext<Name extends string = string> {
 export type TopicGap =
   /** The handler was too slow, and the oldest values of its backlog were dropped. */
   | { readonly reason: "backlog"; readonly dropped: number }
-  /** Values of this topic from one node may not have arrived, as after a broken link. */
+  /**
+   * Values of this topic from one node may not have arrived, as after a broken link. If this node
+   * was cut off from all others, they may be from any, and `from` is the last one that it lost.
+   */
   | { readonly reason: "link"; readonly from: string }
   /** A value from one node does not match this subscription's schema, as during a deploy. */
   | { readonly reason: "schema"; readonly from: string };

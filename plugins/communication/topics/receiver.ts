@@ -1,12 +1,14 @@
 /**
  * The receiving end of feeds: passes values to subscriptions, and detects gaps.
  *
- * A publisher reports the values that it drops or cannot confirm. It cannot know of two other losses,
+ * A publisher reports the values that it drops or cannot confirm. It cannot know of these other losses,
  * which this end infers:
  *
  * - Its filters lacked a subscription whose `subscribe` had already resolved. That subscription is
  *   _late_, and gets a gap when the publisher confirms the filters.
  * - It has crashed or is cut off. Its link or its record then ends, and it has not closed its feed.
+ * - This node was cut off from all others. A publisher may have come and gone meanwhile, and its
+ *   next process has replaced the record that said so. topic_node.ts reports that one.
  */
 import { inCleanContext, type TopicFilter, type TopicSubject } from "../../../core/mod.ts";
 import { ArrivedValue } from "./backlog.ts";

@@ -47,6 +47,8 @@ export class Subscription {
   subscriber: TopicSubscriber;
   /** True once `subscribe` has resolved. Earlier values were never promised to it. */
   isEstablished = false;
+  /** The number of calls of {@linkcode noteGap}. */
+  linkGaps = 0;
   readonly gate: ReloadGate;
   readonly #dependencies: SubscriptionDependencies;
   readonly #backlog: Backlog;
@@ -120,6 +122,7 @@ export class Subscription {
 
   /** Reports that values of a publisher may be missing, after those that have arrived. */
   noteGap(from: string): void {
+    this.linkGaps++;
     this.#backlog.pushGap(from);
     this.#startDraining();
   }

@@ -59,6 +59,8 @@ interface LastingState {
   readonly orphans: Set<Subscription>;
   /** See `Publisher.unflushedTopics`. It is set when an instance stops. */
   unflushedTopics?: readonly string[];
+  /** Set while this node is cut off from all full nodes and workers: the last one that it lost. */
+  lastLost?: string | undefined;
   /** The instance that is running. */
   current?: TopicNode | undefined;
 }
@@ -138,16 +140,43 @@ export class TopicNode implements AsyncDisposable {
       this.#publisher.reapplyPolicy();
       for (const node of receiver.handlePolicyChange()) this.#notifier.notify(node);
     }));
-    owned.use(host.on(peerUp, ({ id }) => this.#notifier.linked(id)));
+    owned.use(host.on(peerUp, ({ id, type }) => {
+      this.#notifier.linked(id);
+      if (type !== "hyphae") void this.#endIsolation();
+    }));
     owned.use(host.on(peerDown, ({ peer, left, stillRuns }) => {
       if (left) return this.#directory.forget(peer.id, peer.generation);
       if (!stillRuns) receiver.reportBreak(peer.id);
+      if (!stillRuns && peer.type !== "hyphae") this.#noteLoss(peer.id);
       this.#notifier.notify(peer.id);
     }));
     // A publisher whose link was closed for being idle can fail too.
     owned.use(host.on(memberEvent, ({ type, member }) => {
-      if (type === "failed") receiver.reportBreak(member.id);
+      if (type !== "failed") return;
+      receiver.reportBreak(member.id);
+      this.#noteLoss(member.id);
     }));
+  }
+
+  /** Notes an isolation if no full node or worker is left to pass on the publishers' records. */
+  #noteLoss(node: string): void {
+    const isLinked = this.#scope.needs.peers.links().some((it) => it.peer.type !== "hyphae");
+    if (!isLinked) this.#state.lastLost = node;
+  }
+
+  /** Reports a gap to each subscription that gets none from the publishers that still run. */
+  async #endIsolation(): Promise<void> {
+    const { lastLost, table } = this.#state;
+    this.#state.lastLost = undefined;
+    if (lastLost === undefined || table.topics().length === 0) return;
+    const topics = new Set(table.topics().map(topicHash));
+    const established = [...table.ofTopics(topics)].filter((it) => it.isEstablished);
+    const gapsBefore = new Map(established.map((it) => [it, it.linkGaps]));
+    await this.#directory.synchronize();
+    if (this.#state.current === this) await this.#notifier.notifyAll(topics);
+    for (const [subscription, gaps] of gapsBefore) {
+      if (subscription.linkGaps === gaps) subscription.noteGap(lastLost);
+    }
   }
 
   /** A stop sends the values that handlers and the program have published. */

@@ -51,3 +51,19 @@ scenario("a script that exits right after its publish leaves a gap", once, async
   await sim.until(() => all.every((it) => it.values + it.gaps > 0), 10_000);
   assert.doesNotMatch(hub.health().reasons.join(), /publisher/);
 });
+
+scenario("a subscriber that was cut off during a deploy gets a gap", once, async (sim) => {
+  await start(sim, "hub");
+  const publisher = await machine(sim, "publisher", worker);
+  const seen = await count(await start(sim, "cache", worker));
+  await sim.run(3000);
+  sim.partition(["cache"], ["hub", "publisher"]);
+  await sim.run(5000);
+  await publisher.value.publish(blob, any, noise(1));
+  await publisher.stop();
+  await publisher.start();
+  await sim.run(20_000);
+  assert.deepEqual(seen, { values: 0, gaps: 0 });
+  sim.heal();
+  await sim.until(() => seen.gaps > 0, 60_000);
+});
