@@ -366,6 +366,7 @@ export {
   unknownServiceRemedy,
 } from "./kit/failure.ts";
 export { fairShare, FairShareQuota } from "./kit/fair_share_quota.ts";
+export { type ContextVariable, contextVariable } from "./kit/context_variable.ts";
 export { withFencing } from "./kit/fenced_handler.ts";
 export { FileWatch } from "./kit/file_watch.ts";
 export { clientMetadata, clientOf, type GatewayTerms } from "./kit/gateway_call.ts";

@@ -59,7 +59,10 @@ export interface Candidacy extends AsyncDisposable {
 }
 
 /** The fencing options of an incoming call or message, if it has any. */
-export type FenceFields = { readonly [K in keyof Fence]: Fence[K] | undefined };
+export type FenceFields = { readonly [K in keyof Fence]: Fence[K] | undefined } & {
+  /** True for a message without a reply. Its sender may have released the lock since. */
+  readonly isOneWay?: boolean;
+};
 
 /** The node that takes part in a lock, an election or a cron job. */
 export interface Contender {

@@ -71,7 +71,9 @@ export interface SendOptions {
    * handler throws that code synchronously; `undelivered` if it was not acknowledged, though it may
    * have been handled. Other handler errors go to the receiver's log.
    * - `guaranteed`: resolves once stored on the local disk (`plugins.delivery`, `node.stateDir`),
-   * and is retried until handled, across restarts of both nodes. At most 1 MiB.
+   * and is retried until handled, across restarts of both nodes. At most 1 MiB. On an ephemeral
+   * node it resolves only once handled, except in a guaranteed message's handler, and rejects with
+   * `mayHaveRun` after 30 s or at the stop.
    *
    * `high` and `guaranteed` messages are delivered in order for each level, priority and receiver.
    * Guaranteed messages are handled one at a time. One whose handler fails is retried with backoff
@@ -79,14 +81,14 @@ export interface SendOptions {
    * handler blocks other names for at most 5 s. After that, order holds within each name.
    *
    * The receiver dead-letters a guaranteed message, unblocking the queue, at once on a validation
-   * error, `invalid_argument` or a stale fencing token, and otherwise after 20 attempts
+   * error, `invalid_argument`, a refusal or a stale fencing token, and otherwise after 20 attempts
    * (`plugins.delivery.attempts`). A timeout counts, and an outage such as `unavailable` does not.
    * `mycnet outbox` lists and retries dead letters.
    * Those that lacked a handler are retried automatically when one is registered.
    */
   readonly reliability?: ReliabilityLevel;
   /**
-   * The message's time to live: `"30s"` or milliseconds. After it, the message is not handled: a
+   * The message's time to live, above 0: `"30s"` or milliseconds. After it, it is not handled: a
    * guaranteed one is counted as expired, and a send that is still pending rejects with
    * `deadline_exceeded`. Default: the sender dead-letters a guaranteed message that is not
    * delivered within 7 days (`plugins.delivery.maxAge`). Downtime of this node counts as at most
@@ -311,7 +313,7 @@ export interface ArrivedMessage {
  * The outcome of dispatching a received message.
  * - `taken`: the handler was called (`high`) or has finished (`guaranteed`).
  * - `unhandled`: its name has no handler. `busy`: too many messages are being handled.
- * - `refused`: the sender is permanently not allowed to send it.
+ * - `refused`: the policy does not allow the sender to send it.
  * - `invalid` (`high` only): the schema or the handler rejected it synchronously and permanently.
  * - `stale` (`high` only): its fencing token is stale.
  * - A promise: settles with the handler's outcome (`guaranteed`), or with the check of the fencing
@@ -329,9 +331,10 @@ export type MessageVerdict =
 /**
  * Why a message was dead-lettered. `invalid`: its schema or handler rejected it permanently.
  * `failed`: too many attempts failed. `unhandled`: it has no handler yet, and is retried when one
- * is registered. `expired`: it waited too long for its receiver.
+ * is registered. `expired`: it waited too long for its receiver. `refused`: the receiver's policy
+ * does not allow it.
  */
-export type DeadReason = "invalid" | "failed" | "unhandled" | "expired";
+export type DeadReason = "invalid" | "failed" | "unhandled" | "expired" | "refused";
 
 /** A guaranteed message that was dead-lettered. */
 export interface DeadLetter {

@@ -458,6 +458,7 @@ class Reader implements AsyncIterableIterator<ReceivedMessage> {
     const message = { type: "message", name, bytes, from, priority, redelivered } as const;
     if (timeLeftMs !== undefined) this.#expiries.set(message, this.#host.now() + timeLeftMs);
     if (reliability === "best-effort") return this.#queue.push(message);
+    if ("isReadByLoop" in context) context.isReadByLoop = true;
     const handling = { ...Promise.withResolvers<void>(), context };
     if (this.#queue.keep(message)) this.#unread.set(message, handling);
     else handling.reject(gone());

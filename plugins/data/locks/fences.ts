@@ -5,9 +5,13 @@
  * actions. Calls and messages therefore carry the lock's epoch, with its table as their affinity.
  * The receiver remembers each affinity's highest epoch and rejects lower ones. It verifies a new
  * epoch with the cluster, because it may have forgotten a higher one and a sender can invent one.
+ *
+ * A caller awaits its answer, so it still holds the lock then. A one-way message often arrives
+ * after its sender has released the lock, and is stale only if the lock has had a later holder.
  */
 import { isLockTable } from "@mycnet/protocols/coordination/commands";
 import { CallError, type Coordination, type FenceFields } from "../../../core/mod.ts";
+import type { SeenEpochs } from "./seen_epochs.ts";
 
 /** The maximum number of remembered affinities. The least recently updated is evicted. */
 const maxAffinities = 10_000;
@@ -16,10 +20,12 @@ const maxAffinities = 10_000;
 export class Fences {
   readonly #engine: () => Coordination | undefined;
   readonly #highest = new Map<string, number>();
+  readonly #seen: SeenEpochs;
 
   /** @param engine returns the coordination engine, if the node has one. */
-  constructor(engine: () => Coordination | undefined) {
+  constructor(engine: () => Coordination | undefined, seen: SeenEpochs) {
     this.#engine = engine;
+    this.#seen = seen;
   }
 
   /**
@@ -27,22 +33,31 @@ export class Fences {
    * @returns a promise if the work must wait for the check.
    * @throws `lease_lost`, also through the promise, if the lock has had a later holder.
    */
-  admit({ affinity = "", fencingEpoch: epoch }: FenceFields): Promise<void> | undefined {
+  admit(fields: FenceFields): Promise<void> | undefined {
+    const { affinity = "", fencingEpoch: epoch, isOneWay = false } = fields;
     if (epoch === undefined) return undefined;
     const highest = this.#highest.get(affinity);
     if (highest !== undefined && epoch < highest) throw tooOld(affinity);
     const engine = this.#engine();
     const isNew = epoch !== highest && isLockTable(affinity);
-    if (engine !== undefined && isNew) return this.#ask(engine, affinity, epoch);
+    if (engine !== undefined && isNew) return this.#ask(engine, affinity, epoch, isOneWay);
     this.#remember(affinity, epoch);
     return undefined;
   }
 
-  async #ask(engine: Coordination, affinity: string, epoch: number): Promise<void> {
-    const { entries: [holder] } = await engine.read(affinity, { limit: 1 });
-    if (holder?.created !== epoch) throw tooOld(affinity);
+  async #ask(
+    engine: Coordination,
+    affinity: string,
+    epoch: number,
+    isOneWay: boolean,
+  ): Promise<void> {
+    const { entries: [holder], revision } = await engine.read(affinity, { limit: 1 });
+    const isLatest = holder === undefined
+      ? isOneWay && epoch <= revision && epoch >= (this.#seen.highest(affinity) ?? Infinity)
+      : holder.created === epoch;
     const highest = this.#highest.get(affinity) ?? 0;
-    if (epoch < highest) throw tooOld(affinity);
+    if (!isLatest || epoch < highest) throw tooOld(affinity);
+    if (epoch > highest) this.#seen.record(affinity, epoch);
     this.#remember(affinity, epoch);
   }
 

@@ -2,6 +2,7 @@ import assert from "node:assert/strict";
 import { fakeHost } from "../../../tests/doubles/kernel.ts";
 import { FakeGroup } from "../../../tests/doubles/coordination.ts";
 import { Fences } from "./fences.ts";
+import { SeenEpochs } from "./seen_epochs.ts";
 import { withFencing } from "../../../core/kit/fenced_handler.ts";
 import { takeLock } from "../../shared/coordination/locks.ts";
 
@@ -14,7 +15,7 @@ function cluster() {
   /** A receiver that has just started, and has seen nothing yet. */
   const receiver = () => {
     const engine = group.node("receiver");
-    const fences = new Fences(() => engine);
+    const fences = new Fences(() => engine, new SeenEpochs(() => undefined, { say() {} }));
     return withFencing(fences, (sum: number, _context) => void done.push(sum));
   };
   return { take, done, receiver };

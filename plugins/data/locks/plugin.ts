@@ -1,31 +1,35 @@
 /** The `mycnet.locks` plugin: locks, leader elections and the check of fencing tokens. */
 import {
   coordination,
+  databases,
   definePlugin,
   emptyConfig,
   live,
   type Locks,
   locks,
   type Plugin,
+  RateLimitedLogger,
   tableUsed,
   validateOptions,
 } from "../../../core/mod.ts";
 import * as rules from "../../../core/node/option_rules.ts";
 import { takeLock } from "../../shared/coordination/locks.ts";
 import { Fences } from "./fences.ts";
+import { SeenEpochs } from "./seen_epochs.ts";
 import { guardOnceUsed } from "../../shared/node/owner_guard.ts";
 import { standForElection } from "./candidacy.ts";
 
-/** Its only dependency is weak, so the tokens that it has seen outlive every reload. */
+/** Its dependencies are weak, so the tokens that it has seen outlive every reload. */
 const plugin: Plugin<Locks> = definePlugin({
   name: "mycnet.locks",
   summary: "Locks, leader elections and fencing tokens, on any coordination plugin.",
   provides: locks,
-  needs: { engines: live(coordination) },
+  needs: { engines: live(coordination), disks: live(databases) },
   config: emptyConfig,
   setup(scope): Locks {
     const { host, needs } = scope;
-    const fences = new Fences(() => [...needs.engines][0]);
+    const seen = scope.own(new SeenEpochs(() => [...needs.disks][0], new RateLimitedLogger(host)));
+    const fences = new Fences(() => [...needs.engines][0], seen);
     const noteLock = guardOnceUsed(scope, "locks", [coordination]);
     const noteElection = guardOnceUsed(scope, "elections", [coordination]);
     return {

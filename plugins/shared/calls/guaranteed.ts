@@ -1,9 +1,11 @@
 /** What the messenger and the delivery plugin tell each other, beyond their public contracts. */
 import { type Delivery, MycnetError, type SendOptions } from "../../../core/mod.ts";
 
-/** The options of one recipient's copy of a guaranteed broadcast. */
-export interface BroadcastOptions extends SendOptions {
-  /** The kind of recipient. A server is a full node or a worker. */
+/** The options of a guaranteed message, with those that only the runtime sets. */
+export interface GuaranteedOptions extends SendOptions {
+  /** True if an ephemeral node must not wait for the receiver either, as that could deadlock. */
+  readonly resolvesWhenStored?: boolean;
+  /** For one copy of a broadcast: the kind of recipient. A server is a full node or a worker. */
   readonly broadcastTo?: "client" | "server";
 }
 

@@ -1,4 +1,4 @@
-// Guaranteed broadcasts to workers whose ids do not return.
+// Guaranteed messages to and from workers whose ids do not return.
 import assert from "node:assert/strict";
 import type { Node, NodeOptions } from "../../../mod.ts";
 import { simulatedNode, type Simulation } from "../../../simulation.ts";
@@ -115,3 +115,57 @@ scenario("an ephemeral worker delivers its outbox before it stops", once, async 
   await sim.run(1000);
   assert.equal(handled, 1);
 });
+
+const note = Uint8Array.of(1);
+
+scenario("an ephemeral worker's send resolves only once it is handled", once, async (sim) => {
+  const { a, pod } = await cluster(sim, seeds);
+  const handling = Promise.withResolvers<void>();
+  a.value.handle("custom.order", () => handling.promise);
+  let isSent = false;
+  const sending = pod.value.send("a", "custom.order", note, guaranteed).then(() => isSent = true);
+  await sim.run(20_000);
+  assert.equal(isSent, false);
+  handling.resolve();
+  await sending;
+});
+
+scenario("an ephemeral worker's send to an absent node rejects", once, async (sim) => {
+  const { pod } = await cluster(sim, seeds);
+  await sim.stop("a");
+  const send = (signal?: AbortSignal) =>
+    pod.value.send("a", "custom.order", note, { ...guaranteed, signal });
+  await assert.rejects(send(), { code: "undelivered", mayHaveRun: true });
+  const { failed } = await pod.value.broadcast("custom.order", note, guaranteed);
+  assert.deepEqual(failed.map(({ node }) => node), ["a"]);
+
+  const cancel = new AbortController();
+  const aborted = assert.rejects(send(cancel.signal), { code: "aborted", mayHaveRun: true });
+  const closed = assert.rejects(send(), { code: "closed", mayHaveRun: true });
+  await sim.run(1000);
+  cancel.abort();
+  await aborted;
+  await sim.stop("pod");
+  await closed;
+});
+
+for (const reader of ["handler", "loop"]) {
+  scenario(`an ephemeral worker's ${reader} can send to its own node`, once, async (sim) => {
+    const { value: pod } = (await cluster(sim, seeds)).pod;
+    const steps: number[] = [];
+    const countDown = async ([step]: Uint8Array): Promise<void> => {
+      if (step > 0) await pod.send("pod", "custom.step", Uint8Array.of(step - 1), guaranteed);
+      steps.push(step);
+    };
+    const read = async (): Promise<void> => {
+      for await (const it of pod.messages("custom.step")) {
+        if (it.type === "message") await countDown(it.bytes);
+      }
+    };
+    if (reader === "handler") pod.handle("custom.step", countDown);
+    else void read();
+    await pod.send("pod", "custom.step", Uint8Array.of(2), guaranteed);
+    await sim.until(() => steps.length === 3, 1000);
+    assert.deepEqual(steps, [2, 1, 0]);
+  });
+}

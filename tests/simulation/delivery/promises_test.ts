@@ -1,6 +1,6 @@
 // What a sender can rely on, between whole nodes.
 import assert from "node:assert/strict";
-import type { Node } from "../../../mod.ts";
+import type { Node, SendOptions } from "../../../mod.ts";
 import { simulatedNode, type Simulation } from "../../../simulation.ts";
 import { scenario } from "../harness.ts";
 
@@ -77,13 +77,44 @@ scenario("a broadcast lists a receiver whose share of the outbox is full", once,
   assert.deepEqual(failed, ["b"]);
 });
 
-scenario("a high send with the token of a released lock rejects", once, async (sim) => {
+scenario("a released lock's token is good for messages until a later holder", once, async (sim) => {
   const start = simulatedNode({ plugins: { file: {}, raft: { bootstrap: true } } });
-  const { value: a } = await sim.node("a", start);
-  a.handle("custom.write", () => assert.fail("handled"));
-  const lock = await a.lock("report");
-  await lock.release();
-  await assert.rejects(a.send("a", "custom.write", empty, lock.fence), { code: "lease_lost" });
+  const machine = await sim.node("a", start);
+  const written: number[] = [];
+  const listen = () => machine.value.handle("custom.write", ([it]) => void written.push(it));
+  const write = (value: number, options: SendOptions) =>
+    machine.value.send("a", "custom.write", Uint8Array.of(value), options);
+  const released = async () => {
+    await using lock = await machine.value.lock("report");
+    return lock.fence;
+  };
+  listen();
+  const first = await released();
+  await assert.rejects(machine.value.request("a", "custom.write", empty, first), {
+    code: "lease_lost",
+  });
+  await write(1, first);
+  const second = await released();
+  await write(2, { ...second, ...guaranteed });
+  await sim.until(() => written.length === 2);
+
+  await machine.stop();
+  await machine.start();
+  listen();
+  await assert.rejects(write(3, first), { code: "lease_lost" });
+  await assert.rejects(write(4, { ...second, fencingEpoch: 2 ** 50 }), { code: "lease_lost" });
+  await using _later = await machine.value.lock("report");
+  await assert.rejects(write(5, second), { code: "lease_lost" });
+  assert.deepEqual(written, [1, 2]);
+});
+
+scenario("a ttl of 0 is refused", once, async (sim) => {
+  const [a] = await pair(sim);
+  for (const ttl of [0, "0s"]) {
+    const refusal = { code: "invalid_argument", message: /ttl.*above 0/ };
+    await assert.rejects(async () => await a.send("b", "custom.open", empty, { ttl }), refusal);
+    await assert.rejects(async () => await a.broadcast("custom.open", empty, { ttl }), refusal);
+  }
 });
 
 scenario("a message that a stalled link holds beyond its ttl is not handled", once, async (sim) => {

@@ -44,7 +44,7 @@ import {
   type WaitingMessages,
 } from "../../../../core/mod.ts";
 import { checkFrame } from "../../../shared/node/actors.ts";
-import type { BroadcastOptions } from "../../../shared/calls/guaranteed.ts";
+import type { GuaranteedOptions } from "../../../shared/calls/guaranteed.ts";
 import type { Suspects } from "../../../shared/calls/suspects.ts";
 import { BroadcastRecipients } from "./broadcast_recipients.ts";
 import { clientAbsenceMs, markBroadcast, sweepMarks } from "./client_broadcasts.ts";
@@ -83,6 +83,8 @@ interface DeliverySetup {
   readonly self: string;
   /** The type of this node. */
   readonly type?: NodeType;
+  /** True if this node's disk may not outlive its process. Default false. */
+  readonly ephemeral?: boolean;
   readonly peers: Peers;
   /** What gossip knows of other nodes. Default: nothing. */
   readonly states?: Iterable<MemberStates>;
@@ -383,7 +385,7 @@ export class NodeDelivery implements Delivery, Disposable {
     node: string,
     index: number,
     message: NewMessage,
-    options: BroadcastOptions,
+    options: GuaranteedOptions,
   ): Promise<void> {
     const { length } = message.body;
     const problem = this.#whyNot(node, length);
@@ -425,7 +427,7 @@ export class NodeDelivery implements Delivery, Disposable {
     node: string,
     index: number,
     message: NewMessage,
-    options: BroadcastOptions,
+    options: GuaranteedOptions,
   ): Promise<void> {
     const { length } = message.body;
     const refusal = options.priority === "critical" ? undefined : store.takeSpace(length);
@@ -460,28 +462,38 @@ export class NodeDelivery implements Delivery, Disposable {
     return Promise.reject(error);
   }
 
-  /** Writes a message into the outbox and sends it. Resolves when it is on disk. */
+  /** Writes a message into the outbox and sends it. Resolves when it can no longer be lost. */
   #write(
     store: DeliveryStore,
     node: string,
     index: number,
     message: NewMessage,
-    { broadcastTo }: BroadcastOptions = {},
+    options: GuaranteedOptions,
   ): Promise<void> {
+    const { broadcastTo, signal } = options;
+    const awaitsHandling = this.#awaitsHandling(node, options);
     return new Promise((resolve, reject) => {
       const peer = this.#peer(node);
       const channel = peer.durable(index, store);
-      channel.append(message, (error) => {
+      channel.append(message, (sequence, error) => {
         if (error !== undefined) {
           reject(error);
           return;
         }
-        resolve();
+        resolve(awaitsHandling ? channel.waiters.wait(sequence, signal) : undefined);
         peer.sendSoon();
       });
       const mayVanish = broadcastTo === "client" || this.#recipients.ephemeral.has(node);
       if (broadcastTo !== undefined && mayVanish) markBroadcast(store, node, index);
     });
+  }
+
+  /** True if a send must wait for its receiver, because this node's disk promises nothing. */
+  #awaitsHandling(node: string, { broadcastTo, resolvesWhenStored }: GuaranteedOptions): boolean {
+    if (this.#setup.ephemeral !== true || resolvesWhenStored) return false;
+    if (broadcastTo === undefined) return true;
+    // A broadcast is not promised to a node that may never return.
+    return broadcastTo === "server" && !this.#recipients.ephemeral.isAwaited(node);
   }
 
   /** Drops the broadcasts to the clients and ephemeral nodes that are gone. */
@@ -586,7 +598,7 @@ export class NodeDelivery implements Delivery, Disposable {
         const ttl = expiresAt === undefined ? undefined : expiresAt - store.clockMs;
         const message = { type, fields, body, ttl, sinceMs: host.now() };
         // The caller awaits the commit and sees any failure there.
-        this.#write(store, node, lane, message).catch(() => {});
+        this.#write(store, node, lane, message, { resolvesWhenStored: true }).catch(() => {});
       },
     });
   }

@@ -9,7 +9,8 @@
  *
  * A message whose handler fails or is missing is retried with exponential backoff. Later messages
  * wait, to keep their order.
- * - A message that can never succeed is dead-lettered at once (retry_rules.ts, dead_letters.ts).
+ * - A message that can never succeed, or that the policy refuses, is dead-lettered at once
+ *   (retry_rules.ts, dead_letters.ts).
  * - A message without a handler, or whose name has a full quota, is dead-lettered after
  *   `handlerWaitMs`.
  * - A message waits in the channel while earlier ones of its name drain from the dead letters.
@@ -318,8 +319,8 @@ export class GuaranteedChannel {
       // The transaction may have failed and cleared the queue.
       if (this.#attempt !== attempt) continue;
       this.#attempt = undefined;
-      if (taken === "refused") this.#notify("refused", this.#handled);
-      if (taken === "taken" || taken === "refused") this.#done(attempt);
+      if (taken === "refused" && waiting.tries === 0) this.#notify("refused", this.#handled);
+      if (taken === "taken") this.#done(attempt);
       else this.#putOff(waiting, attempt, taken);
     }
     this.#running = false;
@@ -398,6 +399,7 @@ export class GuaranteedChannel {
   /** Counts a failure. Returns the reason to dead-letter the message, or undefined to retry it. */
   #judge(waiting: QueuedMessage, why: unknown): DeadReason | undefined {
     if (why === "busy") return undefined;
+    if (why === "refused") return "refused";
     const { host, config } = this.#setup;
     const nowMs = host.now();
     if (lacksHandler(why)) {
@@ -421,7 +423,7 @@ export class GuaranteedChannel {
       expiresAt: endMs === Infinity ? undefined : store.clockMs + Math.floor(endMs - host.now()),
       node: sender,
       lane: index,
-      error: why === "unhandled" ? "no handler is registered for the message" : why,
+      error: textOfVerdict(why) ?? why,
       attempts: this.#failures,
     });
     if (isStored && NameFullError.is(why)) dead.retryWhenRoom(sender, type, fields.route);
@@ -446,12 +448,11 @@ export class GuaranteedChannel {
     // "busy" (a pause, or letters that drain) is temporary and is not logged. The health check
     // reports it if it lasts.
     if (waiting.tries++ === 0 && why !== "busy") {
+      const error = textOfVerdict(why);
       host.log.warn("Guaranteed message was not handled; it and later messages wait for a retry", {
         name: messageTypeName(waiting.type, waiting.fields.route),
         from: sender,
-        ...(why === "unhandled"
-          ? { error: "no handler is registered for the message" }
-          : errorFields(why)),
+        ...(error === undefined ? errorFields(why) : { error }),
       });
     }
     if (this.#link === undefined) {
@@ -545,6 +546,13 @@ export class GuaranteedChannel {
 /** True if the message's name has no handler, or none with room for it. */
 function lacksHandler(why: unknown): boolean {
   return why === "unhandled" || NameFullError.is(why);
+}
+
+/** Describes why no handler was called. Returns undefined for a handler's error. */
+function textOfVerdict(why: unknown): string | undefined {
+  if (why === "unhandled") return "no handler is registered for the message";
+  if (why === "refused") return "plugins.policy.allow does not let its sender send the message";
+  return undefined;
 }
 
 function costOf(body: Uint8Array): number {

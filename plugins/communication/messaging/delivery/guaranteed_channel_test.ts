@@ -258,7 +258,7 @@ channelTest("a refusal is reported once, also if the report brings the next mess
   rig.onEvent = () => void rig.take("b");
   rig.take("a");
   rig.onEvent = () => {};
-  assert.deepEqual([rig.events, rig.calls, rig.dead.list()], [["refused 1"], ["a", "b"], []]);
+  assert.deepEqual([rig.events, rig.calls, rig.dead.list().length], [["refused 1"], ["a", "b"], 1]);
 });
 
 channelTest(

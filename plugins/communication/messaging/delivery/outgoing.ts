@@ -161,6 +161,7 @@ export class OutgoingPeer implements Disposable {
       const message = channel.window.sent(sequence);
       if (message !== undefined) this.fullNames.add(link, message);
     } else if (kind === "refused") {
+      if (channel instanceof DurableChannel) channel.waiters.refused(sequence);
       this.#refused();
     } else if (kind === "unable" && !this.#warnedUnable) {
       this.#warnedUnable = true;
@@ -172,14 +173,15 @@ export class OutgoingPeer implements Disposable {
     }
   }
 
-  /** Reports a guaranteed message that the receiver's policy denied. It is still acknowledged. */
+  /** Reports a guaranteed message that the receiver's policy denied. It is a dead letter there. */
   #refused(): void {
     const { node, counters, host } = this.#setup;
     counters.undelivered++;
-    host.log.error("Dropped a guaranteed message that its receiver rejected.", {
+    host.log.error("A guaranteed message was refused by its receiver.", {
       node,
       reason: "the receiver's policy does not allow this node to send messages of that class",
-      remedy: `Allow it in plugins.policy.allow on node "${node}", and send it again.`,
+      remedy: `Allow it in plugins.policy.allow on node "${node}", and run ` +
+        "`mycnet outbox retry all` there.",
     });
   }
 

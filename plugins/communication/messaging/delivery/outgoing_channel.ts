@@ -21,6 +21,7 @@ import {
 import { type Rejection, rejectionError } from "./rejections.ts";
 import type { Counters, DeliveryConfig } from "./config.ts";
 import { waiterBytes } from "./waiting.ts";
+import { HandlingWaiters } from "./handling_waiters.ts";
 import type { DeadLetters } from "./dead_letters.ts";
 import type { DeliveryStore, OutboxMessage } from "./store.ts";
 
@@ -369,6 +370,7 @@ export class VolatileChannel implements OutgoingChannel {
 export class DurableChannel implements OutgoingChannel {
   readonly space = "durable";
   readonly priority: Priority;
+  readonly waiters: HandlingWaiters;
   /** The epoch of the messages in the window. */
   epoch: bigint;
   window: SendChannel<OutgoingMessage>;
@@ -403,6 +405,7 @@ export class DurableChannel implements OutgoingChannel {
     this.#setup = setup;
     this.#store = store;
     this.priority = lanes[index];
+    this.waiters = new HandlingWaiters(setup.host, setup.node);
     this.epoch = store.epoch;
     this.#loaded = first;
     this.#committed = this.#old = next;
@@ -419,7 +422,7 @@ export class DurableChannel implements OutgoingChannel {
   }
 
   /** Writes a message to the outbox. `committed` runs when the write is durable or has failed. */
-  append(message: NewMessage, committed: (error?: MycnetError) => void): void {
+  append(message: NewMessage, committed: (sequence: number, error?: MycnetError) => void): void {
     const waitedMs = Math.floor(this.#setup.host.now() - message.sinceMs);
     const kept = { ...message, at: this.#store.clockMs - waitedMs };
     const sequence = this.#store.append(this.#setup.node, this.index, kept, (error) => {
@@ -428,7 +431,7 @@ export class DurableChannel implements OutgoingChannel {
         this.#committed = sequence + 1;
         if (sequence === this.#loaded) this.#take(kept, sequence, this.#store.epoch);
       }
-      committed(error);
+      committed(sequence, error);
     });
     this.#writing++;
   }
@@ -461,6 +464,7 @@ export class DurableChannel implements OutgoingChannel {
       const { base } = this.window;
       this.#store.done(node, this.index, base, this.#acknowledged, this.#acknowledgedBytes);
       this.#acknowledged = this.#acknowledgedBytes = 0;
+      this.waiters.acknowledged(base);
     }
     this.refill();
   }
@@ -503,6 +507,7 @@ export class DurableChannel implements OutgoingChannel {
     const count = below - this.window.base;
     if (count <= 0 || !this.#store.drop(node, this.index, this.window.base, below)) return 0;
     this.#old = Math.max(this.#old, this.window.next);
+    this.waiters.dropped(below);
     this.#restart(below);
     this.refill();
     return count;
@@ -516,7 +521,9 @@ export class DurableChannel implements OutgoingChannel {
     return dead.add({ ...message, ...why, node, lane: this.index, from: undefined, expiresAt });
   }
 
-  close(): void {}
+  close(): void {
+    this.waiters.close();
+  }
 
   /**
    * Handles an acknowledgement beyond the window: an earlier process run sent those messages, and
@@ -536,6 +543,7 @@ export class DurableChannel implements OutgoingChannel {
     if (end <= base) return;
     const { messages, bytes } = this.#store.size(node, this.index, base, end);
     this.#store.done(node, this.index, end, messages, bytes);
+    this.waiters.acknowledged(end);
     this.#restart(end);
     this.refill();
   }

@@ -54,7 +54,7 @@ const plugin: Plugin<Delivery> = definePlugin({
     // Peers do not see a reload as a restart: they retransmit received messages that were not
     // acknowledged.
     const senders = scope.lasting("senders", newSenders);
-    const node = own(new NodeDelivery({ ...others, host, self, type, config, senders }));
+    const node = own(new NodeDelivery({ ...others, host, self, type, ephemeral, config, senders }));
     contribute(metricsSources, {
       category: "communication",
       gauges: ["messages_in_flight", "outbox_messages", "outbox_bytes", "dead_letters"],

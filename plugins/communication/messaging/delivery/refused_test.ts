@@ -20,12 +20,15 @@ Deno.test("an acknowledged message that its sender may not send reaches no handl
   assert.equal(await outcome(net, client.send("b", "yes")), undefined);
   assert.deepEqual(types, [messageTypes.custom]);
 
-  // A guaranteed one is promised before it is sent: it is given up, said, and holds nobody up.
+  // A guaranteed one is promised before it is sent: it is kept, said, and holds nobody up.
   await outcome(net, client.delivery.send("b", "guaranteed", log, {}, bytes("no"), {}));
   await outcome(net, client.send("b", "yes", "guaranteed"));
   await net.host.until(() => client.delivery.metrics().outbox_messages === 0);
   assert.deepEqual(types, [messageTypes.custom, messageTypes.custom]);
   assert.equal(client.delivery.metrics().messages_undelivered, 1);
   assert.equal(b.node.policy.counts.send, 2);
+  assert.deepEqual(b.delivery.deadLetters(9).letters.map((it) => it.reason), ["refused"]);
+  const [retried] = await b.delivery.retryDead();
+  assert.deepEqual([retried.ok, types.length, b.delivery.deadLetters(0).count], [false, 2, 1]);
   await end(net, client, b);
 });

@@ -43,7 +43,7 @@ import { expiryOf, hasExpired } from "../../../shared/network/clocked_link.ts";
 import { HeldMessages } from "./held_messages.ts";
 import { HandlerQuota } from "./handler_quota.ts";
 import { holdRequest } from "./held_request.ts";
-import { Invocation, type InvocationSetup, stopping } from "./invocation.ts";
+import { guaranteedInvocation, Invocation, type InvocationSetup, stopping } from "./invocation.ts";
 import { runKeyed } from "./keyed_request.ts";
 import { isRuntimeMessage } from "../../../shared/network/runtime_traffic.ts";
 import {
@@ -88,6 +88,8 @@ export class Handlers implements Disposable {
   readonly #host: Pick<Host, "now">;
   readonly #types = new Map<number, TypeHandlers>();
   readonly #invocations = new IntrusiveSet<Invocation>();
+  /** The guaranteed ones among them. Each holds up its sender's later messages. */
+  readonly #guaranteed = new Set<Invocation>();
   readonly #setup: InvocationSetup;
   readonly #delivery: Delivery;
   readonly #keyed: KeyedRequests;
@@ -130,7 +132,10 @@ export class Handlers implements Disposable {
       deadlines,
       tracing,
       longestMs,
-      done: (invocation) => this.#invocations.delete(invocation),
+      done: (invocation) => {
+        this.#invocations.delete(invocation);
+        if (invocation.reliability === "guaranteed") this.#guaranteed.delete(invocation);
+      },
       handled: ({ from, name, places }) => this.#handled.give(from.id, name, places),
       lost: () => void this.lost++,
       failedRequest: () => void this.failedRequests++,
@@ -257,6 +262,15 @@ export class Handlers implements Disposable {
     this.#delivery.retryUnhandled();
   }
 
+  /**
+   * True if the running code may be handling a guaranteed message that `node` waits for. To wait for
+   * that node's handlers in turn would deadlock.
+   */
+  mayBeAwaitedBy(node: string): boolean {
+    if (guaranteedInvocation.getStore()?.over === false) return true;
+    return this.#guaranteed.values().some((it) => it.isReadByLoop && it.from.id === node);
+  }
+
   /** The message names of the running handlers. */
   get runningNames(): string[] {
     return [...this.#invocations].filter((it) => !this.#waiting.has(it)).map((it) => it.name);
@@ -349,6 +363,7 @@ export class Handlers implements Disposable {
   #keep(invocation: Invocation): void {
     if (this.#disposed) return invocation.stop();
     this.#invocations.add(invocation);
+    if (invocation.reliability === "guaranteed") this.#guaranteed.add(invocation);
     invocation.kept();
   }
 

@@ -9,6 +9,8 @@ import {
   bindMethods,
   codeOf,
   codeOfReset,
+  type ContextVariable,
+  contextVariable,
   type Deadline,
   type Deadlines,
   encodeFailure,
@@ -37,6 +39,9 @@ import { currentSlot } from "../../../shared/calls/suspects.ts";
 export const nothing = new Uint8Array(0);
 /** The reset message for requests that are refused because this node is stopping. */
 export const stopping = "the serving node is stopping or reloading";
+
+/** The guaranteed message whose handler has started the running code. */
+export const guaranteedInvocation: ContextVariable<Invocation> = contextVariable();
 
 export interface InvocationSetup {
   readonly log: Logger;
@@ -79,6 +84,8 @@ export class Invocation implements MessageContext, IncomingHandlers, IntrusiveSe
   failure: unknown;
   /** Set by `withFencing` if the handler has to wait for the check of its fencing token. */
   fenceCheck: Promise<void> | undefined;
+  /** Set by `node.messages`, whose loop handles the message outside the handler's async context. */
+  isReadByLoop = false;
   readonly #setup: InvocationSetup;
   readonly #arrived: ArrivedMessage | undefined;
   #finished: PromiseWithResolvers<void> | undefined;
@@ -144,6 +151,11 @@ export class Invocation implements MessageContext, IncomingHandlers, IntrusiveSe
     );
   }
 
+  /** See `FenceFields`. */
+  get isOneWay(): boolean {
+    return this.#exchange === undefined;
+  }
+
   /** True once the invocation has responded, failed or been cancelled. */
   get over(): boolean {
     return this.#over;
@@ -165,7 +177,9 @@ export class Invocation implements MessageContext, IncomingHandlers, IntrusiveSe
       if (this.#setup.tracing.idle(this.#trace)) this.#handle(handler, bytes);
       else this.#handleTraced(handler, bytes);
     };
-    inCleanContext(slot === undefined ? handle : () => currentSlot.run(slot, handle));
+    if (this.reliability !== "guaranteed") return inCleanContext(handle);
+    const start = slot === undefined ? handle : () => currentSlot.run(slot, handle);
+    inCleanContext(() => guaranteedInvocation.run(this, start));
   }
 
   #handleTraced(handler: NamedHandler, bytes: Uint8Array<ArrayBuffer>): void {

@@ -59,7 +59,7 @@ import {
   textOf,
 } from "../../../../core/mod.ts";
 import { guardOwner } from "../../../shared/node/owner_guard.ts";
-import type { BroadcastOptions } from "../../../shared/calls/guaranteed.ts";
+import type { GuaranteedOptions } from "../../../shared/calls/guaranteed.ts";
 import { checkIdempotencyKey, KeyedRequests } from "../../../shared/calls/keyed.ts";
 import { Tracing } from "../../../shared/calls/tracing.ts";
 import { expiryFields } from "../../../shared/network/clocked_link.ts";
@@ -190,12 +190,17 @@ export class NodeMessenger implements ByteSender, Disposable {
       checkBytes(bytes);
       checkRelation(options);
       this.#finder.check(options.signal);
+      if (options.reliability === "guaranteed") options = this.#withoutDeadlock(node, options);
       const start = this.#starting;
       if (start?.holdsBroadcast && !start.known.has(node)) {
         return this.#sendAfterStart(start, node, name, copyOf(bytes), options);
       }
       const link = this.#peers.link(node);
       const level = options.reliability ?? (link === undefined ? undefined : this.#levelOf(link));
+      // The link's profile can make a message guaranteed too.
+      if (options.reliability === undefined && (level === undefined || level === "guaranteed")) {
+        options = this.#withoutDeadlock(node, options);
+      }
       if (level === undefined || level === "high" && this.#awaitedLinks.has(node)) {
         return this.#sendWhenLinked(node, resolved, copyOf(bytes), options);
       }
@@ -388,6 +393,11 @@ export class NodeMessenger implements ByteSender, Disposable {
     this.#deadlines[Symbol.dispose]();
   }
 
+  /** Returns the options of a guaranteed message. Call it in the sender's async context. */
+  #withoutDeadlock(node: string, options: SendOptions): GuaranteedOptions {
+    return this.#handlers.mayBeAwaitedBy(node) ? { ...options, resolvesWhenStored: true } : options;
+  }
+
   /** Returns the start of this node, while it is still learning which others there are. */
   #start(): Start | undefined {
     if (this.#starting !== undefined) return this.#starting;
@@ -431,8 +441,8 @@ export class NodeMessenger implements ByteSender, Disposable {
     const { servers, clients } = guaranteedRecipients(this.#peers, this.#delivery, known);
     // A node that is away may stay so for days, and its full outbox must not hold up the caller.
     const stored = { ...options, wait: options.wait ?? false, toUnknown: true };
-    const toServer: BroadcastOptions = { ...stored, broadcastTo: "server" };
-    const toClient: BroadcastOptions = { ...stored, broadcastTo: "client" };
+    const toServer: GuaranteedOptions = { ...stored, broadcastTo: "server" };
+    const toClient: GuaranteedOptions = { ...stored, broadcastTo: "client" };
     const recipients = new Map<string, SendOptions>();
     for (const id of servers) recipients.set(id, toServer);
     for (const id of clients) recipients.set(id, toClient);

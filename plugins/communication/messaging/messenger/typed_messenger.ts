@@ -3,6 +3,8 @@ import {
   broadcastTyped,
   type ByteSender,
   bytesHandler,
+  durationMs,
+  invalidOption,
   type Locks,
   type MessageDefinition,
   type Messenger,
@@ -75,11 +77,22 @@ export function typedMessenger(
   } as Messenger;
 }
 
+/** A message without any time to live could only be dropped, or be handled too late. */
+function checkTtl(method: string, options: SendOptions | undefined): void {
+  const ttl = options?.ttl ?? undefined;
+  if (ttl === undefined || durationMs(ttl) !== 0) return;
+  throw invalidOption(
+    method,
+    "ttl: must be above 0; leave it out for a message that never expires",
+  );
+}
+
 /** Returns a sender that refuses wrong options. */
 function checkedSender(node: NodeMessenger): ByteSender {
   return {
     send(to, name, payload, options) {
       validateOptions("send", options, rules.send);
+      checkTtl("send", options);
       return node.send(to, name, payload, options);
     },
     request(to, name, payload, options) {
@@ -88,6 +101,7 @@ function checkedSender(node: NodeMessenger): ByteSender {
     },
     broadcast(name, payload, options) {
       validateOptions("broadcast", options, rules.send);
+      checkTtl("broadcast", options);
       return node.broadcast(name, payload, options);
     },
     scatter(name, payload, options) {
