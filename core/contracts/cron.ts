@@ -8,15 +8,19 @@ export interface CronOptions {
   /** The pattern's time zone, e.g. `"Europe/Amsterdam"`. Default `"UTC"` on every node. */
   readonly timeZone?: string | undefined;
   /**
-   * Retries a run from the start if its node died, or if the handler threw after it was told to
-   * stop. Default false.
+   * Retries a run from the start if its node died, or if a stop has aborted it. Default false.
    */
   readonly idempotent?: boolean | undefined;
   /**
-   * The policy for runs missed because no node was available. `skip` waits for the next scheduled
-   * time. `once` runs one catch-up as soon as possible, however many were missed. Default `skip`.
+   * The policy for runs that are over a minute late. `once` runs one catch-up as soon as possible,
+   * however many were missed. `skip` waits for the next scheduled time. Default `once`.
    */
   readonly missed?: "skip" | "once" | undefined;
+  /**
+   * Runs a time again if it comes again, after a clock that was ahead is set back. Use it if a
+   * pause does more harm than a repeat, as for a backup. Default false.
+   */
+  readonly repeatAfterClockReset?: boolean | undefined;
   /**
    * The longest time that a run may take: `"10m"`, or milliseconds. Then its signal aborts and it is
    * recorded as failed. A handler that is still running 5 s later is abandoned, so the next run may
@@ -37,7 +41,10 @@ export interface CronJob extends AsyncDisposable {
 export interface CronContext extends HandlerLog {
   /** The scheduled time of this run, or the time at which `mycnet cron run` asked for it. */
   readonly at: Date;
-  /** Aborts when the run times out or has ended, another node may run it, or the job is disposed of. */
+  /**
+   * Aborts when the run times out or has ended, another node may run it, it outlasts the drain
+   * timeout of a stop, or the job is disposed of.
+   */
   readonly signal: AbortSignal;
   /** The attempt number: 1, or higher if nodes died during earlier attempts. */
   readonly attempt: number;

@@ -52,7 +52,7 @@ export interface QueueParts<I extends AnySchema, O extends AnySchema | undefined
   readonly deduplicateFor?: number | string;
   /** How many completed and cancelled jobs are kept, each. Default: 10,000, for 7 days. */
   readonly keep?: { readonly count?: number; readonly age?: number | string };
-  /** The same for failed jobs. Default: any number, for 7 days; without it, what `keep` states. */
+  /** Limits on the failed jobs that are kept. Default: all, until they are retried or deleted. */
   readonly keepFailed?: { readonly count?: number; readonly age?: number | string };
   /** The number of waiting and delayed jobs at which `add` is refused. Default 10,000,000. */
   readonly maxWaiting?: number;
@@ -257,7 +257,10 @@ export interface JobContext extends HandlerLog {
   readonly key: string | undefined;
   /** The attempt's number, from 1. */
   readonly attempt: number;
-  /** Aborts at a cancellation, the time limit, the end of a drain or the loss of the cluster. */
+  /**
+   * Aborts at a cancellation, the time limit, the end of a drain or the loss of the cluster. Once a
+   * handler has read it, returning after the abort does not complete the job.
+   */
   readonly signal: AbortSignal;
   /** Reports progress. The latest value is stored within about half a second. */
   progress(value: unknown): void;

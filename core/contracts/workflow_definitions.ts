@@ -28,8 +28,10 @@ export interface WorkflowParts<
   readonly status?: T;
   /** The schema of the events that the body and its steps emit. */
   readonly events?: E;
-  /** How long a finished run is kept, and its id stays taken. Default `"7d"`. */
+  /** How long a completed or cancelled run is kept, and its id stays taken. Default `"7d"`. */
   readonly keep?: number | string;
+  /** How long a failed run is kept. Default: until it is retried or deleted. */
+  readonly keepFailed?: number | string;
   /**
    * The number of shards, from 1 to 256, and so the most hosts that run its bodies at once. It is
    * fixed when the workflow is first hosted. Default 12.

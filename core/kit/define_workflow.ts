@@ -17,6 +17,7 @@ const partRules: OptionRules<AnyParts> = {
   events: option.delegated,
   // A start that is retried across a failover must still find its run.
   keep: durationIn("1m", "36500d"),
+  keepFailed: durationIn("1m", "36500d"),
   // A listing asks every shard, and the cursor of a bulk change names each.
   shards: integerIn(1, 256),
   blockOnBugs: option.boolean,

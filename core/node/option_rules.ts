@@ -235,6 +235,7 @@ export const cron: OptionRules<CronOptions> = nullable<CronOptions>({
   timeZone: string,
   idempotent: boolean,
   missed: oneOf(["skip", "once"]),
+  repeatAfterClockReset: boolean,
   timeout: delegated,
 });
 

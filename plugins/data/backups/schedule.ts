@@ -74,7 +74,11 @@ export class ScheduledBackups implements AsyncDisposable {
       { engine, owner: identity.self.id, drains: () => isDrained },
       jobName,
       config.schedule,
-      { idempotent: true, missed: "once", timeout: Math.min(config.maxAge, 2 ** 31 - 1) },
+      {
+        idempotent: true,
+        repeatAfterClockReset: true,
+        timeout: Math.min(config.maxAge, 2 ** 31 - 1),
+      },
       ({ signal }) => this.#take(signal),
     );
     this.#owned.use(host.on(drained, () => void (isDrained = true)));

@@ -84,7 +84,19 @@ async function outlastShortages(call: HandlerCall, signal: AbortSignal): Promise
   const { host, job, run: { at, attempt }, handler, isIdempotent } = call;
   const log = handlerLog(host.log, { job, attempt });
   const shouldRetry = (error: unknown): boolean => isIdempotent && isShortage(error);
-  await retry({ host, backoff, signal, shouldRetry }, async () => {
-    await inCleanContext(() => handler({ at: new Date(at), signal, attempt, log }));
+  let hasReadSignal = false;
+  const newContext = (): CronContext => ({
+    at: new Date(at),
+    get signal() {
+      hasReadSignal = true;
+      return signal;
+    },
+    attempt,
+    log,
   });
+  await retry({ host, backoff, signal, shouldRetry }, async () => {
+    await inCleanContext(() => handler(newContext()));
+  });
+  // A handler that has its signal may have returned with only a part of its work done.
+  if (hasReadSignal) signal.throwIfAborted();
 }

@@ -14,7 +14,8 @@
  *
  * Jobs follow the cluster's clock, which is read again each minute, because it may be set. A clock
  * that is ahead may still run a job early, and leave its last due time in the future. That time is
- * then set back, or the job would wait for it. Only an idempotent job repeats a recorded run.
+ * then set back, or the job would wait for it. The times that have run are left out when they come
+ * again (started_times.ts).
  */
 import { encode } from "@mycnet/protocols/codec";
 import {
@@ -53,6 +54,7 @@ import {
   type RunRequest,
 } from "../../shared/coordination/cron_requests.ts";
 import type { Schedule } from "./schedule.ts";
+import { hasStarted, withStarted } from "./started_times.ts";
 import { type JobEntries, watchJob } from "./watch.ts";
 import { ClusterClock } from "../../shared/node/cluster_clock.ts";
 import { untilEnd } from "../../shared/coordination/ending.ts";
@@ -98,6 +100,12 @@ export interface CronSetup {
   readonly clock?: ClusterClock;
 }
 
+/** A job as the node that has registered it sees it. */
+export interface ScheduledJob extends CronJob {
+  /** Resolves when this node neither claims nor performs a run, and has recorded the last one. */
+  idle(): Promise<void>;
+}
+
 /**
  * Registers this node for a job. @throws `invalid_argument` for an invalid pattern or time zone.
  */
@@ -107,7 +115,7 @@ export function runCron(
   pattern: string,
   options: CronOptions,
   handler: (context: CronContext) => unknown,
-): CronJob {
+): ScheduledJob {
   return new Job(setup, name, pattern, options, handler);
 }
 
@@ -125,7 +133,7 @@ function iso(ms: number): string {
   return new Date(ms).toISOString();
 }
 
-class Job implements CronJob, MonitoredJob {
+class Job implements ScheduledJob, MonitoredJob {
   readonly name: string;
   readonly #setup: CronSetup;
   readonly #options: CronOptions;
@@ -152,6 +160,8 @@ class Job implements CronJob, MonitoredJob {
   /** True while a restore keeps all jobs from starting. */
   #isPaused = false;
   #wakeUp = Promise.withResolvers<void>();
+  /** Set while the write that claims a run is on its way. */
+  #claim: Promise<void> | undefined;
   #run: Promise<void> | undefined;
   /** True while the handler runs; `#run` lasts until its end is recorded. */
   #isHandlerRunning = false;
@@ -245,6 +255,11 @@ class Job implements CronJob, MonitoredJob {
     }
     if (this.#skipped === undefined) return undefined;
     return { kind: "skipped", reason: `skipped its run of ${iso(this.#skipped)}` };
+  }
+
+  async idle(): Promise<void> {
+    await this.#claim;
+    await this.#run;
   }
 
   /** Repeated calls return the same promise, or each would wait for a hung handler again. */
@@ -361,7 +376,9 @@ class Job implements CronJob, MonitoredJob {
     }
     const { record } = known;
     const [run] = record.runs;
-    if (record.last <= nowMs) this.#passed = Math.max(this.#passed, record.last);
+    // A new job's `last` is only its registration, and a restore may bring a time that was missed.
+    const hasRun = record.runs.some((it) => !isManual(it));
+    if (hasRun && record.last <= nowMs) this.#passed = Math.max(this.#passed, record.last);
     if (this.#run !== undefined || this.#isPaused) return pollIntervalMs;
     if (this.#setup.isReloading?.()) return reloadPollMs;
     if (run?.state === "running") {
@@ -441,13 +458,13 @@ class Job implements CronJob, MonitoredJob {
         ? pollIntervalMs
         : Math.min(pollIntervalMs, Math.max(1, next - this.#clock.now()));
     }
-    if (!this.#options.idempotent && record.runs.some((it) => it.at === due)) {
+    if (!this.#options.repeatAfterClockReset && hasStarted(record, due)) {
       await this.#write(known, { last: due }); // A clock that was ahead has run it early.
       return pollIntervalMs;
     }
     // A time that came during a manual run is late only from the end of that run.
     const freeAt = run !== undefined && isManual(run) ? run.startedAt + (run.tookMs ?? 0) : 0;
-    if (nowMs - Math.max(due, freeAt) > lateMs && this.#options.missed !== "once") {
+    if (nowMs - Math.max(due, freeAt) > lateMs && this.#options.missed === "skip") {
       await this.#skip(known, due);
     } else await this.#begin(known, due, 1);
     return pollIntervalMs;
@@ -488,7 +505,7 @@ class Job implements CronJob, MonitoredJob {
       {
         job: this.name,
         at: iso(due),
-        remedy: 'Set `missed: "once"` to have it run late instead.',
+        remedy: 'Remove `missed: "skip"` to have it run late instead.',
       },
     );
   }
@@ -496,7 +513,7 @@ class Job implements CronJob, MonitoredJob {
   /** Tries to claim a run, and starts it on success. */
   async #begin(known: JobState, at: number, attempt: number, request?: RunRequest): Promise<void> {
     const { owner, drains, suspects } = this.#setup;
-    const { record: { last, runs } } = known;
+    const { record: { last, runs, started } } = known;
     const lostBy = runs[0]?.state === "running" ? this.#othersOf(runs[0]) : [];
     const isolation = isolationOf(lostBy.length);
     // The slot comes first: a crash after the claim counts as a loss.
@@ -516,7 +533,11 @@ class Job implements CronJob, MonitoredJob {
     const change = {
       last: isManual(run) ? last : Math.max(last, at),
       runs: [run, ...others].slice(0, keptRuns),
+      started: isManual(run) ? started : withStarted(started ?? [], at, this.#schedule),
     };
+    const claim = Promise.withResolvers<void>();
+    this.#claim = claim.promise;
+    using _claiming = { [Symbol.dispose]: () => claim.resolve() };
     const written = await this.#write(known, change, true, request);
     // After a process pause the lease may have expired, and another node may be running the job.
     if (written === undefined || !written.lease.held || this.#ended.signal.aborted) return;

@@ -107,7 +107,7 @@ Deno.test("a run that takes longer than the time to the next is not joined by an
 });
 
 Deno.test("what was missed while no node was there is skipped, or done once", async () => {
-  for (const missed of ["skip", "once"] as const) {
+  for (const missed of ["skip", "once", undefined] as const) {
     const { host, ran, join } = cluster();
     const first = join("a", { missed });
     await host.advance(hourMs);
@@ -115,7 +115,7 @@ Deno.test("what was missed while no node was there is skipped, or done once", as
     await host.advance(5 * hourMs);
     join("b", { missed });
     await host.advance(1000);
-    assert.deepEqual(ran.slice(1), missed === "once" ? ["b 04:00 #1"] : []);
+    assert.deepEqual(ran.slice(1), missed === "skip" ? [] : ["b 04:00 #1"]);
     await host.advance(hourMs);
     assert.equal(ran.at(-1), "b 05:00 #1");
   }
@@ -228,7 +228,7 @@ Deno.test("neither times that are none nor a mark without a lease keep a job fro
   const run = { at: 0, node: "x", startedAt: 0, state: "running", attempt: 1 };
   for (const forged of [{ last: 1e300 }, { runs: [{ ...run, at: "x" }] }, { runs: [run] }]) {
     const { host, ran, join } = cluster();
-    const { engine } = join("a");
+    const { engine } = join("a", { missed: "skip" });
     await host.advance(1000);
     const record = { name: "nightly", pattern: "", timeZone: "", last: 0, runs: [], ...forged };
     const value = encode(record);
@@ -252,9 +252,45 @@ Deno.test("a job that a wrong clock has put off for a year goes on, and says so 
   assert.equal(monitor.health().status, "healthy");
 });
 
-Deno.test("an idempotent job runs again at the times that a wrong clock ran early", async () => {
+Deno.test("no time runs twice after the clocks are set back, however many have run", async () => {
+  for (const idempotent of [false, true]) {
+    const { host, ran, join, step } = cluster("* * * * *");
+    join("a", { idempotent });
+    await host.advance(hourMs);
+    step(-hourMs);
+    await host.advance(2 * hourMs);
+    assert.deepEqual([ran.length, new Set(ran).size], [120, 120]);
+  }
+});
+
+Deno.test("the times that a clock has jumped over run once it is set back", async () => {
   const { host, ran, join, step } = cluster();
-  join("a", { idempotent: true });
+  join("a");
+  await host.advance(hourMs);
+  step(3 * hourMs);
+  await host.advance(hourMs / 2);
+  step(-3 * hourMs);
+  await host.advance(4 * hourMs);
+  assert.deepEqual(ran.map((it) => it.slice(2, 4)), ["23", "02", "00", "01", "03"]);
+});
+
+Deno.test("a handler that returns after its signal has aborted is not done", async () => {
+  const { host, ran, join, runs } = cluster();
+  const { job } = join(
+    "a",
+    { idempotent: true },
+    ({ signal }) => new Promise((end) => signal.addEventListener("abort", end)),
+  );
+  await host.advance(hourMs);
+  join("b", { idempotent: true });
+  await Promise.all([job[Symbol.asyncDispose](), host.advance(1000)]);
+  assert.deepEqual(ran, ["a 23:00 #1", "b 23:00 #2"]);
+  assert.equal((await runs())[0].state, "done");
+});
+
+Deno.test("repeatAfterClockReset runs the times again that a wrong clock ran early", async () => {
+  const { host, ran, join, step } = cluster();
+  join("a", { repeatAfterClockReset: true });
   await host.advance(2 * hourMs);
   step(-2 * hourMs);
   await host.advance(2 * hourMs);
@@ -375,7 +411,7 @@ Deno.test("an invalid timeout is refused", () => {
 Deno.test("a run that blocks the next is reported on every node, until the job runs again", async () => {
   const { host, ran, join } = cluster();
   const stuck = Promise.withResolvers<void>();
-  const nodes = ["a", "b"].map((owner) => join(owner, {}, () => stuck.promise));
+  const nodes = ["a", "b"].map((owner) => join(owner, { missed: "skip" }, () => stuck.promise));
   await host.advance(hourMs);
   assert.equal(nodes[0].monitor.health().status, "healthy");
   await host.advance(hourMs);
@@ -415,7 +451,7 @@ Deno.test("a time at which no node had the job is logged and counted, but is hea
   await host.advance(1000);
   await first.job[Symbol.asyncDispose]();
   await host.advance(hourMs);
-  const { monitor } = join("b");
+  const { monitor } = join("b", { missed: "skip" });
   await host.advance(1000);
   assert.match(host.lines.at(-1)!.message, /skipped/);
   assert.equal(monitor.metrics.read().runs_skipped, 1);

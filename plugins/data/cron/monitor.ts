@@ -30,7 +30,7 @@ const logLines = {
   },
   skipped: {
     message: "A job has not run since it skipped a scheduled time",
-    remedy: 'Start it with `mycnet cron run`, or set `missed: "once"`.',
+    remedy: 'Start it with `mycnet cron run`, or remove `missed: "skip"`.',
   },
 } as const;
 

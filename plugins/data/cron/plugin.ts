@@ -6,6 +6,8 @@ import {
   definePlugin,
   emptyConfig,
   healthSources,
+  holders,
+  ingressClosing,
   live,
   metricFamilies,
   metricsSources,
@@ -27,7 +29,7 @@ const plugin: Plugin<Cron> = definePlugin({
   needs: { suspects, clocks: live(clockChecks), engines: live(coordination) },
   config: emptyConfig,
   setup(scope): Cron {
-    const { host, needs: { suspects, clocks, engines }, contribute } = scope;
+    const { host, needs: { suspects, clocks, engines }, contribute, own } = scope;
     const clock = new ClusterClock(host, clocks);
     const monitor = new JobMonitor();
     contribute(healthSources, () => monitor.health());
@@ -35,11 +37,19 @@ const plugin: Plugin<Cron> = definePlugin({
     contribute(metricFamilies, monitor.family);
     contribute(metricFamilies, monitor.failures);
     contribute(applicationSources, cronSource(clock, engines));
+    // From the first stage of a stop or drain, runs are left to the nodes that can finish them.
+    let isWindingDown = false;
+    const windDown = (): void => {
+      isWindingDown = true;
+    };
+    own(host.on(ingressClosing, windDown));
+    contribute(holders, { stage: "work", holdings: () => [], handOver: windDown });
     const noteUse = guardOnceUsed(scope, "cron jobs", [coordination]);
     return {
       schedule(contender, ...job) {
         noteUse();
-        return registerJob(scope, { ...contender, host, monitor, suspects, clock }, ...job);
+        const drains = (): boolean => isWindingDown || contender.drains();
+        return registerJob(scope, { ...contender, drains, host, monitor, suspects, clock }, ...job);
       },
     };
   },

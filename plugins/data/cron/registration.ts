@@ -6,6 +6,7 @@ import {
   type HandlerLog,
   holders,
   type Needs,
+  raceTimeout,
   type Scope,
   validateOptions,
 } from "../../../core/mod.ts";
@@ -30,7 +31,20 @@ export function registerJob(
   const tracked = handlers.track(handler, timeoutMs);
   const isReloading = (): boolean => handlers.isPaused;
   const job = runCron({ ...setup, isReloading }, name, pattern, options, tracked);
-  const holder = contribute(holders, handlers.holder(() => job[Symbol.asyncDispose]()));
+  const finishing = contribute(holders, {
+    stage: "work",
+    holdings: () => [],
+    isBusy: () => handlers.isBusy,
+    async handOver({ operation, timeoutMs }) {
+      if (operation !== "stop") return;
+      await raceTimeout(setup.host, timeoutMs, job.idle(), () => {});
+    },
+  });
+  // A run that has outlasted the `work` stage is aborted while the node's services still work.
+  const aborting = contribute(holders, {
+    ...handlers.holder(() => job[Symbol.asyncDispose]()),
+    stage: "last",
+  });
   return guardOwner(
     {
       name,
@@ -39,7 +53,7 @@ export function registerJob(
       },
       async [Symbol.asyncDispose]() {
         handlers[Symbol.dispose]();
-        await Promise.all([job[Symbol.asyncDispose](), holder[Symbol.asyncDispose]()]);
+        await Promise.all([job, finishing, aborting].map((it) => it[Symbol.asyncDispose]()));
       },
     },
     () => handlers.isRunning ? `a run of the cron job "${name}"` : undefined,

@@ -31,7 +31,9 @@ import {
 import type { Watch } from "./watched_jobs.ts";
 
 /** The number of completed and of cancelled jobs that a queue keeps by default. */
-export const usualKeepCount = 10_000;
+const usualKeepCount = 10_000;
+/** The age of failed jobs that have no limit: 100 years, since a host takes only finite numbers. */
+export const unlimitedAgeMs: number = 36_500 * 86_400_000;
 /** From the highest to the lowest. */
 export const priorities = ["critical", "high", "normal", "low"] as const;
 
@@ -160,7 +162,7 @@ export function settingsOf(
     concurrency: concurrency ?? usual,
     rate: rate && [rate.limit, parseDuration(rate.per)],
   });
-  const keepFailed = queue.keepFailed ?? queue.keep;
+  const { count, age = unlimitedAgeMs } = queue.keepFailed ?? {};
   return {
     ...limitsOf(queue, queueLimits.running),
     version: queue.version,
@@ -171,7 +173,7 @@ export function settingsOf(
     keepCount: queue.keep?.count ?? usualKeepCount,
     keepMs: parseDuration(queue.keep?.age ?? "7d"),
     maxWaiting: queue.maxWaiting ?? 10_000_000,
-    keepFailed: { count: keepFailed?.count, ms: parseDuration(keepFailed?.age ?? "7d") },
+    keepFailed: { count, ms: parseDuration(age) },
   };
 }
 

@@ -17,6 +17,8 @@ export const cronPaused = { table: cronTable, key: "paused" } as const;
 export const cronRestoring = { table: cronTable, key: "restoring" } as const;
 /** How many runs of a job are remembered. */
 export const keptRuns = 20;
+/** How many spans of scheduled times are remembered. */
+export const keptSpans = 20;
 /** The maximum length of a failed run's stored error, in characters. */
 export const errorLength = 500;
 
@@ -31,9 +33,14 @@ export interface StoredRun extends CronRun {
   readonly interrupted?: boolean | undefined;
 }
 
+/** The first and the last of consecutive scheduled times. */
+export type TimeSpan = readonly [first: number, last: number];
+
 /** A job's record as it is stored. */
 export interface StoredCronRecord extends CronRecord {
   readonly runs: readonly StoredRun[];
+  /** The scheduled times that have had their run, in order. Release 9 drops them when it writes. */
+  readonly started?: readonly TimeSpan[] | undefined;
 }
 
 /** All jobs that the cluster knows, by name. @throws `no_quorum`. */
@@ -45,6 +52,7 @@ export async function cronRecords(
   return entries.filter((it) => it.session === 0).map(readCronRecord).filter((it) =>
     it !== undefined
   )
+    .map(({ started: _, ...record }) => record)
     .sort((a, b) => a.name < b.name ? -1 : 1);
 }
 
@@ -72,6 +80,7 @@ const recordSchema = z.object({
     startedBy: z.array(stringUpTo(100)).max(keptRuns).optional(),
     interrupted: z.boolean().optional(),
   })).max(keptRuns),
+  started: z.array(z.tuple([time, time])).max(keptSpans).optional(),
 });
 
 /** Decodes a job's record. @returns undefined for other data: any node may write to the table. */

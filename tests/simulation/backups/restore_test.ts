@@ -217,3 +217,22 @@ scenario("a type that no node hosts is refused before anything changes", once, a
   await assert.rejects(bank.restore(await old.backUp()), /"account", but no node hosts it/);
   assert.equal(await prices(bank).get("tea"), undefined);
 });
+
+scenario(
+  "a cron run that was due between a backup and its restore is made up",
+  once,
+  async (sim) => {
+    const due = new Date(Date.now() + 120_000);
+    const pattern = `${due.getUTCMinutes()} ${due.getUTCHours()} * * *`;
+    let runs = 0;
+    const setUp = (node) => node.cron("billing", pattern, () => runs++);
+    const old = await Bank.start(sim, "a", { setUp });
+    const file = await old.backUp();
+    old.hosts[0].crash();
+    await sim.run(600_000);
+    const bank = await Bank.start(sim, "x", { setUp });
+    await bank.restore(file);
+    await sim.run(120_000);
+    assert.equal(runs, 1);
+  },
+);

@@ -14,10 +14,11 @@ test("by default no count deletes failed jobs", { attempts: 1 }, async ({ sim, q
 
 for (
   const [parts, completed, failed] of [
-    [{ keep: { count: 1 } }, 1, 1],
+    [{ keep: { count: 1 } }, 1, 3],
     [{ keep: { count: 0 }, keepFailed: { age: "1d" } }, 0, 3],
     [{ keepFailed: { count: 2 } }, 3, 2],
-    [{ keep: { age: "10s" } }, 0, 0],
+    [{ keep: { age: "10s" } }, 0, 3],
+    [{ keepFailed: { age: "10s" } }, 3, 0],
   ]
 ) {
   test(`the retention ${JSON.stringify(parts)}`, { ...parts, attempts: 1 }, async (it) => {
@@ -28,7 +29,17 @@ for (
   });
 }
 
-test("the deletion of failed jobs is logged and counted", { attempts: 1 }, async (it) => {
+test("by default no age deletes failed jobs", { attempts: 1 }, async ({ sim, queue, work }) => {
+  work(fail);
+  await queue.add(1);
+  await sim.run(1000);
+  sim.clock("a").step(400 * 86_400_000);
+  await sim.run(61_000);
+  assert.equal((await queue.status()).counts.failed, 1);
+});
+
+const keptForWeek = { attempts: 1, keepFailed: { age: "7d" } };
+test("the deletion of failed jobs is logged and counted", keptForWeek, async (it) => {
   const { sim, queue, work } = it;
   work(fail);
   await queue.add(1, { id: "invoice-1" });

@@ -222,3 +222,14 @@ for (const [message, body] of Object.entries(mistakes)) {
     });
   });
 }
+
+for (const [keepFailed, state] of [[undefined, "failed"], ["1d", undefined]]) {
+  test(`after 30 days, a failed run is ${state} if keepFailed is ${keepFailed}`, async (t) => {
+    t.node.host(workflowOf({ keep: "1m", keepFailed }), () => Promise.reject(new Error("503")));
+    await t.run.start(null);
+    await t.until("failed");
+    t.sim.clock("a").step(30 * 86_400_000);
+    await t.sim.run(125_000);
+    assert.equal((await t.run.get())?.state, state);
+  });
+}

@@ -325,7 +325,11 @@ function syncSchema(settings: z.ZodType): z.ZodType {
         .optional(),
     }),
     z.object({ kind: z.literal("unreadable"), reason, reader }),
-    z.object({ kind: z.literal("released"), isUnstarted: z.literal(true).optional() }),
+    z.object({
+      kind: z.literal("released"),
+      isUnstarted: z.literal(true).optional(),
+      isUncertain: z.literal(true).optional(),
+    }),
   ]);
   const isolation = z.enum(["limited", "alone"]).optional();
   const waiting = z.array(token).optional();

@@ -67,6 +67,7 @@ function applyOutcome(ended: Ended, outcome: Outcome, random: number): void {
       return queue.finish(job, "completed", time);
     case "released":
       job.attempts--;
+      if (outcome.isUncertain) job.wasInterrupted = true;
       return queue.putBack(job, attempt, time);
     case "unreadable":
       job.attempts--;

@@ -135,7 +135,7 @@ export interface Job {
   stop?: JobStop | undefined;
   /** True if its handler has run, and has asked for a later run. */
   wasPostponed?: true | undefined;
-  /** True if it was cancelled during an attempt, which may have taken effect. */
+  /** True if an attempt that was cancelled or handed back may have taken effect. */
   wasInterrupted?: true | undefined;
   /** True if `input` only stands in for one that was lost. The job must not run again. */
   isInputLost?: true | undefined;

@@ -24,6 +24,8 @@ export interface Refusal {
 interface Release {
   readonly kind: "released";
   readonly isUnstarted?: true | undefined;
+  /** True if its handler has returned after the abort, and so may have taken effect. */
+  readonly isUncertain?: true | undefined;
 }
 
 /** How an attempt has ended. A refusal, a release and a request for a later run use up none. */

@@ -23,7 +23,7 @@ const anySettings = fc.record({
   keepCount: fc.constantFrom(0, 1, 100),
   keepMs: fc.constantFrom(0, 8000, 60_000),
   maxWaiting: fc.constant(1000),
-});
+}).map((it) => ({ ...it, keepFailed: { count: it.keepCount, ms: it.keepMs } }));
 
 const anyJob = fc.record({
   id: fc.constantFrom(undefined, undefined, "a", "b", "c"),

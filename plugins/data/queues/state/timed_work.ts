@@ -4,7 +4,7 @@
  * Each function handles only the first entry of an index, and returns when that entry is or was due.
  * For an empty index it returns `Infinity`.
  */
-import { type QueueSettings, type Retention, usualKeepCount } from "../../shared/jobs.ts";
+import { type QueueSettings, type Retention, unlimitedAgeMs } from "../../shared/jobs.ts";
 import type { FinishedState, IndexEntry, Jobs } from "./jobs.ts";
 import type { Keys } from "./keys.ts";
 
@@ -48,8 +48,7 @@ export function deleteOldestJob(
 function retentionOf(settings: QueueSettings, state: FinishedState): Retention {
   const { keepCount: count, keepMs: ms, keepFailed } = settings;
   if (state !== "failed") return { count, ms };
-  // Older stored settings do not say whether the count is only the default.
-  return keepFailed ?? { count: count === usualKeepCount ? undefined : count, ms };
+  return keepFailed ?? { ms: unlimitedAgeMs };
 }
 
 /** Deletes the next row under `key/` or `id/` that expires, unless it was renewed. */

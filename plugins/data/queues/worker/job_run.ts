@@ -62,8 +62,12 @@ export class JobRun {
   #isolate: ((start: () => void) => void) | undefined;
   /** Created on demand, since it costs more than all else in an empty job. */
   #controller: AbortController | undefined;
-  /** The outcome unless the handler succeeds. */
+  /** The outcome of an aborted attempt, unless its handler finishes the work all the same. */
   #aborted: Outcome | undefined;
+  /** A handler that has its signal may return early, with only a part of its work done. */
+  #hasReadSignal = false;
+  /** True if the job is no longer needed, so that only what it has done so far matters. */
+  #isUnwanted = false;
   #timer: Disposable | undefined;
   #isEnding = false;
   #span: Span | undefined;
@@ -81,6 +85,7 @@ export class JobRun {
 
   /** The handler's signal. */
   get signal(): AbortSignal {
+    this.#hasReadSignal = true;
     this.#controller ??= new AbortController();
     return this.#controller.signal;
   }
@@ -121,7 +126,7 @@ export class JobRun {
     inCleanContext(() => tracing.run(this.#span, trace, () => isolate(start)));
   }
 
-  /** Aborts the handler's signal. If the handler then throws, this is the outcome. */
+  /** Aborts the handler's signal. This is the outcome, unless the handler ignores that and returns. */
   abort(reason: MycnetError, outcome: Outcome): void {
     if (this.outcome !== undefined || this.#aborted !== undefined) return;
     if (!this.hasStarted) return this.#end(unstarted);
@@ -129,6 +134,12 @@ export class JobRun {
     abortSafely(this.#controller ??= new AbortController(), reason, (error) => {
       this.log.error("Abort listener of a job threw.", errorFields(error));
     });
+  }
+
+  /** Like `abort`, but a handler that returns keeps its result, which a workflow needs for its undo. */
+  withdraw(reason: MycnetError, outcome: Outcome): void {
+    if (this.#aborted === undefined) this.#isUnwanted = true;
+    this.abort(reason, outcome);
   }
 
   /** Like `abort`, but also ends the attempt if the handler goes on. */
@@ -157,6 +168,8 @@ export class JobRun {
       logDroppedFields(this.#owner.log, job, { queue: name, id });
       kind = "failed";
       const value = await handler(parsed.value, this.#context());
+      const mayBePartial = this.#hasReadSignal && !this.#isUnwanted;
+      if (this.#aborted !== undefined && mayBePartial) return asUncertain(this.#aborted);
       if (queue.output === undefined) return { kind: "completed" };
       kind = "fatal"; // Another attempt would repeat the effects, and fail in the same way.
       const { issues } = await parseValue(queue.output, value);
@@ -207,4 +220,9 @@ export class JobRun {
     this.#span = undefined;
     this.#owner.ended(this);
   }
+}
+
+/** Marks the outcome of a handler that has returned after an abort, with any part of its work done. */
+function asUncertain(outcome: Outcome): Outcome {
+  return outcome.kind === "released" ? { kind: "released", isUncertain: true } : outcome;
 }

@@ -122,7 +122,7 @@ export class Worker {
     this.#lease = new Lease(host, {
       isNeeded: () => this.#runs.size > 0,
       stalled: (lateMs) => this.#reportBlock(lateMs),
-      // A handler that goes on may still complete its job.
+      // A handler that has not read its signal may still complete its job.
       expired: () => this.#runs.values().forEach((it) => it.abort(leaseLost(), this.#lostOutcome)),
     });
     starts.workers.add(this);
@@ -342,7 +342,7 @@ export class Worker {
     for (const token of cancelled) {
       const run = this.#runs.get(token);
       const reason = new MycnetError("cancelled", aborted.get(token) ?? "the job was cancelled");
-      if (aborted.has(token)) run?.abort(reason, released);
+      if (aborted.has(token)) run?.withdraw(reason, released);
       else run?.stop(reason, released);
     }
     for (const token of revoked) {

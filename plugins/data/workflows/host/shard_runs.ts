@@ -4,6 +4,7 @@ import {
   LazyTimer,
   parseDuration,
   raceTimeout,
+  type RunState,
   textOf,
   withoutCallContext,
 } from "../../../../core/mod.ts";
@@ -210,19 +211,21 @@ export class ShardRuns implements RunHost {
     const { time, prefetcher, meta: { counts } } = this.store;
     const room = Math.min(runsPerTick, maxRunning - this.#running.size + this.#awaitedSlots.size);
     try {
-      const expiredAt = time - this.#keepMs;
       return allPrefetched([
         counts.waiting > 0 && room > 0 ? prefetcher.due("waiting", time, room) : undefined,
         ...finishedStates.filter((it) => counts[it] > 0)
-          .map((it) => prefetcher.due(it, expiredAt, runsPerTick)),
+          .map((it) => prefetcher.due(it, time - this.#keepMs(it), runsPerTick)),
       ]);
     } catch {
       return undefined; // The tick reports it.
     }
   }
 
-  get #keepMs(): number {
-    return parseDuration(newestVersion(this.workflow).definition.workflow.keep ?? "7d");
+  /** Returns how long the runs of a finished state are kept. */
+  #keepMs(state: RunState): number {
+    const { keep = "7d", keepFailed } = newestVersion(this.workflow).definition.workflow;
+    if (state !== "failed") return parseDuration(keep);
+    return keepFailed === undefined ? Infinity : parseDuration(keepFailed);
   }
 
   get #hasRoom(): boolean {
@@ -291,18 +294,23 @@ export class ShardRuns implements RunHost {
 
   #expire(): number {
     const { store } = this;
-    const keepMs = this.#keepMs;
     for (let count = 0; count < 2 * runsPerTick; count++) {
       if (store.emptyTrash()) continue;
-      const [oldest] = finishedStates.flatMap((it) => store.first(it) ?? []).sort((a, b) =>
-        a.at - b.at
-      );
-      const expiresAt = (oldest?.at ?? Infinity) + keepMs;
+      const next = this.#nextToExpire();
+      if (next === undefined) return Infinity;
       // A little later, so that one tick deletes many.
-      if (expiresAt > store.time) return expiresAt + retryMs;
-      store.delete(store.run(oldest.id)!);
+      if (next.expiresAt > store.time) return next.expiresAt + retryMs;
+      store.delete(store.run(next.id)!);
     }
     return 0;
+  }
+
+  #nextToExpire(): { id: string; expiresAt: number } | undefined {
+    const oldest = finishedStates.flatMap((state) => {
+      const run = this.store.first(state);
+      return run === undefined ? [] : { id: run.id, expiresAt: run.at + this.#keepMs(state) };
+    });
+    return oldest.sort((a, b) => a.expiresAt - b.expiresAt)[0];
   }
 
   #seekNewerHost(): number {
