@@ -72,7 +72,10 @@ export interface InvalidRecord {
 export interface WatchAllOptions extends Pick<CoordinationOptions, "signal"> {
   /** Only keys that start with this string. */
   readonly prefix?: string | undefined;
-  /** Receives each record that is skipped, instead of the log. Throw to fail the read. */
+  /**
+   * Receives each record that does not match the schema, which is then skipped. Throw to fail the
+   * read. Without it, `list` throws `corrupted`, and a watch logs a warning.
+   */
   readonly onInvalid?: ((record: InvalidRecord) => void) | undefined;
 }
 
@@ -97,9 +100,9 @@ export interface SharedStore<S extends Schema<unknown, unknown>> {
     options?: CoordinationOptions,
   ): Promise<StoreRecord<SchemaOutput<S>> | undefined>;
   /**
-   * Lists records: the oldest key first, or sorted by key with `limit` or `after`. A record that does
-   * not match the schema is skipped and reported.
-   * @throws `no_quorum`, `aborted`.
+   * Lists records: the oldest key first, or sorted by key with `limit` or `after`.
+   * @throws `corrupted` for a record that does not match the schema, unless `onInvalid` takes it;
+   * `no_quorum`; `aborted`.
    */
   list(options?: ListOptions): Promise<StoreRecord<SchemaOutput<S>>[]>;
   /**

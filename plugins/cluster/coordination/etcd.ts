@@ -30,6 +30,7 @@ import {
   healthSources,
   type Host,
   type Lease,
+  live,
   MycnetError,
   orAborted,
   parseDuration,
@@ -43,6 +44,8 @@ import {
   type TableView,
   withTimeout,
 } from "../../../core/mod.ts";
+import { clockChecks, ClusterClock } from "../../shared/node/cluster_clock.ts";
+import { type ExpiryClock, readUnexpired } from "./expired_keys.ts";
 import { sweepExpiredKeys } from "./expiry_sweeper.ts";
 import { LocalLease } from "./lease.ts";
 import { coordinationRoutes } from "./routes.ts";
@@ -73,7 +76,7 @@ const plugin: Plugin<Coordination> = definePlugin({
   name: "etcd-coordination",
   summary: "Uses an external etcd cluster for consensus instead of the built-in Raft group.",
   provides: coordination,
-  needs: { settings },
+  needs: { settings, clocks: live(clockChecks) },
   config: z.strictObject({
     ...etcdFields,
     ttl: duration("10s", { minMs: 2000, maxMs: 3_600_000 })
@@ -99,13 +102,15 @@ const plugin: Plugin<Coordination> = definePlugin({
     const tables = new EtcdTables(client, prefix);
     const monitor = own(new EtcdMonitor(host, tables, raisesTable));
     contribute(healthSources, () => monitor.health());
+    const clock = new ClusterClock(host, scope.needs.clocks);
+    const ttlMs = config.ttl;
     const engine = own(
-      new EtcdCoordination({ id, host, client, tables, monitor, space, prefix, ttlMs: config.ttl }),
+      new EtcdCoordination({ id, host, clock, client, tables, monitor, space, prefix, ttlMs }),
     );
     contribute(adminRoutes, coordinationRoutes(scope, engine));
     contribute(servedStoreEngines, { tier: "primary", engine, signal: scope.signal });
     const { id: owner, type } = scope.needs.settings;
-    if (type !== "hyphae") own(sweepExpiredKeys({ host, engine, owner }));
+    if (type !== "hyphae") own(sweepExpiredKeys({ host, engine, owner }, clock));
     return engine;
   },
 });
@@ -114,6 +119,7 @@ export default plugin;
 interface Setup {
   readonly id: string;
   readonly host: Host;
+  readonly clock: ExpiryClock;
   readonly client: EtcdClient;
   readonly tables: EtcdTables;
   readonly monitor: EtcdMonitor;
@@ -206,7 +212,9 @@ class EtcdCoordination implements Coordination, AsyncDisposable {
   async read(table: string, options: CoordinationOptions & TableQuery = {}): Promise<TableView> {
     return await this.#within(options, async (signal) => {
       if (table === formatRecord.table) await this.#finalizeIfNew(signal);
-      return await this.#revisions.convert(await this.#tables.read(table, options, signal), signal);
+      const read = (name: string, query: TableQuery) => this.#tables.read(name, query, signal);
+      const view = await readUnexpired(read, this.#setup.clock, table, options);
+      return await this.#revisions.convert(view, signal);
     });
   }
 

@@ -16,26 +16,29 @@ import {
   expiryTable,
 } from "../../shared/coordination/expiry_records.ts";
 import type { LockSetup } from "../../shared/coordination/locks.ts";
+import type { ExpiryClock } from "./expired_keys.ts";
 import { StaleExpiries } from "./stale_expiries.ts";
 
 /** Deletions in flight. */
 const concurrency = 128;
 /** The wall clock is read again at least this often, in ms, in case it was corrected. */
 const recheckMs = 60_000;
+/** The delay while this node's clock is being compared with the others, in ms. */
+const confirmMs = 100;
 const retries = { initial: 500, cap: 10_000, least: 0.5 };
 
 /**
  * Makes this node a candidate for deleting expired keys. Until a key with a `ttl` exists it only
  * watches, and writes nothing.
  */
-export function sweepExpiredKeys(setup: LockSetup): AsyncDisposable {
+export function sweepExpiredKeys(setup: LockSetup, clock: ExpiryClock): AsyncDisposable {
   const { host, engine } = setup;
   const stopping = new AbortController();
   const { signal } = stopping;
   const candidacy = (async () => {
     for (let failures = 0; !signal.aborted; failures++) {
       if (await anyExpiry(engine, signal).catch(() => false) && !signal.aborted) {
-        return joinElection(setup, "mycnet.expiry", (it) => sweep(host, engine, it.signal));
+        return joinElection(setup, "mycnet.expiry", (it) => sweep(setup, clock, it.signal));
       }
       await backOff(host, retries, failures, signal);
     }
@@ -58,8 +61,12 @@ async function anyExpiry(engine: Coordination, signal: AbortSignal): Promise<boo
   return false;
 }
 
-async function sweep(host: Host, engine: Coordination, signal: AbortSignal): Promise<void> {
-  using sweeper = new Sweeper(host, engine, signal);
+async function sweep(
+  { host, engine }: LockSetup,
+  clock: ExpiryClock,
+  signal: AbortSignal,
+): Promise<void> {
+  using sweeper = new Sweeper(host, clock, engine, signal);
   for await (const { kind, entries } of engine.watch(expiryTable, signal)) {
     if (kind === "view") sweeper.clear();
     for (const entry of entries) {
@@ -78,7 +85,7 @@ interface Pending {
 
 /** Holds one timer for each expiry record, so the table's size limit bounds it. */
 class Sweeper implements Disposable {
-  readonly #host: Host;
+  readonly #clock: ExpiryClock;
   readonly #engine: Coordination;
   readonly #signal: AbortSignal;
   readonly #log: RateLimitedLogger;
@@ -88,8 +95,8 @@ class Sweeper implements Disposable {
   readonly #stale: StaleExpiries;
   #workers = 0;
 
-  constructor(host: Host, engine: Coordination, signal: AbortSignal) {
-    this.#host = host;
+  constructor(host: Host, clock: ExpiryClock, engine: Coordination, signal: AbortSignal) {
+    this.#clock = clock;
     this.#engine = engine;
     this.#signal = signal;
     this.#log = new RateLimitedLogger(host);
@@ -126,8 +133,9 @@ class Sweeper implements Disposable {
   }
 
   #check(pending: Pending): void {
-    const leftMs = pending.expiry.at - this.#host.wallTime();
+    const leftMs = pending.expiry.at - this.#clock.agreedTime();
     if (leftMs > 0) return this.#checkAfter(pending, Math.min(leftMs, recheckMs));
+    if (!this.#clock.confirm()) return this.#checkAfter(pending, confirmMs);
     this.#due.add(pending);
     if (this.#workers < concurrency) void this.#work();
   }

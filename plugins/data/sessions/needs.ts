@@ -10,6 +10,7 @@ import {
   transactions,
 } from "../../../core/mod.ts";
 import { suspects } from "../../shared/calls/suspects.ts";
+import { clockChecks } from "../../shared/node/cluster_clock.ts";
 import { historyNeeds } from "./history/scope.ts";
 import { shards } from "../shards/contract.ts";
 import { outboxReceivers } from "../shards/outbox/receiver.ts";
@@ -22,6 +23,7 @@ export const needs = {
   identity,
   policy,
   suspects,
+  clocks: live(clockChecks),
   engines: live(coordination),
   transactions: live(transactions),
   receivers: live(outboxReceivers),

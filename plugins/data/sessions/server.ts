@@ -14,8 +14,10 @@ import {
   type SessionDefinition,
 } from "../../../core/mod.ts";
 import { Semaphore } from "../../shared/collections/semaphore.ts";
+import { ClusterClock, withAgreedTime } from "../../shared/node/cluster_clock.ts";
 import { sessionBulkRoutes } from "./bulk/routes.ts";
 import { bulkFeature } from "./bulk/shard_writes.ts";
+import { HostRules } from "./expiry/host_rules.ts";
 import { type AnyHandlers, SessionType } from "./handlers/session_type.ts";
 import { startHistory } from "./history/feature.ts";
 import { indexesFeature } from "./indexes/feature.ts";
@@ -51,6 +53,15 @@ export function startServer(scope: SessionsScope, hosting: ShardHost): SessionSe
     return { cluster, type, id };
   };
   const schemas = new SchemaChecks({ log, engines, openShards: open, self });
+  const clock = new ClusterClock(host, needs.clocks);
+  const typeDependencies = {
+    // One wrong clock must neither fire timers nor end lives.
+    host: withAgreedTime(host, clock),
+    isTimeKnown: () => clock.confirm(),
+    receivers,
+    indexing: stateIndexing,
+    standardHandlers: tableHandlers,
+  };
   const { features } = hosting;
   own(features.register(sessionsFeature));
   own(features.register(schemas.feature));
@@ -86,13 +97,9 @@ export function startServer(scope: SessionsScope, hosting: ShardHost): SessionSe
       if (!isSessionType(definition)) {
         throw new MycnetError("invalid_argument", "host: expected a definition from defineSession");
       }
-      const dependencies = {
-        host,
-        receivers,
-        indexing: stateIndexing,
-        standardHandlers: tableHandlers,
-      };
-      const code = sessionCode(new SessionType(definition, handlers, dependencies), {
+      const type = new SessionType(definition, handlers, typeDependencies);
+      const code = sessionCode(type, {
+        hostRules: new HostRules(type, { log, engines, open }),
         self,
         suspects,
         log: new RateLimitedLogger(host),

@@ -16,6 +16,7 @@ import {
 } from "../../../core/mod.ts";
 import { checkStoreArguments } from "./arguments.ts";
 import { checkName } from "../../shared/coordination/names.ts";
+import { ClusterClock, withAgreedTime } from "../../shared/node/cluster_clock.ts";
 import { LatentTables } from "../../shared/stores/latent_tables.ts";
 import { storeOpened, storeTable } from "../../shared/stores/tables.ts";
 import { needs } from "./needs.ts";
@@ -38,10 +39,12 @@ const plugin: Plugin<SharedStores> = definePlugin({
   config: emptyConfig,
   setup(scope): SharedStores {
     const { host, needs, own, contribute, lasting } = scope;
+    // A `ttl` counts from the cluster's time, so that a wrong clock neither cuts nor extends it.
+    const timedHost = withAgreedTime(host, new ClusterClock(host, needs.clocks));
     const schemas = lasting("store schemas", () => new OpenedSchemas());
     own(host.on(storeOpened, ({ tier, name, schema }) => schemas.remember(tier, name, schema)));
     needs.served.each((served) => {
-      const routes = storeRoutes(host, served, schemas.ofTier(served.tier));
+      const routes = storeRoutes(timedHost, served, schemas.ofTier(served.tier));
       return contribute(adminRoutes, routes);
     });
 
@@ -76,7 +79,7 @@ const plugin: Plugin<SharedStores> = definePlugin({
           return new TableStore(host, engine, name, schema);
         }
         const replaced = (signal: AbortSignal) => nextEngine(host, owner, needs.engines, signal);
-        return new TableStore(host, () => gated(owner.coordination()), name, schema, replaced);
+        return new TableStore(timedHost, () => gated(owner.coordination()), name, schema, replaced);
       },
     };
   },

@@ -16,7 +16,7 @@ export const expiryTable = "expiry";
 export interface Expiry {
   readonly table: string;
   readonly key: string;
-  /** The writer's wall-clock time, in ms since the epoch. */
+  /** The cluster's time as the writer knows it, in ms since the epoch. */
   readonly at: number;
 }
 

@@ -7,10 +7,22 @@ export interface ClockCheck {
   readonly errorMs: number;
   /** True while clocks differ without a majority, or while no linked node has told its time. */
   readonly isUncertain: boolean;
+  /**
+   * Returns the time on which the nodes have last agreed, plus the time that has passed since. Unlike
+   * `errorMs`, it follows no step of this node's clock before the others have confirmed it.
+   */
+  agreedTime(): number;
+  /** False until this node has compared its clock with those of its peers, which it then starts. */
+  confirm(): boolean;
 }
 
 /** The slot to which the node's comparison is contributed. Clients have none. */
 export const clockChecks: Slot<ClockCheck> = slot("mycnet.clock_checks");
+
+/** Returns a plugin's host with the {@linkcode ClockCheck.agreedTime} as its wall time. */
+export function withAgreedTime(host: Host, clock: ClusterClock): Host {
+  return { ...host, wallTime: () => clock.agreedTime() };
+}
 
 /** This node's wall clock, corrected if the other nodes outvote it. */
 export class ClusterClock {
@@ -26,6 +38,18 @@ export class ClusterClock {
   now(): number {
     const [check] = this.#checks;
     return this.#host.wallTime() - (check?.errorMs ?? 0);
+  }
+
+  /** See {@linkcode ClockCheck.agreedTime}. Use it for what cannot be undone, such as a deletion. */
+  agreedTime(): number {
+    const [check] = this.#checks;
+    return check?.agreedTime() ?? this.#host.wallTime();
+  }
+
+  /** See {@linkcode ClockCheck.confirm}. */
+  confirm(): boolean {
+    const [check] = this.#checks;
+    return check?.confirm() ?? true;
   }
 
   /** See {@linkcode ClockCheck.isUncertain}. */

@@ -1,8 +1,10 @@
 // Keys with a time to live, and the cost of a key watch, on whole nodes.
 import assert from "node:assert/strict";
+import { decode } from "@mycnet/protocols/codec";
 import { z } from "zod";
 import { coordination } from "../../../core/mod.ts";
-import { simulate, simulatedNode } from "../../../simulation.ts";
+import type { Node } from "../../../mod.ts";
+import { simulate, simulatedNode, type Simulation } from "../../../simulation.ts";
 
 const plugins = { raft: true, static: { seeds: ["a:7000", "b:7000"] } };
 const worker = () => simulatedNode({ node: { type: "rhizomorph" }, plugins });
@@ -74,5 +76,60 @@ Deno.test("deleted and permanent keys lose their expiry records, in many stores"
     await sim.run(240_000);
     assert.equal(await records(), 0);
     for (const it of stores) assert.deepEqual((await it.list()).map((it) => it.key), ["permanent"]);
+  });
+});
+
+async function startThree(sim: Simulation): Promise<Map<string, Node>> {
+  const nodes = new Map<string, Node>();
+  for (const name of "abc") {
+    nodes.set(name, (await sim.node(name, simulatedNode({ plugins }))).value);
+  }
+  await sim.run(20_000);
+  return nodes;
+}
+
+Deno.test("an expired key is absent while the node that deletes it is being replaced", async () => {
+  await simulate({ seed: 1, runs: 1 }, async (sim) => {
+    const nodes = await startThree(sim);
+    const open = (node: Node) => node.store("codes", z.int());
+    await open(nodes.get("a")!).write({ a: 1, b: 1, c: 1, d: 1 }, { ttl: "20s" });
+    await open(nodes.get("a")!).write({ e: 1, f: 1, g: 1 });
+    await sim.run(19_000);
+    const election = await nodes.get("a")!.get(coordination).read("election/mycnet.expiry");
+    const { node: sweeper } = decode(election.entries[0].value) as { node: string };
+    sim.crash(sweeper);
+    nodes.delete(sweeper);
+    await sim.run(4000);
+    const [node] = nodes.values();
+    const store = open(node);
+    assert.equal(await store.get("a"), undefined);
+    assert.deepEqual((await store.list({ limit: 2 })).map((it) => it.key), ["e", "f"]);
+    assert.equal((await store.watch("a").next()).value!.value, undefined);
+    assert.equal(await store.update("b", (it = 10) => it + 1), 11);
+    await store.set("c", 2, { expect: { c: 0 } });
+    await assert.rejects(store.set("c", 3, { expect: { c: 0 } }), { code: "conflict" });
+    assert.equal((await node.get(coordination).read("expiry")).entries.length, 4);
+    await sim.run(30_000);
+    assert.deepEqual((await store.list({ limit: 9 })).map((it) => it.key), [..."bcefg"]);
+  });
+});
+
+Deno.test("one wrong clock neither shortens nor extends a ttl", async () => {
+  await simulate({ seed: 1, runs: 1 }, async (sim) => {
+    const nodes = await startThree(sim);
+    const count = async () => (await nodes.get("a")!.store("codes", z.int()).list()).length;
+    let written = 0;
+    for (const [name, node] of nodes) {
+      for (const stepMs of [86_400_000, -86_400_000]) {
+        sim.clock(name).step(stepMs);
+        await node.store("codes", z.int()).set(`k${written++}`, 1, { ttl: "10m" });
+        await sim.run(65_000);
+        assert.equal(await count(), written);
+        sim.clock(name).step(-stepMs);
+        await sim.run(15_000);
+      }
+    }
+    await sim.run(600_000);
+    assert.equal(await count(), 0);
   });
 });

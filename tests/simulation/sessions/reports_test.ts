@@ -139,5 +139,5 @@ scenario("expired sessions leave no events, timers or idempotency keys", once, a
   );
   assert.ok(rows.size >= 150);
   await sim.run(11 * 60_000);
-  assert.equal(rows.size, 1, "only the shard's highest event number is left");
+  assert.deepEqual([...rows].sort(), ["floor", "rule"], "only the shard's own rows are left");
 });

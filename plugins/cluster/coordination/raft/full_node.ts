@@ -12,6 +12,7 @@ import {
 } from "../../../../core/mod.ts";
 import { sweepExpiredKeys } from "../expiry_sweeper.ts";
 import { KeptLease } from "../../../shared/coordination/kept_lease.ts";
+import { ClusterClock } from "../../../shared/node/cluster_clock.ts";
 import type { RaftScope } from "./needs.ts";
 import { RecordCipher } from "../../../shared/storage/record_cipher.ts";
 import {
@@ -57,11 +58,13 @@ export async function startFullNode(
   await checkRaftFormats(store, cipher);
   const mark = identity.dir === undefined ? undefined : clusterPaths(settings.stateDir).founder;
   const isMarked = mark !== undefined && await readTextIfExists(mark) === identity.self.id;
+  const clock = new ClusterClock(host, needs.clocks);
   const supervisor = own(
     new RaftSupervisor({
       host,
       identity,
       policy: needs.policy,
+      clock,
       lastNames: needs.lastNames,
       peers,
       messenger,
@@ -98,7 +101,7 @@ export async function startFullNode(
   const quorumProblem = () => quorum.health().reason;
   contribute(holders, voteHolder({ node, supervisor, peers, quorumProblem }));
   own(new KeptLease(host, client, (isHeld) => quorum.changed(isHeld)));
-  own(sweepExpiredKeys({ host, engine: client, owner: node }));
+  own(sweepExpiredKeys({ host, engine: client, owner: node }, clock));
   contribute(healthSources, () => quorum.markOutage(supervisor.health()));
   contribute(healthSources, () => quorum.health());
   const stalls = new StallMonitor(host);

@@ -30,6 +30,7 @@ import {
 import { backupsTable } from "../../../shared/backup/records.ts";
 import { guestsTable } from "../../../shared/coordination/guests_table.ts";
 import { formatRecord } from "../../../shared/node/cluster_format.ts";
+import { type ExpiryClock, getUnexpired, queryUnexpired } from "../expired_keys.ts";
 import { type Member, NotLeading } from "./member.ts";
 import {
   coordinationService,
@@ -70,6 +71,7 @@ export interface ServiceSetup {
   readonly member: () => Member | undefined;
   /** Authorizes the use of stores and locks, and writes to the records of regions and shards. */
   readonly policy: Policy;
+  readonly clock: ExpiryClock;
   /** Lets a node join, if it is needed. */
   readonly admit: (member: number, node: string) => boolean;
 }
@@ -78,7 +80,7 @@ type MethodsOf<D> = D extends ServiceDefinition<infer M> ? M : never;
 
 /** The handlers of {@linkcode coordinationService}. */
 export function coordinationHandlers(
-  { member: running, policy, admit }: ServiceSetup,
+  { member: running, policy, clock, admit }: ServiceSetup,
 ): Handlers<ServiceDefinition<MethodsOf<typeof coordinationService>>> {
   /** Bytes of uncommitted writes, by writer. */
   const undecided = new FairShareQuota(defaultRaftConfig.maxUncommittedBytes);
@@ -123,14 +125,14 @@ export function coordinationHandlers(
       leading((member) => commit(member, undecided, policy, caller, input)),
     raise: ({ floor }, { caller }) => leading((member) => raise(member, caller, floor)),
     read: (keys, { caller }) =>
-      leading((member) => read(member, keys, TableAccess.of(policy, caller))),
+      leading((member) => read(member, clock, keys, TableAccess.of(policy, caller))),
     async *list({ table, query = {}, prefixes }, { caller }) {
       const { revision, entries, source } = await leading(async (member) => {
         await member.fresh();
         const access = TableAccess.of(policy, caller);
         const view = access === undefined
-          ? viewOf(member, table, query, prefixes)
-          : limitedView(member, access, table, query, prefixes);
+          ? viewOf(member, clock, table, query, prefixes)
+          : limitedView(member, clock, access, table, query, prefixes);
         return { ...view, source: sourceOf(member) };
       });
       const bytes = entries.reduce((sum, it) => sum + entrySize(it), 0);
@@ -203,12 +205,13 @@ async function raise(member: Member, caller: Principal, floor: number): Promise<
 
 function viewOf(
   { state }: Member,
+  clock: ExpiryClock,
   table: string,
   query: TableQuery,
   prefixes: readonly string[] | undefined,
 ): TableView {
   const entries = prefixes === undefined
-    ? state.query(table, query)
+    ? queryUnexpired(state, clock, table, query)
     : [...state.tables].filter((name) => prefixes.some((it) => name.startsWith(it)))
       .flatMap((it) => state.list(it));
   return { revision: state.revision, entries };
@@ -217,6 +220,7 @@ function viewOf(
 /** Returns the part of a listing that a node may see. @throws if it may see no key of the table. */
 function limitedView(
   member: Member,
+  clock: ExpiryClock,
   access: TableAccess,
   table: string,
   query: TableQuery,
@@ -224,7 +228,8 @@ function limitedView(
 ): TableView {
   const reason = access.checkRead(table, null);
   if (reason !== undefined) throw new CallError("permission_denied", reason);
-  const { revision, entries } = viewOf(member, table, { ...query, limit: undefined }, prefixes);
+  const unlimited = { ...query, limit: undefined };
+  const { revision, entries } = viewOf(member, clock, table, unlimited, prefixes);
   return { revision, entries: entries.filter((it) => access.lists(it)).slice(0, query.limit) };
 }
 
@@ -324,6 +329,7 @@ function refusal(
 /** Reads up to the first key that the caller may not read. @throws if that is the first one. */
 async function read(
   member: Member,
+  clock: ExpiryClock,
   keys: readonly [table: string, key: string][],
   access: TableAccess | undefined,
 ): Promise<ReadAnswer> {
@@ -336,7 +342,7 @@ async function read(
     const reason = access?.checkRead(table, key);
     if (reason !== undefined && found.length > 0) break;
     if (reason !== undefined) throw new CallError("permission_denied", reason);
-    const stored = state.get(table, key);
+    const stored = getUnexpired(state, clock, table, key);
     const it = stored && access?.sees(stored) === false ? undefined : stored;
     found.push(it === undefined ? null : [it.value.length, it.created, it.revision, it.session]);
     if (it !== undefined) values.push(it.value);

@@ -12,6 +12,7 @@ import {
   store,
 } from "../../../../core/mod.ts";
 import { lastNames } from "../../../shared/certificates/last_names.ts";
+import { clockChecks } from "../../../shared/node/cluster_clock.ts";
 import type { RaftConfig } from "./config.ts";
 
 export const needs = {
@@ -23,6 +24,7 @@ export const needs = {
   settings,
   store: maybe(store),
   lastNames: live(lastNames),
+  clocks: live(clockChecks),
 };
 
 /** The scope of this plugin, for its parts. */

@@ -43,6 +43,7 @@ import { RaftDisk } from "./disk.ts";
 import type { MembershipView, RaftParticipant } from "./formation.ts";
 import { checkBackupFormat, firstRecords } from "./format.ts";
 import { Forwarding } from "./forwarding.ts";
+import type { ExpiryClock } from "../expired_keys.ts";
 import { coordinationHandlers } from "./handlers.ts";
 import { Handover, rolesOf } from "./handover.ts";
 import { loadState, Member } from "./member.ts";
@@ -81,6 +82,7 @@ const contradictionRemedy =
 /** The dependencies of {@linkcode RaftSupervisor}. */
 export interface RaftSupervisorDependencies extends PlacementSetup {
   readonly policy: Policy;
+  readonly clock: ExpiryClock;
   readonly messenger: Messenger;
   readonly store: Store;
   readonly client: GroupClient;
@@ -160,7 +162,8 @@ export class RaftSupervisor implements RaftParticipant, AsyncDisposable {
       abandon: () => this.#restartWith((disk) => disk.begin()),
     });
     const admit = (id: number, node: string) => placement.admit(this.#member!, id, node);
-    const handlers = this.#handlers = coordinationHandlers({ member, policy, admit });
+    const { clock } = setup;
+    const handlers = this.#handlers = coordinationHandlers({ member, policy, clock, admit });
     const forwarding = setup.client.route.forwarding = this.#owned.use(
       new Forwarding({ host, identity, policy, messenger, handlers, member, hears }),
     );

@@ -40,6 +40,7 @@ import type { Counters } from "../../shards/term/shard_type.ts";
 import type { Subscriptions } from "../../shards/term/subscriptions.ts";
 import type { Term } from "../../shards/term/term.ts";
 import type { Staging } from "../../shards/transactions/staging.ts";
+import type { ShardExpiry } from "../expiry/shard_expiry.ts";
 import { type Admission, admitAll } from "./admission.ts";
 import { renewPermit } from "./permits.ts";
 import { GrowthCredit } from "./growth_credit.ts";
@@ -55,6 +56,7 @@ const largeStateBytes = 16 * 1024;
 export class Calls {
   /** A feature may replace it before the term serves. */
   admission: Admission = admitAll;
+  readonly expiry: ShardExpiry;
   readonly #type: SessionType;
   readonly #term: Term;
   readonly #outbox: Outbox;
@@ -64,7 +66,9 @@ export class Calls {
   /** Of the calls that have waited for their keys. */
   readonly #durations = new RecentDurations();
 
-  constructor({ type, term, outbox, subscriptions, counters }: PrimaryBase<SessionType>) {
+  constructor(primary: PrimaryBase<SessionType>, expiry: ShardExpiry) {
+    const { type, term, outbox, subscriptions, counters } = primary;
+    this.expiry = expiry;
     this.#type = type;
     this.#term = term;
     this.#outbox = outbox;
@@ -82,7 +86,8 @@ export class Calls {
     const mustWait = (hasOutsideEffects(method) && term.isChanging(key)) ||
       (!method.isSynchronous && term.handlers.isMoving);
     const isLater = turn !== undefined || mustWait || term.prefetch(key) !== undefined ||
-      permit?.covers(term.recordOf(key)?.state) === false;
+      permit?.covers(term.recordOf(key)?.state) === false ||
+      (this.#type.expires && this.expiry.isOver(term.recordOf(key)));
     if (isLater) return this.#runLater(turn, method, input, context);
     return this.#runAndRelease(method, input, context);
   }
@@ -99,6 +104,15 @@ export class Calls {
       return term.recordOf(key);
     } finally {
       term.locks.release(key);
+    }
+  }
+
+  /** Keeps a call that is ahead of the scheduler from reviving a session. It needs the key's lock. */
+  #deleteIfOver(key: string): void {
+    const term = this.#term;
+    const record = term.recordOf(key);
+    if (this.expiry.isOver(record) && !term.growth.refusesDeletions) {
+      this.expiry.delete(key, record!);
     }
   }
 
@@ -122,7 +136,12 @@ export class Calls {
     staging: Staging,
   ): Promise<unknown> {
     const term = this.#term;
-    const { key } = context.sessionCall;
+    const { key, permit } = context.sessionCall;
+    // A permit was given for the state as it is.
+    if (this.#type.expires && permit === undefined && !staging.hasChanged(recordRow(key))) {
+      staging.checkLive();
+      this.#deleteIfOver(key);
+    }
     if (hasOutsideEffects(method) && term.isChanging(key)) await term.answer(null);
     staging.checkLive();
     if (!method.readOnly && this.#moveEvents(key, staging)) {
@@ -133,7 +152,9 @@ export class Calls {
     const record = stored && decodeRecord(stored);
     const effects = new Effects(record?.timers ?? []);
     const transaction = staging.id;
-    const invocation = { key, method, input, call: context, record, effects, transaction };
+    const { lifetime } = this.expiry;
+    const call = context;
+    const invocation = { key, method, input, call, record, effects, lifetime, transaction };
     const outcome = await this.run(invocation, context);
     using _claims = outcome.claims;
     staging.checkLive();
@@ -240,7 +261,8 @@ export class Calls {
     const term = this.#term;
     if (!this.#type.expires || !term.isOpen || term.locks.isHeld(key)) return false;
     const time = this.#type.host.wallTime();
-    const rows = this.#type.touchOf(key, term.recordOf(key), time);
+    const record = term.recordOf(key);
+    const rows = this.expiry.isOver(record) ? [] : this.#type.touchOf(key, record, time);
     if (rows.length > 0) this.#tryAppend({ time, rows });
     return rows.length > 0;
   }
@@ -292,6 +314,7 @@ export class Calls {
     const { host } = this.#type;
     const arrivedMs = host.now();
     if (turn !== undefined) await this.#awaitTurn(turn, key, context.deadline());
+    if (this.#type.expires) await this.#deleteIfOverLater(key);
     if (context.sessionCall.permit !== undefined) await this.#renewPermit(context);
     try {
       const reading = term.prefetch(key);
@@ -317,6 +340,17 @@ export class Calls {
     const result = await this.#runAndRelease(method, input, context);
     this.#durations.record(kindOfWork(method.name, key), sinceMs, host.now());
     return result;
+  }
+
+  /** Like `#deleteIfOver`, for a record that may be on disk. It releases the lock if it throws. */
+  async #deleteIfOverLater(key: string): Promise<void> {
+    try {
+      await this.#term.prefetch(key);
+      this.#deleteIfOver(key);
+    } catch (error) {
+      this.#term.locks.release(key);
+      throw error;
+    }
   }
 
   /** @throws `overloaded` if a call that has waited for its key could not finish any more. */
@@ -377,7 +411,8 @@ export class Calls {
     const record = this.#term.recordOf(key);
     if (record !== undefined && record.state.length >= largeStateBytes) this.#saveForBackup(key);
     const effects = new Effects(record?.timers ?? []);
-    const invocation = { key, method, input, call: context, record, effects };
+    const { lifetime } = this.expiry;
+    const invocation = { key, method, input, call: context, record, effects, lifetime };
     const keepsOutcome = context.sessionCall.isPipelined;
     let outcome: Eventual<Outcome>;
     try {

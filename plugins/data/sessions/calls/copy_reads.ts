@@ -70,7 +70,8 @@ export async function readCopy(
   const { record } = found;
   if (context.sessionCall.permit?.covers(record?.state) === false) throw reader.decline();
   const effects = new Effects(record?.timers ?? []);
-  const invocation = { key, method, input, call: context, record, effects };
+  const { lifetime } = type;
+  const invocation = { key, method, input, call: context, record, effects, lifetime };
   const run = new HandlerRun(type.host, context, context.ambient, chain);
   try {
     return (await runInBox(run.box, () => type.run(invocation, run))).result;

@@ -50,8 +50,11 @@ export class Reads {
       if (permit?.covers(record?.state) === false) {
         record = await this.#calls.permittedRecord(context);
       }
+      const { expiry } = this.#calls;
+      if (expiry.isOver(record)) record = undefined;
       const effects = new Effects(record?.timers ?? []);
-      const invocation = { key, method, input, call: context, record, effects };
+      const { lifetime } = expiry;
+      const invocation = { key, method, input, call: context, record, effects, lifetime };
       const outcome = this.#calls.run(invocation, context);
       result = (outcome instanceof Promise ? await outcome : outcome).result;
     } catch (error) {

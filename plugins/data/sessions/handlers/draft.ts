@@ -36,6 +36,7 @@ import {
 import { checkLimit } from "../../shards/rows/limits.ts";
 import { addJobInHandler } from "../../shared/jobs.ts";
 import { runInHandler, type RunSender } from "../../shared/run_messages.ts";
+import type { Lifetime } from "./lifetime.ts";
 import { scheduleOf, timerRules } from "./timer_rules.ts";
 
 /** A handler's changes besides those to the state. */
@@ -74,6 +75,8 @@ export interface DraftSubject {
   /** The session before the call, or undefined if it does not exist. */
   readonly record: SessionRecord | undefined;
   readonly effects: Effects;
+  /** The expiry rule that is in force on the session's shard. */
+  readonly lifetime: Lifetime;
 }
 
 /** The context that a handler gets. */
@@ -178,12 +181,33 @@ export class Draft implements SessionContext<unknown, SessionMethods, unknown> {
       throw new TypeError(`setTimer: ${this.service} has no method "${method}"`);
     }
     const { due, policy } = scheduleOf(timer, this.#owner.host.wallTime());
+    const isTooLate = !policy?.[0] && due > this.#endOfFixedLife;
+    if (isTooLate) return this.#refuseLateTimer(name);
     const bytes = encode(input, "input");
     checkLimit("the timer", name.length + bytes.length, sessionLimits.timerBytes, "bytes");
     const others = effects.timers.filter((it) => it[0] !== name);
     checkLimit("the session", others.length + 1, sessionLimits.timers, "timers");
     const stored = [name, due, method, bytes, 0] as const;
     effects.timers = [...others, policy === undefined ? stored : [...stored, policy]];
+  }
+
+  /** The time at which `expireFrom: "creation"` ends the session, or `Infinity`. */
+  get #endOfFixedLife(): number {
+    const { record, lifetime } = this.#subject;
+    if (lifetime.rule.from !== "creation") return Infinity;
+    return lifetime.endOf({ usedAt: record?.usedAt || this.#owner.host.wallTime() });
+  }
+
+  /** A timer has no caller to tell, and would be retried for ever. So its chain just ends. */
+  #refuseLateTimer(name: string): void {
+    if (this.#subject.call.sessionCall === undefined) {
+      this.log.warn("A timer was not set, because the session's fixed life ends first", { name });
+      return this.clearTimer(name);
+    }
+    const message = `setTimer: "${name}" would be due after the fixed life of its session`;
+    throw new CallError("invalid_argument", message, {
+      remedy: 'Set an earlier time, raise expireAfter, or remove expireFrom: "creation".',
+    });
   }
 
   clearTimer(name: string): void {

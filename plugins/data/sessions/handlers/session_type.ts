@@ -24,7 +24,6 @@ import {
   copyOf,
   type Host,
   noRecord,
-  parseDuration,
   type SessionDefinition,
   sessionLimits,
   stateVersionOf,
@@ -53,6 +52,7 @@ import {
   readOnlyError,
   requireAssignment,
 } from "./draft.ts";
+import { declaredRule, type ExpiryRule, Lifetime, touchFraction } from "./lifetime.ts";
 import { type Origin, parseState, validated } from "./state_parsing.ts";
 import { parkedCheckMs } from "./timer_rules.ts";
 
@@ -110,6 +110,8 @@ export type StandardHandler = (type: SessionType, input: unknown, draft: Draft) 
 /** What a session type needs of the node. */
 export interface TypeDependencies {
   readonly host: Host;
+  /** Returns false while the host's wall time has yet to be compared with that of other nodes. */
+  readonly isTimeKnown?: () => boolean;
   readonly receivers?: Iterable<OutboxReceiver>;
   readonly indexing?: StateIndexing;
   /** The handlers of the methods that every table has. */
@@ -125,8 +127,6 @@ const retention: Retention = {
   count: sessionLimits.retainedEvents,
   bytes: sessionLimits.retainedEventBytes,
 };
-/** A read records its time only once in this fraction of `expireAfter`, to save writes. */
-const touchFraction = 0.1;
 const hashLength = 12;
 /** The state of a draft that has none until its handler assigns one. */
 const noState = new Uint8Array();
@@ -149,27 +149,32 @@ export class SessionType implements ShardType {
   readonly migrateHash: string;
   /** The expiry options as text, by which a backup tells whether it would judge as the owner does. */
   readonly readOptions: string;
+  /** The expiry rule of this host's code. A shard's may be longer during a deploy. */
+  readonly rule: ExpiryRule;
+  readonly lifetime: Lifetime;
+  readonly isTimeKnown: () => boolean;
   readonly #handlers: AnyHandlers;
   readonly #version: number;
-  readonly #expireMs: number;
-  readonly #expireFrom: NonNullable<SessionDefinition["session"]["expireFrom"]>;
 
   /** @throws `invalid_argument` if a handler is missing. */
   constructor(
     definition: SessionDefinition,
     handlers: AnyHandlers,
-    { host, receivers = [], indexing, standardHandlers }: TypeDependencies,
+    dependencies: TypeDependencies,
   ) {
-    const { stateVersion = 1, expireAfter, expireFrom = "lastCall" } = definition.session;
+    const { host, isTimeKnown = () => true, receivers = [], indexing, standardHandlers } =
+      dependencies;
+    const { stateVersion = 1 } = definition.session;
     this.name = definition.name;
     this.definition = definition;
     this.host = host;
     this.receivers = receivers;
     this.#handlers = handlers;
     this.#version = stateVersion;
-    this.#expireMs = expireAfter === undefined ? Infinity : parseDuration(expireAfter);
-    this.#expireFrom = expireFrom;
-    this.readOptions = this.expires ? `${this.#expireMs} ${expireFrom}` : "";
+    this.isTimeKnown = isTimeKnown;
+    this.rule = declaredRule(definition);
+    this.lifetime = new Lifetime({ ...this.rule, since: 0 });
+    this.readOptions = this.expires ? `${this.rule.afterMs} ${this.rule.from}` : "";
     const declared = Object.entries(definition.methods).filter(([name]) => name !== "subscribe");
     checkHandlers(definition, handlers);
     this.indexing = indexing;
@@ -207,7 +212,7 @@ export class SessionType implements ShardType {
 
   /** True if the type has `expireAfter`. */
   get expires(): boolean {
-    return this.#expireMs !== Infinity;
+    return this.rule.afterMs !== Infinity;
   }
 
   /** True if a record was stored under a higher `stateVersion` than this host's. */
@@ -308,17 +313,18 @@ export class SessionType implements ShardType {
   }
 
   /** Returns the time from which a session's expiry counts after a change. */
-  #usedAtAfterChange({ record, method, keepsExpiry }: Invocation, time: number): number {
+  #usedAtAfterChange(invocation: Invocation, time: number): number {
+    const { record, method, keepsExpiry } = invocation;
     if (!this.expires) return 0;
     if (keepsExpiry) return record!.usedAt;
-    if (this.#expireFrom !== "creation" || record === undefined) return time;
-    const isReplaced = method.isStandard && method.name !== "update" && this.hasExpired(record);
+    if (this.rule.from !== "creation" || record === undefined) return time;
+    const isReplaced = method.isStandard && method.name !== "update" && this.hasExpired(invocation);
     return isReplaced ? time : record.usedAt || time;
   }
 
   /** True if a fixed life has ended, although the session may not have been deleted yet. */
-  hasExpired(record: SessionRecord): boolean {
-    return this.#expireFrom !== "lastCall" && this.expiryOf(record) <= this.host.wallTime();
+  hasExpired({ record, lifetime }: Pick<DraftSubject, "record" | "lifetime">): boolean {
+    return this.expires && record !== undefined && lifetime.hasEnded(record, this.host.wallTime());
   }
 
   /** Returns the write that defers a session's expiry after a read, if one is due. */
@@ -337,14 +343,15 @@ export class SessionType implements ShardType {
     if (ownerOptions !== this.readOptions) return true;
     if (!this.expires) return false;
     const time = this.host.wallTime();
-    return time < record.usedAt || this.#isTouchDue(record, time) || this.hasExpired(record);
+    return time < record.usedAt || this.#isTouchDue(record, time) ||
+      this.lifetime.hasEnded(record, time);
   }
 
   /** True if a read has to defer a session's expiry. */
   #isTouchDue({ usedAt }: SessionRecord, time: number): boolean {
     // A session from before `expireAfter` has no time yet.
-    if (!this.expires || (this.#expireFrom !== "lastCall" && usedAt !== 0)) return false;
-    return time - usedAt >= this.#expireMs * touchFraction;
+    if (!this.expires || (this.rule.from !== "lastCall" && usedAt !== 0)) return false;
+    return time - usedAt >= this.rule.afterMs * touchFraction;
   }
 
   /** Returns the write that stores a record. A memtable copies its value, so a slab will do. */
@@ -353,14 +360,18 @@ export class SessionType implements ShardType {
     record: SessionRecord,
     allocate: (bytes: number) => Uint8Array = fromSlab,
   ): Row {
-    const checkAt = record.timers.some(isParked) ? this.host.wallTime() + parkedCheckMs : Infinity;
-    return writeRecord(key, record, Math.min(this.expiryOf(record), checkAt), allocate);
+    return this.writeUntil(key, record, this.lifetime.deletionOf(record), allocate);
   }
 
-  /** Returns the wall-clock time at which a session expires, or `Infinity`. */
-  expiryOf({ usedAt }: SessionRecord): number {
-    const slack = this.#expireFrom === "lastCall" ? touchFraction : 0;
-    return usedAt === 0 ? Infinity : usedAt + this.#expireMs * (1 + slack);
+  /** Like `write`, for a session that expires at another time than this host's code says. */
+  writeUntil(
+    key: string,
+    record: SessionRecord,
+    expiresAt: number,
+    allocate: (bytes: number) => Uint8Array = fromSlab,
+  ): Row {
+    const checkAt = record.timers.some(isParked) ? this.host.wallTime() + parkedCheckMs : Infinity;
+    return writeRecord(key, record, Math.min(expiresAt, checkAt), allocate);
   }
 
   /** A new or migrated state is stored only if the handler changes the session. */
@@ -465,8 +476,9 @@ export class SessionType implements ShardType {
   #finishEmpty(
     draft: Draft,
     result: unknown,
-    { key, method, record, effects }: Invocation,
+    invocation: Invocation,
   ): Eventual<Outcome> {
+    const { key, method, record, effects } = invocation;
     if (!effects.creates) {
       const hasTimers = record === undefined && effects.timers.length > 0;
       if (hasTimers || (effects.events ?? effects.sent)) throw noRecord(this.name, key);
@@ -477,7 +489,7 @@ export class SessionType implements ShardType {
     if (method.isStandard) {
       const state = encodeState(draft.state);
       const isSame = record?.stateVersion === this.#version && sameBytes(state, record.state);
-      return { result, state: isSame && !this.hasExpired(record) ? undefined : state };
+      return { result, state: isSame && !this.hasExpired(invocation) ? undefined : state };
     }
     const checked = andThen(
       validated(method.output, result, "the result"),

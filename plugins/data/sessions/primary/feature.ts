@@ -1,5 +1,6 @@
 /** Registers an operator's requests about sessions, and the conversion of states. */
 import { rowsAreLinked } from "../../../shared/shards/internal_types.ts";
+import { ruleRow } from "../expiry/shard_expiry.ts";
 import { SessionType } from "../handlers/session_type.ts";
 import type { ConvertInput } from "../requests/states.ts";
 import type { HostedFeature, ShardFeature } from "../../shards/primary/feature.ts";
@@ -15,10 +16,12 @@ interface HostedSessions extends HostedFeature<SessionPrimary> {
 /** The feature. */
 export const sessionsFeature: ShardFeature<SessionPrimary, HostedSessions> = {
   name: "sessions",
+  rowPrefix: ruleRow,
   host({ type, primaries }) {
     if (!(type instanceof SessionType)) return undefined;
     return {
       type,
+      facts: type.expires ? { expiry: type.rule } : {},
       lead: (primary: SessionPrimary) => primary,
       get problem() {
         return parkedTimers(type, primaries());

@@ -5,6 +5,8 @@ import { Calls } from "../calls/calls.ts";
 import { getAtOnce, readCopy } from "../calls/copy_reads.ts";
 import { repairEvents } from "../calls/event_repair.ts";
 import { Reads } from "../calls/reads.ts";
+import type { HostRules } from "../expiry/host_rules.ts";
+import { ShardExpiry } from "../expiry/shard_expiry.ts";
 import type { SessionMethod, SessionType } from "../handlers/session_type.ts";
 import { cannotMigrate } from "../requests/state_conversion.ts";
 import type { SessionShards } from "../requests/states.ts";
@@ -21,6 +23,7 @@ export type SessionPrimary = Primary<SessionType, SessionRunner>;
 export interface RunnerDependencies
   extends
     Pick<SchedulerDependencies, "log" | "self" | "timerSlots" | "runningTimers" | "suspects"> {
+  readonly hostRules: HostRules;
   /** Returns the client of the type's shards. */
   readonly open: (options: ShardsOptions) => Promise<SessionShards>;
 }
@@ -67,7 +70,7 @@ export class SessionRunner implements CallRunner {
     this.#primary = primary;
     this.#methods = type.methods;
     this.open = dependencies.open;
-    this.calls = new Calls(primary);
+    this.calls = new Calls(primary, term.add(new ShardExpiry(primary, dependencies.hostRules)));
     this.#reads = new Reads(term, this.calls, participant);
     this.scheduler = term.add(new Scheduler({ ...primary, ...dependencies, calls: this.calls }));
   }

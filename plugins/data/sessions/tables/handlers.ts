@@ -80,8 +80,8 @@ export const tableHandlers: Record<TableMethodName, StandardHandler> = {
 
 /** Returns the stored record, unless its life has ended and its deletion is only pending. */
 function liveRecord(type: SessionType, draft: Draft): SessionRecord | undefined {
-  const { record } = Draft.subjectOf(draft);
-  return record === undefined || type.hasExpired(record) ? undefined : record;
+  const subject = Draft.subjectOf(draft);
+  return type.hasExpired(subject) ? undefined : subject.record;
 }
 
 function callerOf(draft: Draft): TableCaller {

@@ -2,7 +2,6 @@
 import { decode, encode } from "@mycnet/protocols/codec";
 import type { Principal } from "@mycnet/protocols/identity";
 import {
-  deleteSession,
   type Row,
   sessionOfRow,
   type SessionRecord,
@@ -45,7 +44,6 @@ import {
 import type { KeyedResult } from "../../shards/rows/row_keys.ts";
 import { lossesOf, withLosses } from "../../shards/rows/stored_timers.ts";
 import type { Counters } from "../../shards/term/shard_type.ts";
-import type { Subscriptions } from "../../shards/term/subscriptions.ts";
 import type { Term } from "../../shards/term/term.ts";
 import type { TermPart } from "../../shards/term/term_part.ts";
 import { logDroppedFields } from "../../shared/dropped_fields.ts";
@@ -74,7 +72,6 @@ export interface SchedulerDependencies {
   readonly type: SessionType;
   readonly term: Term;
   readonly calls: Calls;
-  readonly subscriptions: Subscriptions;
   readonly counters: Counters;
   readonly log: RateLimitedLogger;
   /** Limits the type's running timers on this node. */
@@ -91,8 +88,8 @@ interface FollowUp {
   readonly isolation?: Isolation;
   /** Settles once a handler that has timed out is no longer blamed for a crash. */
   readonly overrun?: Promise<void>;
-  /** It has expired, but the disk has no room for its entry in the history. */
-  readonly awaitsRoom?: boolean;
+  /** It has expired, but sessions may not be deleted for now. */
+  readonly awaitsDeletion?: boolean;
 }
 
 /** The scheduler of one term. It has no host timer while no row has a due time. */
@@ -104,7 +101,7 @@ export class Scheduler implements TermPart {
   readonly #active = new Set<string>();
   /** The number of active rows that are in `#waitAside`. They hold up no other row. */
   #waiting = 0;
-  #roomPoll: Promise<void> | undefined;
+  #deletionPoll: Promise<void> | undefined;
   /** The wall clock minus the monotonic one, and since when it has been about that. */
   #clock = { offsetMs: Infinity, sinceMs: 0 };
 
@@ -118,6 +115,8 @@ export class Scheduler implements TermPart {
   }
 
   resume(): void {
+    // This starts the comparison of clocks, so that the first calls store the right times.
+    this.#dependencies.type.isTimeKnown();
     this.scanAt(1);
   }
 
@@ -143,12 +142,13 @@ export class Scheduler implements TermPart {
   }
 
   #scan(): void {
-    const { term, runningTimers } = this.#dependencies;
+    const { type, term, runningTimers } = this.#dependencies;
     if (!this.#mayStart) return;
     if (runningTimers.isPaused) return this.scanAt(1);
     const time = this.#host.wallTime();
     try {
       const { keys, next } = term.copy.due(time, this.#room, this.#active);
+      if (keys.length > 0 && !type.isTimeKnown()) return this.scanAt(1);
       for (const row of keys) void this.#handle(row);
       // At the limit, the next row to finish asks for a scan.
       if (this.#room > 0) this.scanAt(next);
@@ -181,7 +181,7 @@ export class Scheduler implements TermPart {
         await this.#waitAside(suspects.acquire(next.isolation, term.primary.signal));
       if (slot !== undefined) next = await this.#handleSession(key!, slot);
       if (next?.overrun !== undefined) await this.#waitAside(next.overrun);
-      if (next?.awaitsRoom) await this.#awaitRoom();
+      if (next?.awaitsDeletion) await this.#untilMayDelete();
       await term.answer(null);
     } catch (error) {
       if (term.isOpen) this.#report(error);
@@ -191,16 +191,22 @@ export class Scheduler implements TermPart {
     this.scanAt(1);
   }
 
+  /** False while the shard's rule is unknown, or the disk has no room for the history's entries. */
+  get #mayDelete(): boolean {
+    const { term, calls } = this.#dependencies;
+    return calls.expiry.mayDelete && !term.growth.refusesDeletions;
+  }
+
   /** Waits until sessions may be deleted again. All waiting rows share one poll. */
-  async #awaitRoom(): Promise<void> {
+  async #untilMayDelete(): Promise<void> {
     const { term } = this.#dependencies;
     const poll = async (): Promise<void> => {
-      while (term.isOpen && term.growth.refusesDeletions) {
+      while (term.isActive && !this.#mayDelete) {
         await this.#host.sleep(retryMs, term.primary.signal);
       }
     };
-    const room = this.#roomPoll ??= poll().finally(() => this.#roomPoll = undefined);
-    await (this.#waiting < maxWaiting ? this.#waitAside(room) : room);
+    this.#deletionPoll ??= poll().finally(() => this.#deletionPoll = undefined);
+    await (this.#waiting < maxWaiting ? this.#waitAside(this.#deletionPoll) : this.#deletionPoll);
   }
 
   /** Waits without holding up other rows. */
@@ -253,7 +259,7 @@ export class Scheduler implements TermPart {
   }
 
   async #handleSession(key: string, slot?: SuspectSlot): Promise<FollowUp | undefined> {
-    const { type, term, runningTimers } = this.#dependencies;
+    const { term, calls: { expiry }, runningTimers } = this.#dependencies;
     using _slot = await this.#lockWithSlot(key);
     try {
       // This also keeps a former primary that was paused from running handlers.
@@ -263,8 +269,8 @@ export class Scheduler implements TermPart {
       const time = this.#host.wallTime();
       const timer = firstTimer(record);
       this.losses.noteParked(key, record.timers);
-      const isExpired = type.expiryOf(record) <= time;
-      if (timer !== undefined && timer[1] <= time && !(isExpired && isRepeating(timer))) {
+      const isExpired = expiry.lifetime.deletionOf(record) <= time;
+      if (timer !== undefined && timer[1] <= time && !isExpired) {
         if (mustPark(timer)) return void this.losses.park(key, timer);
         const isolation = isolationOf(lossesOf(timer)?.count);
         if (isolation !== undefined && isolation !== slot?.isolation) return { isolation };
@@ -274,21 +280,13 @@ export class Scheduler implements TermPart {
           return await runningTimers.track(fire, committed);
         }
         await runningTimers.track(() => this.#fire(key, record, timer), committed);
-      } else if (isExpired && term.growth.refusesDeletions) return { awaitsRoom: true };
-      else if (isExpired) this.#expire(key, record, time);
+      } else if (isExpired && !this.#mayDelete) return { awaitsDeletion: true };
+      else if (isExpired) expiry.delete(key, record);
       // The due time is out of date, for example because `expireAfter` has been raised.
-      else term.append({ time, rows: [type.write(key, record)] });
+      else term.append({ time, rows: [expiry.reschedule(key, record)] });
     } finally {
       term.locks.release(key);
     }
-  }
-
-  #expire(key: string, record: SessionRecord, time: number): void {
-    const { term, subscriptions, counters } = this.#dependencies;
-    const rows: Row[] = [];
-    deleteSession(key, record.events, term.read, rows);
-    term.append({ time, rows, onCommit: () => subscriptions.end(key) }, { kind: "expiry" });
-    counters.expired++;
   }
 
   /** Fires a timer that may have killed an earlier primary. */
@@ -357,7 +355,8 @@ export class Scheduler implements TermPart {
       const effects = new Effects([...others, ...afterSuccess(timer, this.#host.wallTime())]);
       const call = this.#contextOf(method);
       const keepsExpiry = isRepeating(timer);
-      const invocation = { key, method, input, call, record, effects, keepsExpiry };
+      const { lifetime } = calls.expiry;
+      const invocation = { key, method, input, call, record, effects, lifetime, keepsExpiry };
       calls.store(invocation, await calls.run(invocation, undefined, onAsync), undefined);
       counters.timersFired++;
     } catch (error) {

@@ -74,6 +74,11 @@ export interface HostFacts {
   /** The layout in its definition. */
   readonly definedLayout: SessionLayout;
   readonly declaresHistory?: boolean;
+  /** Its `expireAfter` in ms and its `expireFrom`, if it declares them. */
+  readonly expiry?: {
+    readonly afterMs: number;
+    readonly from: "lastCall" | "lastChange" | "creation";
+  };
   /** The signatures of the indexes that it declares. */
   readonly indexes?: readonly string[];
 }

@@ -126,13 +126,12 @@ Deno.test("a value that would not read back is refused", async () => {
   assert.deepEqual(await store.list(), []);
 });
 
-Deno.test("lists and watches skip a record that does not match, and report it", async () => {
+Deno.test("a record that does not match fails a list, and a watch reports it", async () => {
   const { open, warnings } = setup();
   const [loose, store] = [open(z.unknown()), open(z.int())];
   await loose.write({ a: 1, b: "x", c: "y", d: 4, e: 5 });
   const keys = (records) => records.map((it) => it.key).join("");
-  assert.equal(keys(await store.list()), "ade");
-  assert.equal(warnings.length, 1);
+  await assert.rejects(store.list(), { code: "corrupted", message: /"b" of "s"/ });
   const skipped = [];
   assert.equal(keys(await store.list({ limit: 2, onInvalid: (it) => skipped.push(it) })), "ad");
   assert.equal(keys(skipped), "bc");
@@ -141,6 +140,7 @@ Deno.test("lists and watches skip a record that does not match, and report it", 
 
   const [all, one] = [store.watchAll(), store.watch("a")];
   assert.equal(keys((await all.next()).value), "ade");
+  assert.equal(warnings.length, 1);
   assert.equal((await one.next()).value.value, 1);
   await loose.set("a", "z");
   await loose.set("a", 2);

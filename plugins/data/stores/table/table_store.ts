@@ -14,6 +14,7 @@ import {
   type CoordinationOptions,
   type Host,
   invalidOption,
+  type InvalidRecord,
   type ListOptions,
   type Lock,
   MycnetError,
@@ -50,6 +51,9 @@ const pauses = { initial: 10, cap: 1000, least: 0 };
 
 /** After a page with skipped records, at least this many are read next. */
 const refillRecords = 100;
+
+/** Stands for the revision of a key that was expected to be absent, but can be read. */
+const takenRevision = -1;
 
 /** What a write does besides storing its values. */
 interface Extras {
@@ -102,14 +106,14 @@ export class TableStore<S extends Schema<unknown, unknown>> implements SharedSto
 
   async list(options: ListOptions = {}): Promise<StoreRecord<SchemaOutput<S>>[]> {
     validateOptions("store.list", options, listRules);
-    const { prefix, limit, timeout, signal } = options;
+    const { prefix, limit, timeout, signal, onInvalid = refuseInvalid } = options;
     const order = limit === undefined ? undefined : "key";
     let records: StoreRecord<SchemaOutput<S>>[] = [];
     // A short page means the end, so skipped records are made up for.
     for (let { after } = options, wanted = limit;; wanted = Math.max(limit!, refillRecords)) {
       const query = { prefix, order, after, limit: wanted, timeout, signal } as const;
       const { entries } = await this.#engine().read(this.#table, query);
-      const valid = await this.#valid(entries, options) as StoreRecord<SchemaOutput<S>>[];
+      const valid = await this.#valid(entries, { onInvalid }) as StoreRecord<SchemaOutput<S>>[];
       records = records.concat(valid).slice(0, limit);
       if (entries.length !== wanted || records.length === limit) return records;
       after = entries.at(-1)!.key;
@@ -246,11 +250,48 @@ export class TableStore<S extends Schema<unknown, unknown>> implements SharedSto
     if (guard !== undefined) expected.push(guard);
     const { held, revision } = await engine.commit({ if: expected, then }, options);
     if (held) return revision;
+    const retried = await this.#replaceExpired(expected, then, options);
+    if (retried !== undefined) return retried;
     if (under !== undefined && !await this.#holds(under, options)) {
       throw new MycnetError("lease_lost", `the lock "${under.name}" is no longer held`);
     }
     const keys = Object.keys(expect).map((it) => JSON.stringify(it)).join(" or ");
     throw new MycnetError("conflict", `${keys} of "${this.#name}" is not at the expected revision`);
+  }
+
+  /**
+   * Repeats a write that has expected a key to be absent, if that key has expired and only waits for
+   * its deletion. Returns the write's revision, or undefined if the conflict is real.
+   */
+  async #replaceExpired(
+    expected: readonly TableComparison[],
+    then: readonly TableWrite[],
+    options: CoordinationOptions,
+  ): Promise<number | undefined> {
+    const engine = this.#engine();
+    const isAbsence = (it: TableComparison) => it.table === this.#table && it.revision === 0;
+    if (engine.lacksExpiry || !expected.some(isAbsence)) return undefined;
+    const stored = await Promise.all(
+      expected.map(async (it) =>
+        isAbsence(it) ? { ...it, revision: await this.#expiredRevision(it.key!, options) } : it
+      ),
+    );
+    // The sweeper may delete such a key at any moment, which makes the first comparison hold.
+    const isDifferent = stored.some((it, at) => it.revision !== expected[at].revision);
+    if (stored.some((it) => it.revision === takenRevision)) return undefined;
+    for (const comparisons of isDifferent ? [stored, expected] : [expected]) {
+      const { held, revision } = await engine.commit({ if: comparisons, then }, options);
+      if (held) return revision;
+    }
+    return undefined;
+  }
+
+  /** Returns the revision that an absent key has if it is expired, or else 0. */
+  async #expiredRevision(key: string, options: CoordinationOptions): Promise<number> {
+    // In this order, a key that is still at its record's revision was hidden because of that record.
+    const record = await this.#entry(expiryTable, expiryKey(this.#table, key), options);
+    const entry = await this.#entry(this.#table, key, options);
+    return entry === undefined ? record?.revision ?? 0 : takenRevision;
   }
 
   #expiryTime(engine: StoreEngine, ttl: number | string, keys: number): number {
@@ -331,6 +372,11 @@ export class TableStore<S extends Schema<unknown, unknown>> implements SharedSto
       return [];
     });
   }
+}
+
+/** A listing that left a record out unasked would look whole. */
+function refuseInvalid({ error }: InvalidRecord): never {
+  throw error;
 }
 
 /** Without this, a missing key would select the whole table. */

@@ -43,6 +43,9 @@ export class ClockMonitor implements ClockCheck {
   #readings: readonly Reading[] = [];
   /** This node's own origin at the last comparison. */
   #comparedOriginMs = 0;
+  /** The origin of the cluster's time. Undefined until another node has told its time. */
+  #agreedOriginMs: number | undefined;
+  #hasAskedPeers = false;
   #dueMs = 0;
   #isComparing = false;
 
@@ -66,6 +69,32 @@ export class ClockMonitor implements ClockCheck {
   get isUncertain(): boolean {
     if (this.#readings.length > 0) return this.#isDisputed;
     return this.#candidates().some((id) => this.#deps.peers.link(id) !== undefined);
+  }
+
+  agreedTime(): number {
+    const { host, peers } = this.#deps;
+    const wallMs = host.wallTime();
+    if (this.#agreedOriginMs === undefined) return wallMs;
+    const agreedMs = Math.round(this.#agreedOriginMs + host.now());
+    if (!exceedsTolerance(wallMs - agreedMs)) return wallMs;
+    // The last node of a cluster has nobody to confirm a step.
+    return this.#readings.length > 0 || peers.list().some(servesViews) ? agreedMs : wallMs;
+  }
+
+  confirm(): boolean {
+    if (this.#hasAskedPeers) return true;
+    if (!this.#candidates().some((id) => this.#deps.peers.link(id) !== undefined)) return true;
+    this.#dueMs = 0;
+    void this.tick();
+    return false;
+  }
+
+  /** A tie keeps the earlier agreement. Without one, the slower clock deletes nothing too early. */
+  #noteAgreement(): void {
+    if (this.#readings.length === 0 || this.#wasSet) return;
+    const { nearMs, farMs } = this.#offsets();
+    if (!this.#isDisputed) this.#agreedOriginMs = this.#comparedOriginMs - this.errorMs;
+    else this.#agreedOriginMs ??= this.#comparedOriginMs - Math.max(nearMs, farMs);
   }
 
   get #isDisputed(): boolean {
@@ -102,12 +131,16 @@ export class ClockMonitor implements ClockCheck {
     const linked = candidates.filter((id) => this.#deps.peers.link(id) !== undefined);
     let readings = await this.#read(linked);
     // Links are opened only to settle a difference.
-    const isSuspect = this.errorMs !== 0 || readings.some((it) => this.#differs(it));
+    const hasLeftAgreement = exceedsTolerance(originMs - (this.#agreedOriginMs ?? originMs));
+    const isSuspect = this.errorMs !== 0 || hasLeftAgreement ||
+      readings.some((it) => this.#differs(it));
     if (isSuspect) readings = await this.#read(candidates);
     // Silence must not clear a clock that is known to be wrong: schedules would follow it again.
     if (this.errorMs !== 0) readings = this.#withEarlier(readings, candidates);
     this.#readings = readings;
     this.#comparedOriginMs = originMs;
+    this.#noteAgreement();
+    this.#hasAskedPeers ||= linked.length > 0 || readings.length > 0;
     this.#isComparing = false;
     const pauseMs = readings.length === 0 ? pausesMs.unanswered : pausesMs.agreed;
     this.#dueMs = exceedsTolerance(this.#offsets().farMs) ? 0 : host.now() + pauseMs;

@@ -1,0 +1,198 @@
+/**
+ * Keeps the expiry rule that is in force on a shard, and deletes sessions by it.
+ *
+ * If each primary followed its own code, one canary with a wrong `expireAfter` would delete the
+ * sessions of its shards. So a shard records its rule. A longer one replaces it at once, and a shorter
+ * one when all hosts declare it. A pass over the sessions then gives the old ones their due times.
+ *
+ * Until the upgrade is finalized nothing is recorded, and a primary follows its own code for the
+ * sessions that were used under a rule.
+ */
+import { decode, encode } from "@mycnet/protocols/codec";
+import {
+  decodeRecord,
+  deleteSession,
+  type Row,
+  sessionOfRow,
+  type SessionRecord,
+} from "@mycnet/protocols/sessions";
+import { errorFields } from "../../../../core/mod.ts";
+import type { PrimaryBase } from "../../shards/primary/primary.ts";
+import { deletionOf, type LiveRow, recordRows } from "../../shards/rows/row_order.ts";
+import { BackgroundTask } from "../../shards/term/background_task.ts";
+import { readStep, type StepLimits } from "../../shards/term/scan.ts";
+import type { TermPart } from "../../shards/term/term_part.ts";
+import { type DatedRule, isSameRule, Lifetime, longerRule } from "../handlers/lifetime.ts";
+import type { SessionType } from "../handlers/session_type.ts";
+import type { DeclaredRules, HostRules } from "./host_rules.ts";
+
+/** The key of the row with a shard's rule. */
+export const ruleRow = "rule";
+/** How often a shard asks whether all hosts have this one's rule, in ms. */
+const pollMs = 10_000;
+/** The delay after a failure, in ms. */
+const retryMs = 1000;
+const stepLimits: StepLimits = { rows: 256, bytes: 256 * 1024 };
+
+/** The value of {@linkcode ruleRow}. */
+interface RecordedRule {
+  readonly rule: DatedRule;
+  readonly earlier: DatedRule | undefined;
+  /** The record after which the pass continues. Undefined once it has ended. */
+  readonly position: string | undefined;
+}
+
+/** The expiry of one term. */
+export class ShardExpiry implements TermPart {
+  /** The rule in force. It is never shorter than that of this host's code. */
+  lifetime: Lifetime;
+  readonly #primary: PrimaryBase<SessionType>;
+  readonly #hosts: HostRules;
+  readonly #task: BackgroundTask;
+  #recorded: RecordedRule | undefined;
+  #isFormatOff = false;
+
+  constructor(primary: PrimaryBase<SessionType>, hosts: HostRules) {
+    const { type, term } = primary;
+    this.#primary = primary;
+    this.#hosts = hosts;
+    this.#task = new BackgroundTask(type.host, term, () => this.#run());
+    this.lifetime = type.lifetime;
+    const stored = term.read(ruleRow);
+    this.#adopt(stored && decode(stored) as RecordedRule);
+  }
+
+  /** False until it is known that no other host has a longer rule, and what the time is. */
+  get mayDelete(): boolean {
+    const { type, term } = this.#primary;
+    const hasRule = this.#recorded !== undefined || this.#isFormatOff;
+    return hasRule && term.isActive && type.isTimeKnown();
+  }
+
+  resume(): void {
+    if (this.#primary.type.expires || this.#recorded !== undefined) this.#task.wake();
+  }
+
+  /** The sessions of a backup may be from before the rule, so they need another pass. */
+  clear(): void {
+    if (this.#recorded === undefined) return;
+    this.#primary.term.write([deletionOf(ruleRow)]);
+    this.#adopt(undefined);
+  }
+
+  /** True if a session only waits for its deletion. No call may see it, or extend its life. */
+  isOver(record: SessionRecord | undefined): boolean {
+    const { type } = this.#primary;
+    if (record === undefined || !type.expires) return false;
+    return this.lifetime.deletionOf(record) <= type.host.wallTime() && this.mayDelete;
+  }
+
+  /** Deletes a session that is over. The caller holds its lock. @throws as `Term.append`. */
+  delete(key: string, record: SessionRecord): void {
+    const { type, term, subscriptions, counters } = this.#primary;
+    const rows: Row[] = [];
+    deleteSession(key, record.events, term.read, rows);
+    const time = type.host.wallTime();
+    term.append({ time, rows, onCommit: () => subscriptions.end(key) }, { kind: "expiry" });
+    counters.expired++;
+  }
+
+  /** Returns the write that makes a session due when the rule in force says so. */
+  reschedule(key: string, record: SessionRecord): Row {
+    return this.#primary.type.writeUntil(key, record, this.lifetime.deletionOf(record));
+  }
+
+  #adopt(recorded: RecordedRule | undefined): void {
+    const { type } = this.#primary;
+    this.#recorded = recorded;
+    if (recorded === undefined) {
+      this.lifetime = type.lifetime;
+      return;
+    }
+    const rule = { ...longerRule(recorded.rule, type.rule), since: recorded.rule.since };
+    const earlier = isSameRule(rule, recorded.rule) ? recorded.earlier : undefined;
+    this.lifetime = new Lifetime(rule, earlier);
+  }
+
+  #record(recorded: RecordedRule, rows: readonly Row[] = []): void {
+    this.#primary.term.write([...rows, { key: ruleRow, value: encode(recorded), due: 0 }]);
+    this.#adopt(recorded);
+  }
+
+  async #run(): Promise<void> {
+    const { type, term } = this.#primary;
+    try {
+      if (term.isActive) this.#recordLongerRule();
+      if (term.isActive && !this.#hasOwnRule) await this.#followHosts();
+      while (term.isActive && this.#recorded?.position !== undefined) await this.#passSome();
+      if (term.isActive && !this.#hasOwnRule) this.#task.wake(pollMs);
+    } catch (error) {
+      const fields = { type: type.name, ...errorFields(error) };
+      type.host.log.debug("The expiry rule of a shard has to wait.", fields);
+      this.#task.wake(retryMs);
+    }
+  }
+
+  get #hasOwnRule(): boolean {
+    const { type } = this.#primary;
+    return this.#recorded === undefined
+      ? !type.expires
+      : isSameRule(this.#recorded.rule, type.rule);
+  }
+
+  /** Due times that are too early need no pass: the scheduler corrects each when it comes. */
+  #recordLongerRule(): void {
+    const { rule } = this.lifetime;
+    if (this.#recorded === undefined || isSameRule(rule, this.#recorded.rule)) return;
+    this.#record({ rule, earlier: undefined, position: this.#recorded.position });
+  }
+
+  async #followHosts(): Promise<void> {
+    const { type, term } = this.#primary;
+    const isTimeKnown = type.isTimeKnown();
+    const declared = await this.#hosts.read();
+    this.#isFormatOff = declared === undefined;
+    if (declared === undefined || !term.isActive) return;
+    if (isTimeKnown || type.isTimeKnown()) this.#recordDeclared(declared);
+    else this.#task.wake(retryMs);
+  }
+
+  #recordDeclared({ longest, isComplete }: DeclaredRules): void {
+    const { type, term } = this.#primary;
+    const rule = { ...longest, since: Math.ceil(type.host.wallTime()) };
+    const position = rule.afterMs === Infinity || term.isEmpty(recordRows)
+      ? undefined
+      : recordRows[0];
+    if (this.#recorded === undefined) {
+      // Sessions that have a time keep their life, as after a restore or a resharding.
+      this.#record({ rule, earlier: { ...longest, since: 0 }, position });
+    } else if (isComplete && isSameRule(longest, type.rule)) {
+      this.#record({ rule, earlier: this.#recorded.rule, position });
+    }
+  }
+
+  async #passSome(): Promise<void> {
+    const { term } = this.#primary;
+    const recorded = this.#recorded!;
+    await term.copy.prefetchRange(recorded.position!, stepLimits.rows);
+    await term.whenLogHasRoom(() => {
+      if (!term.isActive || this.#recorded !== recorded) return;
+      const { rows, next } = readStep(term, [recorded.position!, recordRows[1]], stepLimits);
+      this.#record({ ...recorded, position: next }, rows.flatMap((it) => this.#broughtForward(it)));
+    });
+    await term.pause();
+  }
+
+  /** Returns the write for a session that would come due later than the rule says, if it would. */
+  #broughtForward({ key, value, due }: LiveRow): Row[] {
+    const { lifetime } = this;
+    const record = decodeRecord(value);
+    const end = lifetime.endOf(record);
+    if (record.usedAt !== 0 && due !== 0 && due <= Math.ceil(end)) return [];
+    // Backups and reshardings carry no rule, so the start of the new life goes into the record.
+    const { since, from } = lifetime.rule;
+    const startsAgain = from === "lastCall" || end >= lifetime.endOf({ usedAt: since });
+    const usedAt = startsAgain ? Math.max(record.usedAt, since) : record.usedAt;
+    return [this.reschedule(sessionOfRow(key)!, { ...record, usedAt })];
+  }
+}
