@@ -95,6 +95,8 @@ export interface NodeControl {
   readonly draining: boolean;
   /** True while a configuration reload restarts plugins that programs use. */
   readonly reloading: boolean;
+  /** True if the node has found no keys and no configuration, and so belongs to no cluster. */
+  readonly standalone: boolean;
   /** True once the node has been told to leave the cluster, rather than just stop. */
   readonly leaving: boolean;
   /** Returns the worst status that any plugin reports, with reasons. */

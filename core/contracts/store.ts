@@ -48,6 +48,8 @@ export interface ReservedFile extends AsyncDisposable {
 export interface Store {
   /** The instance id of the plugin. */
   readonly id: string;
+  /** True if it is configured to keep its files in memory, so that nothing survives a restart. */
+  readonly isInMemory?: boolean | undefined;
   /** Returns a file's location for use in messages, whether or not the file exists. */
   locate(name: string): string;
   /** Returns a copy of the file or of the existing part of a range. Undefined if it is missing. */

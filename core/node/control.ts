@@ -138,6 +138,7 @@ export type ControlDependencies =
   & Pick<NodeControl, "runtimeVersion" | "startedAt" | "plugins" | "join" | "leave">
   & {
     readonly isReloading: () => boolean;
+    readonly isStandalone?: () => boolean;
     /** Returns the node. It is available once the boot has finished. */
     readonly node: () =>
       & { readonly id: string }
@@ -198,6 +199,9 @@ export function controlPlugin(facts: ControlDependencies): Plugin<NodeControl> {
         },
         get reloading() {
           return facts.isReloading();
+        },
+        get standalone() {
+          return facts.isStandalone?.() ?? false;
         },
         get leaving() {
           return facts.node().leaving;

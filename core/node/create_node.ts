@@ -192,6 +192,7 @@ class NodeAssembly {
       configPath: source.file?.path,
       isFileRefused: () => this.#reloader?.isRefused ?? false,
       isReloading: () => program.reloading,
+      isStandalone: () => this.configurator.isStandalone,
       missingPlugins: () => this.#kernel.missing(),
       node: () => this.node,
       plugins: () => chosen.running(),

@@ -10,6 +10,7 @@ import {
 /** An in-memory store for tests and nodes without a folder. Operations take effect immediately. */
 export class MemoryStore implements Store {
   readonly id: string;
+  readonly isInMemory = true;
   readonly #files = new Map<string, Uint8Array<ArrayBuffer>>();
   readonly #reserved = new Set<string>();
 

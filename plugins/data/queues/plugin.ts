@@ -17,6 +17,7 @@ import {
 import { guardOnceUsed, guardOwner } from "../../shared/node/owner_guard.ts";
 import { deferOnClient, type DeferredPart } from "../../shared/node/deferred_part.ts";
 import { lazyModule } from "../../shared/node/lazy_module.ts";
+import { standaloneRefusal } from "../../shared/node/standalone.ts";
 import { unpublishedQueues } from "../../shared/shards/unpublished_queues.ts";
 import { queueClient } from "./client/client.ts";
 import { PublishedQueues } from "./client/published_queues.ts";
@@ -44,14 +45,18 @@ const plugin: Plugin<Queues> = definePlugin({
     const { host, needs, signal, own, contribute } = scope;
     const draining = new AbortController();
     const connection = own(new Connection(host, needs, signal));
+    const checkRunnable = (queue: string): void => {
+      if (!needs.control?.standalone || server.current?.hasWorker(queue)) return;
+      throw standaloneRefusal(`no worker for the queue "${queue}"`, "node.work()");
+    };
     const clients = new WeakMap<QueueDefinition, QueueClient>();
     const clientOf = (definition: QueueDefinition): QueueClient =>
       clients.get(definition) ??
-        clients.getOrInsert(definition, queueClient(connection, definition));
+        clients.getOrInsert(definition, queueClient(connection, definition, checkRunnable));
     const published = new PublishedQueues(needs.services, connection, clientOf, draining.signal);
     own(connection.tracing.follow(needs.tracers));
     contribute(watchedJobs, watchedJobsOf(connection));
-    contribute(outboxReceivers, jobReceiver(connection));
+    contribute(outboxReceivers, jobReceiver(connection, checkRunnable));
     contribute(unpublishedQueues, (name: string) => published.lacks(name));
     const server = await deferOnClient(
       scope,

@@ -35,6 +35,8 @@ export interface QueueServer {
     options: WorkOptions,
     gate: ReloadGate,
   ): ReturnType<Queues["work"]>;
+  /** True while this node has a worker of a queue. */
+  hasWorker(queue: string): boolean;
   /** True while this node runs a job of a queue. */
   hasRunningJobs(queue: string): boolean;
   /** Answers the held requests, and waits for the running jobs. */
@@ -73,6 +75,7 @@ export function startServer(
     return reason === undefined ? { status: "healthy" } : { status: "degraded", reason };
   });
   return {
+    hasWorker: (queue) => workers.values().some((it) => it.queue === queue),
     hasRunningJobs: (queue) => workers.values().some((it) => it.runsJobOf(queue)),
     async drain(limitMs) {
       held.drain();

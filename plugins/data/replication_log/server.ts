@@ -39,6 +39,7 @@ export function startServer(scope: LogScope, config: LogConfig, followed: Follow
   const usesDisk = (): boolean => logs.hosted.values().some((it) => it.replicator.isDurable);
   contribute(healthSources, () => diskHealth(usesDisk() ? needs.disk : undefined));
   contribute(healthSources, () => growthHealth(logs));
+  contribute(healthSources, () => logs.unheld.health());
   contribute(adminRoutes, logRoutes(logs));
   for (const family of logFamilies(logs)) contribute(metricFamilies, family);
   followed.hostedSamples = () => unavailableShards(logs);

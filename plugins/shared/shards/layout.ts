@@ -58,6 +58,8 @@ export interface LayoutChanges {
 
 /** A log whose host can open two generations at once. */
 export interface ReshardableLog extends LogDefinition {
+  /** True if its states are in the node's databases, which need a folder. */
+  readonly usesDatabases?: boolean;
   /** Called when the log has closed the states of a generation that is over. */
   retire?(layout: ShardLayout | undefined): Promise<void>;
 }

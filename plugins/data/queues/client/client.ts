@@ -43,13 +43,21 @@ function checked<T>(method: string, name: string, value: T, rule: OptionRule = j
   throw invalidOption(method, `${name} must be ${rule.expected}`);
 }
 
+/** @throws `unavailable` if no worker could ever get a new job of a queue. */
+export type CheckRunnable = (queue: string) => void;
+
 /** Returns a new client. */
-export function queueClient(connection: Connection, definition: QueueDefinition): QueueClient {
+export function queueClient(
+  connection: Connection,
+  definition: QueueDefinition,
+  checkRunnable: CheckRunnable,
+): QueueClient {
   const { name } = definition;
   const adder = new Adder(connection, name, settingsOf(definition));
   const results = new Results(connection, name);
   const addJobs = (method: string, jobs: readonly NewJob[], options: AddOptions | undefined) => {
     if (options !== undefined) validateStrictly(method, options, addRules);
+    checkRunnable(name);
     return adder.add(jobs, parseDuration(options?.timeout ?? requestMs), options?.signal);
   };
   return {

@@ -1,12 +1,13 @@
 /** Takes the jobs that sessions' handlers and transactions add. */
 import { queuesTypeName } from "../../../shared/shards/internal_types.ts";
 import { BatchSize, type JobReceiver, newJob } from "../../shared/jobs.ts";
+import type { CheckRunnable } from "./client.ts";
 import type { Connection } from "../requests/connection.ts";
 import { queuesType } from "../requests/wire.ts";
 import { currentRequestId } from "../../../../core/mod.ts";
 
 /** Returns the receiver of all queues. */
-export function jobReceiver(connection: Connection): JobReceiver {
+export function jobReceiver(connection: Connection, checkRunnable: CheckRunnable): JobReceiver {
   return {
     type: queuesTypeName,
     newLimit() {
@@ -19,6 +20,7 @@ export function jobReceiver(connection: Connection): JobReceiver {
     }),
     deliver: ({ key }, batch, signal) => connection.ask(key, "deliver", batch, { signal }),
     prepare(definition, input, options) {
+      checkRunnable(definition.name);
       const job = newJob(definition, input, options, connection.trace, currentRequestId());
       return job.id === undefined ? { ...job, randomId: connection.host.id() } : job;
     },

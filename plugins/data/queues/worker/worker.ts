@@ -131,7 +131,12 @@ export class Worker {
 
   /** True while it has a job of a queue. */
   runsJobOf(queue: string): boolean {
-    return this.#runs.size > 0 && this.#owner.definition.name === queue;
+    return this.#runs.size > 0 && this.queue === queue;
+  }
+
+  /** The name of its queue. */
+  get queue(): string {
+    return this.#owner.definition.name;
   }
 
   /** See `StartingWorker.contact`. */

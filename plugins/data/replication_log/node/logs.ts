@@ -10,6 +10,7 @@ import {
   anySignal,
   bindMethods,
   type Coordination,
+  type Databases,
   copyOf,
   type Handover,
   type Host,
@@ -56,7 +57,6 @@ import { batchType, Channel } from "../hosts/channel.ts";
 import { HostMonitor } from "../hosts/host_monitor.ts";
 import { SharedJournal } from "../journal/shared_journal.ts";
 import type { CompleteDefinition } from "../placement/context.ts";
-import { unplaced } from "../records/status.ts";
 import { Flusher } from "../flow_control/flusher.ts";
 import type { LogStorage } from "../replication/replicator.ts";
 import type { FollowedLogs } from "../routing/followed_logs.ts";
@@ -64,7 +64,9 @@ import { isPersistent, type LogConfig } from "../settings/config.ts";
 import type { BusyHolders } from "./busy_holders.ts";
 import { JointStop } from "./joint_stop.ts";
 import { type EraseStates, Sweeper } from "./sweeper.ts";
+import { storageLack } from "./storage_lack.ts";
 import { TransferWatch } from "./transfer_watch.ts";
+import { UnheldLogs } from "./unheld_logs.ts";
 
 const definitionRules: OptionRules<ReshardableLog> = {
   name: {
@@ -80,6 +82,7 @@ const definitionRules: OptionRules<ReshardableLog> = {
   ifLost: oneOf(["fail", "empty"]),
   version: { expected: "a number", accepts: Number.isFinite },
   keepsEpochs: option.boolean,
+  usesDatabases: option.boolean,
   retire: option.function,
 };
 
@@ -97,7 +100,7 @@ export interface LogsDependencies {
   readonly upgrades: Iterable<Upgrade>;
   readonly busy: BusyHolders;
   readonly store: Store | undefined;
-  readonly disk: Disk | undefined;
+  readonly disk: (Disk & Pick<Databases, "unavailable">) | undefined;
   /** See `Settings.memoryLimitBytes`. */
   readonly memoryLimitBytes: number | undefined;
 }
@@ -113,6 +116,7 @@ export class Logs implements AsyncDisposable {
   readonly layouts: LayoutChanges;
   readonly jointStop: JointStop;
   readonly transfers: TransferWatch;
+  readonly unheld: UnheldLogs;
   readonly #dependencies: LogsDependencies;
   readonly #logs = new Map<string, LogGenerations>();
   readonly #stopped = new AbortController();
@@ -146,6 +150,7 @@ export class Logs implements AsyncDisposable {
     this.layouts = layoutChanges({ ...dependencies, signal: this.#stopped.signal });
     this.#budgets = entryBudgets(dependencies.memoryLimitBytes);
     this.#windows = new CopyWindows(host);
+    this.unheld = new UnheldLogs(host, dependencies.followed);
     const written = () => flusher.handleWritten();
     const storage = store && { store, shared: new SharedJournal(host, store, written) };
     this.#storage = storage;
@@ -206,23 +211,15 @@ export class Logs implements AsyncDisposable {
     definition: ReshardableLog,
     open: OpenState,
   ): HostedLog {
-    const { host, config, policy, identity: { self } } = this.#dependencies;
+    const { policy, identity: { self } } = this.#dependencies;
     validateStrictly("host", { ...definition, name: definition?.name ?? "" }, definitionRules);
     const { name, shards = defaultShards, durability = "disk", ifLost = "fail" } = definition;
     if (this.hosts(name)) {
       throw new MycnetError("duplicate_handler", `this node already hosts "${name}"`);
     }
     policy.demand(self, "host", name);
-    if (durability === "disk" && !isPersistent(config, self)) {
-      host.log.info("Leaving a durable log to the nodes with persistent storage.", { log: name });
-      const notReady = () => unplaced(this.#dependencies.followed.routes(name));
-      return {
-        primary: () => undefined,
-        notReady,
-        hostingProblem: () => undefined,
-        [Symbol.asyncDispose]: () => Promise.resolve(),
-      };
-    }
+    const lack = durability === "disk" ? storageLack(this.#dependencies, definition) : undefined;
+    if (lack !== undefined) return this.unheld.add(name, lack);
     const storage = durability === "disk" ? this.#storage : undefined;
     if (durability === "disk" && storage === undefined) {
       throw new MycnetError("plugin_missing", `"${name}" is durable, but this node has no store`, {

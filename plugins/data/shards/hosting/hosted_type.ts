@@ -125,6 +125,7 @@ export class HostedType implements StoredType, AsyncDisposable {
         durability,
         ifLost,
         keepsEpochs: true,
+        usesDatabases: true,
         retire: this.#generations.retire,
         get version() {
           return code.version() + (authorize ? authorizeStep : 0);

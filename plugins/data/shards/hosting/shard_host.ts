@@ -150,7 +150,7 @@ export class ShardHost implements AsyncDisposable {
     if (ofFile !== undefined) return { status: "degraded", reason: ofFile };
     for (const { problem, type, isInMemory } of this.#hosted.keys()) {
       if (problem !== undefined) return { status: "degraded", reason: problem };
-      if (whyNoDisk === undefined || isInMemory) continue;
+      if (whyNoDisk === undefined || isInMemory || !this.#node.log.hosts(type.name)) continue;
       const reason = `${type.name} sessions are kept in memory and lost on restart, because ` +
         `${whyNoDisk}; run \`mycnet init\``;
       return { status: "degraded", reason };

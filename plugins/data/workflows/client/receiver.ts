@@ -43,6 +43,7 @@ export function runReceiver(connection: Connection, tracing: Tracing): RunReceiv
     sender(definition, id, send) {
       checkWorkflow("workflow", definition);
       checkRunId(id);
+      connection.checkRunnable(definition.name);
       const destination = destinationOf(definition, id);
       return {
         start: (input) => send(destination, { id, start: startOf(definition, input, tracing) }),

@@ -1,6 +1,7 @@
 /** Sends requests to the hosts of workflows. */
 import {
   type Host,
+  type NodeControl,
   parseDuration,
   type ReplicationLog,
   type RunState,
@@ -8,6 +9,7 @@ import {
   type WorkflowStatus,
 } from "../../../../core/mod.ts";
 import { missingPlugin } from "../../../shared/node/missing_plugin.ts";
+import { standaloneRefusal } from "../../../shared/node/standalone.ts";
 import type { Shards } from "../../shards/contract.ts";
 import { ownQuery, QueryAdmission } from "../../shards/queries/query_admission.ts";
 import { EngineClient, requestMs } from "../../shards/requests/engine_client.ts";
@@ -35,6 +37,7 @@ export function sumCounts<K extends string>(all: readonly Record<K, number>[]): 
 export interface Providers {
   readonly shards: Shards | undefined;
   readonly logs: Iterable<ReplicationLog>;
+  readonly control: Pick<NodeControl, "standalone"> | undefined;
 }
 
 /** This node's access to all workflows. */
@@ -61,6 +64,13 @@ export class Connection {
       ));
   }
 
+  /** @throws `unavailable` on a standalone node that does not host a workflow. */
+  checkRunnable(name: string): void {
+    const { control, logs } = this.#providers;
+    if (!control?.standalone || [...logs].some((it) => it.hosts(name))) return;
+    throw standaloneRefusal(`no host for the workflow "${name}"`, "node.host()");
+  }
+
   /** Sends a request about a run, again after each failover. */
   async ask<K extends keyof Requests>(
     { name, id }: { readonly name: string; readonly id: string },
@@ -68,6 +78,7 @@ export class Connection {
     input: RequestInput<Requests[K]>,
     options?: SessionCallOptions,
   ): Promise<RequestAnswer<Requests[K]>> {
+    this.checkRunnable(name);
     return await this.clientOf(name).ask(id, request, input, options);
   }
 
