@@ -149,7 +149,8 @@ async function recover(site: StepContext): Promise<string> {
   await untilConverged(site, newNodes);
   await cluster.until("yew has the flag", () => yew()!.isFlagOnDisk);
   say("yew, fir and box form a Raft group, and fern has found them");
-  await show(site, "yew", "restore data.backup --lost");
+  const named = lostNodes.map((it) => `--lost-node ${it}`).join(" ");
+  await show(site, "yew", `restore data.backup --lost ${named}`);
   for (const id of lostNodes) {
     say(`$ mycnet remove ${id} --unknown --yes`);
     await run(site, "yew", `remove ${id} --unknown --yes`);

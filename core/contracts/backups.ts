@@ -48,6 +48,11 @@ export interface RestoreOptions extends BackupOptions {
    * waits for a lost node, but has a copy on a running one, continues from that copy.
    */
   readonly lost?: boolean | undefined;
+  /**
+   * With `lost`: the ids of nodes that are gone for good. Any other node that does not answer keeps
+   * its copies, unless it has been removed from the cluster.
+   */
+  readonly lostNodes?: readonly string[] | undefined;
   /** Restores only the primary-tier stores and the cron jobs. */
   readonly stores?: boolean | undefined;
   /** Replaces existing data. Default false: the restore is refused. */
@@ -86,6 +91,8 @@ export interface RestoreReport extends BackupSummary {
   readonly leftAlone: readonly RestoredData[];
   /** The consequences that need an operator's attention. */
   readonly warnings: readonly string[];
+  /** With `lost`: the types that still do not answer. Each has a warning with the remedy. */
+  readonly unavailable?: readonly string[];
 }
 
 /** The bytes of a backup file. */

@@ -120,15 +120,15 @@ export interface IndexRange<Value = IndexValue> {
   readonly lte?: Value | undefined;
 }
 
-/**
- * The key of the values in {@linkcode AnyOf}. All copies of the runtime in a process share it.
- * @internal
- */
+/** The key of the values in {@linkcode AnyOf}. All copies of the runtime in a process share it. */
 export const anyOfKey: unique symbol = Symbol.for("mycnet.any_of");
 
 /** A condition that matches any of several values. Create it with `anyOf`. */
 export interface AnyOf<Value = IndexValue> {
-  /** The values. */
+  /**
+   * The values.
+   * @ignore
+   */
   readonly [anyOfKey]: readonly Value[];
 }
 

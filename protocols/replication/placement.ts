@@ -55,6 +55,8 @@ export interface ShardRecord {
   readonly doubted?: boolean | undefined;
   /** True while a new shard waits for its first backups, and has answered nothing. */
   readonly unused?: boolean | undefined;
+  /** True if it only stands in for a record that a restored store may have lost. */
+  readonly unrecorded?: boolean | undefined;
   /** True if an operator has given up the members. */
   readonly abandoned?: boolean | undefined;
 }

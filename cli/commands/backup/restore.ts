@@ -51,7 +51,7 @@ export const restore: Command = defineCommand({
   usage: [
     "restore <file> [--overwrite] [--paused] [--dry-run]",
     "restore <file> --type TYPE [--key KEY] [--overwrite] [--dry-run]",
-    "restore <file> --lost [--paused] [--dry-run]",
+    "restore <file> --lost [--lost-node ID] [--paused] [--dry-run]",
     "restore <file> --stores [--overwrite] [--dry-run]",
     "restore --unpause",
   ],
@@ -71,6 +71,12 @@ export const restore: Command = defineCommand({
     },
     key: { type: "string", value: "KEY", description: "With --type: restore only this session." },
     lost: { type: "boolean", description: "Restore only the types of which no copy is left." },
+    "lost-node": {
+      type: "string",
+      multiple: true,
+      value: "ID",
+      description: "With --lost: this node is gone for good, with its copies. May be repeated.",
+    },
     stores: { type: "boolean", description: "Restore only primary-tier stores and cron jobs." },
     overwrite: { type: "boolean", description: "Replace existing data." },
     paused: { type: "boolean", description: "Keep timers and cron jobs from firing." },
@@ -90,6 +96,8 @@ export const restore: Command = defineCommand({
     if (key !== undefined && (type.length !== 1 || paused)) {
       throw new MycnetError("usage", "--key: needs exactly one --type, and no --paused");
     }
+    const lostNodes = context.options["lost-node"];
+    if (lostNodes.length > 0 && !lost) throw new MycnetError("usage", "--lost-node: needs --lost");
     const client = await AdminClient.open(context);
     if (unpause) {
       await client.call("POST /api/v1/backup/unpause", { limitMs: stalledMs })
@@ -100,7 +108,7 @@ export const restore: Command = defineCommand({
     }
     const bar = progressBar(context, "Checking the file…");
     const types = type.length === 0 ? undefined : type;
-    const options = { types, key, ...flags, signal, onProgress: bar.onProgress };
+    const options = { types, key, lostNodes, ...flags, signal, onProgress: bar.onProgress };
     const size = await sizeOf(context, file);
     const restored = await upload(client, chunksOf(context, file), options, size)
       .finally(bar[Symbol.dispose]);
@@ -111,6 +119,6 @@ export const restore: Command = defineCommand({
     if (paused) {
       out.note("Timers, queues and cron jobs are paused until `mycnet restore --unpause`.");
     }
-    return exitCodes.ok;
+    return restored.unavailable?.length ? exitCodes.failed : exitCodes.ok;
   },
 });

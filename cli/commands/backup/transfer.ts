@@ -64,6 +64,7 @@ export async function upload(
     key,
     types: types?.join(","),
     lost: options.lost,
+    lostNodes: options.lostNodes?.join(",") || undefined,
     stores: options.stores,
   };
   // A node that refuses an upload may close the connection before its reason can be read.

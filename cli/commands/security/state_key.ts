@@ -127,7 +127,9 @@ async function checkUnneeded(context: Context, list: KeyList): Promise<void> {
   for (const { id, neededBy } of report.keys) {
     if (id === current || id === noKey || neededBy.length === 0) continue;
     throw new MycnetError("conflict", `key ${id} is still needed by ${listData(neededBy)}`, {
-      remedy: "Restart the node, and wait until `mycnet status` shows the key as no longer needed.",
+      remedy:
+        "Restart the node, and wait until `mycnet status` shows the key as no longer needed. " +
+        "A suspended region or guest needs it until the node hosts that again, or you remove it.",
     });
   }
   const caKey = context.options["ca-key"];

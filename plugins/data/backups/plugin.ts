@@ -10,6 +10,7 @@ import {
   backups,
   definePlugin,
   option,
+  type OptionRule,
   type OptionRules,
   type Permissions,
   type Plugin,
@@ -33,9 +34,14 @@ const takeRules: OptionRules<BackupOptions> = {
   signal: option.signal,
   onProgress: option.function,
 };
+const list: OptionRule = {
+  ...option.strings,
+  accepts: (it) => Array.isArray(it) && option.strings.accepts(it),
+};
 const restoreRules: OptionRules<RestoreOptions> = {
   ...takeRules,
-  types: { ...option.strings, accepts: (it) => Array.isArray(it) && option.strings.accepts(it) },
+  types: list,
+  lostNodes: list,
   key: option.string,
   lost: option.boolean,
   stores: option.boolean,

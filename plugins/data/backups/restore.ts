@@ -12,12 +12,14 @@ import {
 } from "../../../core/mod.ts";
 import { type FileBlock, readBlocks } from "../../shared/backup/file.ts";
 import { isHalfLoaded } from "../../shared/backup/progress_record.ts";
+import { endRebuild, readRebuild } from "../../shared/backup/rebuild_record.ts";
 import { cronPaused } from "../../shared/coordination/cron_records.ts";
 import { Checklist } from "./checklist.ts";
-import { findLosses, resumeWaiting } from "./losses.ts";
+import { findLosses, resumeWaiting, typesIn } from "./losses.ts";
 import { raiseNumbers } from "./numbers.ts";
 import { Precautions, separatedTypes } from "./partial_restore.ts";
 import { checkRestore, hasData } from "./restore_checks.ts";
+import { findOutages } from "./restore_outcome.ts";
 import { checkSelection, planRestore, type RestorePlan, selectTypes } from "./restore_plan.ts";
 import { checkNotInterrupted } from "./restore_progress.ts";
 import { Restore, type RestoreParts } from "./restore_run.ts";
@@ -41,13 +43,35 @@ export async function restoreBackup(
     options.dryRun ? "dry run of a restore" : "restore",
     options,
   );
-  if (!options.lost) return await restorePlan(run, plan, read, options);
-  const losses = await findLosses(run, plan.summary);
-  const types = losses.lost;
+  if (options.lost) return await restoreLost(run, plan, read, options);
+  const report = await restorePlan(run, plan, read, options);
+  const isEverything = options.types === undefined && !options.stores;
+  if (isEverything && !options.dryRun) await commit(run, [endRebuild([])]);
+  return report;
+}
+
+async function restoreLost(
+  run: Run,
+  plan: RestorePlan,
+  read: () => Promise<AsyncIterable<FileBlock>>,
+  options: RestoreOptions,
+): Promise<RestoreReport> {
+  const losses = await findLosses(run, plan.summary, options.lostNodes ?? []);
+  const types = typesIn(losses, "lost");
   const selection = { ...options, types, overwrite: true };
   const report = await restorePlan(run, selectTypes(plan, types), read, selection);
-  if (!options.dryRun) await resumeWaiting(run, losses);
-  return { ...report, warnings: [...report.warnings, ...losses.warnings] };
+  const warnings = [...report.warnings, ...losses.warnings];
+  const unavailable = typesIn(losses, "blocked");
+  if (options.dryRun) return { ...report, warnings, unavailable };
+
+  await resumeWaiting(run, losses);
+  const isRebuilt = await readRebuild(run.engine, run.host.wallTime(), run.signal);
+  await commit(run, [endRebuild(typesIn(losses, "unhosted").filter(isRebuilt))]);
+  for (const { type, warning } of await findOutages(run, typesIn(losses, "intact", "lost"))) {
+    unavailable.push(type);
+    warnings.push(warning);
+  }
+  return { ...report, warnings, unavailable };
 }
 
 async function restorePlan(

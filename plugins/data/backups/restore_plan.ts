@@ -70,6 +70,7 @@ function selectionProblem(options: RestoreOptions): string | undefined {
   if (lost && (types !== undefined || stores || overwrite)) {
     return "lost: selects the data by itself, so it cannot go with types, stores or overwrite";
   }
+  if (options.lostNodes?.length && !lost) return "lostNodes: needs lost";
   if (stores && types !== undefined) return "stores: cannot go with types; restore them separately";
 }
 

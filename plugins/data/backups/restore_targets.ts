@@ -1,5 +1,5 @@
 /** Finds the types that a restore replaces, and asks each of their hosts about itself. */
-import { codeOf, type LogStatus, textOf } from "../../../core/mod.ts";
+import { codeOf, type LogStatus, type ShardStatus, textOf } from "../../../core/mod.ts";
 import type { HostFacts } from "../shards/requests/requests.ts";
 import type { TypeShards } from "../shards/requests/type_shards.ts";
 import type { BackupRun, Run } from "./run.ts";
@@ -63,12 +63,17 @@ export function countOpenShards({ hosts }: Target): number {
 export function lostShards(target: Target): number[] {
   const withoutCopy = shardsWithoutCopy(target);
   return target.status.shards
-    .filter(({ shard, problem }) => problem?.includes("accept-loss") || withoutCopy.includes(shard))
+    .filter((it) => needsOperator(it) || withoutCopy.includes(it.shard))
     .map((it) => it.shard);
 }
 
+/** True if a shard's record says that it waits for copies that may never return. */
+export function needsOperator({ problem }: ShardStatus): boolean {
+  return problem?.includes("accept-loss") ?? false;
+}
+
 /** Returns the shards of which no running host has an in-sync copy. */
-export function shardsWithoutCopy({ status, hosts }: Target): number[] {
+function shardsWithoutCopy({ status, hosts }: Target): number[] {
   const running = new Set(hosts.filter((it) => it.isRunning).map((it) => it.node));
   return status.shards.filter(({ copies }) => {
     const hasCopy = copies.some((it) => it.role !== "lost" && running.has(it.node));

@@ -31,6 +31,7 @@ const restoreQuery = z.lazy(() =>
     types: z.string().optional().describe("Session types, separated by commas."),
     key: z.string().optional(),
     lost: z.enum(["true", "false"]).optional(),
+    lostNodes: z.string().optional().describe("The ids of lost nodes, separated by commas."),
     stores: z.enum(["true", "false"]).optional(),
     overwrite: z.enum(["true", "false"]).optional(),
     paused: z.enum(["true", "false"]).optional(),
@@ -128,8 +129,9 @@ async function regionNames({ engine, signal }: BackupDependencies): Promise<stri
 
 function selectionOf(
   dependencies: BackupDependencies,
-  { types, key, lost, stores, overwrite, paused, dryRun }: z.output<typeof restoreQuery>,
+  query: z.output<typeof restoreQuery>,
 ): Omit<RestoreOptions, "signal" | "onProgress"> {
+  const { types, key, lost, lostNodes, stores, overwrite, paused, dryRun } = query;
   const flags = {
     lost: lost === "true",
     stores: stores === "true",
@@ -137,7 +139,7 @@ function selectionOf(
     paused: paused === "true",
     dryRun: dryRun === "true",
   };
-  const selection = { types: types?.split(","), key, ...flags };
+  const selection = { types: types?.split(","), key, lostNodes: lostNodes?.split(","), ...flags };
   checkFullNode(dependencies);
   checkSelection(selection);
   return selection;

@@ -17,6 +17,7 @@ import {
 import { shardHosting } from "../../shared/network/shard_hosting.ts";
 import { deferOnClient } from "../../shared/node/deferred_part.ts";
 import { lazyModule } from "../../shared/node/lazy_module.ts";
+import type { SurveyedLog } from "../../shared/shards/copy_survey.ts";
 import type { LogWithLayouts } from "../../shared/shards/layout.ts";
 import { FollowedLogs } from "./routing/followed_logs.ts";
 import { config, isPersistent } from "./settings/config.ts";
@@ -26,7 +27,7 @@ import { needs } from "./needs.ts";
 const maxReasons = 8;
 
 /** The capability, with a view of the hosted logs for the checks of simulations. */
-interface InspectableLog extends LogWithLayouts {
+interface InspectableLog extends LogWithLayouts, SurveyedLog {
   readonly hosted: ReadonlyMap<string, Pick<HostedLog, "primary">>;
 }
 
@@ -83,6 +84,10 @@ const plugin: Plugin<ReplicationLog> = definePlugin({
       routes: (name) => followed.routes(name),
       status: async () => await (await logs.get()).status(),
       acceptLoss: async (name, shard) => await (await logs.get()).acceptLoss(name, shard),
+      surveyCopies: async (name, lost) => await (await logs.get()).surveyCopies(name, lost),
+      async continueFromSurvivors(name, shards) {
+        await (await logs.get()).continueFromSurvivors(name, shards);
+      },
       drop: async (name) => await (await logs.get()).drop(name),
       onDropped(erase) {
         const registration = logs.register((it) => it.onDropped(erase));

@@ -2,6 +2,7 @@
 import { messageTypes } from "@mycnet/protocols/frame";
 import {
   adminRoutes,
+  errorFields,
   healthSources,
   metricFamilies,
   reloadGuards,
@@ -46,6 +47,10 @@ export function startServer(scope: ShardsScope, open: OpenShards): ShardHost {
     }),
   );
   const { store } = hosting;
+  store.rewrite().catch((error) => {
+    if (signal.aborted) return;
+    host.log.warn("Could not rewrite the stored sessions for the state key.", errorFields(error));
+  });
   own(needs.peers.handle(messageTypes["sessions.data"], dataHandler(hosting.answer)));
   own(log.onDropped((...args) => hosting.erase(...args)));
   contribute(nativeMemory, () => store.memoryBytes);

@@ -13,6 +13,7 @@ import {
   started,
   tempFolder,
 } from "../../harness/processes.ts";
+import { waitFor } from "../../harness/wait.ts";
 
 const notes = defineTable("note", { state: z.object({ text: z.string() }), shards: 2 });
 const [first, second] = [1, 2].map((it) => new Uint8Array(32).fill(it).toBase64());
@@ -33,6 +34,10 @@ async function status(stateDir: string): Promise<string> {
   return (await cli(["status", "--state-dir", stateDir])).out;
 }
 
+function untilStatus(stateDir: string, text: string): Promise<unknown> {
+  return waitFor(text, async () => (await status(stateDir)).includes(text));
+}
+
 Deno.test("status shows what needs each key, until encryption is turned off again", async () => {
   using _key = { [Symbol.dispose]: () => Deno.env.delete("MYCNET_STATE_KEY") };
   await using folder = await tempFolder();
@@ -51,16 +56,14 @@ Deno.test("status shows what needs each key, until encryption is turned off agai
   }
   {
     await using node = await start(path, first);
-    assert.match(await status(path), /partly encrypted; not rewritten yet: sessions\.db/);
+    await untilStatus(path, "Raft files and spores are encrypted");
     await assertReadable(node);
-    assert.match(await status(path), /Raft files and spores are encrypted/);
   }
   for (const [next, former] of [[second, first], ["none", second]]) {
     await using node = await start(path, `${next} ${former}`);
-    const needed = `${idOf(former)} is still needed by sessions\\.db \\(\\d of \\d shards\\)`;
-    assert.match(await status(path), new RegExp(needed));
+    // The program hosts nothing yet.
+    await untilStatus(path, `${idOf(former)} is no longer needed`);
     await assertReadable(node);
-    assert.match(await status(path), new RegExp(`${idOf(former)} is no longer needed`));
   }
   await using node = await start(path, "");
   await assertReadable(node);

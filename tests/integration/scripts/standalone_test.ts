@@ -1,9 +1,9 @@
-// The warning of a standalone node that loses unfinished work.
+// A node without a folder refuses the work that it would lose, and names what it loses after all.
 import assert from "node:assert/strict";
 import { createNode, type Node, type NodeOptions } from "../../../mod.ts";
 import { clusterTest } from "../../harness/leaks.ts";
 import { tempFolder } from "../../harness/processes.ts";
-import { mails, order } from "./definitions.ts";
+import { mails, note, order } from "./definitions.ts";
 
 /** Runs a program on a standalone node, and returns what its warnings name as lost. */
 async function lostBy(program: (node: Node) => Promise<unknown>, options: NodeOptions = {}) {
@@ -22,7 +22,11 @@ async function lostBy(program: (node: Node) => Promise<unknown>, options: NodeOp
 }
 
 async function addJobs(node: Node): Promise<void> {
-  await node.queue(mails).addMany([{ input: "now" }, { input: "later", delay: "1h" }]);
+  node.work(mails, () => "sent");
+  await node.queue(mails).addMany([{ input: "soon", delay: "1h" }, {
+    input: "later",
+    delay: "2h",
+  }]);
 }
 
 async function startRun(node: Node): Promise<AsyncDisposable> {
@@ -55,4 +59,52 @@ clusterTest("it is silent if the work ends in the drain, or is on disk", async (
   });
   assert.deepEqual(finished, []);
   assert.deepEqual(await lostBy(addJobs, { plugins: { databases: { folder: "data" } } }), []);
+});
+
+clusterTest("it refuses the jobs and starts that its process cannot run", async () => {
+  const refusal = { code: "unavailable", message: /standalone/, remedy: /connect\(\)/ };
+  const lost = await lostBy(async (node) => {
+    await assert.rejects(node.queue(mails).add("now"), refusal);
+    await assert.rejects(node.queue(mails).addMany([{ input: "now" }]), refusal);
+    await assert.rejects(node.transaction((tx) => tx.queue(mails).add("now")), /standalone/);
+    await assert.rejects(node.workflow(order, "1").start("book"), refusal);
+    await assert.rejects(node.workflow(order, "1").execute("book"), refusal);
+    node.host(note, {
+      create: () => ({}),
+      text(kind, { queue, workflow }) {
+        if (kind === "job") queue(mails).add("now");
+        else workflow(order, "1").start("book");
+        return "done";
+      },
+    });
+    for (const kind of ["job", "start"]) {
+      await assert.rejects(node.session(note, "a").text(kind), /standalone/);
+    }
+  });
+  assert.deepEqual(lost, []);
+});
+
+clusterTest("a cluster's node without a folder hosts no durable type", async () => {
+  await using folder = await tempFolder();
+  await using node = await createNode({
+    config: false,
+    cwd: folder.path,
+    log() {},
+    node: { bindAddress: "127.0.0.1:0" },
+    plugins: {
+      identity: { insecure: true },
+      tcp: { insecure: true },
+      tls: false,
+      admin: false,
+      "http-gateway": false,
+      prometheus: false,
+      file: { dir: "store" },
+      raft: { bootstrap: true },
+    },
+  });
+  const hosted = node.host(note, { create: () => ({}), text: (it) => it });
+  assert.match(node.health().reasons.join(), /cannot host "note".*no disk storage.*mycnet init/);
+  assert.doesNotMatch(node.health().reasons.join(), /kept in memory/);
+  await assert.rejects(hosted.whenReady({ timeout: "1s" }));
+  await assert.rejects(node.session(note, "a").text("hello", { timeout: "1s" }));
 });

@@ -17,6 +17,8 @@ import { account as buyer, hostAccounts, mails } from "./shop.ts";
 
 const orders = defineTable("order", { state: z.object({ n: z.int() }), shards: 4 });
 
+const withoutWorker = { lost: true, lostNodes: ["w"] };
+
 async function goBack(node: SimNode<Node>, snapshot: FolderCopy): Promise<void> {
   node.crash();
   await putFolderBack(node, snapshot);
@@ -215,9 +217,10 @@ scenario("a restore of what was lost leaves the rest alone", once, async (sim) =
   assert.deepEqual(await values(), { orders: [2], setting: 2, balance: 2 });
 
   sim.crash("w");
-  await assert.rejects(bank.restore(file, { lost: true }), { code: "not_found" });
+  await assert.rejects(bank.restore(file, withoutWorker), { code: "not_found" });
   bank.node.host(orders);
-  const { replaced } = await bank.restore(file, { lost: true });
+  const { replaced, unavailable } = await bank.restore(file, withoutWorker);
+  assert.deepEqual(unavailable, []);
   assert.deepEqual(replaced, [{ kind: "sessions", name: "order" }]);
   assert.deepEqual(await values(), { orders: [1], setting: 2, balance: 2 });
   await assert.rejects(bank.restore(file, { lost: true, overwrite: true }), /cannot go with/);
@@ -234,7 +237,7 @@ scenario("a lost type never answers as empty while it is restored", once, async 
     await acceptLoss.call(log, name);
     throw new Error("interrupted");
   };
-  await assert.rejects(bank.restore(file, { lost: true }), /interrupted/);
+  await assert.rejects(bank.restore(file, withoutWorker), /interrupted/);
   log.acceptLoss = acceptLoss;
 
   await sim.run(10_000);
@@ -251,8 +254,9 @@ scenario("shards that wait for a lost node continue from their copies", once, as
   sim.crash("w");
   await changeGroup(bank.node, "recover");
   await sim.run(20_000);
-  const { replaced, warnings } = await bank.restore(file, { lost: true });
-  assert.deepEqual(replaced, []);
+  assert.deepEqual((await bank.restore(file, { lost: true })).unavailable, ["order"]);
+  const { replaced, warnings, unavailable } = await bank.restore(file, withoutWorker);
+  assert.deepEqual([replaced, unavailable], [[], []]);
   assert.match(warnings!.join(), /"order" continues from its surviving copies/);
   assert.deepEqual(await values(), { orders: [2], setting: 2, balance: 2 });
 });
@@ -260,8 +264,9 @@ scenario("shards that wait for a lost node continue from their copies", once, as
 scenario("a type that has lost only some shards is not rolled back", once, async (sim) => {
   const { bank, file } = await shopWithBackup(sim, "uvwxyz");
   const logs = await bank.node.get(replicationLog).status();
-  for (const { node } of logs.find((it) => it.name === "order")!.shards[0].copies) sim.crash(node);
-  const { replaced, warnings } = await bank.restore(file, { lost: true });
+  const lostNodes = logs.find((it) => it.name === "order")!.shards[0].copies.map((it) => it.node);
+  for (const node of lostNodes) sim.crash(node);
+  const { replaced, warnings } = await bank.restore(file, { lost: true, lostNodes });
   assert.deepEqual(replaced, []);
   assert.match(warnings!.join(), /shards of "order" stay unavailable.*--type order --overwrite/);
 });

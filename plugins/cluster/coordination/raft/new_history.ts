@@ -7,6 +7,7 @@
 import { encode } from "@mycnet/protocols/codec";
 import { type CoordinationSnapshot, recoveredSnapshot } from "@mycnet/protocols/coordination";
 import type { Host } from "../../../../core/mod.ts";
+import { startRebuild } from "../../../shared/backup/rebuild_record.ts";
 import { floorRecord } from "../../../shared/backup/records.ts";
 import { bootstrapRecords, keepFormat } from "./format.ts";
 
@@ -20,15 +21,13 @@ export function recoveredState(
   const state = recoveredSnapshot(kept, present, host.id(), host.wallTime());
   const { revision } = state;
   // The epochs of replication logs are no revisions. They follow this record.
-  const floor = {
-    ...floorRecord,
-    value: encode(revision),
-    created: revision,
-    revision,
-    session: 0,
-  };
-  const others = state.entries.filter((it) => it.table !== floor.table || it.key !== floor.key);
-  return { ...state, entries: [...others, floor] };
+  const writes = [{ ...floorRecord, value: encode(revision) }];
+  const records = backup === present ? writes : [...writes, startRebuild(host.wallTime())];
+  const added = records.map((it) => ({ ...it, created: revision, revision, session: 0 }));
+  const others = state.entries.filter(({ table, key }) =>
+    !added.some((it) => it.table === table && it.key === key)
+  );
+  return { ...state, entries: [...others, ...added] };
 }
 
 /** Returns the state after `mycnet coordination bootstrap`, which may follow the loss of a group. */

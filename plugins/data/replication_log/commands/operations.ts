@@ -1,45 +1,44 @@
 /** Operator commands on replication logs, from any node: listing them, and accepting a loss. */
-import type { Principal } from "@mycnet/protocols/identity";
-import type { ShardReport } from "@mycnet/protocols/replication";
 import {
   type Coordination,
   type CopyStatus,
   didYouMean,
-  type Host,
   type LogStatus,
   MycnetError,
   type ShardStatus,
 } from "../../../../core/mod.ts";
-import { generationName } from "../../../shared/shards/log_generation.ts";
 import type { LogGenerations } from "../hosting/generations.ts";
 import type { LogHost } from "../hosting/hosted_log.ts";
-import type { Channel } from "../hosts/channel.ts";
 import { placementAdvice } from "../placement/advice.ts";
 import { readRecords } from "../records/read.ts";
 import type { LogRecords } from "../records/records.ts";
 import { copiesOf, shardProblem } from "../records/status.ts";
+import { type CopyOf, inquire, type InquiryDependencies, type Question } from "./inquiry.ts";
 
-/** How often, and how far apart in ms, the members of a shard are asked before they count as gone. */
-const inquiries = { times: 10, pauseMs: 300 };
 /** Keeps an abandoned record above any that a member still knows from before a restore. */
 const versionGap = 1_000_000;
 const remedy = "`mycnet sessions` lists the names and their shards.";
 
 /** The dependencies of the operations. */
-export interface OperationDependencies {
-  readonly host: Host;
-  readonly self: Principal;
+export interface OperationDependencies extends InquiryDependencies {
   readonly coordination: Coordination;
-  readonly channel: Channel;
-  readonly hosted: ReadonlyMap<string, LogGenerations>;
-  /** Functions that get the reports that arrive. */
-  readonly inquirers: Set<(log: string, node: string, report: ShardReport) => void>;
-  readonly signal: AbortSignal;
+  readonly isRemoved: (node: string) => boolean;
 }
 
 /** Reads the records of all logs that have shards. */
 async function readLogs(dependencies: OperationDependencies): Promise<LogRecords[]> {
   return (await readRecords(dependencies)).filter((it) => it.shards !== undefined);
+}
+
+/** Reads the records of one log. @throws `not_found`. */
+export async function readLog(
+  dependencies: OperationDependencies,
+  name: string,
+): Promise<LogRecords> {
+  const logs = await readLogs(dependencies);
+  const records = logs.find((it) => it.name === name);
+  if (records === undefined) throw noSuchLog(name, logs);
+  return records;
 }
 
 /** Returns the error for a name that none of these logs has. */
@@ -101,9 +100,7 @@ export async function acceptLoss(
     const message = `only a full node can accept a loss, and this is a ${dependencies.self.type}`;
     throw new MycnetError("permission_denied", message);
   }
-  const logs = await readLogs(dependencies);
-  const records = logs.find((it) => it.name === name);
-  if (records === undefined) throw noSuchLog(name, logs);
+  const records = await readLog(dependencies, name);
   if (only !== undefined && records.get(only) === undefined) {
     const message = `"${name}" has no shard ${only}; it has 0 to ${records.shards! - 1}`;
     throw new MycnetError("not_found", message, { remedy });
@@ -112,7 +109,16 @@ export async function acceptLoss(
     ? Array.from({ length: records.shards! }, (_, at) => at)
     : [only];
   const stuck = await findStuck(dependencies, records, asked.filter((it) => records.get(it)));
-  const written = await Promise.all(stuck.map((shard) => {
+  return await abandonShards(dependencies, records, stuck);
+}
+
+/** Has shards start a new history from their most recent running copy. Returns those that will. */
+export async function abandonShards(
+  dependencies: OperationDependencies,
+  records: LogRecords,
+  shards: readonly number[],
+): Promise<number[]> {
+  const written = await Promise.all(shards.map((shard) => {
     const record = records.get(shard)!;
     const version = records.versionAfter(record) + versionGap;
     const next = {
@@ -120,14 +126,15 @@ export async function acceptLoss(
       version,
       restored: undefined,
       unverified: undefined,
+      unrecorded: undefined,
       abandoned: true,
     };
     return records.write(shard, next, dependencies.signal);
   }));
-  const abandoned = stuck.filter((_, at) => written[at]);
+  const abandoned = shards.filter((_, at) => written[at]);
   if (abandoned.length > 0) {
     dependencies.host.log.warn("An operator accepted the loss of shards.", {
-      log: name,
+      log: records.name,
       shards: abandoned,
     });
   }
@@ -139,41 +146,20 @@ export async function acceptLoss(
  * one member without its copy is enough.
  */
 async function findStuck(
-  { host, self, channel, hosted, inquirers, signal }: OperationDependencies,
+  dependencies: OperationDependencies,
   records: LogRecords,
   shards: readonly number[],
 ): Promise<number[]> {
-  const route = generationName(records.name, records.drop.generation);
-  const found = new Set<number>();
-  const inquirer = (log: string, _node: string, { copy }: ShardReport) => {
-    if (log === records.name) found.add(copy);
-  };
-  const isStuck = (shard: number) => {
+  const isStuck = (shard: number, copyOf: CopyOf): boolean => {
     const record = records.get(shard)!;
-    const present = record.members.filter((it) => found.has(it.copy)).length;
+    const present = record.members.filter((it) => copyOf(it.node, shard) === it.copy);
     const needed = record.members.filter((it) => !it.lost).length;
-    if (record.unverified && present === 1 && found.has(record.members[0].copy)) return true;
-    return present === 0 || (records.isUnconfirmed(record) && present < needed);
+    if (record.unverified && present.length === 1 && present[0] === record.members[0]) return true;
+    return present.length === 0 || (records.isUnconfirmed(record) && present.length < needed);
   };
-  for (const { copy } of hosted.get(records.name)?.serving.replicator.shards ?? []) {
-    found.add(copy.id);
-  }
-  inquirers.add(inquirer);
-  try {
-    for (let round = 0; round < inquiries.times; round++) {
-      const open = shards.filter((it) => isStuck(it) && !records.isLost(it));
-      if (open.length === 0) break;
-      const questions = open.flatMap((shard) =>
-        records.get(shard)!.members.map(({ node }) => ({ node, shard }))
-      );
-      for (const [node, asked] of Map.groupBy(questions, (it) => it.node)) {
-        const messages = asked.map(({ shard }) => ({ kind: "inquiry", shard } as const));
-        if (node !== self.id) channel.sendBatch(node, route, messages);
-      }
-      await host.sleep(inquiries.pauseMs, signal);
-    }
-  } finally {
-    inquirers.delete(inquirer);
-  }
-  return shards.filter(isStuck);
+  const openQuestions = (copyOf: CopyOf): Question[] =>
+    shards.filter((it) => isStuck(it, copyOf) && !records.isLost(it))
+      .flatMap((shard) => records.get(shard)!.members.map(({ node }) => ({ node, shard })));
+  const copyOf = await inquire(dependencies, records, openQuestions);
+  return shards.filter((it) => isStuck(it, copyOf));
 }

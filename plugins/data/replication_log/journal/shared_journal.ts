@@ -162,6 +162,12 @@ export class SharedJournal implements AsyncDisposable {
     });
   }
 
+  /** Brings the journal and the parked files under the current state key, as opening them does. */
+  async rewrite(): Promise<void> {
+    await using _use = this.use();
+    await this.#turns.take(() => this.#openExisting());
+  }
+
   /** Durably replaces all writes of a log that is not a member. */
   replace(name: string, log: StoredLog): Promise<void> {
     return this.#turns.take(() => {

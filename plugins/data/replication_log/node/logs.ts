@@ -10,8 +10,8 @@ import {
   anySignal,
   bindMethods,
   type Coordination,
-  type Databases,
   copyOf,
+  type Databases,
   type Handover,
   type Host,
   type HostedLog,
@@ -37,6 +37,7 @@ import {
 import type { LastName } from "../../../shared/certificates/last_names.ts";
 import type { Upgrade } from "../../../shared/node/cluster_format.ts";
 import { isRemovedNode } from "../../../shared/node/removed_nodes.ts";
+import type { ShardCopies } from "../../../shared/shards/copy_survey.ts";
 import {
   defaultShards,
   type LayoutChanges,
@@ -48,6 +49,7 @@ import type { Disk } from "../../../shared/storage/disk_reserve.ts";
 import { dropLog } from "../commands/drop.ts";
 import { layoutChanges } from "../commands/layouts.ts";
 import { acceptLoss, listLogs, type OperationDependencies } from "../commands/operations.ts";
+import { continueFromSurvivors, surveyCopies } from "../commands/survey.ts";
 import { type EntryBudgets, entryBudgets } from "../flow_control/entry_budget.ts";
 import { CopyWindows } from "../flow_control/window.ts";
 import type { LogHostDependencies } from "../hosting/context.ts";
@@ -55,6 +57,7 @@ import { type GenerationParts, LogGenerations } from "../hosting/generations.ts"
 import { LogHost } from "../hosting/hosted_log.ts";
 import { batchType, Channel } from "../hosts/channel.ts";
 import { HostMonitor } from "../hosts/host_monitor.ts";
+import { rewriteUnusedJournal } from "../journal/key_rewrite.ts";
 import { SharedJournal } from "../journal/shared_journal.ts";
 import type { CompleteDefinition } from "../placement/context.ts";
 import { Flusher } from "../flow_control/flusher.ts";
@@ -154,6 +157,7 @@ export class Logs implements AsyncDisposable {
     const written = () => flusher.handleWritten();
     const storage = store && { store, shared: new SharedJournal(host, store, written) };
     this.#storage = storage;
+    if (storage !== undefined) this.#owned.use(rewriteUnusedJournal(host, storage.shared));
     const changed = (log?: string) => {
       if (log === undefined) this.hosted.forEach((it) => it.planLater());
       else this.hosted.get(log)?.planLater();
@@ -257,6 +261,14 @@ export class Logs implements AsyncDisposable {
 
   acceptLoss(name: string, shard?: number): Promise<readonly number[]> {
     return acceptLoss(this.#operationDependencies, name, shard);
+  }
+
+  surveyCopies(name: string, lostNodes: readonly string[]): Promise<ShardCopies[]> {
+    return surveyCopies(this.#operationDependencies, name, lostNodes);
+  }
+
+  continueFromSurvivors(name: string, shards: readonly number[]): Promise<void> {
+    return continueFromSurvivors(this.#operationDependencies, name, shards);
   }
 
   drop(name: string): Promise<void> {
@@ -387,7 +399,8 @@ export class Logs implements AsyncDisposable {
     const hosted = this.#logs;
     const { signal } = this.#stopped;
     const [channel, inquirers] = [this.#channel, this.#inquirers];
-    return { host, self, coordination, channel, hosted, inquirers, signal };
+    const isRemoved = (node: string): boolean => isRemovedNode(this.#dependencies, node);
+    return { host, self, coordination, channel, hosted, inquirers, isRemoved, signal };
   }
 
   get #tickMs(): number {

@@ -5,6 +5,7 @@
  * journal is deleted after the states, so a sweep that a crash interrupts is repeated. The log's own
  * files go before its writes in the shared journal, whose removal needs room on the disk.
  */
+import { encode } from "@mycnet/protocols/codec";
 import {
   backgroundSlackMs,
   type Coordination,
@@ -118,6 +119,7 @@ export class Sweeper implements Disposable {
       );
     const unused = new Set((await journalFiles(storage.store)).filter((it) => !isUsed(it)));
     if (unused.size === 0) return;
+    const claimed = new Set<string>();
     for await (const { kind, entries } of coordination.watch(shardsTable, signal)) {
       if (kind === "view") this.#roles.clear();
       const dropped: DroppedLog[] = [];
@@ -127,6 +129,10 @@ export class Sweeper implements Disposable {
         const place = record ? record.members.findIndex((it) => it.node === node) : -1;
         if (place >= 0) this.#roles.set(key, place === 0 ? "primary" : "backup");
         else this.#roles.delete(key);
+        if (record && record.unrecorded && !claimed.has(log)) {
+          claimed.add(log);
+          await this.#registerAsHost(log, signal);
+        }
         if (key !== dropKey(log)) continue;
         const drop = decodeDrop(value);
         const files = [...unused].filter((it) => it.isOf(log) && isOver(drop, it));
@@ -142,6 +148,14 @@ export class Sweeper implements Disposable {
       for (const file of dropped.flatMap((it) => it.files)) unused.delete(file);
       if (unused.size === 0) return;
     }
+  }
+
+  /** Says that this node has files of a log whose records are lost, so that a restore waits for it. */
+  async #registerAsHost(log: string, signal: AbortSignal): Promise<void> {
+    const { coordination, node } = this.#dependencies;
+    const host = { table: shardsTable, key: `${log}/@${node}` };
+    const then = [{ ...host, value: encode({}) }];
+    await coordination.commit({ if: [{ ...host, revision: 0 }], then }, { signal });
   }
 
   async #sweep(

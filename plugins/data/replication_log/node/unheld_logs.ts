@@ -61,8 +61,8 @@ export class UnheldLogs {
   }
 
   #problemOf(log: UnheldLog): string | undefined {
-    const { isLoaded, hosts, shards } = this.#followed.routes(log.name);
-    const hasNoHost = isLoaded && hosts.length === 0 && shards === undefined;
+    const { hasView, hosts, shards } = this.#followed.routes(log.name);
+    const hasNoHost = hasView && hosts.length === 0 && shards === undefined;
     return hasNoHost ? `no node stores "${log.name}": ${describe(log)}` : undefined;
   }
 }

@@ -32,6 +32,12 @@ const restoreMs = 3000;
  */
 const historyGap = 1_000_000_000;
 
+/** True if the store lacks a record that a host knows. */
+function isLater(known: ShardRecord, stored: ShardRecord | undefined): boolean {
+  if (stored?.unrecorded) return !known.unrecorded;
+  return known.version > (stored?.version ?? 0);
+}
+
 /** Plans the changes of a shard whose record is missing, unconfirmed or without copies. */
 export class ShardRecovery {
   readonly #context: PlacementContext;
@@ -63,7 +69,7 @@ export class ShardRecovery {
     const { records, signal, definition } = this.#context;
     const { number, record: known } = this.#shard;
     const stored = records.get(number);
-    if (known !== undefined && known.version > (stored?.version ?? 0)) {
+    if (known !== undefined && isLater(known, stored)) {
       return () => records.write(number, { ...known, restored: true }, signal);
     }
     if (stored?.abandoned) return this.#claim(view, stored, isTick);
@@ -74,8 +80,9 @@ export class ShardRecovery {
       const awaitHostsMs = number === 0 ? this.#context.awaitHostsMs : 0;
       const delayMs = records.recovery > 0 ? restoreMs : awaitHostsMs;
       const isDue = this.#isDue(view, waited("create") - delayMs, createStaggerMs);
-      return isDue ? () => this.#restart(view) : undefined;
+      return isDue ? () => this.#create(view) : undefined;
     }
+    if (stored.unrecorded) return undefined;
     if (records.isUnconfirmed(stored)) return this.#confirm(view, stored, isTick);
     const own = stored.members.find((it) => it.node === view.self);
     const mayRestart = definition.ifLost === "empty" || stored.unused;
@@ -169,6 +176,27 @@ export class ShardRecovery {
     const reports = nodes.flatMap((node) => this.#reports.get(node) ?? [])
       .filter((it) => it.recovery === records.recovery);
     return reports.length === nodes.length ? reports : undefined;
+  }
+
+  /** Creates a shard that has no record: empty, or as lost if it may have had data. */
+  async #create(view: PlacementView): Promise<boolean> {
+    const { host, records, signal, definition: { shards, durability, partitioned } } =
+      this.#context;
+    const { number } = this.#shard;
+    const mayHaveHadData = durability === "disk" && await records.mayLackRecords(signal);
+    if (records.get(number) !== undefined) return false;
+    if (!mayHaveHadData) return await this.#restart(view);
+    return await records.write(number, {
+      version: 1,
+      epoch: 1,
+      lineage: randomId(host),
+      members: [{ node: view.self, copy: randomId(host), lost: true }],
+      peak: 1,
+      unrecorded: true,
+      shards,
+      durability,
+      ...partitioned && { partitioned },
+    }, signal);
   }
 
   /** Starts a new history with this node as its only member. */

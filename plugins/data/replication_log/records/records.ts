@@ -23,6 +23,7 @@ import {
   type TableComparison,
   type TableRange,
 } from "../../../../core/mod.ts";
+import { readRebuild } from "../../../shared/backup/rebuild_record.ts";
 import { decodeFloor, floorRecord } from "../../../shared/backup/records.ts";
 import { decodeFormat, formatRecord, oldestFormat } from "../../../shared/node/cluster_format.ts";
 import {
@@ -59,6 +60,7 @@ const recordSchema = z.object({
   unverified: z.boolean().optional(),
   doubted: z.boolean().optional(),
   unused: z.boolean().optional(),
+  unrecorded: z.boolean().optional(),
   abandoned: z.boolean().optional(),
 });
 /** The stored record of a partitioned log names its number of shards differently. */
@@ -147,6 +149,11 @@ export class LogRecords implements LayoutRoutes {
       this.#epochFloor !== undefined;
   }
 
+  /** True once it is known which hosts and shards the log has. */
+  get hasView(): boolean {
+    return this.#isLoaded;
+  }
+
   /** The number above which a restore has raised the epochs; 0 if none has. */
   get epochFloor(): number {
     return this.#epochFloor ?? 0;
@@ -212,6 +219,14 @@ export class LogRecords implements LayoutRoutes {
   /** True if the store may have lost a later record than this one. */
   isUnconfirmed(record: ShardRecord): boolean {
     return record.restored === true || record.version < this.recovery;
+  }
+
+  /** True if the log may have had shards whose records a restore of the store has lost. */
+  async mayLackRecords(signal: AbortSignal): Promise<boolean> {
+    // A drop or a resharding since then has made the shards new.
+    if (this.recovery === 0 || this.#dropRevision > this.recovery) return false;
+    const isRebuilt = await readRebuild(this.#engine, this.#host.wallTime(), signal);
+    return isRebuilt(this.name);
   }
 
   shardOf(key: string): number | undefined {

@@ -40,6 +40,11 @@ export function recordProblem(view: RecordView, shard: number): string | undefin
   const record = view.get(shard);
   if (record === undefined) return "it has not been created yet";
   if (record.abandoned) return "its loss was accepted, and no host has restarted it yet";
+  if (record.unrecorded) {
+    return "the restored Raft state has no record of it, so it may be newer than that backup; " +
+      "load its data with `mycnet restore <file> --lost`, or start it empty with " +
+      `\`mycnet sessions accept-loss ${view.name}\``;
+  }
   if (record.members.every((it) => it.lost)) {
     if (record.unused && !view.isUnconfirmed(record)) {
       return "its first copy was lost before any use, and no host has created it again yet";

@@ -1,6 +1,7 @@
 /** The databases that hold a node's copies of shards: one file, and memory for types that ask for it. */
 import type { Databases, Host } from "../../../../core/mod.ts";
 import { isNearReserve } from "../../../shared/storage/disk_reserve.ts";
+import { configuredKeys } from "../../../shared/storage/sealing.ts";
 import { ShardCopy } from "./copy/shard_copy.ts";
 import { fileName, openInMemory, type ShardDatabase } from "./database/database.ts";
 import { compact } from "./files/compaction.ts";
@@ -55,7 +56,7 @@ export class ShardDatabases implements AsyncDisposable {
   #file: DiskFile | undefined;
   #standIn: { readonly database: ShardDatabase; readonly reason: string } | undefined;
   #rewrite: KeyRewrite | undefined;
-  #isStopping = false;
+  readonly #stopping = new AbortController();
 
   constructor(node: DatabaseDependencies) {
     this.#node = node;
@@ -130,6 +131,13 @@ export class ShardDatabases implements AsyncDisposable {
     };
   }
 
+  /** Brings the file under the current state key, also if the program hosts none of its types. */
+  async rewrite(): Promise<void> {
+    if (configuredKeys().keys.length === 0 || !this.#node.databases.exists(fileName)) return;
+    this.#openDurable();
+    await this.#whenRewritten(await this.#file!.whenConverted(this.#stopping.signal));
+  }
+
   /** Deletes the durable copies that are stored under some names. */
   async erase(isErased: (name: string) => boolean): Promise<void> {
     const { databases } = this.#node;
@@ -145,7 +153,7 @@ export class ShardDatabases implements AsyncDisposable {
 
   /** Ends the work in the background, before the types close their copies. */
   stopShrinking(): void {
-    this.#isStopping = true;
+    this.#stopping.abort();
     this.#shrinker[Symbol.dispose]();
     this.#memoryShrinker[Symbol.dispose]();
   }
@@ -221,7 +229,7 @@ export class ShardDatabases implements AsyncDisposable {
 
   /** The open in-memory databases. */
   get #inMemory(): ShardDatabase[] {
-    if (this.#isStopping) return [];
+    if (this.#stopping.signal.aborted) return [];
     const databases = Array.from(this.#memoryFiles.values(), (it) => it.current());
     return this.#standIn === undefined ? databases : [...databases, this.#standIn.database];
   }
