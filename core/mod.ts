@@ -338,10 +338,12 @@ export {
 export { bytesHandler } from "./kit/define_message.ts";
 export {
   broadcastTyped,
+  payloadSchema,
   quorumTyped,
   requestTyped,
   scatterTyped,
   sendTyped,
+  type TypedSendOptions,
 } from "./kit/typed_sending.ts";
 export { defineSession } from "./kit/define_session.ts";
 export { checkWorkflow, defineWorkflow, isWorkflow } from "./kit/define_workflow.ts";

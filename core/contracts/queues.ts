@@ -40,6 +40,11 @@ export interface QueueParts<I extends AnySchema, O extends AnySchema | undefined
   readonly input: I;
   /** The schema of a job's result. Without it, no result is stored. */
   readonly output?: O;
+  /**
+   * Fields of the input that are removed on purpose, such as `"bio"` or `"author.bio"`. A job with
+   * any other field that its adder declares waits for a worker that has it.
+   */
+  readonly retiredFields?: readonly string[];
   /** How often a job is tried. Default 5. */
   readonly attempts?: number;
   /** The wait before the first retry. It doubles, up to an hour, with jitter. Default 1 s. */

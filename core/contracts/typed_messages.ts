@@ -13,6 +13,17 @@ export interface MessageDefinition<
   readonly schema: S;
   /** The schema of the reply, or undefined for a one-way message. */
   readonly reply: R;
+  /** See {@linkcode MessageOptions.retiredFields}. */
+  readonly retiredFields?: readonly string[];
+}
+
+/** The last argument of `defineMessage`. */
+export interface MessageOptions {
+  /**
+   * Fields of the payload that are removed on purpose, such as `"author.bio"`. A guaranteed message
+   * with any other field that its sender declares waits for a handler that has it.
+   */
+  readonly retiredFields?: readonly string[];
 }
 
 /** A message type that has a reply. */

@@ -28,6 +28,11 @@ export interface WorkflowParts<
   readonly status?: T;
   /** The schema of the events that the body and its steps emit. */
   readonly events?: E;
+  /**
+   * Fields of the input and the signals that are removed on purpose, such as `"author.bio"`. Any
+   * other field that its sender declares blocks the run until the code has it.
+   */
+  readonly retiredFields?: readonly string[];
   /** How long a completed or cancelled run is kept, and its id stays taken. Default `"7d"`. */
   readonly keep?: number | string;
   /** How long a failed run is kept. Default: until it is retried or deleted. */

@@ -9,9 +9,15 @@ import { resolveMessageType } from "@mycnet/protocols/frame";
 import { textOf } from "@mycnet/protocols/text";
 import type { MessageHandlerOf, NamedHandler, Reply, TypedReply } from "../contracts/messenger.ts";
 import type { AnySchema } from "../contracts/services.ts";
-import type { MessageDefinition, RequestDefinition } from "../contracts/typed_messages.ts";
+import type {
+  MessageDefinition,
+  MessageOptions,
+  RequestDefinition,
+} from "../contracts/typed_messages.ts";
 import { asPromise } from "../kernel/callback.ts";
 import { MycnetError } from "../kernel/errors.ts";
+import { checkRetiredFields } from "./define_service.ts";
+import { option, validateStrictly } from "./options.ts";
 import { formatIssues, parseValue } from "./parsing.ts";
 import { copyOf } from "./slab.ts";
 
@@ -33,13 +39,29 @@ const maxRouteLength = 255;
  * at most 255 bytes, e.g. `consensus.message/orders`.
  * @param schema the payload schema, from zod, valibot, arktype or a similar library.
  * @param reply the reply schema, if the message is used in requests.
- * @throws {MycnetError} `invalid_argument` for an invalid name or schema.
+ * @param options may take the place of `reply`.
+ * @throws {MycnetError} `invalid_argument` for an invalid name, schema or option.
  */
 export function defineMessage<S extends AnySchema, R extends AnySchema | undefined = undefined>(
   name: string,
   schema: S,
   reply?: R,
-): MessageDefinition<S, R> {
+  options?: MessageOptions,
+): MessageDefinition<S, R>;
+/** Defines a one-way message type with options. */
+export function defineMessage<S extends AnySchema>(
+  name: string,
+  schema: S,
+  options: MessageOptions,
+): MessageDefinition<S, undefined>;
+/** Defines a custom message type. */
+export function defineMessage(
+  name: string,
+  schema: AnySchema,
+  reply?: AnySchema | MessageOptions,
+  options: MessageOptions = {},
+): MessageDefinition {
+  if (isOptions(reply)) return defineMessage(name, schema, undefined, reply);
   const route = typeof name === "string" ? resolveMessageType(name)?.route : undefined;
   if (route === undefined || new TextEncoder().encode(route).length > maxRouteLength) {
     throw invalid(
@@ -49,7 +71,14 @@ export function defineMessage<S extends AnySchema, R extends AnySchema | undefin
   }
   checkSchema(`${name}: schema`, schema);
   if (reply !== undefined) checkSchema(`${name}: reply`, reply);
-  return Object.freeze({ name, schema, reply: reply as R });
+  validateStrictly("defineMessage", options, { retiredFields: option.delegated });
+  const { retiredFields } = options;
+  checkRetiredFields(name, retiredFields ?? []);
+  return Object.freeze({ name, schema, reply, ...(retiredFields && { retiredFields }) });
+}
+
+function isOptions(argument: unknown): argument is MessageOptions {
+  return typeof argument === "object" && argument !== null && "retiredFields" in argument;
 }
 
 function checkSchema(where: string, schema: AnySchema): void {

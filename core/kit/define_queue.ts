@@ -2,7 +2,7 @@
 import { type QueueDefinition, queueLimits, type QueueParts } from "../contracts/queues.ts";
 import type { AnySchema } from "../contracts/services.ts";
 import { durationMs } from "../kernel/config.ts";
-import { checkSchema, serviceName } from "./define_service.ts";
+import { checkRetiredFields, checkSchema, serviceName } from "./define_service.ts";
 import {
   invalidOption,
   option,
@@ -46,6 +46,7 @@ const partRules: OptionRules<AnyParts> = {
   version: option.count,
   input: option.delegated,
   output: option.delegated,
+  retiredFields: option.delegated,
   attempts: option.count,
   backoff: anyDuration,
   timeout: durationIn("1ms", "24d"),
@@ -81,6 +82,7 @@ export function defineQueue<I extends AnySchema, O extends AnySchema | undefined
   const { input, output, rate, perKey = {}, keep = {}, keepFailed = {} } = parts;
   checkSchema(`${name}: input`, input);
   if (output !== undefined) checkSchema(`${name}: output`, output);
+  checkRetiredFields(name, parts.retiredFields ?? []);
   validateStrictly("defineQueue: perKey", perKey, limitRules);
   validateStrictly("defineQueue: keep", keep, keepRules);
   validateStrictly("defineQueue: keepFailed", keepFailed, keepRules);

@@ -121,7 +121,8 @@ export function defineWithRules<M extends Methods, E extends ErrorSchemas>(
   });
 }
 
-function checkRetiredFields(service: string, fields: unknown): void {
+/** @throws `invalid_argument` unless the option is a list of names. */
+export function checkRetiredFields(service: string, fields: unknown): void {
   if (Array.isArray(fields) && fields.every((it) => typeof it === "string" && it !== "")) return;
   throw invalid(`${service}: retiredFields must be a list of field names, such as ["author.bio"]`);
 }

@@ -2,7 +2,7 @@
 import type { AnySchema } from "../contracts/services.ts";
 import type { SignalSchemas, WorkflowDefinition, WorkflowParts } from "../contracts/workflows.ts";
 import { durationIn, integerIn } from "./define_queue.ts";
-import { checkSchema, serviceName } from "./define_service.ts";
+import { checkRetiredFields, checkSchema, serviceName } from "./define_service.ts";
 import { invalidOption, option, type OptionRules, validateStrictly } from "./options.ts";
 
 type AnyParts = WorkflowDefinition["workflow"];
@@ -15,6 +15,7 @@ const partRules: OptionRules<AnyParts> = {
   replies: option.object,
   status: option.delegated,
   events: option.delegated,
+  retiredFields: option.delegated,
   // A start that is retried across a failover must still find its run.
   keep: durationIn("1m", "36500d"),
   keepFailed: durationIn("1m", "36500d"),
@@ -52,6 +53,7 @@ export function defineWorkflow<
   validateStrictly<AnyParts>("defineWorkflow", parts, partRules);
   if (parts?.version === undefined) throw invalidOption("defineWorkflow", "version is required");
   checkSchema(`${name}: input`, parts.input);
+  checkRetiredFields(name, parts.retiredFields ?? []);
   for (const field of ["output", "status", "events"] as const) {
     if (parts[field] !== undefined) checkSchema(`${name}: ${field}`, parts[field]);
   }

@@ -8,8 +8,25 @@ import type {
   SendOptions,
   TypedReply,
 } from "../contracts/messenger.ts";
+import type { AnySchema } from "../contracts/services.ts";
 import type { MessageDefinition, RequestDefinition } from "../contracts/typed_messages.ts";
 import { checkHasReply, replyOf, toBytes, typedReply } from "./define_message.ts";
+import { isPlain } from "../kernel/config.ts";
+
+/** The key under which the options of a typed message pass its schema to the messenger. */
+export const payloadSchema: unique symbol = Symbol.for("mycnet.payloadSchema");
+
+/** The options of a message, with the schema from which its bytes come. */
+export interface TypedSendOptions extends SendOptions {
+  /** A guaranteed message is stored with the fields that this declares. */
+  readonly [payloadSchema]?: AnySchema;
+}
+
+/** Adds the schema to options that may make a message guaranteed. Wrong ones are left to be refused. */
+function withSchema(options: SendOptions = {}, { schema }: MessageDefinition): TypedSendOptions {
+  const mayBeStored = isPlain(options) && (options.reliability ?? "guaranteed") === "guaranteed";
+  return mayBeStored ? { ...options, [payloadSchema]: schema } : options;
+}
 
 // Each function encodes its value before it returns, since the caller may then change it. A payload
 // is awaited only if its schema is asynchronous, so that messages keep their order.
@@ -24,7 +41,7 @@ export async function sendTyped(
 ): Promise<void> {
   const payload = toBytes(message, value);
   const bytes = payload instanceof Promise ? await payload : payload;
-  await sender.send(node, message.name, bytes, options);
+  await sender.send(node, message.name, bytes, withSchema(options, message));
 }
 
 /** See `Messenger.request`. */
@@ -50,7 +67,7 @@ export async function broadcastTyped(
 ): Promise<BroadcastResult> {
   const payload = toBytes(message, value);
   const bytes = payload instanceof Promise ? await payload : payload;
-  return await sender.broadcast(message.name, bytes, options);
+  return await sender.broadcast(message.name, bytes, withSchema(options, message));
 }
 
 /** See `Messenger.scatter`. */

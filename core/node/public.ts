@@ -26,6 +26,7 @@ export type {
 } from "../contracts/messenger.ts";
 export type {
   MessageDefinition,
+  MessageOptions,
   MessageValue,
   ReceivedReply,
   ReceivedValue,

@@ -21,6 +21,7 @@ import {
   type TransactionBodyContext,
   validateStrictly,
 } from "../../../core/mod.ts";
+import { type SentFields, sentFieldsOf } from "../../shared/fields/sent_fields.ts";
 import { queuesTypeName } from "../../shared/shards/internal_types.ts";
 import {
   type BatchNumber,
@@ -76,6 +77,7 @@ export interface NewJob {
   readonly dueAt?: number | undefined;
   readonly version: number;
   readonly input: Uint8Array;
+  readonly fields?: SentFields | undefined;
   /** A `traceparent`. */
   readonly trace?: string | undefined;
   /** The gateway's request that has added it. */
@@ -190,7 +192,9 @@ export function newJob(
   const { name, queue: { version, input: schema } } = definition;
   const input = encodeValue(value, "input");
   // As the worker will see it. The schema's transforms apply there.
-  const parsed = parseValue(schema, decode(input));
+  const stored = decode(input);
+  const fields = sentFieldsOf(schema, stored);
+  const parsed = parseValue(schema, stored);
   if (parsed instanceof Promise) {
     parsed.catch(() => {});
     throw invalidOption("add", `the input schema of "${name}" must be synchronous`);
@@ -198,10 +202,11 @@ export function newJob(
   if (parsed.issues !== undefined) throw inputError(parsed.issues, `the input of "${name}"`);
   // Undefined fields would be a quarter of a small job on the wire.
   const isBare = options === undefined && trace === undefined && requestId === undefined;
-  if (isBare) return { version, input };
+  if (isBare) return fields === undefined ? { version, input } : { version, input, fields };
   const { id, key, priority, delay, replace } = options ?? {};
   if (replace && id === undefined) throw invalidOption("add", "replace needs the id of a job");
   let job: NewJob = { id, key, priority, version, input, trace, replace: replace || undefined };
+  if (fields !== undefined) job = { ...job, fields };
   if (requestId !== undefined) job = { ...job, requestId };
   if (delay === undefined) return job;
   if (delay instanceof Date) return { ...job, dueAt: +delay };
@@ -239,7 +244,8 @@ export class BatchSize {
   tryAdd(jobs: readonly NewJob[]): boolean {
     const bytes = jobs.reduce(
       (sum, it) =>
-        sum + it.input.length + (it.watch?.watcher.tag.length ?? 0) + escapedBytes(it.id) +
+        sum + it.input.length + (it.fields?.length ?? 0) + (it.watch?.watcher.tag.length ?? 0) +
+        escapedBytes(it.id) +
         escapedBytes(it.key),
       this.#bytes,
     );

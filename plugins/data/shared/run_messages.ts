@@ -1,5 +1,6 @@
 /** Starts and signals of runs, as transactions and sessions' handlers pass them to a workflow. */
 import type { TransactionBodyContext, WorkflowDefinition } from "../../../core/mod.ts";
+import type { SentFields } from "../../shared/fields/sent_fields.ts";
 import {
   type BatchNumber,
   type Destination,
@@ -17,12 +18,17 @@ export interface RunMessage {
   readonly start?:
     | {
       readonly input: Uint8Array;
+      readonly fields?: SentFields | undefined;
       readonly version: number;
       readonly trace?: string | undefined;
       readonly requestId?: string | undefined;
     }
     | undefined;
-  readonly signal?: { readonly name: string; readonly value: Uint8Array } | undefined;
+  readonly signal?: {
+    readonly name: string;
+    readonly value: Uint8Array;
+    readonly fields?: SentFields | undefined;
+  } | undefined;
 }
 
 /** Messages to the runs of one shard, oldest first. */

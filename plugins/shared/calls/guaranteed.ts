@@ -20,6 +20,20 @@ export interface DeliveryWithRecords extends Delivery {
   hasDeparted?(node: string): boolean;
 }
 
+/** The handler of a guaranteed message was not called, because its schema lacks one of its fields. */
+export class LostFieldError extends MycnetError {
+  readonly #brand = true;
+
+  /** See `NameFullError.is`. */
+  static is(error: unknown): error is LostFieldError {
+    return typeof error === "object" && error !== null && #brand in error;
+  }
+
+  constructor(reason: string) {
+    super("unhandled", reason);
+  }
+}
+
 /**
  * The handler of a guaranteed message was not called, because the quota of its name is full. Unlike
  * the verdict `busy`, this says that other names may have room.

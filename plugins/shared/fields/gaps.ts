@@ -133,7 +133,10 @@ export function counterparts(
 }
 
 /** A union parses an object with a variant whose required fields it has. */
-function preferComplete(variants: Variant[], fields: ReadonlyMap<string, unknown>): Variant[] {
+export function preferComplete(
+  variants: Variant[],
+  fields: ReadonlyMap<string, unknown>,
+): Variant[] {
   const complete = variants.filter((it) => it.required.every((name) => fields.has(name)));
   return complete.length > 0 ? complete : variants;
 }

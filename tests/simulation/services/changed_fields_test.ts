@@ -105,37 +105,46 @@ for (const version of [1, 2]) {
   });
 }
 
-scenario("stored timers, jobs and signals run, and log a dropped field", once, async (sim) => {
-  const [node] = await start(sim, "a");
-  const ran: unknown[] = [];
-  const hostReminders = (version: number, input: z.ZodObject) => {
-    const methods = { plan: { input, output: z.void() }, fire: { input, output: z.void() } };
-    const type = defineSession("reminder", { version, shards: 1, state: z.int(), methods });
-    const serving = node.host(type, {
-      create: () => 0,
-      plan: (input, context) => context.setTimer("due", { method: "fire", input, after: "20s" }),
-      fire: (input) => void ran.push(input),
-    });
-    return { type, serving };
-  };
-  const old = hostReminders(1, before);
-  await node.session(old.type, "r").plan(edit);
-  await old.serving[Symbol.asyncDispose]();
-  hostReminders(2, after.partial());
+scenario(
+  "stored work runs without a field that no schema declares, and logs it",
+  once,
+  async (sim) => {
+    const [node] = await start(sim, "a");
+    const ran: unknown[] = [];
+    const hostReminders = (version: number, input: z.ZodObject) => {
+      const methods = { plan: { input, output: z.void() }, fire: { input, output: z.void() } };
+      const type = defineSession("reminder", { version, shards: 1, state: z.int(), methods });
+      const serving = node.host(type, {
+        create: () => 0,
+        plan: (input, context) => context.setTimer("due", { method: "fire", input, after: "20s" }),
+        fire: (input) => void ran.push(input),
+      });
+      return { type, serving };
+    };
+    const old = hostReminders(1, z.looseObject({}));
+    await node.session(old.type, "r").plan(edit);
+    await old.serving[Symbol.asyncDispose]();
+    hostReminders(2, after.partial());
 
-  const queueOf = (version: number, input: z.ZodObject) => defineQueue("edits", { version, input });
-  await node.queue(queueOf(1, before)).add(edit);
-  node.work(queueOf(2, after.partial()), (input) => void ran.push(input));
+    const queueOf = (version: number, input: z.ZodObject) =>
+      defineQueue("edits", { version, input });
+    await node.queue(queueOf(1, z.looseObject({}))).add(edit);
+    node.work(queueOf(2, after.partial()), (input) => void ran.push(input));
 
-  const reviewOf = (edit: z.ZodObject) =>
-    defineWorkflow("review", { version: 1, input: z.int(), output: z.any(), signals: { edit } });
-  node.host(reviewOf(after.partial()), (_, run) => run.signal("edit"));
-  const run = await node.workflow(reviewOf(before), "r").start(1);
-  await run.signal("edit", edit);
-  ran.push(await run.result());
+    const reviewOf = (edit: z.ZodObject) =>
+      defineWorkflow("review", { version: 1, input: z.int(), output: z.any(), signals: { edit } });
+    node.host(reviewOf(after.partial()), (_, run) => run.signal("edit"));
+    const run = await node.workflow(reviewOf(z.looseObject({})), "r").start(1);
+    await run.signal("edit", edit);
+    ran.push(await run.result());
 
-  await sim.until(() => ran.length === 3);
-  assert.deepEqual(ran, [{}, {}, {}]);
-  const lines = sim.logs.filter((it) => it.fields?.dropped === "description");
-  assert.deepEqual(lines.map((it) => it.message.split(" ")[1]).sort(), ["job", "signal", "timer"]);
-});
+    await sim.until(() => ran.length === 3);
+    assert.deepEqual(ran, [{}, {}, {}]);
+    const lines = sim.logs.filter((it) => it.fields?.dropped === "description");
+    assert.deepEqual(lines.map((it) => it.message.split(" ")[1]).sort(), [
+      "job",
+      "signal",
+      "timer",
+    ]);
+  },
+);

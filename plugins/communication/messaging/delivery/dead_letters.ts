@@ -16,7 +16,8 @@
  * would be acknowledged at once, and nothing would slow a sender that is faster than the handler.
  *
  * A message whose name has no room in the handlers' quota is stored as `unhandled` too, and is
- * retried until there is room.
+ * retried until there is room. So is one with a field that its handler's schema lacks, which waits
+ * for another handler.
  *
  * A letter is never handled after its `ttl`. Its expiry is a row of the table `meta`.
  */
@@ -37,7 +38,7 @@ import {
   type SqlRow,
   textOf,
 } from "../../../../core/mod.ts";
-import { NameFullError } from "../../../shared/calls/guaranteed.ts";
+import { LostFieldError, NameFullError } from "../../../shared/calls/guaranteed.ts";
 import { lossLimits, setAsideReason, type Suspects } from "../../../shared/calls/suspects.ts";
 import type { Counters, DeliveryConfig } from "./config.ts";
 import { contentColumns, type Contents, selectedContents } from "./contents.ts";
@@ -291,7 +292,8 @@ export class DeadLetters {
         : "no handler is registered for the message";
       return { id, ok: false, error };
     } catch (error) {
-      const hasRun = letter.from !== undefined && !NameFullError.is(error);
+      const hasRun = letter.from !== undefined && !NameFullError.is(error) &&
+        !LostFieldError.is(error);
       if (hasRun) this.#failedAgain(letter, error, !isOutage(error));
       return { id, ok: false, error: textOf(error) };
     }
@@ -358,7 +360,7 @@ export class DeadLetters {
         if (taken === "busy") waitMs = busyMs;
         else tries = 0;
       } catch (error) {
-        if (signal.aborted) return;
+        if (signal.aborted || LostFieldError.is(error)) return;
         if (NameFullError.is(error)) {
           await this.#awaitRoom(queue);
           continue;

@@ -43,7 +43,7 @@ import {
   type SqlDatabase,
   type Timer,
 } from "../../../../core/mod.ts";
-import { NameFullError } from "../../../shared/calls/guaranteed.ts";
+import { LostFieldError, NameFullError } from "../../../shared/calls/guaranteed.ts";
 import { lossLimits, setAsideReason, type Suspects } from "../../../shared/calls/suspects.ts";
 import { type Counters, type DeliveryConfig, expiredMs } from "./config.ts";
 import type { DeadLetters, QueuePhase } from "./dead_letters.ts";
@@ -373,8 +373,9 @@ export class GuaranteedChannel {
     if (this.#attempt !== attempt) return;
     this.#attempt = undefined;
     if (error === undefined || attempt.noted) this.#done(attempt);
-    else if (NameFullError.is(error)) this.#putOff(waiting, attempt, error);
-    else {
+    else if (NameFullError.is(error) || LostFieldError.is(error)) {
+      this.#putOff(waiting, attempt, error);
+    } else {
       this.#setup.counters.failures++;
       waiting.hasFailed = true;
       this.#putOff(waiting, attempt, error);
@@ -400,6 +401,8 @@ export class GuaranteedChannel {
   #judge(waiting: QueuedMessage, why: unknown): DeadReason | undefined {
     if (why === "busy") return undefined;
     if (why === "refused") return "refused";
+    // Only a deploy brings the field, so other names do not wait for it.
+    if (LostFieldError.is(why)) return "unhandled";
     const { host, config } = this.#setup;
     const nowMs = host.now();
     if (lacksHandler(why)) {

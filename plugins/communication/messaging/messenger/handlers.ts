@@ -35,7 +35,8 @@ import {
   RateLimitedLogger,
 } from "../../../../core/mod.ts";
 import { IntrusiveSet } from "../../../shared/collections/intrusive_set.ts";
-import { NameFullError } from "../../../shared/calls/guaranteed.ts";
+import { LostFieldError, NameFullError } from "../../../shared/calls/guaranteed.ts";
+import type { FieldCheck } from "./message_fields.ts";
 import type { KeyedRequests } from "../../../shared/calls/keyed.ts";
 import type { Tracing } from "../../../shared/calls/tracing.ts";
 import { mayBeLate } from "../../../shared/calls/late_request.ts";
@@ -67,6 +68,8 @@ function isRaft(entry: HandlerEntry | undefined): boolean {
 interface HandlerEntry {
   readonly name: string;
   readonly handler: NamedHandler;
+  /** Set for the handler of a message type. */
+  readonly checkFields?: FieldCheck | undefined;
 }
 
 /** The handlers of one frame type, by route. Messages without a route use "". */
@@ -148,6 +151,7 @@ export class Handlers implements Disposable {
   handle(
     { type, route }: ResolvedType,
     handler: NamedHandler,
+    checkFields?: FieldCheck,
   ): Disposable & { readonly gate: ReloadGate | undefined } {
     const name = messageTypeName(type, route);
     const key = route ?? "";
@@ -156,7 +160,11 @@ export class Handlers implements Disposable {
     }
     const handlers = this.#types.get(type) ?? this.#register(type);
     const gate = isRuntimeMessage(name) ? undefined : this.#gates.add(name);
-    handlers.byRoute.set(key, { name, handler: gate ? observed(gate, handler) : handler });
+    handlers.byRoute.set(key, {
+      name,
+      handler: gate ? observed(gate, handler) : handler,
+      checkFields,
+    });
     this.#delivery.retryUnhandled();
     let registered = true;
     return {
@@ -383,6 +391,10 @@ export class Handlers implements Disposable {
     if (known === undefined) {
       this.dropped++;
       return "unhandled";
+    }
+    if (level === "guaranteed" && fields.metadata !== undefined) {
+      const reason = known.checkFields?.(body, fields.metadata);
+      if (reason !== undefined) return Promise.reject(new LostFieldError(reason));
     }
     const places = slotsOf(body);
     if (!this.#handled.take(from.id, known.name, places)) {

@@ -49,6 +49,7 @@ import {
   orAborted,
   ownedBytes,
   parseDuration,
+  payloadSchema,
   type PeerLink,
   type Peers,
   raceTimeout,
@@ -57,7 +58,9 @@ import {
   type SendOptions,
   type Span,
   textOf,
+  type TypedSendOptions,
 } from "../../../../core/mod.ts";
+import { type FieldCheck, fieldMetadata } from "./message_fields.ts";
 import { guardOwner } from "../../../shared/node/owner_guard.ts";
 import type { GuaranteedOptions } from "../../../shared/calls/guaranteed.ts";
 import { checkIdempotencyKey, KeyedRequests } from "../../../shared/calls/keyed.ts";
@@ -345,8 +348,8 @@ export class NodeMessenger implements ByteSender, Disposable {
     );
   }
 
-  handle(name: string, handler: NamedHandler): Disposable {
-    const { gate, ...handling } = this.#handlers.handle(this.#resolve(name), handler);
+  handle(name: string, handler: NamedHandler, checkFields?: FieldCheck): Disposable {
+    const { gate, ...handling } = this.#handlers.handle(this.#resolve(name), handler, checkFields);
     const isBusy = () => isApplicationMessage(name) && this.#handlers.runningNames.includes(name);
     return guardOwner(
       handling,
@@ -520,10 +523,12 @@ export class NodeMessenger implements ByteSender, Disposable {
     level: AcknowledgedLevel,
     { type, route }: ResolvedType,
     bytes: Uint8Array,
-    options: SendOptions,
+    options: TypedSendOptions,
   ): Promise<void> {
     const { affinity: affinityKey, fencingEpoch } = options;
-    const fields = { route, affinityKey, fencingEpoch, trace: this.#tracing.outgoing() };
+    const schema = level === "guaranteed" ? options[payloadSchema] : undefined;
+    const metadata = schema && fieldMetadata(schema, bytes);
+    const fields = { route, metadata, affinityKey, fencingEpoch, trace: this.#tracing.outgoing() };
     return this.#delivery.send(node, level, type, fields, bytes, options);
   }
 

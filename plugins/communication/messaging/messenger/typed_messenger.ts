@@ -22,6 +22,7 @@ import {
   withFencing,
 } from "../../../../core/mod.ts";
 import * as rules from "../../../../core/node/option_rules.ts";
+import { fieldCheck } from "./message_fields.ts";
 import type { NodeMessenger } from "./messenger.ts";
 
 /** Returns the capability. @param refused is called for each invalid message. */
@@ -70,7 +71,7 @@ export function typedMessenger(
     handle(name: string | MessageDefinition, handler: NamedHandler): Disposable {
       if (typeof name === "string") return node.handle(name, withFencing(fences, handler));
       const typed = bytesHandler(name, handler as never, refused);
-      return node.handle(name.name, withFencing(fences, typed));
+      return node.handle(name.name, withFencing(fences, typed), fieldCheck(name));
     },
     pause: node.pause,
     resume: node.resume,

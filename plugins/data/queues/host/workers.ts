@@ -331,12 +331,22 @@ function jobsOf({ running }: Queue, worker: string): ReadonlyMap<string, Job> {
 
 /** Adds a job that has just started to the answer for its worker. */
 function addAssignment(poll: Poll, job: Job, input: Uint8Array): void {
-  const { id, key, version, trace, attempts, requestId } = job;
+  const { id, key, version, trace, attempts, requestId, fields } = job;
   const { token, isolation } = job.attempt!;
   const isSuspect = isolation === undefined ? undefined : true;
-  const assignment: Assignment = { token, id, key, version, trace, attempts, input, isSuspect };
+  const assignment: Assignment = {
+    token,
+    id,
+    key,
+    version,
+    trace,
+    attempts,
+    input,
+    fields,
+    isSuspect,
+  };
   poll.jobs.push(shortLived(requestId === undefined ? assignment : { ...assignment, requestId }));
-  poll.bytes += input.length;
+  poll.bytes += input.length + (fields?.length ?? 0);
 }
 
 /** Stores what decides whether the loss of a worker is blamed on its jobs. */

@@ -11,6 +11,7 @@ import {
   type QueueStatus,
   serviceName,
 } from "../../../../core/mod.ts";
+import { maxSentFieldsBytes } from "../../../shared/fields/sent_fields.ts";
 import { queuesTypeName } from "../../../shared/shards/internal_types.ts";
 import {
   BatchSize,
@@ -22,7 +23,7 @@ import {
   userId,
 } from "../../shared/jobs.ts";
 import type { Isolation } from "../../../shared/calls/suspects.ts";
-import type { OutcomePage, OutcomeRequest } from "../../shared/watched_jobs.ts";
+import type { OutcomePage, OutcomeRequest, Watch } from "../../shared/watched_jobs.ts";
 import { groupOf, type PlacedType } from "../../../shared/shards/placement.ts";
 import type { BulkAction, BulkPage, BulkRequest, DestroyPage } from "../state/bulk.ts";
 import type { Job, WorkerRef } from "../state/jobs.ts";
@@ -88,7 +89,7 @@ export function refusedPart(error: unknown): RefusedPart {
 /** All that a worker holds. So a lost message or a new primary needs no further recovery. */
 export interface SyncRequest {
   readonly worker: Omit<WorkerRef, "node">;
-  /** A hash of its version and input schema. */
+  /** A hash of its version, input schema and retired fields. */
   readonly reader: string;
   readonly settings: QueueSettings;
   /** 0 while it drains. */
@@ -111,7 +112,7 @@ export interface SyncRequest {
 
 /** An attempt that a worker is to run. */
 export interface Assignment
-  extends Pick<Job, "id" | "key" | "version" | "trace" | "attempts" | "requestId"> {
+  extends Pick<Job, "id" | "key" | "version" | "trace" | "attempts" | "requestId" | "fields"> {
   readonly token: string;
   readonly input: Uint8Array;
   /** True if it takes the offered slot. */
@@ -197,22 +198,17 @@ function define(): PlacedType {
   );
   const settings = settingsSchema();
   const owner = z.object({ type: z.string().regex(serviceName), shard: count });
-  const watch = z.object({
-    watcher: owner.extend({ tag: bytes(maxTagBytes) }),
-    wasAdded: z.boolean().optional(),
-    retries: z.boolean().optional(),
-    stop: z.object({ aborts: z.boolean(), needsCertainty: z.boolean() }).optional(),
-  });
   const optional = { id, randomId: id, key: name, priority: z.enum(priorities), trace: token };
   const jobs = z.array(
     z.object({
       ...optional,
+      fields: z.string().max(maxSentFieldsBytes),
       requestId: token,
       origin: z.object({ client: token, call: token.optional() }),
       delayMs: z.number(),
       dueAt: z.number(),
       replace: z.literal(true),
-      watch,
+      watch: watchSchema(owner),
     })
       .partial()
       .extend({ version: count, input: bytes(queueLimits.valueBytes) }),
@@ -290,6 +286,15 @@ function settingsSchema(): z.ZodType {
     deduplicateMs: ms,
     keepMs: ms,
     keepFailed: z.object({ count: count.optional(), ms }).optional(),
+  });
+}
+
+function watchSchema(owner: z.ZodObject<{ type: z.ZodString; shard: z.ZodInt }>): z.ZodType<Watch> {
+  return z.object({
+    watcher: owner.extend({ tag: bytes(maxTagBytes) }),
+    wasAdded: z.boolean().optional(),
+    retries: z.boolean().optional(),
+    stop: z.object({ aborts: z.boolean(), needsCertainty: z.boolean() }).optional(),
   });
 }
 

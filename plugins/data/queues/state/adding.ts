@@ -165,6 +165,7 @@ function newRow(id: string, added: NewJob, time: number): Job {
     attempts: 0,
     watcher,
   });
+  if (added.fields !== undefined) job.fields = added.fields;
   if (added.requestId !== undefined) job.requestId = added.requestId;
   if (added.origin !== undefined) job.addedBy = added.origin.client;
   return job;

@@ -25,6 +25,7 @@ import type { Priority } from "@mycnet/protocols/frame";
 import type { JobState } from "../../../../core/mod.ts";
 import type { Bundling } from "../../shards/engines/engine.ts";
 import type { QueueSettings } from "../../shared/jobs.ts";
+import type { SentFields } from "../../../shared/fields/sent_fields.ts";
 import { stateOf } from "./place.ts";
 import type { RateWindow } from "./rate.ts";
 import type { JobStop, Watcher } from "../../shared/watched_jobs.ts";
@@ -110,6 +111,8 @@ export interface Job {
   addedBy?: string | undefined;
   readonly addedAt: number;
   input: Uint8Array | undefined;
+  /** Absent if release 9 has written the row. */
+  fields?: SentFields | undefined;
   /** The key of its index row, which starts with its state. */
   place: string;
   /** See `JobInfo.at`. */
@@ -169,6 +172,7 @@ export const jobLayout: RowLayout<Job> = new RowLayout<Job>("job/", {
   wasPostponed: 24,
   requestId: 25,
   addedBy: 26,
+  fields: 27,
 });
 
 /** The indexes that are filled in order. In others, a new entry would cost a read and stay alone. */
@@ -243,9 +247,10 @@ export function isSuspect({ losses = 0 }: Job): boolean {
 }
 
 /** Returns an upper bound of the size of a job's variable fields. */
-export function bytesOf({ input, result, progress, failures, unreadable, watcher }: Job): number {
+export function bytesOf(job: Job): number {
+  const { input, fields, result, progress, failures, unreadable, watcher } = job;
   let bytes = (input?.length ?? 0) + (result?.length ?? 0) + (progress?.length ?? 0);
-  bytes += watcher?.tag.length ?? 0;
+  bytes += (fields?.length ?? 0) + (watcher?.tag.length ?? 0);
   if (unreadable !== undefined) bytes += failureBytes + Buffer.byteLength(unreadable.reason);
   for (const { reason, causes = [], stack = "" } of failures ?? []) {
     bytes += failureBytes + Buffer.byteLength(reason + stack + causes.join());

@@ -23,6 +23,7 @@ import {
   type Span,
 } from "../../../../core/mod.ts";
 import { hasUnknownOutcome } from "../../../shared/calls/unknown_outcome.ts";
+import { lostFieldReason } from "../../../shared/fields/sent_fields.ts";
 import { shortageDelayMs } from "../../../shared/node/memory_shortage.ts";
 import { encodeValue } from "../../shared/jobs.ts";
 import { parseTraceparent, type Tracing } from "../../../shared/calls/tracing.ts";
@@ -155,16 +156,25 @@ export class JobRun {
   /** Never rejects. */
   async #run(): Promise<Outcome> {
     const { definition: { name, queue }, handler, reader, host } = this.#owner;
-    const { id, version, input } = this.job;
+    const { id, version, input, fields } = this.job;
     let kind: "unreadable" | "failed" | "fatal" = "unreadable";
     try {
       if (version > queue.version) throw new Error(newerVersionReason(version, queue.version));
       const stored = decode(input);
-      const parsed = await parseValue(queue.input, stored);
+      const { input: schema, retiredFields } = queue;
+      const lostField = lostFieldReason({ schema, retiredFields }, stored, fields);
+      if (lostField !== undefined) throw new Error(lostField);
+      const parsed = await parseValue(schema, stored);
       if (parsed.issues) {
         throw new Error(`the input does not match its schema: ${formatIssues(parsed.issues)}`);
       }
-      const job = { kind: "job", subject: name, stored, parsed: parsed.value } as const;
+      const job = {
+        kind: "job",
+        subject: name,
+        stored,
+        parsed: parsed.value,
+        retiredFields,
+      } as const;
       logDroppedFields(this.#owner.log, job, { queue: name, id });
       kind = "failed";
       const value = await handler(parsed.value, this.#context());

@@ -8,9 +8,9 @@ import { Buffer } from "node:buffer";
 import { hash } from "node:crypto";
 import { ChurnMap } from "@mycnet/protocols/churn-map";
 import {
+  approximateSchema,
   backOff,
   Condition,
-  jsonSchema,
   MycnetError,
   parseDuration,
   type QueueDefinition,
@@ -100,11 +100,7 @@ export class Worker {
   ) {
     this.#connection = connection;
     const { host, tracing } = connection;
-    const { version, input } = definition.queue;
-    const reader = hash("sha256", JSON.stringify([version, jsonSchema(input, "input")])).slice(
-      0,
-      12,
-    );
+    const reader = readerOf(definition);
     const silenceMs = parseDuration(options.silenceTimeout ?? defaultSilenceMs);
     const worker = { id: host.id().slice(0, 12), generation, silenceMs };
     const log = new RateLimitedLogger(host);
@@ -389,6 +385,12 @@ export class Worker {
       remedy: "Compute on a thread, or raise silenceTimeout in node.work.",
     }, name);
   }
+}
+
+/** See `SyncRequest.reader`. */
+function readerOf({ queue: { version, input, retiredFields = [] } }: QueueDefinition): string {
+  const parts = [version, approximateSchema(input, "input"), retiredFields];
+  return hash("sha256", JSON.stringify(parts)).slice(0, 12);
 }
 
 /** Returns about how many bytes an outcome takes in a request. */

@@ -9,6 +9,7 @@ import {
 } from "../../../../core/mod.ts";
 import { backupFileOf } from "../../../shared/backup/source.ts";
 import { isSetAside, needsUndo, type StepRecord } from "../state/records.ts";
+import { inputOf, readInput } from "../state/sent_values.ts";
 import { hasEffects, literalsOf, unsafeChange } from "../run/changes.ts";
 import { anyValue, DryRun, type Pause } from "../run/dry_run.ts";
 import { endingOf } from "../run/ending.ts";
@@ -68,7 +69,10 @@ async function checkRun(
 ): Promise<Verdict | undefined> {
   const version = versions.get(record.version);
   if (version === undefined) return blocks(`the code has no version ${record.version}`);
-  const stored = { workflow: { name }, store: { time: takenAt }, record, steps };
+  const input = readInput(version.definition, record);
+  if (typeof input === "string") return blocks(input);
+  const parsed = { ...record, ...inputOf(input) };
+  const stored = { workflow: { name }, store: { time: takenAt }, record: parsed, steps };
   const dry = new DryRun(stored, version, pause);
   const { replay } = dry;
   await dry.start();

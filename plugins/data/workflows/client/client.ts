@@ -22,6 +22,7 @@ import { eachPage } from "../../../shared/shards/paging.ts";
 import { requestMs } from "../../shards/requests/engine_client.ts";
 import { isInProgress } from "../requests/bulk_wire.ts";
 import type { Connection } from "../requests/connection.ts";
+import { fieldMetadata } from "../requests/sent_fields.ts";
 import { infoOf, summaryOf } from "../requests/views.ts";
 import type { Requests, SignalRequest } from "../requests/wire.ts";
 import { isFinished, runLabel, runStates, type StepRecord, type Target } from "../state/records.ts";
@@ -53,8 +54,9 @@ export function runClient(
       validateStrictly("start", options, waitRules);
       const { timeout, signal } = options;
       const idempotencyKey = connection.host.id();
+      const metadata = fieldMetadata(definition, { input });
       const send = (attempt: SessionCallOptions) =>
-        connection.ask(run, "start", { input, version }, { ...attempt, signal });
+        connection.ask(run, "start", { input, version }, { ...attempt, signal, metadata });
       const { duplicate } = timeout === undefined
         ? await outlastMove(idempotencyKey, send)
         : await send({ idempotencyKey, timeout });
@@ -67,29 +69,27 @@ export function runClient(
     },
     async execute(input, options = {}) {
       validateStrictly("execute", options, waitRules);
-      const answer = startAndWait(connection, run, { input, version }, options);
+      const metadata = fieldMetadata(definition, { input });
+      const answer = startAndWait(connection, run, { input, version }, { ...options, metadata });
       return resultOf(run, await awaitOtherWork(answer));
     },
     async signal(name, value, options = {}) {
       validateStrictly("signal", options, signalRules);
       const { start, idempotencyKey } = options;
-      await outlastMove<unknown>(
-        idempotencyKey,
-        (options) =>
-          start === undefined
-            ? connection.ask(run, "signal", { name, value }, options)
-            : signalOrStart(
-              connection,
-              run,
-              { name, value, start: { ...start, version } },
-              options,
-            ),
-      );
+      const metadata = fieldMetadata(definition, start, { name, value });
+      await outlastMove<unknown>(idempotencyKey, (attempt) => {
+        const options = { ...attempt, metadata };
+        if (start === undefined) return connection.ask(run, "signal", { name, value }, options);
+        const request = { name, value, start: { ...start, version } };
+        return signalOrStart(connection, run, request, options);
+      });
     },
     async request(name, value, options = {}) {
       validateStrictly("request", options, requestRules);
       const start = options.start && { ...options.start, version };
-      return await awaitOtherWork(sendRequest(connection, run, { name, value, start }, options));
+      const metadata = fieldMetadata(definition, start, { name, value });
+      const reply = sendRequest(connection, run, { name, value, start }, { ...options, metadata });
+      return await awaitOtherWork(reply);
     },
     async getStatus() {
       return (await connection.ask(run, "getStatus", null)).status;
@@ -158,10 +158,10 @@ async function sendRequest(
   connection: Connection,
   run: Target,
   { name, value, start }: SignalRequest,
-  { idempotencyKey, timeout = requestMs, signal }: SessionCallOptions,
+  { idempotencyKey, timeout = requestMs, signal, metadata }: SessionCallOptions,
 ): Promise<unknown> {
   const untilMs = connection.host.now() + parseDuration(timeout);
-  const options = { idempotencyKey, timeout, signal };
+  const options = { idempotencyKey, timeout, signal, metadata };
   const { ticket } = start === undefined
     ? await connection.ask(run, "request", { name, value }, options)
     : await signalOrStart(connection, run, { name, value, start, wantsReply: true }, options);
@@ -209,9 +209,9 @@ async function startAndWait(
   connection: Connection,
   run: Target,
   start: { readonly input: unknown; readonly version: number },
-  options: WaitOptions,
+  options: WaitOptions & Pick<SessionCallOptions, "metadata">,
 ): Promise<Answer> {
-  const { signal } = options;
+  const { signal, metadata } = options;
   const timeoutMs = timeoutMsOf(options);
   const sinceMs = connection.host.now();
   const leftMs = (): number => Math.max(1, timeoutMs - (connection.host.now() - sinceMs));
@@ -222,6 +222,7 @@ async function startAndWait(
       connection.ask(run, "execute", start, {
         timeout: Math.min(Number(timeout), leftMs()),
         signal,
+        metadata,
       }),
   );
   if (hasRested(answer)) return answer;

@@ -2,7 +2,6 @@
 import { decode } from "@mycnet/protocols/codec";
 import { shardOfKey } from "@mycnet/protocols/replication/keys";
 import {
-  type AnySchema,
   CallError,
   checkWorkflow,
   currentRequestId,
@@ -11,6 +10,7 @@ import {
   type WorkflowDefinition,
 } from "../../../../core/mod.ts";
 import { formatTraceparent, type Tracing } from "../../../shared/calls/tracing.ts";
+import { sentFieldsOf } from "../../../shared/fields/sent_fields.ts";
 import type { BatchLimit, Destination } from "../../shards/outbox/receiver.ts";
 import { keyInShard } from "../../../shared/shards/placement.ts";
 import {
@@ -21,7 +21,13 @@ import {
 } from "../../shared/run_messages.ts";
 import type { Connection } from "../requests/connection.ts";
 import { defaultShards, stagedKeyOf, wholeShardKeyOf } from "../state/shard_keys.ts";
-import { checkRunId, encodeParsed, encodeValue, signalSchema, startRule } from "../state/values.ts";
+import {
+  inputReader,
+  signalReader,
+  type StoredValue,
+  type ValueReader,
+} from "../state/sent_values.ts";
+import { checkRunId, encodeParsed, encodeValue, startRule } from "../state/values.ts";
 import { batchLimits } from "../requests/wire.ts";
 
 /** Starts the key of a destination, which is one lane of a workflow. */
@@ -50,8 +56,8 @@ export function runReceiver(connection: Connection, tracing: Tracing): RunReceiv
         signal(name, value, options: { start?: { input: unknown } } = {}) {
           validateStrictly("signal", options, { start: startRule });
           const start = options.start && startOf(definition, options.start.input, tracing);
-          const bytes = encodeValid(signalSchema(definition, name), value, `the signal "${name}"`);
-          return send(destination, { id, start, signal: { name, value: bytes } });
+          const { bytes, fields } = checkedValue(signalReader(definition, name), value);
+          return send(destination, { id, start, signal: { name, value: bytes, fields } });
         },
       };
     },
@@ -104,7 +110,8 @@ export function newBatchLimit(): BatchLimit<RunBatch> {
 
 /** An id counts several times, because it is in several rows and their keys. */
 function sizeOf({ id, start, signal }: RunMessage): number {
-  return 3 * JSON.stringify(id).length + (start?.input.length ?? 0) + (signal?.value.length ?? 0);
+  const parts = [start?.input, start?.fields, signal?.value, signal?.fields];
+  return parts.reduce((sum, it) => sum + (it?.length ?? 0), 3 * JSON.stringify(id).length);
 }
 
 function destinationOf({ name }: WorkflowDefinition, id: string): Destination {
@@ -112,19 +119,22 @@ function destinationOf({ name }: WorkflowDefinition, id: string): Destination {
 }
 
 function startOf(
-  { workflow }: WorkflowDefinition,
+  definition: WorkflowDefinition,
   value: unknown,
   tracing: Tracing,
 ): RunMessage["start"] {
   const trace = tracing.outgoing();
-  const input = encodeValid(workflow.input, value, "the input");
+  const { version } = definition.workflow;
+  const { bytes: input, fields } = checkedValue(inputReader(definition), value);
   const request = requestFields(currentRequestId());
-  return { input, version: workflow.version, trace: trace && formatTraceparent(trace), ...request };
+  return { input, fields, version, trace: trace && formatTraceparent(trace), ...request };
 }
 
 /** Checks a value as its host will see it. The schema's transforms apply there. */
-function encodeValid(schema: AnySchema, value: unknown, what: string): Uint8Array {
-  const bytes = encodeValue(value, () => what);
-  encodeParsed(schema, decode(bytes), () => what);
-  return bytes;
+function checkedValue({ schema, label }: ValueReader, value: unknown): StoredValue {
+  const bytes = encodeValue(value, () => label);
+  const sent = decode(bytes);
+  const fields = sentFieldsOf(schema, sent);
+  encodeParsed(schema, sent, () => label);
+  return { bytes, fields };
 }

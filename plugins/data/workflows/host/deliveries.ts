@@ -13,11 +13,18 @@ import { newBatchLimit } from "../client/receiver.ts";
 import { noSuchRun } from "../requests/wire.ts";
 import { hasEnded, type RunRecord } from "../state/records.ts";
 import type { StagedBatch } from "../state/store.ts";
-import { encodeParsed, signalSchema, storedError } from "../state/values.ts";
+import {
+  inputReader,
+  parsedValue,
+  signalReader,
+  type StoredValue,
+  waitingValue,
+} from "../state/sent_values.ts";
+import { checkRunId, encodeParsed, signalSchema, storedError } from "../state/values.ts";
 import { type Call, definitionWith, type RunRef } from "./call.ts";
 import type { ShardRuns } from "./shard_runs.ts";
-import { checkOpen, encodeSignal } from "./signals.ts";
-import { newRun, recordOf, startingVersion, startRun } from "./starts.ts";
+import { checkOpen, logDroppedSignalFields } from "./signals.ts";
+import { recordOf, startingVersion, startRun } from "./starts.ts";
 
 /** A committed signal cannot be refused, so it waits only at this many unreceived ones. */
 const maxSignals = 10 * workflowLimits.signals;
@@ -158,7 +165,7 @@ export class Deliveries {
     try {
       if (run === undefined) throw noSuchRun(runs.workflow.name, id);
       checkOpen(ref, run, Infinity);
-      runs.store.addSignal(run, signal.name, parsedSignal(ref, run, signal));
+      runs.store.addSignal(run, signal.name, storedSignal(ref, run, signal));
       runs.notify(run);
     } catch (error) {
       runs.workflow.parts.host.log.warn("A committed signal cannot be delivered, and is dropped", {
@@ -174,10 +181,17 @@ export class Deliveries {
 /** Nobody can be told of an input that its version refuses, so that run starts as failed. */
 function runOf(
   ref: RunRef,
-  { input, version, trace, requestId }: NonNullable<RunMessage["start"]>,
+  start: NonNullable<RunMessage["start"]>,
 ): RunRecord {
+  const { trace, requestId } = start;
+  const definition = startingVersion(ref, start.version);
+  const { version } = definition.workflow;
   try {
-    return newRun(ref, { input: decode(input), version }, { trace, requestId });
+    checkRunId(ref.id);
+    const reader = inputReader(definition);
+    const sent = decode(start.input);
+    const input = waitingValue(reader, sent, start.fields) ?? parsedValue(reader, sent);
+    return recordOf(ref, version, input, { trace, requestId });
   } catch (error) {
     const { workflow } = ref.runs;
     const fields = {
@@ -190,20 +204,25 @@ function runOf(
     workflow.parts.log.say("warn", "A run failed", fields, requestId ?? workflow.name);
     const ending = { state: "failed", error: storedError(error), isSettled: true } as const;
     const origin = { trace, requestId, ending };
-    return recordOf(ref, startingVersion(ref, version).workflow.version, input, origin);
+    return recordOf(ref, version, { bytes: start.input }, origin);
   }
 }
 
-/** Without the run's version, or a signal that newer code has, it stores the value that its sender has checked. */
-function parsedSignal(
+/** A signal stays unparsed if this node lacks the run's version, the signal or one of its fields. */
+function storedSignal(
   { runs, id }: RunRef,
   run: RunRecord,
-  { name, value }: NonNullable<RunMessage["signal"]>,
-): Uint8Array {
+  { name, value, fields }: NonNullable<RunMessage["signal"]>,
+): StoredValue {
+  const unparsed: StoredValue = { bytes: value, fields, isUnparsed: true };
   const definition = runs.workflow.versions.get(run.version)?.definition;
-  if (definition === undefined) return value;
+  if (definition === undefined) return unparsed;
   const isKnown = Object.hasOwn(definition.workflow.signals ?? {}, name);
   const isLatest = runs.workflow.versions.keys().every((it) => it <= run.version);
-  if (!isKnown && (runs.shard.requestNewerHost() || isLatest)) return value;
-  return encodeSignal({ runs, id }, definition, name, decode(value));
+  if (!isKnown && (runs.shard.requestNewerHost() || isLatest)) return unparsed;
+  const reader = signalReader(definition, name);
+  const sent = decode(value);
+  const stored = waitingValue(reader, sent, fields) ?? parsedValue(reader, sent);
+  logDroppedSignalFields({ runs, id }, reader, sent, stored);
+  return stored;
 }

@@ -11,7 +11,14 @@ import {
   workflowLimits,
 } from "../../../../core/mod.ts";
 import { hasEnded, type RunRecord } from "../state/records.ts";
-import { encodeParsed, hashOf, replySchema, signalSchema } from "../state/values.ts";
+import {
+  acceptedValue,
+  signalReader,
+  type StoredValue,
+  type ValueReader,
+} from "../state/sent_values.ts";
+import { hashOf, replySchema } from "../state/values.ts";
+import { fieldsOfCall } from "../requests/sent_fields.ts";
 import { longPollMs, type ReplyAnswer, type SignalRequest } from "../requests/wire.ts";
 import { type Call, definitionWith, existing, labelOf, type RunRef } from "./call.ts";
 import { hasSignalKey, signalKeyOf, withSignalKey } from "./signal_keys.ts";
@@ -42,14 +49,16 @@ export function sendSignal<T>(
 
   checkOpen(call, run);
   const definition = definitionWith(call, run.version, wantsReply ? "replies" : "signals", name);
-  const bytes = encodeSignal(call, definition, name, value);
+  const reader = signalReader(definition, name);
+  const stored = acceptedValue(reader, value, fieldsOfCall(context, "signal"));
+  logDroppedSignalFields(call, reader, value, stored);
   if (wantsReply) checkHasReply(definition, name);
 
   return store.atomically(() => {
     if (isNew) startRun(call, run);
     if (key !== undefined) run.signalKeys = withSignalKey(run.signalKeys ?? [], key);
     if (wantsReply) store.replies.open(ticket, id);
-    store.addSignal(run, name, bytes, wantsReply ? ticket : undefined);
+    store.addSignal(run, name, stored, wantsReply ? ticket : undefined);
     runs.notify(run);
     return answer(ticket);
   }, context);
@@ -60,18 +69,22 @@ function checkHasReply(definition: WorkflowDefinition, name: string): void {
   replySchema(definition, name);
 }
 
-/** Encodes a signal as its run's version reads it, and logs the fields that this drops. */
-export function encodeSignal(
+/** Logs the fields of a signal that its stored form lacks. */
+export function logDroppedSignalFields(
   { runs: { workflow }, id }: RunRef,
-  definition: WorkflowDefinition,
-  name: string,
+  { method: name, retiredFields }: ValueReader,
   value: unknown,
-): Uint8Array {
-  const bytes = encodeParsed(signalSchema(definition, name), value, () => `the signal "${name}"`);
+  { bytes }: StoredValue,
+): void {
   const subject = `${workflow.name}/${name}`;
-  const signal = { kind: "signal", subject, stored: value, parsed: decode(bytes) } as const;
+  const signal = {
+    kind: "signal",
+    subject,
+    stored: value,
+    parsed: decode(bytes),
+    retiredFields,
+  } as const;
   logDroppedFields(workflow.parts.log, signal, { workflow: workflow.name, id, signal: name });
-  return bytes;
 }
 
 /** @throws `conflict` if a run has ended; `overloaded` if it has too many signals to receive. */

@@ -3,8 +3,10 @@ import type { WorkflowDefinition } from "../../../../core/mod.ts";
 import { formatTraceparent } from "../../../shared/calls/tracing.ts";
 import type { RunRecord } from "../state/records.ts";
 import { probe } from "../run/probe.ts";
-import { checkRunId, encodeParsed, hashOf } from "../state/values.ts";
-import { definitionOf, type RunRef } from "./call.ts";
+import { fieldsOfCall } from "../requests/sent_fields.ts";
+import { acceptedValue, inputOf, inputReader, type StoredValue } from "../state/sent_values.ts";
+import { checkRunId, hashOf } from "../state/values.ts";
+import { type Call, definitionOf, type RunRef } from "./call.ts";
 import { newestVersion } from "./shard_runs.ts";
 
 /** Who has started a run, and how. */
@@ -20,20 +22,22 @@ export function startingVersion(ref: RunRef, wanted: number | undefined): Workfl
 
 /** Returns a run that is not stored yet. @throws `invalid_argument`, `too_large`. */
 export function newRun(
-  ref: RunRef,
+  call: Call,
   request: { readonly input?: unknown; readonly version?: number | undefined },
   origin: Origin,
 ): RunRecord {
-  checkRunId(ref.id);
-  const { version, input: schema } = startingVersion(ref, request.version).workflow;
-  return recordOf(ref, version, encodeParsed(schema, request.input, () => "the input"), origin);
+  checkRunId(call.id);
+  const definition = startingVersion(call, request.version);
+  const fields = fieldsOfCall(call.context, "input");
+  const input = acceptedValue(inputReader(definition), request.input, fields);
+  return recordOf(call, definition.workflow.version, input, origin);
 }
 
 /** Like `newRun`, for an input that is already checked. */
 export function recordOf(
   { runs: { store, workflow }, id }: RunRef,
   version: number,
-  input: Uint8Array,
+  input: StoredValue,
   origin: Origin,
 ): RunRecord {
   const trace = workflow.parts.tracing.outgoing();
@@ -45,7 +49,7 @@ export function recordOf(
       ? hashOf(origin.parent.key, origin.parent.retries)
       : probe?.seed?.(workflow.name, id) ?? workflow.parts.host.id(),
     version,
-    input,
+    ...inputOf(input),
     startedAt: store.time,
     changedAt: store.time,
     state: "waiting",

@@ -8,6 +8,7 @@ import {
   workflowLimits,
   type WorkflowStatus,
 } from "../../../../core/mod.ts";
+import { maxSentFieldsBytes } from "../../../shared/fields/sent_fields.ts";
 import type { PlacedType } from "../../../shared/shards/placement.ts";
 import type { RunBatch } from "../../shared/run_messages.ts";
 import { type BulkPage, type BulkRequest, bulkRequest } from "./bulk_wire.ts";
@@ -156,10 +157,11 @@ function internalMethods(): PlacedType["methods"] {
   const signalName = z.string().max(63);
   const trace = z.string().max(64).optional();
   const requestId = z.string().max(64).optional();
+  const fields = z.string().max(maxSentFieldsBytes).optional();
   const message = z.object({
     id: z.string().min(1).max(200),
-    start: z.object({ input: someBytes, version, trace, requestId }).optional(),
-    signal: z.object({ name: signalName, value: someBytes }).optional(),
+    start: z.object({ input: someBytes, fields, version, trace, requestId }).optional(),
+    signal: z.object({ name: signalName, value: someBytes, fields }).optional(),
   });
   const write = (input: z.ZodType) => ({ input, output: z.unknown() });
   // These wait behind no other call, and may run twice.

@@ -31,12 +31,20 @@ import { logProblem } from "./logging.ts";
 import { OutcomeOrder } from "./outcome_order.ts";
 import { publish } from "./publishing.ts";
 import type { RunChanges } from "./run_changes.ts";
+import { inputOf, readInput, readSignal } from "../state/sent_values.ts";
 import { hashOf, restoredError, storedError } from "../state/values.ts";
 import { runApi } from "./api.ts";
 import { attempt } from "./attempt.ts";
 import { BodyWatch } from "./body_watch.ts";
 import { hasEffects, unsafeChange } from "./changes.ts";
-import { branchFailureLogger, endingOf, logBug, logFailure, reportUnawaited } from "./ending.ts";
+import {
+  branchFailureLogger,
+  endingOf,
+  logBug,
+  logFailure,
+  logUnreceived,
+  reportUnawaited,
+} from "./ending.ts";
 import { type AttemptEnd, recordFailure } from "./failures.ts";
 import { probe } from "./probe.ts";
 import { notifyParent, request, retryTime } from "./remote.ts";
@@ -203,6 +211,12 @@ export class ActiveRun implements TaskOwner {
       const reason = `the node "${workflow.parts.node}" does not host version ${record.version}`;
       return this.#rest("blocked", { reason });
     }
+    const input = readInput(version.definition, record);
+    // A run that is cancelled before its first step needs no input.
+    const needsInput = record.ending === undefined || this.steps.length > 0;
+    if (typeof input === "string") {
+      if (needsInput) return this.#rest("blocked", { reason: input });
+    } else if (record.isInputUnparsed) this.store.save(Object.assign(record, inputOf(input)));
     const replay = new Replay(version, this.steps, record.retriedAfter);
     this.#replay = replay;
     this.#renames = new RenameGuard(this, replay, () => workflow.parts.host.barrier());
@@ -331,7 +345,9 @@ export class ActiveRun implements TaskOwner {
     for (const { task } of this.#order.admit(due, this.#idle)) {
       // The body may end on that outcome, and leave the signal to the run that continues it.
       if (hasOutcome && task.spec.kind === "signal") break;
-      this.#runTask(task);
+      // Later outcomes wait too, or they would win a race against the signal.
+      const reason = this.#runTask(task);
+      if (reason !== undefined) return this.#rest("blocked", { reason });
       hasOutcome ||= !this.#busy.has(task);
     }
     if (hasOutcome) return true;
@@ -346,14 +362,26 @@ export class ActiveRun implements TaskOwner {
     return this.#rest("waiting", { wakesAt: wakesAt === Infinity ? undefined : wakesAt });
   }
 
-  #runTask(task: Task): void {
+  /** Returns the reason if the task's signal cannot be read by this code. */
+  #runTask(task: Task): string | undefined {
+    const entry = isWithdrawn(this.record, task) ? undefined : signalFor(this.record, task);
+    if (entry === undefined) {
+      this.#startOrSettle(task);
+      return undefined;
+    }
+    const { definition } = this.#replay!.version;
+    const signal = readSignal(definition, entry[0], this.store.signal(this.record, entry));
+    if (typeof signal === "string") return signal;
+    this.#takeSignal(task, entry, signal.bytes);
+    return undefined;
+  }
+
+  #startOrSettle(task: Task): void {
     const { spec: { kind }, step: { reply } } = task;
-    const signal = signalFor(this.record, task);
     this.#idle.delete(task);
     if (isWithdrawn(this.record, task)) {
       return this.settle(task, { error: storedError(cancelledError(task)) });
     }
-    if (signal !== undefined) return this.#takeSignal(task, signal);
     if (reply !== undefined && kind === "job") {
       const end = endOfJob(task);
       if (!(end instanceof Promise)) return this.#endRemote(task, end);
@@ -367,11 +395,12 @@ export class ActiveRun implements TaskOwner {
     this.#track(task, isRemote ? request(this, task) : attempt(this, task));
   }
 
-  #takeSignal(task: Task, entry: InboxEntry): void {
+  #takeSignal(task: Task, entry: InboxEntry, value: Uint8Array): void {
     const { store } = this;
     const [name, , , ticket] = entry;
+    this.#idle.delete(task);
     store.atomically(() => {
-      const value = store.takeSignal(this.record, entry);
+      store.removeSignal(this.record, entry);
       if (!task.spec.namesSignal) return this.settle(task, { value });
       task.step.ticket = ticket;
       this.settle(task, { value: encode({ name, value: decode(value) }) });
@@ -422,7 +451,7 @@ export class ActiveRun implements TaskOwner {
   }
 
   async #finish(ending: Ending): Promise<void> {
-    const { state, value, version, steps, error } = ending;
+    const { state, value, fields, version, steps, error } = ending;
     const failedStep = steps?.[0];
     const { record, store } = this;
     this.#watch?.end();
@@ -436,7 +465,7 @@ export class ActiveRun implements TaskOwner {
       const next = {
         number: store.nextNumber(),
         seed: hashOf(record.seed),
-        input: value!,
+        ...inputOf({ bytes: value!, fields }),
         version,
         retriedAfter: undefined,
         publishedTurn: undefined,
@@ -455,7 +484,9 @@ export class ActiveRun implements TaskOwner {
     const reason = failedStep === undefined
       ? unawaited
       : `the step "${this.steps[failedStep].name}" failed: ${error!.message}`;
-    if (!this.isClosed) this.#rest(state, { reason });
+    if (this.isClosed) return;
+    if (state === "completed") logUnreceived(this);
+    this.#rest(state, { reason });
   }
 
   /** Leaves the state `running`, unless a task is in flight. */

@@ -9,6 +9,7 @@ import {
   textOf,
 } from "../../../../core/mod.ts";
 import type { Ending, StepRecord } from "../state/records.ts";
+import { inputReader, parsedValue } from "../state/sent_values.ts";
 import { encodeParsed, restoredError, storedError } from "../state/values.ts";
 import { hasEffects } from "./changes.ts";
 import { type BodyEnd, type Replay, stepsOfError } from "./replay.ts";
@@ -53,14 +54,15 @@ function successOf(
     const { output } = definition.workflow;
     return { state, value: output && encodeParsed(output, end.value, () => "its result") };
   }
-  const { version, input } = end.next.workflow;
+  const { version } = end.next.workflow;
   if (end.next.name !== name || !versions.has(version)) {
     throw invalidOption(
       "run.continueAsNew",
       `expected a version of "${name}" that this node hosts`,
     );
   }
-  return { state, version, value: encodeParsed(input, end.value, () => "its next input") };
+  const { bytes, fields } = parsedValue(inputReader(end.next, "its next input"), end.value);
+  return { state, version, value: bytes, fields };
 }
 
 function failedWith({ definition }: Version, error: unknown, isMistake: boolean): Conclusion {
@@ -92,6 +94,17 @@ export function logFailure({ workflow, record }: TaskOwner, error: unknown): voi
 /** Logs the error because of which a run blocks. */
 export function logBug({ workflow, record }: TaskOwner, error: unknown): void {
   logProblem(workflow, record, "error", "A workflow's body has a bug", errorFields(error));
+}
+
+/** Logs the signals that were acknowledged to their senders, but that a completed run never received. */
+export function logUnreceived({ workflow, record }: TaskOwner): void {
+  const { inbox = [] } = record;
+  if (inbox.length === 0) return;
+  logProblem(workflow, record, "warn", "A run completed with signals that it never received", {
+    signals: [...new Set(inbox.map(([name]) => name))].join(", "),
+    count: inbox.length,
+    remedy: "If they matter, have the body receive them before it returns, or use continueAsNew.",
+  });
 }
 
 /**

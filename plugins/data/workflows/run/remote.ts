@@ -9,6 +9,7 @@ import {
   type WorkflowDefinition,
 } from "../../../../core/mod.ts";
 import { runError } from "../client/client.ts";
+import { fieldMetadata } from "../requests/sent_fields.ts";
 import { nextRound, type RunRecord } from "../state/records.ts";
 import { idempotencyKeyOf, storedError } from "../state/values.ts";
 import { traced } from "./attempt.ts";
@@ -78,7 +79,8 @@ async function askChild(
   if (step.sent === undefined) {
     const [{ id }, { retries = 0 }] = [record, step];
     const parent = { name, id, step: step.index, key: idempotencyKeyOf(record, step), retries };
-    const { version } = (spec.target as WorkflowDefinition).workflow;
+    const child = spec.target as WorkflowDefinition;
+    const { version } = child.workflow;
     const start = {
       input: decode(spec.input!),
       version,
@@ -86,7 +88,8 @@ async function askChild(
       isCancelled: isCancelled(record, task),
       ...requestFields(record.requestId),
     };
-    await connection.ask(step.target!, "startChild", start, { signal, timeout });
+    const metadata = fieldMetadata(child, start);
+    await connection.ask(step.target!, "startChild", start, { signal, timeout, metadata });
     return void (step.sent = "start");
   }
   try {

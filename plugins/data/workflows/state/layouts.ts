@@ -30,6 +30,9 @@ export const runLayout: RowLayout<RunRecord> = new RowLayout<RunRecord>("run/", 
   redoneTurns: 24,
   emittingSteps: 25,
   requestId: 26,
+  inputFields: 27,
+  isInputUnparsed: 28,
+  signalFields: 29,
 });
 
 export const stepLayout: RowLayout<StepRecord> = new RowLayout<StepRecord>("step/", {

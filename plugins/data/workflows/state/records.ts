@@ -1,6 +1,7 @@
 /** Runs and their steps, as they are stored. Times are wall-clock milliseconds. */
 import type { RunState, StepInfo } from "../../../../core/mod.ts";
 import { lossLimits } from "../../../shared/calls/suspects.ts";
+import type { SentFields } from "../../../shared/fields/sent_fields.ts";
 
 /** The time of the latest `Date`. */
 export const maxTime = 8.64e15;
@@ -103,6 +104,8 @@ export interface Ending extends Outcome {
   readonly state: typeof finishedStates[number] | "continued";
   /** The version with which it continues. Its value is the input then. */
   readonly version?: number | undefined;
+  /** The fields of that input. */
+  readonly fields?: SentFields | undefined;
   /** The indexes of the steps whose errors have failed the run. */
   readonly steps?: readonly number[] | undefined;
   /** True once the body is no longer needed. */
@@ -112,7 +115,13 @@ export interface Ending extends Outcome {
 }
 
 /** A signal that a run has not received. It has a ticket if its sender waits for a reply. */
-export type InboxEntry = readonly [name: string, row: number, at: number, ticket?: string];
+export type InboxEntry = readonly [
+  name: string,
+  row: number,
+  at: number,
+  ticket?: string | undefined,
+  isUnparsed?: true,
+];
 
 /** One run. Its steps have rows of their own, and do not rewrite it. */
 export interface RunRecord {
@@ -123,6 +132,9 @@ export interface RunRecord {
   seed: string;
   version: number;
   input: Uint8Array;
+  /** See sent_values.ts for these two. */
+  inputFields?: SentFields | undefined;
+  isInputUnparsed?: true | undefined;
   readonly startedAt: number;
   /** Identifies the call that started it, whose retry is no duplicate. */
   readonly startedBy?: string | undefined;
@@ -140,6 +152,8 @@ export interface RunRecord {
   entry?: string | undefined;
   /** The signals that it has not received yet, oldest first. */
   inbox?: InboxEntry[] | undefined;
+  /** The fields of those signals, merged by name, so that they do not grow with the inbox. */
+  signalFields?: (readonly [name: string, fields: SentFields])[] | undefined;
   /** Hashes of the latest signals' idempotency keys. */
   signalKeys?: string[] | undefined;
   ending?: Ending | undefined;

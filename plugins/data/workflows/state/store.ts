@@ -20,6 +20,7 @@
  * Small steps and the entries under `running/` and `completed/` are stored in bundles (layouts.ts).
  */
 import type { Host, RunState, SessionCallContext } from "../../../../core/mod.ts";
+import { mergeSentFields, type SentFields } from "../../../shared/fields/sent_fields.ts";
 import { checkFormat, formatVersions } from "../../../shared/storage/formats.ts";
 import type { CallResult, EngineShard } from "../../shards/engines/engine.ts";
 import { ordered, Table } from "../../shards/engines/table.ts";
@@ -36,6 +37,7 @@ import { layouts } from "./layouts.ts";
 import type { RunBatch } from "../../shared/run_messages.ts";
 import { Replies } from "./replies.ts";
 import { RunPrefetcher, timeOfEntry } from "./run_prefetcher.ts";
+import type { StoredValue } from "./sent_values.ts";
 import { WriteBacklog } from "./write_backlog.ts";
 
 /** Changes are appended early when they reach this size, so that they fit in a log entry. */
@@ -200,8 +202,9 @@ export class RunStore {
   }
 
   save(run: RunRecord): void {
-    const { id, input, ending, inbox, signalKeys } = run;
-    const bytes = 12 * id.length + input.length + (ending ? sizeOf(ending) : 0) +
+    const { id, input, ending, inbox, signalKeys, inputFields = "", signalFields = [] } = run;
+    const fieldBytes = signalFields.reduce((sum, [, it]) => sum + it.length, inputFields.length);
+    const bytes = 12 * id.length + input.length + fieldBytes + (ending ? sizeOf(ending) : 0) +
       100 * (inbox?.length ?? 0) + 40 * (signalKeys?.length ?? 0);
     this.#table.set(`run/${id}`, run, bytes);
     this.#changed();
@@ -218,24 +221,31 @@ export class RunStore {
     this.#changed();
   }
 
-  addSignal(run: RunRecord, name: string, value: Uint8Array, ticket?: string): void {
+  addSignal(run: RunRecord, name: string, value: StoredValue, ticket?: string): void {
+    const { bytes, fields, isUnparsed } = value;
     const row = this.nextNumber();
-    this.#table.set(`signal/${row}`, value, value.length);
     const { time } = this;
-    (run.inbox ??= []).push(ticket === undefined ? [name, row, time] : [name, row, time, ticket]);
+    this.#table.set(`signal/${row}`, bytes, bytes.length);
+    run.inbox ??= [];
+    if (isUnparsed) run.inbox.push([name, row, time, ticket, true]);
+    else run.inbox.push(ticket === undefined ? [name, row, time] : [name, row, time, ticket]);
+    setSignalFields(run, name, mergeSentFields(signalFieldsOf(run, name), fields));
     this.save(run);
   }
 
-  /** Removes a signal from an inbox, and returns its value. */
-  takeSignal(run: RunRecord, entry: InboxEntry): Uint8Array {
-    const [, row, , ticket] = entry;
-    const key = `signal/${row}`;
-    const value = this.#table.get<Uint8Array>(key)!;
+  /** Returns the value of a signal in an inbox. */
+  signal(run: RunRecord, [name, row, , , isUnparsed]: InboxEntry): StoredValue {
+    const bytes = this.#table.get<Uint8Array>(`signal/${row}`)!;
+    return { bytes, fields: signalFieldsOf(run, name), isUnparsed };
+  }
+
+  removeSignal(run: RunRecord, entry: InboxEntry): void {
+    const [name, row, , ticket] = entry;
     if (ticket !== undefined) this.replies.update(ticket, { receivedBy: run.number });
-    this.#table.set(key, undefined);
+    this.#table.set(`signal/${row}`, undefined);
     run.inbox!.splice(run.inbox!.indexOf(entry), 1);
+    if (!run.inbox!.some(([other]) => other === name)) setSignalFields(run, name, undefined);
     this.save(run);
-    return value;
   }
 
   status({ id, hasEvents }: RunRecord): Uint8Array | undefined {
@@ -396,6 +406,16 @@ export class RunStore {
     this.#mustFlush = false;
     if (call !== undefined || this.#table.bufferedBytes > 0) this.#table.flush(call);
   }
+}
+
+function signalFieldsOf({ signalFields }: RunRecord, name: string): SentFields | undefined {
+  return signalFields?.find(([other]) => other === name)?.[1];
+}
+
+function setSignalFields(run: RunRecord, name: string, fields: SentFields | undefined): void {
+  const all = run.signalFields?.filter(([other]) => other !== name) ?? [];
+  if (fields !== undefined) all.push([name, fields]);
+  run.signalFields = all.length === 0 ? undefined : all;
 }
 
 /** Returns an upper estimate of a step's values and errors, in bytes. */

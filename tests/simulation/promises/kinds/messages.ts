@@ -3,7 +3,7 @@ import { z } from "zod";
 import { defineMessage, defineTopic } from "../../../../mod.ts";
 import { type Kind, schemaOf } from "./adapter.ts";
 
-/** A message has no version. Its receiver keeps unknown fields only if its schema is loose. */
+/** A message that is not stored cannot wait. Its receiver keeps unknown fields only if its schema is loose. */
 function looseSchemaOf(version: number) {
   return schemaOf(version).loose();
 }
@@ -27,7 +27,8 @@ export function messageKind(reliability: "best-effort" | "high" | "guaranteed"):
     guarantee: isStored ? "at least once" : "at most once",
     isStored,
     define(name, version) {
-      const message = defineMessage(`custom.${name}`, looseSchemaOf(version));
+      const schema = isStored ? schemaOf(version) : looseSchemaOf(version);
+      const message = defineMessage(`custom.${name}`, schema);
       return {
         serve: (node, run) => node.handle(message, run),
         submit: (node, input, { timeout, signal, priority }) =>

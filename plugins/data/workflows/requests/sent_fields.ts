@@ -1,0 +1,34 @@
+/**
+ * Passes the fields that a caller declares along with a start or a signal. They are in the call's
+ * metadata, because the inputs of these requests are also those of gateways, and take no more fields.
+ */
+import type { SessionCallContext, WorkflowDefinition } from "../../../../core/mod.ts";
+import {
+  maxSentFieldsBytes,
+  type SentFields,
+  sentFieldsOf,
+} from "../../../shared/fields/sent_fields.ts";
+
+const keys = { input: "workflow.input-fields", signal: "workflow.signal-fields" } as const;
+
+/** Returns the metadata of a request that has a start, a signal or both. */
+export function fieldMetadata(
+  { workflow }: WorkflowDefinition,
+  start: { readonly input?: unknown } | undefined,
+  signal?: { readonly name: string; readonly value?: unknown },
+): Record<string, string> | undefined {
+  const { input, signals = {} } = workflow;
+  const ofInput = start && sentFieldsOf(input, start.input);
+  const isDeclared = signal !== undefined && Object.hasOwn(signals, signal.name);
+  const ofSignal = isDeclared ? sentFieldsOf(signals[signal.name], signal.value) : undefined;
+  if (!ofInput && !ofSignal) return undefined;
+  return { ...ofInput && { [keys.input]: ofInput }, ...ofSignal && { [keys.signal]: ofSignal } };
+}
+
+/** Returns the fields that came with a request. */
+export function fieldsOfCall(
+  { metadata }: Pick<SessionCallContext, "metadata">,
+  part: keyof typeof keys,
+): SentFields | undefined {
+  return metadata[keys[part]]?.slice(0, maxSentFieldsBytes);
+}
