@@ -6,12 +6,14 @@ import {
   identity,
   live,
   maybe,
+  replication,
   replicationLog,
   s3Credentials,
   type Scope,
   settings,
   spores,
 } from "../../../core/mod.ts";
+import { raftBackups } from "../../shared/backup/raft_backups.ts";
 import { clockChecks } from "../../shared/node/cluster_clock.ts";
 import { auditLogs } from "../../shared/node/audit.ts";
 import { shards } from "../shards/contract.ts";
@@ -29,6 +31,8 @@ export const needs = {
   engine: coordination,
   logs: live(replicationLog),
   shards: live(shards),
+  memories: live(replication),
+  raftBackups: live(raftBackups),
   disks: live(databases),
   audits: live(auditLogs),
   receivers: live(outboxReceivers),

@@ -11,9 +11,11 @@ import {
   type Lock,
   type LogStatus,
   MycnetError,
+  type Replication,
   type ReplicationLog,
   type Spores,
 } from "../../../core/mod.ts";
+import type { TakeRaftBackup } from "../../shared/backup/raft_backups.ts";
 import { backupsTable } from "../../shared/backup/records.ts";
 import { takeLock } from "../../shared/coordination/locks.ts";
 import type { AuditSink } from "../../shared/node/audit.ts";
@@ -45,6 +47,8 @@ export interface BackupDependencies {
   readonly spores: Spores;
   readonly logs: LiveList<ReplicationLog>;
   readonly shards: LiveList<Shards>;
+  readonly memories: LiveList<Replication>;
+  readonly raftBackups: LiveList<TakeRaftBackup>;
   readonly disks: LiveList<Databases>;
   readonly audits: LiveList<AuditSink>;
   readonly receivers: LiveList<OutboxReceiver>;

@@ -1,5 +1,5 @@
 /** Takes backups as a cron job, and reports when one fails or the last good one is too old. */
-import { decode, encode } from "@mycnet/protocols/codec";
+import { decode, defined, encode } from "@mycnet/protocols/codec";
 import {
   backoffMs,
   codeOf,
@@ -13,16 +13,23 @@ import {
   textOf,
 } from "../../../core/mod.ts";
 import { BackupWriter } from "../../shared/backup/file.ts";
-import { backupName, isNameOf } from "../../shared/backup/names.ts";
+import { backupName, backupOf, isNameOf } from "../../shared/backup/names.ts";
 import { followKey } from "../../shared/coordination/follow_key.ts";
 import { startRun } from "../../shared/coordination/manual_runs.ts";
 import type { ClusterClock } from "../../shared/node/cluster_clock.ts";
+import { saveAttachments } from "./attachments.ts";
 import type { Destination } from "./destination.ts";
 import type { BackupDependencies } from "./run.ts";
+import {
+  healthOfGoodBackup,
+  jobName,
+  type LastBackup,
+  type ScheduleStatus,
+  withLastCopies,
+} from "./schedule_status.ts";
 import { takeBackup } from "./take.ts";
 import { scheduleRecord } from "./last_backup.ts";
 
-const jobName = "mycnet.backups";
 const retries = { initial: 30_000, cap: 3_600_000, least: 0.5 };
 /** After so many failures in a row, only the schedule starts further backups. */
 const maxFailures = 10;
@@ -39,29 +46,13 @@ export interface ScheduleConfig {
   readonly clock: ClusterClock;
 }
 
-/** It is stored, so that all nodes agree and no restart makes a missing backup look recent. */
-interface Status {
-  /** When this cluster first scheduled backups. */
-  readonly scheduledAt: number;
-  /** When the last good backup started. */
-  readonly takenAt?: number;
-  /** The retired types that it lacks. */
-  readonly omittedTypes?: readonly string[];
-  /** Why the latest backup failed, if it did. */
-  readonly error?: string;
-  /** How many backups in a row have failed. An older record has only `error`. */
-  readonly failures?: number;
-  /** When the latest backup started, unless it has succeeded. A crash leaves it in place. */
-  readonly startedAt?: number;
-}
-
 /** The scheduled backups of one node. Of all nodes that have them, one takes each backup. */
 export class ScheduledBackups implements AsyncDisposable {
   readonly #dependencies: BackupDependencies;
   readonly #config: ScheduleConfig;
   readonly #owned = new DisposableStack();
   readonly #job: CronJob;
-  #status: Status;
+  #status: ScheduleStatus;
   #retry: Disposable | undefined;
 
   /** @throws `invalid_argument` for an invalid schedule. */
@@ -84,7 +75,7 @@ export class ScheduledBackups implements AsyncDisposable {
     this.#owned.use(host.on(drained, () => void (isDrained = true)));
     this.#owned.use(followKey(host, engine, scheduleRecord, async (stored) => {
       if (stored !== undefined) {
-        this.#status = decode(stored) as Status;
+        this.#status = decode(stored) as ScheduleStatus;
         return this.#planRetry(this.#failures);
       }
       const then = [{ ...scheduleRecord, value: encode(this.#status) }];
@@ -153,26 +144,17 @@ export class ScheduledBackups implements AsyncDisposable {
   }
 
   async #take(signal: AbortSignal): Promise<void> {
-    const { host, identity: { self } } = this.#dependencies;
+    const { self } = this.#dependencies.identity;
     const time = this.#config.clock.now();
-    let saved: Pick<Status, "takenAt"> = {};
-    let omitted: Pick<Status, "omittedTypes"> = {};
+    let saved: LastBackup = {};
     let isLoaded = false;
     try {
       await this.#load(signal);
       isLoaded = true;
       await this.#removeLeftovers(time, signal);
       await this.#store({ ...this.#status, startedAt: time });
-      const parts = takeBackup(this.#dependencies, new BackupWriter(host), {
-        signal,
-        isScheduled: true,
-        onOmitted: (omittedTypes) => void (omitted = { omittedTypes }),
-      });
-      const name = backupName(self.cluster, time, this.#scheduleId);
-      const path = await this.#config.destination.save(name, parts, signal);
-      saved = { takenAt: time };
-      host.log.info("Took a backup.", { path, ...omitted });
-      await this.#removeExpired(time, signal);
+      saved = withLastCopies(await this.#save(time, signal), this.#status);
+      await this.#removeExpired(time, saved, signal);
     } catch (cause) {
       // A stop is no failure: the job is idempotent, so this backup starts again.
       if (this.#owned.disposed || codeOf(signal.reason) === "aborted") throw cause;
@@ -183,7 +165,24 @@ export class ScheduledBackups implements AsyncDisposable {
       if (isLoaded) await this.#store(this.#status).catch(() => {});
       throw cause;
     }
-    await this.#store({ scheduledAt: this.#status.scheduledAt, takenAt: time, ...omitted });
+    await this.#store({ scheduledAt: this.#status.scheduledAt, ...saved });
+  }
+
+  /** The Raft state comes after the data, so that it lists every type of that file. */
+  async #save(takenAt: number, signal: AbortSignal): Promise<LastBackup> {
+    const { host, identity: { self } } = this.#dependencies;
+    const { destination } = this.#config;
+    let omittedTypes: readonly string[] | undefined;
+    const parts = takeBackup(this.#dependencies, new BackupWriter(host), {
+      signal,
+      isScheduled: true,
+      onOmitted: (types) => void (omittedTypes = types),
+    });
+    const name = backupName(self.cluster, takenAt, this.#scheduleId);
+    const path = await destination.save(name, parts, signal);
+    const omittedFiles = await saveAttachments(this.#dependencies, destination, name, signal);
+    host.log.info("Took a backup.", defined({ path, omittedTypes }));
+    return { takenAt, omittedTypes, omittedFiles };
   }
 
   /** `mycnet backup` may be running, so its uploads count as abandoned only after a backup's time limit. */
@@ -191,7 +190,8 @@ export class ScheduledBackups implements AsyncDisposable {
     const { host, identity: { self: { cluster } } } = this.#dependencies;
     const expired = backupName(cluster, time - this.#config.maxAge);
     const isAbandoned = (name: string) =>
-      isNameOf(cluster, name, this.#scheduleId) || (isNameOf(cluster, name) && name < expired);
+      isNameOf(cluster, backupOf(name), this.#scheduleId) ||
+      (isNameOf(cluster, name) && name < expired);
     try {
       await this.#config.destination.removeLeftovers(isAbandoned, signal);
     } catch (error) {
@@ -200,17 +200,26 @@ export class ScheduledBackups implements AsyncDisposable {
     }
   }
 
-  async #removeExpired(time: number, signal: AbortSignal): Promise<void> {
+  async #removeExpired(
+    time: number,
+    { lastCopies = [] }: LastBackup,
+    signal: AbortSignal,
+  ): Promise<void> {
     const { destination, keep } = this.#config;
     if (keep === "all") return;
     const { cluster } = this.#dependencies.identity.self;
     try {
-      const names = await destination.names(signal);
+      const files = Map.groupBy(await destination.names(signal), backupOf);
       // Backups that a wrong clock has dated later must not displace those taken since. They stay,
       // because this clock may be the wrong one.
       const newName = backupName(cluster, time, this.#scheduleId);
-      const others = names.filter((it) => it < newName && isNameOf(cluster, it, this.#scheduleId));
-      for (const name of others.sort().reverse().slice(keep - 1)) {
+      const others = [...files.keys()]
+        .filter((it) => it < newName && isNameOf(cluster, it, this.#scheduleId));
+      const needed = lastCopies.map(([, takenAt]) =>
+        backupName(cluster, takenAt, this.#scheduleId)
+      );
+      const expired = others.sort().reverse().slice(keep - 1).filter((it) => !needed.includes(it));
+      for (const name of expired.flatMap((it) => files.get(it)!)) {
         await destination.remove(name, signal);
       }
     } catch (cause) {
@@ -224,21 +233,12 @@ export class ScheduledBackups implements AsyncDisposable {
   async #load(signal: AbortSignal): Promise<void> {
     const { table, key } = scheduleRecord;
     const { entries: [entry] } = await this.#dependencies.engine.read(table, { key, signal });
-    if (entry !== undefined) this.#status = decode(entry.value) as Status;
+    if (entry !== undefined) this.#status = decode(entry.value) as ScheduleStatus;
   }
 
-  async #store(status: Status): Promise<void> {
+  async #store(status: ScheduleStatus): Promise<void> {
     await this.#dependencies.engine.commit({
-      then: [{ ...scheduleRecord, value: encode(status) }],
+      then: [{ ...scheduleRecord, value: encode(defined(status)) }],
     });
   }
-}
-
-/** A retired type is no reason to stop a deploy, but the older files that have it will expire. */
-function healthOfGoodBackup({ omittedTypes }: Status): HealthReport {
-  if (omittedTypes === undefined) return { status: "healthy" };
-  const names = omittedTypes.map((it) => `"${it}"`).join(", ");
-  const reason = `the last backup lacks ${names}, which no node hosted; after you host or drop ` +
-    `such a type, \`mycnet cron run ${jobName}\` takes a complete one`;
-  return { status: "degraded", reason, allowsDeploy: true };
 }

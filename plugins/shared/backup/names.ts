@@ -20,6 +20,11 @@ export function backupName(cluster: string, time: number, schedule?: string): st
   return `${namePrefix(cluster)}${stamp}${suffix}${backupExtension}`;
 }
 
+/** Returns the name of the backup that a file was saved beside, or else the file's own name. */
+export function backupOf(file: string): string {
+  return /^(.*?Z-[\da-z]+\.backup)\.(?:raft|[\w.-]+\.region)$/.exec(file)?.[1] ?? file;
+}
+
 /** Returns the time in a name of any cluster, or undefined for another kind of name. */
 export function timeInName(name: string): number | undefined {
   const match = timePattern.exec(name);

@@ -132,7 +132,7 @@ serverTest(seaweedfs, "the schedule deletes only its own, and reports a failure"
   const prefix = parseS3Url("s3://backups/shop/");
   const keysOf = async (list: typeof listObjects | typeof listUploads) =>
     (await Array.fromAsync<{ key: string }>(list(store.client, prefix, signal)))
-      .map((it) => it.key).sort();
+      .map((it) => it.key).filter((it) => !it.endsWith(".raft")).sort();
   const seen = new Set<string>();
   while (seen.size < foreign.length + 3) {
     assert.match(await it.mycnet("cron run mycnet.backups"), /exit 0/);
