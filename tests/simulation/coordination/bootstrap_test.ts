@@ -102,3 +102,23 @@ scenario(
     });
   },
 );
+
+scenario(
+  "a node that is set to bootstrap joins the group of its seeds",
+  { seeds: 2, runs: 1, network: { delay: { kind: "exponential", minMs: 50, meanMs: 100 } } },
+  async (sim) => {
+    const start = (name: string, seeds: string[]) => {
+      const plugins = { static: { seeds }, file: {}, raft: { bootstrap: true } };
+      return sim.node(name, simulatedNode({ plugins }));
+    };
+    const { value: first } = await start("a", []);
+    await sim.run(5000);
+    const { value: second } = await start("b", ["a:7000"]);
+    await sim.run(30_000);
+    const [ofFirst, ofSecond] = await Promise.all(
+      [first, second].map((it) => it.get(coordination).status()),
+    );
+    assert.deepEqual(ofSecond.history, ofFirst.history);
+    assert.deepEqual(second.health().reasons, []);
+  },
+);

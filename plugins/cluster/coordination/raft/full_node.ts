@@ -21,9 +21,12 @@ import {
   readTextIfExists,
   writeFileAtomic,
 } from "../../../shared/storage/state_files.ts";
+import { raftBackups } from "../../../shared/backup/raft_backups.ts";
+import { packParts } from "./backup.ts";
 import { GroupClient } from "./client.ts";
 import { checkRaftFormats } from "./disk_formats.ts";
 import { electionWon } from "./election_observer.ts";
+import { untilFirstContact } from "./first_contact.ts";
 import { raftParticipants } from "./formation.ts";
 import { QuorumMonitor } from "./quorum_monitor.ts";
 import { wasMember } from "./repair.ts";
@@ -75,6 +78,7 @@ export async function startFullNode(
       get bootstraps() {
         return config.bootstrap || isMarked;
       },
+      untilFirstContact: () => untilFirstContact(host, needs),
       isRestart: await wasMember(store).catch(() => false), // The member reports disk errors.
       onJoined: async () => {
         if (isMarked) await writeFileAtomic(mark, "", publicMode, host.id());
@@ -88,6 +92,9 @@ export async function startFullNode(
     }),
   );
   contribute(adminRoutes, stateRoutes(supervisor, cipher));
+  contribute(raftBackups, async function* () {
+    yield* packParts(await supervisor.backup(), cipher);
+  });
   for (const guard of guardsOf(supervisor)) contribute(reloadGuards, guard);
   contribute(metricFamilies, {
     name: "mycnet_raft_leader",

@@ -1,5 +1,6 @@
 /** The dependencies of the `raft` plugin. */
 import {
+  discovery,
   identity,
   live,
   maybe,
@@ -9,6 +10,7 @@ import {
   type Scope,
   services,
   settings,
+  spores,
   store,
 } from "../../../../core/mod.ts";
 import { lastNames } from "../../../shared/certificates/last_names.ts";
@@ -23,6 +25,8 @@ export const needs = {
   services,
   settings,
   store: maybe(store),
+  sources: live(discovery),
+  spores: live(spores),
   lastNames: live(lastNames),
   clocks: live(clockChecks),
 };

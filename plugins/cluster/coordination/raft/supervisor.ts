@@ -90,6 +90,8 @@ export interface RaftSupervisorDependencies extends PlacementSetup {
   hears(node: string): boolean;
   /** This node is configured to bootstrap the group. */
   readonly bootstraps: boolean;
+  /** Resolves once this node has the records of the nodes that it can reach. */
+  untilFirstContact(): Promise<void>;
   /** This node was a member of a group before it started. */
   readonly isRestart: boolean;
   /** Called once this node is a member, so that it never bootstraps again. */
@@ -502,9 +504,13 @@ export class RaftSupervisor implements RaftParticipant, AsyncDisposable {
   async #join(member: Member): Promise<void> {
     const { services, peers, bootstraps, host, identity } = this.#setup;
     const { signal } = this.#closing;
-    // Unauthenticated clusters are short-lived, so there is no committed state to protect.
+    // The first node of a test or a script starts at once.
     const timeoutMs = bootstraps && identity.credentials === undefined ? 1 : groupLookupMs;
-    const hasGroup = await services.appears(coordinationService.name, { timeoutMs, signal });
+    let hasGroup = await services.appears(coordinationService.name, { timeoutMs, signal });
+    if (!hasGroup && bootstraps) {
+      await orAborted(this.#setup.untilFirstContact(), signal).catch(() => {});
+      hasGroup = await services.appears(coordinationService.name, { timeoutMs: 0 });
+    }
     // After a bootstrap or a restore, offering the former member would evict the new one.
     if (member !== this.#member) return;
     // A node that has left its group, or has lost its files, must not start a second one.
