@@ -26,6 +26,7 @@ function announce({ id, type, certified }: RemovalPlan, isAll: boolean, out: Out
   const who = type === undefined ? `"${id}", which this node does not know,` : `"${id}" (${type})`;
   out.line(`${who} will be banned permanently, and its links will be closed.`);
   out.line("The gossip key will be rotated. Give the new key to any Serf agents manually.");
+  out.line("The token with which it has joined will admit no further node.");
   if (type === "sclerotia") {
     out.line(
       "If ca.key is on that machine, it can still issue node certificates: replace the root CA.",
@@ -62,7 +63,7 @@ export const remove: Command = defineCommand({
   details:
     "Without --yes, it only shows what would happen. Without a node, it lists the removed nodes.\n" +
     "Offline nodes learn of the removal when they reconnect. To reuse the id on a new machine, run\n" +
-    "`mycnet invite --id <node>`. Unused join tokens stay valid: revoke those that the node may know.",
+    "`mycnet invite --id <node>`. The token with which the node has joined admits nobody else.",
   maxPositionals: 1,
   options: {
     ...adminOptions,

@@ -58,6 +58,7 @@ import { enrollers } from "./enrolment/slots.ts";
 import { issuedGrants } from "./renewal/grants.ts";
 import { KnownGrants } from "./invitations/known_grants.ts";
 import { InvitationStore } from "./invitations/store.ts";
+import { removedBearer } from "./invitations/void_tokens.ts";
 import { defaultType, requireConfined } from "./invitations/terms.ts";
 import { typedGroup, typedRoute } from "../../shared/http/router.ts";
 
@@ -220,7 +221,10 @@ class NodeInvitations implements Invitations {
   }
 
   list(): readonly Invitation[] {
-    return this.#dependencies.store.list();
+    const { store, identity: { removals } } = this.#dependencies;
+    const isVoid = ({ id, joined, uses }: Invitation): boolean =>
+      joined.length < uses && removedBearer(store, removals, id) !== undefined;
+    return store.list().map((it) => isVoid(it) ? { ...it, revoked: true } : it);
   }
 
   revoke(id: string): Invitation {

@@ -209,7 +209,11 @@ clusterTest("a node that was removed is not let in again by its token", async ()
     code: "permission_denied",
     message: 'the node "b" was removed from the cluster',
   });
-  await new Machine("c").join(read);
+  await assert.rejects(new Machine("c").join(read), /token is void.*"b"/);
+  assert.equal(a.get(invitations).list()[0].revoked, true);
+
+  const again = await invite(a, { type: "sclerotia", uses: 2 });
+  for (const id of ["b", "c"]) await new Machine(id).join(again.read);
 });
 
 clusterTest("nobody becomes more, or another, than the token grants", async () => {

@@ -54,6 +54,7 @@ import { parsePem } from "../../../shared/certificates/credentials.ts";
 import type { Enroller } from "../enrolment/slots.ts";
 import { type ExpiredVerdict, judgeExpired } from "./expired_certificate.ts";
 import type { InvitationStore } from "./store.ts";
+import { removedBearer } from "./void_tokens.ts";
 
 /** Maximum concurrent joins, apart from brief bursts. */
 export const maxJoiners = 64;
@@ -257,6 +258,13 @@ export class JoinServer implements Disposable {
     if (removal !== undefined) {
       throw new MycnetError("permission_denied", removal, {
         remedy: "To bring the machine back, delete its state folder and join with a new token.",
+      });
+    }
+    const removed = removedBearer(store, identity.removals, token);
+    if (removed !== undefined) {
+      const message = `the token is void, because the removed node "${removed}" has it too`;
+      throw new MycnetError("permission_denied", message, {
+        remedy: "Create a new token with `mycnet invite`.",
       });
     }
     if (tokenUse?.certificate !== undefined && tokenUse.until > now) {

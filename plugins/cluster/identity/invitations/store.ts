@@ -106,6 +106,12 @@ export class InvitationStore implements Disposable {
     return Number(row!.size);
   }
 
+  /** The nodes that have used a token. */
+  bearers(id: string): { readonly node: string; readonly key: string }[] {
+    const rows = this.#open().prepare("SELECT node, key FROM joined WHERE token = ?").all(id);
+    return rows.map(({ node, key }) => ({ node: String(node), key: String(key) }));
+  }
+
   /** Checks a token's secret. The comparison takes constant time, also for unknown tokens. */
   knows(id: string, secret: Uint8Array): boolean {
     const row = this.#row(id);
