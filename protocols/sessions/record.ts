@@ -20,8 +20,11 @@ export type StoredTimer = readonly [
   input: Uint8Array,
   failures: number,
   policy?: TimerPolicy,
-  /** The type's `version` that set it, and how many fields of the input that version strips. */
-  origin?: readonly [version: number, strippedFields: number],
+  /**
+   * The type's `version` that set it, how many fields of the input that version strips, and which it
+   * declares. Release 9 neither writes nor reads the last.
+   */
+  origin?: readonly [version: number, strippedFields: number, sentFields?: string],
   /** How often in a row its host was lost while it ran. It holds only while `due` is the timer's. */
   losses?: readonly [count: number, due: number, state: "running" | "waiting" | "parked"],
 ];

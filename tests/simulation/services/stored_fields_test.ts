@@ -1,7 +1,13 @@
 // Stored work waits for code that has its fields or retires them, and holds up no other work.
 import assert from "node:assert/strict";
 import { z } from "zod";
-import { defineMessage, defineQueue, defineWorkflow, type Node } from "../../../mod.ts";
+import {
+  defineMessage,
+  defineQueue,
+  defineSession,
+  defineWorkflow,
+  type Node,
+} from "../../../mod.ts";
 import { scenario } from "../harness.ts";
 import { Cluster, logged, once } from "../queues/fixture.ts";
 
@@ -118,6 +124,40 @@ for (const [name, kind] of Object.entries(kinds)) {
       assert.equal(cluster.reasons, "");
     });
   }
+}
+
+for (const [verb, next, expected] of outcomes) {
+  scenario(`after a rollback, a timer waits for code that ${verb} its field`, once, async (sim) => {
+    const typeOf = ({ schema, retiredFields }: Code) =>
+      defineSession("refunds", {
+        version: 1,
+        shards: 1,
+        state: z.int(),
+        retiredFields,
+        methods: {
+          plan: { input: z.any(), output: z.void() },
+          refund: { input: schema, output: z.void() },
+        },
+      });
+    let code = newer;
+    const ran: unknown[] = [];
+    const { node } = await Cluster.start(sim, "a", (node) =>
+      node.host(typeOf(code), {
+        create: () => 0,
+        plan: (input, { setTimer }) =>
+          setTimer(input.order, { method: "refund", input, after: "30s", attempts: 1 }),
+        refund: (input) => void ran.push(input),
+      }));
+    for (const input of [partial, whole]) await node.session(typeOf(newer), "k").plan(input);
+    for (const [deployed, runs] of [[older, [whole]], [next, [whole, expected]]] as const) {
+      code = deployed;
+      await sim.stop("a");
+      await sim.restart("a");
+      await sim.run(120_000);
+      assert.deepEqual(ran, runs);
+    }
+    assert.match(JSON.stringify(logged(sim, /timer failed/)), /lacks the field \\"cents/);
+  });
 }
 
 for (const field of ["input", "signal"]) {

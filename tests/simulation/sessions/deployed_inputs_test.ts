@@ -7,9 +7,10 @@ import { once } from "./fixture.ts";
 import { type Program, ProgramCluster } from "./program.ts";
 
 /** One version of an application whose refunds are logged in the state. */
-function shop(version: number, input: z.ZodType<object>) {
+function shop(version: number, input: z.ZodType<object>, retiredFields?: string[]) {
   const definition = defineSession("order", {
     version,
+    retiredFields,
     shards: 4,
     state: z.object({ log: z.array(z.any()) }),
     methods: {
@@ -70,7 +71,7 @@ scenario("a repeating timer keeps its input for the version that set it", once, 
   await sim.run(60_000);
   assert.deepEqual(await session().log(), [newInputs[0]]);
   // A later version may drop the field on purpose.
-  await cluster.deploy("a", shop(3, card).program);
+  await cluster.deploy("a", shop(3, card, ["cents"]).program);
   await sim.run(30_000);
   assert.deepEqual((await session().log())[1], { to: "card" });
 });

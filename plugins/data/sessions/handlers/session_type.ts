@@ -30,6 +30,7 @@ import {
 } from "../../../../core/mod.ts";
 import { decodeState } from "../../../shared/encoding/stored_state.ts";
 import { strippedFields } from "../../../shared/encoding/unknown_fields.ts";
+import { sentFieldsOf } from "../../../shared/fields/sent_fields.ts";
 import { andThen, type Eventual } from "../../../shared/records/eventual.ts";
 import type {
   ConvertedState,
@@ -512,9 +513,12 @@ export class SessionType implements ShardType {
       const schema = this.methods.get(method)!.input;
       const what = `the input of timer "${name}"`;
       checked = andThen(checked, () => validated(schema, decode(input), what));
-      if (version <= 1) continue;
       checked = andThen(checked, (parsed) => {
-        const origin = [version, strippedFields(decode(input), parsed).length] as const;
+        const sent = decode(input);
+        const fields = sentFieldsOf(schema, sent);
+        if (version <= 1 && fields === undefined) return;
+        const counted = [version, strippedFields(sent, parsed).length] as const;
+        const origin = fields === undefined ? counted : [...counted, fields] as const;
         const stamped = [name, due, method, input, failures, policy, origin] as const;
         effects.timers = effects.timers.map((it) => it === timer ? stamped : it);
       });

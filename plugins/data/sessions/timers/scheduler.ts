@@ -29,6 +29,7 @@ import {
 } from "../../../shared/calls/suspects.ts";
 import type { Semaphore } from "../../../shared/collections/semaphore.ts";
 import { strippedFields } from "../../../shared/encoding/unknown_fields.ts";
+import { lostFieldReason } from "../../../shared/fields/sent_fields.ts";
 import { isShortage } from "../../../shared/node/memory_shortage.ts";
 import { type Calls, idempotencyMs } from "../calls/calls.ts";
 import { Effects } from "../handlers/draft.ts";
@@ -333,25 +334,40 @@ export class Scheduler implements TermPart {
     try {
       if (method === undefined) throw new TypeError(`${type.name} has no method "${timer[2]}"`);
       const sent = decode(timer[3]);
+      const [version, stripped, fields] = timer[6] ?? [0, 0];
+      const { retiredFields } = type.definition;
+      const reader = { schema: method.input, method: method.name, retiredFields };
+      const lostField = lostFieldReason(reader, sent, fields);
+      if (lostField !== undefined) {
+        isTooOld = true;
+        throw new TypeError(`the input cannot be read: ${lostField}`);
+      }
       const parsing = Promise.resolve(parseValue(method.input, sent));
       const parsed = await term.beforeDeadline(parsing, defaultTimeoutMs, () => {
         return new CallError("deadline_exceeded", "the schema of the input did not answer");
       });
       if (!term.isOpen) return false;
-      const [version, stripped] = timer[6] ?? [0, 0];
       const isFromNewer = version > type.definition.version;
       if (parsed.issues !== undefined) {
         isTooOld ||= isFromNewer;
         throw new TypeError(`the input does not match its schema: ${formatIssues(parsed.issues)}`);
       }
       const input = parsed.value;
-      if (isFromNewer && strippedFields(decode(timer[3]), input).length !== stripped) {
+      // A timer of release 9 has only the count.
+      if (
+        isFromNewer && fields === undefined &&
+        strippedFields(decode(timer[3]), input).length !== stripped
+      ) {
         isTooOld = true;
         throw new TypeError(`the input has fields that need version ${version} of ${type.name}`);
       }
       const subject = `${type.name}/${method.name}`;
       const where = { type: type.name, key, timer: timer[0] };
-      logDroppedFields(log, { kind: "timer", subject, stored: sent, parsed: input }, where);
+      logDroppedFields(
+        log,
+        { kind: "timer", subject, stored: sent, parsed: input, retiredFields },
+        where,
+      );
       const effects = new Effects([...others, ...afterSuccess(timer, this.#host.wallTime())]);
       const call = this.#contextOf(method);
       const keepsExpiry = isRepeating(timer);
