@@ -219,20 +219,21 @@ scenario("who begins many lists and reads none has a share, and no more", once, 
   await begin();
 });
 
-const endlessWork = {
-  "a cron job": (node, run) => node.cron("often", "* * * * * *", run),
-  "a leader's callback": (node, run) => node.elect("chief", run),
-};
+/** A cron run has the drain timeout before its signal aborts. Both then have 5 s. */
+const endlessWork = [
+  ["a cron job", 10, (node, run) => node.cron("often", "* * * * * *", run)],
+  ["a leader's callback", 5, (node, run) => node.elect("chief", run)],
+] as const;
 
-for (const [what, start] of Object.entries(endlessWork)) {
-  scenario(`${what} that never ends holds up a stop for 5 s`, once, async (sim) => {
+for (const [what, seconds, start] of endlessWork) {
+  scenario(`${what} that never ends holds up a stop for ${seconds} s`, once, async (sim) => {
     const { value: node } = await founder(sim);
     let hasBegun = false;
     let isStopped = false;
     start(node, () => new Promise(() => hasBegun = true));
     await sim.until(() => hasBegun, 5000);
     node.stop().then(() => isStopped = true, () => {});
-    await sim.run(4500);
+    await sim.run(1000 * seconds - 500);
     assert.ok(!isStopped);
     await sim.until(() => isStopped, 3000);
   });

@@ -126,6 +126,7 @@ for (const [name, [{ prototype }, method, fault]] of sampled(Object.entries(plan
     const original = prototype[method];
     using _undo = { [Symbol.dispose]: () => prototype[method] = original };
     prototype[method] = fault;
-    await assert.rejects(simulate({ ...once, seed: 1 }, underDeploys), /broken: /);
+    const options = { seed: 1, maxVirtualMs: once.maxVirtualMs };
+    await assert.rejects(simulate(options, underDeploys), /broken: /);
   });
 }
