@@ -37,6 +37,12 @@ interface ScenarioOptions extends Omit<SimulateOptions, "seed"> {
   readonly failingHolders?: readonly string[];
 }
 
+/** Returns the options of `simulate` for one seed of a scenario. */
+export function withSeed(options: ScenarioOptions, seed: number): SimulateOptions {
+  const { seeds: _seeds, failingHolders: _holders, ...simulation } = options;
+  return { ...simulation, seed };
+}
+
 /** Declares a test that runs a script under several seeds. */
 export function scenario(
   sentence: string,

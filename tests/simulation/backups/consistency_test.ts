@@ -7,7 +7,7 @@ import { CutRows } from "../../../plugins/data/shards/store/cuts/cut_rows.ts";
 import { ShardParticipant } from "../../../plugins/data/shards/transactions/shard_participant.ts";
 import { simulate, type Simulation } from "../../../simulation.ts";
 import { sampled } from "../../harness/seeds.ts";
-import { scenario } from "../harness.ts";
+import { scenario, withSeed } from "../harness.ts";
 import { assertHeals } from "../liveness.ts";
 import { account, Bank, contentsOf, numbered, once, other, patient } from "./fixture.ts";
 
@@ -102,7 +102,7 @@ for (const [fault, [{ prototype }, method, value]] of sampled(Object.entries(pla
     Object.defineProperty(prototype, method, { value });
     await assert.rejects(async () => {
       for (let seed = 1; seed <= 10; seed++) {
-        await simulate({ ...once, seed }, (sim) => backupsUnderLoad(sim, false));
+        await simulate(withSeed(once, seed), (sim) => backupsUnderLoad(sim, false));
       }
     }, /inconsistent/);
   });

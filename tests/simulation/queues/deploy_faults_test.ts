@@ -7,7 +7,7 @@ import { Keys } from "../../../plugins/data/queues/state/keys.ts";
 import { priorities } from "../../../plugins/data/shared/jobs.ts";
 import { simulate } from "../../../simulation.ts";
 import { sampled } from "../../harness/seeds.ts";
-import { scenario } from "../harness.ts";
+import { scenario, withSeed } from "../harness.ts";
 import { Cluster, once, queueOf, sleep } from "./fixture.ts";
 
 const limit = 10;
@@ -126,7 +126,6 @@ for (const [name, [{ prototype }, method, fault]] of sampled(Object.entries(plan
     const original = prototype[method];
     using _undo = { [Symbol.dispose]: () => prototype[method] = original };
     prototype[method] = fault;
-    const options = { seed: 1, maxVirtualMs: once.maxVirtualMs };
-    await assert.rejects(simulate(options, underDeploys), /broken: /);
+    await assert.rejects(simulate(withSeed(once, 1), underDeploys), /broken: /);
   });
 }

@@ -8,7 +8,7 @@ import { Term } from "../../../plugins/data/shards/term/term.ts";
 import { simulate } from "../../../simulation.ts";
 import { DamagedDisk, damages } from "../damaged_disk.ts";
 import { sampled } from "../../harness/seeds.ts";
-import { scenario } from "../harness.ts";
+import { scenario, withSeed } from "../harness.ts";
 import { assertHeals } from "../liveness.ts";
 import { Cluster, hostOrders, once, order, queueOf, sleep } from "./fixture.ts";
 
@@ -171,7 +171,7 @@ for (
     prototype[method] = () => {};
     await assert.rejects(async () => {
       for (let seed = 1; seed <= 10; seed++) {
-        await simulate({ ...options, seed }, (sim) => underFaults(sim, [fault], victims));
+        await simulate(withSeed(options, seed), (sim) => underFaults(sim, [fault], victims));
       }
     }, /broken: /);
   });

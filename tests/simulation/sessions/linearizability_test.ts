@@ -10,7 +10,7 @@ import { replicationLog } from "../../../core/contracts/replication_log.ts";
 import { type CallError, codeOf, defineSession, type Node } from "../../../mod.ts";
 import { Term } from "../../../plugins/data/replication_log/shard/term.ts";
 import { type SimNode, simulate, simulatedNode, type Simulation } from "../../../simulation.ts";
-import { scenario } from "../harness.ts";
+import { scenario, withSeed } from "../harness.ts";
 import { assertHeals, watchHealth } from "../liveness.ts";
 import { once, patient } from "./fixture.ts";
 
@@ -324,7 +324,7 @@ Deno.test("the check catches a primary that answers before its backups have the 
   try {
     await assert.rejects(async () => {
       for (let seed = 1; seed <= 10; seed++) {
-        await simulate({ ...once, seed }, (sim) => randomFaults(sim, "disk"));
+        await simulate(withSeed(once, seed), (sim) => randomFaults(sim, "disk"));
       }
     }, /not linearizable/);
   } finally {

@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { readLeaseMs, ReadLeases } from "@mycnet/protocols/replication";
 import { simulate, type Simulation } from "../../../simulation.ts";
-import { scenario } from "../harness.ts";
+import { scenario, withSeed } from "../harness.ts";
 import { LogWorld } from "./fixture.ts";
 
 const once = { seeds: 1, runs: 1, network: { delay: { kind: "constant", ms: 0.5 } } } as const;
@@ -158,7 +158,7 @@ for (const [fault, [method, planted]] of Object.entries(plantedFaults)) {
     const original = Reflect.get(ReadLeases.prototype, method);
     Reflect.set(ReadLeases.prototype, method, planted);
     try {
-      await assert.rejects(simulate({ ...once, seed: 1 }, takeover), /stale read/);
+      await assert.rejects(simulate(withSeed(once, 1), takeover), /stale read/);
     } finally {
       Reflect.set(ReadLeases.prototype, method, original);
     }

@@ -5,7 +5,7 @@ import type { Node } from "../../../mod.ts";
 import { PreparedStore } from "../../../plugins/data/shards/transactions/prepared_store.ts";
 import { type SimNode, simulate, type Simulation } from "../../../simulation.ts";
 import { sampledPairs } from "../../harness/seeds.ts";
-import { scenario } from "../harness.ts";
+import { scenario, withSeed } from "../harness.ts";
 import { balances, once, start, transfer, transferByRaft, untilPlaced } from "./accounts.ts";
 import { untilFinished, untilWhole } from "./ledger.ts";
 
@@ -74,7 +74,7 @@ for (const [[decider, run], victim] of sampledPairs(deciders, victims)) {
 
 Deno.test("the crash test catches a store that forgets a decision", async () => {
   const table = "mycnet.transactions";
-  const run = simulate({ ...once, seed: 1 }, async (sim) => {
+  const run = simulate(withSeed(once, 1), async (sim) => {
     await crashAtEveryStep(sim, transferByRaft, "the coordinator", async ({ value }) => {
       const { entries } = await value.get(coordination).read(table);
       await value.get(coordination).commit({ then: entries.map(({ key }) => ({ table, key })) });
@@ -89,7 +89,7 @@ Deno.test("the crash test catches a shard that forgets a decision", async () => 
     decide.call(this, rows, undefined, ...rest);
   };
   try {
-    const run = simulate({ ...once, seed: 1 }, async (sim) => {
+    const run = simulate(withSeed(once, 1), async (sim) => {
       await crashAtEveryStep(sim, transfer, "the coordinator");
     });
     await assert.rejects(run, /the sum has changed/);

@@ -5,7 +5,7 @@ import { replicationLog } from "../../../core/contracts/replication_log.ts";
 import { transactions } from "../../../core/contracts/transactions.ts";
 import { defineSession, type Node, type TransactionOptions } from "../../../mod.ts";
 import { type SimNode, simulate, simulatedNode, type Simulation } from "../../../simulation.ts";
-import { scenario } from "../harness.ts";
+import { scenario, withSeed } from "../harness.ts";
 import { assertHeals } from "../liveness.ts";
 import {
   coordinationState,
@@ -133,7 +133,7 @@ async function checkout(sim: Simulation, hasKeys: boolean): Promise<void> {
 scenario("250 customers who retry make 250 orders", once, (sim) => checkout(sim, true));
 
 Deno.test("without keys, the same customers make too many orders", async () => {
-  const run = simulate({ ...once, seed: 1 }, (sim) => checkout(sim, false));
+  const run = simulate(withSeed(once, 1), (sim) => checkout(sim, false));
   await assert.rejects(run, /have made 2[5-9]\d orders/);
 });
 

@@ -4,7 +4,7 @@ import { coordination } from "../../../core/contracts/coordination.ts";
 import { type Takeover, tookOver } from "../../../core/contracts/failover.ts";
 import { transactions } from "../../../core/contracts/transactions.ts";
 import { simulate, simulatedNode, type Simulation } from "../../../simulation.ts";
-import { scenario } from "../harness.ts";
+import { scenario, withSeed } from "../harness.ts";
 import { assertHeals } from "../liveness.ts";
 import {
   Bank,
@@ -82,7 +82,7 @@ scenario("a crash leaves no revertible participant in doubt", once, async (sim) 
 });
 
 Deno.test("the crash test catches a store that forgets a decision", async () => {
-  const run = simulate({ ...once, seed: 1 }, async (sim) => {
+  const run = simulate(withSeed(once, 1), async (sim) => {
     const bank = await Bank.start(sim);
     await crashAtEveryStep(sim, bank, "coordinator", async () => {
       const engine = bank.nodes[1].value.get(coordination);

@@ -7,7 +7,7 @@ import { idempotencyKeyOf } from "../../../plugins/data/workflows/state/values.t
 import { simulate } from "../../../simulation.ts";
 import { sampled } from "../../harness/seeds.ts";
 import { DamagedDisk, damages } from "../damaged_disk.ts";
-import { scenario } from "../harness.ts";
+import { scenario, withSeed } from "../harness.ts";
 import { assertHeals } from "../liveness.ts";
 import { Cluster, once } from "./fixture.ts";
 import { endings, Shop } from "./shop.ts";
@@ -226,6 +226,6 @@ for (const [name, [target, method, replacement]] of sampled(Object.entries(plant
       await sim.run(20_000);
       await world.shop.check(world.cluster.node, 0);
     };
-    await assert.rejects(simulate({ ...options, seed: 1 }, script), /broken: /);
+    await assert.rejects(simulate(withSeed(options, 1), script), /broken: /);
   });
 }
