@@ -20,11 +20,9 @@ const seats = defineService("seats", {
 function app(node: Node): void {
   const options = {
     bytes: "4Ki",
-    // Updates wait until a second node has a copy. Leave this out to run a single node.
+    // Even the first updates wait until a second node has a copy. Leave this out to run a single node.
     requireBackup: true,
-    // Without this, a stop of all nodes loses the region, as each edit under `--watch` would.
-    // A crash of both holders still does. For a mere cache, add `ifLost: "empty"` to start again.
-    saveOnStop: true,
+    // A crash of both holders loses the region. For a mere cache, add `ifLost: "empty"`.
   };
   node.hostRegion("seats", options, (region) => {
     const sold = new Uint32Array(region.bytes.buffer, 0, 1);

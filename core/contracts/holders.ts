@@ -72,6 +72,11 @@ export interface Holder {
    */
   isBusy?(): boolean;
   /**
+   * Returns true if running work would wait or fail without this node, although it has handed over
+   * what it can. A stopping node then stays while work runs on nodes that stop with it.
+   */
+  isNeeded?(): boolean;
+  /**
    * Lists what an absence of this node would harm if it began now. It is called often.
    *
    * A rolling restart and the readiness probe wait until the list for a `short` absence is empty,

@@ -295,8 +295,16 @@ export interface RegionOptions {
   readonly wait?: number | string | undefined;
   /** The preferred backup node for a new region. Default: one on another machine and rack. */
   readonly backup?: string | undefined;
-  /** Blocks commits while no backup is available. Default: commits proceed unreplicated. */
+  /**
+   * True: commits wait while there is no backup. False: they then proceed unreplicated. Default:
+   * they wait once the region has had a backup.
+   */
   readonly requireBackup?: boolean | undefined;
+  /**
+   * Lets the region outlive a graceful stop of all nodes. A stopping node then writes the copy that
+   * it cannot hand over to its state folder. Default true; `node.memory` keeps an earlier setting.
+   */
+  readonly saveOnStop?: boolean | undefined;
   /** If both copies are lost: `"fail"` with `memory_lost` (the default), or start `"empty"`. */
   readonly ifLost?: "fail" | "empty" | undefined;
   /** Cancels opening the region. */
@@ -313,17 +321,12 @@ export interface HostRegionOptions extends Omit<RegionOptions, "bytes" | "wait" 
    */
   readonly version?: string | undefined;
   /**
-   * The bytes of the module's `.wasm` file. The heap keeps their fingerprint, and code with other
-   * bytes is refused, even if its `version` is the same.
+   * The bytes of the module's `.wasm` file, which `version` requires. The heap keeps their
+   * fingerprint, and code with other bytes is refused, even if its `version` is the same.
    */
   readonly module?: Uint8Array | undefined;
   /** The fingerprints of other builds whose heaps this `module` may run. Health shows them. */
   readonly compatibleWith?: readonly string[] | undefined;
-  /**
-   * Lets the region outlive a graceful stop of all nodes. A stopping node then writes the copy that
-   * it cannot hand over to its state folder. Default false.
-   */
-  readonly saveOnStop?: boolean | undefined;
 }
 
 /** A `WebAssembly.Memory`. */

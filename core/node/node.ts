@@ -941,7 +941,7 @@ export class Node extends NodeMessages implements AsyncDisposable {
    * ```ts
    * import type { Node, RegionCallback } from "@mycnet/runtime";
    * const app = (node: Node, serveScores: RegionCallback) =>
-   *   node.hostRegion("scores", { bytes: "256Mi", saveOnStop: true }, serveScores);
+   *   node.hostRegion("scores", { bytes: "256Mi" }, serveScores);
    * ```
    * @param run the primary's work. It must stop when its signal aborts.
    * @throws `invalid_argument`, `duplicate_handler`, `permission_denied`, `plugin_missing`.

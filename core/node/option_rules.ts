@@ -246,6 +246,7 @@ export const region: OptionRules<RegionOptions> = nullable<RegionOptions>({
   wait: delegated,
   backup: string,
   requireBackup: boolean,
+  saveOnStop: boolean,
   ifLost: oneOf(["fail", "empty"]),
   signal,
 });

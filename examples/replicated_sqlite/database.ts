@@ -49,7 +49,7 @@ const phases = { open: 0, sealed: 1, importing: 2, retired: 3 };
 export function hostDatabase(node: Node, build: Build): void {
   const { name, version, load, wasm } = build;
   const module = Deno.readFileSync(new URL(wasm));
-  const options = { bytes, version, module, requireBackup: true, saveOnStop: true };
+  const options = { bytes, version, module, requireBackup: true };
   node.hostRegion(name, options, async (region) => {
     const engine = new Engine(await load(), region, databaseBytes);
     return serveDatabase(node, build, region, engine);

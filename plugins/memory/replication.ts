@@ -49,6 +49,7 @@ import {
 import * as rules from "../../core/node/option_rules.ts";
 import { seemsToRun } from "./replication/departed_holders.ts";
 import { auditLogs } from "../shared/node/audit.ts";
+import { dataHosting } from "../shared/network/data_hosting.ts";
 import type { ReplicationDependencies } from "./replication/dependencies.ts";
 import { RegionHosts } from "./replication/hosting.ts";
 import { LostMemories } from "./replication/lost_memories.ts";
@@ -100,6 +101,8 @@ const plugin: Plugin<Replication> = definePlugin({
   async setup(scope): Promise<Replication> {
     const { host, own, contribute, needs } = scope;
     const { identity, policy, peers, messenger, exchange } = needs;
+    // Also without a replica: a backup that has restarted needs its links to get one again.
+    contribute(dataHosting, () => true);
     const ask = controlClient(messenger);
     const verifier = new RestoreVerifier({ ...scope.needs, ask });
     const records = new Records(host, scope.needs.coordination, verifier);
@@ -140,11 +143,11 @@ const plugin: Plugin<Replication> = definePlugin({
     own(host.on(policyChanged, police));
     contribute(adminRoutes, memoryRoutes(replicas, lost, files));
     const problems = () => [lost, hosts, suspension].flatMap((it) => it.problems());
-    contribute(healthSources, () => memoryHealth(replicas, records, problems(), hosts));
+    contribute(healthSources, () => memoryHealth(replicas, records, problems(), hosts, regions));
     contribute(holders, {
       holdings: (absence) => absence === "short" ? [] : suspension.holdings(),
     });
-    const evacuation = own(new Evacuation(dependencies, replicas, regions, scope.needs.control));
+    const evacuation = own(new Evacuation(dependencies, replicas, regions, needs.control));
     for (const holder of evacuation.holders) contribute(holders, holder);
     contribute(reloadGuards, {
       holds: () =>

@@ -45,7 +45,7 @@ for (const tracking of ["auto", "comparison"]) {
     assert.deepEqual([first.pages, first.backup], [2, b.id]);
     await cluster.remove(a);
     assert.equal(region.signal.reason.code, "closed");
-    await using heir = await b.memory("orders", { bytes });
+    await using heir = await b.memory("orders", { bytes, requireBackup: false });
     assert.deepEqual([...heir.bytes.subarray(4094, 4099)], [0, 1, 2, 3, 0]);
     assert.ok(heir.epoch > region.epoch);
     assert.ok((await heir.commit()).checkpoint > first.checkpoint);

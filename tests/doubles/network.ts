@@ -151,7 +151,7 @@ export interface FakeNodeOptions {
   /** Returns gossip's suspicion level for other nodes. Default: unknown. */
   readonly phi?: () => number | undefined;
   readonly isDraining?: () => boolean;
-  readonly hostsShards?: boolean;
+  readonly hostsData?: boolean;
 }
 
 /** One node of the network. */
@@ -203,7 +203,7 @@ export class FakeNode {
       surpass: (generation) => options.surpass?.(generation, this.self),
       phi: () => options.phi?.(),
       isDraining: () => options.isDraining?.() === true,
-      hostsShards: () => options.hostsShards === true,
+      hostsData: () => options.hostsData === true,
       doubt: (id) => void events.push(`doubt ${id}`),
     });
     this.#accepting = transport.accept((connection) => this.peers.accept(connection));

@@ -2,7 +2,7 @@
  * Applies `node.maxConnections`.
  *
  * Waiting clients would take the links of a restarted voter, and the quorum would never return. So
- * a link between two core nodes, which are full nodes and hosts of shards, is reserved: it is
+ * a link between two core nodes, which are full nodes and hosts of data, is reserved: it is
  * always admitted, and an ordinary link drains in its place. Reserved links are bounded by
  * `maxPeers` and `linksPerPeer`.
  *
@@ -13,7 +13,7 @@ import { type Hello, offersExtension } from "@mycnet/protocols/negotiation";
 import type { Link } from "./links/link.ts";
 import { privateSlot } from "./links/receiver.ts";
 
-/** The hello extension of a worker that hosts shards. */
+/** The hello extension of a worker that hosts shards, or may hold regions. */
 const hostExtension = "host";
 /** The share of the limit from which health warns. The pool stops adding links below it. */
 const warningShare = 0.9;
@@ -21,7 +21,7 @@ const warningShare = 0.9;
 interface LinkCapacitySetup {
   readonly self: NodeDescription;
   readonly maxConnections: number;
-  hostsShards?(): boolean;
+  hostsData?(): boolean;
 }
 
 /** Counts the links that came up and are not closed yet, and decides which have room. */
@@ -115,12 +115,12 @@ export class LinkCapacity {
   }
 
   get #isCore(): boolean {
-    return isCore(this.#setup.self.type, this.#setup.hostsShards?.() === true);
+    return isCore(this.#setup.self.type, this.#setup.hostsData?.() === true);
   }
 }
 
-function isCore(type: NodeType, hostsShards: boolean): boolean {
-  return type === "sclerotia" || type === "rhizomorph" && hostsShards;
+function isCore(type: NodeType, hostsData: boolean): boolean {
+  return type === "sclerotia" || type === "rhizomorph" && hostsData;
 }
 
 function isUp({ state }: Link): boolean {

@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { FakeNet, FakeNode, type FakeNodeOptions } from "../../../tests/doubles/network.ts";
 
 const fullNode: FakeNodeOptions = { type: "sclerotia" };
-const shardHost: FakeNodeOptions = { type: "rhizomorph", hostsShards: true };
+const shardHost: FakeNodeOptions = { type: "rhizomorph", hostsData: true };
 
 /** Links `count` new nodes to `a`. */
 async function crowd(net: FakeNet, count: number, options: FakeNodeOptions): Promise<FakeNode[]> {
@@ -40,7 +40,7 @@ Deno.test("full nodes link beyond the limit, and a client cannot claim to host s
   const a = new FakeNode(net, "a", { maxConnections: 2 });
   const others = await crowd(net, 3, fullNode);
   assert.equal(a.peers.links().length, 3);
-  const client = new FakeNode(net, "client", { type: "hyphae", hostsShards: true });
+  const client = new FakeNode(net, "client", { type: "hyphae", hostsData: true });
   await assert.rejects(net.settled(client.peers.connect("memory://a")), /maxConnections/);
   await stop(net, a, client, ...others);
 });

@@ -306,7 +306,7 @@ export interface NodePeersSetup {
   /** True if membership knows that a node, which may be this one, can only dial out. */
   dialsOut?(id: string): boolean;
   /** True while this node hosts shards. */
-  hostsShards?(): boolean;
+  hostsData?(): boolean;
   /** True if the node runs a coordination plugin. */
   hasCoordination?(): boolean;
   /** True while the node drains, as it does before it stops. */

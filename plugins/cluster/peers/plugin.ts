@@ -42,7 +42,7 @@ import {
 } from "../../../core/mod.ts";
 import { insecureTransports, insecurity } from "../../shared/network/insecure_transports.ts";
 import type { DialOutStates } from "../../shared/network/reachability.ts";
-import { shardHosting } from "../../shared/network/shard_hosting.ts";
+import { dataHosting } from "../../shared/network/data_hosting.ts";
 import { ownNames } from "../../shared/node/removed_nodes.ts";
 import { isTemporary } from "../../shared/node/temporary_clients.ts";
 import { availableCompressions } from "./links/compression.ts";
@@ -78,7 +78,7 @@ const plugin: Plugin<Peers> = definePlugin({
     lastNames: live(lastNames),
     faults: live(networkFault),
     insecure: live(insecureTransports),
-    hosting: live(shardHosting),
+    hosting: live(dataHosting),
   },
   config: peersConfig.meta({
     "x-remote": [
@@ -148,7 +148,7 @@ const plugin: Plugin<Peers> = definePlugin({
       stateOf: (id) => memberState(states, id),
       dialsOut: (id) => [...states].some((it: DialOutStates) => it.dialsOut?.(id)),
       isDraining: () => scope.needs.control?.draining === true,
-      hostsShards: () => [...scope.needs.hosting].some((hosts) => hosts()),
+      hostsData: () => [...scope.needs.hosting].some((hosts) => hosts()),
       hasCoordination: () => scope.needs.groups.size > 0,
       phi: (id) => [...states][0]?.phi(id),
       doubt: (id) => {

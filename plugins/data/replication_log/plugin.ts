@@ -14,7 +14,7 @@ import {
   type ReplicationLog,
   replicationLog,
 } from "../../../core/mod.ts";
-import { shardHosting } from "../../shared/network/shard_hosting.ts";
+import { dataHosting } from "../../shared/network/data_hosting.ts";
 import { deferOnClient } from "../../shared/node/deferred_part.ts";
 import { lazyModule } from "../../shared/node/lazy_module.ts";
 import type { SurveyedLog } from "../../shared/shards/copy_survey.ts";
@@ -52,7 +52,7 @@ const plugin: Plugin<ReplicationLog> = definePlugin({
       serverModule,
       (it) => it.startServer(scope, config, followed),
     );
-    contribute(shardHosting, () => (logs.current?.serving.size ?? 0) > 0);
+    contribute(dataHosting, () => (logs.current?.serving.size ?? 0) > 0);
     contribute(metricFamilies, followed.metric);
     contribute(healthSources, () => {
       const reason = followed.problems.slice(0, maxReasons).join("; ");

@@ -7,6 +7,8 @@ import type { ReplicationDependencies } from "./dependencies.ts";
 const askedAtOnce = 8;
 /** How long after its latest request a node counts as a standby, in ms. */
 const standbyMs = 2000;
+/** How long after a lasting backup's departure no ephemeral node replaces it, in ms. */
+const lastingPriorityMs = 30_000;
 
 /** A primary's ranking of the other nodes, and its requests to them. */
 export class BackupSearch {
@@ -19,6 +21,8 @@ export class BackupSearch {
   readonly #signal: AbortSignal;
   /** When each standby last asked for the memory. */
   readonly #standbys = new Map<string, number>();
+  /** When a backup that is not fleeting last asked for a replacement. */
+  #lastingDepartureMs = -Infinity;
 
   constructor(dependencies: ReplicationDependencies, spec: () => MemorySpec, signal: AbortSignal) {
     this.#dependencies = dependencies;
@@ -36,6 +40,36 @@ export class BackupSearch {
 
   isStandby(node: string): boolean {
     return this.#dependencies.host.now() - (this.#standbys.get(node) ?? -Infinity) < standbyMs;
+  }
+
+  get hasStandby(): boolean {
+    return this.#standbys.keys().some((it) => this.isStandby(it));
+  }
+
+  /** True if the memory is to be saved at a stop, but this node's disk does not outlive that. */
+  get needsLastingBackup(): boolean {
+    return this.#dependencies.self.ephemeral === true && this.#spec().saveOnStop === true;
+  }
+
+  /** True if a stop of all nodes would lose the memory with this node as its backup. */
+  isFleeting(node: string | undefined): boolean {
+    if (node === undefined || !this.needsLastingBackup) return false;
+    const { peers } = this.#dependencies;
+    return (peers.link(node)?.peer ?? peers.get(node))?.ephemeral === true;
+  }
+
+  /**
+   * Notes that the backup asks for a replacement. If all nodes are stopping, an ephemeral one that
+   * has yet to get its signal would take the only lasting copy with it.
+   */
+  noteDeparture(node: string): void {
+    if (!this.isFleeting(node)) this.#lastingDepartureMs = this.#dependencies.host.now();
+  }
+
+  /** Returns why a node must not become the backup now, since a lasting one has just departed. */
+  tooFleeting(node: string): string | undefined {
+    const isRecent = this.#dependencies.host.now() - this.#lastingDepartureMs < lastingPriorityMs;
+    return isRecent && this.isFleeting(node) ? "it is ephemeral, as the primary is" : undefined;
   }
 
   /** Returns why a node's datacenter rules it out as the backup. */
@@ -67,8 +101,13 @@ export class BackupSearch {
     return peers.get(node)?.rack === self.rack;
   }
 
-  /** True if a node is known to be outside the machine or rack that `other` shares with this one. */
+  /**
+   * True if a node is less likely than `other` to be lost with this one: it is not fleeting, or is
+   * known to be outside the machine or rack that `other` shares with this one.
+   */
   isFurther(node: string | undefined, other: string | undefined): boolean {
+    const isFleeting = this.isFleeting(node);
+    if (node !== undefined && isFleeting !== this.isFleeting(other)) return !isFleeting;
     if (this.sharesMachine(other)) return this.isOnOtherMachine(node);
     if (node === undefined || this.sharesMachine(node) || this.sharesRack(node)) return false;
     return this.sharesRack(other) && this.#dependencies.peers.get(node)?.rack !== undefined;
@@ -89,6 +128,7 @@ export class BackupSearch {
     const flaws = (peer: PeerInfo) => [
       peer.id === this.suspect || peer.state === "suspect",
       peer.id !== this.favourite,
+      this.isFleeting(peer.id),
       hasOtherMachine && this.sharesMachine(peer.id),
       this.sharesRack(peer.id),
       !this.isStandby(peer.id), // A standby would replace any other backup, with a second copy.

@@ -5,6 +5,9 @@
  * that stays. A backup asks its primary to replace it, and acknowledges checkpoints until then. Both
  * are repeated for as long as the replica is here, which also covers a failover in between.
  *
+ * An ephemeral primary keeps its lasting backup as the successor, so that a lasting copy exists at
+ * every moment. A standby then fetches the region from there.
+ *
  * An open region is taken from its program in two cases only: the program watches the signal and a
  * standby waits, or the node has drained for a leave, which nothing can refuse any more.
  */
@@ -15,6 +18,7 @@ import {
   type Holder,
   type Holding,
   type NodeControl,
+  stopExtended,
   textOf,
 } from "../../../core/mod.ts";
 import { linkedActor } from "../../shared/node/actors.ts";
@@ -25,6 +29,7 @@ import type { LocalReplica } from "./local_replica.ts";
 import type { Regions } from "./regions.ts";
 import { rolesChanged } from "./records.ts";
 import type { ReplicaManager } from "./replica_manager.ts";
+import { SpareNodes } from "./spare_nodes.ts";
 
 /** The pauses between attempts to move a replica. */
 const retries = { initial: 25, cap: 1000, least: 0.5 };
@@ -36,6 +41,8 @@ const checkMs = 20;
 const graceMs = 5000;
 /** How long a drain waits for the program to close a region, in ms. It may await the drain first. */
 const closingMs = 500;
+/** The longest time for which a stopping backup waits for the copy that replaces it, in ms. */
+const copyMs = 600_000;
 
 /** The move of one replica. */
 interface Move {
@@ -55,12 +62,13 @@ interface Move {
 }
 
 /** Lists the replicas that depend on this node, and moves them away. */
-export class Evacuation implements Disposable {
+export class Evacuation implements AsyncDisposable {
   readonly #dependencies: ReplicationDependencies;
   readonly #replicas: ReplicaManager;
   readonly #regions: Regions;
   readonly #control: Pick<NodeControl, "leaving">;
   readonly #moves = new Map<LocalReplica, Move>();
+  readonly #spares: SpareNodes;
   readonly #workEnded = new AbortController();
   readonly #listener: Disposable;
   /** The operation in progress. A stop or a drain replaces a leave, and never ends. */
@@ -72,6 +80,7 @@ export class Evacuation implements Disposable {
   readonly holders: readonly Holder[] = [{
     holdings: (absence) => absence === "short" ? this.#unprotected() : this.#remaining(),
     handOver: (handover) => this.#begin(handover),
+    isNeeded: () => this.#replicas.all().some((it) => it.spec.kind === "region" && !it.isAlone),
   }, {
     stage: "output",
     holdings: () => [],
@@ -88,17 +97,35 @@ export class Evacuation implements Disposable {
     this.#dependencies = dependencies;
     this.#replicas = replicas;
     this.#regions = regions;
+    this.#spares = new SpareNodes(dependencies, replicas);
     this.#listener = dependencies.host.on(rolesChanged, (name) => {
       const local = replicas.replicaOf(name);
       if (local === undefined) return;
       this.#advance(local);
       this.#noteFetch(local);
+      this.#spares.refresh(local);
     });
   }
 
-  [Symbol.dispose](): void {
+  async [Symbol.asyncDispose](): Promise<void> {
+    if (this.#workEnded.signal.aborted && !this.#control.leaving) await this.#awaitCopies();
     this.#listener[Symbol.dispose]();
     this.#handover = undefined;
+  }
+
+  /** A region's commits would wait for the rest of a copy, so its backup stays until that is done. */
+  async #awaitCopies(): Promise<void> {
+    const { host } = this.#dependencies;
+    const isBeingReplaced = ([local, { copy }]: [LocalReplica, Move]) =>
+      local.spec.kind === "region" && local.leadership === undefined && !local.isAlone &&
+      copy !== undefined && !copy.isFailing;
+    if (!this.#moves.entries().some(isBeingReplaced)) return;
+    host.log.info("The stop waits until the regions that this node backs up have new backups.");
+    host.emit(stopExtended, 2 * copyMs); // A save may follow.
+    const untilMs = host.now() + copyMs;
+    while (host.now() < untilMs && this.#moves.entries().some(isBeingReplaced)) {
+      await host.sleep(checkMs);
+    }
   }
 
   /** True during a leave that can still be refused or cancelled. */
@@ -120,7 +147,8 @@ export class Evacuation implements Disposable {
 
   /** The memories whose second copy is missing, is being replaced, or could not be replaced. */
   #unprotected(): Holding[] {
-    return this.#replicas.all().flatMap(({ spec, isAlone, leadership, replica }): Holding | [] => {
+    return this.#replicas.all().flatMap((local): Holding | [] => {
+      const { spec, isAlone, leadership, replica } = local;
       const name = `${spec.kind} "${spec.name}"`;
       const copy = leadership?.copy;
       if (isAlone) {
@@ -130,13 +158,16 @@ export class Evacuation implements Disposable {
         return isRefused ? { name, waitingFor, redundancy: "lost" } : { name, waitingFor };
       }
       if (copy) return { name, waitingFor: `to copy "${spec.name}" to "${copy.node}"` };
-      return this.#withoutThirdNode(spec.name, name) ?? [];
+      return this.#withoutThirdNode(local, name) ?? [];
     });
   }
 
   /** Returns a holding if no running node could take this node's copy of a memory. */
-  #withoutThirdNode(memory: string, name: string): Holding | undefined {
-    if (this.#replicas.neighbours(memory).length >= 2) return undefined;
+  #withoutThirdNode(local: LocalReplica, name: string): Holding | undefined {
+    const memory = local.spec.name;
+    if (this.#replicas.neighbours(memory).length >= 2) {
+      return this.#spares.allRefuse(local) ? { name, redundancy: "none" } : undefined;
+    }
     const { peers, policy } = this.#dependencies;
     const able = peers.list().filter((it) =>
       it.type !== "hyphae" && it.state !== "left" &&
@@ -299,7 +330,10 @@ export class Evacuation implements Disposable {
   /** Makes a node that stays the backup, a standby if possible. @returns why there is none. */
   async #findSuccessor(leadership: Leadership): Promise<string | undefined> {
     const { search, backup } = leadership;
-    const rank = (node: string) => 2 * Number(!search.isStandby(node)) + Number(node !== backup);
+    const isLastingBackup = (node: string) =>
+      node === backup && search.needsLastingBackup && !search.isFleeting(node);
+    const rank = (node: string) =>
+      isLastingBackup(node) ? -1 : 2 * Number(!search.isStandby(node)) + Number(node !== backup);
     const nodes = search.candidates().sort((a, b) => rank(a) - rank(b));
     const problem = await search.offer(nodes, async (node) => {
       if (this.#handover !== undefined) await leadership.moveBackup(node);
@@ -319,7 +353,8 @@ export class Evacuation implements Disposable {
       return move.wasFetched === true && (this.#isLeavePending || this.#control.leaving);
     }
     const region = this.#regions.claimOf(local.spec.name)?.region;
-    return !region?.isWatched || !search.isStandby(backup!);
+    const isAwaited = search.needsLastingBackup ? search.hasStandby : search.isStandby(backup!);
+    return !region?.isWatched || !isAwaited;
   }
 }
 

@@ -90,15 +90,18 @@ export function checkVersion(wanted: MemorySpec, found: MemorySpec): void {
 }
 
 /**
- * Returns the fingerprints of the heaps that a program can run, its own first. Empty if it names no
- * module. @throws `invalid_argument`.
+ * Returns the fingerprints of the heaps that a program can run, its own first. Empty if the region
+ * holds no heap. @throws `invalid_argument`.
  */
 export function fingerprintsOf(options: BuildOptions): string[] {
   const { version, module, compatibleWith = [] } = options;
-  if (module === undefined && compatibleWith.length === 0) return [];
+  if (version === undefined && module === undefined && compatibleWith.length === 0) return [];
   if (!(module instanceof Uint8Array) || module.length === 0 || version === undefined) {
     const message = "module: expected the bytes of the module's .wasm file, and a version";
-    throw new MycnetError("invalid_argument", message);
+    throw new MycnetError("invalid_argument", message, {
+      remedy: "Pass both, such as module: Deno.readFileSync(path). Another build would corrupt " +
+        "the heap, and only the bytes tell it apart.",
+    });
   }
   if (!fingerprintsSchema.safeParse(compatibleWith).success) {
     const message = `compatibleWith: expected up to ${maxCompatible} fingerprints of 16 hex digits`;

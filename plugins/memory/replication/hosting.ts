@@ -107,7 +107,7 @@ export class RegionHosts implements AsyncDisposable {
       );
     }
     validateStrictly("node.hostRegion", given, rules);
-    const { saveOnStop = false } = given;
+    const { saveOnStop = this.#regions.canSave } = given;
     const options = { ...given, saveOnStop, bytes: bytesOf(given.bytes), wait: Infinity };
     const regions = this.#regions;
     const { spec } = regions.check(name, options);

@@ -297,8 +297,9 @@ export class Leadership implements Primary {
     await this.#recruit(node, () => this.backup !== node);
   }
 
-  /** False if a standby, as the backup, would bring both replicas onto this machine or rack. */
+  /** False if a standby, as the backup, would be more likely to be lost with this node. */
   suitsAsBackup(standby: string): boolean {
+    if (this.search.isFleeting(standby) && this.backup === undefined) return false;
     return !this.search.isFurther(this.backup, standby);
   }
 
@@ -315,6 +316,7 @@ export class Leadership implements Primary {
     feed.noticeAtMs = host.now();
     if (!feed.mayBeNamed) feed.channel[Symbol.dispose](); // No use in completing this copy.
     if (feed !== this.#backup) return {};
+    this.search.noteDeparture(node);
     this.#replacing ??= this.#replace(feed).finally(() => this.#replacing = undefined);
     await raceTimeout(host, answerMs, this.#replacing, () => {});
     const { copy } = this;
@@ -574,20 +576,20 @@ export class Leadership implements Primary {
     }
   }
 
-  /** Moves a backup off this machine or rack, once a node on another one takes it. */
+  /** Moves a backup that is fleeting, or on this machine or rack, once a better node takes it. */
   async #separateBackup(): Promise<never> {
     const { search } = this;
     const isTooClose = () =>
-      (search.sharesMachine(this.backup) || search.sharesRack(this.backup)) &&
+      (search.sharesMachine(this.backup) || search.sharesRack(this.backup) ||
+        search.isFleeting(this.backup)) &&
       this.backup !== this.#chosenBackup && !this.#isLeaving;
     for (let failures = 0;;) {
       await this.#state.until(isTooClose, this.signal);
       await backOff(this.#dependencies.host, separations, failures, this.signal);
       // A node's machine is known only once the offer has made a link.
       const mayBeFurther = (node: string) =>
-        search.sharesMachine(this.backup)
-          ? !search.sharesMachine(node)
-          : search.isFurther(node, this.backup);
+        search.isFurther(node, this.backup) ||
+        search.sharesMachine(this.backup) && !search.sharesMachine(node);
       const nodes = search.candidates().filter(mayBeFurther);
       await search.offer(nodes, async (node) => {
         if (search.isFurther(node, this.backup)) return await this.#recruit(node, isTooClose);
@@ -614,7 +616,8 @@ export class Leadership implements Primary {
     this.#isRecruiting = true;
     try {
       const holder = await this.#holder(node);
-      const reason = this.search.misplaced(holder);
+      const reason = this.search.misplaced(holder) ??
+        (node === this.#chosenBackup ? undefined : this.search.tooFleeting(node));
       if (reason !== undefined) throw new MycnetError("invalid_argument", reason);
       const request = { do: "prepare", name: this.#name, id, epoch: this.epoch } as const;
       const rehearses = await ask(node, request, this.signal) === true;

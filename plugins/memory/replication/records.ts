@@ -55,6 +55,7 @@ export const recordSchema = specSchema.extend({
   epoch: z.int(),
   primary: replica,
   backup: replica.optional(),
+  hasHadBackup: z.boolean().optional(),
 });
 
 /**
@@ -71,7 +72,11 @@ export interface RecordedSpec extends MemorySpec {
 }
 
 /** A memory's specification and roles, as committed to the store. */
-export type MemoryRecord = RecordedSpec & MemoryRoles & { readonly version: number };
+export type MemoryRecord = RecordedSpec & MemoryRoles & {
+  readonly version: number;
+  /** True once a backup has left the record. Programs count on a second copy from then on. */
+  readonly hasHadBackup?: boolean | undefined;
+};
 
 /** Returns the name that a record gives to a node's replica. */
 export function replicaName(
@@ -248,6 +253,7 @@ export class Records {
         if (next !== record) {
           if (version < recovery) await this.#verifier.confirm(record, next, recovery, signal);
           next = { ...next, version: Math.max(version, recovery) + 1 };
+          if (record.backup && !next.backup) next = { ...next, hasHadBackup: true };
         }
         if (await this.#write(found, next, signal)) return next;
       } catch (error) {

@@ -161,8 +161,8 @@ export class OpenRegion implements PrimaryRegion {
     this.#closed.signal.throwIfAborted();
     if (!holdsHeap(primary)) {
       throw refusal(
-        "give hostRegion a version that names the module's build, and delete the region that " +
-          `was created without one: \`mycnet memory remove ${this.name}\``,
+        "give hostRegion the options version and module, and delete the region that " +
+          `was created without them: \`mycnet memory remove ${this.name}\``,
       );
     }
     if (!(memory instanceof WebAssembly.Memory)) throw refusal("expected a WebAssembly.Memory");

@@ -52,6 +52,7 @@ export interface RegionsConfig {
 export interface Claim {
   /** True if it waits without a limit. A standby rests while its node departs. */
   readonly isStandby: boolean;
+  readonly options: Pick<RegionOptions, "requireBackup" | "ifLost">;
   /** The region, once it is open. */
   region?: OpenRegion;
 }
@@ -62,8 +63,6 @@ interface OpenOptions extends RegionOptions {
   /** See `fingerprintsOf`. */
   readonly fingerprints?: readonly string[];
   readonly undidHeap?: () => void;
-  /** By default, the region keeps its setting. */
-  readonly saveOnStop?: boolean | undefined;
 }
 
 /** A region of which this node is the primary. */
@@ -97,6 +96,7 @@ export class Regions {
     this.#stopping = stopping;
     this.#snapshots = new Snapshots(dependencies.host, () => this.#freeMemory());
     replicas.keep(kind, {
+      savesByDefault: this.canSave,
       prepare: (spec) => this.blank(spec),
       checkRoom: (spec) => this.#checkRoom(spec),
       isRequested: (name) => !this.#isSealed && this.#claims.get(name)?.isStandby === false,
@@ -107,6 +107,11 @@ export class Regions {
       answer: (from, question, local) => this.#answer(from, question, local),
     });
     replicas.resume(kind, (name, bytes) => this.#image(name, bytes));
+  }
+
+  /** True if this node has a store, to which a stop can write a region. */
+  get canSave(): boolean {
+    return this.#replicas.suspension.canSave;
   }
 
   /** Validates a request for a region. @throws `invalid_argument`, `permission_denied`. */
@@ -133,8 +138,7 @@ export class Regions {
   /** See `Node.memory`. */
   async open(name: string, options: OpenOptions): Promise<OpenRegion> {
     const { spec, everyMs } = this.check(name, options);
-    const requireBackup = () => options.requireBackup || !!this.#dependencies.needsRemoteBackup?.();
-    const claim: Claim = { isStandby: options.wait === Infinity };
+    const claim: Claim = { isStandby: options.wait === Infinity, options };
     const previous = this.#claims.get(name);
     // A program need not dispose of a region whose signal has aborted before it opens it again.
     if (previous?.region?.isClosing) {
@@ -154,6 +158,7 @@ export class Regions {
       const held = await this.#acquire(spec, options);
       const { host } = this.#dependencies;
       const { tracking } = this.#config;
+      const requireBackup = () => this.#requiresBackup(claim, held.primary);
       const setup = { ...held, host, name, tracking, everyMs, requireBackup, closed };
       const { fingerprints: [fingerprint] = [], undidHeap = () => {} } = options;
       claim.region = await OpenRegion.of({ ...setup, fingerprint, undidHeap });
@@ -162,6 +167,30 @@ export class Regions {
       closed();
       throw error;
     }
+  }
+
+  /** True if the commits of an open region wait while it has no backup. */
+  awaitsBackup(name: string): boolean {
+    const claim = this.#claims.get(name);
+    const primary = this.#replicas.replicaOf(name)?.leadership;
+    return claim !== undefined && primary !== undefined && this.#requiresBackup(claim, primary);
+  }
+
+  /** By default only a region that has never had a backup does without, as on a single node. */
+  #requiresBackup({ options }: Claim, { record }: Leadership): boolean {
+    if (this.#dependencies.needsRemoteBackup?.()) return true;
+    return options.requireBackup ?? (record.backup !== undefined || record.hasHadBackup === true);
+  }
+
+  /** Names the open regions that a stop of all nodes would lose, although they are to be saved. */
+  warnings(): string[] {
+    return this.#replicas.led().filter(([name, { search, backup }]) => {
+      const claim = this.#claims.get(name);
+      return claim !== undefined && claim.options.ifLost !== "empty" && search.isFleeting(backup);
+    }).slice(0, 3).map(([name]) =>
+      `a stop of all nodes would lose region "${name}", because both holders are ephemeral; ` +
+      "run the replication plugin on a node that is not, or set saveOnStop: false"
+    );
   }
 
   /** True while the program has a region open, or waits for one. */
@@ -212,7 +241,7 @@ export class Regions {
       const local = this.#replicas.replicaOf(spec.name);
       const held = local && this.#held(local);
       if (held !== undefined) checkBuild(spec, options, held);
-      if (held !== undefined && suits(held.primary.record, spec)) return held;
+      if (held !== undefined && this.#suits(held.primary.record, spec)) return held;
       const news = new AbortController();
       using round = new DisposableStack();
       round.use(host.on(rolesChanged, (name) => name === spec.name && news.abort()));
@@ -251,10 +280,15 @@ export class Regions {
     return { primary, image: replica as RegionImage };
   }
 
-  /** Takes one step towards a record that {@linkcode suits} the program. */
+  /** Takes one step towards a record that suits the program. */
   async #adjust(spec: MemorySpec, held: Held, signal: AbortSignal): Promise<void> {
     if (held.primary.record.bytes < spec.bytes) await this.#grow(spec, held, signal);
-    else await orAborted(held.primary.setSaveOnStop(spec.saveOnStop === true), signal);
+    else await orAborted(held.primary.setSaveOnStop(spec.saveOnStop ?? this.canSave), signal);
+  }
+
+  #suits(record: MemorySpec, { bytes, saveOnStop }: MemorySpec): boolean {
+    const wanted = saveOnStop ?? record.saveOnStop ?? this.canSave;
+    return record.bytes >= bytes && wanted === (record.saveOnStop ?? false);
   }
 
   /** A backup without room is replaced first, so that the region never depends on one copy. */
@@ -389,11 +423,6 @@ function checkBuild(spec: MemorySpec, { fingerprints = [] }: OpenOptions, held: 
   if (found !== undefined) throw otherBuild(spec.name, found, fingerprints);
 }
 
-function suits(record: MemorySpec, { bytes, saveOnStop }: MemorySpec): boolean {
-  if (record.bytes < bytes) return false;
-  return saveOnStop === undefined || saveOnStop === (record.saveOnStop ?? false);
-}
-
 function sizeOf(copies: readonly { readonly bytes: Uint8Array }[]): number {
   return copies.reduce((sum, it) => sum + it.bytes.length, 0);
 }
@@ -404,10 +433,9 @@ export function checkIsRegion(spec: MemorySpec): void {
   throw new MycnetError("invalid_argument", `name: "${spec.name}" is a ${spec.kind}, not a region`);
 }
 
-/** How to get a lost region back, and how to prevent the next loss. */
+/** How to get a lost region back. */
 export const lostRegionRemedy: string =
   "Load it with `mycnet memory load`, or start it empty with `mycnet memory remove`. With " +
-  "saveOnStop: true, hostRegion keeps a region through a stop of all nodes. With " +
   'ifLost: "empty", a lost region starts empty by itself.';
 
 /** Returns the error for a region of which no copy is left. */

@@ -33,6 +33,8 @@ const partingMs = 5000;
 export interface MemoryKind {
   /** Creates a zeroed replica. Throws to decline it. See `Replication.keep`. */
   prepare(spec: MemorySpec, state?: Uint8Array): Replica | Promise<Replica>;
+  /** The default of `saveOnStop` for a new memory. */
+  readonly savesByDefault?: boolean;
   /** Throws if a further replica would not fit. */
   checkRoom?(spec: MemorySpec): void;
   /** True if this node's program needs the memory here, even while the node departs. */
@@ -181,7 +183,8 @@ export class ReplicaManager implements AsyncDisposable {
     await this.#replicas.get(spec.name)?.verify();
     const found = await records.read(spec.name, signal);
     const epoch = found.latest + 1;
-    const saveOnStop = spec.saveOnStop ?? found.record?.saveOnStop;
+    const saveOnStop = spec.saveOnStop ?? found.record?.saveOnStop ??
+      this.#kinds.get(spec.kind)?.savesByDefault;
     const record = { ...spec, saveOnStop, epoch, version: epoch, primary: replicaName(self, id) };
     const isFree = overwrites && found.record?.kind === spec.kind ||
       await this.#isVacant(spec.name, found);
@@ -278,7 +281,8 @@ export class ReplicaManager implements AsyncDisposable {
   async list(): Promise<MemoryStatus[]> {
     const { ask, records } = this.#dependencies;
     const all = (await records.all()).sort((a, b) => a.name < b.name ? -1 : 1);
-    return await Promise.all(all.map(async ({ primary, backup, isLoaded: _, ...rest }) => {
+    return await Promise.all(all.map(async (record) => {
+      const { primary, backup, isLoaded: _isLoaded, hasHadBackup: _hasHadBackup, ...rest } = record;
       const status = await ask(primary.node, { do: "status", name: rest.name }, this.#stop.signal)
         .then((it) => statusSchema.parse(it)).catch(() => undefined);
       // The record may name a backup that has stopped, and has only its file.

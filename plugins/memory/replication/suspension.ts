@@ -83,9 +83,13 @@ export class Suspension implements AsyncDisposable {
     this.#tending = Promise.all([...this.#saved].map((it) => this.#tend(it, replicas, signal)));
   }
 
+  get canSave(): boolean {
+    return this.#store !== undefined;
+  }
+
   /** @throws `invalid_argument` if this node could not save a replica. */
   checkCanSave(): void {
-    if (this.#store !== undefined) return;
+    if (this.canSave) return;
     throw new MycnetError("invalid_argument", "saveOnStop: this node has no store", {
       remedy: 'Add "file": {} to mycnet.plugins.',
     });

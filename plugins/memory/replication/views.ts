@@ -7,6 +7,7 @@ import type { ReplicaManager } from "./replica_manager.ts";
 import { fileRoutes } from "./file_routes.ts";
 import type { LostMemories } from "./lost_memories.ts";
 import type { RegionFiles } from "./region_files.ts";
+import type { Regions } from "./regions.ts";
 import type { Records } from "./records.ts";
 import { typedGroup, typedRoute } from "../../shared/http/router.ts";
 
@@ -47,12 +48,17 @@ export function memoryHealth(
   { undecided }: Records,
   problems: readonly string[],
   hosts: Pick<RegionHosts, "blocksDeploy" | "warnings">,
+  regions: Pick<Regions, "warnings" | "awaitsBackup">,
 ): HealthReport {
   const reasons = replicas.led().filter(([, it]) => !it.hasRequiredBackup).slice(0, 3)
-    .map(([name, it]) => `"${name}" has no backup (${it.status().problem ?? "none assigned yet"})`);
+    .map(([name, it]) => {
+      const reason = `"${name}" has no backup (${it.status().problem ?? "none assigned yet"})`;
+      if (!regions.awaitsBackup(name)) return reason;
+      return `${reason}, so its commits wait: start another holder, or set requireBackup: false`;
+    });
   for (const [name, why] of undecided.entries().take(3)) reasons.push(`"${name}" waits: ${why}`);
   reasons.push(...problems);
-  const reason = [...reasons, ...hosts.warnings()].join("; ");
+  const reason = [...reasons, ...hosts.warnings(), ...regions.warnings()].join("; ");
   if (reason === "") return { status: "healthy" };
   if (reasons.length === 0) return { status: "degraded", reason, allowsDeploy: true };
   return { status: "degraded", reason, ...hosts.blocksDeploy && { blocksDeploy: true } };

@@ -85,7 +85,7 @@ Deno.test("SQLite moves to another region with every acknowledged row", async ()
   await assert.rejects(node.client(upgrades("db")).unseal(null, patient), { code: "conflict" });
 });
 
-const quickJsOptions = { bytes: "64Mi", version: "quickjs-0.32" };
+const quickJsOptions = { bytes: "64Mi", version: "quickjs-0.32", module: Uint8Array.of(1) };
 
 /** Scripts can `keep(text)` in JavaScript and `fetch(index)` it, as some engines' bindings do. */
 async function openQuickJs(region) {

@@ -1,4 +1,4 @@
-// Regions with saveOnStop, through stops of all nodes.
+// Regions through stops of all nodes.
 // Own process: it sets the state key.
 import assert from "node:assert/strict";
 import { Buffer } from "node:buffer";
@@ -10,7 +10,7 @@ import { scenario } from "../harness.ts";
 import { Site } from "./site.ts";
 
 const once = { seeds: 1, runs: 1, transport: { authentication: "fiat" } } as const;
-const options = { bytes: "512Ki", version: "1", saveOnStop: true };
+const options = { bytes: "512Ki", version: "1", module: Uint8Array.of(1) };
 const secret = Buffer.from("a secret in the region");
 
 /** Hosts the region on x until it has a commit. Returns the number of earlier calls that it shows. */
@@ -60,6 +60,7 @@ for (const requireBackup of [true, false]) {
     await count(site);
     await site.stop("y");
     const { a, x } = site.nodes;
+    await sim.run(100);
     assert.equal(await site.holders(), "x");
     x.value.hostRegion("orders", { ...options, requireBackup }, async (region) => {
       await region.update(() => region.bytes[0]++);
@@ -117,7 +118,7 @@ scenario("a saved backup does not depose its running primary", once, async (sim)
   assert.deepEqual(await filesOn(site, "y"), []);
 });
 
-scenario("a region that a stop has lost names saveOnStop as a remedy", once, async (sim) => {
+scenario("a region that a stop has lost names the remedy", once, async (sim) => {
   const site = await Site.start(sim, "x");
   await count(site, { saveOnStop: false });
   await site.stop("x");
@@ -125,7 +126,7 @@ scenario("a region that a stop has lost names saveOnStop as a remedy", once, asy
   const counted = count(site);
   await sim.until(() => /is lost/.test(site.nodes.a.value.health().reasons.join()), 30_000);
   await sim.until(() => /cannot host/.test(reasons(site)), 30_000);
-  const remedy = /memory remove.*saveOnStop/;
+  const remedy = /memory load.*memory remove/;
   assert.match(site.nodes.a.value.health().reasons.join(), remedy);
   assert.match(site.nodes.x.value.health().reasons.find((it) => /cannot host/.test(it)), remedy);
   const logged = sim.logs.find((it) => it.message.startsWith("Hosting a region failed"));
@@ -158,7 +159,7 @@ scenario("an encrypted file is resumed once, and then only by a load", once, asy
   Deno.env.set("MYCNET_STATE_KEY", new Uint8Array(32).toBase64());
   using _key = { [Symbol.dispose]: () => Deno.env.delete("MYCNET_STATE_KEY") };
   const site = await Site.start(sim, "x");
-  const plain = { version: undefined };
+  const plain = { version: undefined, module: undefined };
   await count(site, plain);
   await site.stop("x");
   await sim.restart("x");
@@ -190,5 +191,5 @@ scenario("the backup's file stands in for a damaged one", once, async (sim) => {
 
   for (const name of "axy") await site.stop(name);
   await sim.restart("x");
-  assert.deepEqual(await filesOn(site, "x"), [], "without the option, nothing is written");
+  assert.deepEqual(await filesOn(site, "x"), [], "with saveOnStop: false, nothing is written");
 });

@@ -76,21 +76,30 @@ scenario("a region moves to no drained node, unless a program opens it", once, a
   await site.assertIntact("z");
 });
 
-for (const requireBackup of [false, true]) {
-  const commits = requireBackup ? "wait if they require one" : "go on";
-  scenario(`after a backup's stop during a slow copy, commits ${commits}`, once, async (sim) => {
-    const site = await Site.start(sim, "xyz");
+scenario("a stopping backup stays until a slow copy has replaced it", once, async (sim) => {
+  const site = await Site.start(sim, "xyz");
+  const region = await site.write();
+  site.slowCopy(12);
+  const stopped = site.stop("y");
+  await sim.run(8000);
+  assert.equal((await site.operator.report("x")).owes, 'to copy "orders" to "z"');
+  assert.equal((await region.commit()).backup, "y");
+  await stopped;
+  assert.equal(region.backup, "z");
+  assert.equal((await site.operator.report("x")).owes, undefined);
+});
+
+for (const requireBackup of [false, undefined]) {
+  const commits = requireBackup === false ? "go on if they require none" : "wait";
+  scenario(`after the stop of the only possible backup, commits ${commits}`, once, async (sim) => {
+    const site = await Site.start(sim, "xy");
     const region = await site.write({ requireBackup });
-    site.slowCopy(12);
-    const stopped = site.stop("y");
-    await sim.run(1000);
-    assert.equal((await site.operator.report("x")).owes, 'to copy "orders" to "z"');
-    assert.equal((await region.commit()).backup, "y");
-    await stopped;
+    await site.stop("y");
+    const committed = region.commit();
+    await sim.run(5000);
     assert.match((await site.operator.report("x")).owes!, /only copy/);
-    assert.equal((await region.commit()).backup, requireBackup ? "z" : undefined);
-    await sim.until(() => region.backup === "z", 20_000);
-    assert.equal((await site.operator.report("x")).owes, undefined);
+    await sim.restart("y");
+    assert.equal((await committed).backup, requireBackup === false ? undefined : "y");
   });
 }
 

@@ -41,7 +41,7 @@ async function site(sim: Simulation, holders = "xyz", more = {}) {
 }
 
 const open = ({ value }: SimNode<Node>, options?: Partial<RegionOptions>) =>
-  value.memory("orders", { bytes, backup: "y", ...options });
+  value.memory("orders", { bytes, backup: "y", requireBackup: false, ...options });
 
 async function written(node: SimNode<Node>, value: number) {
   const region = await open(node);
@@ -425,7 +425,7 @@ scenario("a region is removed only once no node hosts it, or by force", once, as
   let terms = 0;
   const hosted = x.value.hostRegion("orders", { bytes }, () => void terms++);
   await sim.until(() => terms === 1, 10_000);
-  y.value.hostRegion("orders", { bytes, version: "other" }, () => {});
+  y.value.hostRegion("orders", { bytes, version: "other", module: Uint8Array.of(1) }, () => {});
   await sim.run(3000);
   assert.match(await remove(), /still hosted by x;/);
   assert.equal(terms, 1);

@@ -15,8 +15,9 @@ const where = defineService("where", {
 /** Hosts the region on nodes in turn, and returns the terms so far, the latest first. */
 async function host(site, names, options = {}) {
   const terms = [];
+  const module = options.version && Uint8Array.of(1);
   for (const name of names) {
-    site.nodes[name].value.hostRegion("orders", { bytes, ...options }, (region) => {
+    site.nodes[name].value.hostRegion("orders", { bytes, module, ...options }, (region) => {
       const memory = new WebAssembly.Memory({ initial: 1 });
       const isRestored = options.version && region.attach(memory);
       terms.unshift({
@@ -330,7 +331,7 @@ scenario("health names grow if a module has not noticed its memory's growth", on
   await first.region.update(() => first.memory.grow(1));
   const y = site.nodes.y.value;
   const used = Promise.withResolvers();
-  y.hostRegion("orders", { bytes, version: "1" }, (region) => {
+  y.hostRegion("orders", { bytes, version: "1", module: Uint8Array.of(1) }, (region) => {
     const memory = new WebAssembly.Memory({ initial: 1 });
     const { buffer } = memory;
     region.attach(memory);

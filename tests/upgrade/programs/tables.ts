@@ -36,6 +36,11 @@ export async function hostTables(node: Node): Promise<void> {
 /** Hosts the region until the node stops, and returns it once it is open. */
 export function hostTally(node: Node): Promise<Region> {
   return new Promise((resolve) => {
-    node.hostRegion("tally", { bytes: 16_384, saveOnStop: true, version: "2" }, resolve);
+    node.hostRegion("tally", {
+      bytes: 16_384,
+      saveOnStop: true,
+      version: "2",
+      module: Uint8Array.of(2),
+    }, resolve);
   });
 }

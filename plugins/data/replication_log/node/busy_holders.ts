@@ -44,6 +44,11 @@ export class BusyHolders implements Holder {
     return answers.includes(true);
   }
 
+  /** True if any holder is needed. See `Holder.isNeeded`. */
+  isNeeded(): boolean {
+    return this.#holders.entries().some((it) => it.value !== this && this.#ask(it, "isNeeded"));
+  }
+
   /** True if a busy holder has a longer timeout than the node's, and that has not passed. */
   hasLongWork(): boolean {
     const drain = this.#drain;
@@ -55,12 +60,15 @@ export class BusyHolders implements Holder {
     });
   }
 
-  #ask({ plugin, value: holder }: LiveEntry<Holder>): boolean {
+  #ask(
+    { plugin, value: holder }: LiveEntry<Holder>,
+    question: "isBusy" | "isNeeded" = "isBusy",
+  ): boolean {
     try {
-      return holder.isBusy?.() === true;
+      return holder[question]?.() === true;
     } catch (error) {
       const fields = { plugin, reason: textOf(error) };
-      this.#log.say("warn", "A plugin's isBusy failed, so it counts as idle", fields, plugin);
+      this.#log.say("warn", `A plugin's ${question} failed, so it counts as idle`, fields, plugin);
       return false;
     }
   }

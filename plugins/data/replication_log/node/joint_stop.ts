@@ -95,7 +95,7 @@ export class JointStop implements Disposable {
   async stay(workMs: number, moved: Promise<unknown>): Promise<void> {
     const { host, identity, hosted } = this.#dependencies;
     if (this.#phase === "running") this.#phase = "stopping";
-    if (identity.self.type !== "sclerotia" && hosted.size === 0) return;
+    if (identity.self.type !== "sclerotia" && hosted.size === 0 && !this.#hasNeededHolder) return;
     const sinceMs = host.now();
     const limitMs = workMs + signalSpreadMs + handBackMs;
     let untilMs = sinceMs + limitMs;
@@ -135,8 +135,13 @@ export class JointStop implements Disposable {
     return busy.hasLongWork() ? { ...report, hasLongWork: true } : report;
   }
 
-  /** True if a shard needs this node's copy, or if it is not the only full node that stops. */
+  get #hasNeededHolder(): boolean {
+    return this.#dependencies.busy.isNeeded();
+  }
+
+  /** True if a shard or a holder needs this node, or if it is not the only full node that stops. */
   #isNeeded(): boolean {
+    if (this.#hasNeededHolder) return true;
     const { host, identity, peers, hosted } = this.#dependencies;
     const placers = hosted.values().flatMap((it) => it.placers);
     if (placers.some((it) => it.dependence !== undefined)) return true;
