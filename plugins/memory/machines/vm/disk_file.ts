@@ -76,12 +76,19 @@ export class DiskFile implements AsyncDisposable {
     await this.#file?.syncData();
   }
 
+  /** Syncs the disk, and waits for a label that says that it is the one to boot from. */
+  async flush(): Promise<void> {
+    await this.#changes.idle;
+    await this.sync();
+  }
+
   /** Makes a complete disk the one that this node keeps of its guest. */
   keep(label: Omit<DiskLabel, "hardware">): Promise<void> {
     return this.#changes.take(async () => {
+      // A backup does not sync its checkpoints, so its label must not become the newest before them.
+      await this.sync();
       if (!this.isKept && this.path !== undefined) {
         const path = pathOf(this.#environment, this.#hardware, "raw");
-        await this.sync();
         await Deno.rename(this.path, path);
         this.path = path;
       }
@@ -156,7 +163,6 @@ export async function labelsOf(environment: VmEnvironment, name?: string): Promi
 /** Syncs a stopped guest's disk, and records that no node has a newer one. */
 export async function markStopped(environment: VmEnvironment, label: DiskLabel): Promise<void> {
   await using disk = await DiskFile.open(environment, label.hardware, "kept");
-  await disk.sync();
   await disk.keep({ ...label, role: "stopped" });
 }
 

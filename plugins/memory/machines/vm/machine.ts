@@ -108,10 +108,7 @@ export class Machine implements Replica {
     const machine = new Machine(environment, hardware);
     await using undo = new AsyncDisposableStack();
     GuestMemory.checkRoom(environment, hardware);
-    const owner = {
-      isBacked: () => machine.isBacked,
-      diskWritten: () => machine.checkpointWanted(),
-    };
+    const owner = { diskWritten: () => machine.checkpointWanted() };
     machine.#diskFile = undo.use(await DiskFile.open(environment, hardware, source));
     machine.#memory = undo.use(new GuestMemory(environment, hardware, machine.#diskFile, owner));
     machine.#rehearsal = new Rehearsal(environment, hardware, machine.#memory);

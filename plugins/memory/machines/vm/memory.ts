@@ -21,8 +21,6 @@ const residentMs = 20;
 
 /** The machine that uses the memory. */
 interface MemoryOwner {
-  /** Whether a backup exists, so that disk writes need no sync. */
-  isBacked(): boolean;
   diskWritten(): void;
 }
 
@@ -85,9 +83,8 @@ export class GuestMemory implements Disposable {
         owner.diskWritten();
       },
       accessed: () => this.releaseDiskSoon(),
-      flush: async () => {
-        if (!owner.isBacked()) await diskFile.sync();
-      },
+      // Also with a backup, since both nodes can lose power at once.
+      flush: () => diskFile.flush(),
     };
     this.#release = owned.use(
       new LazyTimer(host, () => this.#mappings.forEach((it) => it.releaseLast())),
