@@ -376,7 +376,7 @@ class MemoryCluster implements TestCluster {
     const index = this.nodes.indexOf(node);
     if (index < 0) throw new MycnetError("not_found", "That node is not in this cluster");
     this.nodes.splice(index, 1);
-    await node.cluster.leave();
+    await node.cluster.leave("leaving", { force: true });
   }
 
   async linked(): Promise<void> {

@@ -219,6 +219,11 @@ export interface Maintenance {
    */
   restart(id: string, turn?: string): Promise<void>;
   /**
+   * Hands over all that this node holds, and then starts its leave. See `node.cluster.leave`.
+   * @throws `unavailable`, `no_quorum` or `aborted` if the node stays.
+   */
+  depart?(reason: string): Promise<void>;
+  /**
    * Takes a lease that blocks other rolling restarts in the cluster.
    * @param turn a secret id of this rolling restart.
    * @param ms the lease time, at most a minute; renew it as needed. 0 releases the lease.

@@ -3,8 +3,10 @@ import type { NodeDescription } from "@mycnet/protocols/identity";
 import {
   anySignal,
   type Capability,
+  invalidOption,
   MycnetError,
   nodeRemoval,
+  option,
   peers,
   type RemovalResult,
   type RemoveOptions,
@@ -53,11 +55,13 @@ export interface ClusterControl {
    */
   rollingRestart(options?: RollingRestartOptions): Promise<RollingRestartResult>;
   /**
-   * Leaves the cluster: hands over its vote, drains, waits as long as its data takes to move, and
-   * stops. Unlike `mycnet leave` it is never refused: the node logs what cannot move. For a restart,
-   * or to end the wait, use {@linkcode Node.stop}.
+   * Leaves the cluster, as `mycnet leave` does: hands over its data and its vote, drains and stops.
+   * For a restart, or to end the wait, use {@linkcode Node.stop}.
+   * @param options with `force`, the node logs what cannot move, and leaves without it.
+   * @throws `unavailable` if the cluster would lose data; `no_quorum` if it would lose its quorum;
+   * `aborted` if the leave is cancelled. The node then keeps running.
    */
-  leave(reason?: string): Promise<void>;
+  leave(reason?: string, options?: { readonly force?: boolean }): Promise<void>;
 }
 
 /** The node that a {@linkcode ClusterControl} belongs to. */
@@ -71,7 +75,7 @@ interface ControlledNode {
 export function clusterControl(
   node: ControlledNode,
   joiner: Joiner,
-  leave: (reason: string) => Promise<void>,
+  leave: (reason: string, force: boolean) => Promise<void>,
 ): ClusterControl {
   const disconnect = async (id: string, reason = "not needed"): Promise<void> => {
     await joiner.forget(id);
@@ -103,6 +107,12 @@ export function clusterControl(
       const signal = anySignal(options.signal ?? undefined, stopped.signal);
       return await node.get(rollingRestarts).run(node, { ...options, signal });
     },
-    leave: (reason = "leaving") => leave(reason),
+    async leave(reason = "leaving", options = {}) {
+      validateStrictly("node.cluster.leave", options, { force: option.boolean });
+      if (typeof reason !== "string") {
+        throw invalidOption("node.cluster.leave", "expected a reason, and then the options");
+      }
+      await leave(reason, options.force === true);
+    },
   };
 }

@@ -198,7 +198,8 @@ class NodeAssembly {
       plugins: () => chosen.running(),
       join: (seeds) => joiner.join(seeds),
       leave: (reason, options) => {
-        const left = this.node.cluster.leave(reason);
+        // The caller has handed over, or has decided not to.
+        const left = this.node.cluster.leave(reason, { force: true });
         // With `force` the node also stops, which limits the time that the leave gets to move data.
         return options?.force ? this.node.stop(reason) : left;
       },

@@ -5,6 +5,8 @@ import {
   holders,
   type Host,
   type Kernel,
+  maintenance,
+  MycnetError,
   RegistrationScope,
   settings,
 } from "../mod.ts";
@@ -12,6 +14,7 @@ import type { NodeReloads } from "./reload_pause.ts";
 import { Drain, type DrainReason } from "./drain.ts";
 import {
   describeHoldings,
+  firstBlocker,
   handOverVote,
   holdingsCheckMs,
   holdingsOf,
@@ -113,6 +116,17 @@ export class NodeLifecycle {
     return this.#stopping ??= this.#stop(reason);
   }
 
+  /** Like {@linkcode leave}, but rejects and keeps running if the cluster cannot do without it. */
+  async leaveSafely(reason: string): Promise<void> {
+    if (this.started && !this.stopStarted) {
+      const { kernel } = this.#parts;
+      const [provider] = kernel.live(maintenance);
+      if (provider?.depart !== undefined) await provider.depart(reason);
+      else refuseIfBlocked(kernel.live(holders));
+    }
+    await this.leave(reason);
+  }
+
   async #handOverAll(): Promise<void> {
     const { host, kernel } = this.#parts;
     const all = kernel.live(holders);
@@ -190,4 +204,13 @@ export class NodeLifecycle {
       this.#closed.resolve();
     }
   }
+}
+
+/** Without a plugin that hands over first, only what is known to be stuck can refuse a leave. */
+function refuseIfBlocked(all: Iterable<Holder>): void {
+  const blocker = firstBlocker(all);
+  if (blocker === undefined) return;
+  throw new MycnetError("unavailable", `this node cannot leave: ${blocker}`, {
+    details: { reason: "leave_blocked" },
+  });
 }

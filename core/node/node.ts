@@ -239,7 +239,7 @@ export class Node extends NodeMessages implements AsyncDisposable {
     this.cluster = clusterControl(
       this,
       parts.joiner,
-      (reason) => lifecycle.leave(reason),
+      (reason, force) => force ? lifecycle.leave(reason) : lifecycle.leaveSafely(reason),
     );
     this.#membership = programMembership(parts.program, () => this.get(membership));
   }

@@ -157,6 +157,27 @@ scenario("a restart warns and a leave is refused if no third node has room", onc
   assert.match((await site.operator.report("y")).leaveRefusal, /has no node to move to/);
 });
 
+for (const upkeep of [true, false]) {
+  const title = `cluster.leave() is refused with the only copy, ${
+    upkeep ? "with" : "without"
+  } upkeep`;
+  scenario(title, once, async (sim) => {
+    const alone = {
+      ...plugins,
+      raft: { bootstrap: true },
+      upkeep,
+      ...!upkeep && { views: false, failovers: false },
+    };
+    const { value: node } = await sim.node("a", simulatedNode({ plugins: alone }));
+    hostTickets(sim, node);
+    const { next } = node.client(tickets);
+    assert.equal(await next(0), 1);
+    await assert.rejects(node.cluster.leave(), { code: "unavailable", message: /"tickets"/ });
+    assert.equal(await next(0), 2);
+    await node.cluster.leave("enough", { force: true });
+  });
+}
+
 scenario("a heap needs the bytes of its module", once, async (sim) => {
   const { nodes } = await Site.start(sim, "x");
   assert.throws(() => nodes.x.value.hostRegion("orders", { bytes: 4096, version: "1" }, () => {}), {

@@ -103,22 +103,26 @@ scenario("a node does not leave with latent values that no peer has", once, asyn
   for (let at = 0; at < 300; at++) assert.equal(await flags(a).get(`${at}`), at);
 });
 
-scenario("cluster.leave() outlasts a slow recipient and a failing plugin", failing, async (sim) => {
-  const holder = {
-    holdings: () => [{ name: "a file" }],
-    handOver: () => assert.fail("no archive"),
-  };
-  const { a, b } = await start(sim, (it) => it.contribute(holders, holder));
-  let handled = 0;
-  a.value.get(messenger).handle("custom.note", () => sim.run(6000).then(() => void handled++));
-  for (let at = 0; at < 10; at++) {
-    await b.value.get(messenger).send("a", "custom.note", Uint8Array.of(at), {
-      reliability: "guaranteed",
-    });
-  }
-  await b.value.cluster.leave();
-  assert.equal(handled, 10);
-});
+scenario(
+  "a forced leave() outlasts a slow recipient and a failing plugin",
+  failing,
+  async (sim) => {
+    const holder = {
+      holdings: () => [{ name: "a file" }],
+      handOver: () => assert.fail("no archive"),
+    };
+    const { a, b } = await start(sim, (it) => it.contribute(holders, holder));
+    let handled = 0;
+    a.value.get(messenger).handle("custom.note", () => sim.run(6000).then(() => void handled++));
+    for (let at = 0; at < 10; at++) {
+      await b.value.get(messenger).send("a", "custom.note", Uint8Array.of(at), {
+        reliability: "guaranteed",
+      });
+    }
+    await b.value.cluster.leave("leaving", { force: true });
+    assert.equal(handled, 10);
+  },
+);
 
 scenario("cluster.leave() waits for a handover that lists no holdings", once, async (sim) => {
   let isFlushed = false;

@@ -280,6 +280,7 @@ scenario("a node does not leave with the data of a retired type", once, async (s
   for (const it of hosted) await it[Symbol.asyncDispose]();
   await sim.run(10_000);
   await assert.rejects(sim.nodes[0].value.get(maintenance).leave("c", false), /sessions drop cart/);
+  await assert.rejects(sim.nodes[2].value.cluster.leave(), /sessions drop cart/);
 });
 
 scenario(

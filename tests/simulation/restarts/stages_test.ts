@@ -188,8 +188,8 @@ const operations = {
     expected: "data:drain work:drain last:drain output:drain vote:drain " +
       "ingress:stop work:stop last:stop output:stop vote:stop",
   },
-  "a leave": {
-    run: (node: Node) => node.cluster.leave(),
+  "a forced leave": {
+    run: (node: Node) => node.cluster.leave("leaving", { force: true }),
     expected: "ingress:stop vote:leave data:drain work:stop last:stop output:drain vote:drain " +
       "data:leave output:leave",
   },

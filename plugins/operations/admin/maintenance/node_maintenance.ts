@@ -163,6 +163,14 @@ export class NodeMaintenance implements Maintenance {
     return readReport(await this.#ask(id, asked, answerMs + leaveHandoverMs));
   }
 
+  depart(reason: string): Promise<void> {
+    const { control, host, self } = this.#deps;
+    const stop = (): void => {
+      control.leave(reason).catch((error) => host.log.error("Failed to leave", errorFields(error)));
+    };
+    return this.#departure(self.id, stop).outcome;
+  }
+
   /** Cancels a node's leave. @throws `conflict` if it is not leaving, or has almost left. */
   async cancelLeave(id: string): Promise<void> {
     await this.#dispatch(id, { do: "stay" }).catch((cause) => {
@@ -222,20 +230,26 @@ export class NodeMaintenance implements Maintenance {
 
   /** @throws the reason why the node stays, if that is known within {@linkcode leaveAnswerMs}. */
   async #leave(force: boolean, by: string): Promise<NodeReport> {
-    const { host, departures, self: { id } } = this.#deps;
+    const { host, departures } = this.#deps;
     const stop = () => this.#execute({ do: "leave", force }, by);
     if (force) {
       departures.latest?.cancel("a forced leave has taken over");
       departures.latest = undefined;
       return stop();
     }
+    await raceTimeout(host, leaveAnswerMs, this.#departure(by, stop).outcome, () => {});
+    return this.#report();
+  }
+
+  /** Returns the unforced leave that is under way, or starts one. */
+  #departure(by: string, stop: () => void): Departure {
+    const { host, departures, self: { id } } = this.#deps;
     if (departures.latest === undefined || departures.latest.hasFailed) {
       host.log.info("Handing over before leaving the cluster", { by });
       const workMs = this.#deps.services.drainTimeoutMs ?? usualDrainMs;
       departures.latest = new Departure({ ...this.#deps, id, workMs, stop });
     }
-    await raceTimeout(host, leaveAnswerMs, departures.latest.outcome, () => {});
-    return this.#report();
+    return departures.latest;
   }
 
   #stay(by: string): void {
