@@ -172,7 +172,7 @@ for (const upkeep of [true, false]) {
     hostTickets(sim, node);
     const { next } = node.client(tickets);
     assert.equal(await next(0), 1);
-    await assert.rejects(node.cluster.leave(), { code: "unavailable", message: /"tickets"/ });
+    await assert.rejects(node.cluster.leave(), { code: "unavailable", message: /cannot leave/ });
     assert.equal(await next(0), 2);
     await node.cluster.leave("enough", { force: true });
   });

@@ -21,7 +21,6 @@ function host(life: Life, node: Node, release: number): void {
   const options = {
     bytes: 65_536 * release,
     requireBackup: true,
-    saveOnStop: true,
     ifLost: "empty",
   } as const;
   node.hostRegion("tickets", options, (region) => {

@@ -44,7 +44,7 @@ export const regionCall: Kind = {
   guarantee: "at most once",
   define(name, version) {
     const { serve, submit } = serviceOf(name, version);
-    const options = { bytes: 4096, ifLost: "empty", saveOnStop: true } as const;
+    const options = { bytes: 4096, ifLost: "empty" } as const;
     return {
       serve: (node, run) =>
         node.hostRegion(name, options, (region) => {
