@@ -36,7 +36,7 @@ export const formatVersions = {
   "seed file": 1,
   "transaction record": 2,
   "prepared sessions": 1,
-  "session indexes": 2,
+  "session indexes": 3,
   "session history": 1,
   "encrypted data": 1,
   "routing rules": 1,

@@ -25,6 +25,11 @@ export interface BackfillStep {
   readonly progress: Partial<ShardIndex>;
 }
 
+/** True while a filled index gets the sessions that lack its ordered field. */
+export function isCompleting({ hasUnordered, filled, position }: ShardIndex): boolean {
+  return hasUnordered === true && filled !== undefined && position !== undefined;
+}
+
 /** Appends the entries of the next sessions. */
 export function backfillSome(indexes: ShardIndexes, index: ShardIndex): BackfillStep {
   const rows: Row[] = [];
@@ -32,8 +37,11 @@ export function backfillSome(indexes: ShardIndexes, index: ShardIndex): Backfill
   const addSession = ({ key, value }: LiveRow): number => {
     const firstRow = rows.length;
     const entries = entriesOfRow(index, value);
-    const found = indexes.addFound(index, sessionOfRow(key)!, entries, rows);
-    if (index.spec.unique) terms.push(...found.filter(isExclusive));
+    if (isCompleting(index)) indexes.addUnordered(index, sessionOfRow(key)!, entries, rows);
+    else {
+      const found = indexes.addFound(index, sessionOfRow(key)!, entries, rows);
+      if (index.spec.unique) terms.push(...found.filter(isExclusive));
+    }
     return rows.slice(firstRow).reduce((bytes, it) => bytes + it.key.length, value.length);
   };
   const records = indexes.term.scan([index.position!, recordRows[1]]);

@@ -7,7 +7,13 @@ import { textOf } from "../../../../core/mod.ts";
 import { recordRows, type RowRange } from "../../shards/rows/row_order.ts";
 import { BackgroundTask } from "../../shards/term/background_task.ts";
 import { readStep } from "../../shards/term/scan.ts";
-import { backfillSome, deleteSomeGarbage, deleteSomeMarks, stepLimits } from "./backfill.ts";
+import {
+  backfillSome,
+  deleteSomeGarbage,
+  deleteSomeMarks,
+  isCompleting,
+  stepLimits,
+} from "./backfill.ts";
 import type { ShardIndex } from "./catalog.ts";
 import { claimFound, updateClaims } from "./claim_updates.ts";
 import { type Projection, projectionAt } from "./projections.ts";
@@ -128,7 +134,17 @@ export class Builder {
       : await claimFound(indexes, unique, await this.#hosts(), index, terms);
     if (indexes.current(signature) === index) indexes.catalog.update(index, progress, todos);
     await indexes.term.pause();
+    if (isCompleting(index)) await this.#afterCompletingStep(index, progress);
     return true;
+  }
+
+  /** Queries go on meanwhile, and would have to wait for a backlog of conversions. */
+  async #afterCompletingStep(index: ShardIndex, { position }: Partial<ShardIndex>): Promise<void> {
+    if (position === undefined) this.#indexes.notifyWatchers();
+    for (const projection of index.projections) {
+      // The projector reports a projection whose code is gone, and gives it up.
+      await this.projector.catchUp(index, projection)?.catch(() => {});
+    }
   }
 
   /** @param roundEnd the change with which this pass ends the shard's round, if it does. */

@@ -12,6 +12,7 @@ import { checkFormat, formatVersions } from "../../../shared/storage/formats.ts"
 import type { SessionType } from "../handlers/session_type.ts";
 import { recordRows } from "../../shards/rows/row_order.ts";
 import type { Term } from "../../shards/term/term.ts";
+import { type Entries, entriesOf, findsUnordered } from "./entries.ts";
 import { convertLegacyIndex, type LegacyIndex } from "./legacy.ts";
 import {
   fromStoredProjection,
@@ -30,6 +31,11 @@ import { covers, type IndexSpec, labelOf, levelIn, mergeSpecs, type StateLevel }
 /** Leaves room for a second definition of each index during a deploy. */
 const maxIndexes = 2 * indexLimits.indexes;
 
+/** The first format of a cluster in which an index may have `hasUnordered`. */
+export const unorderedFormat = 10;
+/** The version of a catalog without such an index. */
+const versionWithoutUnordered = 2;
+
 /** One shard's part of an index. */
 export interface ShardIndex extends RowSpace {
   readonly spec: IndexSpec;
@@ -40,6 +46,11 @@ export interface ShardIndex extends RowSpace {
   readonly sessionsRead: number;
   /** Set once a backfill has ended, so that every session has its entries. */
   readonly filled: StateLevel | undefined;
+  /**
+   * Set if the sessions that lack the ordered field get entries too. Release 9 would leave those
+   * behind, so it is set only in a finalized cluster. A backfill then adds them to a filled index.
+   */
+  readonly hasUnordered?: true;
   /** True once a drop has begun. The index is then neither maintained nor enforced. */
   readonly isDropping: boolean;
   /** For a unique index: the latest round of claims that it has started, and that it has finished. */
@@ -57,6 +68,19 @@ export interface ShardIndex extends RowSpace {
   readonly lastProjection?: number;
   /** The latest state versions whose `migrate` was seen to change indexed values. */
   readonly convertedAt?: readonly number[] | undefined;
+}
+
+/** Returns the entries of a decoded state in a shard's part of an index. */
+export function entriesIn(index: ShardIndex, state: unknown, stateVersion: number): Entries {
+  return entriesOf(index.spec, state, stateVersion, index.hasUnordered === true);
+}
+
+/** What a catalog needs of its node. */
+export interface CatalogDependencies {
+  /** Returns the secret for a new index. */
+  secret(): string;
+  /** Returns the cluster's format. */
+  format(): number;
 }
 
 /** What resharding keeps of an index. */
@@ -81,15 +105,14 @@ export class Catalog {
   active: readonly ShardIndex[] = [];
   readonly #type: SessionType;
   readonly #term: Term;
-  readonly #secret: () => string;
+  readonly #node: CatalogDependencies;
   #stored: CatalogOf<ShardIndex> | undefined;
   #hasUnsavedConversion = false;
 
-  /** @param secret returns the secret for a new index. */
-  constructor(type: SessionType, term: Term, secret: () => string) {
+  constructor(type: SessionType, term: Term, node: CatalogDependencies) {
     this.#type = type;
     this.#term = term;
-    this.#secret = secret;
+    this.#node = node;
     const value = term.read(catalogRow);
     if (value === undefined) return;
     const stored = decode(value) as CatalogOf<StoredIndex>;
@@ -128,7 +151,7 @@ export class Catalog {
    */
   install(specs: readonly IndexSpec[]): void {
     const indexes = this.all.map((it) =>
-      this.isVoid && !it.isDropping ? this.#create(it.spec, it.convertedAt) : it
+      this.isVoid && !it.isDropping ? this.#create(it.spec, it.convertedAt) : this.#completed(it)
     );
     let refused: IndexSpec | undefined;
     for (const spec of specs) {
@@ -225,7 +248,8 @@ export class Catalog {
       spec,
       id: this.#type.host.randomBytes(idLength).toBase64({ alphabet: "base64url" })
         .slice(0, idLength),
-      secret: this.#secret(),
+      secret: this.#node.secret(),
+      ...this.#wantsUnordered(spec) && { hasUnordered: true },
       ...isPartitioned && { isPartitioned: true },
       position: isEmpty ? undefined : recordRows[0],
       sessionsRead: 0,
@@ -240,6 +264,16 @@ export class Catalog {
     };
   }
 
+  #wantsUnordered(spec: IndexSpec): boolean {
+    return findsUnordered(spec) && this.#node.format() >= unorderedFormat;
+  }
+
+  /** Starts the backfill of the sessions that lack the ordered field. The index keeps answering. */
+  #completed(index: ShardIndex): ShardIndex {
+    if (index.hasUnordered || index.isDropping || !this.#wantsUnordered(index.spec)) return index;
+    return { ...index, hasUnordered: true, position: recordRows[0], sessionsRead: 0 };
+  }
+
   #updated(index: ShardIndex, given: IndexSpec): ShardIndex {
     if (index.isDropping) return this.#create(given);
     const spec = mergeSpecs(index.spec, given);
@@ -251,7 +285,10 @@ export class Catalog {
     lineage: number | undefined,
     rows: readonly Row[] = [],
   ): void {
-    const stored = { version: formatVersions["session indexes"], lineage, indexes };
+    const version = indexes.some((it) => it.hasUnordered)
+      ? formatVersions["session indexes"]
+      : versionWithoutUnordered;
+    const stored = { version, lineage, indexes };
     const value = encode({ ...stored, indexes: indexes.map(toStoredIndex) });
     this.#term.write([...rows, writeOf(catalogRow, value)]);
     this.#hasUnsavedConversion = false;

@@ -3,8 +3,8 @@ import { encode } from "@mycnet/protocols/codec";
 import { decodeRecord, recordRow, type Row, viewRecord } from "@mycnet/protocols/sessions";
 import { decodeState } from "../../../shared/encoding/stored_state.ts";
 import type { ConvertedState, KeyedState } from "../requests/states.ts";
-import type { ShardIndex } from "./catalog.ts";
-import { type Entries, entriesOf, haveSamePlaces } from "./entries.ts";
+import { entriesIn, type ShardIndex } from "./catalog.ts";
+import { type Entries, haveSamePlaces } from "./entries.ts";
 import { placesIn } from "./projected_entries.ts";
 import { needsConversion, type Projection } from "./projections.ts";
 import { type ProjectionMark, projectionMark, writeOf } from "./rows.ts";
@@ -76,7 +76,7 @@ export class ConversionStep {
     if (typeof result === "string") return result;
     if (result.isRandom) return randomValues;
     const { spec } = this.#index;
-    const entries = entriesOf(spec, decodeState(result.state), spec.stateVersion);
+    const entries = entriesIn(this.#index, decodeState(result.state), spec.stateVersion);
     return entries.problem?.message ?? entries;
   }
 

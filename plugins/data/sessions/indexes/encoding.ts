@@ -29,6 +29,9 @@ const lowShift = 0x30;
 /** The encoding of null. */
 export const encodedNull: string = kinds.null;
 
+/** The order of a session that lacks the ordered field: after every value, and of no range's kind. */
+export const missingOrder = "6";
+
 /** True for a value that an index can hold, whatever its size. */
 export function isIndexValue(value: unknown): value is IndexValue {
   if (typeof value === "number") return !Number.isNaN(value);

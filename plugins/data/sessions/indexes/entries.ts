@@ -1,7 +1,14 @@
 /** Derives a session's entries in an index from its stored state. */
 import { utf8Length } from "@mycnet/protocols/utf8";
 import { indexLimits } from "../../../../core/mod.ts";
-import { encodedNull, encodeValue, isIndexValue, sizeOfValue, termOf } from "./encoding.ts";
+import {
+  encodedNull,
+  encodeValue,
+  isIndexValue,
+  missingOrder,
+  sizeOfValue,
+  termOf,
+} from "./encoding.ts";
 import type { IndexSpec } from "./spec.ts";
 
 /** Why a state cannot be indexed. The message quotes no value. */
@@ -41,8 +48,21 @@ export const noEntries: Entries = {
 
 const splitPaths = new WeakMap<IndexSpec, readonly (readonly string[])[]>();
 
-/** Returns the entries of a decoded state. The terms depend only on the index's signature. */
-export function entriesOf(spec: IndexSpec, state: unknown, stateVersion: number): Entries {
+/** True if an index is to find the sessions that lack only its ordered field. `on: []` is sparse. */
+export function findsUnordered({ on, orderBy }: IndexSpec): boolean {
+  return orderBy !== undefined && on.length > 0;
+}
+
+/**
+ * Returns the entries of a decoded state. The terms depend only on the index's signature.
+ * @param hasUnordered see `ShardIndex.hasUnordered`.
+ */
+export function entriesOf(
+  spec: IndexSpec,
+  state: unknown,
+  stateVersion: number,
+  hasUnordered: boolean = findsUnordered(spec),
+): Entries {
   const reader = new FieldValues(spec);
   const paths = splitPaths.getOrInsertComputed(spec, pathsOf);
   let terms = [""];
@@ -50,6 +70,7 @@ export function entriesOf(spec: IndexSpec, state: unknown, stateVersion: number)
     terms = reader.combine(terms, reader.read(state, paths[at], !spec.unique));
   }
   const orders = spec.orderBy === undefined ? [""] : reader.read(state, paths.at(-1)!, false);
+  if (orders.length === 0 && hasUnordered) orders.push(missingOrder);
   if (terms.length > 1 && orders.length > 0) reader.checkOrderSize(terms.length, orders[0]);
   const isOutdated = stateVersion < spec.stateVersion;
   const isIndexed = orders.length > 0 && reader.problem === undefined;

@@ -14,9 +14,9 @@ import { convertStates } from "../requests/state_conversion.ts";
 import type { ConvertedState, KeyedState } from "../requests/states.ts";
 import { recordRows, type RowRange } from "../../shards/rows/row_order.ts";
 import { stepLimits } from "./backfill.ts";
-import type { ShardIndex } from "./catalog.ts";
+import { entriesIn, type ShardIndex } from "./catalog.ts";
 import { ConversionStep } from "./conversion_step.ts";
-import { entriesOf, type Places } from "./entries.ts";
+import type { Places } from "./entries.ts";
 import {
   afterStep,
   isSameLevel,
@@ -127,7 +127,7 @@ export class Projector {
     const converting = this.#convert({ index, projection }, [state]).catch(() => []);
     const [result] = await raceTimeout(this.#indexes.type.host, previewMs, converting, () => []);
     if (typeof result !== "object") return undefined;
-    return entriesOf(index.spec, decodeState(result.state), projection.stateVersion);
+    return entriesIn(index, decodeState(result.state), projection.stateVersion);
   }
 
   /** Returns some of the sessions that cannot be converted. */

@@ -14,7 +14,7 @@ import { recordRow, sessionOfRow } from "@mycnet/protocols/sessions";
 import { MycnetError } from "../../../../core/mod.ts";
 import { type LiveRow, recordRows, type RowRange } from "../../shards/rows/row_order.ts";
 import { readStep } from "../../shards/term/scan.ts";
-import { stepLimits } from "./backfill.ts";
+import { isCompleting, stepLimits } from "./backfill.ts";
 import type { ShardIndex } from "./catalog.ts";
 import { isExclusive } from "./entries.ts";
 import type { IndexedPrimary } from "./primary_indexes.ts";
@@ -47,7 +47,7 @@ export async function checkSome(
   const shard = primary.term;
   await shard.copy.prefetchRange(after || recordRows[0], stepLimits.rows);
   const index = indexOn(primary, signature);
-  if (index.filled === undefined) {
+  if (index.filled === undefined || isCompleting(index)) {
     throw new MycnetError(
       "unavailable",
       `${labelOf(primary.type.name, index.spec)} is being built`,

@@ -18,13 +18,15 @@ import { scanInSteps, type StepLimits } from "../../shards/term/scan.ts";
 import type { SessionType } from "../handlers/session_type.ts";
 import type { PendingChange } from "../../shards/store/mod.ts";
 import type { Term } from "../../shards/term/term.ts";
-import { Catalog, type ShardIndex } from "./catalog.ts";
-import { type Entries, entriesOf, isExclusive, noEntries, type Places } from "./entries.ts";
+import { Catalog, type CatalogDependencies, entriesIn, type ShardIndex } from "./catalog.ts";
+import { missingOrder } from "./encoding.ts";
+import { type Entries, isExclusive, noEntries, type Places } from "./entries.ts";
 import {
   type Conversion,
   placesIn,
   readConversions,
   replaceEntries,
+  rowsOfEntries,
   type SessionEntries,
   termsOf,
 } from "./projected_entries.ts";
@@ -56,10 +58,8 @@ const noConversions: readonly Conversion[] = [];
 export type StoredState = Pick<SessionRecord, "state" | "stateVersion">;
 
 /** What the indexes of all shards of a type share on this node. */
-export interface SharedIndexState {
+export interface SharedIndexState extends CatalogDependencies {
   readonly watchers: Watchers;
-  /** Returns the secret for a new index. */
-  secret(): string;
 }
 
 /** What the maintenance tells and asks the other parts of a term's indexes. */
@@ -97,7 +97,7 @@ export class ShardIndexes {
     this.term = term;
     this.#watchers = shared.watchers;
     this.#hooks = hooks;
-    this.catalog = new Catalog(type, term, shared.secret);
+    this.catalog = new Catalog(type, term, shared);
     term.hooks.add(this.#addIndexRows);
   }
 
@@ -152,7 +152,7 @@ export class ShardIndexes {
     );
     if (known !== undefined) return known.entries;
     const decoded = decodeOrNothing(state);
-    const entries = indexes.map((it) => entriesOf(it.spec, decoded, stateVersion));
+    const entries = indexes.map((it) => entriesIn(it, decoded, stateVersion));
     this.#recent = [{ indexes, state, stateVersion, entries }, ...this.#recent.slice(0, 1)];
     return entries;
   }
@@ -196,6 +196,25 @@ export class ShardIndexes {
     if (conversions.length > 0) return termsOf({ stored, conversions });
     addEntryWrites(index, key, noEntries, stored, rows);
     return stored.terms;
+  }
+
+  /** Like `addFound`, for an index that lacks only the sessions without its ordered field. */
+  addUnordered(index: ShardIndex, key: string, stored: Entries, rows: Row[]): void {
+    const conversions = this.conversionsOf(index, key, stored);
+    if (stored.order === missingOrder) {
+      for (const [row, value] of rowsOfEntries(index, key, { stored, conversions })) {
+        rows.push(writeOf(row, value));
+      }
+    }
+    // Its conversions were made when no state without the field had entries.
+    const mayDiffer = stored.order === missingOrder ||
+      [stored, ...conversions].some((it) => it.terms.length === 0);
+    if (mayDiffer) this.#addProjectionMarks(index, key, noEntries, stored, rows);
+  }
+
+  /** Has the live queries read again, since they were not told of a backfill's entries. */
+  notifyWatchers(): void {
+    this.#watchers.notifyAll();
   }
 
   /** Returns the change that gives a session other conversions. */
@@ -402,7 +421,7 @@ export class ShardIndexes {
 export function entriesOfRow(index: ShardIndex, value: Uint8Array | undefined): Entries {
   if (value === undefined) return noEntries;
   const record = viewRecord(value);
-  return entriesOf(index.spec, decodeOrNothing(record.state), record.stateVersion);
+  return entriesIn(index, decodeOrNothing(record.state), record.stateVersion);
 }
 
 /** True if two records have the same state, or neither exists. */

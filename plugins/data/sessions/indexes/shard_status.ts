@@ -15,7 +15,13 @@ const maxReported = 20;
 export function statusOf(primary: IndexedPrimary, namesSessions: boolean): ShardIndexStatus[] {
   const { type, term, indexes } = primary;
   return indexes.own.catalog.all.map((index) => {
-    const { secret: _secret, position: _position, projections: _projections, ...known } = index;
+    const {
+      secret: _secret,
+      position: _position,
+      projections: _projections,
+      hasUnordered: _hasUnordered,
+      ...known
+    } = index;
     const isDetailed = namesSessions && !index.isDropping;
     // An index counts as ready if it answers the code that its host runs.
     const obstacle = isDetailed

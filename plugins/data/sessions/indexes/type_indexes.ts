@@ -5,6 +5,7 @@ import type { SessionType } from "../handlers/session_type.ts";
 import type { SessionPrimary } from "../primary/session_runner.ts";
 import type { HostedFeature, TypeContext } from "../../shards/primary/feature.ts";
 import type { HostFacts } from "../../shards/requests/requests.ts";
+import { unorderedFormat } from "./catalog.ts";
 import { coordinate } from "./coordinator.ts";
 import { type IndexDependencies, type IndexedPrimary, PrimaryIndexes } from "./primary_indexes.ts";
 import { needsProjection } from "./projections.ts";
@@ -26,7 +27,10 @@ export class TypeIndexes implements IndexDependencies, HostedFeature<IndexedPrim
   readonly declared: readonly IndexSpec[];
   readonly isEncrypted: boolean;
   readonly type: SessionType;
+  readonly format: () => number;
   readonly #isPlaced: () => boolean;
+  readonly #primaries: () => IndexedPrimary[];
+  #isFinalized = false;
   readonly #stopped = new AbortController();
   #secret: string | undefined;
   #isRunning = false;
@@ -39,7 +43,9 @@ export class TypeIndexes implements IndexDependencies, HostedFeature<IndexedPrim
     this.type = type;
     this.open = open;
     this.isEncrypted = context.isEncrypted;
+    this.format = context.format;
     this.#isPlaced = context.isPlaced;
+    this.#primaries = context.primaries;
     this.declared = specsOf(type.definition);
     this.watchers = new Watchers(type.host);
   }
@@ -58,8 +64,12 @@ export class TypeIndexes implements IndexDependencies, HostedFeature<IndexedPrim
     return { ...primary, indexes: primary.term.add(new PrimaryIndexes(primary, this)) };
   }
 
-  /** Spreads the declared indexes, as soon as the type has shards. */
+  /** Spreads the declared indexes, as soon as the type has shards, and completes old ones. */
   review(): void {
+    if (!this.#isFinalized && this.format() >= unorderedFormat) {
+      this.#isFinalized = true;
+      for (const { indexes } of this.#primaries()) indexes.resume();
+    }
     if (this.#hasStarted || !this.#isPlaced()) return;
     this.#hasStarted = true;
     if (this.declared.length > 0) this.coordinate();

@@ -24,6 +24,7 @@ import {
 } from "../../../../core/mod.ts";
 import {
   defaultShards,
+  formatOf,
   layoutId,
   layoutsOf,
   type ReshardableLog,
@@ -155,6 +156,7 @@ export class HostedType implements StoredType, AsyncDisposable {
       type: this.type,
       isEncrypted: !this.isInMemory && databases.sealer !== undefined,
       isPlaced: () => this.#routes.shards !== undefined,
+      format: () => formatOf(this.#routes),
       copies: () => this.#generations.all.map((it) => it.copy),
       primaries: () => this.#primaries.map((it) => it.featureParts.get(feature)),
     });
