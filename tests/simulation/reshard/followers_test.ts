@@ -3,6 +3,8 @@ import assert from "node:assert/strict";
 import { z } from "zod";
 import { sessions } from "../../../core/mod.ts";
 import { defineTable } from "../../../mod.ts";
+import type { HistoryShards } from "../../../plugins/data/sessions/history/requests.ts";
+import { shards } from "../../../plugins/data/shards/contract.ts";
 import { scenario } from "../harness.ts";
 import { once } from "../sessions/fixture.ts";
 import { ProgramCluster } from "../sessions/program.ts";
@@ -28,8 +30,8 @@ async function deleteBehindConsumer(sim) {
 
 scenario("a consumer gets the deletions from before a resharding", once, async (sim) => {
   const { node, copy, follow } = await deleteBehindConsumer(sim);
-  for (const shards of [3, 5]) {
-    await node.get(sessions).reshard("note", { shards, dropHistory: true });
+  for (const count of [3, 5]) {
+    await node.get(sessions).reshard("note", { shards: count, dropHistory: true });
   }
   follow();
   await sim.until(() => copy.size === 4);
@@ -38,10 +40,20 @@ scenario("a consumer gets the deletions from before a resharding", once, async (
   assert.deepEqual(node.health().reasons, []);
 });
 
-scenario("health names a consumer whose deletions have expired", once, async (sim) => {
-  const { node, follow } = await deleteBehindConsumer(sim);
+scenario("a consumer whose deletions have expired stops until it is dropped", once, async (sim) => {
+  const { node, copy, follow } = await deleteBehindConsumer(sim);
   await sim.run(180_000);
   await node.get(sessions).reshard("note", { shards: 3, dropHistory: true });
   follow();
-  await sim.until(() => /"copy" of "note".*may keep deleted/.test(node.health().reasons.join()));
+  const stopped = /"copy" of "note".*is stopped.*may keep deleted/;
+  await sim.until(() => stopped.test(node.health().reasons.join()));
+  await node.table(notes).put("later", {});
+  await sim.run(60_000);
+  assert.equal(copy.has("later"), false);
+
+  copy.clear();
+  const all = await node.get(shards).open<HistoryShards>("note");
+  await all.askAll("dropConsumer", { name: "copy" });
+  await sim.until(() => copy.size === 5);
+  await sim.until(() => node.health().reasons.length === 0);
 });

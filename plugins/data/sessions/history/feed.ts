@@ -32,6 +32,7 @@ import {
   keepsDeleted,
   listCommand,
   parkedError,
+  stoppedFor,
   textOfFailure,
 } from "./problems.ts";
 import {
@@ -107,6 +108,8 @@ export class Feed {
   #isListed = false;
   /** True if deletions were missed, and the consumer has no `onListed` to make up for them. */
   #keepsDeleted = false;
+  /** True if the listing waits for that to be put right. Its copy would otherwise look complete. */
+  #isStopped = false;
   /** The state of this node's call of `onListed` or `onResumed`. `offered`: it is the next to run. */
   #announcement: "wanted" | "offered" | "done" = "wanted";
   readonly #announcementLosses = new FeedLosses();
@@ -125,6 +128,7 @@ export class Feed {
     if (first !== undefined) return textOfFailure(first);
     const count = this.shards.reduce((sum, it) => sum + it.setAside.size, 0);
     const { definition, consumer } = this.#dependencies;
+    if (this.#isStopped) return stoppedFor(keepsDeleted(definition.name, consumer.name));
     if (count === 0) {
       return this.#keepsDeleted ? keepsDeleted(definition.name, consumer.name) : undefined;
     }
@@ -198,7 +202,10 @@ export class Feed {
     }
     this.#batchChanges = Math.min(this.#batchChanges, progress.batchChanges ?? Infinity);
     this.#isListed ||= progress.isListed;
-    if (progress.mayKeepDeleted && consumer.onListed === undefined) this.#keepsDeleted = true;
+    if (progress.mayKeepDeleted && consumer.onListed === undefined) {
+      this.#keepsDeleted = true;
+      this.#isStopped ||= !progress.isListed;
+    }
     this.#clearFailure(shard.number);
     this.#arrivals.changed();
   }
@@ -216,6 +223,12 @@ export class Feed {
     const input = { ...this.progressOf(shard), maxBytes, retry, retriesFirst, waitMs };
     const page = await shards.ask(shard.number, "readChanges", input);
     if (page === null) return restart();
+    // It goes on asking, because the answer tells when an operator has dropped the consumer.
+    if (this.#isStopped) {
+      this.#clearFailure(shard.number);
+      this.#report();
+      return await backOff(host, retries, maxRetries, signal);
+    }
     shard.unconfirmed.clear();
     const items = await itemsOf(this.#dependencies, shard.number, input.cursor, page);
     this.#clearFailure(shard.number);

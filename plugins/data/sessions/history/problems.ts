@@ -58,6 +58,11 @@ export function parkedError(where: string, remedy?: string): MycnetError {
   return new MycnetError("internal", message, { remedy });
 }
 
+/** Returns the problem of a consumer that gets no changes until an operator acts. */
+export function stoppedFor(problem: string): string {
+  return `it is stopped, because ${problem}`;
+}
+
 /** Returns the problem of a consumer that has missed deletions, and cannot find out which. */
 export function keepsDeleted(type: string, consumer: string): string {
   return "it has missed changes, and may keep deleted sessions; give it onListed, or empty its " +
