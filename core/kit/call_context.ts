@@ -32,6 +32,8 @@ export interface ParentCall {
   readonly depth: number;
   /** The sessions whose handlers wait for its nested calls, as `type/key`, outermost first. */
   sessions?: readonly string[] | undefined;
+  /** True if this is the body of a transaction that has locked a session, given as `type/key`. */
+  holds?(session: string): boolean;
   /** Set for some calls of a gateway. Nested calls do not inherit it. */
   readonly terms?: GatewayTerms | undefined;
   /** The retry budget that its nested calls share. */

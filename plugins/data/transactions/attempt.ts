@@ -184,6 +184,11 @@ export class Attempt implements RemoteBranchContext {
     return Promise.race([this.#failed.promise, work]);
   }
 
+  /** True if this attempt, or a transaction in whose body it runs, has locked a session. */
+  holds(session: string): boolean {
+    return this.sessions.has(session) || this.#outer?.holds?.(session) === true;
+  }
+
   chain(except?: string): readonly string[] {
     const outer = this.#outer?.sessions ?? [];
     const held = [...this.sessions].filter((it) => it !== except);
@@ -370,6 +375,10 @@ class BodyRun extends BackgroundCall {
     super(outer, attempt.deadline);
     this.retriesLeft = outer?.retriesLeft ?? Infinity;
     this.#attempt = attempt;
+  }
+
+  holds(session: string): boolean {
+    return this.#attempt.holds(session);
   }
 
   get sessions(): readonly string[] | undefined {

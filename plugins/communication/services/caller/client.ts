@@ -54,6 +54,7 @@ import type { RouteRules } from "../routing/route_rules.ts";
 import { isLongPollOf } from "../long_polls.ts";
 import { isRuntimeService } from "../runtime_services.ts";
 import { type DirectGetDependencies, getDirectly } from "../sessions/direct_get.ts";
+import { checkNotHeld } from "../sessions/held_keys.ts";
 import { readInBatch } from "../sessions/read_batch.ts";
 import { resumeAfterReload, Subscription, UnarySessionCall } from "../sessions/session_calls.ts";
 import { sessionTarget } from "../sessions/session_target.ts";
@@ -274,6 +275,7 @@ export class Caller {
   }
 
   #beginInSession(plan: CallPlan, args: CallArguments): Promise<unknown> {
+    if (plan.ambient?.holds !== undefined) checkNotHeld(plan, args);
     const local = getDirectly(this.#deps, plan, args);
     if (!(local instanceof Promise)) return this.#finishInSession(plan, args, local);
     const { clock } = this.#deps;
