@@ -51,6 +51,30 @@ scenario("states beyond the sample block the next host too, until corrected", on
   assert.equal(items.reasons, "");
 });
 
+scenario("a query that would miss the mismatched states fails", once, async (sim) => {
+  const indexes = { byBan: { on: ["isBanned"] }, byRank: { on: ["rank"] } };
+  const withBan = (isBanned) => item(indexes, { shards: 1, state: z.looseObject({ isBanned }) });
+  const [earlier, strict] = [withBan(z.boolean().optional()), withBan(z.boolean())];
+  const items = await Items.start(sim, "abc", earlier);
+  await items.set("eve", { rank: 1 });
+  const canary = items.hosts.find((it) => it !== items.ownerOf(0));
+  const query = (definition, name, conditions) =>
+    canary.value.sessions(definition).index(name, conditions);
+  const refusal = { code: "conflict", message: /"byBan" of "item" could miss sessions/ };
+  await items.deploy(strict, [canary]);
+  await assert.rejects(query(strict, "byBan", { isBanned: false }).count(), refusal);
+  assert.equal(await query(strict, "byRank", { rank: 1 }).count(), 1);
+  assert.equal(await query(earlier, "byBan", { isBanned: false }).count(), 0);
+
+  await items.deploy(strict);
+  await assert.rejects(query(strict, "byBan", { isBanned: false }).page(), refusal);
+  const where = { index: "byBan", where: { isBanned: false } };
+  await assert.rejects(canary.value.sessions(strict).deleteMany(where), refusal);
+  await items.set("eve", { isBanned: false });
+  await sim.run(6000);
+  assert.equal(await query(strict, "byBan", { isBanned: false }).count(), 1);
+});
+
 scenario("the last host finds what old code has stored during the deploy", once, async (sim) => {
   const items = await Items.start(sim, "abc", loose);
   const last = items.ownerOf(0);

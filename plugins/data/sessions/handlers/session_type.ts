@@ -154,6 +154,11 @@ export class SessionType implements ShardType {
   readonly rule: ExpiryRule;
   readonly lifetime: Lifetime;
   readonly isTimeKnown: () => boolean;
+  /**
+   * The top-level fields in which stored states are known not to match the schema, until all have
+   * passed its check. `""` stands for the state as a whole.
+   */
+  readonly mismatchedFields: Set<string> = new Set();
   readonly #handlers: AnyHandlers;
   readonly #version: number;
 

@@ -13,6 +13,7 @@ import {
   validateStrictly,
 } from "../../../../core/mod.ts";
 import { LruCache } from "../../../shared/collections/lru_cache.ts";
+import { fingerprintOf } from "../../../shared/records/fingerprint.ts";
 import { sortable } from "../../shards/rows/row_order.ts";
 import {
   allPositions,
@@ -71,7 +72,7 @@ export function declaredEntries(
   for (const [field, condition] of Object.entries(conditions)) {
     checkKinds(definition, spec, field, valuesOf(condition));
   }
-  return entries;
+  return { ...entries, schema: fingerprintOf(definition.session.state).digest };
 }
 
 /** Returns the values or the bounds of a valid condition. */

@@ -13,6 +13,7 @@ import type { SessionType } from "../handlers/session_type.ts";
 import { committedIndexes, type ShardIndex } from "./catalog.ts";
 import { entriesOfRow } from "./shard_indexes.ts";
 import { answering, type Projection } from "./projections.ts";
+import { checkStatesFit } from "./readiness.ts";
 import { hasDiverged, readNewestVersion } from "./state_versions.ts";
 import { type EntriesInput, type HostPage, termsOf } from "./requests.ts";
 import { affectsReadiness, projectionMarks, rowsOfKind } from "./rows.ts";
@@ -70,6 +71,7 @@ const indexesOfCopies = new WeakMap<CopyReader, CopyIndexes>();
 /** Returns what opens a query on some copies. */
 export function onCopies(type: SessionType, copies: readonly ConfirmedCopy[]): OpenQuery {
   return (input) => {
+    checkStatesFit(type, input);
     const hashes = new TermHashes(input);
     const parts = copies.map((it) => partOfCopy(type, it, input, hashes));
     const untilCurrent = () =>

@@ -1,10 +1,14 @@
 /** Decides whether a shard's part of an index gives a whole answer to the code that asks. */
 import { decode } from "@mycnet/protocols/codec";
+import { MycnetError } from "../../../../core/mod.ts";
+import { fingerprintOf } from "../../../shared/records/fingerprint.ts";
+import type { SessionType } from "../handlers/session_type.ts";
 import type { ShardIndex } from "./catalog.ts";
 import type { IndexedPrimary } from "./primary_indexes.ts";
 import { answering } from "./projections.ts";
+import type { EntriesInput } from "./requests.ts";
 import { sessionIn } from "./rows.ts";
-import { asStored, covers, type StateLevel } from "./spec.ts";
+import { asStored, covers, labelOf, specsOf, type StateLevel } from "./spec.ts";
 
 /** Why an index does not answer. */
 export interface Obstacle {
@@ -47,6 +51,27 @@ export function obstacleTo(
   }
   if (!own.hasDivergedFrom(index, caller.stateVersion)) return undefined;
   return { ...newerSessions(own.newestVersion(index), caller), needsNewerCaller: true };
+}
+
+/**
+ * Refuses a caller with this host's schema, if stored states break that in a field of the index.
+ * Its query would miss them. Callers with the earlier schema get their answers.
+ * @throws `conflict`.
+ */
+export function checkStatesFit(type: SessionType, { signature, schema }: EntriesInput): void {
+  const { definition, mismatchedFields } = type;
+  if (mismatchedFields.size === 0) return;
+  const spec = specsOf(definition).find((it) => it.signature === signature);
+  if (spec === undefined || schema !== fingerprintOf(definition.session.state).digest) return;
+  const field = [...spec.on, spec.orderBy].find((it) =>
+    it !== undefined && (mismatchedFields.has("") || mismatchedFields.has(it.split(".")[0]))
+  );
+  if (field === undefined) return;
+  const message = `${labelOf(type.name, spec)} could miss sessions, because stored states do not ` +
+    `match the changed schema in "${field}"`;
+  throw new MycnetError("conflict", message, {
+    remedy: "Raise stateVersion and add migrate, go back to the earlier schema, or correct them.",
+  });
 }
 
 function newerSessions(newest: number, { stateVersion }: StateLevel): Obstacle {

@@ -28,6 +28,8 @@ export interface EntriesInput extends StateLevel {
   /** Replaces `term`. A session that has several of them is found once. */
   readonly terms?: readonly string[] | undefined;
   readonly range: PositionRange;
+  /** The digest of a program's state schema. Operators and release 9 send none. */
+  readonly schema?: string | undefined;
   /** Set if only the sessions of one partition are wanted. */
   readonly partition?: string | undefined;
 }

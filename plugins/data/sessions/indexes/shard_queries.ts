@@ -9,7 +9,7 @@ import type { ShardIndex } from "./catalog.ts";
 import type { Entries } from "./entries.ts";
 import type { IndexedPrimary } from "./primary_indexes.ts";
 import { answering, maxProjections, needsConversion, type Projection } from "./projections.ts";
-import { obstacleTo } from "./readiness.ts";
+import { checkStatesFit, obstacleTo } from "./readiness.ts";
 import {
   type Confirmed,
   type EntriesInput,
@@ -105,6 +105,7 @@ export function indexFor(
 /** @throws `unavailable` while the answer could be partial; `conflict` if waiting cannot help. */
 function partOf(primary: IndexedPrimary, input: QueryInput, hashes: TermHashes): LedPart {
   const { type, term } = primary;
+  checkStatesFit(type, input);
   const index = indexFor(primary, input.signature, input);
   if (input.partition !== undefined && !index.isPartitioned) {
     throw lacksPartitions(type.name, index);

@@ -23,7 +23,7 @@ import type { ListedSession } from "../../shards/requests/requests.ts";
 import type { OpenShards, TypeShards } from "../../shards/requests/type_shards.ts";
 import { acceptSchema, isSameSchema, readHistory } from "./history.ts";
 import { runningSchemas, schemaOf } from "./host_schemas.ts";
-import { mismatchOf, upToDateState } from "./validation.ts";
+import { describeMismatch, invalidPaths, upToDateState } from "./validation.ts";
 
 /** The first page of each shard is the sample. */
 const pageQuery = {
@@ -59,6 +59,8 @@ export interface DeployCheckDependencies {
 interface Mismatch {
   readonly key: string;
   readonly problem: string;
+  /** See `SessionType.mismatchedFields`. */
+  readonly fields: readonly string[];
 }
 
 /** The check of one hosted type. It runs until it has passed or is disposed of. */
@@ -181,6 +183,7 @@ export class DeployCheck implements Disposable {
     this.#endHolding();
     if (isFirst || isLast || this.#hasFailed) await this.#checkRest(shards);
     this.#hasFailed = false;
+    this.#type.mismatchedFields.clear();
     return isLast;
   }
 
@@ -206,6 +209,7 @@ export class DeployCheck implements Disposable {
       }
       this.#mismatches.set(shard, mismatch);
       this.#hasFailed = true;
+      for (const field of mismatch.fields) this.#type.mismatchedFields.add(field);
       return;
     }
     this.#mismatches.delete(shard);
@@ -257,14 +261,16 @@ async function firstMismatch(
         it
       );
       // The schema throws this. Other errors are those of `migrate`, and may quote a value.
-      if (outcome instanceof TypeError) return { key, problem: outcome.message };
+      if (outcome instanceof TypeError) return { key, problem: outcome.message, fields: [] };
     }
     // Newer versions have their own code, and no schema is to blame for an undecodable state.
     const state = stateVersion === type.stateVersion ? tryDecode(bytes!) : undefined;
     if (state === undefined) continue;
     fillDefaults(schema, state);
-    const mismatch = await mismatchOf(schema, state);
-    if (mismatch !== undefined) return { key, problem: mismatch };
+    const paths = await invalidPaths(schema, state);
+    if (paths.length === 0) continue;
+    const fields = paths.map(([field = ""]) => String(field));
+    return { key, problem: describeMismatch(schema, state, paths[0]), fields };
   }
   return undefined;
 }

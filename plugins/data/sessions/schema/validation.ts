@@ -32,10 +32,23 @@ interface DetailedIssue extends SchemaIssue {
  * unknown fields. The schema's messages and the keys of records are left out, since they hold data.
  */
 export async function mismatchOf(schema: AnySchema, state: unknown): Promise<string | undefined> {
-  const { issues } = await parseStored(schema, state);
-  const issue = issues?.find((it) => !isUnknownField(it));
-  if (issue === undefined) return undefined;
-  const path = (issue.path ?? []).map((it) => typeof it === "object" ? it.key : it);
+  const [path] = await invalidPaths(schema, state);
+  return path && describeMismatch(schema, state, path);
+}
+
+/** Returns the paths at which a state does not match the schema. An empty one is the whole state. */
+export async function invalidPaths(schema: AnySchema, state: unknown): Promise<PropertyKey[][]> {
+  const { issues = [] } = await parseStored(schema, state);
+  return issues.filter((it) => !isUnknownField(it))
+    .map(({ path = [] }) => path.map((it) => typeof it === "object" ? it.key : it));
+}
+
+/** Returns the text of {@linkcode mismatchOf} for one of a state's `invalidPaths`. */
+export function describeMismatch(
+  schema: AnySchema,
+  state: unknown,
+  path: readonly PropertyKey[],
+): string {
   if (path.length === 0) return "the state as a whole is invalid";
   const { names } = fingerprintOf(schema);
   const shown: string[] = [];

@@ -318,6 +318,8 @@ class ShardClient {
     } catch (error) {
       // Asking all primaries instead would only add to the load.
       if (codeOf(error) === "overloaded" && query !== undefined) throw error;
+      // That host knows the answer to be wrong, which a primary with older code may not.
+      if (codeOf(error) === "conflict") throw error;
       this.#checkWanted();
       if (host.now() >= untilMs) throw this.#unanswered(shards, timeoutMs, error);
       if (isReachable(this.#dependencies, node)) return undefined;
