@@ -2,8 +2,10 @@ import assert from "node:assert/strict";
 import type {
   Coordination,
   TableChanges,
+  TableQuery,
   TableRange,
 } from "../../../core/contracts/coordination.ts";
+import { expiryWrite } from "../../shared/coordination/expiry_records.ts";
 import { takeLock } from "../../shared/coordination/locks.ts";
 import { createHost } from "../../../core/kernel/real_host.ts";
 import { EtcdClient, toEtcd } from "../../shared/etcd/client.ts";
@@ -233,5 +235,33 @@ etcdTest("many writes fit beside many comparisons", async (version) => {
     assert.equal((await started.value.commit(transaction)).held, false);
     const { entries } = await started.value.read(table, { prefix: `${round}/` });
     assert.equal(entries.length, writes);
+  }
+});
+
+etcdTest("reads leave out a store's expired keys, among few or many", async (version) => {
+  await using server = await EtcdServer.start({ version });
+  await using started = await start(server.endpoint);
+  const engine = started.value;
+  const store = "store/codes";
+  const write = (keys: readonly string[], at: number) =>
+    engine.commit({
+      then: keys.flatMap((key) => [
+        { ...put(key), table: store },
+        expiryWrite({ table: store, key, at }),
+      ]),
+    });
+  const keysOf = async (query: TableQuery) =>
+    (await engine.read(store, query)).entries.map((it) => it.key);
+  await write(["a", "b", "c", "d"], Date.now() - 1);
+  await write(["e", "f"], Date.now() + 3_600_000);
+  await engine.commit({ then: [{ ...put("d"), table: store }] });
+  for (const others of [0, 300]) {
+    for (let at = 0; at < others; at += 50) {
+      await write(Array.from({ length: 50 }, (_, it) => `z${at + it}`), Date.now() - 1);
+    }
+    assert.deepEqual(await keysOf({ key: "a" }), []);
+    assert.deepEqual(await keysOf({ key: "e" }), ["e"]);
+    assert.deepEqual(await keysOf({ order: "key", limit: 2 }), ["d", "e"]);
+    assert.deepEqual(await keysOf({ order: "key" }), ["d", "e", "f"]);
   }
 });
