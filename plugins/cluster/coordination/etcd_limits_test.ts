@@ -25,7 +25,7 @@ const start = (endpoint: string) =>
   startPlugin<Coordination>(plugin, {
     config: { endpoints: [endpoint], ttl: "1h" },
     // A client node starts no watches of its own.
-    needs: { settings: testSettings({ type: "hyphae" }) },
+    needs: { settings: testSettings({ type: "hyphae" }), clocks: [] },
   });
 
 /** A watch whose `next` returns the kind and the keys of the next news. */

@@ -216,7 +216,7 @@ scenario("a shard stays parked at its key when its changes expire", once, async 
         await killWorker(sim);
       }
       for (const { key } of changes) copied.add(key);
-    });
+    }, { onListed: () => {} });
   }, "sclerotia");
   await sim.run(5000);
   await cluster.node.session(brief, "poison").set(1);
