@@ -1,6 +1,6 @@
 /**
  * Calls per second and their latency, over memory, tcp and tls, beside a bare
- * echo on the same kind of socket.
+ * echo on the same kind of socket; and calls with an idempotency key, beside a session's update.
  *
  *     deno run -A bench/calls.ts [--seconds 3] [--rounds 5] [--inflight 1,256]
  *                                [--transports memory,tcp,tls]
@@ -20,6 +20,7 @@
  * transform or recursion, and zod is not set to `jitless`.
  */
 import { startBare } from "./baseline.ts";
+import { startOurs } from "./coordination.ts";
 import type { BenchCluster } from "./lib/cluster.ts";
 import { placed } from "./lib/cores.ts";
 import { cpuOf } from "./lib/cpu.ts";
@@ -132,4 +133,42 @@ async function loaded(
   return { ...result, cpuNs: 1000 * total / result.calls };
 }
 
-if (import.meta.main) await runBenches([benchCalls], { takesMinutes: 3, defaults: { rounds: 5 } });
+/** Measures what an idempotency key costs a call, beside a session's update and a plain call. */
+export async function benchKeyedCalls(options: BenchOptions): Promise<Report> {
+  const { seconds, rounds, inFlight: levels } = options;
+  await using stack = new AsyncDisposableStack();
+  const { client } = await startOurs(stack, new URL("./programs/sessions.ts", import.meta.url));
+  const rows: Report["rows"][number][] = [];
+  for (const inFlight of levels) {
+    const ms = seconds * 1000 / rounds;
+    const side = (what: string) => async () =>
+      (await client.ask<Round>("load", { what, inFlight, ms })).perSecond;
+    const sides = { keyed: side("keyed"), update: side("durable"), plain: side("call") };
+    await alternate(2, sides); // Creates the shards of the keys, and warms up.
+    const { keyed, update, plain } = await alternate(rounds, sides);
+    addRows(rows, {
+      inFlight,
+      keyed: Math.round(median(keyed)),
+      update: Math.round(median(update)),
+      plain: Math.round(median(plain)),
+      ratio: ratioOfMedians(keyed, update),
+    });
+  }
+  return {
+    bench: "keyed calls",
+    what: "calls with a new idempotency key each, to three full nodes that also store the keys; " +
+      `medians of ${rounds} rounds, ${seconds} s in all for each side`,
+    columns: [
+      { key: "inFlight", title: "in flight" },
+      { key: "keyed", title: "keyed calls/s" },
+      { key: "update", title: "session updates/s" },
+      { key: "plain", title: "plain calls/s" },
+      { key: "ratio", title: "keyed/update" },
+    ],
+    rows,
+  };
+}
+
+if (import.meta.main) {
+  await runBenches([benchCalls, benchKeyedCalls], { takesMinutes: 4, defaults: { rounds: 5 } });
+}

@@ -79,6 +79,7 @@ function clientCommands(node: Node): Commands {
     read: (done) => void node.session(durable, key()).read().then(done),
     large: (done) => void node.session(large, key(32)).add(1, timeout).then(done),
     call: (done) => void add(1).then(done),
+    keyed: (done) => void add(1, { idempotencyKey: crypto.randomUUID(), ...timeout }).then(done),
     store: (done) => void values.set(key(), 1).then(done),
     transfer: (done) => void transfer().then(done),
   };

@@ -121,7 +121,7 @@ export interface RequestOptions extends SendOptions {
   /** The timeout: `"5s"`, `"100ms"` or milliseconds. Default 5 s. */
   readonly timeout?: number | string;
   /**
-   * A deduplication key of 1 to 64 bytes of UTF-8. A repeated request (same caller, name, key and
+   * A deduplication key of 1 to 256 bytes of UTF-8. A repeated request (same caller, name, key and
    * bytes) gets the first reply without running the handler again, so it is safe to retry after
    * `link_lost`. This holds until the receiver restarts, within the limits of `plugins.messenger`.
    * Reusing a key with different bytes fails with `invalid_argument`. If the reply was not

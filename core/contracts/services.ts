@@ -156,16 +156,15 @@ export interface CallOptions {
    */
   readonly attempts?: number;
   /**
-   * A deduplication key of 1 to 64 bytes of UTF-8, for unary methods only. A repeated call (same
-   * caller, method, key and input) gets the first call's response without running again, even while
-   * that call is in flight. A server remembers keys until it restarts; by default at most 10,000
-   * keys, 16 MiB of responses and 10 minutes. A failure that reports an outage, such as
-   * `unavailable` or `no_quorum`, is not remembered, so a repeat runs the handler again.
+   * A deduplication key of 1 to 256 bytes of UTF-8, for unary methods only. A repeated call (same
+   * method, key and input) gets the first call's response without running again, even while that
+   * call is in flight. For a service's method that is not `idempotent`, the key holds in the whole
+   * cluster for 24 hours. A failure that reports an outage, such as `unavailable` or `no_quorum`,
+   * is not remembered, so a repeat runs the handler again.
    *
-   * After a lost link the call is retried on the same server incarnation, and later calls from this
-   * node with the key go there too. If that incarnation is gone, a non-idempotent call fails with
-   * `mayHaveRun`. Reusing a key with a different input fails with `invalid_argument`. If the
-   * response was not retained, the call fails with `answer_gone`.
+   * After a lost link the call is retried. Reusing a key with a different input fails with
+   * `invalid_argument`. If the response was not retained, or its server died while the handler ran,
+   * the call fails with `answer_gone`.
    */
   readonly idempotencyKey?: string;
   /**

@@ -101,8 +101,7 @@ export const errorCodes = {
   /** An input or option is invalid. The message names the field. */
   invalid_argument: "",
   /** A repeated request has run before, and its result is gone. */
-  answer_gone:
-    "The request ran, but its result was not kept. Query the outcome, or raise maxResultBytes.",
+  answer_gone: "The request ran, but its result was not kept. Query the outcome.",
   /** A value exceeds a size limit. */
   too_large: "Send a smaller payload, or stream it.",
   /** Data is damaged. */

@@ -57,9 +57,9 @@ clusterTest("what ran with an idempotency key does not run again after a reload"
   await using _handling = b.handle("custom.pay", () => new Uint8Array([++ran]));
   const ask = async () => {
     await linked(a, "b");
-    const response = await payOverHttp(a, { "idempotency-key": "over HTTP" });
+    const response = await payOverHttp(a, { "idempotency-key": "over HTTP", "mycnet-node": "b" });
     return [
-      await a.client(bank).pay(5, { idempotencyKey: "called" }),
+      await a.client(bank).pay(5, { idempotencyKey: "called", node: "b" }),
       (await a.request("b", "custom.pay", new Uint8Array(1), { idempotencyKey: "asked" }))[0],
       await response.json(),
     ];
@@ -87,7 +87,7 @@ clusterTest("a reload that ends a call does not end what its key is for", async 
     },
     list: () => [],
   });
-  const pay = () => a.client(bank).pay(5, { idempotencyKey: "k", attempts: 1 });
+  const pay = () => a.client(bank).pay(5, { idempotencyKey: "k", node: "b", attempts: 1 });
   const first = pay();
   await begun.promise;
   const failed = assert.rejects(first, { code: "unavailable", mayHaveRun: true });

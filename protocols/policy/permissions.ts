@@ -33,6 +33,8 @@ const noDetails: ActionDetails = {};
 const coordination = "mycnet.coordination";
 /** Its hosts ask again with the queue's name. */
 const queues = "mycnet.queues";
+/** Its hosts ask whether the caller may serve the service whose key it claims. */
+const claims = "mycnet.claims";
 /** What every node may do unless it is confined. */
 const openKinds: ReadonlySet<ActionKind> = new Set(
   ["call", "publish", "subscribe", "relay", "store", "lock"] as const,
@@ -144,7 +146,7 @@ export class NodePermissions {
     const granted = this.#grant(kind, name, details);
     if (granted !== undefined || kind !== "call") return granted;
     // A host has copies of all records, and calls the other hosts.
-    return name === queues ? byDefault : this.#grant("host", name, details);
+    return name === queues || name === claims ? byDefault : this.#grant("host", name, details);
   }
 
   #grant(kind: ActionKind, name: string, details: ActionDetails): PolicyDecision | undefined {

@@ -2,7 +2,6 @@
 import { clientMetadata, type GatewayClient, type Host, type Services } from "../../../core/mod.ts";
 import { callOptions } from "./http/call_options.ts";
 import { type Caller, HttpCalls } from "./http/calls.ts";
-import { gatewayKeys } from "./http/idempotency.ts";
 import type { Config } from "./public/config.ts";
 
 /**
@@ -17,10 +16,9 @@ export function inProcessGateway(
   client: GatewayClient,
   stopped: Promise<void>,
 ): (url: string, init: RequestInit) => Promise<Response> {
-  const once = gatewayKeys(host);
   const gateways = new WeakMap<Services, HttpCalls>();
   const open = (services: Services): HttpCalls => {
-    const calls = new HttpCalls({ host, services, limits: config, once, namesNodes: false });
+    const calls = new HttpCalls({ host, services, limits: config, namesNodes: false });
     void stopped.then(() => calls.drain(Promise.resolve()));
     return calls;
   };

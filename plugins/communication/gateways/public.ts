@@ -38,7 +38,6 @@ import { releaseOfTags } from "../../shared/node/release.ts";
 import { tokenFiles } from "../../shared/http/token_files.ts";
 import { unpublishedQueues } from "../../shared/shards/unpublished_queues.ts";
 import { HttpCalls } from "./http/calls.ts";
-import { gatewayKeys } from "./http/idempotency.ts";
 import { OwnAuthenticators } from "./public/own_authenticators.ts";
 import { Access } from "./public/access.ts";
 import { closedHealth } from "./public/closed_health.ts";
@@ -249,13 +248,11 @@ const plugin: Plugin<PublicGateway> = definePlugin({
     };
     let access = accessBy(config);
     await access.tokens.ready;
-    const once = scope.lasting("once", () => gatewayKeys(host));
     const isUnpublishedQueue = (name: string) => isListedIn(scope.needs.unpublishedQueues, name);
     const calls = new HttpCalls({
       host,
       services,
       limits: config,
-      once,
       namesNodes: false,
       isStarting: () => scope.needs.control.starting !== undefined,
       isUnpublishedQueue,

@@ -100,7 +100,7 @@ export const config = z.strictObject({
     .describe("How long to wait for in-flight calls when a service stops."),
   maxResults: boundedInt(1, 1_000_000).default(defaultResultLimits.maxEntries)
     .describe(
-      "Maximum idempotency keys remembered per caller, including those of in-flight calls. " +
+      "Maximum idempotency keys kept in memory per caller, where the cluster does not record them. " +
         "The total for all callers is twice this.",
     ),
   maxResultBytes: boundedInt(0, 1024 * 1024 * 1024).default(defaultResultLimits.maxBytes)

@@ -30,6 +30,7 @@ import {
   tracer,
   transport,
 } from "../../../core/mod.ts";
+import { keyClaims } from "../../shared/calls/key_claims.ts";
 import { ownTopicsChanged } from "../../shared/calls/topic_record.ts";
 import { Tracing } from "../../shared/calls/tracing.ts";
 import { memoryShortages, nativeMemory } from "../../shared/node/memory_shortage.ts";
@@ -61,6 +62,7 @@ const plugin: Plugin<Services> = definePlugin({
     tracers: live(tracer),
     memberships: live(membership),
     logs: live(replicationLog),
+    keyClaims: live(keyClaims),
     nodeSettings: maybe(nodeSettings),
     nativeMemory: live(nativeMemory),
   },
@@ -107,6 +109,7 @@ const plugin: Plugin<Services> = definePlugin({
         settings: () => settings,
         stateOf: (id) => memberState(states, id),
         memory: scope.lasting("memory", () => new ServiceMemory(() => scope.host.now())),
+        keyClaims: scope.needs.keyClaims,
         memoryGuard,
         tracing,
       }),

@@ -53,15 +53,12 @@ import { ReloadGates } from "../../shared/node/reload_gate.ts";
 import { guardOwner } from "../../shared/node/owner_guard.ts";
 import { relayFound } from "../../shared/network/reachability.ts";
 import { defaultResultLimits, KeyedRequests } from "../../shared/calls/keyed.ts";
+import type { KeyClaims } from "../../shared/calls/key_claims.ts";
 import { LruCache } from "../../shared/collections/lru_cache.ts";
+import { KeyPins, type PinnedNode } from "./caller/key_pins.ts";
 import type { RecordedTopics } from "../../shared/calls/topic_record.ts";
 import { Tracing } from "../../shared/calls/tracing.ts";
-import {
-  type CallCounts,
-  type OpenStream,
-  ParkingLot,
-  type PinnedNode,
-} from "./caller/attempts.ts";
+import { type CallCounts, type OpenStream, ParkingLot } from "./caller/attempts.ts";
 import {
   Caller,
   makeClient,
@@ -120,6 +117,8 @@ interface ServiceNodeDependencies {
   readonly settings: () => LayerSettings;
   /** A node's state according to membership, if known. */
   readonly stateOf?: (id: string) => NodeState | undefined;
+  /** Default: idempotency keys hold only at the server that has taken them. */
+  readonly keyClaims?: Iterable<KeyClaims>;
   /** The state kept across reloads. Default: empty. */
   readonly memory?: ServiceMemory;
   /** Default: the node has no memory limit. */
@@ -198,6 +197,7 @@ export class ServiceNode implements Services, AsyncDisposable {
       policy,
       self: self.id,
       memoryGuard: deps.memoryGuard,
+      clusterKeys: deps.keyClaims && { claims: deps.keyClaims, peers, self },
     });
     const directory = this.#directory = new Directory({
       host,
@@ -231,7 +231,7 @@ export class ServiceNode implements Services, AsyncDisposable {
       sessions: this.#sessions,
       server,
       parking: this.#parking,
-      places,
+      keyPins: new KeyPins(places, deps.keyClaims ?? [], peers),
       allowance,
       related: new RelatedCalls(),
       openStreams: this.#openStreams,

@@ -16,7 +16,12 @@ import type { SessionImage } from "../../shared/backup/blocks.ts";
 import { type Period, undonePeriods } from "../shared/partial_restores.ts";
 import { isHalfLoaded } from "../../shared/backup/progress_record.ts";
 import { backupsTable } from "../../shared/backup/records.ts";
-import { internalTypes, keyTypeName } from "../../shared/shards/internal_types.ts";
+import {
+  claimTypeName,
+  holdsKeys,
+  internalTypes,
+  keyTypeName,
+} from "../../shared/shards/internal_types.ts";
 import { isOwnBackup } from "./own_backups.ts";
 import type { RestorePlan } from "./restore_plan.ts";
 import type { RestoreScope } from "./restore_scope.ts";
@@ -155,6 +160,9 @@ export class Precautions {
         "Transactions since the backup are undone only here, and their idempotency keys still count as used.",
       );
     }
+    if (this.#undoesEffects && this.#others.includes(claimTypeName)) {
+      warnings.push("The idempotency keys of service calls since the backup still count as used.");
+    }
     for (const [type, { restoreWarning }] of internalTypes) {
       if (types.includes(type) && !this.#scope.isWhole) warnings.push(restoreWarning);
     }
@@ -164,7 +172,7 @@ export class Precautions {
   /** True if the restore takes back what transactions have changed. */
   get #undoesEffects(): boolean {
     return this.#scope.targets.some(({ shards: { type } }) =>
-      type !== keyTypeName && (this.#isReceiver(type) || !this.engines.has(type))
+      !holdsKeys(type) && (this.#isReceiver(type) || !this.engines.has(type))
     );
   }
 
@@ -181,7 +189,7 @@ export class Precautions {
   /** True for an engine that goes back without some type that its transactions may have changed. */
   #isSeparated(type: string): boolean {
     return this.engines.has(type) && !this.#isReceiver(type) &&
-      this.#others.some((it) => it !== keyTypeName);
+      this.#others.some((it) => !holdsKeys(it));
   }
 
   /** True if a type still has the data that it has served, and all its hosts can show that. */

@@ -4,8 +4,10 @@
  * coordinator.ts runs a body (attempt.ts) and commits it (commit.ts). The decision is a record in
  * the coordination store (records.ts), from which recovery.ts finishes what a coordinator did not.
  * With sessions only, one of their shards holds the decision instead (shard_commits.ts).
- * keyed_run.ts adds the row of an idempotency key (key_rows.ts) to a transaction.
+ * keyed_run.ts adds the row of an idempotency key (key_rows.ts) to a transaction. claims/ keeps the
+ * keys of service calls.
  */
+import type { NodeRef } from "@mycnet/protocols/frame";
 import { xidTag } from "@mycnet/protocols/transactions";
 import {
   adminRoutes,
@@ -23,39 +25,58 @@ import {
   metricsSources,
   MycnetError,
   peerDown,
+  peers,
   type Plugin,
+  policy,
   type RecoverableParticipant,
   reloadGuards,
+  type Scope,
   sessionBranches,
+  type Sessions,
   sessions,
+  type TableWrite,
   type Transactions,
   transactions,
 } from "../../../core/mod.ts";
+import { keyClaims } from "../../shared/calls/key_claims.ts";
+import { clockChecks, ClusterClock } from "../../shared/node/cluster_clock.ts";
 import { missingPlugin } from "../../shared/node/missing_plugin.ts";
+import { claimsEnabled, keysEnabled } from "../../shared/shards/internal_types.ts";
 import { outboxReceivers } from "../shards/outbox/receiver.ts";
+import { ClusterClaims } from "./claims/claims.ts";
+import { type ClaimHost, hostClaims } from "./claims/rows.ts";
 import type { CommitSetup } from "./commit.ts";
 import { Coordinator } from "./coordinator.ts";
-import { enableKeys, hostKeys, whenKeysEnabled } from "./key_rows.ts";
+import { hostKeys } from "./key_rows.ts";
+import { enableType, whenEnabled } from "./markers.ts";
 import { listPending, resolvePending, transactionRoutes } from "./operations.ts";
 import { TransactionRecords } from "./records.ts";
 import { Recovery } from "./recovery.ts";
 import { guardOnceUsed } from "../../shared/node/owner_guard.ts";
+
+const needs = {
+  identity,
+  policy,
+  peers,
+  clocks: live(clockChecks),
+  engines: live(coordination),
+  states: live(memberStates),
+  sessions: live(sessionBranches),
+  hosts: live(sessions),
+  receivers: live(outboxReceivers),
+};
+
+type TransactionsScope = Scope<unknown, typeof needs>;
 
 /** Provides distributed transactions by two-phase commit. */
 const plugin: Plugin<Transactions> = definePlugin({
   name: "transactions",
   summary: "Runs transactions across sessions and databases by two-phase commit.",
   provides: transactions,
-  needs: {
-    identity,
-    engines: live(coordination),
-    states: live(memberStates),
-    sessions: live(sessionBranches),
-    hosts: live(sessions),
-    receivers: live(outboxReceivers),
-  },
+  needs,
   config: emptyConfig,
-  setup({ host, needs, signal, own, contribute, lasting }): Transactions {
+  setup(scope): Transactions {
+    const { host, needs, signal, own, contribute, lasting } = scope;
     const engine = () => first(needs.engines, "raft");
     const records = new TransactionRecords(host, engine);
     const self = needs.identity.self.id;
@@ -75,9 +96,8 @@ const plugin: Plugin<Transactions> = definePlugin({
       }),
     );
     if (needs.identity.self.type === "sclerotia") {
-      let hosted: AsyncDisposable | undefined;
-      const start = () => void (hosted ??= needs.hosts.each(hostKeys));
-      needs.engines.each((it) => whenKeysEnabled(host, it, start));
+      hostOnDemand(scope, keysEnabled, hostKeys);
+      hostOnDemand(scope, claimsEnabled, (it) => hostClaims(it, claimHost(scope)));
     }
     const coordinator = own(
       new Coordinator({
@@ -90,6 +110,7 @@ const plugin: Plugin<Transactions> = definePlugin({
     );
     own(host.on(peerDown, ({ peer }) => recovery.peerDown(peer.id)));
     const noteUse = guardOnceUsed({ contribute, lasting }, "transactions");
+    contribute(keyClaims, newClaims(scope, noteUse));
     const provided: Transactions = {
       run(body, options) {
         noteUse();
@@ -114,11 +135,38 @@ const plugin: Plugin<Transactions> = definePlugin({
 });
 export default plugin;
 
+/** Hosts an internal type from its first use in the cluster. */
+function hostOnDemand(
+  { host, needs }: TransactionsScope,
+  marker: TableWrite,
+  hostType: (sessions: Sessions) => AsyncDisposable,
+): void {
+  let hosted: AsyncDisposable | undefined;
+  const start = (): void => void (hosted ??= needs.hosts.each(hostType));
+  needs.engines.each((engine) => whenEnabled(host, engine, marker, start));
+}
+
+function claimHost({ host, needs }: TransactionsScope): ClaimHost {
+  const { self } = needs.identity;
+  const hasEnded = ({ id, generation }: NodeRef): boolean => {
+    if (id === self.id) return generation !== self.generation;
+    const known = needs.peers.get(id)?.generation ?? generation;
+    return known > generation || ["dead", "left"].includes(memberState(needs.states, id)!);
+  };
+  return { policy: needs.policy, clock: new ClusterClock(host, needs.clocks), hasEnded };
+}
+
+function newClaims({ host, needs, signal }: TransactionsScope, noteUse: () => void): ClusterClaims {
+  const engine = (): Coordination => first(needs.engines, "raft");
+  const { identity: { self }, hosts: sessions } = needs;
+  return new ClusterClaims({ host, self, sessions, engine, noteUse, signal });
+}
+
 async function enableKeysIn(hosts: LiveList<unknown>, engine: () => Coordination): Promise<void> {
   if (hosts.size === 0) {
     throw missingPlugin("sessions", "a transaction's idempotencyKey needs the sessions plugin");
   }
-  await enableKeys(engine());
+  await enableType(engine(), keysEnabled);
 }
 
 function first<T>([provider]: LiveList<T>, name: string): T {

@@ -1,6 +1,6 @@
 /** Tells the sessions in a backup from the rows that queues, workflows and transactions keep. */
 import type { BackupSummary } from "../../../core/mod.ts";
-import { keyTypeName, queuesTypeName } from "../shards/internal_types.ts";
+import { holdsKeys, queuesTypeName } from "../shards/internal_types.ts";
 import type { SessionImage } from "./blocks.ts";
 
 type Kind = BackupSummary["types"][number]["kind"];
@@ -10,7 +10,7 @@ const mainRows = { jobs: /^[^/]+\/job\//, runs: /^[^/]+\/run\// };
 
 /** Returns what a type holds, or undefined for sessions. @param engines as in the header. */
 export function kindOf(type: string, engines: readonly string[] = []): Kind {
-  if (type === keyTypeName) return "idempotency keys";
+  if (holdsKeys(type)) return "idempotency keys";
   if (type === queuesTypeName) return "jobs";
   return engines.includes(type) ? "runs" : undefined;
 }

@@ -1,5 +1,5 @@
 /**
- * Deduplicates requests by idempotency key, between a link and the request's handler.
+ * Deduplicates requests by idempotency key in one node's memory. key_claims.ts does it for the cluster.
  *
  * The first request with a key runs its handler, and its response is cached. The handler continues
  * if the link is lost, so a caller that retries gets the result. A repeated request never reaches
@@ -10,18 +10,16 @@
  * and survive reloads. The limits are per caller while there is space for all: a caller's keys and
  * responses evict only its own.
  */
-import { Buffer } from "node:buffer";
 import { createHash } from "node:crypto";
 import { encode } from "@mycnet/protocols/codec";
 import {
   copyOf,
   decodeFailure,
   type ErrorCode,
+  type Failure,
   fairShare,
   hasTrait,
-  MycnetError,
 } from "../../../core/mod.ts";
-import { checkWellFormed } from "../encoding/well_formed.ts";
 
 /** The default bounds. */
 export const defaultResultLimits: ResultLimits = Object.freeze({
@@ -30,18 +28,12 @@ export const defaultResultLimits: ResultLimits = Object.freeze({
   maxAgeMs: 10 * 60_000,
 });
 
-/** The fields of a failure that decide whether it is cached. */
-interface FailureHead {
-  readonly code: string;
-  /** False: the handler did not run. */
-  readonly mayHaveRun: boolean;
-}
-
 /** Why a request with a key is refused. */
 export interface Refusal {
   readonly code: ErrorCode;
   readonly message: string;
   readonly mayHaveRun: boolean;
+  readonly remedy?: string;
 }
 
 /** The codes of passing conditions that lack the trait `transient`. */
@@ -57,11 +49,21 @@ const passingCodes: readonly ErrorCode[] = [
  * True for a failure that is about the moment rather than the request. Each repeat keeps a cached
  * failure alive, so a cached outage would last for as long as its caller retries.
  */
-function freesKey(failure: { readonly code: string; readonly mayHaveRun: boolean }): boolean {
+function freesKey(failure: Failure): boolean {
   if (!failure.mayHaveRun || failure.code === "deadline_exceeded") return true;
   // A handler that got no answer from another system may have had its effect there.
   if (hasTrait(failure, "silent")) return false;
   return hasTrait(failure, "transient", "interrupted", ...passingCodes);
+}
+
+/** Returns a copy of an answer for its repeats, or undefined if it frees the key. */
+export function lastingOutcome(ok: boolean, body: Uint8Array): Outcome | undefined {
+  return ok || !freesKey(decodeFailure(body)) ? { ok, body: copyOf(body) } : undefined;
+}
+
+/** Returns the digest of what a repeat must share with the first request. */
+export function inputDigest(body: Uint8Array, claims = ""): string {
+  return createHash("sha256").update(body).digest("base64") + claims;
 }
 
 /** The idempotency cache of one layer of a node. */
@@ -72,21 +74,15 @@ export class KeyedRequests {
   /** Read at each use. A layer that inherits the cache after a reload replaces it with its own. */
   limits: () => ResultLimits;
   readonly #now: () => number;
-  readonly #headOf: (failure: Uint8Array) => FailureHead;
 
-  /**
-   * @param now monotonic milliseconds.
-   * @param headOf decodes a failure. Default: the encoding used between nodes.
-   */
+  /** @param now monotonic milliseconds. */
   constructor(
     deps: {
       readonly now: () => number;
       readonly limits?: () => ResultLimits;
-      readonly headOf?: (failure: Uint8Array) => FailureHead;
     },
   ) {
     this.#now = () => deps.now();
-    this.#headOf = deps.headOf ?? decodeFailure;
     this.limits = deps.limits ?? (() => defaultResultLimits);
   }
 
@@ -108,15 +104,15 @@ export class KeyedRequests {
    */
   enter(caller: string, subject: string, key: string, body: Uint8Array, claims = ""): KeyedRequest {
     const results = this.#resultsOf(caller);
-    const digest = createHash("sha256").update(body).digest("base64") + claims;
+    const digest = inputDigest(body, claims);
     const claim = results.claim(`${subject}\n${key}`, digest, this.#now());
-    const request = new KeyedRequest(subject, claim, results, this.#now, this.#headOf);
+    const request = new KeyedRequest(subject, claim, results, this.#now);
     if (claim.kind === "gone") {
-      const message = `${subject} already ran with the idempotency key ${JSON.stringify(key)}, ` +
-        "but its response is no longer cached";
+      const message = `${subject} already ran with this idempotency key, but its response is no ` +
+        "longer cached";
       request.refusal = { code: "answer_gone", message, mayHaveRun: true };
     } else if (claim.kind === "differs") {
-      const message = `idempotencyKey ${JSON.stringify(key)} was already used for ${subject} ` +
+      const message = `this idempotencyKey was already used for ${subject} ` +
         `with a different input${claims && " or different claims"}`;
       // The first one may have run: a new key could do its work twice.
       request.refusal = { code: "invalid_argument", message, mayHaveRun: true };
@@ -126,6 +122,11 @@ export class KeyedRequests {
       request.refusal = { code: "overloaded", message, mayHaveRun: false };
     }
     return request;
+  }
+
+  /** True if a caller has a request with this key that is running or remembered. */
+  has(caller: string, subject: string, key: string): boolean {
+    return this.#callers.get(caller)?.has(`${subject}\n${key}`) ?? false;
   }
 
   #resultsOf(caller: string): ResultCache {
@@ -173,7 +174,6 @@ export class KeyedRequest {
   readonly #claim: Claim;
   readonly #results: ResultCache;
   readonly #now: () => number;
-  readonly #headOf: (failure: Uint8Array) => FailureHead;
   /** Present on a repeat that arrived while the first request was running. */
   readonly #pending: PromiseWithResolvers<Outcome | undefined> | undefined;
 
@@ -183,13 +183,11 @@ export class KeyedRequest {
     claim: Claim,
     results: ResultCache,
     now: () => number,
-    headOf: (failure: Uint8Array) => FailureHead,
   ) {
     this.subject = subject;
     this.#claim = claim;
     this.#results = results;
     this.#now = now;
-    this.#headOf = headOf;
     if (claim.kind !== "running") return;
     this.#pending = Promise.withResolvers();
     claim.entry.waiting.add(this.#pending.resolve);
@@ -201,10 +199,13 @@ export class KeyedRequest {
 
   /** Caches a copy of the first request's response or failure. A transient failure frees the key. */
   record(ok: boolean, body: Uint8Array): void {
-    if (this.#claim.kind !== "first") return;
-    const head = ok ? undefined : this.#headOf(body);
-    if (head !== undefined && freesKey(head)) this.release();
-    else this.#results.keep(this.#claim.entry, { ok, body: copyOf(body) }, this.#now());
+    if (this.isFirst) this.settle(lastingOutcome(ok, body));
+  }
+
+  /** See `HeldKey.settle`. */
+  settle(outcome: Outcome | undefined): undefined {
+    if (this.#claim.kind !== "first" || outcome === undefined) this.release();
+    else this.#results.keep(this.#claim.entry, outcome, this.#now());
   }
 
   /** Returns the first request's result, or waits for it until the context's signal aborts. */
@@ -223,21 +224,6 @@ export class KeyedRequest {
     claim.entry.waiting.delete(this.#pending!.resolve);
     this.#pending!.resolve(undefined);
   }
-}
-
-const maxKeyBytes = 64;
-
-/** @throws {MycnetError} `invalid_argument` unless the key is a string of 1 to 64 UTF-8 bytes. */
-export function checkIdempotencyKey(key: unknown): void {
-  checkWellFormed("idempotencyKey", key);
-  if (typeof key === "string" && key !== "" && Buffer.byteLength(key) <= maxKeyBytes) return;
-  const shown = typeof key === "string"
-    ? `has ${Buffer.byteLength(key)} bytes`
-    : `is ${typeof key}`;
-  throw new MycnetError(
-    "invalid_argument",
-    `idempotencyKey ${shown}; it must be a string of 1 to ${maxKeyBytes} UTF-8 bytes`,
-  );
 }
 
 /** Returns the refusal for a repeated request whose first request was abandoned. */
@@ -350,6 +336,10 @@ export class ResultCache {
   /** Bytes of the results that are kept. */
   get bytes(): number {
     return this.#bytes;
+  }
+
+  has(id: string): boolean {
+    return this.#running.has(id) || this.#settled.has(id);
   }
 
   /**

@@ -22,6 +22,16 @@ export const keyTypeName = "mycnet.idempotency";
 /** Has the full nodes host that type. */
 export const keysEnabled = { table: "mycnet.transactions.keys", key: "enabled" } as const;
 
+/** The session type that holds the idempotency keys of service calls. */
+export const claimTypeName = "mycnet.claims";
+/** Has the full nodes host that type. */
+export const claimsEnabled = { table: "mycnet.claims", key: "enabled" } as const;
+
+/** True for a type that only records idempotency keys. */
+export function holdsKeys(type: string): boolean {
+  return type === keyTypeName || type === claimTypeName;
+}
+
 /** The session type whose shards hold all job queues. */
 export const queuesTypeName = "mycnet.queues";
 /** The type that a stored destination of the outbox means if it names none. */
@@ -37,6 +47,13 @@ export const internalTypes: ReadonlyMap<string, InternalType> = new Map<string, 
     isReceiver: false,
     restoreWarning: "The idempotency keys of transactions since the backup are forgotten, so a " +
       "repeat takes effect again.",
+  }],
+  [claimTypeName, {
+    plugin: "transactions",
+    marker: claimsEnabled,
+    isReceiver: false,
+    restoreWarning: "The idempotency keys of service calls since the backup are forgotten, so a " +
+      "repeat runs again.",
   }],
   [queuesTypeName, {
     plugin: "mycnet.queues",

@@ -200,9 +200,7 @@ Deno.test("call takes JSON, pairs, or standard input, and sends options along", 
     const big = "12345678901234567891";
     assert.deepEqual((await run(`id:=${big}`)).input, { id: BigInt(big) });
     const rest = ["--priority", "high", "--attempts", "2", "-m", "tenantId=a&b", "-k", 'order "1"'];
-    for (let again = 0; again < 2; again++) {
-      assert.equal((await cli(["call", "greeter/hello", big, ...rest], io)).out, `${big}\n`);
-    }
+    assert.equal((await cli(["call", "greeter/hello", big, ...rest], io)).out, `${big}\n`);
     assert.deepEqual(seen.splice(0), [
       { priority: "high", attempts: 2, metadata: { tenantId: "a&b" } },
     ]);

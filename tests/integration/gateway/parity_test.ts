@@ -26,8 +26,8 @@ async function open(options: object = {}) {
     anonymous: ["users"],
     proxies: 1,
   };
-  const cluster = await createTestCluster(2, {
-    node: () => ({ plugins: { raft: false, "public-gateway": config } }),
+  const cluster = await createTestCluster(3, {
+    node: () => ({ plugins: { "public-gateway": config } }),
   });
   cluster.nodes[1].serve(users, {
     echo: (it) => it,
@@ -38,7 +38,9 @@ async function open(options: object = {}) {
     },
     gaps: () => [[undefined]],
   }, options);
-  const urls = cluster.nodes.map((it) => `${it.get(publicGateway).address}/services/users`);
+  const urls = cluster.nodes.slice(0, 2).map((it) =>
+    `${it.get(publicGateway).address}/services/users`
+  );
   return Object.assign(cluster, { urls, url: urls[0] });
 }
 

@@ -221,7 +221,7 @@ Deno.test("a rate holds for each client, which behind a proxy is whom that names
 });
 
 Deno.test("an idempotency key belongs to its client", async () => {
-  await using it = await openShop({ tokens: two });
+  await using it = await openShop({ tokens: two }, undefined, true);
   const buy = (token: string) => as(it.url, { token }).buy(1, { idempotencyKey: "order-1" });
   assert.deepEqual([await buy(token), await buy(token), await buy(other)], [1, 1, 2]);
 });

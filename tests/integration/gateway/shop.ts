@@ -21,7 +21,7 @@ export const shop = defineService("shop", {
 export const token = "0123456789-of-the-till";
 
 /** Starts both. By default all of the shop is public, for {@linkcode token}. */
-export async function openShop(config: object = {}, log?: NodeOptions["log"]) {
+export async function openShop(config: object = {}, log?: NodeOptions["log"], hasRaft = false) {
   const own = {
     bindAddress: "127.0.0.1:0",
     services: ["shop"],
@@ -32,7 +32,7 @@ export async function openShop(config: object = {}, log?: NodeOptions["log"]) {
   const cluster = await createTestCluster(2, {
     node: (at) => ({
       ...(log && { log }),
-      plugins: { raft: false, "public-gateway": at === 0 && own },
+      plugins: { ...!hasRaft && { raft: false }, "public-gateway": at === 0 && own },
     }),
   });
   const [front, back] = cluster.nodes;

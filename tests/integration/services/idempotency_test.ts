@@ -117,7 +117,11 @@ clusterTest(
         return answer.promise;
       },
     });
-    const call = client.client(bank).pay("10", { idempotencyKey: "order-1", timeout: "20s" });
+    const call = client.client(bank).pay("10", {
+      idempotencyKey: "order-1",
+      node: "server",
+      timeout: "20s",
+    });
     await running.promise;
     relay.cut();
     answer.resolve("receipt");
@@ -138,7 +142,11 @@ clusterTest(
     const lost = Promise.withResolvers<void>();
     relay.swallowed = lost.resolve;
     relay.swallowing = true;
-    const call = bankClient.pay("10", { idempotencyKey: "order-1", timeout: "20s" });
+    const call = bankClient.pay("10", {
+      idempotencyKey: "order-1",
+      node: "server",
+      timeout: "20s",
+    });
     await lost.promise;
     relay.cut();
     assert.equal(await call, "receipt 2");
@@ -161,7 +169,11 @@ clusterTest(
     });
     const bytes = new TextEncoder().encode("10");
     const ask = () =>
-      client.request("server", "custom.pay", bytes, { idempotencyKey: "order-1", timeout: "20s" });
+      client.request("server", "custom.pay", bytes, {
+        idempotencyKey: "order-1",
+
+        timeout: "20s",
+      });
     const lost = assert.rejects(ask(), { code: "link_lost" });
     await running.promise;
     relay.cut();

@@ -46,7 +46,7 @@ async function countRuns(sim: Simulation, work: typeof unsent, isStopped: boolea
         const body = new TextEncoder().encode(name);
         const tries = [
           till.request("a", "custom.buy", body, options),
-          till.client(shop).run(name, options),
+          till.client(shop).run(name, { ...options, node: "a" }),
         ];
         return tries.map((it) => assert.rejects(it));
       }),

@@ -195,7 +195,8 @@ const serviceCalls: Record<string, [most: number, call: (node: Node) => Promise<
   "a call": [1, (node) => node.client(images).once(undefined, persistent)],
   "a call with a key": [
     1,
-    (node) => node.client(images).once(undefined, { ...persistent, idempotencyKey: "k" }),
+    (node) =>
+      node.client(images).once(undefined, { ...persistent, idempotencyKey: "k", node: "s0" }),
   ],
   "an idempotent call": [3, (node) => node.client(images).again(undefined, persistent)],
   "a hedged call": [4, (node) => node.client(images).again(undefined, { ...persistent, hedge: 1 })],

@@ -170,11 +170,13 @@ test("balancers keep their state for each group", [pin, canary(0)], async (world
 });
 
 test(
-  "a repeated idempotency key goes to the node that ran the call",
+  "a cluster without a record of keys takes one only for a named node",
   [pin, canary(50)],
   async (world) => {
     const client = world.client("caller");
-    assert.equal((await answering(20, () => client.buy({}, { idempotencyKey: "k" }))).length, 1);
+    const refusal = { code: "plugin_missing", mayHaveRun: false, remedy: /name a `node`/ };
+    await assert.rejects(client.buy({}, { idempotencyKey: "k" }), refusal);
+    assert.equal(await client.buy({}, { idempotencyKey: "k", node: "canary" }), "canary");
   },
 );
 

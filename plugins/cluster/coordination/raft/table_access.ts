@@ -16,7 +16,11 @@ import {
 } from "../../../shared/coordination/expiry_records.ts";
 import { guestsTable } from "../../../shared/coordination/guests_table.ts";
 import { formatRecord } from "../../../shared/node/cluster_format.ts";
-import { keysEnabled, queuesEnabled } from "../../../shared/shards/internal_types.ts";
+import {
+  claimsEnabled,
+  keysEnabled,
+  queuesEnabled,
+} from "../../../shared/shards/internal_types.ts";
 import { recoveringTypes } from "./recovery_access.ts";
 import { coordinationService } from "./service.ts";
 
@@ -32,7 +36,7 @@ interface StoredEntries {
 }
 
 /** Empty records that have the full nodes host an internal type. */
-const markers: readonly TableWrite[] = [queuesEnabled, keysEnabled];
+const markers: readonly TableWrite[] = [queuesEnabled, keysEnabled, claimsEnabled];
 /** Each has one random id, which the first node that needs it creates. */
 const idTables: readonly string[] = ["mycnet.instance", "mycnet.transactions.store"];
 /** The tables whose writes have their own checks, for all nodes. */

@@ -8,6 +8,7 @@
  *   `mycnet-metadata: tenantId=acme&plan=gold`.
  */
 import { type NamedCallOptions, parseDuration } from "../../../../core/mod.ts";
+import { maxKeyBytes } from "../../../shared/calls/idempotency_key.ts";
 import { invalidFields } from "../../../shared/http/body.ts";
 import type { Encoding } from "../../../shared/http/json_values.ts";
 import type { Priority } from "@mycnet/protocols/frame";
@@ -15,7 +16,6 @@ import type { Priority } from "@mycnet/protocols/frame";
 /** The prefix of headers that carry one metadata key each. */
 const metadataPrefix = "mycnet-meta-";
 const maxMetadataKeys = 64;
-const maxKeyLength = 255;
 const priorities: readonly string[] = ["critical", "high", "normal", "low"] satisfies Priority[];
 
 /** The options of one call, which the gateway completes. The timeout is in ms. */
@@ -96,8 +96,8 @@ function idempotencyKeyOf(headers: OptionHeaders): string | undefined {
   if (given === undefined) return undefined;
   const quoted = /^"(.*)"$/.exec(given);
   const key = quoted === null ? given : quoted[1].replace(/\\(["\\])/g, "$1");
-  if (key !== "" && key.length <= maxKeyLength) return key;
-  throw invalidFields([{ field, message: `must have 1 to ${maxKeyLength} characters` }]);
+  if (key !== "" && key.length <= maxKeyBytes) return key;
+  throw invalidFields([{ field, message: `must have 1 to ${maxKeyBytes} characters` }]);
 }
 
 /**

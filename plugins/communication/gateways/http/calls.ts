@@ -80,9 +80,8 @@ import { Feeds } from "./feeds.ts";
 import { openServiceStream, ResponseStream, type StreamRequest } from "./response_stream.ts";
 import { sessionKey, subscribeInput } from "./sessions.ts";
 import { type InFlightCall, InFlightCalls, type InFlightLimits } from "./in_flight.ts";
-import { enterKey, replayedResponse, scopedKey, scopeOf } from "./idempotency.ts";
+import { clientKey } from "./idempotency.ts";
 import { callIdKey, shortDigest } from "../../../shared/calls/gateway_client.ts";
-import type { KeyedRequest, KeyedRequests } from "../../../shared/calls/keyed.ts";
 
 type Limits = InFlightLimits & { readonly maxBodyBytes: number };
 
@@ -157,8 +156,6 @@ interface HttpCallsDependencies {
   readonly host: Host;
   readonly services: Services;
   readonly limits: Limits;
-  /** The idempotency cache, which survives a reload of the gateway. */
-  readonly once: KeyedRequests;
   /** If false, lists and errors do not reveal the nodes behind the gateway. */
   readonly namesNodes: boolean;
   /** Returns true until the program has registered its `authorize` functions. */
@@ -173,7 +170,6 @@ export class HttpCalls implements AsyncDisposable {
   readonly #log: RateLimitedLogger;
   readonly #services: Services;
   readonly #inFlight: InFlightCalls;
-  readonly #idempotencyCache: KeyedRequests;
   readonly #namesNodes: boolean;
   readonly #isUnpublishedQueue: HttpCallsDependencies["isUnpublishedQueue"];
   readonly #isStarting: HttpCallsDependencies["isStarting"];
@@ -183,7 +179,7 @@ export class HttpCalls implements AsyncDisposable {
   #maxBodyBytes: number;
 
   constructor(dependencies: HttpCallsDependencies) {
-    const { host, services, limits, once, namesNodes } = dependencies;
+    const { host, services, limits, namesNodes } = dependencies;
     this.#isUnpublishedQueue = dependencies.isUnpublishedQueue;
     this.#isStarting = dependencies.isStarting;
     this.#host = host;
@@ -192,7 +188,6 @@ export class HttpCalls implements AsyncDisposable {
     this.#inFlight = new InFlightCalls(host, limits);
     this.#catalog = new Catalog(services);
     this.#feeds = new Feeds(host, services);
-    this.#idempotencyCache = once;
     this.#namesNodes = namesNodes;
     this.#maxBodyBytes = limits.maxBodyBytes;
   }
@@ -384,33 +379,6 @@ export class HttpCalls implements AsyncDisposable {
     return found;
   }
 
-  /** Answers a request with an idempotency key. Only the first request runs `answer`. */
-  async #answerOnce(
-    keyed: KeyedRequest,
-    client: AbortSignal,
-    call: InFlightCall,
-    waitMs: number,
-    format: AnswerFormat,
-    answer: () => Promise<unknown>,
-  ): Promise<Response> {
-    if (keyed.refusal !== undefined) return await replayedResponse(keyed.refusal);
-    if (!keyed.isFirst) {
-      const response = replayedResponse(keyed.replay(call));
-      call.follow(client);
-      const late = `${keyed.subject}: the first request with this idempotency key is still running`;
-      return await call.atMost(waitMs, late, response).catch((error) => {
-        // The first request may be running, even though this one has started nothing.
-        throw call.signal.aborted ? new CallError("cancelled", late, { mayHaveRun: true }) : error;
-      });
-    }
-    const failed = (error: unknown) => problemResponse(this.#problem(call.reasonOf(error), format));
-    const response = await answer().then((it) => json(toJsonValue(it, format.encoding))).catch(
-      failed,
-    );
-    keyed.record(response.ok, await response.clone().bytes());
-    return response;
-  }
-
   async #call(
     request: Request,
     headers: CallHeaders,
@@ -449,7 +417,7 @@ export class HttpCalls implements AsyncDisposable {
       if (timeout !== undefined) all.timeout = left();
       if (upload !== undefined) all.upload = upload;
       if (isSession) all.key = sessionKey(request, service);
-      if (isSession && key !== undefined) all.idempotencyKey = keyAtSession(caller, key);
+      if (key !== undefined) all.idempotencyKey = clientKey(caller.name, key);
       const sent = isSession && streaming ? subscribeInput(request, input) : input;
       call.isEndless = method.endless === true;
       call.uploads = upload !== undefined;
@@ -461,20 +429,8 @@ export class HttpCalls implements AsyncDisposable {
         const stream = { service, method: name, input: sent, options: all, encoding, isResumable };
         return await this.#stream(stream, call, format, caller.takeStream);
       }
-      if (key === undefined || upload !== undefined || isSession) {
-        const value = toJsonValue(await this.#services.call(service, name, input, all), encoding);
-        return call.deliver(`${JSON.stringify(value)}\n`);
-      }
-      all.idempotencyKey = scopedKey(scopeOf(caller.name, key), key);
-      const answer = await this.#answerOnce(
-        enterKey(this.#idempotencyCache, caller.name, subject, key, input, all.metadata!),
-        request.signal,
-        call,
-        left(),
-        format,
-        () => this.#services.call(service, name, input, all),
-      );
-      return call.deliver(await answer.text(), answer);
+      const value = toJsonValue(await this.#services.call(service, name, input, all), encoding);
+      return call.deliver(`${JSON.stringify(value)}\n`);
     } catch (error) {
       const reason = call.reasonOf(error);
       call.finish();
@@ -553,11 +509,6 @@ function authorizationOf(
     isStrict: requiresAuthorize(settings, service, method) || undefined,
     recheckMs: settings.recheckInterval || undefined,
   };
-}
-
-/** A session deduplicates calls itself, so every gateway must give it the same key. */
-function keyAtSession({ name }: Caller, key: string): string {
-  return scopedKey(scopeOf(name, key), key);
 }
 
 /** True for a response stream with a short input. A stream keeps its input while it is open. */

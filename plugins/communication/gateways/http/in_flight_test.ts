@@ -173,22 +173,20 @@ const keyed = (key: string, input: unknown = 10, more: Record<string, string> = 
   };
 };
 
-Deno.test("a repeated request gets the first answer, in either form of the header", async () => {
+Deno.test("both forms of the header give a call the same key", async () => {
   await using fixture = new GatewayFixture();
   const app = await fixture.open();
-  let ran = 0;
-  fixture.answers.hello = () => ++ran;
-  const pay = async (init: RequestInit) =>
-    await (await ask(app, "/services/greeter/hello", init)).json();
-  assert.equal(await pay(keyed("order-1")), 1);
-  assert.equal(await pay(keyed('"order-1"')), 1);
-  assert.equal(await pay(keyed("order-2")), 2);
-  const other = await ask(app, "/services/greeter/hello", keyed("order-1", 11));
-  assert.match((await refused(other, 400, "invalid_argument")).detail, /with a different input/);
+  fixture.answers.hello = () => null;
+  for (const key of ["order-1", '"order-1"', "order-2"]) {
+    await (await ask(app, "/services/greeter/hello", keyed(key))).json();
+  }
+  const [bare, quoted, other] = fixture.calls.map((it) => it.options.idempotencyKey);
+  assert.equal(quoted, bare);
+  assert.notEqual(other, bare);
   await refused(await ask(app, "/services/greeter/hello", keyed("")), 400, "invalid_argument");
 });
 
-Deno.test("a call with a key outlives its client, and whoever asks again gets what it came to", async () => {
+Deno.test("a call with a key outlives its client", async () => {
   await using fixture = new GatewayFixture();
   const app = await fixture.open();
   const begun = Promise.withResolvers<AbortSignal>();
@@ -199,33 +197,9 @@ Deno.test("a call with a key outlives its client, and whoever asks again gets wh
   };
   const client = new AbortController();
   const first = ask(app, "/services/greeter/hello", { ...keyed("k"), signal: client.signal });
-  const { aborted } = await begun.promise;
+  const signal = await begun.promise;
   client.abort();
-  const repeat = ask(app, "/services/greeter/hello", keyed("k"));
   answer.resolve("paid");
-  assert.equal(await (await repeat).json(), "paid");
-  assert.equal(aborted, false);
-  await (await first).body?.cancel();
-  assert.equal(fixture.calls.length, 1);
-});
-
-Deno.test("a failure that the request earned repeats; one of the moment is a call again under the same key", async () => {
-  await using fixture = new GatewayFixture();
-  const app = await fixture.open();
-  const callsFor = async (key: string, error: CallError, status: number) => {
-    fixture.answers.hello = () => {
-      throw error;
-    };
-    for (let i = 0; i < 2; i++) {
-      const response = await ask(app, "/services/greeter/hello", keyed(key));
-      assert.equal((await refused(response, status, error.code)).error, error.errorName);
-    }
-    const keys = fixture.calls.splice(0).map((it) => it.options.idempotencyKey);
-    assert.equal(new Set(keys).size, 1);
-    return keys.length;
-  };
-  const declared = new CallError("application", "no", { errorName: "SoldOut", mayHaveRun: true });
-  assert.equal(await callsFor("a", declared, 422), 1);
-  const late = new CallError("deadline_exceeded", "late", { mayHaveRun: true });
-  assert.equal(await callsFor("b", late, 504), 2);
+  assert.equal(signal.aborted, false);
+  assert.equal(await (await first).json(), "paid");
 });

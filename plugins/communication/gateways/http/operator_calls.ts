@@ -3,7 +3,6 @@ import { type AdminVisitor, MycnetError, requestIdHeader } from "../../../../cor
 import type { HttpGatewayScope } from "./needs.ts";
 import { callOptions } from "./call_options.ts";
 import { type Caller, HttpCalls } from "./calls.ts";
-import { gatewayKeys } from "./idempotency.ts";
 
 function operator(visitor: AdminVisitor): Caller {
   return {
@@ -26,8 +25,7 @@ export interface OperatorCalls {
 /** Starts the part. */
 export function startCalls(scope: HttpGatewayScope): OperatorCalls {
   const { host, needs: { services }, config: limits } = scope;
-  const once = scope.lasting("once", () => gatewayKeys(host));
-  const calls = scope.own(new HttpCalls({ host, services, limits, once, namesNodes: true }));
+  const calls = scope.own(new HttpCalls({ host, services, limits, namesNodes: true }));
   return {
     calls,
     async answer(request, visitor) {

@@ -63,7 +63,8 @@ import {
 import { type FieldCheck, fieldMetadata } from "./message_fields.ts";
 import { guardOwner } from "../../../shared/node/owner_guard.ts";
 import type { GuaranteedOptions } from "../../../shared/calls/guaranteed.ts";
-import { checkIdempotencyKey, KeyedRequests } from "../../../shared/calls/keyed.ts";
+import { checkIdempotencyKey, wireKey } from "../../../shared/calls/idempotency_key.ts";
+import { KeyedRequests } from "../../../shared/calls/keyed.ts";
 import { Tracing } from "../../../shared/calls/tracing.ts";
 import { expiryFields } from "../../../shared/network/clocked_link.ts";
 import { LinkFinder } from "../../../shared/network/link_finder.ts";
@@ -576,7 +577,8 @@ export class NodeMessenger implements ByteSender, Disposable {
     leftMs: number,
     options: RequestOptions,
   ): Promise<Uint8Array<ArrayBuffer>> {
-    const { priority, signal, idempotencyKey, affinity: affinityKey, fencingEpoch } = options;
+    const { priority, signal, affinity: affinityKey, fencingEpoch } = options;
+    const idempotencyKey = options.idempotencyKey && wireKey(options.idempotencyKey);
     const peer = link.peer.id;
     const tracing = this.#tracing;
     const span = tracing.active

@@ -123,7 +123,8 @@ export class GatewayRequest {
 
   /** A call's own change may take its client's access away, but its retry must get the result. */
   async #allowRepeat(refusal: unknown): Promise<undefined> {
-    const { sessionCall, method: { admission } } = this.#call;
+    const { sessionCall, method: { admission, allowRepeat } } = this.#call;
+    if (await allowRepeat?.(refusal)) return;
     if (
       sessionCall === undefined ||
       !await admission?.hasResult?.(this.#call.method.name, sessionCall)

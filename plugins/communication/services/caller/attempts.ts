@@ -25,11 +25,11 @@ import {
   type SessionAddress,
   textOf,
 } from "../../../../core/mod.ts";
-import type { LruCache } from "../../../shared/collections/lru_cache.ts";
 import type { Tracing } from "../../../shared/calls/tracing.ts";
 import type { TakeOver } from "../../../../core/node/program.ts";
 import type { CallOutcomes, CountedMethod } from "./outcomes.ts";
 import type { RelatedCalls } from "./failover.ts";
+import type { KeyPins } from "./key_pins.ts";
 import type { RoutingTarget } from "../routing/ranking.ts";
 import type { Routing } from "../routing/routing.ts";
 import type { RoutedMethod, RuleRouter } from "../rules/method_routes.ts";
@@ -89,8 +89,7 @@ export interface CallDependencies {
   readonly counts: CallCounts;
   readonly outcomes: CallOutcomes;
   readonly parking: ParkingLot;
-  /** The nodes that calls with an idempotency key were sent to, by method and key. */
-  readonly places: LruCache<PinnedNode>;
+  readonly keyPins: KeyPins;
   readonly allowance: RetryAllowance;
   readonly related: RelatedCalls;
   /** The streams and uploads in flight, which could outlast their server's permission. */
@@ -345,7 +344,7 @@ export class Retries {
     if (!sent) return !hasTrait({ code }, "badRequest");
     if (code === "unavailable" && !mayHaveRun) return true;
     const { target, idempotencyKey } = this.#plan;
-    // With an idempotency key, the same node recognizes the retry.
+    // With an idempotency key, the server recognizes the retry.
     const again = target.idempotent
       ? hasTrait({ code }, "nodeFailure")
       : code === "overloaded"
@@ -378,16 +377,6 @@ export class Retries {
     if (ambient !== undefined) ambient.retriesLeft--;
     return true;
   }
-}
-
-/**
- * The node that the calls with one idempotency key are pinned to. Only the incarnation that ran a
- * call recognizes its key, so a repeat must go there, whatever the balancer would choose.
- * Idempotent methods are not pinned.
- */
-export interface PinnedNode {
-  /** The node of the last call; undefined while no call can have run. */
-  node: NodeRef | undefined;
 }
 
 /** The state of a call, for its error. */

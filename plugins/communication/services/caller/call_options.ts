@@ -1,6 +1,6 @@
 /** Validates and normalizes the options of a call. */
 import { type CallOptions, parseDuration } from "../../../../core/mod.ts";
-import { checkIdempotencyKey } from "../../../shared/calls/keyed.ts";
+import { checkIdempotencyKey, wireKey } from "../../../shared/calls/idempotency_key.ts";
 import type { CallPlan, MethodTarget } from "./attempts.ts";
 import { invalid } from "../wire.ts";
 
@@ -30,14 +30,19 @@ export function checkSessionOptions(options: CallOptions): void {
   throw invalid(`${given} does not apply to a session, whose calls go to the key's owner; omit it`);
 }
 
-export function keyOf(key: string, { route, kind }: MethodTarget): string {
+/** Returns a call's idempotency key as it is sent. @param node the server that the call names. */
+export function keyOf(
+  key: string,
+  { route, kind }: MethodTarget,
+  node: string | undefined,
+): string {
   if (kind !== "unary") {
     throw invalid(
       `${route} is of kind ${kind}; idempotencyKey is supported only for unary methods`,
     );
   }
   checkIdempotencyKey(key);
-  return key;
+  return wireKey(key, node !== undefined);
 }
 
 export function hedgeOf(

@@ -1,7 +1,8 @@
 /** The servers that an outgoing call may still try. */
 import type { NodeRef } from "@mycnet/protocols/frame";
 import type { Selection } from "../../../../core/mod.ts";
-import type { CallArguments, CallDependencies, CallPlan, PinnedNode } from "./attempts.ts";
+import type { CallArguments, CallDependencies, CallPlan } from "./attempts.ts";
+import type { PinnedNode } from "./key_pins.ts";
 import { CallRoute } from "./call_route.ts";
 import type { Reach } from "../routing/ranking.ts";
 import type { Choice } from "../routing/routing.ts";
@@ -57,14 +58,21 @@ export class Candidates {
     return { ...selection, keepsAffinity: true };
   }
 
-  /** Binds the call to the node that an earlier call with its idempotency key went to, if any. */
-  followKey(now: number): void {
+  /** Looks up the call's idempotency key. Returns true if an earlier call with it may have run. */
+  followKey(now: number): boolean {
     const { target, idempotencyKey } = this.#plan;
-    if (idempotencyKey === undefined || target.idempotent) return;
-    const { places } = this.#deps;
-    const key = `${target.route}\n${idempotencyKey}`;
-    this.#pin = places.get(key, now) ?? places.set(key, { node: undefined }, now);
-    this.bound = this.#pin.node;
+    if (idempotencyKey === undefined || target.idempotent) return false;
+    this.#pin = this.#deps.keyPins.pinOf(target.route, idempotencyKey, now);
+    const { node } = this.#pin;
+    if (node !== undefined) this.bindUnlessClaimed(node);
+    return node !== undefined;
+  }
+
+  /** Binds the call to a server that may have run it, if only that one knows. Returns true if so. */
+  bindUnlessClaimed(server: NodeRef): boolean {
+    const isClaimed = this.#pin !== undefined && this.#deps.keyPins.isClaimed(this.#pin, server);
+    this.bound = isClaimed ? undefined : server;
+    return !isClaimed;
   }
 
   /** Sets the node for later calls with the same idempotency key. */

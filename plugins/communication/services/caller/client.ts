@@ -436,7 +436,9 @@ export class Caller {
       ),
       node,
       attempts: attempts === undefined ? defaults.attempts : attemptsOf(attempts),
-      idempotencyKey: idempotencyKey === undefined ? undefined : keyOf(idempotencyKey, target),
+      idempotencyKey: idempotencyKey === undefined
+        ? undefined
+        : keyOf(idempotencyKey, target, node),
       hedge: hedgeOf(options.hedge, target),
       balancer: defaults.balancer(target.service),
       // Most calls use the default selection, which the target has cached.

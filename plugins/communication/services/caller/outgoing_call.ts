@@ -13,9 +13,8 @@
  *   other node once.
  * - The same holds for a node that cannot check the call's fencing token.
  * - If the node lacks the quorum that the service requires, the call tries each reachable node once.
- * - If the link was lost and the call has an idempotency key, it is retried on the same incarnation
- *   of the same node, which knows whether it ran. Later calls with that key go there too
- *   ({@linkcode PinnedNode}).
+ * - If the link was lost and the call has an idempotency key, it is retried where that key is known
+ *   (key_pins.ts).
  * - If the server is silent, it may be busy or dead. An idempotent call waits for half of its
  *   remaining time, and then tries a node that responds.
  * - Otherwise the call fails. `mayHaveRun` is true if any attempt may have run.
@@ -161,9 +160,7 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
     }
     this.#deadline = this.deps.deadlines.add(timeoutMs, () => this.#expired());
     ambient?.adopt(this);
-    this.#candidates.followKey(this.#startedAt);
-    // An earlier call with the same idempotency key may have run.
-    this.#history.mayHaveRun = this.#candidates.bound !== undefined;
+    this.#history.mayHaveRun = this.#candidates.followKey(this.#startedAt);
     this.#tryNext(this.#startedAt);
   }
 
@@ -515,10 +512,9 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
     const { host } = this.deps;
     const node = this.#node!.id;
     const { target } = this.plan;
-    // Only that node knows whether the call ran, so the call is bound to it.
-    if (failure.mayHaveRun && !target.idempotent) {
-      this.#candidates.bound = { id: node, generation: this.#link!.peer.generation };
-    } else {
+    const isBound = failure.mayHaveRun && !target.idempotent &&
+      this.#candidates.bindUnlessClaimed({ id: node, generation: this.#link!.peer.generation });
+    if (!isBound) {
       this.#updateAwaitedNode(node, failure);
       if (this.#candidates.awaited === undefined) this.#exclude(this.#node!, failure);
     }

@@ -34,8 +34,8 @@ export type ServerExchange =
     part?(failure: Uint8Array): void;
     /** Tells the caller that its stream was accepted. */
     accept?(): void;
-    /** Called when the handler has finished, whether or not it responded. */
-    released?(): void;
+    /** Set if the answer is sent later, once its outcome is stored. It never rejects. */
+    readonly sending?: Promise<void> | undefined;
   };
 
 /** The link of a call, as far as it identifies the caller. */

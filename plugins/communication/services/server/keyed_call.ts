@@ -1,94 +1,87 @@
 /**
- * The server side of calls that carry an idempotency key. plugins/shared/calls/keyed.ts has the guarantees.
+ * The server side of a call that carries an idempotency key.
  *
- * The first call of a key is served like any other, and its response is recorded. It continues if
- * its link is lost. If its caller gives up, its signal aborts, but a response is still recorded.
+ * It is admitted, authorized and passed through middleware like any other call. Just before its
+ * handler, it takes the key (call_keys.ts). The first call then runs, and its answer is stored before
+ * it is sent. It continues if its link is lost. If its caller gives up, its signal aborts, but an
+ * answer is still stored.
  *
- * A repeat is served as a call too, so middleware can refuse it, and it counts against the
- * concurrency limit while it waits. Its handler only waits for the first call. Whatever the
- * middleware returns, the first call's response is sent.
+ * A repeat waits for the first call in place of the handler, and counts against the concurrency limit
+ * meanwhile. Whatever its middleware returns, the first call's answer is sent.
  */
 import type { MessageFields } from "@mycnet/protocols/frame";
-import { encodeFailure, type IncomingHandlers, type Schema } from "../../../../core/mod.ts";
 import {
-  abandonedRefusal,
-  inputBytes,
-  type KeyedRequest,
-  type KeyedRequests,
-  type Refusal,
-  type Replay,
-} from "../../../shared/calls/keyed.ts";
+  type CallContext,
+  copyOf,
+  encodeFailure,
+  type IncomingHandlers,
+  type Schema,
+} from "../../../../core/mod.ts";
+import type { HeldKey, WaitingCall } from "../../../shared/calls/key_claims.ts";
+import { lastingOutcome, type Replay } from "../../../shared/calls/keyed.ts";
 import type { ServerExchange } from "./incoming_call.ts";
 import type { ServedMethod } from "./served_method.ts";
 import { decodeBody, responseQueueFull } from "../wire.ts";
 
-/** Registers a call with a key. Returns the exchange to serve it on, or why it is refused. */
-export function enterKeyed<M extends ServedMethod>(
-  requests: KeyedRequests,
-  method: M,
-  caller: string,
-  key: string,
-  exchange: ServerExchange,
-  body: Uint8Array,
-  claims: string | undefined,
-): KeyedExchange<M> | Refusal {
-  const subject = `${method.service.name}/${method.name}`;
-  if (method.streaming || method.uploads) {
-    const message =
-      `${subject} is a streaming method, so its response is not cached; omit idempotencyKey`;
-    return { code: "invalid_argument", message, mayHaveRun: false };
-  }
-  const request = requests.enter(caller, subject, key, canonicalInput(body), claims);
-  return request.refusal ?? new KeyedExchange(method, exchange, request);
+/** The idempotency key of one call. */
+export interface CallKey {
+  /** Takes the key, or returns what the call gets in place of running. It never rejects. */
+  take(call: WaitingCall): Promise<HeldKey | Replay>;
+  /** True if an earlier call has the key. @throws if that cannot be found out. */
+  isUsed(): Promise<boolean>;
 }
 
-/**
- * Returns the input's canonical bytes. An undecodable input is refused later, so its raw bytes will
- * do.
- */
-function canonicalInput(body: Uint8Array): Uint8Array {
-  try {
-    return inputBytes(decodeBody(body));
-  } catch {
-    return body;
-  }
-}
-
-/** Adapts a {@linkcode KeyedRequest} to the exchange on which a served call responds. */
-class KeyedExchange<M extends ServedMethod> implements ServerExchange {
-  /** The method to serve; for a repeat, one that waits for the first call. */
+/** Stands between a served call and its exchange, and between the call and its handler. */
+export class KeyedExchange<M extends ServedMethod> implements ServerExchange {
+  /** The method to serve. Its handler takes the key first. */
   readonly method: M;
-  readonly keeps: boolean;
-  readonly #request: KeyedRequest;
+  readonly keeps = true;
+  sending: Promise<void> | undefined;
+  readonly #key: CallKey;
+  /** Set if `authorize` has refused the call, which may then only be a repeat. */
+  #denied: { readonly refusal: unknown } | undefined;
   /** Undefined once the caller can no longer be answered on it. */
   #exchange: ServerExchange | undefined;
+  /** Middleware may call the handler more than once. */
+  #taking: Promise<void> | undefined;
+  /** Set from the taking of the key until it is settled. */
+  #held: HeldKey | undefined;
   #replay: Replay | undefined;
+  #isEnded = false;
 
-  constructor(method: M, exchange: ServerExchange, request: KeyedRequest) {
+  constructor(method: M, exchange: ServerExchange, key: CallKey) {
     this.#exchange = exchange;
-    this.#request = request;
-    this.keeps = request.isFirst;
-    this.method = request.isFirst ? method : {
+    this.#key = key;
+    const isRepeat = (): boolean => this.#replay !== undefined;
+    this.method = {
       ...method,
-      definition: { input: anything, output: anything },
+      definition: {
+        ...method.definition,
+        get output() {
+          return isRepeat() ? anything : method.definition.output;
+        },
+      },
       lasting: true,
-      handler: async (_input, context) => {
-        const replay = this.#replay = await request.replay(context);
+      allowRepeat: (refusal) => {
+        this.#denied = { refusal };
+        return key.isUsed();
+      },
+      handler: async (input, context) => {
+        await (this.#taking ??= this.#take(context));
+        const replay = this.#replay;
+        if (replay === undefined) return method.handler(input, context);
         return "ok" in replay && replay.ok ? decodeBody(replay.body) : undefined;
       },
     };
   }
 
   respond(body: Uint8Array, fields?: MessageFields): boolean {
-    if (!this.keeps) return this.#sendReplay();
-    this.#request.record(true, body);
-    return this.#send(body, fields);
+    this.#answer(true, body, fields);
+    return true;
   }
 
   fail(body: Uint8Array, fields?: MessageFields): void {
-    if (this.#replay !== undefined) return void this.#sendReplay();
-    this.#request.record(false, body);
-    this.#exchange?.fail(body, fields);
+    this.#answer(false, body, fields);
   }
 
   part(failure: Uint8Array): void {
@@ -96,20 +89,16 @@ class KeyedExchange<M extends ServedMethod> implements ServerExchange {
     this.#exchange = undefined;
   }
 
-  released(): void {
-    this.#request.release();
-  }
-
-  /** Returns the handlers for the link. A lost link does not end a first call. */
+  /** Returns the handlers for the link. A lost link ends only a call that has not taken its key. */
   handlers(call: IncomingHandlers): IncomingHandlers {
-    if (!this.keeps) return call;
     return {
       item: () => {},
       end: () => {},
       writable: () => {},
       closed: (reason) => {
         this.#exchange = undefined;
-        if (reason.code !== "link_lost") call.closed(reason);
+        const goesOn = reason.code === "link_lost" && this.#held !== undefined;
+        if (!goesOn && !this.#isEnded) call.closed(reason);
       },
     };
   }
@@ -120,24 +109,44 @@ class KeyedExchange<M extends ServedMethod> implements ServerExchange {
   }
   grant(): void {}
 
-  #sendReplay(): true {
-    const replay = this.#replay ?? abandonedRefusal(this.#request.subject);
-    if ("code" in replay) this.#exchange?.fail(encodeFailure(replay));
-    else if (replay.ok) this.#send(replay.body);
-    else this.#exchange?.fail(replay.body);
-    return true;
+  async #take(context: CallContext): Promise<void> {
+    const taken = await this.#key.take(context);
+    if (!("settle" in taken)) return void (this.#replay = taken);
+    const mayRun = this.#denied === undefined && !context.signal.aborted && !this.#isEnded;
+    if (mayRun) return void (this.#held = taken);
+    await taken.settle(undefined);
+    if (this.#denied !== undefined) throw this.#denied.refusal;
+    const message = "the call ended before its handler had started";
+    this.#replay = { code: "unavailable", message, mayHaveRun: false };
+  }
+
+  #answer(ok: boolean, body: Uint8Array, fields: MessageFields | undefined): void {
+    this.#isEnded = true;
+    const replay = this.#replay;
+    if (replay !== undefined) {
+      if ("code" in replay) this.#send(false, encodeFailure(replay));
+      else this.#send(replay.ok, replay.body);
+      return;
+    }
+    const outcome = lastingOutcome(ok, body);
+    // The body is valid only until this method returns.
+    const own = outcome?.body ?? copyOf(body);
+    const settling = this.#held?.settle(outcome);
+    this.#held = undefined;
+    if (settling === undefined) this.#send(ok, own, fields);
+    else this.sending = settling.then(() => this.#send(ok, own, fields));
   }
 
   /** Responds once the link is writable, which bounds the cost of a peer that does not read. */
-  #send(body: Uint8Array, fields?: MessageFields): boolean {
+  #send(ok: boolean, body: Uint8Array, fields?: MessageFields): void {
     const exchange = this.#exchange;
-    if (!exchange?.link?.full) return exchange?.respond(body, fields) ?? true;
+    if (!ok) return exchange?.fail(body, fields);
+    if (!exchange?.link?.full) return void exchange?.respond(body, fields);
     exchange.link.writable(undefined, body.length).then(
       () => exchange.respond(body, fields),
       // Does nothing if the link is closed.
       () => exchange.fail(encodeFailure(responseQueueFull)),
     );
-    return false;
   }
 }
 

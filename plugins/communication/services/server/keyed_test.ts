@@ -289,17 +289,17 @@ Deno.test("another input, items, and keys that are none are refused by name", as
     client.pay("11", { idempotencyKey: "k" }),
     code(
       "invalid_argument",
-      /idempotencyKey "k" was already used for bank\/pay with a different input/,
+      /idempotencyKey was already used for bank\/pay with a different input/,
     ),
   );
   await assert.rejects(
     client.tail("x", { idempotencyKey: "k" }).next(),
     code("invalid_argument", /idempotencyKey is supported only for unary methods/),
   );
-  for (const idempotencyKey of ["", "ü".repeat(33)]) {
+  for (const idempotencyKey of ["", "ü".repeat(129)]) {
     await assert.rejects(
       client.pay("10", { idempotencyKey }),
-      code("invalid_argument", /1 to 64 UTF-8 bytes/),
+      code("invalid_argument", /1 to 256 UTF-8 bytes/),
     );
   }
   assert.equal(ran.length, 1);

@@ -505,7 +505,9 @@ export class ServedCall implements IncomingHandlers, IncomingCall, IntrusiveSetM
   /** Releases the call after its handler has finished. */
   finish(): void {
     this.finished = true;
-    this.freeSlot();
+    const { sending } = this.#exchange;
+    if (sending === undefined) this.freeSlot();
+    else void sending.then(() => this.freeSlot());
   }
 
   freeSlot(): void {
@@ -515,7 +517,6 @@ export class ServedCall implements IncomingHandlers, IncomingCall, IntrusiveSetM
     this.endTurn();
     this.#deadline?.cancel();
     this.span?.end(this.wasRedirected ? undefined : this.#failure);
-    this.#exchange.released?.();
     this.#owner.released(this, this.#failure?.code);
   }
 }

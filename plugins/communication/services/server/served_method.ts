@@ -23,6 +23,11 @@ export interface ServedMethod {
   /** Checks a gateway's request, if the server has an `authorize` function. */
   readonly check?: CallCheck | undefined;
   /**
+   * Set for a service's call with an idempotency key. Returns true if that key is in use, so that a
+   * call which `authorize` has refused may get the first answer. Its handler then never runs.
+   */
+  readonly allowRepeat?: (refusal: unknown) => Promise<boolean>;
+  /**
    * True once it is known that a call may continue after its handler has returned
    * (core/kit/call_context.ts).
    */

@@ -52,7 +52,7 @@ import type { KeyedRequests, ResultLimits } from "../../../shared/calls/keyed.ts
 import type { Tracing } from "../../../shared/calls/tracing.ts";
 import { mayBeLate } from "../../../shared/calls/late_request.ts";
 import { checkNoAuthorizeHandler } from "../../../shared/calls/misplaced_authorize.ts";
-import { claimsDigest, withoutClient } from "../../../shared/calls/gateway_client.ts";
+import { withoutClient } from "../../../shared/calls/gateway_client.ts";
 import { actorOf } from "../../../shared/node/actors.ts";
 import { CallCheck } from "../authorization/call_check.ts";
 import { Backlog } from "./backlog.ts";
@@ -73,7 +73,8 @@ import { decodeMetadata, encodeBody, noMetadata } from "../wire.ts";
 import { isLongPollOf } from "../long_polls.ts";
 import { isRuntimeService } from "../runtime_services.ts";
 import { LoadMeter } from "./load_meter.ts";
-import { enterKeyed } from "./keyed_call.ts";
+import { CallKeys, type ClusterKeys } from "./call_keys.ts";
+import { KeyedExchange } from "./keyed_call.ts";
 import { describeRoute } from "../fields/host_fields.ts";
 import { tryDecode } from "../../../shared/encoding/decoding.ts";
 
@@ -157,8 +158,9 @@ interface ServiceServerDependencies {
   readonly chain: MiddlewareChain;
   /** Read at each call, so that it may be changed while the node runs. */
   readonly limits: () => ServerLimits;
-  /** The idempotency keys. They survive reloads. */
+  /** The idempotency keys that are kept in memory. They survive reloads. */
   readonly keys: KeyedRequests;
+  readonly clusterKeys?: ClusterKeys | undefined;
   readonly tracing: Tracing;
   readonly policy: Policy;
   /** The id of this node. */
@@ -190,6 +192,7 @@ export class ServiceServer implements ServedCallOwner<ServedCall>, MessageHandle
   readonly counts: ServerCounts = { served: 0, failed: 0, refused: 0 };
   readonly #limits: () => ServerLimits;
   readonly #keyed: KeyedRequests;
+  readonly #callKeys: CallKeys;
   readonly #tracing: Tracing;
   readonly #load: LoadMeter;
   readonly #backlog: Backlog;
@@ -220,6 +223,7 @@ export class ServiceServer implements ServedCallOwner<ServedCall>, MessageHandle
     this.#application = this.#newQuotas();
     this.#runtime = this.#newQuotas();
     this.#keyed = keys;
+    this.#callKeys = new CallKeys(keys, deps.policy, deps.clusterKeys);
     keys.limits = () => limits().results;
     this.#tracing = tracing;
     this.#load = new LoadMeter(host);
@@ -520,13 +524,16 @@ export class ServiceServer implements ServedCallOwner<ServedCall>, MessageHandle
     }
     const { metadata, depth, sessions, terms } = carried;
     const { idempotencyKey: key } = fields;
-    const keyed = key === undefined || route.isSession
-      ? undefined
-      : enterKeyed(this.#keyed, route, id, key, exchange, body, claimsDigest(metadata, depth));
-    if (keyed !== undefined && "code" in keyed) {
-      const { code, message, mayHaveRun } = keyed;
-      return this.#turnAway(id, bytes, route, exchange, code, message, mayHaveRun);
+    if (key !== undefined && route.kind !== "unary" && !route.isSession) {
+      const message =
+        `${fields.route} is a streaming method, so its response is not cached; omit idempotencyKey`;
+      return this.#turnAway(id, bytes, route, exchange, "invalid_argument", message);
     }
+    const keyed = key === undefined || route.isSession ? undefined : new KeyedExchange(
+      route,
+      exchange,
+      this.#callKeys.prepare({ method: route, caller, key, body, metadata, depth }),
+    );
     const method = keyed?.method ?? route;
     const responder = keyed ?? exchange;
     const call = new ServedCall(this, method, responder, caller, fields, metadata, depth, bytes);

@@ -119,8 +119,8 @@ export const expiry: WorkPromise = {
 };
 
 const keyInMemory: Exception = {
-  kinds: ["service call", "request", "region call"],
-  reason: "Only the process that ran it remembers the key. Use a session to survive its crash.",
+  kinds: ["request"],
+  reason: "Only the process that ran it remembers the key. Use a service to survive its crash.",
   isChecked: true,
 };
 

@@ -1,0 +1,144 @@
+// The idempotency key of a service's call holds in the whole cluster.
+import assert from "node:assert/strict";
+import { z } from "zod";
+import { CallError, defineService, defineSession, type Node, serviceError } from "../../../mod.ts";
+import { coordination, sessions } from "../../../plugin.ts";
+import { encodeFormat, formatRecord } from "../../../plugins/shared/node/cluster_format.ts";
+import type { Simulation } from "../../../simulation.ts";
+import { asClient } from "../../../testing.ts";
+import { scenario } from "../harness.ts";
+import { Cluster, once, sleep } from "../queues/fixture.ts";
+
+const text = { input: z.string(), output: z.string() };
+const bank = defineService("bank", {
+  version: 1,
+  methods: { pay: text, payFor: text },
+  errors: { declined: z.null() },
+});
+const keyed = (idempotencyKey: string, more = {}) => ({ idempotencyKey, timeout: "60s", ...more });
+
+/** One full node, two servers and two callers. An input says what its handler does. */
+async function start(sim: Simulation, plugins = {}) {
+  const runs: string[] = [];
+  const state = { isClosed: false };
+  const serve = (node: Node) =>
+    node.serve(bank, {
+      async pay(what) {
+        const receipt = `${what} ${runs.push(what)}`;
+        if (what === "slow") await sleep(5000);
+        if (what === "declined") throw serviceError(bank, "declined", null);
+        if (what === "outage") throw new CallError("no_quorum", "down", { mayHaveRun: true });
+        return what === "large" ? "x".repeat(300_000) : receipt;
+      },
+      payFor: (key) => node.client(bank).pay("nested", keyed(key)),
+    }, { authorize: () => !state.isClosed });
+  const cluster = await Cluster.start(sim, "a", undefined, plugins);
+  const servers = [await cluster.add("s1", serve), await cluster.add("s2", serve)];
+  const callers = [await cluster.add("c1"), await cluster.add("c2")];
+  await sim.run(5000);
+  const [first, second] = callers.map((it) => it.value.client(bank));
+  const as = (name: string, gateway = 0) => asClient(callers[gateway].value, { name }).client(bank);
+  return { cluster, servers, runs, state, first, second, as };
+}
+
+scenario("a key holds from any node, at any server, and after a deploy", once, async (sim) => {
+  const { first, second, runs } = await start(sim);
+  const key = "k".repeat(256);
+  assert.equal(await first.pay("tea", keyed(key, { node: "s1" })), "tea 1");
+  assert.equal(await second.pay("tea", keyed(key, { node: "s2" })), "tea 1");
+  for (const name of ["s1", "s2", "a"]) await sim.restart(name);
+  assert.equal(await first.pay("tea", keyed(key)), "tea 1");
+  await assert.rejects(second.pay("coffee", keyed(key)), { code: "invalid_argument" });
+  await assert.rejects(first.pay("tea", keyed(`${key}!`)), /1 to 256 UTF-8 bytes/);
+  assert.equal(runs.length, 1);
+});
+
+scenario("a repeat waits for the first call, and gets its lasting failure", once, async (sim) => {
+  const { first, second, runs } = await start(sim);
+  const both = [
+    first.pay("slow", keyed("a", { node: "s1" })),
+    second.pay("slow", keyed("a", { node: "s2" })),
+  ];
+  assert.deepEqual(await Promise.all(both), ["slow 1", "slow 1"]);
+  for (const caller of [first, second]) {
+    await assert.rejects(caller.pay("declined", keyed("b")), { errorName: "declined" });
+    await assert.rejects(caller.pay("outage", keyed("c")), { code: "no_quorum" });
+  }
+  await first.pay("large", keyed("d"));
+  await assert.rejects(second.pay("large", keyed("d")), { code: "answer_gone", mayHaveRun: true });
+  assert.deepEqual(runs, ["slow", "declined", "outage", "outage", "large"]);
+});
+
+scenario("the key of a server that has died stays used until it is freed", once, async (sim) => {
+  const token = "a-token-for-this-test";
+  const admin = { listen: false, token };
+  const { cluster, first, second, runs, servers } = await start(sim, { admin });
+  const cutOff = first.pay("slow", keyed("a", { node: "s1" })).catch((it) => it);
+  await sim.until(() => runs.length === 1, 60_000);
+  servers[0].crash();
+  await servers[0].start();
+  assert.equal((await cutOff).mayHaveRun, true);
+  const error = await second.pay("slow", keyed("a")).catch((it) => it);
+  assert.deepEqual([error.code, error.mayHaveRun, runs.length], ["answer_gone", true, 1]);
+
+  const [, type, key] = /mycnet sessions delete (\S+) (\S+) --yes/.exec(error.remedy)!;
+  const url = `http://127.0.0.1/api/v1/sessions/${type}/session?${new URLSearchParams({ key })}`;
+  const headers = { authorization: `Bearer ${token}`, "content-type": "application/json" };
+  const deleted = await cluster.node.fetchAdmin(new Request(url, { method: "DELETE", headers }));
+  assert.ok(deleted.ok, await deleted.text());
+  assert.equal(await second.pay("slow", keyed("a")), "slow 2");
+});
+
+scenario("a key ends a day after its first call, however often it is used", once, async (sim) => {
+  const { first } = await start(sim);
+  assert.equal(await first.pay("tea", keyed("a")), "tea 1");
+  for (const expected of ["tea 1", "tea 2"]) {
+    for (const name of ["a", "s1", "s2", "c1", "c2"]) sim.clock(name).step(13 * 3_600_000);
+    await sim.run(60_000);
+    assert.equal(await first.pay("tea", keyed("a")), expected);
+  }
+});
+
+scenario("a client's key is its own, at every gateway", once, async (sim) => {
+  const { as, first, state } = await start(sim);
+  assert.equal(await as("ada", 0).pay("tea", keyed("a")), "tea 1");
+  assert.equal(await as("ada", 1).pay("tea", keyed("a")), "tea 1");
+  assert.equal(await as("bob").pay("tea", keyed("a")), "tea 2");
+  assert.equal(await first.pay("tea", keyed("a")), "tea 3");
+
+  assert.equal(await as("ada").payFor("shared", { timeout: "60s" }), "nested 4");
+  await assert.rejects(as("bob").payFor("shared", { timeout: "60s" }));
+
+  state.isClosed = true;
+  assert.equal(await as("ada", 1).pay("tea", keyed("a")), "tea 1");
+  await assert.rejects(as("ada").pay("tea", keyed("new")), { code: "permission_denied" });
+});
+
+scenario("a confined node has its own keys, and claims only what it serves", once, async (sim) => {
+  const allow = [
+    { nodes: ["s1"], only: true, serve: ["bank"] },
+    { nodes: ["c1"], only: true, call: ["bank"] },
+  ];
+  const { first, second, cluster } = await start(sim, { policy: { allow } });
+  assert.equal(await first.pay("tea", keyed("a", { node: "s1" })), "tea 1");
+  assert.equal(await first.pay("tea", keyed("a", { node: "s2" })), "tea 1");
+  assert.equal(await second.pay("tea", keyed("a")), "tea 2");
+
+  const { value: client } = await cluster.add("phone", undefined, "hyphae");
+  const methods = { isClaimed: { input: z.void(), output: z.boolean() } };
+  const claims = defineSession("claims", { version: 1, state: z.null(), methods });
+  const row = client.get(sessions).session({ ...claims, name: "mycnet.claims" }, "bank/pay/any");
+  await assert.rejects(row.isClaimed(undefined, { timeout: "30s" }), { code: "permission_denied" });
+});
+
+scenario("before an upgrade is finalized, a key stays with its server", once, async (sim) => {
+  const { cluster, first, runs } = await start(sim);
+  const engine = cluster.node.get(coordination);
+  await engine.commit({ then: [{ ...formatRecord, value: encodeFormat(9) }] });
+  for (let round = 0; round < 6; round++) assert.equal(await first.pay("tea", keyed("a")), "tea 1");
+  assert.deepEqual((await engine.read("mycnet.claims")).entries, []);
+
+  await engine.commit({ then: [{ ...formatRecord, value: encodeFormat(10) }] });
+  for (let round = 0; round < 6; round++) assert.equal(await first.pay("tea", keyed("a")), "tea 1");
+  assert.equal(runs.length, 1);
+});
