@@ -13,6 +13,7 @@ import {
 } from "../../../core/mod.ts";
 import { suspects } from "../../shared/calls/suspects.ts";
 import { auditLogs } from "../../shared/node/audit.ts";
+import { clockChecks } from "../../shared/node/cluster_clock.ts";
 import { memoryShortages } from "../../shared/node/memory_shortage.ts";
 import { shards } from "../shards/contract.ts";
 
@@ -23,6 +24,7 @@ export const needs = {
   services,
   suspects,
   control: maybe(nodeControl),
+  clocks: live(clockChecks),
   shards: live(shards),
   engines: live(coordination),
   tracers: live(tracer),

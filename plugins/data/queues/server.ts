@@ -12,6 +12,7 @@ import {
   type WorkOptions,
 } from "../../../core/mod.ts";
 import { followKey } from "../../shared/coordination/follow_key.ts";
+import { ClusterClock, withAgreedTime } from "../../shared/node/cluster_clock.ts";
 import type { ReloadGate } from "../../shared/node/reload_gate.ts";
 import { queuesEnabled } from "../../shared/shards/internal_types.ts";
 import { applicationSources } from "../../shared/views/application_status.ts";
@@ -52,7 +53,12 @@ export function startServer(
 ): QueueServer {
   const { id: node, type } = needs.identity.self;
   const held = own(new HeldCalls(host));
-  const hosting = new QueueHost({ ...needs, host, held, counts: new JobCounts() });
+  const hosting = new QueueHost({
+    ...needs,
+    host: withAgreedTime(host, new ClusterClock(host, needs.clocks)),
+    held,
+    counts: new JobCounts(),
+  });
   const starts = new JobStarts(host);
   const isShortOfMemory = (): boolean => [...needs.shortages].some((it) => it());
   const workers = new Set<Worker>();

@@ -16,6 +16,7 @@ import {
 } from "../../../core/mod.ts";
 import { suspects } from "../../shared/calls/suspects.ts";
 import { auditLogs } from "../../shared/node/audit.ts";
+import { clockChecks } from "../../shared/node/cluster_clock.ts";
 import { shards } from "../shards/contract.ts";
 import { watchedJobs } from "../shared/watched_jobs.ts";
 
@@ -28,6 +29,7 @@ export const needs = {
   shards: maybe(shards),
   settings: maybe(settings),
   control: maybe(nodeControl),
+  clocks: live(clockChecks),
   transactions: live(transactions),
   watchedJobs: live(watchedJobs),
   logs: live(replicationLog),

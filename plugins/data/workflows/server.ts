@@ -22,6 +22,7 @@ import { hideBodyRejections } from "./run/rejections.ts";
 import { CommitComparison } from "./admin/run_comparison.ts";
 import type { NodeParts } from "./run/task.ts";
 import { applicationSources } from "../../shared/views/application_status.ts";
+import { ClusterClock, withAgreedTime } from "../../shared/node/cluster_clock.ts";
 import { TimeSlicer } from "../../shared/node/time_slicer.ts";
 import { workflowsSource } from "./admin/application.ts";
 import { ReloadGates } from "../../shared/node/reload_gate.ts";
@@ -34,7 +35,7 @@ export function startServer(
 ): Pick<Workflows, "host"> {
   const { id: node, type } = needs.identity.self;
   const parts: NodeParts = {
-    host,
+    host: withAgreedTime(host, new ClusterClock(host, needs.clocks)),
     connection,
     node,
     tracing,

@@ -106,8 +106,8 @@ test("a request outlasts a crash, and can be repeated after its timeout", async 
   await run.signal("go", null);
   assert.equal(await run.result(), 3);
   assert.equal(await run.request("count", 1, options), 1);
-  it.sim.clock("a").step(25 * 3_600_000);
-  await it.sim.run(61_000);
+  for (const name of ["a", "u"]) it.sim.clock(name).step(25 * 3_600_000);
+  await it.sim.run(180_000);
   await assert.rejects(run.request("count", 1, options), /kept for a day|no reply/);
 });
 

@@ -119,7 +119,7 @@ export function hostClaims(
     create: () => null,
     claim(claimant, context) {
       demandServer(context);
-      const now = clock.now();
+      const now = clock.agreedTime();
       const isFree = context.state === null || context.state.claimedAt + lifeMs <= now;
       if (isFree) context.state = { ...claimant, claimedAt: now };
       const claim = context.state!;
