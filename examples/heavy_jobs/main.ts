@@ -17,7 +17,6 @@ node.work(primes, async (limit, { signal }) => {
   const file = new URL("./count_primes.ts", import.meta.url);
   const thread = new Worker(file, { workerData: { limit, stop } });
   const [count] = await once(thread, "message"); // Throws what the thread throws.
-  signal.throwIfAborted();
   return count;
 }, { concurrency: 2 });
 
