@@ -14,6 +14,8 @@ export const defaultTimeoutMs = 30_000;
 const slowMs = 20_000;
 /** A timer with a delay beyond 32 bits fires immediately. */
 const longestTimeoutMs = 2e9;
+/** How long a session's call that may have run is repeated. Its key is kept for 10 minutes. */
+const repeatKeyMs = 300_000;
 const firstPauseMs = 200;
 const longestPauseMs = 5000;
 /** The idle timeout of a stream. The gateway sends a heartbeat every 15 s. */
@@ -86,6 +88,8 @@ export class Call {
   firstUser: FirstUser | undefined;
   /** It is not sent after this time on the wall clock, which goes on while a device sleeps. */
   sendBefore = Infinity;
+  /** Names all attempts of a call whose server recognizes them. */
+  callId: string | undefined;
   readonly #abort = new AbortController();
   #untilMs: number;
   readonly cancel = () => this.#end("aborted", "aborted by the caller's signal");
@@ -175,17 +179,15 @@ export class Call {
     const gateways = this.#gateways;
     // Any gateway may repeat a session's call, because the session itself deduplicates it.
     const isSession = this.#key !== undefined;
-    const key = isSession ? undefined : this.#options.idempotencyKey;
-    const pinned = gateways.pinned(key);
     let failure: CallError | undefined;
-    for (let made = 1;; made++) {
+    for (let made = 1; Date.now() < this.sendBefore || !failure; made++) {
+      const sentAt = Date.now();
       let isAsking = !isSession && !this.#isReopening && failure?.mayHaveRun;
-      this.#url = pinned ?? gateways.current;
+      this.#url = gateways.current;
       this.#requestId = undefined;
       try {
         if (isAsking && !(await this.#describe()).idempotent) break;
         isAsking = false;
-        gateways.pin(key, this.#url);
         return await this.#withValidToken(attempt);
       } catch (error) {
         const { problem, mayHaveRun, cause } = this.#failure(error);
@@ -195,14 +197,16 @@ export class Call {
         // A failed request for the description says nothing about the call.
         if (isAsking && code !== "aborted" && !isTransient(problem)) break;
         failure = new CallError(
-          { ...problem, mayHaveRun: failure?.mayHaveRun || mayHaveRun || !!pinned },
+          { ...problem, mayHaveRun: failure?.mayHaveRun || mayHaveRun },
           cause,
         );
-        if (!failure.mayHaveRun) gateways.pin(key);
+        if (mayHaveRun && isSession && this.#options.idempotencyKey) {
+          this.sendBefore = Math.min(this.sendBefore, sentAt + repeatKeyMs);
+        }
       }
       if (made >= attempts || !isTransient(failure.problem)) break;
       if (this.#abort.signal.aborted) break;
-      const isElsewhere = !pinned && gateways.current !== this.#url;
+      const isElsewhere = gateways.current !== this.#url;
       if (isElsewhere && made < gateways.urls.length) continue;
       const pauseMs = (failure.problem.retryAfterMs ?? 0) + backoffMs(made);
       if (pauseMs >= this.#leftMs()) break;
@@ -244,6 +248,8 @@ export class Call {
       "mycnet-resume": query ? undefined : "1",
       "mycnet-version": version?.toString(),
       "idempotency-key": idempotencyKey,
+      // A browser may send a request again by itself. The gateway then refuses the copy.
+      "mycnet-call-id": this.callId ?? (query ? undefined : `once-${randomKey()}`),
       "mycnet-affinity": affinity && encodeURIComponent(affinity),
       "mycnet-metadata": `${new URLSearchParams(metadata)}`,
       "mycnet-timeout": timeout === undefined ? undefined : `${this.#leftMs()}`,
@@ -252,7 +258,8 @@ export class Call {
     const overHttp = () =>
       this.#request(url, headers, {
         method: "POST",
-        body: this.#gateways.urls.length > 1 ? sentOnce(body) : body,
+        // The gateway counts a stream as a light one only if it knows the length of its input.
+        body: this.isStream && this.#gateways.urls.length === 1 ? body : sentOnce(body),
         duplex: "half",
       });
     const { webSocket = isBrowser && !this.#options.fetch } = this.#options;
@@ -387,7 +394,7 @@ export class Call {
     return new CallError({
       code: "unreachable",
       detail: `${this.#url}: ${error}`,
-      mayHaveRun: this.#gateways.urls.length === 1 || !neverConnected(error),
+      mayHaveRun: (this.isStream && this.#gateways.urls.length === 1) || !neverConnected(error),
       requestId: this.#requestId,
     }, error);
   }

@@ -18,14 +18,14 @@ export interface QueueCall {
   readonly options: ClientOptions & CallOptions;
   readonly own: CallOptions;
   readonly firstUser?: FirstUser;
+  readonly callId?: string;
 }
 
 /** Adds a job. Job and call have ids, so that a request with an unknown outcome can be repeated. */
 export async function addJob(call: QueueCall, input: unknown, job: JobOptions): Promise<AddedJob> {
   const request = { ...job, input, id: job.id ?? randomKey() };
   const timeout = call.options.timeout ?? defaultTimeoutMs;
-  const headers = { ...call.options.headers, "mycnet-call-id": randomKey() };
-  const adding = { ...call, options: { ...call.options, headers }, firstUser: new FirstUser() };
+  const adding = { ...call, callId: randomKey(), firstUser: new FirstUser() };
   const added = await repeat<AddedJob>(adding, "add", request, timeout, () => true);
   // Only an earlier attempt of this call can have used a random id.
   return job.id === undefined ? { ...added, duplicate: false } : added;
@@ -47,7 +47,7 @@ export async function jobResult(call: QueueCall, id: string): Promise<unknown> {
 
 /** Returns the first final answer, through any transient failure. */
 async function repeat<T>(
-  { gateways, options, own, firstUser }: QueueCall,
+  { gateways, options, own, firstUser, callId }: QueueCall,
   method: string,
   input: { readonly id: string },
   limit: number | string,
@@ -63,6 +63,7 @@ async function repeat<T>(
     try {
       const call = new Call(gateways, method, { ...options, timeout, idempotencyKey: "" });
       call.firstUser = firstUser;
+      call.callId = callId;
       call.sendBefore = forgottenAt;
       const answer = await call.make(input, undefined, own, pauses && backoffMs(pauses)) as T;
       if (isFinal(answer)) return answer;

@@ -80,6 +80,7 @@ import { Feeds } from "./feeds.ts";
 import { openServiceStream, ResponseStream, type StreamRequest } from "./response_stream.ts";
 import { sessionKey, subscribeInput } from "./sessions.ts";
 import { type InFlightCall, InFlightCalls, type InFlightLimits } from "./in_flight.ts";
+import { isRequestId, ResentRequests } from "./resent_requests.ts";
 import { clientKey } from "./idempotency.ts";
 import { callIdKey, shortDigest } from "../../../shared/calls/gateway_client.ts";
 
@@ -176,6 +177,7 @@ export class HttpCalls implements AsyncDisposable {
   readonly #catalog: Catalog;
   readonly #feeds: Feeds;
   readonly #routes = new Routes();
+  readonly #resent = new ResentRequests();
   #maxBodyBytes: number;
 
   constructor(dependencies: HttpCallsDependencies) {
@@ -267,7 +269,7 @@ export class HttpCalls implements AsyncDisposable {
       const headers = new CallHeaders(request.headers);
       const options = caller.options(headers.options);
       options.metadata = { ...options.metadata, [requestIdKey]: requestId };
-      if (headers.callId) {
+      if (headers.callId && !isRequestId(headers.callId)) {
         options.metadata = { ...options.metadata, [callIdKey]: shortDigest(headers.callId) };
       }
       const trace = headers.traceparent ? parseTraceparent(headers.traceparent) : undefined;
@@ -424,6 +426,8 @@ export class HttpCalls implements AsyncDisposable {
       if (isLightStream(method, headers, input)) this.#inFlight.countAsStream(call);
       if (method.kind !== "unary") this.#keepWhileAllowed(call, caller, description, name);
       isSent = true;
+      const runsOnce = key === undefined && !method.idempotent;
+      if (runsOnce && isRequestId(headers.callId)) this.#resent.admit(headers.callId, subject);
       if (streaming) {
         const isResumable = headers.resumes && call.isEndless && method.idempotent && !upload;
         const stream = { service, method: name, input: sent, options: all, encoding, isResumable };
