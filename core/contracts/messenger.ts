@@ -103,7 +103,7 @@ export interface SendOptions {
   readonly toUnknown?: boolean;
   /** The message's priority. Default `"normal"`. */
   readonly priority?: Priority;
-  /** A key that groups related messages, visible to the handler. 1 to 64 bytes of UTF-8. */
+  /** A key that groups related messages, visible to the handler. 1 to 256 characters. */
   readonly affinity?: string;
   /**
    * A fencing token, e.g. a leader's term: 0 to 2^53 - 1. A receiver that has seen a higher one

@@ -12,7 +12,7 @@ export const queueLimits = {
   /** The maximum size of a job's encoded progress, in bytes. */
   progressBytes: 1024,
   /** The maximum length of a job's id or key, in bytes of UTF-8. */
-  nameBytes: 128,
+  nameBytes: 256,
   /** The maximum number of jobs that are added together. */
   batchJobs: 1000,
   /** The maximum total size of their inputs, in bytes. */
@@ -116,8 +116,8 @@ export interface BulkJobOptions<State extends JobState = JobState> {
   readonly until?: Date | undefined;
   /** Stops the operation when it aborts. The jobs that it has changed stay so. */
   readonly signal?: AbortSignal | undefined;
-  /** Gets the number of jobs that were changed so far. */
-  readonly onProgress?: ((changed: number) => void) | undefined;
+  /** Gets the numbers of the selected jobs that were changed and that were left alone so far. */
+  readonly onProgress?: ((changed: number, skipped: number) => void) | undefined;
 }
 
 /** The result of `add`. */
@@ -222,7 +222,8 @@ export interface QueueClient<Input = unknown, Result = unknown> {
   status(): Promise<QueueStatus>;
   /**
    * Runs a failed or cancelled job again with all its attempts, or a delayed or unreadable one now.
-   * @returns false for any other job. @throws `not_found`.
+   * @returns false for any other job.
+   * @throws `not_found`; `conflict` if it has ended as the step of a run, which retries it.
    */
   retry(id: string): Promise<boolean>;
   /**
@@ -237,7 +238,7 @@ export interface QueueClient<Input = unknown, Result = unknown> {
    * @returns false if it is running. @throws `not_found`.
    */
   delete(id: string): Promise<boolean>;
-  /** Retries the selected jobs, and returns their number. */
+  /** Retries the selected jobs, except those that have ended as steps of runs. Returns how many. */
   retryMany(options: BulkJobOptions<"failed" | "cancelled" | "delayed">): Promise<number>;
   /** Cancels the selected jobs, and returns their number. */
   cancelMany(options: BulkJobOptions<"waiting" | "delayed" | "running">): Promise<number>;

@@ -138,7 +138,7 @@ export interface CallOptions {
   readonly priority?: Priority;
   /**
    * A key that groups related calls, so that a balancer can keep them on one node. The handler sees
-   * it. 1 to 64 bytes of UTF-8.
+   * it. 1 to 256 characters.
    */
   readonly affinity?: string;
   /**

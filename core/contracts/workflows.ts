@@ -303,7 +303,7 @@ export interface RunClient<D extends WorkflowDefinition = WorkflowDefinition> {
   ): Promise<WorkflowResult<D>>;
   /**
    * Like `start` followed by `result`, but a short run takes only one round trip.
-   * @throws as those two.
+   * @throws as those two; `invalid_argument` if the run was started with another input.
    */
   execute(
     input: WorkflowInput<D>,
@@ -346,7 +346,8 @@ export interface RunClient<D extends WorkflowDefinition = WorkflowDefinition> {
   cancel(options?: { readonly force?: boolean }): Promise<boolean>;
   /**
    * Resumes a failed, cancelled, stuck or blocked run. Its failed and undone steps run again.
-   * @returns false for any other run. @throws `not_found`.
+   * @returns false for any other run.
+   * @throws `not_found`; `conflict` for a finished child, which its parent retries.
    */
   retry(): Promise<boolean>;
   /**
@@ -383,8 +384,8 @@ export interface BulkRunOptions<State extends RunState = RunState> {
   readonly until?: Date | undefined;
   /** Stops the operation when it aborts. The runs that it has changed stay so. */
   readonly signal?: AbortSignal | undefined;
-  /** Gets the number of runs that were changed so far. */
-  readonly onProgress?: ((changed: number) => void) | undefined;
+  /** Gets the numbers of the selected runs that were changed and that were left alone so far. */
+  readonly onProgress?: ((changed: number, skipped: number) => void) | undefined;
 }
 
 /** All runs of one workflow. */

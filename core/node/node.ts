@@ -767,7 +767,7 @@ export class Node extends NodeMessages implements AsyncDisposable {
    *   console.log(await run.result());
    * }
    * ```
-   * @param id 1 to 200 bytes of UTF-8.
+   * @param id 1 to 256 bytes of UTF-8.
    * @throws `plugin_missing` without a coordination plugin.
    */
   workflow<D extends WorkflowDefinition>(definition: D, id: string): RunClient<D> {

@@ -72,6 +72,7 @@ export async function changeMany(
       until && `until ${until}`,
     ].filter(Boolean).join(" ");
   let changed = 0;
+  let skipped = 0;
   if (total > 0) {
     await confirm(context, `${wordings[action].question} ${describe(total)}`);
     let after: string | undefined;
@@ -84,11 +85,15 @@ export async function changeMany(
           query,
         });
       after = page.next;
+      skipped += page.matched - page.changed;
       return { changed: page.changed, isDone: after === undefined };
     });
   }
-  if (out.json) out.value({ matched: total, changed });
-  else out.note(`${wordings[action].done} ${describe(changed)}.`);
+  if (out.json) return out.value({ matched: total, changed });
+  out.note(`${wordings[action].done} ${describe(changed)}.`);
+  if (action !== "retry" || skipped === 0) return;
+  const rule = "A job or child that belongs to a run is retried through that run.";
+  out.note(`Left ${countOf(skipped, noun)} alone. ${rule}`);
 }
 
 /** Repeats a request until it is done, with a progress bar. Returns how many it has changed. */

@@ -21,6 +21,7 @@ import {
   textOf,
 } from "../../../core/mod.ts";
 import { recheckLimits } from "../../shared/calls/recheck.ts";
+import { longAffinityKey } from "../../shared/calls/relation.ts";
 
 /** The maximum number of metadata keys per call. */
 const maxMetadataKeys = 64;
@@ -147,6 +148,7 @@ export function decodeMetadata(
       if (typeof value !== "string" || key === "__proto__") return undefined;
       if (key === depthKey) depth = Number(value);
       else if (key === termsKey) terms = decodeTerms(value);
+      else if (key === longAffinityKey) continue;
       else if (keys++ < maxMetadataKeys) metadata[key] = value;
       else return undefined;
     }

@@ -9,7 +9,7 @@ import {
   type Scope,
 } from "../../../core/mod.ts";
 import { joinElection } from "../../shared/coordination/elections.ts";
-import { checkName } from "../../shared/coordination/names.ts";
+import { checkLockName } from "../../shared/coordination/names.ts";
 import { guardOwner } from "../../shared/node/owner_guard.ts";
 import { ReloadGates } from "../../shared/node/reload_gate.ts";
 
@@ -20,7 +20,7 @@ export function standForElection(
   name: string,
   run: (leadership: Leadership) => unknown,
 ): Candidacy {
-  checkName(name);
+  checkLockName(name);
   if (contender.drains()) return { elected: false, [Symbol.asyncDispose]: () => Promise.resolve() };
   // A term has no end that a reload could wait for.
   const gate = new ReloadGates(host, "background").create();

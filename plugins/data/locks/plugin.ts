@@ -14,6 +14,7 @@ import {
 } from "../../../core/mod.ts";
 import * as rules from "../../../core/node/option_rules.ts";
 import { takeLock } from "../../shared/coordination/locks.ts";
+import { lockTable } from "../../shared/coordination/names.ts";
 import { Fences } from "./fences.ts";
 import { SeenEpochs } from "./seen_epochs.ts";
 import { guardOnceUsed } from "../../shared/node/owner_guard.ts";
@@ -36,12 +37,12 @@ const plugin: Plugin<Locks> = definePlugin({
       lock(contender, name, options) {
         validateOptions("lock", options, rules.lock);
         noteLock();
-        host.emit(tableUsed, `lock/${name}`);
+        host.emit(tableUsed, lockTable("lock/", `${name}`));
         return takeLock({ ...contender, host }, name, options);
       },
       elect(contender, name, run) {
         noteElection();
-        host.emit(tableUsed, `election/${name}`);
+        host.emit(tableUsed, lockTable("election/", `${name}`));
         return standForElection(scope, contender, name, run);
       },
       admit: (fields) => fences.admit(fields),

@@ -56,7 +56,7 @@ const plugin: Plugin<Queues> = definePlugin({
     const published = new PublishedQueues(needs.services, connection, clientOf, draining.signal);
     own(connection.tracing.follow(needs.tracers));
     contribute(watchedJobs, watchedJobsOf(connection));
-    contribute(outboxReceivers, jobReceiver(connection, checkRunnable));
+    contribute(outboxReceivers, jobReceiver(connection, checkRunnable, needs.logs));
     contribute(unpublishedQueues, (name: string) => published.lacks(name));
     const server = await deferOnClient(
       scope,

@@ -100,6 +100,8 @@ export interface JobBatch {
 export interface JobReceiver extends OutboxReceiver<JobBatch> {
   /** Validates a job, and gives it an id and the current trace. */
   prepare(definition: QueueDefinition, input: unknown, options?: JobOptions): NewJob;
+  /** Checks the job of a session's handler, which no host can refuse. @throws `not_finalized`. */
+  checkFormat(sender: string, job: NewJob): void;
   /** Has a batch added if the transaction commits. */
   stage(queue: string, batch: JobBatch, tx: TransactionBodyContext): Promise<unknown>;
 }
@@ -112,7 +114,9 @@ export function addJobInHandler(
   options: JobOptions | undefined,
 ): { id: string } {
   const outbox = outboxOf(context, "add");
-  const job = jobReceiverOf(outbox.receivers).prepare(definition, input, options);
+  const receiver = jobReceiverOf(outbox.receivers);
+  const job = receiver.prepare(definition, input, options);
+  receiver.checkFormat(outbox.sender, job);
   const batch: JobBatch = { settings: settingsOf(definition), jobs: [job] };
   outbox.send({ type: queuesTypeName, key: definition.name }, batch);
   return { id: job.id ?? job.randomId! };
@@ -230,9 +234,17 @@ export function encodeValue(
   );
 }
 
-/** Row keys escape control characters, which could make a batch too large for one log entry. */
-function escapedBytes(name: string | undefined): number {
-  return 6 * (name?.match(/\p{Cc}/gu)?.length ?? 0);
+/** The length of an id or key for which the log entry of a full batch has room, in bytes. */
+const reservedNameBytes = 128;
+
+/**
+ * Returns what an id or key takes beyond that room. It is in several rows, and their keys escape
+ * control characters.
+ */
+function excessBytes(name: string | undefined): number {
+  if (name === undefined) return 0;
+  const escaped = name.match(/\p{Cc}/gu)?.length ?? 0;
+  return 6 * (escaped + Math.max(0, Buffer.byteLength(name) - reservedNameBytes));
 }
 
 /** Counts jobs against the limits of one batch. */
@@ -245,8 +257,7 @@ export class BatchSize {
     const bytes = jobs.reduce(
       (sum, it) =>
         sum + it.input.length + (it.fields?.length ?? 0) + (it.watch?.watcher.tag.length ?? 0) +
-        escapedBytes(it.id) +
-        escapedBytes(it.key),
+        excessBytes(it.id) + excessBytes(it.key),
       this.#bytes,
     );
     if (this.#jobs + jobs.length > queueLimits.batchJobs || bytes > queueLimits.batchBytes) {

@@ -52,6 +52,8 @@ export interface RunReceiver extends OutboxReceiver<RunBatch> {
     id: string,
     send: (destination: Destination, message: RunMessage) => Sent,
   ): RunSender<Sent>;
+  /** Checks the id that a session's handler uses, which no host can refuse. @throws `not_finalized`. */
+  checkFormat(sender: string, id: string): void;
   /** Has a message delivered if the transaction commits. */
   stage(destination: Destination, message: RunMessage, tx: TransactionBodyContext): Promise<void>;
 }
@@ -63,11 +65,11 @@ export function runInHandler(
   id: string,
 ): RunSender<void> {
   const outbox = outboxOf(context, "workflow");
-  return runReceiverOf(outbox.receivers).sender(
-    definition,
-    id,
-    (destination, message) => outbox.send(destination, { messages: [message] }),
-  );
+  const receiver = runReceiverOf(outbox.receivers);
+  return receiver.sender(definition, id, (destination, message) => {
+    receiver.checkFormat(outbox.sender, id);
+    outbox.send(destination, { messages: [message] });
+  });
 }
 
 /**

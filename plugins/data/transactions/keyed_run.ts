@@ -19,10 +19,16 @@ import {
 import type { Attempt, AttemptSetup } from "./attempt.ts";
 import { type CommitSetup, repeatRemedy } from "./commit.ts";
 import { workLost } from "./failover.ts";
+import { checkSameClient, nestedClientDigest } from "../../shared/calls/gateway_client.ts";
 import { keyTypeName } from "../../shared/shards/internal_types.ts";
 import { keyClient, type KeyRow, maxResultBytes } from "./key_rows.ts";
 
 const polls = { initial: 20, cap: 500, least: 0.5 };
+/**
+ * Starts the entry of a row's `databases` that names a gateway's client. Release 9 has no field for
+ * it, and ignores this entry because no participant has such a name.
+ */
+const clientMark = "@client:";
 
 /** The dependencies of a keyed transaction. */
 export interface KeyedSetup extends AttemptSetup, CommitSetup {
@@ -63,7 +69,14 @@ export class KeyedRun {
     const lock = () => runIn(ambient, () => client.lock());
     const row = await this.#whenEnabled(attempt, lock);
     attempt.checkActive();
-    if (row !== null) return decode((this.found = row).result) as T;
+    const user = outer && nestedClientDigest(outer.metadata, outer.depth + 1);
+    const userEntry = user && clientMark + user;
+    if (row !== null) {
+      const firstEntry = row.databases.find((it) => it.startsWith(clientMark));
+      checkSameClient("a transaction", firstEntry, userEntry);
+      this.found = { ...row, databases: row.databases.filter((it) => it !== firstEntry) };
+      return decode(row.result) as T;
+    }
     this.#holder = attempt;
     const value = await body().catch(async (error) => {
       // If the lock was lost, a repeat may have caused the error. This call then causes a retry.
@@ -72,6 +85,7 @@ export class KeyedRun {
     });
     const result = encodeResult(value);
     const databases = [...attempt.branches].filter(([, it]) => !it.blocksReaders).map(([it]) => it);
+    if (userEntry !== undefined) databases.push(userEntry);
     await runIn(ambient, () => client.store({ id: attempt.id, result, databases }));
     return decode(result) as T;
   }

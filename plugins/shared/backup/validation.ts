@@ -1,6 +1,7 @@
 /** Checks a decoded block, so that no restore stops halfway. A schema would be several times slower. */
+import { Buffer } from "node:buffer";
 import { coordinationLimits, nameFault } from "@mycnet/protocols/coordination";
-import { keyProblem, serviceName, sessionLimits } from "../../../core/mod.ts";
+import { serviceName, sessionLimits } from "../../../core/mod.ts";
 import { cronTable } from "../coordination/cron_records.ts";
 import type { Block } from "./blocks.ts";
 
@@ -9,7 +10,10 @@ type Check = (value: unknown) => boolean;
 const text: Check = (it) => typeof it === "string";
 const number: Check = Number.isFinite;
 const count: Check = (it) => Number.isSafeInteger(it) && Number(it) >= 0;
-const key: Check = (it) => keyProblem(it) === undefined;
+/** The key of an engine's row has the id of a job or run, of up to a whole key, after a prefix. */
+const maxKeyBytes = 2 * sessionLimits.keyBytes;
+const key: Check = (it) =>
+  typeof it === "string" && it !== "" && it.isWellFormed() && Buffer.byteLength(it) <= maxKeyBytes;
 const name: Check = (it) => nameFault(it, "name") === undefined;
 const bytes = (most: number): Check => (it) => it instanceof Uint8Array && it.length <= most;
 const optional = (check: Check): Check => (it) => it === undefined || check(it);

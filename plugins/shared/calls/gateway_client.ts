@@ -19,13 +19,41 @@ export function shortDigest(...values: unknown[]): string {
 
 /**
  * Returns a digest of the claims of a call's client, or undefined unless a public gateway sent it.
- * A nested call inherits the claims, but its key is the application's, which users may share.
+ * A nested call inherits the claims, but its key is the application's, which a job may repeat.
  */
 export function claimsDigest(metadata: Metadata, depth: number): string | undefined {
-  if (depth > 0 || metadata.client === undefined) return undefined;
-  // A program may use the key `client` for metadata of its own.
-  if (metadata[requestIdKey] === undefined) return undefined;
+  if (depth > 0 || clientName(metadata) === undefined) return undefined;
   return shortDigest(lastingClaims(metadata));
+}
+
+/**
+ * Returns a digest of the client for whom a handler has made a call. A handler may pass on the key
+ * that its client has chosen, and another client may choose the same.
+ */
+export function nestedClientDigest(metadata: Metadata, depth: number): string | undefined {
+  const name = depth > 0 ? clientName(metadata) : undefined;
+  return name && shortDigest(name);
+}
+
+/**
+ * Refuses a key that another client has used. Work without a client, such as a job, may repeat
+ * anybody's key.
+ * @throws `conflict`.
+ */
+export function checkSameClient(
+  subject: string,
+  first: string | undefined,
+  repeating: string | undefined,
+): void {
+  if (!first || !repeating || first === repeating) return;
+  const message = `this idempotencyKey was already used for ${subject} by another client`;
+  const remedy = "Put the user's name into the key.";
+  throw new CallError("conflict", message, { mayHaveRun: false, remedy });
+}
+
+function clientName(metadata: Metadata): string | undefined {
+  // A program may use the key `client` for metadata of its own.
+  return metadata[requestIdKey] === undefined ? undefined : metadata.client;
 }
 
 /** True if two descriptions of a client differ in no claim but a token's times and id. */

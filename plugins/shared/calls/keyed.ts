@@ -101,16 +101,28 @@ export class KeyedRequests {
    * @param subject what it calls, e.g. `service/method`.
    * @param body its input; valid during the call only.
    * @param claims the digest of a gateway client's claims, which a repeat must share too.
+   * @param client the gateway's client for whom a handler has sent it. Another one is refused.
    */
-  enter(caller: string, subject: string, key: string, body: Uint8Array, claims = ""): KeyedRequest {
+  enter(
+    caller: string,
+    subject: string,
+    key: string,
+    body: Uint8Array,
+    claims = "",
+    client?: string,
+  ): KeyedRequest {
     const results = this.#resultsOf(caller);
     const digest = inputDigest(body, claims);
-    const claim = results.claim(`${subject}\n${key}`, digest, this.#now());
+    const claim = results.claim(`${subject}\n${key}`, digest, this.#now(), client);
     const request = new KeyedRequest(subject, claim, results, this.#now);
     if (claim.kind === "gone") {
       const message = `${subject} already ran with this idempotency key, but its response is no ` +
         "longer cached";
       request.refusal = { code: "answer_gone", message, mayHaveRun: true };
+    } else if (claim.kind === "foreign") {
+      const message = `this idempotencyKey was already used for ${subject} by another client`;
+      const remedy = "Put the user's name into the key.";
+      request.refusal = { code: "conflict", message, mayHaveRun: false, remedy };
     } else if (claim.kind === "differs") {
       const message = `this idempotencyKey was already used for ${subject} ` +
         `with a different input${claims && " or different claims"}`;
@@ -263,6 +275,8 @@ export class KeyedEntry {
   readonly id: string;
   /** The digest of the first request's input. */
   readonly digest: string;
+  /** The gateway's client for whom the first request was sent. */
+  client: string | undefined;
   /** The result, while it is kept. */
   outcome: Outcome | undefined;
   usedAtMs = 0;
@@ -285,6 +299,8 @@ type Claim =
   | { readonly kind: "done"; readonly outcome: Outcome }
   /** The first request has completed, but its result is no longer cached. */
   | { readonly kind: "gone" }
+  /** The key was used for another client. */
+  | { readonly kind: "foreign" }
   /** The key was used with another input. */
   | { readonly kind: "differs" }
   /** The cache is full of in-flight keys. */
@@ -347,13 +363,15 @@ export class ResultCache {
    * @param id caller, subject and key, in one string.
    * @param digest of the request's input.
    */
-  claim(id: string, digest: string, nowMs: number): Claim {
+  claim(id: string, digest: string, nowMs: number, client?: string): Claim {
     this.forgetOld(nowMs);
     const running = this.#running.get(id);
+    const settled = this.#settled.get(id);
+    const first = (running ?? settled)?.client;
+    if (first !== undefined && client !== undefined && first !== client) return { kind: "foreign" };
     if (running !== undefined) {
       return running.digest === digest ? { kind: "running", entry: running } : { kind: "differs" };
     }
-    const settled = this.#settled.get(id);
     if (settled !== undefined) {
       if (settled.digest !== digest) return { kind: "differs" };
       this.#use(settled, nowMs);
@@ -366,6 +384,7 @@ export class ResultCache {
       this.#forget(oldest);
     }
     const entry = new KeyedEntry(id, digest);
+    entry.client = client;
     this.#running.set(id, entry);
     this.#totals.entries++;
     return { kind: "first", entry };

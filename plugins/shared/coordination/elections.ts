@@ -23,7 +23,7 @@ import { decodeFloor, floorRecord } from "../backup/records.ts";
 import { untilEnd } from "./ending.ts";
 import { followKey } from "./follow_key.ts";
 import { type LockSetup, takeLock } from "./locks.ts";
-import { checkName } from "./names.ts";
+import { checkLockName } from "./names.ts";
 
 /** The backoff between terms. */
 const pauses = { initial: 1000, cap: 30_000, least: 0.5 };
@@ -34,7 +34,7 @@ export function joinElection(
   name: string,
   run: (leadership: Leadership) => unknown,
 ): Candidacy {
-  checkName(name);
+  checkLockName(name);
   const withdrawn = new AbortController();
   const { signal } = withdrawn;
   const setup: LockSetup = { host, engine, owner, prefix: "election/" };
@@ -58,9 +58,7 @@ export function joinElection(
       const leadership: Leadership = {
         signal: AbortSignal.any([lock.signal, signal, outdated.signal]),
         epoch: lock.epoch,
-        get fence() {
-          return lock.fence; // Throws if the name is too long for it.
-        },
+        fence: lock.fence,
       };
       isAtWork = true;
       try {

@@ -63,10 +63,10 @@ Deno.test("a candidate whose work fails lets the others have their turn, and com
   assert.deepEqual(log, ["b begins"]);
 });
 
-Deno.test("an election may have a name that is too long for calls made in office", async () => {
+Deno.test("an election may have a name that is too long for a table", async () => {
   const host = fakeHost();
   const engine = new FakeGroup(host).node("a");
-  const name = "x".repeat(200);
+  const name = "x".repeat(256);
   let began = 0;
   await using _candidate = joinElection({ host, engine, owner: "a" }, name, () => began++);
   await host.advance(1);

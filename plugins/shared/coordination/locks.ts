@@ -32,7 +32,7 @@ import {
 } from "../../../core/mod.ts";
 import { hasWaiters, waitForTurn } from "./lock_queue.ts";
 import { tryDecode } from "../encoding/decoding.ts";
-import { checkName } from "./names.ts";
+import { checkLockName, lockTable } from "./names.ts";
 
 export interface LockSetup {
   readonly host: Host;
@@ -74,9 +74,9 @@ export async function takeLock(
   { wait, signal }: LockOptions = {},
 ): Promise<Lock> {
   const { host, engine, owner, prefix = "lock/" } = setup;
-  checkName(name);
+  checkLockName(name);
   const waitMs = wait === undefined ? Infinity : parseDuration(wait, "wait");
-  const table = prefix + name;
+  const table = lockTable(prefix, name);
   const key = host.id();
   const mine = { table, key, value: encode({ node: owner, since: host.wallTime() }), bound: true };
   const lateMs = host.now() + waitMs;
@@ -244,7 +244,7 @@ class HeldLock implements Lock {
   }
 
   get fence(): Fence {
-    return fenceOf(this.record.table, this.epoch);
+    return { affinity: this.record.table, fencingEpoch: this.epoch };
   }
 
   get held(): boolean {
@@ -292,14 +292,4 @@ class HeldLock implements Lock {
       });
     });
   }
-}
-
-/**
- * Returns the fencing options for calls and messages under a lock.
- * @throws `invalid_argument` if the lock's name is too long for an affinity key.
- */
-function fenceOf(table: string, epoch: number): Fence {
-  if (new TextEncoder().encode(table).length <= 64) return { affinity: table, fencingEpoch: epoch };
-  const message = `the name of "${table}" is too long for fenced calls: the limit is 58 bytes`;
-  throw new MycnetError("invalid_argument", message);
 }

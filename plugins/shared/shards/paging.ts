@@ -40,3 +40,23 @@ export async function* eachPage<Page extends { readonly next?: string | undefine
     after = page.next;
   }
 }
+
+/**
+ * Returns how many items the pages of a bulk operation have changed.
+ * @param reportSkipped is called at the end if some of the selected items were left alone.
+ */
+export async function countChanges(
+  pages: AsyncIterable<{ readonly matched: number; readonly changed: number }>,
+  onProgress: ((changed: number, skipped: number) => void) | undefined,
+  reportSkipped: (skipped: number) => void,
+): Promise<number> {
+  let changed = 0;
+  let skipped = 0;
+  for await (const page of pages) {
+    changed += page.changed;
+    skipped += page.matched - page.changed;
+    onProgress?.(changed, skipped);
+  }
+  if (skipped > 0) reportSkipped(skipped);
+  return changed;
+}

@@ -142,3 +142,15 @@ scenario("before an upgrade is finalized, a key stays with its server", once, as
   for (let round = 0; round < 6; round++) assert.equal(await first.pay("tea", keyed("a")), "tea 1");
   assert.equal(runs.length, 1);
 });
+
+scenario("a node that wakes from a long sleep does not send a key again", once, async (sim) => {
+  const { first, runs } = await start(sim);
+  const paid = first.pay("slow", keyed("a", { node: "s1" }));
+  paid.catch(() => {});
+  await sim.run(1000);
+  sim.clock("c1").skew(13 * 3600_000);
+  sim.crash("s1");
+  await sim.restart("s1");
+  await assert.rejects(paid, { message: /too late to repeat/, mayHaveRun: true });
+  assert.equal(runs.length, 1);
+});

@@ -10,8 +10,8 @@ async function clientOf(it, body) {
 
 test("a run that is executed twice runs once, and both calls get its result", async (it) => {
   const run = await clientOf(it, (input, run) => run.step("one", it.effect("one", input)));
-  assert.deepEqual(await Promise.all([run.execute(1), run.execute(2)]), [1, 1]);
-  assert.equal(await run.execute(3), 1);
+  assert.deepEqual(await Promise.all([run.execute(1), run.execute(1)]), [1, 1]);
+  await assert.rejects(run.execute(3), { code: "invalid_argument", message: /another input/ });
   assert.equal((await run.start(4)).duplicate, true);
   assert.deepEqual(it.ran, ["one"]);
 });

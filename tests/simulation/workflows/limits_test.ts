@@ -28,7 +28,7 @@ test("a full inbox refuses signals, and loses none", async (t) => {
 
 test("a long id, a large input and the methods for services are refused", async (t) => {
   t.node.host(flow, () => {});
-  await assert.rejects(t.node.workflow(flow, "x".repeat(201)).start(0), /at most 200 bytes/);
+  await assert.rejects(t.node.workflow(flow, "x".repeat(257)).start(0), /256/);
   await assert.rejects(t.run.start(new Uint8Array(300_000)), { code: "too_large" });
   assert.throws(() => t.node.serve(flow, {}), /use node.host/);
   assert.throws(() => t.node.client(flow), /use node.workflow/);

@@ -34,6 +34,7 @@ import {
 import type { IntrusiveSetMember } from "../../../shared/collections/intrusive_set.ts";
 import type { Tracing } from "../../../shared/calls/tracing.ts";
 import { hungAfterMs } from "../../../shared/calls/hung_handlers.ts";
+import { affinityOf } from "../../../shared/calls/relation.ts";
 import { currentSlot } from "../../../shared/calls/suspects.ts";
 
 export const nothing = new Uint8Array(0);
@@ -123,7 +124,7 @@ export class Invocation implements MessageContext, IncomingHandlers, IntrusiveSe
     this.redelivered = arrived?.redelivered ?? false;
     this.name = name;
     this.priority = fields.priority ?? "normal";
-    this.affinity = fields.affinityKey;
+    this.affinity = affinityOf(fields);
     this.fencingEpoch = fields.fencingEpoch;
     this.timeLeftMs = fields.deadlineMs;
     this.#trace = fields.trace;

@@ -69,7 +69,7 @@ import { Tracing } from "../../../shared/calls/tracing.ts";
 import { expiryFields } from "../../../shared/network/clocked_link.ts";
 import { LinkFinder } from "../../../shared/network/link_finder.ts";
 import { spreadCall } from "../../../shared/network/spreading_link.ts";
-import { checkRelation } from "../../../shared/calls/relation.ts";
+import { checkRelation, fitAffinity } from "../../../shared/calls/relation.ts";
 import { AwaitedLinks } from "./awaited_links.ts";
 import { Handlers } from "./handlers.ts";
 import type { KnownServers } from "./known_servers.ts";
@@ -514,9 +514,11 @@ export class NodeMessenger implements ByteSender, Disposable {
     { priority, affinity: affinityKey, fencingEpoch, ttl }: SendOptions,
   ): void {
     const fields = { route, priority, affinityKey, fencingEpoch, trace: this.#tracing.outgoing() };
-    if (ttl === undefined || ttl === Infinity) return void link.send(type, fields, bytes);
-    const expiry = expiryFields(link, this.#host.now(), parseDuration(ttl, "ttl"));
-    link.send(type, { ...fields, ...expiry }, bytes);
+    if (ttl === undefined || ttl === Infinity) {
+      return void link.send(type, fitAffinity(fields), bytes);
+    }
+    const expiry = expiryFields(link, this.#host.now(), parseDuration(ttl, "ttl"), affinityKey);
+    link.send(type, fitAffinity({ ...fields, ...expiry }), bytes);
   }
 
   #deliver(
@@ -530,7 +532,7 @@ export class NodeMessenger implements ByteSender, Disposable {
     const schema = level === "guaranteed" ? options[payloadSchema] : undefined;
     const metadata = schema && fieldMetadata(schema, bytes);
     const fields = { route, metadata, affinityKey, fencingEpoch, trace: this.#tracing.outgoing() };
-    return this.#delivery.send(node, level, type, fields, bytes, options);
+    return this.#delivery.send(node, level, type, fitAffinity(fields), bytes, options);
   }
 
   #levelOf(link: PeerLink): ReliabilityLevel {
@@ -590,7 +592,15 @@ export class NodeMessenger implements ByteSender, Disposable {
     try {
       const exchange = link.open(
         type,
-        { route, priority, deadlineMs, trace, idempotencyKey, affinityKey, fencingEpoch },
+        fitAffinity({
+          route,
+          priority,
+          deadlineMs,
+          trace,
+          idempotencyKey,
+          affinityKey,
+          fencingEpoch,
+        }),
         bytes,
         false,
         pending,

@@ -62,6 +62,7 @@ import {
   Retries,
   wireDeadline,
 } from "./attempts.ts";
+import { fitAffinity } from "../../../shared/calls/relation.ts";
 import { actorOf } from "../../../shared/node/actors.ts";
 import { spreadCall } from "../../../shared/network/spreading_link.ts";
 import { AttemptHistory } from "./attempt_history.ts";
@@ -84,6 +85,8 @@ import type { FieldComparison } from "../fields/comparison.ts";
 import { decodeBody } from "../wire.ts";
 
 const callType = messageTypes["service.call"];
+/** How long a key is sent again, in ms: half the time for which the cluster or one server keeps it. */
+const repeatKeyMs = { claimed: 12 * 3600_000, remembered: 5 * 60_000 } as const;
 
 /**
  * How far a stream has come. A call that is no stream stays `requested`.
@@ -116,6 +119,8 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
   #deadline: Deadline | undefined;
   /** The key under which `RelatedCalls` counts the current attempt, if it does. */
   #relatedKey: string | undefined;
+  /** The wall-clock time of the first attempt, if the call has a key. */
+  #firstSentAt: number | undefined;
   #onAbort: Disposable | undefined;
   #upload: UploadSender | undefined;
   /**
@@ -352,6 +357,10 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
       const message = "the node restarted, and the state of this call was lost";
       return this.#reject({ code: "link_lost", message, mayHaveRun: true, sent: true });
     }
+    if (this.#hasOutlivedKey()) {
+      const message = "it is too late to repeat the call, since its key may have been forgotten";
+      return this.#reject({ code: "link_lost", message, mayHaveRun: true, sent: true });
+    }
     if (
       this.plan.needsAuthorize &&
       !this.deps.routing.upholdsAuthorize(link.peer, this.plan.target.service)
@@ -365,6 +374,16 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
     const refusal = differences?.refusal(decodeBody(this.#body));
     if (refusal === undefined) this.#send(node, link, differences);
     else this.#attemptFailed({ ...refusal, sent: false });
+  }
+
+  /** Notes the time of a keyed call's first attempt. True if a further one might run it again. */
+  #hasOutlivedKey(): boolean {
+    if (this.plan.idempotencyKey === undefined || this.plan.target.idempotent) return false;
+    // The wall clock also goes on while a machine is suspended.
+    const now = this.deps.host.wallTime();
+    this.#firstSentAt ??= now;
+    const isClaimed = this.#candidates.bound === undefined;
+    return now - this.#firstSentAt > (isClaimed ? repeatKeyMs.claimed : repeatKeyMs.remembered);
   }
 
   /** Returns the link to send on. Backpressure: a caller that is faster than the link waits here. */
@@ -395,7 +414,7 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
       trace: this.#report?.trace,
     };
     try {
-      this.exchange = link.open(callType, fields, this.#body, target.uploads, this);
+      this.exchange = link.open(callType, fitAffinity(fields), this.#body, target.uploads, this);
     } catch (error) {
       const code = (codeOf(error) ?? "internal") as ErrorCode;
       const message = textOf(error);

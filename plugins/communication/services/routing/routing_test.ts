@@ -110,7 +110,7 @@ Deno.test("what a call says of itself reaches its balancer, middleware and handl
   assert.deepEqual(seen, ["user 7", 3, undefined, undefined]);
   caller.layer.route("fenced", { balance, affinity: "user 8" });
   assert.equal(told[2].affinity, "user 8");
-  for (const wrong of [{ affinity: "" }, { affinity: "x".repeat(65) }, { fencingEpoch: 0.5 }]) {
+  for (const wrong of [{ affinity: "" }, { affinity: "x".repeat(257) }, { fencingEpoch: 0.5 }]) {
     assert.equal((await failureOf(go("", wrong))).code, "invalid_argument");
   }
 });

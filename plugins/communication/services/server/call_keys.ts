@@ -75,9 +75,10 @@ export class CallKeys {
     const key = keyDigest(call.key);
     const input = canonicalInput(call.body);
     const clientClaims = claimsDigest(metadata, depth);
+    const client = depth > 0 ? metadata.client : undefined;
     const inMemory: CallKey = {
       take: async (waiting) => {
-        const request = this.#local.enter(caller.id, subject, key, input, clientClaims);
+        const request = this.#local.enter(caller.id, subject, key, input, clientClaims, client);
         return request.isFirst ? request : await request.replay(waiting);
       },
       isUsed: () => Promise.resolve(this.#local.has(caller.id, subject, key)),
@@ -91,7 +92,7 @@ export class CallKeys {
       method: method.name,
       key: scope === undefined ? key : `${key}.${shortDigest(scope)}`,
       input: inputDigest(input, clientClaims),
-      client: depth > 0 ? metadata.client : undefined,
+      client,
     });
   }
 

@@ -43,6 +43,7 @@ import {
   type SessionCall,
   type Span,
 } from "../../../../core/mod.ts";
+import { affinityOf } from "../../../shared/calls/relation.ts";
 import type { IntrusiveSetMember } from "../../../shared/collections/intrusive_set.ts";
 import { isFromGateway } from "../authorization/call_check.ts";
 import { GatewayRequest } from "../authorization/gateway_request.ts";
@@ -134,7 +135,7 @@ export class ServedCall implements IncomingHandlers, IncomingCall, IntrusiveSetM
     this.depth = depth;
     this.bytes = bytes;
     this.priority = fields.priority ?? "normal";
-    this.affinity = fields.affinityKey;
+    this.affinity = affinityOf(fields);
     this.fencingEpoch = fields.fencingEpoch;
     this.retriesLeft = this.#budget = fields.retryBudget ?? defaultRetryBudget;
     this.trace = fields.trace;

@@ -6,6 +6,7 @@
 import { type AddedJob, CallError, type Deadline, onAbort, textOf } from "../../../../core/mod.ts";
 import { ChurnSet } from "../../../shared/collections/churn_set.ts";
 import { BatchSize, type NewJob, type QueueSettings } from "../../shared/jobs.ts";
+import { hasLongName } from "../../shared/long_ids.ts";
 import { RecentDurations } from "../../../shared/calls/recent_durations.ts";
 import type { Connection } from "../requests/connection.ts";
 import { queueFull, refusedPart } from "../requests/wire.ts";
@@ -58,6 +59,8 @@ export class Adder {
   #waitingBytes = 0;
   #request: Request | undefined;
   #isSending = false;
+  /** True while a waiting job has a long id or key that is not checked yet. */
+  #hasNewLongName = false;
   /** Why the latest request failed, if it did. */
   #problem: string | undefined;
 
@@ -82,6 +85,7 @@ export class Adder {
     });
     this.#waiting.add(add);
     this.#waitingBytes += add.bytes;
+    this.#hasNewLongName ||= jobs.some(hasLongName);
     if (!this.#isSending) this.#connection.finishBeforeStop(this.#sendAll());
     try {
       return await add.answer.promise;
@@ -105,11 +109,24 @@ export class Adder {
     this.#isSending = true;
     await null; // Lets the caller's loop add more.
     while (this.#waiting.size > 0) {
+      if (this.#hasNewLongName) await this.#checkLongNames();
       let batch: readonly Add[] = this.#takeBatch();
       while (batch.length > 0) batch = await this.#send(batch);
       await this.#connection.host.barrier(); // Its callers may add their next jobs.
     }
     this.#isSending = false;
+  }
+
+  /** Fails the adds with a long id or key if the cluster cannot store them. The others go on. */
+  async #checkLongNames(): Promise<void> {
+    try {
+      await this.#connection.requireLongNames();
+    } catch (error) {
+      for (const add of this.#waiting) {
+        if (add.jobs.some(hasLongName)) this.#giveUp(add, () => error);
+      }
+    }
+    this.#hasNewLongName = false;
   }
 
   #failWaiting(): void {
@@ -173,7 +190,7 @@ export class Adder {
     return [];
   }
 
-  #giveUp(add: Add, errorOf: (isSent: boolean) => CallError): void {
+  #giveUp(add: Add, errorOf: (isSent: boolean) => unknown): void {
     const request = this.#request;
     const isSent = request?.open.delete(add) ?? false;
     if (!isSent) this.#stopWaiting(add);

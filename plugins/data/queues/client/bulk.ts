@@ -7,7 +7,7 @@ import {
   validateStrictly,
 } from "../../../../core/mod.ts";
 import { jobName } from "../../shared/jobs.ts";
-import { checkBulkOptions, eachPage } from "../../../shared/shards/paging.ts";
+import { checkBulkOptions, countChanges, eachPage } from "../../../shared/shards/paging.ts";
 import type { Connection } from "../requests/connection.ts";
 import type { BulkAction } from "../state/bulk.ts";
 import { bulkStates } from "../requests/wire.ts";
@@ -27,12 +27,11 @@ export async function changeJobs(
   const selection = { action, state, key, since: since?.getTime(), until: until?.getTime() };
   const changePage = (after: string) =>
     connection.ask(queue, "bulk", { ...selection, after }, { signal });
-  let changed = 0;
-  for await (const page of eachPage(changePage)) {
-    changed += page.changed;
-    onProgress?.(changed);
-  }
-  return changed;
+  return await countChanges(eachPage(changePage), onProgress, (skipped) => {
+    if (action !== "retry") return;
+    const remedy = "A job that belongs to a run is retried through that run.";
+    connection.host.log.warn("A bulk retry has left jobs alone", { queue, skipped, remedy });
+  });
 }
 
 /** Deletes a queue with all its jobs, and returns their number. */

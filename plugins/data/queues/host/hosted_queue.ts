@@ -76,7 +76,7 @@ export class HostedQueue {
     this.#shard.signal.throwIfAborted();
     if (this.#queue !== undefined) return this.#queue;
     const table = new Table(this.#shard, this.name, [jobLayout]);
-    const queue = new Queue(table, noSettings, this.#shard.history);
+    const queue = new Queue(table, noSettings, this.#shard.history, this.name);
     const prefix = `${this.name}/staged/`;
     for (const [key] of this.#shard.scan(prefix, prefix)) this.stage(key);
     this.workers.adopt(queue);

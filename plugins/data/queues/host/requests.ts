@@ -1,8 +1,9 @@
 /** How a queue's primary answers each request. */
-import type { SessionCallContext } from "../../../../core/mod.ts";
+import { CallError, type SessionCallContext } from "../../../../core/mod.ts";
 import { addJob, needsRoom } from "../state/adding.ts";
 import { changePage, destroyPage, formatCursor, parseCursor } from "../state/bulk.ts";
 import { bytesOf, type IndexEntry, type Job, positionOf } from "../state/jobs.ts";
+import { jobLabel } from "../state/place.ts";
 import { outboxOf } from "../state/watchers.ts";
 import type { Queue } from "../state/queue.ts";
 import { messageBytes, noSuchJob, queueFull, type Requests } from "../requests/wire.ts";
@@ -76,6 +77,11 @@ export const requests: Handlers = {
 
   retry(hosted, id, context) {
     const job = existing(hosted, id);
+    if (job.reportedTo !== undefined) {
+      const message = `${jobLabel(hosted.name, id)} belongs to a run of "${job.reportedTo}", ` +
+        "which may have undone its other steps";
+      throw new CallError("conflict", message, { remedy: "Retry that run instead." });
+    }
     return hosted.step(({ queue, time }) => queue.retry(job, time), context);
   },
 

@@ -17,6 +17,8 @@ import {
   textOf,
   withoutCallContext,
 } from "../../../../core/mod.ts";
+import { decodeFormat, formatRecord } from "../../../shared/node/cluster_format.ts";
+import { longIdFormat, longNameError } from "../../shared/long_ids.ts";
 import { formatTraceparent, Tracing } from "../../../shared/calls/tracing.ts";
 import { missingPlugin } from "../../../shared/node/missing_plugin.ts";
 import { queuesEnabled } from "../../../shared/shards/internal_types.ts";
@@ -46,6 +48,7 @@ export class Connection implements Disposable {
   #isDraining = false;
   /** True once the full nodes are known to host the queues. */
   #isEnabled = false;
+  #hasLongNames = false;
   #enabling: Promise<void> | undefined;
   #engineClient: EngineClient<Requests> | undefined;
 
@@ -73,6 +76,16 @@ export class Connection implements Disposable {
       options = await this.#enableInTime(labelRequest(queue, request, input), options);
     }
     return await withoutCallContext(() => this.#client.ask(queue, request, input, options));
+  }
+
+  /** @throws `not_finalized` unless the cluster stores long ids and keys; `no_quorum`. */
+  async requireLongNames(): Promise<void> {
+    if (this.#hasLongNames) return;
+    const [engine] = this.#providers.engines;
+    const read = () => engine?.read(formatRecord.table, { signal: this.signal });
+    const record = (await withoutCallContext(read))?.entries[0];
+    this.#hasLongNames = decodeFormat(record?.value) >= longIdFormat;
+    if (!this.#hasLongNames) throw longNameError();
   }
 
   /** Returns all queues, without starting their shards if there are none. */

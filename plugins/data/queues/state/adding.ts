@@ -135,6 +135,7 @@ function watchKnownJob(
 ): void {
   const { watcher, retries, stop } = watch;
   if (job === undefined) return queue.outcomes.add(watcher, { id, at: time }, time);
+  job.reportedTo = undefined;
   if (retries && isFinished(job)) queue.retry(job, time);
   job.watcher = watcher;
   job.stop = undefined;

@@ -1,9 +1,11 @@
 /**
- * The ids that a host generates. They have the time, because a restore turns the sequence back.
+ * The ids that a host generates. Handlers pass them on as idempotency keys, so they must differ
+ * between queues and clusters too. Each has the time, a digest of its source, and a sequence number.
  *
  * Jobs that are added together and start in that order also change together. Their ids share a stem
  * and end in a digit, so that their rows share a bundle.
  */
+import { hash } from "node:crypto";
 import type { Meta } from "./jobs.ts";
 
 /** The most ids that share a stem. That many small jobs fit in a bundle while they run. */
@@ -12,18 +14,21 @@ const groupSize = 8;
 /** Generates the ids of one queue. */
 export class JobIds {
   readonly #meta: Meta;
+  readonly #source: string;
   #stem = "";
   #stemTime = 0;
   #used = groupSize;
 
-  constructor(meta: Meta) {
+  /** @param source names the queue and the history of its shard, which a restore changes. */
+  constructor(meta: Meta, source: string) {
     this.#meta = meta;
+    this.#source = parseInt(hash("sha256", source).slice(0, 10), 16).toString(36).padStart(8, "0");
   }
 
   /** Returns the id of a job whose row is on its own. */
   single(time: number): string {
     this.#meta.sequence++;
-    return `@${time.toString(36)}-${this.#meta.sequence.toString(36)}`;
+    return `@${time.toString(36)}-${this.#source}${this.#meta.sequence.toString(36)}`;
   }
 
   /** Returns the id of a job that may share a bundle with the previous one. */

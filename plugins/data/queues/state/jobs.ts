@@ -134,6 +134,8 @@ export interface Job {
   progress?: Uint8Array | undefined;
   result?: Uint8Array | undefined;
   watcher?: Watcher | undefined;
+  /** The workflow that was told of its failure or cancellation, and alone may run it again. */
+  reportedTo?: string | undefined;
   /** Set once its watcher wants no further attempt. */
   stop?: JobStop | undefined;
   /** True if its handler has run, and has asked for a later run. */
@@ -173,6 +175,7 @@ export const jobLayout: RowLayout<Job> = new RowLayout<Job>("job/", {
   requestId: 25,
   addedBy: 26,
   fields: 27,
+  reportedTo: 28,
 });
 
 /** The indexes that are filled in order. In others, a new entry would cost a read and stay alone. */

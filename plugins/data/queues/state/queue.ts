@@ -53,10 +53,10 @@ export class Queue {
   failedAttempts = 0;
 
   /** @param settings those of a new queue. */
-  constructor(table: Table, settings: QueueSettings, history = "") {
+  constructor(table: Table, settings: QueueSettings, history = "", name = "") {
     this.meta = table.get<Meta>("meta") ?? newMeta(settings);
     this.jobs = new Jobs(table, this.meta);
-    this.ids = new JobIds(this.meta);
+    this.ids = new JobIds(this.meta, `${name} ${history}`);
     this.running = new RunningJobs(this.jobs);
     this.outcomes = new Outcomes(this.jobs);
     this.history = history;
@@ -154,7 +154,7 @@ export class Queue {
 
   /** See `QueueClient.retry`. */
   retry(job: Job, time: number): boolean {
-    if (job.isInputLost) return false;
+    if (job.isInputLost || job.reportedTo !== undefined) return false;
     const state = stateOf(job);
     if (state === "failed" || state === "cancelled") {
       job.attempts = 0;

@@ -27,6 +27,7 @@ export class Outcomes {
     const { id, watcher, result } = job;
     if (watcher === undefined) return;
     job.watcher = undefined;
+    if (state !== "completed") job.reportedTo = watcher.type;
     // The watcher acts on a failure, so no late success may change it.
     job.lostAttempts = undefined;
     const outcome = state === "completed"

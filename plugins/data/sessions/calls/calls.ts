@@ -19,7 +19,12 @@ import {
   type SessionCall,
   type SessionCallContext,
 } from "../../../../core/mod.ts";
-import { claimsDigest, differentClaims } from "../../../shared/calls/gateway_client.ts";
+import {
+  checkSameClient,
+  claimsDigest,
+  differentClaims,
+  nestedClientDigest,
+} from "../../../shared/calls/gateway_client.ts";
 import { kindOfWork, RecentDurations } from "../../../shared/calls/recent_durations.ts";
 import { causeOfHandler, causeOfTransaction } from "../handlers/causes.ts";
 import { Effects } from "../handlers/draft.ts";
@@ -292,8 +297,11 @@ export class Calls {
       const due = time + idempotencyMs;
       const value: KeyedResult = [fingerprintOf(method, input), receipt!.result, due];
       const sent = context!.sentInput && fingerprintOf(method, context!.sentInput);
-      const claims = claimsDigest(context!.metadata, context!.ambient.depth);
+      const { metadata, ambient: { depth } } = context!;
+      const claims = claimsDigest(metadata, depth);
+      const user = nestedClientDigest(metadata, depth);
       if (claims !== undefined) value.push(sent ?? null, claims);
+      else if (user !== undefined) value.push(sent ?? null, undefined, user);
       else if (sent) value.push(sent);
       rows.push({ key: idempotencyRow(key, idempotencyKey), value: encode(value), due });
     }
@@ -484,10 +492,12 @@ export class Calls {
     if (found !== undefined || idempotencyKey === undefined) return found;
     const stored = this.#term.read(idempotencyRow(key, idempotencyKey));
     if (stored === undefined) return undefined;
-    const [fingerprint, result, , sent, claims] = decode(stored) as KeyedResult;
-    if (claims !== undefined && claims !== claimsDigest(context.metadata, context.ambient.depth)) {
+    const [fingerprint, result, , sent, claims, user] = decode(stored) as KeyedResult;
+    const { metadata, ambient: { depth } } = context;
+    if (claims !== undefined && claims !== claimsDigest(metadata, depth)) {
       throw differentClaims(`${this.#type.name}/${key}`);
     }
+    checkSameClient(`${this.#type.name}/${key}`, user, nestedClientDigest(metadata, depth));
     if (sent && sentInput && sameBytes(sent, fingerprintOf(method, sentInput))) return result;
     if (sameBytes(fingerprint, fingerprintOf(method, input))) return result;
     const message = `idempotencyKey: "${idempotencyKey}" was already used for ` +

@@ -231,6 +231,7 @@ export class Draft implements SessionContext<unknown, SessionMethods, unknown> {
     this.#open(operation);
     const { receivers } = this.#owner;
     return {
+      sender: this.service,
       receivers,
       send: (destination, message) => {
         const effects = this.#open(operation);

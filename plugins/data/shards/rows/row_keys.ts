@@ -24,5 +24,6 @@ export type KeyedResult = [
   result: Uint8Array,
   expires: number,
   sentFingerprint?: Uint8Array | null,
-  claimsDigest?: string,
+  claimsDigest?: string | undefined,
+  nestedClientDigest?: string,
 ];

@@ -7,7 +7,7 @@ import {
   type SessionCallOptions,
 } from "../../../../core/mod.ts";
 import type { BulkCounts } from "../../../shared/http/bulk_routes.ts";
-import { checkBulkOptions, eachPage } from "../../../shared/shards/paging.ts";
+import { checkBulkOptions, countChanges, eachPage } from "../../../shared/shards/paging.ts";
 import { type BulkAction, type BulkRequest, bulkStates } from "../requests/bulk_wire.ts";
 import type { Connection } from "../requests/connection.ts";
 import { wholeShardKeyOf } from "../state/shard_keys.ts";
@@ -35,12 +35,11 @@ export async function changeRuns(
   const selection = { action, state, version, since: since?.getTime(), until: until?.getTime() };
   const changePage = (after: string) =>
     changeNextRuns(connection, name, { ...selection, after }, { signal });
-  let changed = 0;
-  for await (const page of eachPage(changePage)) {
-    changed += page.changed;
-    onProgress?.(changed);
-  }
-  return changed;
+  return await countChanges(eachPage(changePage), onProgress, (skipped) => {
+    if (action !== "retry") return;
+    const fields = { workflow: name, skipped, remedy: "A child is retried through its parent." };
+    connection.host.log.warn("A bulk retry has left runs alone", fields);
+  });
 }
 
 /** Handles the next page of each shard. `after` is the previous `next`, or the empty string. */

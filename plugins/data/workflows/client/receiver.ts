@@ -61,6 +61,7 @@ export function runReceiver(connection: Connection, tracing: Tracing): RunReceiv
         },
       };
     },
+    checkFormat: (sender, id) => connection.checkFormat(sender, id),
     async stage({ type }, message, tx) {
       const shards = await connection.shardsOf(type);
       const staged = stagedKeyOf(shardOfKey(message.id, shards), shards, tx.id);

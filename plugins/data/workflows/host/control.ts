@@ -1,7 +1,7 @@
 /** Cancels, retries and skips runs. Each function returns false if the run's state rules that out. */
 import { CallError } from "../../../../core/mod.ts";
 import { lossLimits } from "../../../shared/calls/suspects.ts";
-import { hasEnded, isFinished, isSetAside, type RunRecord } from "../state/records.ts";
+import { hasEnded, isFinished, isSetAside, runLabel, type RunRecord } from "../state/records.ts";
 import { authorizeHost, authorizeMethod, type Call, existing, labelOf } from "./call.ts";
 import { prepareRetry, skipStuck } from "./recovery.ts";
 
@@ -42,6 +42,7 @@ export function retryRun(call: ControlCall): boolean {
   authorizeMethod(call, "retry");
   const run = existing(call);
   if (!["failed", "cancelled", "stuck", "blocked"].includes(run.state)) return false;
+  checkHasNoParent(call, run);
   if (run.hasLostSteps && run.state === "stuck") {
     // The retry is the operator's decision to run the lost step again.
     return resume(call, run, { hasLostSteps: undefined });
@@ -88,6 +89,14 @@ function storeChange({ runs, receipt }: ControlCall, change: () => void): true {
     change();
     return true;
   }, receipt);
+}
+
+/** @throws `conflict` for a finished child, since its parent may have undone its other steps. */
+function checkHasNoParent(call: Call, run: RunRecord): void {
+  if (run.parent === undefined || !isFinished(run)) return;
+  const parent = runLabel(run.parent.name, run.parent.id);
+  const message = `${labelOf(call)} belongs to ${parent}, which may have undone its other steps`;
+  throw new CallError("conflict", message, { remedy: "Retry that run instead." });
 }
 
 /** @throws `conflict` for a run whose body keeps killing its host. */

@@ -7,6 +7,7 @@ import {
   withoutCallContext,
   workflowLimits,
 } from "../../../../core/mod.ts";
+import { shortDigest } from "../../../shared/calls/gateway_client.ts";
 import type { StagedContext } from "../../shards/engines/engine.ts";
 import type { RunBatch, RunMessage } from "../../shared/run_messages.ts";
 import { newBatchLimit } from "../client/receiver.ts";
@@ -63,6 +64,7 @@ export class Deliveries {
     const earlier = context.state?.messages ?? [];
     const run = runs.find(id);
     if (run === undefined && start !== undefined) {
+      runs.workflow.parts.connection.checkFormat(runs.workflow.name, id);
       const { input } = startingVersion(ref, start.version).workflow;
       encodeParsed(input, decode(start.input), () => "the input");
     } else if (run === undefined && !earlier.some((it) => it.id === id && it.start)) {
@@ -191,7 +193,7 @@ function runOf(
     const reader = inputReader(definition);
     const sent = decode(start.input);
     const input = waitingValue(reader, sent, start.fields) ?? parsedValue(reader, sent);
-    return recordOf(ref, version, input, { trace, requestId });
+    return recordOf(ref, version, input, { trace, requestId, startDigest: shortDigest(sent) });
   } catch (error) {
     const { workflow } = ref.runs;
     const fields = {

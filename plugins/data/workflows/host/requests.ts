@@ -15,7 +15,7 @@ import type { Deliveries } from "./deliveries.ts";
 import { awaitOutcome } from "./outcomes.ts";
 import type { ShardRuns } from "./shard_runs.ts";
 import { awaitReply, sendSignal } from "./signals.ts";
-import { newRun, startRun } from "./starts.ts";
+import { checkSameInput, newRun, startRun } from "./starts.ts";
 
 /** The limits on the steps in one answer to `get`. */
 const pageSteps = 1000;
@@ -119,8 +119,9 @@ export const requests: Handlers = {
   execute(call, request) {
     // Unlike `start`, this reports no duplicates, so it needs no `startedBy`.
     const origin = { requestId: requestIdOf(call.context) };
-    const run = call.runs.find(call.id) ?? startRun(call, newRun(call, request, origin));
-    return awaitOutcome(call, run);
+    const earlier = call.runs.find(call.id);
+    if (earlier !== undefined) checkSameInput(call, earlier, request);
+    return awaitOutcome(call, earlier ?? startRun(call, newRun(call, request, origin)));
   },
 
   get({ runs, id }, firstStep) {

@@ -1,55 +1,120 @@
 /**
- * Remembers the idempotency keys of a run's latest signals, so that a repeat is stored only once.
+ * Remembers the idempotency keys of a run's signals, so that a repeat is stored only once.
  *
- * `RunRecord.signalKeys` is one list with two kinds of entry. First come those of the form
- * `<hash>:<claims>`, for signals from a gateway's clients. Then come the bare hashes of all keys,
- * the oldest first.
+ * `RunRecord.signalKeys` is one list with up to three entries for each of the latest keys:
+ *
+ *     <hash>                     the key itself; these come last, the oldest first
+ *     <hash>:<claims>            if a gateway's client has sent the signal
+ *     =<hash>:<value>/<client>   its value, and the client for whom a handler has sent it
+ *
+ * Each part is a digest. Release 9 writes no entry of the third kind, and passes over them. The
+ * entries of an older key move to a row of their own, which is kept for another day.
  */
-import { claimsDigest, differentClaims } from "../../../shared/calls/gateway_client.ts";
+import { CallError } from "../../../../core/mod.ts";
+import {
+  checkSameClient,
+  claimsDigest,
+  differentClaims,
+  nestedClientDigest,
+  shortDigest,
+} from "../../../shared/calls/gateway_client.ts";
 import type { RunRecord } from "../state/records.ts";
 import { hashOf } from "../state/values.ts";
 import { type Call, labelOf } from "./call.ts";
 
-/** The number of a run's latest signals whose idempotency keys are remembered. */
+/** The number of keys that a run's own row holds. */
 const maxSignalKeys = 256;
+const hashLength = 16;
+/** The row is rewritten with each signal, so the digests of values and clients are short. */
+const digestLength = 8;
 
-/** The idempotency key of a signal. */
+/** The idempotency key of a signal, with the digests that a repeat must share. */
 export interface SignalKey {
   /** A hash of the signal's name and the key. */
   readonly hash: string;
-  /** A digest of the sender's claims, if it is a client of a gateway. */
+  readonly value: string;
   readonly claims: string | undefined;
+  readonly client: string | undefined;
 }
 
 /** Returns the key of the signal that a call sends, if it has one. */
-export function signalKeyOf({ context }: Call, name: string): SignalKey | undefined {
-  const { idempotencyKey } = context.sessionCall;
+export function signalKeyOf(
+  { context }: Call,
+  name: string,
+  value: unknown,
+): SignalKey | undefined {
+  const { sessionCall: { idempotencyKey }, metadata, ambient: { depth } } = context;
   if (!idempotencyKey) return undefined;
-  const hash = hashOf(name, idempotencyKey).slice(0, 16);
-  return { hash, claims: claimsDigest(context.metadata, context.ambient.depth) };
+  return {
+    hash: hashOf(name, idempotencyKey).slice(0, hashLength),
+    value: shortDigest(value).slice(0, digestLength),
+    claims: claimsDigest(metadata, depth),
+    client: nestedClientDigest(metadata, depth)?.slice(0, digestLength),
+  };
 }
 
 /**
  * Returns true if the run has had a signal with this key.
- * @throws if that signal's sender had other claims.
+ * @throws if that signal had another value, or its sender was another client or had other claims.
  */
-export function hasSignalKey(call: Call, run: RunRecord, { hash, claims }: SignalKey): boolean {
-  const entries = run.signalKeys ?? [];
-  const recorded = entries.find((it) => it.startsWith(`${hash}:`));
-  if (recorded !== undefined && recorded !== `${hash}:${claims}`) {
-    throw differentClaims(labelOf(call));
-  }
-  return entries.includes(hash);
+export function hasSignalKey(call: Call, run: RunRecord, key: SignalKey): boolean {
+  const { hash } = key;
+  const entries = entriesOf(call, run, hash);
+  const recorded = (prefix: string): string | undefined =>
+    entries.find((it) => it.startsWith(prefix))?.slice(prefix.length);
+  const claims = recorded(`${hash}:`);
+  if (claims !== undefined && claims !== key.claims) throw differentClaims(labelOf(call));
+  const [value = key.value, client] = recorded(`=${hash}:`)?.split("/") ?? [];
+  checkSameClient(labelOf(call), client, key.client);
+  if (value === key.value) return entries.length > 0;
+  const message = `this idempotencyKey was already used for ${labelOf(call)} with another value`;
+  const remedy = "Use a new key for a new signal.";
+  throw new CallError("invalid_argument", message, { mayHaveRun: true, remedy });
 }
 
-/** Returns the entries with a key added, and without the oldest beyond the limit. */
-export function withSignalKey(entries: readonly string[], { hash, claims }: SignalKey): string[] {
+/** Adds a key to a run, which the caller must save. */
+export function addSignalKey({ runs }: Call, run: RunRecord, key: SignalKey): void {
+  run.signalKeys = withSignalKey(run.signalKeys ?? [], key, (hash, keyEntries) => {
+    runs.store.replies.open(rowOf(run, hash), run.id, { keyEntries });
+  });
+}
+
+/** Returns the entries with a key added. @param moveOut gets each key beyond the limit. */
+export function withSignalKey(
+  entries: readonly string[],
+  { hash, value, claims, client = "" }: SignalKey,
+  moveOut: (hash: string, entries: readonly string[]) => void,
+): string[] {
   const hashes = entries.filter((it) => !it.includes(":"));
   hashes.push(hash);
-  const dropped = hashes.splice(0, hashes.length - maxSignalKeys);
-  const claimEntries = entries
-    .filter((it) => it.includes(":"))
-    .filter((it) => !dropped.some((old) => it.startsWith(`${old}:`)));
-  if (claims !== undefined) claimEntries.push(`${hash}:${claims}`);
-  return [...claimEntries, ...hashes];
+  for (const old of hashes.splice(0, hashes.length - maxSignalKeys)) {
+    moveOut(old, entries.filter((it) => isEntryOf(old, it)));
+  }
+  const kept = new Set(hashes);
+  const details = entries.filter((it) => it.includes(":") && kept.has(hashIn(it)));
+  if (claims !== undefined) details.push(`${hash}:${claims}`);
+  details.push(`=${hash}:${value}/${client}`);
+  return [...details, ...hashes];
+}
+
+/** Returns the entries of a key, or none if it is new. */
+function entriesOf({ runs }: Call, run: RunRecord, hash: string): readonly string[] {
+  const entries = run.signalKeys ?? [];
+  if (entries.includes(hash)) return entries.filter((it) => isEntryOf(hash, it));
+  if (entries.length < maxSignalKeys) return [];
+  return runs.store.replies.get(rowOf(run, hash))?.keyEntries ?? [];
+}
+
+function isEntryOf(hash: string, entry: string): boolean {
+  return hashIn(entry) === hash;
+}
+
+function hashIn(entry: string): string {
+  const start = entry.startsWith("=") ? 1 : 0;
+  return entry.slice(start, start + hashLength);
+}
+
+/** A later run under the same id starts without keys. */
+function rowOf({ id, startedAt }: RunRecord, hash: string): string {
+  return hashOf(id, startedAt, hash);
 }

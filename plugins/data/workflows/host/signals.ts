@@ -21,7 +21,7 @@ import { hashOf, replySchema } from "../state/values.ts";
 import { fieldsOfCall } from "../requests/sent_fields.ts";
 import { longPollMs, type ReplyAnswer, type SignalRequest } from "../requests/wire.ts";
 import { type Call, definitionWith, existing, labelOf, type RunRef } from "./call.ts";
-import { hasSignalKey, signalKeyOf, withSignalKey } from "./signal_keys.ts";
+import { addSignalKey, hasSignalKey, signalKeyOf } from "./signal_keys.ts";
 import { newRun, startRun } from "./starts.ts";
 import { logDroppedFields } from "../../shared/dropped_fields.ts";
 
@@ -43,7 +43,7 @@ export function sendSignal<T>(
 
   // A retry gets the same ticket, which only the signal's sender can know.
   const ticket = hashOf(id, run.startedAt, name, idempotencyKey ?? [client, sequence]);
-  const key = signalKeyOf(call, name);
+  const key = signalKeyOf(call, name, value);
   if (key !== undefined && hasSignalKey(call, run, key)) return answer(ticket);
   if (wantsReply && store.replies.get(ticket) !== undefined) return answer(ticket);
 
@@ -56,7 +56,7 @@ export function sendSignal<T>(
 
   return store.atomically(() => {
     if (isNew) startRun(call, run);
-    if (key !== undefined) run.signalKeys = withSignalKey(run.signalKeys ?? [], key);
+    if (key !== undefined) addSignalKey(call, run, key);
     if (wantsReply) store.replies.open(ticket, id);
     store.addSignal(run, name, stored, wantsReply ? ticket : undefined);
     runs.notify(run);

@@ -1,16 +1,33 @@
 /** Creates runs. */
-import type { WorkflowDefinition } from "../../../../core/mod.ts";
+import { decode } from "@mycnet/protocols/codec";
+import { CallError, type WorkflowDefinition } from "../../../../core/mod.ts";
+import { shortDigest } from "../../../shared/calls/gateway_client.ts";
 import { formatTraceparent } from "../../../shared/calls/tracing.ts";
 import type { RunRecord } from "../state/records.ts";
 import { probe } from "../run/probe.ts";
 import { fieldsOfCall } from "../requests/sent_fields.ts";
-import { acceptedValue, inputOf, inputReader, type StoredValue } from "../state/sent_values.ts";
+import {
+  acceptedValue,
+  inputOf,
+  inputReader,
+  parsedValue,
+  type StoredValue,
+} from "../state/sent_values.ts";
 import { checkRunId, hashOf } from "../state/values.ts";
-import { type Call, definitionOf, type RunRef } from "./call.ts";
+import { type Call, definitionOf, labelOf, type RunRef } from "./call.ts";
 import { newestVersion } from "./shard_runs.ts";
 
 /** Who has started a run, and how. */
-export type Origin = Pick<RunRecord, "startedBy" | "parent" | "ending" | "trace" | "requestId">;
+export type Origin = Pick<
+  RunRecord,
+  "startedBy" | "startDigest" | "parent" | "ending" | "trace" | "requestId"
+>;
+
+/** The input of a new run, and the version of its sender. */
+interface StartRequest {
+  readonly input?: unknown;
+  readonly version?: number | undefined;
+}
 
 /** Returns the caller's version or, if that is no longer hosted, the next one. */
 export function startingVersion(ref: RunRef, wanted: number | undefined): WorkflowDefinition {
@@ -21,16 +38,29 @@ export function startingVersion(ref: RunRef, wanted: number | undefined): Workfl
 }
 
 /** Returns a run that is not stored yet. @throws `invalid_argument`, `too_large`. */
-export function newRun(
-  call: Call,
-  request: { readonly input?: unknown; readonly version?: number | undefined },
-  origin: Origin,
-): RunRecord {
+export function newRun(call: Call, request: StartRequest, origin: Origin): RunRecord {
   checkRunId(call.id);
+  const { name, parts: { connection } } = call.runs.workflow;
+  connection.checkFormat(name, call.id);
   const definition = startingVersion(call, request.version);
   const fields = fieldsOfCall(call.context, "input");
   const input = acceptedValue(inputReader(definition), request.input, fields);
-  return recordOf(call, definition.workflow.version, input, origin);
+  const startDigest = shortDigest(request.input);
+  return recordOf(call, definition.workflow.version, input, { ...origin, startDigest });
+}
+
+/**
+ * Refuses a start whose caller would take the result of another input for its own. Inputs are equal
+ * if they were sent alike, since a default may be random, or if they are parsed alike.
+ * @throws `invalid_argument`.
+ */
+export function checkSameInput(call: Call, run: RunRecord, request: StartRequest): void {
+  if (run.startDigest === undefined || run.startDigest === shortDigest(request.input)) return;
+  const { bytes } = parsedValue(inputReader(startingVersion(call, request.version)), request.input);
+  if (shortDigest(decode(bytes)) === shortDigest(decode(run.input))) return;
+  throw new CallError("invalid_argument", `${labelOf(call)} was started with another input`, {
+    remedy: "Use a new id for a new run, or call result() to get that run's result.",
+  });
 }
 
 /** Like `newRun`, for an input that is already checked. */

@@ -8,6 +8,7 @@ import {
   type SessionCallOptions,
   type WorkflowStatus,
 } from "../../../../core/mod.ts";
+import { checkRunIdFormat } from "../../shared/long_ids.ts";
 import { missingPlugin } from "../../../shared/node/missing_plugin.ts";
 import { standaloneRefusal } from "../../../shared/node/standalone.ts";
 import type { Shards } from "../../shards/contract.ts";
@@ -69,6 +70,11 @@ export class Connection {
     const { control, logs } = this.#providers;
     if (!control?.standalone || [...logs].some((it) => it.hosts(name))) return;
     throw standaloneRefusal(`no host for the workflow "${name}"`, "node.host()");
+  }
+
+  /** Checks a new run's id on a node that hosts a type. @throws `not_finalized`. */
+  checkFormat(hosted: string, id: string): void {
+    checkRunIdFormat(this.#providers.logs, hosted, id);
   }
 
   /** Sends a request about a run, again after each failover. */

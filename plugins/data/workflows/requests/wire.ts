@@ -5,6 +5,7 @@ import {
   defineSession,
   type RunState,
   serviceName,
+  sessionLimits,
   workflowLimits,
   type WorkflowStatus,
 } from "../../../../core/mod.ts";
@@ -159,7 +160,7 @@ function internalMethods(): PlacedType["methods"] {
   const requestId = z.string().max(64).optional();
   const fields = z.string().max(maxSentFieldsBytes).optional();
   const message = z.object({
-    id: z.string().min(1).max(200),
+    id: z.string().min(1).max(sessionLimits.keyBytes),
     start: z.object({ input: someBytes, fields, version, trace, requestId }).optional(),
     signal: z.object({ name: signalName, value: someBytes, fields }).optional(),
   });

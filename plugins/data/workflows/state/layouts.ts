@@ -33,6 +33,7 @@ export const runLayout: RowLayout<RunRecord> = new RowLayout<RunRecord>("run/", 
   inputFields: 27,
   isInputUnparsed: 28,
   signalFields: 29,
+  startDigest: 30,
 });
 
 export const stepLayout: RowLayout<StepRecord> = new RowLayout<StepRecord>("step/", {

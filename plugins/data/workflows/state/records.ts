@@ -135,6 +135,8 @@ export interface RunRecord {
   /** See sent_values.ts for these two. */
   inputFields?: SentFields | undefined;
   isInputUnparsed?: true | undefined;
+  /** A digest of the input that it was started with, as sent. Absent if release 9 wrote the row. */
+  readonly startDigest?: string | undefined;
   readonly startedAt: number;
   /** Identifies the call that started it, whose retry is no duplicate. */
   readonly startedBy?: string | undefined;
@@ -154,7 +156,7 @@ export interface RunRecord {
   inbox?: InboxEntry[] | undefined;
   /** The fields of those signals, merged by name, so that they do not grow with the inbox. */
   signalFields?: (readonly [name: string, fields: SentFields])[] | undefined;
-  /** Hashes of the latest signals' idempotency keys. */
+  /** The latest signals' idempotency keys. See host/signal_keys.ts. */
   signalKeys?: string[] | undefined;
   ending?: Ending | undefined;
   /** The number of its outcomes when an operator last resumed it. Its path may differ since. */

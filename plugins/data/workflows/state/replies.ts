@@ -1,4 +1,7 @@
-/** The rows of the signals whose senders wait for a reply. They outlive their run. */
+/**
+ * The rows that remember a signal for a day: because its sender waits for a reply, or because its
+ * idempotency key no longer fits into its run's row. They outlive their run.
+ */
 import { ordered, type Table } from "../../shards/engines/table.ts";
 
 /** How long a sender can fetch its reply, from its request on, in ms. */
@@ -13,6 +16,8 @@ export interface Reply {
   readonly receivedBy?: number | undefined;
   readonly value?: Uint8Array | undefined;
   readonly refusal?: string | undefined;
+  /** The entries of an idempotency key. See host/signal_keys.ts. */
+  readonly keyEntries?: readonly string[] | undefined;
 }
 
 /** Returns the key of the index row that has a reply deleted. */
@@ -37,9 +42,9 @@ export class Replies {
     return this.#table.get(`reply/${ticket}`);
   }
 
-  /** Notes that the sender of a signal waits for a reply. */
-  open(ticket: string, id: string): void {
-    const reply = { id, expiresAt: this.#time() + keepMs };
+  /** Notes that the sender of a signal waits for a reply, or keeps the entries of its key. */
+  open(ticket: string, id: string, key?: Pick<Reply, "keyEntries">): void {
+    const reply = { id, expiresAt: this.#time() + keepMs, ...key };
     this.#table.set(`reply/${ticket}`, reply);
     this.#table.insert(expiryRowOf(ticket, reply), [ticket, reply.expiresAt]);
   }

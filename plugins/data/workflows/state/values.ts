@@ -10,6 +10,7 @@ import {
   type OptionRule,
   parseValue,
   partsOf,
+  sessionLimits,
   textOf,
   type WorkflowDefinition,
   workflowLimits,
@@ -19,8 +20,8 @@ import type { RunRecord, StepRecord, StoredError } from "./records.ts";
 
 const maxMessageLength = 1000;
 const maxFieldBytes = 4096;
-/** The key of a run's row must be a valid session key. */
-const maxIdBytes = 200;
+/** A run's id is the key of the calls about it. */
+const maxIdBytes = sessionLimits.keyBytes;
 
 /** The rule for the option with which a signal starts its run. */
 export const startRule: OptionRule = {

@@ -73,9 +73,10 @@ async function run(progress) {
       if (current !== progress) break;
       update();
     }
-    notify(
-      `${operation.verb}: ${current === progress ? "done with" : "stopped after"} ${changed()}.`,
-    );
+    const isDone = current === progress;
+    const left = isDone ? progress.total - progress.changed : 0;
+    const rest = left > 0 ? ` Left ${countOf(left, operation.noun)} alone.` : "";
+    notify(`${operation.verb}: ${isDone ? "done with" : "stopped after"} ${changed()}.${rest}`);
     if (current === progress) current = undefined;
   } catch (error) {
     progress.phase = "edited";
