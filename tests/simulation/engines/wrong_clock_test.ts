@@ -35,3 +35,18 @@ scenario("one wrong clock starts no delayed work, and deletes none", once, async
   await sim.run(180_000);
   assert.deepEqual(await states(), before);
 });
+
+for (const type of ["rhizomorph", "sclerotia"]) {
+  scenario(`a ${type} that joins with a slow clock sets nobody's time back`, once, async (sim) => {
+    const [queue] = queues;
+    const cluster = await Cluster.start(sim, "a", (node) => node.work(queue, () => {}));
+    await sim.run(30_000);
+    await cluster.add("new", undefined, type);
+    sim.clock("new").step(-86_400_000);
+    await sim.run(120_000);
+    await cluster.node.queue(queue).add(null, { id: "later", delay: "12h" });
+    sim.clock("new").step(86_400_000);
+    await sim.run(180_000);
+    assert.equal((await cluster.node.queue(queue).get("later"))!.state, "delayed");
+  });
+}

@@ -26,15 +26,26 @@ const maxCompared = 4;
 export interface ClockDependencies {
   readonly host: Host;
   readonly self: string;
+  readonly isFullNode: boolean;
   readonly peers: Pick<Peers, "list" | "link">;
-  /** Requests a node's wall-clock time. Settles in bounded time. */
-  readClock(id: string): Promise<number>;
+  /** Requests a node's time. Settles in bounded time. */
+  readClock(id: string): Promise<ClockAnswer>;
+}
+
+/** What a node tells about its clock. */
+export interface ClockAnswer {
+  /** Its wall-clock time. */
+  readonly at: number;
+  /** Release 9 does not tell it. */
+  readonly uptimeMs?: number | undefined;
 }
 
 /** A node's wall clock minus this node's monotonic time. It stays valid if this node's clock is set. */
 interface Reading {
   readonly id: string;
   readonly originMs: number;
+  readonly isFullNode: boolean;
+  readonly uptimeMs: number;
 }
 
 /** Finds out whether this node's clock is wrong. */
@@ -48,9 +59,11 @@ export class ClockMonitor implements ClockCheck {
   #hasAskedPeers = false;
   #dueMs = 0;
   #isComparing = false;
+  readonly #startedMs: number;
 
   constructor(deps: ClockDependencies) {
     this.#deps = deps;
+    this.#startedMs = deps.host.now();
   }
 
   readonly family: MetricFamily = {
@@ -89,12 +102,36 @@ export class ClockMonitor implements ClockCheck {
     return false;
   }
 
-  /** A tie keeps the earlier agreement. Without one, the slower clock deletes nothing too early. */
+  /** Returns what this node tells a peer that asks for its time. */
+  answer(): ClockAnswer {
+    return { at: this.#deps.host.wallTime(), uptimeMs: this.#uptimeMs };
+  }
+
+  /** A tie keeps the earlier agreement. */
   #noteAgreement(): void {
     if (this.#readings.length === 0 || this.#wasSet) return;
-    const { nearMs, farMs } = this.#offsets();
     if (!this.#isDisputed) this.#agreedOriginMs = this.#comparedOriginMs - this.errorMs;
-    else this.#agreedOriginMs ??= this.#comparedOriginMs - Math.max(nearMs, farMs);
+    else this.#agreedOriginMs ??= this.#originInFirstTie();
+  }
+
+  /**
+   * What is written at a slow time expires early once that is corrected. So the time that has applied
+   * so far stays: that of the full node that has run longest. Between equals the slower clock wins,
+   * which deletes nothing too early.
+   */
+  #originInFirstTie(): number {
+    const { isFullNode } = this.#deps;
+    const own = { originMs: this.#comparedOriginMs, isFullNode, uptimeMs: this.#uptimeMs };
+    const all = [own, ...this.#readings];
+    const fullNodes = all.filter((it) => it.isFullNode);
+    const voters = fullNodes.length > 0 ? fullNodes : all;
+    const longestMs = Math.max(...voters.map((it) => it.uptimeMs));
+    const oldest = voters.filter((it) => longestMs - it.uptimeMs < clockTickMs);
+    return Math.min(...oldest.map((it) => it.originMs));
+  }
+
+  get #uptimeMs(): number {
+    return Math.floor(this.#deps.host.now() - this.#startedMs);
   }
 
   get #isDisputed(): boolean {
@@ -188,18 +225,19 @@ export class ClockMonitor implements ClockCheck {
 
   /** Reads the clocks of the first few nodes, and leaves out those that do not answer in time. */
   async #read(ids: readonly string[]): Promise<Reading[]> {
-    const { host, readClock } = this.#deps;
+    const { host, peers, readClock } = this.#deps;
     const answers = await Promise.all(
       ids.slice(0, maxCompared).map(async (id): Promise<Reading[]> => {
         const sentMs = host.now();
-        const wallMs = await readClock(id).catch(() => undefined);
+        const answer = await readClock(id).catch(() => undefined);
         const roundTripMs = host.now() - sentMs;
-        if (wallMs === undefined || roundTripMs > maxRoundTripMs) return [];
+        if (answer === undefined || roundTripMs > maxRoundTripMs) return [];
         // The peer read its clock at some time of the round trip. Taking the time that agrees best
         // keeps a slow answer from looking like a wrong clock.
-        const latestMs = wallMs - sentMs;
+        const latestMs = answer.at - sentMs;
         const originMs = Math.min(latestMs, Math.max(latestMs - roundTripMs, this.#originMs));
-        return [{ id, originMs }];
+        const isFullNode = peers.list().some((it) => it.id === id && it.type === "sclerotia");
+        return [{ id, originMs, isFullNode, uptimeMs: answer.uptimeMs ?? this.#uptimeMs }];
       }),
     );
     return answers.flat();

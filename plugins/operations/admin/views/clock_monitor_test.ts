@@ -12,9 +12,12 @@ function node(skewMs: number) {
   const monitor = new ClockMonitor({
     host,
     self: "w",
+    isFullNode: false,
     peers: { list: () => peers, link: () => state.isLinked ? {} as PeerLink : undefined },
     readClock: (id) =>
-      state.answering.includes(id) ? Promise.resolve(fake.now()) : Promise.reject(new Error()),
+      state.answering.includes(id)
+        ? Promise.resolve({ at: fake.now() })
+        : Promise.reject(new Error()),
   });
   return { monitor, state };
 }

@@ -129,10 +129,11 @@ export class NodeViews implements Views {
     this.clock = new ClockMonitor({
       host,
       self: settings.id,
+      isFullNode: settings.type === "sclerotia",
       peers,
-      readClock: async (id) => {
+      readClock: (id) => {
         const question = { ask: "clock", at: host.wallTime() } as const;
-        return (await this.#ask(id, question, clockSchema)).at;
+        return this.#ask(id, question, clockSchema);
       },
     });
     let hasRoom = true;
@@ -312,7 +313,7 @@ export class NodeViews implements Views {
         return digest(deps, question.after);
       case "clock":
         this.clock.noteTimeOfPeer(question.at);
-        return { at: deps.host.wallTime() };
+        return this.clock.answer();
       case "action":
         return act(deps, deps.settings.id, question.action, question.by);
       case "lines": {

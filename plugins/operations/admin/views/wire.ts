@@ -78,7 +78,7 @@ function historyPageOf<T>(item: z.ZodType<T>, most: number) {
 }
 
 /** The response to `clock`. */
-export const clockSchema = z.lazy(() => z.object({ at: time }));
+export const clockSchema = z.lazy(() => z.object({ at: time, uptimeMs: time.optional() }));
 
 /** The response to `lines`. */
 export const linesSchema = z.lazy(() =>
