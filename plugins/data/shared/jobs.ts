@@ -247,22 +247,29 @@ function excessBytes(name: string | undefined): number {
   return 6 * (escaped + Math.max(0, Buffer.byteLength(name) - reservedNameBytes));
 }
 
+/** The names of the fields do not count as input, so they have a limit of their own. */
+const maxFieldBytes = 2 * queueLimits.batchBytes;
+
 /** Counts jobs against the limits of one batch. */
 export class BatchSize {
   #jobs = 0;
   #bytes = 0;
+  #fieldBytes = 0;
 
   /** Adds jobs, or returns false if they do not fit. */
   tryAdd(jobs: readonly NewJob[]): boolean {
     const bytes = jobs.reduce(
       (sum, it) =>
-        sum + it.input.length + (it.fields?.length ?? 0) + (it.watch?.watcher.tag.length ?? 0) +
+        sum + it.input.length + (it.watch?.watcher.tag.length ?? 0) +
         excessBytes(it.id) + excessBytes(it.key),
       this.#bytes,
     );
     if (this.#jobs + jobs.length > queueLimits.batchJobs || bytes > queueLimits.batchBytes) {
       return false;
     }
+    const fieldBytes = jobs.reduce((sum, it) => sum + (it.fields?.length ?? 0), this.#fieldBytes);
+    if (fieldBytes > maxFieldBytes) return false;
+    this.#fieldBytes = fieldBytes;
     this.#jobs += jobs.length;
     this.#bytes = bytes;
     return true;

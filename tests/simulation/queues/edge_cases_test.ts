@@ -138,3 +138,13 @@ test(
     await Promise.all([sim.restart("a"), result]);
   },
 );
+
+const wide = Object.fromEntries(
+  Array.from({ length: 16 }, (_, at) => [`a_long_field_name_${at}`, 1]),
+);
+const wideInput = z.object(Object.fromEntries(Object.keys(wide).map((it) => [it, z.int()])));
+test("the names of fields do not count against the size of a batch", { input: wideInput }, async (
+  { queue },
+) => {
+  assert.equal((await queue.addMany(Array(1000).fill({ input: wide }))).length, 1000);
+});

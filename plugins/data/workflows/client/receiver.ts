@@ -93,9 +93,13 @@ async function deliver(
 export function newBatchLimit(): BatchLimit<RunBatch> {
   let count = 0;
   let bytes = 0;
+  let fieldBytes = 0;
   const tryAdd = ({ messages }: RunBatch): boolean => {
     const total = messages.reduce((sum, it) => sum + sizeOf(it), bytes);
     if (count + messages.length > batchLimits.messages || total > batchLimits.bytes) return false;
+    const fieldTotal = messages.reduce((sum, it) => sum + fieldBytesOf(it), fieldBytes);
+    if (fieldTotal > 2 * batchLimits.bytes) return false;
+    fieldBytes = fieldTotal;
     count += messages.length;
     bytes = total;
     return true;
@@ -111,8 +115,13 @@ export function newBatchLimit(): BatchLimit<RunBatch> {
 
 /** An id counts several times, because it is in several rows and their keys. */
 function sizeOf({ id, start, signal }: RunMessage): number {
-  const parts = [start?.input, start?.fields, signal?.value, signal?.fields];
+  const parts = [start?.input, signal?.value];
   return parts.reduce((sum, it) => sum + (it?.length ?? 0), 3 * JSON.stringify(id).length);
+}
+
+/** The names of the fields do not count as input, so they have a limit of their own. */
+function fieldBytesOf({ start, signal }: RunMessage): number {
+  return (start?.fields?.length ?? 0) + (signal?.fields?.length ?? 0);
 }
 
 function destinationOf({ name }: WorkflowDefinition, id: string): Destination {
