@@ -69,6 +69,13 @@ scenario("a repeat waits for the first call, and gets its lasting failure", once
   assert.deepEqual(runs, ["slow", "declined", "outage", "outage", "large"]);
 });
 
+scenario("a gateway does not advise repeating a call whose answer is gone", once, async (sim) => {
+  const { as } = await start(sim);
+  await as("ada").pay("large", keyed("a"));
+  const error = await as("ada", 1).pay("large", keyed("a")).catch((it) => it);
+  assert.match(error.problem.remedy, /Query the outcome/);
+});
+
 scenario("the key of a server that has died stays used until it is freed", once, async (sim) => {
   const token = "a-token-for-this-test";
   const admin = { listen: false, token };
@@ -81,6 +88,7 @@ scenario("the key of a server that has died stays used until it is freed", once,
   const error = await second.pay("slow", keyed("a")).catch((it) => it);
   assert.deepEqual([error.code, error.mayHaveRun, runs.length], ["answer_gone", true, 1]);
 
+  assert.ok(sim.logs.some((it) => it.fields?.remedy === error.remedy), "the server logs it");
   const [, type, key] = /mycnet sessions delete (\S+) (\S+) --yes/.exec(error.remedy)!;
   const url = `http://127.0.0.1/api/v1/sessions/${type}/session?${new URLSearchParams({ key })}`;
   const headers = { authorization: `Bearer ${token}`, "content-type": "application/json" };

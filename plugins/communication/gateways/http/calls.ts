@@ -538,7 +538,8 @@ function withoutNodes(error: unknown): Problem {
   const { method, node } = partsOf(error, "method", "node");
   const ofCall = method !== undefined;
   if (found.status === 500 || (ofCall && found.status >= 429)) {
-    const remedy = isCommitUnknown(found.code) ? errorCodes[found.code] : "Try again later.";
+    const isRetryFutile = isCommitUnknown(found.code) || found.code === "answer_gone";
+    const remedy = isRetryFutile ? errorCodes[found.code] : "Try again later.";
     return { ...found, detail: `the call failed: ${found.code}`, remedy };
   }
   return ofCall ? { ...found, detail: found.detail.replace(` on ${node}:`, ":") } : found;

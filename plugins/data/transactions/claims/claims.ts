@@ -175,7 +175,8 @@ export class ClusterClaims implements KeyClaims {
     // The first one may have run: a new key could do its work twice.
     if (row.input !== request.input) {
       const message = `${used} with a different input or different claims`;
-      return { code: "invalid_argument", message, mayHaveRun: true };
+      const remedy = "Repeat the call exactly as it was sent, or use a new key for new work.";
+      return { code: "invalid_argument", message, mayHaveRun: true, remedy };
     }
     if (row.outcome?.body !== undefined) return { ok: row.outcome.ok, body: row.outcome.body };
     if (row.outcome !== undefined) {
@@ -183,12 +184,12 @@ export class ClusterClaims implements KeyClaims {
       return { code: "answer_gone", message, mayHaveRun: true, remedy: "Query the outcome." };
     }
     if (!row.hasServerEnded) return undefined;
-    return {
-      code: "answer_gone",
-      message: `${used} on "${row.node}", which has stopped before the handler returned`,
-      mayHaveRun: true,
-      remedy: "Check what the handler has done. To let it run again, run " +
-        `\`mycnet sessions delete ${claimTypeName} ${key} --yes\`.`,
-    };
+    const remedy = "Check what the handler has done. To let it run again, run " +
+      `\`mycnet sessions delete ${claimTypeName} ${key} --yes\`.`;
+    // A gateway's client is not told the remedy.
+    const line = "A call with an idempotency key was cut off, so its repeats fail.";
+    this.#log.say("warn", line, { method: subject, server: row.node, remedy }, key);
+    const message = `${used} on "${row.node}", which has stopped before the handler returned`;
+    return { code: "answer_gone", message, mayHaveRun: true, remedy };
   }
 }
