@@ -148,10 +148,13 @@ function hostOnDemand(
 
 function claimHost({ host, needs }: TransactionsScope): ClaimHost {
   const { self } = needs.identity;
-  const hasEnded = ({ id, generation }: NodeRef): boolean => {
+  const hasEnded = ({ id, generation }: NodeRef): boolean | undefined => {
     if (id === self.id) return generation !== self.generation;
     const known = needs.peers.get(id)?.generation ?? generation;
-    return known > generation || ["dead", "left"].includes(memberState(needs.states, id)!);
+    if (known > generation) return true;
+    const state = memberState(needs.states, id);
+    if (state !== undefined) return state === "dead" || state === "left";
+    return needs.peers.link(id) === undefined ? undefined : false;
   };
   return { policy: needs.policy, clock: new ClusterClock(host, needs.clocks), hasEnded };
 }

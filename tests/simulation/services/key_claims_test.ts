@@ -27,6 +27,7 @@ async function start(sim: Simulation, plugins = {}) {
         const receipt = `${what} ${runs.push(what)}`;
         if (what === "slow") await sleep(5000);
         if (what === "declined") throw serviceError(bank, "declined", null);
+        if (what === "bug") throw new Error("a bug");
         if (what === "outage") throw new CallError("no_quorum", "down", { mayHaveRun: true });
         return what === "large" ? "x".repeat(300_000) : receipt;
       },
@@ -95,6 +96,23 @@ scenario("the key of a server that has died stays used until it is freed", once,
   const deleted = await cluster.node.fetchAdmin(new Request(url, { method: "DELETE", headers }));
   assert.ok(deleted.ok, await deleted.text());
   assert.equal(await second.pay("slow", keyed("a")), "slow 2");
+});
+
+scenario("a key's server counts as lost if no gossip reports on it", once, async (sim) => {
+  const { first, second, runs, servers } = await start(sim);
+  const cutOff = first.pay("slow", keyed("a", { node: "s1" })).catch(() => {});
+  await sim.until(() => runs.length === 1, 60_000);
+  servers[0].crash();
+  await cutOff;
+  await sim.run(60_000);
+  await assert.rejects(second.pay("slow", keyed("a")), { code: "answer_gone" });
+});
+
+scenario("the repeat of an unexpected error logs how to free its key", once, async (sim) => {
+  const { first, second, runs } = await start(sim);
+  for (const caller of [first, second]) await assert.rejects(caller.pay("bug", keyed("a")));
+  assert.equal(runs.length, 1);
+  assert.ok(sim.logs.some((it) => /sessions delete/.test(`${it.fields?.remedy}`)));
 });
 
 scenario("a key ends a day after its first call, however often it is used", once, async (sim) => {

@@ -14,7 +14,11 @@ import {
   type Policy,
   textOf,
 } from "../../../../core/mod.ts";
-import { claimsDigest, shortDigest } from "../../../shared/calls/gateway_client.ts";
+import {
+  claimsDigest,
+  nestedClientDigest,
+  shortDigest,
+} from "../../../shared/calls/gateway_client.ts";
 import { keyDigest, namesNode } from "../../../shared/calls/idempotency_key.ts";
 import {
   availableClaims,
@@ -75,7 +79,7 @@ export class CallKeys {
     const key = keyDigest(call.key);
     const input = canonicalInput(call.body);
     const clientClaims = claimsDigest(metadata, depth);
-    const client = depth > 0 ? metadata.client : undefined;
+    const client = nestedClientDigest(metadata, depth);
     const inMemory: CallKey = {
       take: async (waiting) => {
         const request = this.#local.enter(caller.id, subject, key, input, clientClaims, client);
@@ -157,7 +161,7 @@ function refusedKey(subject: string): CallKey {
     code: "plugin_missing",
     message: `the server of ${subject} cannot record an idempotencyKey in the cluster`,
     mayHaveRun: false,
-    remedy: "Run the plugins `sessions` and `transactions` on it and on the full nodes. Or name " +
+    remedy: "Run the plugins `raft`, `sessions` and `transactions` in the cluster. Or name " +
       "a `node` in the call, which then remembers the key until it restarts.",
   };
   return { take: () => Promise.resolve(refusal), isUsed: () => Promise.resolve(false) };

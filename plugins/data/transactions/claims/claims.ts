@@ -4,6 +4,7 @@ import {
   anySignal,
   backOff,
   type Coordination,
+  decodeFailure,
   errorFields,
   type Host,
   orAborted,
@@ -178,18 +179,31 @@ export class ClusterClaims implements KeyClaims {
       const remedy = "Repeat the call exactly as it was sent, or use a new key for new work.";
       return { code: "invalid_argument", message, mayHaveRun: true, remedy };
     }
-    if (row.outcome?.body !== undefined) return { ok: row.outcome.ok, body: row.outcome.body };
+    if (row.outcome?.body !== undefined) {
+      const { ok, body } = row.outcome;
+      if (!ok && decodeFailure(body).code === "internal") {
+        this.#logBlockedKey("has failed unexpectedly", subject, row, key);
+      }
+      return { ok, body };
+    }
     if (row.outcome !== undefined) {
       const message = `${used}, whose answer had more than ${maxResultBytes} bytes`;
       return { code: "answer_gone", message, mayHaveRun: true, remedy: "Query the outcome." };
     }
     if (!row.hasServerEnded) return undefined;
-    const remedy = "Check what the handler has done. To let it run again, run " +
-      `\`mycnet sessions delete ${claimTypeName} ${key} --yes\`.`;
-    // A gateway's client is not told the remedy.
-    const line = "A call with an idempotency key was cut off, so its repeats fail.";
-    this.#log.say("warn", line, { method: subject, server: row.node, remedy }, key);
-    const message = `${used} on "${row.node}", which has stopped before the handler returned`;
-    return { code: "answer_gone", message, mayHaveRun: true, remedy };
+    this.#logBlockedKey("was cut off", subject, row, key);
+    const message = `${used} on "${row.node}", which was lost before the handler returned`;
+    return { code: "answer_gone", message, mayHaveRun: true, remedy: freeingRemedy(key) };
   }
+
+  /** Tells the operator how to free a key, which its caller may never learn. */
+  #logBlockedKey(what: string, method: string, row: FoundClaim, key: string): void {
+    const line = `A call with an idempotency key ${what}, so its repeats fail.`;
+    this.#log.say("warn", line, { method, server: row.node, remedy: freeingRemedy(key) }, key);
+  }
+}
+
+function freeingRemedy(key: string): string {
+  return "Check what the handler has done. To let it run again, run " +
+    `\`mycnet sessions delete ${claimTypeName} ${key} --yes\`.`;
 }

@@ -19,6 +19,8 @@ import { maxResultBytes } from "../key_rows.ts";
 
 /** How long a key holds from its first call, however often it is repeated, in ms. */
 const lifeMs = 24 * 3600_000;
+/** The age at which a claim counts as cut off if nothing is known of its server, in ms. */
+const unseenMs = 60_000;
 
 /** Who has taken a key, and for what. */
 export interface Claimant {
@@ -104,8 +106,8 @@ export function claimClient(sessions: Sessions, key: string): ClaimClient {
 export interface ClaimHost {
   readonly policy: Policy;
   readonly clock: ClusterClock;
-  /** True if a process is known to have ended. */
-  readonly hasEnded: (process: NodeRef) => boolean;
+  /** Whether a process has ended. Undefined if this node has no word of it. */
+  readonly hasEnded: (process: NodeRef) => boolean | undefined;
 }
 
 /** Hosts the rows until disposed. */
@@ -123,10 +125,8 @@ export function hostClaims(
       const isFree = context.state === null || context.state.claimedAt + lifeMs <= now;
       if (isFree) context.state = { ...claimant, claimedAt: now };
       const claim = context.state!;
-      return {
-        ...claim,
-        hasServerEnded: hasEnded({ id: claim.node, generation: claim.generation }),
-      };
+      const server = { id: claim.node, generation: claim.generation };
+      return { ...claim, hasServerEnded: hasEnded(server) ?? now - claim.claimedAt >= unseenMs };
     },
     isClaimed(_, context) {
       demandServer(context);
