@@ -120,6 +120,17 @@ export interface Coordination {
     options?: CoordinationOptions,
   ): Promise<TableView>;
   /**
+   * Reads the changes of a table, from the revision of one of its writes up to the present. Without
+   * this method, a fenced message is stale as soon as its lock is released.
+   * @returns undefined if the engine's bounded history cannot tell.
+   * @throws `no_quorum`, `aborted`.
+   */
+  readChanges?(
+    table: string,
+    from: number,
+    options?: CoordinationOptions,
+  ): Promise<readonly TableChange[] | undefined>;
+  /**
    * Makes all later revisions higher than `floor`. Existing records keep theirs. A restore needs it
    * to keep fencing tokens rising.
    * @throws `no_quorum`, `aborted`.

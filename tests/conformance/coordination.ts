@@ -61,6 +61,17 @@ export function coordinationConformance({ name, missing, start }: CoordinationCa
     assert.deepEqual(entries.map((it) => it.table).sort(), [...Array(40).fill(table), "a/z"]);
   });
 
+  test("a table's changes are read from one of them up to the present", async ({ a, b }) => {
+    await a.commit({ then: [put("earlier")] });
+    const first = await a.commit({ then: [put("x")] });
+    await a.commit({ then: [{ ...put("k"), table: "other" }] });
+    const second = await a.commit({ then: [{ table, key: "x" }] });
+    const changes = await b.readChanges!(table, first.revision);
+    assert.deepEqual(changes?.map((it) => it.revision), [first.revision, second.revision]);
+    assert.deepEqual(changes.map((it) => it.entries[0].value === undefined), [false, true]);
+    assert.deepEqual(await b.readChanges!("unused", first.revision) ?? [], []);
+  });
+
   test("a transaction is written whole, if all that it compares holds, or else the other thing", async ({ a, b }) => {
     const first = await a.commit({
       if: [{ table, revision: 0 }],

@@ -37,6 +37,7 @@ import {
   type Plugin,
   requiredDuration,
   settings,
+  type TableChange,
   type TableChanges,
   type TableComparison,
   type TableQuery,
@@ -226,6 +227,18 @@ class EtcdCoordination implements Coordination, AsyncDisposable {
     return this.#within(options, async (signal) => {
       const view = await this.#tables.readAll(prefixes, onPinned, signal);
       return await this.#revisions.convert(view, signal);
+    });
+  }
+
+  readChanges(
+    table: string,
+    from: number,
+    options: CoordinationOptions = {},
+  ): Promise<TableChange[] | undefined> {
+    return this.#within(options, async (signal) => {
+      const start = await this.#revisions.toEtcd(from, signal);
+      const changes = await this.#tables.history(table, start, signal);
+      return changes && await Promise.all(changes.map((it) => this.#revisions.convert(it, signal)));
     });
   }
 

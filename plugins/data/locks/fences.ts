@@ -8,10 +8,15 @@
  *
  * A caller awaits its answer, so it still holds the lock then. A one-way message often arrives
  * after its sender has released the lock, and is stale only if the lock has had a later holder.
+ * For a free lock, the engine's history tells that. Where it no longer does, the message is stale.
  */
 import { isLockTable } from "@mycnet/protocols/coordination/commands";
-import { CallError, type Coordination, type FenceFields } from "../../../core/mod.ts";
-import type { SeenEpochs } from "./seen_epochs.ts";
+import {
+  CallError,
+  type Coordination,
+  type FenceFields,
+  type TableChange,
+} from "../../../core/mod.ts";
 
 /** The maximum number of remembered affinities. The least recently updated is evicted. */
 const maxAffinities = 10_000;
@@ -20,12 +25,10 @@ const maxAffinities = 10_000;
 export class Fences {
   readonly #engine: () => Coordination | undefined;
   readonly #highest = new Map<string, number>();
-  readonly #seen: SeenEpochs;
 
   /** @param engine returns the coordination engine, if the node has one. */
-  constructor(engine: () => Coordination | undefined, seen: SeenEpochs) {
+  constructor(engine: () => Coordination | undefined) {
     this.#engine = engine;
-    this.#seen = seen;
   }
 
   /**
@@ -52,12 +55,12 @@ export class Fences {
     isOneWay: boolean,
   ): Promise<void> {
     const { entries: [holder], revision } = await engine.read(affinity, { limit: 1 });
-    const isLatest = holder === undefined
-      ? isOneWay && epoch <= revision && epoch >= (this.#seen.highest(affinity) ?? Infinity)
-      : holder.created === epoch;
+    let isLatest = holder?.created === epoch;
+    if (holder === undefined && isOneWay && epoch > 0 && epoch <= revision) {
+      isLatest = wasLastHolder(epoch, await engine.readChanges?.(affinity, epoch) ?? []);
+    }
     const highest = this.#highest.get(affinity) ?? 0;
     if (!isLatest || epoch < highest) throw tooOld(affinity);
-    if (epoch > highest) this.#seen.record(affinity, epoch);
     this.#remember(affinity, epoch);
   }
 
@@ -68,6 +71,26 @@ export class Fences {
       this.#highest.delete(this.#highest.keys().next().value!);
     }
   }
+}
+
+/**
+ * True if a lock has stayed free since the record of an epoch was deleted. A waiter that gave up
+ * before that has never held it.
+ * @param changes those of the lock's table, from the epoch on.
+ */
+function wasLastHolder(epoch: number, changes: readonly TableChange[]): boolean {
+  const first = changes[0]?.revision === epoch ? changes[0].entries : [];
+  const own = first.find((it) => it.value !== undefined);
+  if (own === undefined) return false;
+  const keys = new Set<string>();
+  for (const [index, { entries }] of changes.entries()) {
+    for (const { key, value } of entries) {
+      if (value === undefined) keys.delete(key);
+      else keys.add(key);
+    }
+    if (!keys.has(own.key)) return keys.size === 0 && index === changes.length - 1;
+  }
+  return false;
 }
 
 function tooOld(affinity: string): CallError {

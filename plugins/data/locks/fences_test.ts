@@ -2,7 +2,6 @@ import assert from "node:assert/strict";
 import { fakeHost } from "../../../tests/doubles/kernel.ts";
 import { FakeGroup } from "../../../tests/doubles/coordination.ts";
 import { Fences } from "./fences.ts";
-import { SeenEpochs } from "./seen_epochs.ts";
 import { withFencing } from "../../../core/kit/fenced_handler.ts";
 import { takeLock } from "../../shared/coordination/locks.ts";
 
@@ -15,7 +14,7 @@ function cluster() {
   /** A receiver that has just started, and has seen nothing yet. */
   const receiver = () => {
     const engine = group.node("receiver");
-    const fences = new Fences(() => engine, new SeenEpochs(() => undefined, { say() {} }));
+    const fences = new Fences(() => engine);
     return withFencing(fences, (sum: number, _context) => void done.push(sum));
   };
   return { take, done, receiver };

@@ -1,14 +1,12 @@
 /** The `mycnet.locks` plugin: locks, leader elections and the check of fencing tokens. */
 import {
   coordination,
-  databases,
   definePlugin,
   emptyConfig,
   live,
   type Locks,
   locks,
   type Plugin,
-  RateLimitedLogger,
   tableUsed,
   validateOptions,
 } from "../../../core/mod.ts";
@@ -16,7 +14,6 @@ import * as rules from "../../../core/node/option_rules.ts";
 import { takeLock } from "../../shared/coordination/locks.ts";
 import { lockTable } from "../../shared/coordination/names.ts";
 import { Fences } from "./fences.ts";
-import { SeenEpochs } from "./seen_epochs.ts";
 import { guardOnceUsed } from "../../shared/node/owner_guard.ts";
 import { standForElection } from "./candidacy.ts";
 
@@ -25,12 +22,11 @@ const plugin: Plugin<Locks> = definePlugin({
   name: "mycnet.locks",
   summary: "Locks, leader elections and fencing tokens, on any coordination plugin.",
   provides: locks,
-  needs: { engines: live(coordination), disks: live(databases) },
+  needs: { engines: live(coordination) },
   config: emptyConfig,
   setup(scope): Locks {
     const { host, needs } = scope;
-    const seen = scope.own(new SeenEpochs(() => [...needs.disks][0], new RateLimitedLogger(host)));
-    const fences = new Fences(() => [...needs.engines][0], seen);
+    const fences = new Fences(() => [...needs.engines][0]);
     const noteLock = guardOnceUsed(scope, "locks", [coordination]);
     const noteElection = guardOnceUsed(scope, "elections", [coordination]);
     return {

@@ -28,7 +28,6 @@ export const formatVersions = {
   "shard journal": 8,
   "shard layout": 1,
   "delivery.db": 5,
-  "fences.db": 1,
   "issued.db": 1,
   "invitations.db": 1,
   "sessions.db": 2,

@@ -1,6 +1,6 @@
 // What a sender can rely on, between whole nodes.
 import assert from "node:assert/strict";
-import type { Node, SendOptions } from "../../../mod.ts";
+import type { Lock, Node, SendOptions } from "../../../mod.ts";
 import { simulatedNode, type Simulation } from "../../../simulation.ts";
 import { scenario } from "../harness.ts";
 
@@ -106,6 +106,33 @@ scenario("a released lock's token is good for messages until a later holder", on
   await using _later = await machine.value.lock("report");
   await assert.rejects(write(5, second), { code: "lease_lost" });
   assert.deepEqual(written, [1, 2]);
+});
+
+scenario("a token is stale after a later holder that no receiver has seen", once, async (sim) => {
+  const start = simulatedNode({ plugins: { file: {}, raft: { bootstrap: true } } });
+  const { value: node } = await sim.node("a", start);
+  node.handle("custom.write", () => {});
+  const write = (lock: Lock) => node.send("a", "custom.write", empty, lock.fence);
+  const stale = { code: "lease_lost" };
+
+  const first = await node.lock("report");
+  await first.release();
+  await (await node.lock("report")).release();
+  await assert.rejects(write(first), stale);
+
+  const followed = await node.lock("report");
+  const waiting = node.lock("report");
+  await sim.run(1000);
+  await followed.release();
+  await (await waiting).release();
+  await assert.rejects(write(followed), stale);
+
+  // A waiter that gives up has never held the lock.
+  const last = await node.lock("report");
+  await assert.rejects(node.lock("report", { wait: "1s" }), { code: "lock_held" });
+  await sim.run(1000);
+  await last.release();
+  await write(last);
 });
 
 scenario("a ttl of 0 is refused", once, async (sim) => {

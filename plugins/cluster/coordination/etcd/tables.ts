@@ -2,6 +2,7 @@
 import { inRange, isByKey } from "@mycnet/protocols/coordination";
 import {
   codeOf,
+  MycnetError,
   type TableChange,
   type TableEntry,
   type TableQuery,
@@ -28,6 +29,9 @@ interface KeyValue {
   readonly mod_revision?: string;
   readonly lease?: string;
 }
+
+/** The most revisions that etcd puts into one batch of a watch (its `watchBatchMaxRevs`). */
+const maxBatchRevisions = 1000;
 
 /** The tables under one prefix. */
 export class EtcdTables {
@@ -90,16 +94,59 @@ export class EtcdTables {
     for await (const { events, canceled, progress } of this.#client.watch(request, signal)) {
       if (canceled) return yield "missed";
       if (progress !== undefined) yield { revision: progress, entries: [] };
-      const changes = new Map<number, TableChange["entries"][number][]>();
-      for (const { type, kv } of events) {
-        const entry = this.#entryOf(table, kv);
-        const { key, revision } = entry;
-        if (!inRange(range, key)) continue;
-        if (!changes.has(revision)) changes.set(revision, []);
-        changes.get(revision)!.push(type === "DELETE" ? { table, key, revision } : entry);
-      }
-      for (const [revision, entries] of changes) yield { revision, entries };
+      yield* this.#changesOf(table, range, events);
     }
+  }
+
+  /**
+   * See `Coordination.readChanges`. etcd does not say when a watch has caught up, but its first batch
+   * of events reaches the present unless it is full.
+   */
+  async history(
+    table: string,
+    from: number,
+    signal: AbortSignal,
+  ): Promise<TableChange[] | undefined> {
+    if (!await this.#wasWrittenAt(table, from, signal)) return undefined;
+    const request = { ...this.#rangeOf(table, {}), start_revision: `${from}` };
+    const changes: TableChange[] = [];
+    for await (const { events, canceled, fragment } of this.#client.watch(request, signal)) {
+      if (canceled) return undefined;
+      changes.push(...this.#changesOf(table, {}, events));
+      if (changes.length >= maxBatchRevisions) return undefined;
+      if (changes.length > 0 && !fragment) return changes;
+    }
+    throw new MycnetError("unavailable", "etcd ended a watch before its first event");
+  }
+
+  /** True if etcd still has a write to the table at this revision, so a watch gets an event. */
+  async #wasWrittenAt(table: string, revision: number, signal: AbortSignal): Promise<boolean> {
+    const written = { revision: `${revision}`, min_mod_revision: `${revision}` };
+    const request = { ...this.#rangeOf(table, {}), ...written, limit: "1", keys_only: true };
+    try {
+      const { kvs = [] } = await this.#client.call("kv/range", request, signal);
+      return kvs.length > 0;
+    } catch (error) {
+      if (isRevisionGone(error)) return false;
+      throw error;
+    }
+  }
+
+  /** Groups the events of a watch by revision. */
+  #changesOf(
+    table: string,
+    range: TableRange,
+    events: readonly { readonly type?: string; readonly kv: KeyValue }[],
+  ): TableChange[] {
+    const changes = new Map<number, TableChange["entries"][number][]>();
+    for (const { type, kv } of events) {
+      const entry = this.#entryOf(table, kv);
+      const { key, revision } = entry;
+      if (!inRange(range, key)) continue;
+      if (!changes.has(revision)) changes.set(revision, []);
+      changes.get(revision)!.push(type === "DELETE" ? { table, key, revision } : entry);
+    }
+    return [...changes].map(([revision, entries]) => ({ revision, entries }));
   }
 
   /** Lets etcd pick the oldest few entries. Undefined if the query needs a scan. */

@@ -15,6 +15,7 @@
 import {
   nameFault,
   quorumByDatacenter,
+  type TableChange,
   type TableEntry,
   type TableQuery,
   type TableRange,
@@ -48,6 +49,7 @@ import { IntrusiveSet } from "../../../shared/collections/intrusive_set.ts";
 import { formatRecord } from "../../../shared/node/cluster_format.ts";
 import { Feed } from "./feed.ts";
 import { type GroupCallOptions, withForwarding } from "./forwarding.ts";
+import { readHistory } from "./read_history.ts";
 import { LeaderRoute } from "./leader_route.ts";
 import { oldLeaderRemedy, SeenHistory } from "./seen_history.ts";
 import {
@@ -208,6 +210,15 @@ export class GroupClient implements Coordination, AsyncDisposable {
     const view = await this.#within(options, (signal) => this.#collect(input, signal, pinned));
     if (pins === 1 && view.isPinned) return view;
     throw new MycnetError("no_quorum", "the Raft leader changed during the read");
+  }
+
+  readChanges(
+    table: string,
+    from: number,
+    options: CoordinationOptions = {},
+  ): Promise<TableChange[] | undefined> {
+    const read = (to: CallOptions) => readHistory(this.#client, table, from, to);
+    return this.#within(options, (signal) => this.ask(read, signal));
   }
 
   async raiseRevision(floor: number, options: CoordinationOptions = {}): Promise<void> {
