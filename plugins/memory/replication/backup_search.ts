@@ -1,13 +1,14 @@
 /** Finds the nodes that can be a memory's backup. */
 import { codeOf, type MemorySpec, type PeerInfo, textOf } from "../../../core/mod.ts";
 import { linkedActor } from "../../shared/node/actors.ts";
+import type { Acceptance } from "./control_messages.ts";
 import type { ReplicationDependencies } from "./dependencies.ts";
 
 /** How many candidates are asked concurrently. */
 const askedAtOnce = 8;
 /** How long after its latest request a node counts as a standby, in ms. */
 const standbyMs = 2000;
-/** How long after a lasting backup's departure no ephemeral node replaces it, in ms. */
+/** How long after a lasting backup's departure no fleeting node replaces it, in ms. */
 const lastingPriorityMs = 30_000;
 
 /** A primary's ranking of the other nodes, and its requests to them. */
@@ -21,6 +22,8 @@ export class BackupSearch {
   readonly #signal: AbortSignal;
   /** When each standby last asked for the memory. */
   readonly #standbys = new Map<string, number>();
+  /** Whether a node has a store, as of its last answer to an offer. */
+  readonly #hasStore = new Map<string, boolean>();
   /** When a backup that is not fleeting last asked for a replacement. */
   #lastingDepartureMs = -Infinity;
 
@@ -46,16 +49,23 @@ export class BackupSearch {
     return this.#standbys.keys().some((it) => this.isStandby(it));
   }
 
-  /** True if the memory is to be saved at a stop, but this node's disk does not outlive that. */
+  /** True if the memory is to be saved at a stop, but this node has no disk that outlives that. */
   get needsLastingBackup(): boolean {
-    return this.#dependencies.self.ephemeral === true && this.#spec().saveOnStop === true;
+    const { self, hasStore } = this.#dependencies;
+    return (self.ephemeral === true || hasStore === false) && this.#spec().saveOnStop === true;
   }
 
   /** True if a stop of all nodes would lose the memory with this node as its backup. */
   isFleeting(node: string | undefined): boolean {
     if (node === undefined || !this.needsLastingBackup) return false;
+    if (this.#hasStore.get(node) === false) return true;
     const { peers } = this.#dependencies;
     return (peers.link(node)?.peer ?? peers.get(node))?.ephemeral === true;
+  }
+
+  /** True if {@linkcode isFleeting} cannot tell before the node has answered an offer. */
+  mustOfferFirst(node: string): boolean {
+    return this.needsLastingBackup && !this.isFleeting(node) && !this.#hasStore.has(node);
   }
 
   /**
@@ -69,7 +79,8 @@ export class BackupSearch {
   /** Returns why a node must not become the backup now, since a lasting one has just departed. */
   tooFleeting(node: string): string | undefined {
     const isRecent = this.#dependencies.host.now() - this.#lastingDepartureMs < lastingPriorityMs;
-    return isRecent && this.isFleeting(node) ? "it is ephemeral, as the primary is" : undefined;
+    const reason = "it is ephemeral or has no store, like the primary";
+    return isRecent && this.isFleeting(node) ? reason : undefined;
   }
 
   /** Returns why a node's datacenter rules it out as the backup. */
@@ -167,6 +178,8 @@ export class BackupSearch {
     const { name, kind } = this.#spec();
     const { ask, self } = this.#dependencies;
     const refusals: string[] = [];
+    /** The nodes that were ranked before they turned out to be fleeting. They come last. */
+    const postponed: string[] = [];
     for (let at = 0; at < nodes.length && !this.#signal.aborted; at += askedAtOnce) {
       const offers = nodes.slice(at, at + askedAtOnce).map((node) => {
         const offer = ask(node, { do: "offer", name, kind, bytes }, this.#signal);
@@ -175,7 +188,13 @@ export class BackupSearch {
       });
       for (const { node, offer } of offers) {
         try {
-          await offer;
+          const acceptance = await offer as Acceptance | null;
+          const wasFleeting = this.isFleeting(node);
+          this.#hasStore.set(node, acceptance?.hasStore !== false);
+          if (use !== undefined && !wasFleeting && this.isFleeting(node)) {
+            postponed.push(node);
+            continue;
+          }
           await use?.(node);
           return undefined;
         } catch (error) {
@@ -186,6 +205,7 @@ export class BackupSearch {
         }
       }
     }
+    if (postponed.length > 0) return await this.offer(postponed, use, bytes);
     return refusals.slice(0, 3).join("; ") || (this.misplaced(self) ?? "there is no other node");
   }
 }

@@ -149,3 +149,8 @@ export function controlHandler(
     },
   };
 }
+
+/** The response to an offer. Release 9 sends none. */
+export interface Acceptance {
+  readonly hasStore: boolean;
+}

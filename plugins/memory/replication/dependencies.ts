@@ -15,6 +15,10 @@ export interface ReplicationDependencies {
   readonly exchange: MemoryExchange;
   readonly records: Records;
   readonly ask: Ask;
+  /** False if this node has no store, to which a stop could write a memory. */
+  readonly hasStore?: boolean;
+  /** True if every holder's release lets a node without a store hold a region that is saved. */
+  isFinalized?(): Promise<boolean>;
   /** True if a backup must be in another datacenter. */
   needsRemoteBackup?(): boolean;
   /** True if an operator has removed the node from the cluster. */

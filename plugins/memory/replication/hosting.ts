@@ -107,8 +107,8 @@ export class RegionHosts implements AsyncDisposable {
       );
     }
     validateStrictly("node.hostRegion", given, rules);
-    const { saveOnStop = this.#regions.canSave } = given;
-    const options = { ...given, saveOnStop, bytes: bytesOf(given.bytes), wait: Infinity };
+    const bytes = bytesOf(given.bytes);
+    const options = { ...given, bytes, wait: Infinity, resetsSaveOnStop: true };
     const regions = this.#regions;
     const { spec } = regions.check(name, options);
     const fingerprints = fingerprintsOf(given);

@@ -578,7 +578,8 @@ export class Leadership implements Primary {
 
   /** Moves a backup that is fleeting, or on this machine or rack, once a better node takes it. */
   async #separateBackup(): Promise<never> {
-    const { search } = this;
+    const { search, backup } = this;
+    if (backup !== undefined && search.mustOfferFirst(backup)) await search.offer([backup]);
     const isTooClose = () =>
       (search.sharesMachine(this.backup) || search.sharesRack(this.backup) ||
         search.isFleeting(this.backup)) &&

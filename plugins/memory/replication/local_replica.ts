@@ -241,6 +241,7 @@ export class LocalReplica {
       await raceTimeout(host, answerMs, this.#moving, () => {});
       return "coming";
     }
+    if (leadership.search.mustOfferFirst(node)) await leadership.search.offer([node]);
     if (!leadership.suitsAsBackup(node)) return "busy";
     const isDue = host.now() - this.#standbyMs > waitsMs && !leadership.isRecruiting;
     if (waits && (isDue || leadership.backup === node)) this.#standbyMs = host.now();

@@ -63,6 +63,8 @@ interface OpenOptions extends RegionOptions {
   /** See `fingerprintsOf`. */
   readonly fingerprints?: readonly string[];
   readonly undidHeap?: () => void;
+  /** True if the default of `saveOnStop` replaces an earlier setting. */
+  readonly resetsSaveOnStop?: boolean;
 }
 
 /** A region of which this node is the primary. */
@@ -83,6 +85,11 @@ export class Regions {
   readonly #images = new Set<RegionImage>();
   readonly #snapshots: Snapshots;
   #isSealed = false;
+  /**
+   * The default of `saveOnStop`. A node of release 9 without a store refuses a region that is saved,
+   * so for a node without one it is false until the upgrade is finalized.
+   */
+  #savesByDefault: boolean;
 
   constructor(
     dependencies: ReplicationDependencies,
@@ -95,8 +102,9 @@ export class Regions {
     this.#config = config;
     this.#stopping = stopping;
     this.#snapshots = new Snapshots(dependencies.host, () => this.#freeMemory());
+    this.#savesByDefault = replicas.suspension.canSave;
     replicas.keep(kind, {
-      savesByDefault: this.canSave,
+      savesByDefault: () => this.#savesByDefault,
       prepare: (spec) => this.blank(spec),
       checkRoom: (spec) => this.#checkRoom(spec),
       isRequested: (name) => !this.#isSealed && this.#claims.get(name)?.isStandby === false,
@@ -107,11 +115,6 @@ export class Regions {
       answer: (from, question, local) => this.#answer(from, question, local),
     });
     replicas.resume(kind, (name, bytes) => this.#image(name, bytes));
-  }
-
-  /** True if this node has a store, to which a stop can write a region. */
-  get canSave(): boolean {
-    return this.#replicas.suspension.canSave;
   }
 
   /** Validates a request for a region. @throws `invalid_argument`, `permission_denied`. */
@@ -188,8 +191,9 @@ export class Regions {
       const claim = this.#claims.get(name);
       return claim !== undefined && claim.options.ifLost !== "empty" && search.isFleeting(backup);
     }).slice(0, 3).map(([name]) =>
-      `a stop of all nodes would lose region "${name}", because both holders are ephemeral; ` +
-      "run the replication plugin on a node that is not, or set saveOnStop: false"
+      `a stop of all nodes would lose region "${name}", because both holders are ephemeral or ` +
+      "have no store; run the replication plugin on a lasting node that has one, or set " +
+      "saveOnStop: false"
     );
   }
 
@@ -241,7 +245,7 @@ export class Regions {
       const local = this.#replicas.replicaOf(spec.name);
       const held = local && this.#held(local);
       if (held !== undefined) checkBuild(spec, options, held);
-      if (held !== undefined && this.#suits(held.primary.record, spec)) return held;
+      if (held !== undefined && this.#suits(held.primary.record, spec, options)) return held;
       const news = new AbortController();
       using round = new DisposableStack();
       round.use(host.on(rolesChanged, (name) => name === spec.name && news.abort()));
@@ -251,8 +255,9 @@ export class Regions {
         const { isDeparting } = this.#replicas;
         const waits = !isDeparting && host.now() < untilMs;
         const rests = this.#isWithheld(spec.name) || isDeparting && wait === Infinity;
+        if (!this.#savesByDefault && !rests) await orAborted(this.#noteFormat(), over);
         if (held !== undefined) {
-          await this.#adjust(spec, held, anySignal(signal, this.#stopping));
+          await this.#adjust(spec, options, held, anySignal(signal, this.#stopping));
           continue;
         }
         if (!rests) await orAborted(this.#ask(spec, options, waits, over), over);
@@ -281,14 +286,30 @@ export class Regions {
   }
 
   /** Takes one step towards a record that suits the program. */
-  async #adjust(spec: MemorySpec, held: Held, signal: AbortSignal): Promise<void> {
-    if (held.primary.record.bytes < spec.bytes) await this.#grow(spec, held, signal);
-    else await orAborted(held.primary.setSaveOnStop(spec.saveOnStop ?? this.canSave), signal);
+  async #adjust(
+    spec: MemorySpec,
+    options: OpenOptions,
+    held: Held,
+    signal: AbortSignal,
+  ): Promise<void> {
+    const { primary } = held;
+    if (primary.record.bytes < spec.bytes) return await this.#grow(spec, held, signal);
+    await orAborted(primary.setSaveOnStop(this.#shouldSave(primary.record, options)), signal);
   }
 
-  #suits(record: MemorySpec, { bytes, saveOnStop }: MemorySpec): boolean {
-    const wanted = saveOnStop ?? record.saveOnStop ?? this.canSave;
-    return record.bytes >= bytes && wanted === (record.saveOnStop ?? false);
+  #suits(record: MemorySpec, { bytes }: MemorySpec, options: OpenOptions): boolean {
+    const isSaved = record.saveOnStop ?? false;
+    return record.bytes >= bytes && this.#shouldSave(record, options) === isSaved;
+  }
+
+  #shouldSave(record: MemorySpec, { saveOnStop, resetsSaveOnStop }: OpenOptions): boolean {
+    if (saveOnStop !== undefined) return saveOnStop;
+    if (resetsSaveOnStop && this.#savesByDefault) return true;
+    return record.saveOnStop ?? this.#savesByDefault;
+  }
+
+  async #noteFormat(): Promise<void> {
+    if (await this.#dependencies.isFinalized?.()) this.#savesByDefault = true;
   }
 
   /** A backup without room is replaced first, so that the region never depends on one copy. */

@@ -14,7 +14,12 @@ import { LocalReplica, type RetainedReplica } from "./local_replica.ts";
 import { DepartedHolders } from "./departed_holders.ts";
 import type { ReplicationDependencies } from "./dependencies.ts";
 import type { Leadership } from "./leadership.ts";
-import { type ControlRequest, type Refusal, statusSchema } from "./control_messages.ts";
+import {
+  type Acceptance,
+  type ControlRequest,
+  type Refusal,
+  statusSchema,
+} from "./control_messages.ts";
 import {
   checkSpec,
   type MemoryRecord,
@@ -34,7 +39,7 @@ export interface MemoryKind {
   /** Creates a zeroed replica. Throws to decline it. See `Replication.keep`. */
   prepare(spec: MemorySpec, state?: Uint8Array): Replica | Promise<Replica>;
   /** The default of `saveOnStop` for a new memory. */
-  readonly savesByDefault?: boolean;
+  savesByDefault?(): boolean;
   /** Throws if a further replica would not fit. */
   checkRoom?(spec: MemorySpec): void;
   /** True if this node's program needs the memory here, even while the node departs. */
@@ -184,7 +189,7 @@ export class ReplicaManager implements AsyncDisposable {
     const found = await records.read(spec.name, signal);
     const epoch = found.latest + 1;
     const saveOnStop = spec.saveOnStop ?? found.record?.saveOnStop ??
-      this.#kinds.get(spec.kind)?.savesByDefault;
+      this.#kinds.get(spec.kind)?.savesByDefault?.();
     const record = { ...spec, saveOnStop, epoch, version: epoch, primary: replicaName(self, id) };
     const isFree = overwrites && found.record?.kind === spec.kind ||
       await this.#isVacant(spec.name, found);
@@ -366,10 +371,11 @@ export class ReplicaManager implements AsyncDisposable {
     return (await Promise.all(answers)).includes(true);
   }
 
-  #checkOffer({ name, kind, bytes = 0 }: ControlRequest & { do: "offer" }): void {
+  #checkOffer({ name, kind, bytes = 0 }: ControlRequest & { do: "offer" }): Acceptance {
     const manager = this.#managerOf(kind);
     this.#checkStaying();
     if (!this.#replicas.has(name)) manager.checkRoom?.({ name, kind, bytes });
+    return { hasStore: this.suspension.canSave };
   }
 
   #checkStaying(): void {
@@ -414,7 +420,7 @@ export class ReplicaManager implements AsyncDisposable {
 
   /** Returns the manager of a new replica. @throws if this node takes none. */
   #admit({ kind, name, saveOnStop }: MemorySpec): MemoryKind {
-    if (saveOnStop) this.suspension.checkCanSave();
+    if (saveOnStop && kind !== "region") this.suspension.checkCanSave();
     const manager = this.#managerOf(kind);
     if (!manager.isRequested?.(name)) this.#checkStaying();
     return manager;

@@ -40,8 +40,14 @@ async function startFullNode(sim: Simulation, more = {}, node = {}) {
   return (workMs = 0) => a.value.client(tickets).next(workMs, { timeout: "30s" });
 }
 
-async function startWorkers(sim: Simulation, names: string, ephemeral = false): Promise<void> {
-  const start = simulatedNode({ node: { type: "rhizomorph", ephemeral }, plugins });
+async function startWorkers(
+  sim: Simulation,
+  names: string,
+  ephemeral = false,
+  more = {},
+): Promise<void> {
+  const node = { type: "rhizomorph", ephemeral } as const;
+  const start = simulatedNode({ node, plugins: { ...plugins, ...more } });
   for (const name of names) {
     await sim.node(name, async (...args: Parameters<typeof start>) => {
       const node = await start(...args);
@@ -77,6 +83,29 @@ for (const stops of ["axy", "a x y", "x y a", "y x a", "x a y"]) {
     assert.equal(reasons(sim), "");
   });
 }
+
+for (const stops of ["axy", "a x y", "x y a"]) {
+  scenario(`a region of workers without a store outlives the stops ${stops}`, once, async (sim) => {
+    const next = await startFullNode(sim);
+    await startWorkers(sim, "xy", false, { file: false });
+    assert.equal(await next(), 1);
+    for (const group of stops.split(" ")) await Promise.all([...group].map((it) => sim.stop(it)));
+    for (const name of "axy") await sim.restart(name);
+    await sim.run(10_000);
+    assert.equal(await next(), 2);
+    assert.equal(reasons(sim), "");
+  });
+}
+
+scenario("health warns if no holder of a region has a store", once, async (sim) => {
+  const next = await startFullNode(sim, { replication: false, "memory-exchange": false });
+  await startWorkers(sim, "xy", false, { file: false });
+  assert.equal(await next(), 1);
+  assert.match(reasons(sim), /would lose region "tickets".*store/);
+  sim.crash("x");
+  await sim.restart("x");
+  assert.equal(await next(), 2, "the other worker has been its backup");
+});
 
 scenario("a deploy of ephemeral workers fails no call", once, async (sim) => {
   const next = await startFullNode(sim);
