@@ -18,5 +18,7 @@ for (const promise of promises) {
 
 scenario("a reload repeats no work that ends while it waits for another kind", options, (sim) => {
   // Whether a feed's batch is repeated depends on the order in which the plugins stop.
-  return reload.check(sim, kinds.filter((it) => it.name !== "feed consumer"));
+  // A timer's handler has 5 s, which may pass while the check waits for the cron job to start.
+  const omitted = ["feed consumer", "timer"];
+  return reload.check(sim, kinds.filter((it) => !omitted.includes(it.name)));
 });

@@ -2,9 +2,10 @@
 import assert from "node:assert/strict";
 import type { Node, NodeOptions } from "../../../mod.ts";
 import { type SimNode, simulatedNode, type Simulation } from "../../../simulation.ts";
-import { handlerTimeout, type SubmitOptions } from "./kinds/adapter.ts";
+import type { SubmitOptions } from "./kinds/adapter.ts";
 import { checkEach, type Lane, sleep } from "./lane.ts";
 import type { OwnNode } from "./own_node.ts";
+import { covers, losesRegion } from "./rows/promise.ts";
 
 /** Returns the plugins that the lanes' kinds add to each node. */
 function pluginsOf(lanes: readonly Lane[]): NodeOptions["plugins"] {
@@ -37,9 +38,6 @@ export class World {
       static: { seeds: names.map((name) => `${name}:7000`) },
       file: {},
       raft: {},
-      messenger: { handlerTimeout },
-      delivery: { attempts: 3 },
-      "replication-log": { copies: servers },
       ...pluginsOf(served),
     };
     for (const name of names) {
@@ -96,6 +94,18 @@ export class World {
     this.submit(lanes, id);
     await this.sim.run(10_000);
     checkEach(lanes, (lane) => lane.assertRanOnce(id));
+  }
+
+  /** Asserts that each lane takes new work after the only server's crash, unless it is a region. */
+  async assertWorksAfterCrash(lanes: readonly Lane[]): Promise<void> {
+    const regions = lanes.filter((it) => covers(losesRegion, it));
+    this.submit(regions, "afterwards");
+    await this.assertWorks(lanes.filter((it) => !regions.includes(it)));
+    checkEach(regions, (lane) => {
+      lane.assertStarts("afterwards", 0);
+      const { reasons } = this.server.value.health();
+      assert.ok(reasons.some((it) => it.includes(lane.name) && /lost/.test(it)), reasons.join());
+    });
   }
 
   /**

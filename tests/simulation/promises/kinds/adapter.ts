@@ -43,9 +43,6 @@ export interface Kind {
   define(name: string, version: number): Adapter;
 }
 
-/** The time limit of handlers that have none by default. */
-export const handlerTimeout = "20s";
-
 /** `details` is `any`, since zod would copy a nested object and so hide a missing snapshot. */
 export function schemaOf(version: number) {
   const first = z.object({ id: z.string(), details: z.any() });

@@ -1,9 +1,6 @@
 /** The kinds of work that a scheduler starts. */
 import { defineQueue, defineWorkflow } from "../../../../mod.ts";
-import { handlerTimeout, type Input, type Kind, schemaOf } from "./adapter.ts";
-
-/** Enough for a handler that kills its process to reach the limit on losses first. */
-const attempts = 5;
+import { type Input, type Kind, schemaOf } from "./adapter.ts";
 
 export const job: Kind = {
   name: "job",
@@ -11,9 +8,9 @@ export const job: Kind = {
   isStored: true,
   define(name, version) {
     const input = schemaOf(version);
-    const queue = defineQueue(name, { version, input, attempts, timeout: handlerTimeout });
+    const queue = defineQueue(name, { version, input });
     return {
-      serve: (node, run) => node.work(queue, run, { concurrency: 4 }),
+      serve: (node, run) => node.work(queue, run),
       submit: (node, input, { idempotencyKey, timeout, signal }) =>
         node.queue(queue).add(input, { timeout, signal, id: idempotencyKey }),
       async submitAndCancel(node, input) {
@@ -34,7 +31,7 @@ export const workflowStep: Kind = {
       serve: (node, run) =>
         node.host(flow, async (input, body) => {
           await body.sleep("first", "1s");
-          await body.step("work", () => run(input), { attempts, timeout: handlerTimeout });
+          await body.step("work", () => run(input));
         }),
       submit: (node, input, { idempotencyKey = crypto.randomUUID(), timeout, signal }) =>
         node.workflow(flow, idempotencyKey).start(input, { timeout, signal }),
@@ -48,7 +45,7 @@ export const workflowStep: Kind = {
 
 export const cronJob: Kind = {
   name: "cron job",
-  guarantee: "at least once",
+  guarantee: "at most once",
   isStored: true,
   define(name) {
     // A cron job has no caller. Each submitted input stands for the next scheduled time.
@@ -57,8 +54,7 @@ export const cronJob: Kind = {
     let registration: AsyncDisposable;
     return {
       serve(node, run) {
-        const options = { idempotent: true, timeout: handlerTimeout };
-        registration = node.cron(name, "*/5 * * * * *", options, async ({ at }) => {
+        registration = node.cron(name, "*/5 * * * * *", async ({ at }) => {
           if (!byTime.has(+at)) byTime.set(+at, waiting.shift());
           const input = byTime.get(+at);
           if (input !== undefined) await run(input);

@@ -2,7 +2,7 @@
 import { z } from "zod";
 import { caches, defineCache } from "../../../../examples/cache/api.ts";
 import plugin from "../../../../examples/cache/plugin.ts";
-import { handlerTimeout, type Kind, schemaOf } from "./adapter.ts";
+import { type Kind, schemaOf } from "./adapter.ts";
 
 export const cacheLoad: Kind = {
   name: "cache load",
@@ -18,7 +18,6 @@ export const cacheLoad: Kind = {
       input: schemaOf(version),
       value: z.null(),
       key: ({ id }) => id,
-      timeout: handlerTimeout,
     });
     return {
       serve: (node, run) =>

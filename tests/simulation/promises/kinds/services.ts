@@ -44,10 +44,9 @@ export const regionCall: Kind = {
   guarantee: "at most once",
   define(name, version) {
     const { serve, submit } = serviceOf(name, version);
-    const options = { bytes: 4096, ifLost: "empty" } as const;
     return {
       serve: (node, run) =>
-        node.hostRegion(name, options, (region) => {
+        node.hostRegion(name, { bytes: 4096 }, (region) => {
           serve(node, async (input) => {
             await run(input);
             await region.update(() => region.bytes[0]++);

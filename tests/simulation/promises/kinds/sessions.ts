@@ -1,11 +1,11 @@
 /** The kinds of work that start with a call to a session. */
 import { z } from "zod";
 import { defineSession, defineTable, detached, type Node } from "../../../../mod.ts";
-import { handlerTimeout, type Kind, schemaOf } from "./adapter.ts";
+import { type Kind, schemaOf } from "./adapter.ts";
 
 /** A session type whose state is the last input, and the number of calls. */
 function sessionOf(name: string, version: number, options = {}) {
-  const method = { input: schemaOf(version), output: z.void(), timeout: handlerTimeout };
+  const method = { input: schemaOf(version), output: z.void() };
   const type = defineSession(name, {
     version,
     shards: 1,
@@ -77,7 +77,7 @@ export const timer: Kind = {
       serve: (node, run) =>
         host(node, {
           call(input, { setTimer }) {
-            setTimer("ring", { method: "ring", input, after: "1s", attempts: 3 });
+            setTimer("ring", { method: "ring", input, after: "1s" });
             input.details.text = "changed after setTimer";
           },
           ring: run,
@@ -104,7 +104,7 @@ export const feedConsumer: Kind = {
         host(node);
         consumer = node.follow(type, "copy", async (changes) => {
           for (const { state } of changes) await run(state.last);
-        }, { timeout: handlerTimeout });
+        });
       },
       submit,
       async submitAndCancel(node, input) {

@@ -7,6 +7,7 @@ import { World } from "../world.ts";
 import {
   covers,
   type Exception,
+  losesRegion,
   messages,
   noCaller,
   noInput,
@@ -131,6 +132,7 @@ export const key: WorkPromise = {
     keyInMemory,
     { kinds: ["stream", ...messages, "topic", "transfer"], reason: "It takes no key." },
     noCaller,
+    losesRegion,
   ],
   async check(sim, kinds) {
     const lanes = lanesOf(kinds);
@@ -146,7 +148,10 @@ export const key: WorkPromise = {
     await submit(lanes);
     world.server.crash();
     await world.server.start();
-    await submit(lanes.filter((it) => !covers(keyInMemory, it)));
+    const regions = lanes.filter((it) => covers(losesRegion, it));
+    world.submit(regions, "order", { timeout: "1m", idempotencyKey: "order-7" });
+    await submit(lanes.filter((it) => !covers(keyInMemory, it) && !regions.includes(it)));
+    checkEach(regions, (lane) => lane.assertStarts("order", 1));
   },
 };
 

@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { checkEach, type Lane, lanesOf, sleep } from "../lane.ts";
 import { World } from "../world.ts";
-import { covers, type Exception, type WorkPromise } from "./promise.ts";
+import { covers, type Exception, losesRegion, type WorkPromise } from "./promise.ts";
 
 const maxKills = 4;
 const noHandler: Exception = { kinds: ["table operation"], reason: "It has no handler." };
@@ -23,11 +23,23 @@ function assertReported(world: World, lane: Lane, id: string, fault: RegExp): vo
   assert.ok(reports.some((it) => fault.test(it)), problem);
 }
 
-function faultyHandler(title: string, misbehave: Lane["behave"], fault: RegExp): WorkPromise {
+const keepsRunning: Exception = {
+  kinds: ["job", "workflow step", "cron job"],
+  reason: "It has no time limit unless you set a `timeout`, so it counts as running.",
+  isChecked: true,
+};
+
+/** @param assertOutcome checks the faulty work, and that of `behind`, which has queued after it. */
+function faultyHandler(
+  title: string,
+  misbehave: Lane["behave"],
+  exceptions: readonly Exception[],
+  assertOutcome: (world: World, lanes: Lane[], behind: Lane[]) => Promise<void> | void,
+): WorkPromise {
   return {
     title,
     sentence: `A handler that ${title}s holds up no unrelated work, and is reported.`,
-    exceptions: [noHandler, ordered],
+    exceptions: [noHandler, ordered, ...exceptions],
     async check(sim, kinds) {
       const lanes = lanesOf(kinds);
       const others = lanesOf(kinds, "other");
@@ -47,8 +59,7 @@ function faultyHandler(title: string, misbehave: Lane["behave"], fault: RegExp):
       });
 
       await sim.run(150_000);
-      checkEach(inOrder, (lane) => lane.assertRanOnce("behind"));
-      checkEach(lanes, (lane) => assertReported(world, lane, "bad", fault));
+      await assertOutcome(world, lanes, inOrder);
     },
   };
 }
@@ -56,13 +67,28 @@ function faultyHandler(title: string, misbehave: Lane["behave"], fault: RegExp):
 export const throws = faultyHandler(
   "throw",
   () => Promise.reject(new Error("the handler broke")),
-  /the handler broke/,
+  [],
+  (world, lanes, behind) => {
+    checkEach(behind, (lane) => lane.assertRanOnce("behind"));
+    checkEach(lanes, (lane) => assertReported(world, lane, "bad", /the handler broke/));
+  },
 );
 
 export const hangs = faultyHandler(
   "hang",
   () => new Promise(() => {}),
-  /not returned|timeout|deadline/i,
+  [keepsRunning],
+  async (world, lanes, behind) => {
+    // A guaranteed message and a feed's batch may take 30 minutes. Health reports them within 10.
+    await world.sim.run(450_000);
+    const isReported = world.reports().some((it) => /caller are not being handled/.test(it));
+    checkEach(behind, (lane) => lane.assertStarts("behind", 0));
+    checkEach(lanes, (lane) => {
+      if (covers(ordered, lane)) assert.ok(isReported, "health does not report it");
+      else if (covers(keepsRunning, lane)) lane.assertStarts("bad", 1);
+      else assertReported(world, lane, "bad", /not returned|timeout|deadline|minutes behind/i);
+    });
+  },
 );
 
 const leavesNoTrace: Exception = {
@@ -99,15 +125,17 @@ export const kills: WorkPromise = {
   title: "kill",
   sentence: "A handler that kills its process does so at most four times, and is reported. " +
     "Other work goes on.",
-  exceptions: [noHandler, leavesNoTrace, parksShard],
+  exceptions: [noHandler, leavesNoTrace, parksShard, losesRegion],
   isAlone: true,
   async check(sim, kinds) {
     const [lane] = lanesOf(kinds);
     const [other] = lanesOf(kinds, "other");
     const world = await World.start(sim, [lane, other]);
     await poison(world, lane);
-    await world.assertWorks(covers(parksShard, lane) ? [other] : [lane, other]);
+    await world.assertWorksAfterCrash(covers(parksShard, lane) ? [other] : [lane, other]);
     lane.assertStarts("poison", lane.kind.guarantee === "at most once" ? 1 : maxKills);
-    if (!covers(leavesNoTrace, lane)) assertReported(world, lane, "poison", /lost 4 times|kill/);
+    if (!covers(leavesNoTrace, lane)) {
+      assertReported(world, lane, "poison", /lost 4 times|was lost|kill/);
+    }
   },
 };

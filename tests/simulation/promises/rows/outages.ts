@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { checkEach, type Lane, lanesOf } from "../lane.ts";
 import { World } from "../world.ts";
-import { addressed, noCaller, type WorkPromise } from "./promise.ts";
+import { addressed, losesRegion, noCaller, type WorkPromise } from "./promise.ts";
 
 export const slowLink: WorkPromise = {
   title: "slow link",
@@ -44,7 +44,7 @@ function assertGuarantee(lane: Lane, id: string): void {
 export const crash: WorkPromise = {
   title: "crash",
   sentence: "A crash of either end repeats or loses it only as its guarantee says.",
-  exceptions: [],
+  exceptions: [losesRegion],
   async check(sim, kinds) {
     const lanes = lanesOf(kinds);
     const world = await World.start(sim, lanes);
@@ -61,7 +61,7 @@ export const crash: WorkPromise = {
       if (lane.kind.isStored) lane.assertRanOnce("caller");
       assertGuarantee(lane, "server");
     });
-    await world.assertWorks(lanes);
+    await world.assertWorksAfterCrash(lanes);
   },
 };
 

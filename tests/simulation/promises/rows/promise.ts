@@ -41,3 +41,9 @@ export const addressed: Exception = {
   kinds: ["request", ...messages, "topic", "transfer"],
   reason: "It is meant for particular nodes, so no other node takes it over.",
 };
+export const losesRegion: Exception = {
+  kinds: ["region call"],
+  reason: "If its only holder crashes, the region is lost. Health says so, and no call runs " +
+    "until you load or remove it.",
+  isChecked: true,
+};
