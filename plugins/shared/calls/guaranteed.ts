@@ -5,6 +5,8 @@ import { type Delivery, MycnetError, type SendOptions } from "../../../core/mod.
 export interface GuaranteedOptions extends SendOptions {
   /** True if an ephemeral node must not wait for the receiver either, as that could deadlock. */
   readonly resolvesWhenStored?: boolean;
+  /** True if the handler of an ephemeral node's message may await the sender (awaited_work.ts). */
+  readonly isAwaited?: boolean;
   /** For one copy of a broadcast: the kind of recipient. A server is a full node or a worker. */
   readonly broadcastTo?: "client" | "server";
 }

@@ -10,6 +10,7 @@
 import type { LiveList, Span, TracedWork, Tracer } from "../../../core/mod.ts";
 import type { TraceContext } from "@mycnet/protocols/frame";
 import { AsyncLocalStorage } from "node:async_hooks";
+import { hasAwaitedMark, runAwaited, withAwaitedMark, withoutAwaitedMark } from "./awaited_work.ts";
 
 /** The tracing of the calls, or of the messages, of one node. */
 export class Tracing {
@@ -50,8 +51,18 @@ export class Tracing {
     return span?.context ?? this.#tracer?.current() ?? carriedTrace();
   }
 
+  /** Returns the trace field of a call or request, whose sender awaits it. See awaited_work.ts. */
+  outgoingCall(span: Span | undefined): TraceContext | undefined {
+    return withAwaitedMark(this.outgoing(span));
+  }
+
   /** Runs a handler inside its span, or else inside the incoming trace. */
   run(span: Span | undefined, trace: TraceContext | undefined, work: () => void): void {
+    if (hasAwaitedMark(trace)) runAwaited(() => this.#runTraced(span, trace, work));
+    else this.#runTraced(span, trace, work);
+  }
+
+  #runTraced(span: Span | undefined, trace: TraceContext | undefined, work: () => void): void {
     if (span !== undefined) return span.run(work);
     const carry = () => carryTrace(validTrace(trace), work);
     if (this.#tracer === undefined) carry();
@@ -61,7 +72,7 @@ export class Tracing {
 
 /** The context, unless it names no trace. */
 function validTrace(trace: TraceContext | undefined): TraceContext | undefined {
-  return trace !== undefined && isTraced(trace) ? trace : undefined;
+  return trace !== undefined && isTraced(trace) ? withoutAwaitedMark(trace) : undefined;
 }
 
 // The code below propagates trace context without a tracer.

@@ -35,6 +35,7 @@ import {
   RateLimitedLogger,
 } from "../../../../core/mod.ts";
 import { IntrusiveSet } from "../../../shared/collections/intrusive_set.ts";
+import { runAwaited } from "../../../shared/calls/awaited_work.ts";
 import { LostFieldError, NameFullError } from "../../../shared/calls/guaranteed.ts";
 import type { FieldCheck } from "./message_fields.ts";
 import type { KeyedRequests } from "../../../shared/calls/keyed.ts";
@@ -402,7 +403,9 @@ export class Handlers implements Disposable {
     }
     const invocation = new Invocation(this.#setup, from, known.name, fields, undefined, message);
     invocation.places = places;
-    invocation.run(known.handler, ownedBytes(body));
+    const isAwaited = level === "guaranteed" && from.ephemeral === true;
+    const handler = isAwaited ? awaitedBy(invocation, known.handler) : known.handler;
+    invocation.run(handler, ownedBytes(body));
     if (!invocation.over) this.#keep(invocation);
     // The sender of a fenced message waits for the check, which follows the reload.
     if (gate !== undefined && fields.fencingEpoch !== undefined) {
@@ -486,6 +489,11 @@ export class Handlers implements Disposable {
 /** Returns a handler that a gate observes. */
 function observed(gate: ReloadGate, handler: NamedHandler): NamedHandler {
   return (bytes, context) => gate.run(() => handler(bytes, context));
+}
+
+/** Returns a handler whose calls and requests are marked as awaited. See awaited_work.ts. */
+function awaitedBy(invocation: Invocation, handler: NamedHandler): NamedHandler {
+  return (bytes, context) => runAwaited(() => handler(bytes, context), invocation);
 }
 
 /** Returns what the sender of a `high` message learns, once its invocation has started. */

@@ -40,7 +40,7 @@ export class CallReport {
       const { service, method } = target;
       this.#span = tracing.begin({ kind: "client", service, method, peer: node });
     }
-    this.trace = tracing.outgoing(this.#span);
+    this.trace = tracing.outgoingCall(this.#span);
   }
 
   /** An attempt has failed, and another follows. */
