@@ -586,7 +586,7 @@ export class NodeMessenger implements ByteSender, Disposable {
     const span = tracing.active
       ? tracing.begin({ kind: "client", service: "messenger", method: name, peer })
       : undefined;
-    const trace = tracing.outgoing(span);
+    const trace = tracing.outgoingCall(span);
     const pending = new PendingRequest(name, peer, this.#countFailure, span);
     const deadlineMs = Math.min(maxDeadlineMs, Math.max(1, Math.ceil(leftMs)));
     try {
