@@ -6,7 +6,7 @@ import type { Adapter, Kind } from "./kinds/adapter.ts";
 import { kinds } from "./kinds/all.ts";
 import { cancel, expiry, input, key } from "./rows/admission.ts";
 import { newField } from "./rows/deploys.ts";
-import { hangs, throws } from "./rows/handlers.ts";
+import { hangs, keepsRunning, throws } from "./rows/handlers.ts";
 import { checkedKinds, type WorkPromise } from "./rows/promise.ts";
 
 type Fault = (adapter: Adapter) => Partial<Adapter>;
@@ -54,7 +54,10 @@ function withFault(kind: Kind, fault: Fault): Kind {
 
 for (const [promise, fault] of faults) {
   Deno.test(`the check of "${promise.title}" can fail for each kind`, async () => {
-    const broken = checkedKinds(promise, kinds).map((it) => withFault(it, fault));
+    // Work that counts as running has no outcome to hide.
+    const unreported = promise.exceptions.includes(keepsRunning) ? keepsRunning.kinds : [];
+    const broken = checkedKinds(promise, kinds).filter((it) => !unreported.includes(it.name))
+      .map((it) => withFault(it, fault));
     const options = { seed: 1, runs: 1, stopNodes: false };
     await assert.rejects(simulate(options, (sim) => promise.check(sim, broken)), ({ message }) => {
       const unnoticed = broken.filter(({ name }) => !message.includes(`\n${name}: `));

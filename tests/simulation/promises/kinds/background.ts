@@ -54,7 +54,7 @@ export const cronJob: Kind = {
     let registration: AsyncDisposable;
     return {
       serve(node, run) {
-        registration = node.cron(name, "*/5 * * * * *", async ({ at }) => {
+        registration = node.cron(name, "*/5 * * * * *", {}, async ({ at }) => {
           if (!byTime.has(+at)) byTime.set(+at, waiting.shift());
           const input = byTime.get(+at);
           if (input !== undefined) await run(input);

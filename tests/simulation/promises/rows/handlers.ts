@@ -23,7 +23,7 @@ function assertReported(world: World, lane: Lane, id: string, fault: RegExp): vo
   assert.ok(reports.some((it) => fault.test(it)), problem);
 }
 
-const keepsRunning: Exception = {
+export const keepsRunning: Exception = {
   kinds: ["job", "workflow step", "cron job"],
   reason: "It has no time limit unless you set a `timeout`, so it counts as running.",
   isChecked: true,
@@ -82,12 +82,12 @@ export const hangs = faultyHandler(
     // A guaranteed message and a feed's batch may take 30 minutes. Health reports them within 10.
     await world.sim.run(450_000);
     const isReported = world.reports().some((it) => /caller are not being handled/.test(it));
-    checkEach(behind, (lane) => lane.assertStarts("behind", 0));
     checkEach(lanes, (lane) => {
       if (covers(ordered, lane)) assert.ok(isReported, "health does not report it");
       else if (covers(keepsRunning, lane)) lane.assertStarts("bad", 1);
       else assertReported(world, lane, "bad", /not returned|timeout|deadline|minutes behind/i);
     });
+    checkEach(behind, (lane) => lane.assertStarts("behind", 0));
   },
 );
 
