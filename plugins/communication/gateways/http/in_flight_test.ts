@@ -1,7 +1,6 @@
 import assert from "node:assert/strict";
 import { ask, post, token } from "../../../operations/admin/fakes.ts";
 import { fakeHost } from "../../../../tests/doubles/kernel.ts";
-import { CallError } from "../../../../service.ts";
 import httpGateway from "../http.ts";
 import { GatewayFixture, refused } from "../../../../tests/doubles/http_gateway.ts";
 import { InFlightCalls } from "./in_flight.ts";

@@ -1,4 +1,4 @@
-/** The server's side of the claims in rows.ts: it takes a key, or waits for the call that has it. */
+/** The server's side of the claims in claim_rows.ts: it takes a key, or waits for the call that has it. */
 import type { NodeRef } from "@mycnet/protocols/frame";
 import {
   anySignal,
@@ -13,20 +13,26 @@ import {
   RateLimitedLogger,
   type Sessions,
   withoutCallContext,
-} from "../../../../core/mod.ts";
+} from "../../../core/mod.ts";
 import {
   type ClaimRequest,
   claimsRelease,
   type HeldKey,
   type KeyClaims,
   type WaitingCall,
-} from "../../../shared/calls/key_claims.ts";
-import type { Outcome, Replay } from "../../../shared/calls/keyed.ts";
-import { decodeFormat, formatRecord } from "../../../shared/node/cluster_format.ts";
-import { claimsEnabled, claimTypeName } from "../../../shared/shards/internal_types.ts";
-import { enableType } from "../markers.ts";
-import { maxResultBytes } from "../key_rows.ts";
-import { type Claimant, type ClaimClient, claimClient, claimKey, type FoundClaim } from "./rows.ts";
+} from "../../shared/calls/key_claims.ts";
+import type { Outcome, Replay } from "../../shared/calls/keyed.ts";
+import { decodeFormat, formatRecord } from "../../shared/node/cluster_format.ts";
+import { claimsEnabled, claimTypeName } from "../../shared/shards/internal_types.ts";
+import { enableType } from "./markers.ts";
+import { maxResultBytes } from "./key_rows.ts";
+import {
+  type Claimant,
+  type ClaimClient,
+  claimClient,
+  claimKey,
+  type FoundClaim,
+} from "./claim_rows.ts";
 
 /** The pauses of a repeat that waits for a running call. */
 const polls = { initial: 10, cap: 250, least: 0.5 };

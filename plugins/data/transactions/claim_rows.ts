@@ -12,10 +12,10 @@ import {
   type Policy,
   type SessionCallOptions,
   type Sessions,
-} from "../../../../core/mod.ts";
-import type { ClusterClock } from "../../../shared/node/cluster_clock.ts";
-import { claimTypeName } from "../../../shared/shards/internal_types.ts";
-import { maxResultBytes } from "../key_rows.ts";
+} from "../../../core/mod.ts";
+import type { ClusterClock } from "../../shared/node/cluster_clock.ts";
+import { claimTypeName } from "../../shared/shards/internal_types.ts";
+import { maxResultBytes } from "./key_rows.ts";
 
 /** How long a key holds from its first call, however often it is repeated, in ms. */
 const lifeMs = 24 * 3600_000;
