@@ -85,6 +85,7 @@ const plugin: Plugin<ReplicationLog> = definePlugin({
       status: async () => await (await logs.get()).status(),
       acceptLoss: async (name, shard) => await (await logs.get()).acceptLoss(name, shard),
       surveyCopies: async (name, lost) => await (await logs.get()).surveyCopies(name, lost),
+      expectsBack: async (name, node) => (await logs.get()).expectsBack(name, node),
       async continueFromSurvivors(name, shards) {
         await (await logs.get()).continueFromSurvivors(name, shards);
       },

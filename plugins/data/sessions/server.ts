@@ -17,7 +17,7 @@ import { Semaphore } from "../../shared/collections/semaphore.ts";
 import { ClusterClock, withAgreedTime } from "../../shared/node/cluster_clock.ts";
 import { sessionBulkRoutes } from "./bulk/routes.ts";
 import { bulkFeature } from "./bulk/shard_writes.ts";
-import { HostRules } from "./expiry/host_rules.ts";
+import { expiryHealth, HostRules } from "./expiry/host_rules.ts";
 import { type AnyHandlers, SessionType } from "./handlers/session_type.ts";
 import { startHistory } from "./history/feature.ts";
 import { indexesFeature } from "./indexes/feature.ts";
@@ -87,6 +87,8 @@ export function startServer(scope: SessionsScope, hosting: ShardHost): SessionSe
   for (const holder of runningTimers.holders) contribute(holders, holder);
   contribute(healthSources, () => schemas.health());
   contribute(healthSources, () => hosting.health());
+  const rulesByType = new WeakMap<ShardType, HostRules>();
+  contribute(healthSources, () => expiryHealth(hosting.types.map((it) => rulesByType.get(it))));
   hosting.isReportedBySessions = true;
   own({ [Symbol.dispose]: () => hosting.isReportedBySessions = false });
   return {
@@ -98,8 +100,10 @@ export function startServer(scope: SessionsScope, hosting: ShardHost): SessionSe
         throw new MycnetError("invalid_argument", "host: expected a definition from defineSession");
       }
       const type = new SessionType(definition, handlers, typeDependencies);
+      const hostRules = new HostRules(type, { log, engines, open });
+      rulesByType.set(type, hostRules);
       const code = sessionCode(type, {
-        hostRules: new HostRules(type, { log, engines, open }),
+        hostRules,
         self,
         suspects,
         log: new RateLimitedLogger(host),

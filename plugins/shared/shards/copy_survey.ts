@@ -20,6 +20,8 @@ export interface SurveyedLog extends ReplicationLog {
    * @throws `not_found`; `conflict` if one of those nodes is running.
    */
   surveyCopies(name: string, lostNodes: readonly string[]): Promise<ShardCopies[]>;
+  /** True if a host of a log is likely to return with its program. This node must host the log too. */
+  expectsBack(name: string, node: string): Promise<boolean>;
   /** Lets shards go on from their most recent running copy, without their other members. */
   continueFromSurvivors(name: string, shards: readonly number[]): Promise<void>;
 }

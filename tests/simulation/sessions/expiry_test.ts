@@ -10,6 +10,7 @@ import {
   oldestFormat,
   upgrade,
 } from "../../../plugins/shared/node/cluster_format.ts";
+import type { Simulation } from "../../../simulation.ts";
 import { scenario } from "../harness.ts";
 import { once } from "./fixture.ts";
 import { ProgramCluster } from "./program.ts";
@@ -182,6 +183,46 @@ scenario("a shorter rule waits for a host that is down, and may be taken back", 
   await cluster.deploy("c", lasting);
   await sim.run(200_000);
   assert.equal(await countOn(cluster.node("a")), keys.length);
+});
+
+/** Only "c" lacks the rule, and it is down. */
+async function withOldHostDown(sim: Simulation, before: Rule, how: "stop" | "crash") {
+  const cluster = await ProgramCluster.start(sim, "abc", hosting(before));
+  await insertAll(cluster.node("a"));
+  for (const name of "ab") await cluster.deploy(name, hosting({ expireAfter: "10s" }));
+  await sim.run(20_000);
+  await cluster.nodes.get("c")![how]();
+  await sim.run(120_000);
+  assert.equal(await countOn(cluster.node("a")), keys.length);
+  assert.match(cluster.node("a").health().reasons.join(), /expiry of "login" waits for "c"/);
+  return cluster;
+}
+
+for (const [name, before] of [["new", {}], ["shorter", { expireAfter: "7d" }]] as const) {
+  for (const how of ["stop", "crash"] as const) {
+    scenario(`a ${name} rule waits for a host without copies after its ${how}`, once, async (
+      sim,
+    ) => {
+      const cluster = await withOldHostDown(sim, before, how);
+      await cluster.start("c", hosting(before));
+      await sim.run(60_000);
+      assert.equal(await countOn(cluster.node("a")), keys.length);
+      assert.doesNotMatch(cluster.node("a").health().reasons.join(), /expiry/);
+
+      await cluster.deploy("c", hosting({ expireAfter: "10s" }));
+      await sim.run(40_000);
+      assert.equal(await countOn(cluster.node("a")), 0);
+    });
+  }
+}
+
+scenario("a new rule stops waiting for a host that no longer has the type", once, async (sim) => {
+  const cluster = await withOldHostDown(sim, {}, "stop");
+  cluster.programs.set("c", undefined);
+  await cluster.nodes.get("c")!.start();
+  await sim.run(120_000);
+  assert.equal(await countOn(cluster.node("a")), 0);
+  assert.doesNotMatch(cluster.node("a").health().reasons.join(), /expiry/);
 });
 
 scenario("a shorter rule extends no life that was about to end", once, async (sim) => {

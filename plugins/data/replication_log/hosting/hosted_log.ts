@@ -256,6 +256,14 @@ export class LogHost implements LogContext {
     return isEphemeral && monitor.stateOf(node, this.id, this.host.now()) === "gone";
   }
 
+  /** See `SurveyedLog.expectsBack`. */
+  expectsBack(node: string): boolean {
+    if (this.records.hosts.some((it) => it.node === node && it.ephemeral)) return false;
+    // Asking keeps the host monitored, which shows whether its program still has the log.
+    this.dependencies.monitor.stateOf(node, this.id, this.host.now());
+    return !this.isRetired(node);
+  }
+
   /** Handles a batch from another host. */
   receive(node: string, messages: readonly ShardMessage[]): void {
     // The first plan informs all shards.

@@ -267,6 +267,11 @@ export class Logs implements AsyncDisposable {
     return surveyCopies(this.#operationDependencies, name, lostNodes);
   }
 
+  expectsBack(name: string, node: string): boolean {
+    const logs = [...this.hosted.values()].filter((it) => it.definition.name === name);
+    return logs.length === 0 || logs.some((it) => it.expectsBack(node));
+  }
+
   continueFromSurvivors(name: string, shards: readonly number[]): Promise<void> {
     return continueFromSurvivors(this.#operationDependencies, name, shards);
   }

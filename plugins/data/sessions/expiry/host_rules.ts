@@ -2,11 +2,13 @@
 import {
   codeOf,
   type Coordination,
+  type HealthReport,
   type Host,
   MycnetError,
   type ReplicationLog,
 } from "../../../../core/mod.ts";
 import { decodeFormat, formatRecord } from "../../../shared/node/cluster_format.ts";
+import type { SurveyedLog } from "../../../shared/shards/copy_survey.ts";
 import type { OpenShards } from "../../shards/requests/type_shards.ts";
 import { type ExpiryRule, longerRule, noExpiry } from "../handlers/lifetime.ts";
 import type { SessionType } from "../handlers/session_type.ts";
@@ -15,6 +17,8 @@ import type { SessionType } from "../handlers/session_type.ts";
 const recordedRulesFormat = 10;
 /** For how long the shards of one node share an answer, in ms. */
 const freshMs = 1000;
+/** How often a shard asks whether all hosts have this one's rule, in ms. */
+export const pollMs = 10_000;
 /** A former host no longer knows that a worker is a host, and refuses it. */
 const absentCodes: readonly unknown[] = ["unavailable", "permission_denied"];
 
@@ -29,8 +33,14 @@ export interface HostRulesDependencies {
 export interface DeclaredRules {
   /** The longest rule of those that have answered. */
   readonly longest: ExpiryRule;
-  /** False if a host that holds a copy has not answered. It may come back with a longer rule. */
-  readonly isComplete: boolean;
+  /** The hosts that have not answered, and may come back with a longer rule. */
+  readonly awaited: readonly string[];
+}
+
+/** Reports the first type whose expiry waits for a host. Types of other plugins have no rules. */
+export function expiryHealth(types: readonly (HostRules | undefined)[]): HealthReport {
+  const reports = types.flatMap((it) => it?.health() ?? []);
+  return reports.find((it) => it.status !== "healthy") ?? { status: "healthy" };
 }
 
 /** Asks the hosts of one type, on behalf of all its shards on this node. */
@@ -41,6 +51,8 @@ export class HostRules {
   #answer: Promise<DeclaredRules | undefined> | undefined;
   /** Infinite while the hosts are being asked. */
   #staleAtMs = 0;
+  /** The hosts that the latest answer lacked. A shard that waits for them asks again in time. */
+  #wait: { readonly nodes: readonly string[]; readonly untilMs: number } | undefined;
 
   constructor(type: SessionType, node: HostRulesDependencies) {
     this.#type = type;
@@ -57,6 +69,18 @@ export class HostRules {
     return this.#answer;
   }
 
+  /** Names the absent hosts for which a shard of this node waits. */
+  health(): HealthReport {
+    const wait = this.#wait;
+    if (wait === undefined || wait.nodes.length === 0 || this.#host.now() >= wait.untilMs) {
+      return { status: "healthy" };
+    }
+    const names = wait.nodes.map((it) => `"${it}"`).join(", ");
+    const reason = `the expiry of "${this.#type.name}" waits for ${names}, which may have a ` +
+      "longer expireAfter or none; start each such host, or `mycnet remove` it if it is gone for good";
+    return { status: "degraded", reason, allowsDeploy: true };
+  }
+
   async #ask(): Promise<DeclaredRules | undefined> {
     const { log, engines: [engine], open } = this.#node;
     const { name, rule } = this.#type;
@@ -69,16 +93,20 @@ export class HostRules {
     if (status === undefined) throw new MycnetError("unavailable", `"${name}" has no shards yet`);
     const holders = new Set(status.shards.flatMap((it) => it.copies).map((it) => it.node));
     let longest = rule;
-    let isComplete = true;
+    const awaited: string[] = [];
     await Promise.all(status.hosts.map(async (node) => {
       try {
         const { expiry = noExpiry } = await shards.inspect(node);
         longest = longerRule(longest, expiry);
       } catch (error) {
         if (!absentCodes.includes(codeOf(error))) throw error;
-        if (holders.has(node)) isComplete = false;
+        // A host that stops or fails is soon dropped from the copies, although it will return.
+        const counts = holders.has(node) || await (log as SurveyedLog).expectsBack(name, node);
+        if (counts) awaited.push(node);
       }
     }));
-    return { longest, isComplete };
+    awaited.sort();
+    this.#wait = { nodes: awaited, untilMs: this.#host.now() + 2 * pollMs };
+    return { longest, awaited };
   }
 }

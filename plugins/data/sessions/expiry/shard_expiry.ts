@@ -24,12 +24,10 @@ import { readStep, type StepLimits } from "../../shards/term/scan.ts";
 import type { TermPart } from "../../shards/term/term_part.ts";
 import { type DatedRule, isSameRule, Lifetime, longerRule } from "../handlers/lifetime.ts";
 import type { SessionType } from "../handlers/session_type.ts";
-import type { DeclaredRules, HostRules } from "./host_rules.ts";
+import { type DeclaredRules, type HostRules, pollMs } from "./host_rules.ts";
 
 /** The key of the row with a shard's rule. */
 export const ruleRow = "rule";
-/** How often a shard asks whether all hosts have this one's rule, in ms. */
-const pollMs = 10_000;
 /** The delay after a failure, in ms. */
 const retryMs = 1000;
 const stepLimits: StepLimits = { rows: 256, bytes: 256 * 1024 };
@@ -157,7 +155,9 @@ export class ShardExpiry implements TermPart {
     else this.#task.wake(retryMs);
   }
 
-  #recordDeclared({ longest, isComplete }: DeclaredRules): void {
+  #recordDeclared({ longest, awaited }: DeclaredRules): void {
+    // A first rule waits too: a shard has none if its last primary declared no expiry.
+    if (awaited.length > 0) return;
     const { type, term } = this.#primary;
     const rule = { ...longest, since: Math.ceil(type.host.wallTime()) };
     const position = rule.afterMs === Infinity || term.isEmpty(recordRows)
@@ -166,7 +166,7 @@ export class ShardExpiry implements TermPart {
     if (this.#recorded === undefined) {
       // Sessions that have a time keep their life, as after a restore or a resharding.
       this.#record({ rule, earlier: { ...longest, since: 0 }, position });
-    } else if (isComplete && isSameRule(longest, type.rule)) {
+    } else if (isSameRule(longest, type.rule)) {
       this.#record({ rule, earlier: this.#recorded.rule, position });
     }
   }
