@@ -1,13 +1,11 @@
 /** Records when the last complete backup was taken, for the application's status. */
 import { encode } from "@mycnet/protocols/codec";
 import type { Coordination } from "../../../core/mod.ts";
-import { backupsTable } from "../../shared/backup/records.ts";
+import { backupsTable, scheduleRecord } from "../../shared/backup/records.ts";
 import { tryDecode } from "../../shared/encoding/decoding.ts";
 import type { ApplicationSource } from "../../shared/views/application_status.ts";
 import type { BackupRun } from "./run.ts";
 
-/** The status of the schedule. Its `takenAt` is set once a backup is saved. */
-export const scheduleRecord = { table: backupsTable, key: "schedule" } as const;
 /** Its `takenAt` is that of the last other backup which was read to its end. */
 const manualRecord = { table: backupsTable, key: "manual" } as const;
 /** How long the end of a backup may wait for its record, in ms. */

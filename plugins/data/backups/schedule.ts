@@ -14,6 +14,7 @@ import {
 } from "../../../core/mod.ts";
 import { BackupWriter } from "../../shared/backup/file.ts";
 import { backupName, backupOf, isNameOf } from "../../shared/backup/names.ts";
+import { scheduleRecord } from "../../shared/backup/records.ts";
 import { followKey } from "../../shared/coordination/follow_key.ts";
 import { startRun } from "../../shared/coordination/manual_runs.ts";
 import type { ClusterClock } from "../../shared/node/cluster_clock.ts";
@@ -28,7 +29,6 @@ import {
   withLastCopies,
 } from "./schedule_status.ts";
 import { takeBackup } from "./take.ts";
-import { scheduleRecord } from "./last_backup.ts";
 
 const retries = { initial: 30_000, cap: 3_600_000, least: 0.5 };
 /** After so many failures in a row, only the schedule starts further backups. */
@@ -73,7 +73,11 @@ export class ScheduledBackups implements AsyncDisposable {
       ({ signal }) => this.#take(signal),
     );
     this.#owned.use(host.on(drained, () => void (isDrained = true)));
+    let wasStored = false;
     this.#owned.use(followKey(host, engine, scheduleRecord, async (stored) => {
+      // A Raft state that has lost the record must not inherit the files of the former one.
+      if (stored === undefined && wasStored) this.#status = { scheduledAt: config.clock.now() };
+      wasStored = stored !== undefined;
       if (stored !== undefined) {
         this.#status = decode(stored) as ScheduleStatus;
         return this.#planRetry(this.#failures);

@@ -18,7 +18,7 @@ export interface LastBackup {
 
 /** It is stored, so that all nodes agree and no restart makes a missing backup look recent. */
 export interface ScheduleStatus extends LastBackup {
-  /** When this cluster first scheduled backups. */
+  /** When this cluster first scheduled backups, or its Raft group was last recovered or restored. */
   readonly scheduledAt: number;
   /** Why the latest backup failed, if it did. */
   readonly error?: string;

@@ -8,6 +8,9 @@ export const storesClosed = { table: backupsTable, key: "stores-closed" } as con
 /** Holds the number above which the last recovery, or restore from another cluster, has raised all epochs. */
 export const floorRecord = { table: backupsTable, key: "floor" } as const;
 
+/** The status of the schedule. Its `scheduledAt` gives the id in the names of its files. */
+export const scheduleRecord = { table: backupsTable, key: "schedule" } as const;
+
 /** Returns the number in {@linkcode floorRecord}, or 0 if there is none. */
 export function decodeFloor(value: Uint8Array | undefined): number {
   const floor = value && tryDecode(value);

@@ -2,7 +2,7 @@
 import { decode } from "@mycnet/protocols/codec";
 import { z } from "zod";
 import { defineSession, type Node } from "../../../mod.ts";
-import { backups } from "../../../plugin.ts";
+import { adminRoutes, backups } from "../../../plugin.ts";
 import { readBlocks } from "../../../plugins/shared/backup/file.ts";
 import { type SimNode, simulatedNode, type Simulation } from "../../../simulation.ts";
 
@@ -46,6 +46,19 @@ export const other = {
   abort() {},
   listPrepared: () => [],
 };
+
+/** Downloads a Raft backup, or with a body restores one. */
+export async function raftState(node: Node, body?: Uint8Array): Promise<Uint8Array> {
+  const path = "/api/v1/coordination/state";
+  const request = new Request(`http://node${path}`, body && { method: "POST", body });
+  const answer = Promise.withResolvers<Response>();
+  await using _asking = node.with(adminRoutes, (it) => {
+    if (it.path === path) answer.resolve(it.fetch(request, {}));
+  });
+  const response = await answer.promise;
+  if (!response.ok) throw new Error(await response.text());
+  return await response.bytes();
+}
 
 export class Bank {
   readonly hosts: SimNode<Node>[] = [];

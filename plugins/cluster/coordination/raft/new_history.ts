@@ -6,10 +6,13 @@
  */
 import { encode } from "@mycnet/protocols/codec";
 import { type CoordinationSnapshot, recoveredSnapshot } from "@mycnet/protocols/coordination";
-import type { Host } from "../../../../core/mod.ts";
+import type { Host, TableWrite } from "../../../../core/mod.ts";
 import { startRebuild } from "../../../shared/backup/rebuild_record.ts";
-import { floorRecord } from "../../../shared/backup/records.ts";
+import { floorRecord, scheduleRecord } from "../../../shared/backup/records.ts";
+import { tryDecode } from "../../../shared/encoding/decoding.ts";
 import { bootstrapRecords, keepFormat } from "./format.ts";
+
+type Write = TableWrite & { readonly value: Uint8Array };
 
 /** Returns the state after a recovery from the present state, or after the restore of a backup. */
 export function recoveredState(
@@ -21,13 +24,26 @@ export function recoveredState(
   const state = recoveredSnapshot(kept, present, host.id(), host.wallTime());
   const { revision } = state;
   // The epochs of replication logs are no revisions. They follow this record.
-  const writes = [{ ...floorRecord, value: encode(revision) }];
-  const records = backup === present ? writes : [...writes, startRebuild(host.wallTime())];
-  const added = records.map((it) => ({ ...it, created: revision, revision, session: 0 }));
+  const writes: Write[] = [{ ...floorRecord, value: encode(revision) }];
+  if (backup !== present) writes.push(startRebuild(host.wallTime()));
+  writes.push(...renewSchedule(state, host.wallTime()));
+  const added = writes.map((it) => ({ ...it, created: revision, revision, session: 0 }));
   const others = state.entries.filter(({ table, key }) =>
     !added.some((it) => it.table === table && it.key === key)
   );
   return { ...state, entries: [...others, ...added] };
+}
+
+/**
+ * Gives the schedule of backups a new id. It would otherwise delete the earlier files, which may be
+ * the only ones with the lost data.
+ */
+function renewSchedule({ entries }: CoordinationSnapshot, wallMs: number): Write[] {
+  const { table, key } = scheduleRecord;
+  const entry = entries.find((it) => it.table === table && it.key === key);
+  if (entry === undefined) return [];
+  const status = { ...Object(tryDecode(entry.value)), scheduledAt: wallMs };
+  return [{ table, key, value: encode(status) }];
 }
 
 /** Returns the state after `mycnet coordination bootstrap`, which may follow the loss of a group. */
