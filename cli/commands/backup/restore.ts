@@ -24,7 +24,7 @@ function showConsequences(
 
 /** Prints the report of a dry run, and returns the exit code. */
 function showDryRun(out: Output, report: RestoreReport): number {
-  const { checks = [], replaced = [] } = report;
+  const { checks = [], replaced = [], unavailable = [] } = report;
   const hasFailed = checks.some((it) => it.outcome === "failed");
   showSummary(out, "Checked", report);
   if (!out.json) {
@@ -41,9 +41,12 @@ function showDryRun(out: Output, report: RestoreReport): number {
     const verb = hasFailed ? "If the checks passed, it would replace" : "Would replace";
     out.line(`${verb}: ${namesOf(replaced) || "nothing"}.`);
     showConsequences(out, report, "Would leave alone");
-    out.note(`Nothing was changed. The restore would ${hasFailed ? "be refused" : "go ahead"}.`);
+    const outcome = unavailable.length === 0
+      ? "go ahead"
+      : `leave these unavailable: ${printable(unavailable.join(", "))}`;
+    out.note(`Nothing was changed. The restore would ${hasFailed ? "be refused" : outcome}.`);
   }
-  return hasFailed ? exitCodes.failed : exitCodes.ok;
+  return hasFailed || unavailable.length > 0 ? exitCodes.failed : exitCodes.ok;
 }
 
 export const restore: Command = defineCommand({

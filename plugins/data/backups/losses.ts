@@ -54,6 +54,7 @@ export async function findLosses(
   });
   const types = [...await Promise.all(finding), ...await findLossesBeyond(run, file)];
   const warnings = types.flatMap((it) => it.warning ?? []);
+  warnings.push(...await unknownNodeWarnings(run, lostNodes));
   if (file.stores.length > 0 && !await isOwnBackup(run, file)) {
     warnings.push(
       "The stores are left alone, but the Raft state has no record of this backup, so they may " +
@@ -74,6 +75,20 @@ export async function resumeWaiting({ logs: [log] }: Run, { types }: Losses): Pr
     if (waitingShards.length === 0) continue;
     await (log as SurveyedLog).continueFromSurvivors(type, waitingShards);
   }
+}
+
+/** Such a name may be mistyped. It is no error, because a lost node may have hosted nothing. */
+async function unknownNodeWarnings(run: Run, lostNodes: readonly string[]): Promise<string[]> {
+  const known = new Set(
+    (await listLogs(run)).flatMap(({ hosts, shards }) => [
+      ...hosts,
+      ...shards.flatMap((it) => it.copies).map((it) => it.node),
+    ]),
+  );
+  const names = [...known].sort().map((it) => `"${it}"`).join(", ") || "none";
+  return lostNodes.filter((it) => !known.has(it)).map((node) =>
+    `"${node}" is named as lost, but is not known to host any data. The known hosts are ${names}.`
+  );
 }
 
 /** True if an interrupted restore has emptied a type, or has yet to open it. */

@@ -35,7 +35,8 @@ export async function checkRestore(
   if (scope.resumes === "opening") return;
   for (const target of scope.targets) {
     checkShardCount(checks, plan, target);
-    checkHosts(checks, plan, target);
+    const hosts = target.hosts.filter((it) => !options.lostNodes?.includes(it.node));
+    checkHosts(checks, plan, { ...target, hosts });
   }
   if (plan.image !== undefined) return await checkSession(run, checks, plan, scope, options);
   checkInterrupted(checks, scope, options);

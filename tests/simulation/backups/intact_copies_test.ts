@@ -3,10 +3,9 @@ import assert from "node:assert/strict";
 import { z } from "zod";
 import { replicationLog } from "../../../core/contracts/replication_log.ts";
 import { defineTable, type Node } from "../../../mod.ts";
-import { adminRoutes } from "../../../plugin.ts";
 import type { Simulation } from "../../../simulation.ts";
 import { scenario } from "../harness.ts";
-import { Bank, numbered, once, patient } from "./fixture.ts";
+import { Bank, numbered, once, patient, raftState } from "./fixture.ts";
 
 const state = z.object({ n: z.int() });
 const orders = defineTable("order", { state, shards: 4 });
@@ -39,19 +38,6 @@ async function shop(sim: Simulation, workers: string) {
       return [...new Set(records.map((it) => it?.n))];
     },
   };
-}
-
-/** Downloads a Raft backup, or with a body restores one. */
-async function raftState(node: Node, body?: Uint8Array): Promise<Uint8Array> {
-  const path = "/api/v1/coordination/state";
-  const request = new Request(`http://node${path}`, body && { method: "POST", body });
-  const answer = Promise.withResolvers<Response>();
-  await using _asking = node.with(adminRoutes, (it) => {
-    if (it.path === path) answer.resolve(it.fetch(request, {}));
-  });
-  const response = await answer.promise;
-  if (!response.ok) throw new Error(await response.text());
-  return await response.bytes();
 }
 
 for (const absence of ["is still starting", "is down"]) {
@@ -89,9 +75,25 @@ scenario("every shard goes on from the host that has survived a power cut", once
   await sim.run(60_000);
 
   assert.deepEqual((await bank.restore(file, { lost: true })).unavailable, ["order"]);
+  const mistyped = await bank.restore(file, { lost: true, lostNodes: ["x"], dryRun: true });
+  assert.match(mistyped.warnings!.join(), /"x" is named as lost, but .* "v", "w"/);
   const { unavailable } = await bank.restore(file, { lost: true, lostNodes: ["w"] });
   assert.deepEqual(unavailable, []);
   assert.deepEqual(await values(), [2]);
+});
+
+scenario("a dry run does not ask about a node that is named as lost", once, async (sim) => {
+  const { bank, nodes, host, setAll } = await shop(sim, "w");
+  await host("w");
+  await setAll(1);
+  const file = await bank.backUp();
+  nodes.w.crash();
+  await host("a");
+  assert.match(bank.node.health().reasons.join(), /--lost --lost-node/);
+
+  const { checks } = await bank.restore(file, { lost: true, lostNodes: ["w"], dryRun: true });
+  const hosts = checks!.map((it) => it.subject).filter((it) => it.startsWith('"order" on'));
+  assert.deepEqual(hosts, ['"order" on "a"']);
 });
 
 scenario("a restore names the types that still do not answer", once, async (sim) => {

@@ -24,10 +24,14 @@ export function copiesOf({ members }: ShardRecord): CopyStatus[] {
   }));
 }
 
-/** Says what to do about copies that will not return. A backup comes first, since it keeps the data. */
-export function lossRemedy(name: string): string {
-  return 'load a backup with `mycnet restore <file> --lost` (see "Disaster recovery" in ' +
-    `the manual), or give up what only they had with \`mycnet sessions accept-loss ${name}\``;
+/**
+ * Says what to do about copies that will not return. A backup comes first, since it keeps the data.
+ * @param flags those of the restore. Copies that are not marked as lost need their node named.
+ */
+export function lossRemedy(name: string, flags = "--lost --lost-node <id>"): string {
+  return `load a backup with \`mycnet restore <file> ${flags}\` (see ` +
+    '"Disaster recovery" in the manual), or give up what only they had with ' +
+    `\`mycnet sessions accept-loss ${name}\``;
 }
 
 /** Returns why a shard has no working primary, as far as its record tells. */
@@ -55,7 +59,7 @@ export function recordProblem(view: RecordView, shard: number): string | undefin
         "start again without that command";
     }
     return `all its in-sync copies are gone or damaged (they were on ${nodesOf(record)}); ` +
-      `put back the state folder, or ${lossRemedy(view.name)}`;
+      `put back the state folder, or ${lossRemedy(view.name, "--lost")}`;
   }
   if (!view.isUnconfirmed(record)) return undefined;
   return `the coordination store was restored, and it waits for its copies on ${
