@@ -148,9 +148,10 @@ class Run {
   async #compare(): Promise<void> {
     const all = await Array.fromAsync(this.caller.sessions(full).list(patient));
     assertUnique(all.map((it) => it.state));
+    const rankOf = ({ state }) => state.rank ?? Number.MAX_SAFE_INTEGER;
     const ofOwner = (owner) =>
-      all.filter(({ state }) => state.owner === owner && state.rank !== undefined)
-        .sort((a, b) => a.state.rank - b.state.rank);
+      all.filter(({ state }) => state.owner === owner)
+        .sort((a, b) => rankOf(a) - rankOf(b));
     const cases = [
       ...owners.map((owner) => ["byOwner", { owner }, ofOwner(owner)]),
       ...tags.map((

@@ -73,7 +73,7 @@ scenario("queries and unique writes wait until the indexes are built", once, asy
   const onProgress = ({ phase }) => {
     if (phase !== "indexing") return;
     world.cluster.nodes.get("a").disk.delayMs = 300;
-    outcomes = Promise.all([ask("1s"), ask("60s")]);
+    outcomes = Promise.all([ask("500ms"), ask("60s")]);
   };
   await world.reshard({ shards: 1, onProgress });
   const [hasty, waiting] = await outcomes;

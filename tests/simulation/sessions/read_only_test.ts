@@ -61,10 +61,13 @@ scenario("reads wait for no handler, transaction body or other read", once, asyn
   assert.deepEqual(new Set(await Promise.all(reads)), new Set([1]));
   await slow;
   assert.equal(await session.addOwnBalance(), 4);
+  const isHeld = Promise.withResolvers();
+  const outside = isHeld.promise.then(() => session.balance(undefined, quick));
   await node.transaction(async (tx) => {
     await tx.session(account, "k").add({ amount: 1 });
     assert.equal(await tx.session(account, "k").balance(), 5);
-    assert.equal(await session.balance(undefined, quick), 4);
+    isHeld.resolve();
+    assert.equal(await outside, 4);
   });
   assert.equal(await session.balance(), 5);
 });

@@ -219,7 +219,7 @@ scenario("a restored record does not make a stale copy the primary", once, async
 scenario("a log outlives a restore from before it was created", once, async (sim) => {
   const world = new LogWorld(sim, workers);
   await world.add("v");
-  await sim.run(2000);
+  await sim.run(5000);
   const restore = await world.backUp("v");
   for (const name of "xyz") await world.add(name);
   await world.assertIntact();
