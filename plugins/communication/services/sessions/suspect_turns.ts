@@ -76,6 +76,7 @@ export class Turn implements ExchangeHandlers, Disposable {
   readonly #links: PeerLink[];
   #exchange: Exchange | undefined;
   #isBroken = false;
+  #isGivenUp = false;
 
   /** @param self the link to this node. It orders its own calls if the owner refuses. */
   constructor(owner: PeerLink, self: PeerLink, isolation: Isolation, granted: () => void) {
@@ -94,7 +95,10 @@ export class Turn implements ExchangeHandlers, Disposable {
 
   accepted(): void {
     this.isGranted = true;
-    queueMicrotask(this.#granted);
+    // A call whose attempt has failed meanwhile is pausing. Waking it would repeat that without end.
+    queueMicrotask(() => {
+      if (!this.#isGivenUp) this.#granted();
+    });
   }
 
   failure(): void {
@@ -115,6 +119,7 @@ export class Turn implements ExchangeHandlers, Disposable {
   writable(): void {}
 
   [Symbol.dispose](): void {
+    this.#isGivenUp = true;
     this.#links.length = 0;
     this.#exchange?.reset("cancelled");
   }
