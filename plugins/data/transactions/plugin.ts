@@ -195,7 +195,8 @@ function checked(participant: RecoverableParticipant): RecoverableParticipant {
 }
 
 function healthOf({ inDoubt, problems, failures }: Recovery): HealthReport {
-  const [problem] = [...problems, ...failures];
+  const unfinished = Array.from(failures, ([name, { reason }]) => [name, reason]);
+  const [problem] = [...problems, ...unfinished];
   const reason = inDoubt > 0
     ? `transactions in doubt: ${inDoubt}; see \`mycnet transactions\``
     : problem && `cannot recover the transactions of "${problem[0]}": ${problem[1]}`;

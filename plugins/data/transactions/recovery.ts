@@ -70,6 +70,12 @@ interface Sighting {
   readonly revisionMs: number;
 }
 
+/** Why a participant could not finish an overdue transaction. */
+interface Failure {
+  readonly transaction: string;
+  readonly reason: string;
+}
+
 /** The inputs of one sweep. */
 interface Sweep {
   /** The participants that have listed their prepared work. */
@@ -77,7 +83,7 @@ interface Sweep {
   /** The peers that have gone down since the last sweep. */
   readonly down: ReadonlySet<string>;
   readonly found: Map<string, Found>;
-  readonly failures: Map<string, string>;
+  readonly failures: Map<string, Failure>;
 }
 
 /** The transaction recovery manager of one node. */
@@ -88,8 +94,8 @@ export class Recovery implements Disposable {
   inDoubt = 0;
   /** The latest error of each participant that cannot list its prepared work. */
   readonly problems: Map<string, string> = new Map();
-  /** The error of each participant that could not finish an overdue transaction in the last sweep. */
-  failures: Map<string, string> = new Map();
+  /** By participant. Nodes take turns, so it stays through the sweeps in which this one does not try. */
+  readonly failures: Map<string, Failure> = new Map();
   readonly #setup: RecoverySetup;
   readonly #log: RateLimitedLogger;
   readonly #participants = new Map<string, ParticipantCalls>();
@@ -200,8 +206,19 @@ export class Recovery implements Disposable {
       }).length;
     } else this.inDoubt = 0;
     this.#mayHaveOpen = hasOpen || this.#isUrgent;
-    this.failures = new Map([...sweep.failures].filter(([it]) => this.#participants.has(it)));
+    this.#noteFailures(sweep);
     for (const node of down) this.#down.delete(node);
+  }
+
+  #noteFailures({ found, reachable, failures }: Sweep): void {
+    for (const [name, { transaction }] of this.failures) {
+      const left = found.get(transaction);
+      const isPending = left?.prepared.includes(name) && !left.finished.has(name);
+      if (reachable.has(name) && !isPending) this.failures.delete(name);
+    }
+    for (const [name, failure] of failures) {
+      if (this.#participants.has(name)) this.failures.set(name, failure);
+    }
   }
 
   #sighting(id: string, view: RecordsView): Sighting {
@@ -299,7 +316,8 @@ export class Recovery implements Disposable {
           if (commit && isWorkLost(error)) return void lost.push(name);
           errors.push(error);
           if (this.#setup.host.now() - this.#sightings.get(id)!.firstMs < overdueMs) return;
-          failures.set(name, `the ${verb} of ${id} fails: ${textOf(error)}`);
+          const reason = `the ${verb} of ${id} fails: ${textOf(error)}`;
+          failures.set(name, { transaction: id, reason });
         }
       }),
     );

@@ -134,7 +134,10 @@ scenario("recovery asks again after requests that got no response", once, async 
   right.ignores = ["commit"];
   await assert.rejects(bank.transfer(nodes[0]), { code: "transaction_incomplete" });
   await sim.run(10_000);
-  assert.match(reasons(), /cannot recover .* "right".* did not respond/);
+  for (let seconds = 0; seconds < 15; seconds++) {
+    assert.match(reasons(), /cannot recover .* "right".* did not respond/);
+    await sim.run(1000);
+  }
   let requests = 0;
   right.onRequest = () => requests++;
   right.ignores = ["commit", "list"];
