@@ -52,6 +52,7 @@ import { renewalChecks } from "../../shared/certificates/renewed.ts";
 import { activeAuthenticators } from "./connections.ts";
 import { Announcer, follow } from "./discovery.ts";
 import { healthGauges, networkFamilies, releaseFamily, slowdownFamily } from "./metrics.ts";
+import { LastAddresses } from "./last_addresses.ts";
 import { NodePeers } from "./peers.ts";
 import { warnOfUnknownTransports } from "./transport_choice.ts";
 import { firstLink, Uplinks } from "./uplinks.ts";
@@ -201,38 +202,61 @@ const plugin: Plugin<Peers> = definePlugin({
         },
       };
     }));
-    scope.own(sources.each((source) => {
-      const announced = announcer.add(source);
-      const following = follow({
-        host,
-        source,
-        self: self.id,
-        learn: (hint) => node.learn(hint),
-      });
-      return {
-        async [Symbol.asyncDispose]() {
-          following[Symbol.dispose]();
-          await announced[Symbol.asyncDispose]();
-        },
-      };
-    }));
     scope.contribute(reloadGuards, { uses: [transport] });
     scope.contribute(healthSources, () => node.health());
     contributeMetrics(scope, node);
     scope.contribute(metricFamilies, releaseFamily(self.id, () => node.list()));
     scope.contribute(metricFamilies, slowdownFamily(host));
-    if (self.type === "hyphae") scope.own(new Uplinks(host, node, () => config.uplinks.count));
     // Only at boot: a reload must not fail because the cluster is briefly unreachable.
     const boot = scope.lasting("boot", () => ({ isOver: false }));
-    const waits = config.uplinks.required && !boot.isOver;
+    const isBooting = !boot.isOver;
     boot.isOver = true;
-    if (!waits) return node;
-    return firstLink(host, node, settings.connectionTimeoutMs, () => node.health().reason)
-      .then(() => node);
+    const joinCluster = (): Peers | Promise<Peers> => {
+      scope.own(sources.each((source) => {
+        const announced = announcer.add(source);
+        const following = follow({
+          host,
+          source,
+          self: self.id,
+          learn: (hint) => node.learn(hint),
+        });
+        return {
+          async [Symbol.asyncDispose]() {
+            following[Symbol.dispose]();
+            await announced[Symbol.asyncDispose]();
+          },
+        };
+      }));
+      if (self.type === "hyphae") scope.own(new Uplinks(host, node, () => config.uplinks.count));
+      if (!config.uplinks.required || !isBooting) return node;
+      return firstLink(host, node, settings.connectionTimeoutMs, () => node.health().reason)
+        .then(() => node);
+    };
+    if (identity.dir === undefined) return joinCluster();
+    const last = new LastAddresses({
+      host,
+      self: self.id,
+      dir: identity.dir,
+      peers: node,
+      interfaces,
+    });
+    return recordAddresses(scope, last, isBooting).then(joinCluster);
   },
 });
 
 export default plugin;
+
+/** Records where this node listens. At boot it first makes sure that it is no copy of a running node. */
+async function recordAddresses(
+  { host, own }: Pick<Scope<unknown, Needs>, "host" | "own">,
+  last: LastAddresses,
+  isBooting: boolean,
+): Promise<void> {
+  if (isBooting) await last.checkNoOriginal();
+  own(last);
+  own(host.on(addressesChanged, () => void last.save()));
+  await last.save();
+}
 
 function interfaces(): readonly LocalAddress[] {
   try {

@@ -217,6 +217,7 @@ clusterTest("a client's calls survive servers that are killed, paused and restar
       // On another machine, that is with a state folder of its own, as a copied image has it.
       await copyLiveState(cluster.stateDir, `${cluster.folder}/copy`);
       await cluster.declare("twin", ["a", "c"], { node: { id: "b", stateDir: "copy" } });
+      await Deno.remove(`${cluster.folder}/copy/nodes/b/last_addresses`); // It would not start.
       const twin = stack.use(await cluster.start("twin"));
       const refusal = await logged(twin, "Link refused.", { by: "peer", code: "duplicate" });
       assert.match(String(refusal.remedy), /Two processes use the same node id/);
