@@ -213,11 +213,11 @@ export class Evacuation implements AsyncDisposable {
     if (isLeave) this.#leaveCancelled = handover.signal;
     if (isLeave && this.#handover !== undefined) return this.#advanceAll();
     this.#handover = handover;
-    this.#replicas.isDeparting = true;
+    this.#replicas.departure = handover.operation;
     handover.signal.addEventListener("abort", () => {
       if (this.#handover !== handover) return;
       this.#handover = undefined;
-      this.#replicas.isDeparting = false;
+      this.#replicas.departure = undefined;
     });
     this.#advanceAll();
     // Not `closing`: the node's work ends after this stage, and the program may wait for that.

@@ -65,6 +65,8 @@ export class LocalReplica {
   #deciding: Promise<void> | undefined;
   #ending: Promise<void> | undefined;
   #moving: Promise<void> | undefined;
+  /** True once this node, which is stopping, has declined to succeed its primary. */
+  #hasDeclinedSuccession = false;
   /** When a standby node was last known to be the backup, or was tried as the backup. */
   #standbyMs = -Infinity;
 
@@ -255,6 +257,11 @@ export class LocalReplica {
     return "busy";
   }
 
+  /** Notes that this node, which is stopping, declines a node's offer of the memory. */
+  declineSuccession(node: string): void {
+    this.#hasDeclinedSuccession ||= node === this.#following?.node;
+  }
+
   /** Handles the request of a departing node to replace its replica. */
   async replace(node: string, id: string): Promise<Replacement> {
     // A program is opening the memory, perhaps on that very node.
@@ -296,6 +303,7 @@ export class LocalReplica {
   }
 
   async #takeOver(from: string, reason: string): Promise<void> {
+    if (this.#wouldOutdateSavedCopy) return await this.end(new MycnetError("closed", reason));
     const { epoch } = this.record;
     const record = await this.#dependencies.records.change(this.record, (it) => {
       // A replica that is not named rewrites the record unchanged, which fences a dead primary's
@@ -319,6 +327,13 @@ export class LocalReplica {
       name: record.name,
       tentative: true,
     });
+  }
+
+  /** A primary without a successor saves its replica, whereas this one ends with its node's stop. */
+  get #wouldOutdateSavedCopy(): boolean {
+    const { self, hasStore } = this.#dependencies;
+    const isFleeting = self.ephemeral === true || hasStore === false;
+    return isFleeting && this.#hasDeclinedSuccession && this.record.saveOnStop === true;
   }
 
   async #fail(error: unknown): Promise<void> {

@@ -252,7 +252,7 @@ export class Regions {
       round.defer(() => news.abort());
       const over = anySignal(news.signal, signal, this.#stopping);
       try {
-        const { isDeparting } = this.#replicas;
+        const isDeparting = this.#replicas.departure !== undefined;
         const waits = !isDeparting && host.now() < untilMs;
         const rests = this.#isWithheld(spec.name) || isDeparting && wait === Infinity;
         if (!this.#savesByDefault && !rests) await orAborted(this.#noteFormat(), over);

@@ -3,6 +3,7 @@ import type { ReplicaName } from "@mycnet/protocols/pages";
 import type { Principal } from "@mycnet/protocols/identity";
 import {
   anySignal,
+  type Handover,
   type MemorySpec,
   type MemoryStatus,
   MycnetError,
@@ -57,8 +58,8 @@ interface RegisteredKind extends MemoryKind {
 
 /** Manages this node's replicas. Undocumented methods are described on `Replication`. */
 export class ReplicaManager implements AsyncDisposable {
-  /** True while this node stops, drains or leaves, and so declines new replicas. */
-  isDeparting = false;
+  /** Set while this node stops, drains or leaves, and so declines new replicas. */
+  departure: Handover["operation"] | undefined;
   readonly #dependencies: ReplicationDependencies;
   readonly #departed: DepartedHolders;
   readonly #retained: RetainedReplica[];
@@ -306,6 +307,7 @@ export class ReplicaManager implements AsyncDisposable {
     const local = this.#replicas.get(question.name);
     switch (question.do) {
       case "offer":
+        if (this.departure === "stop") local?.declineSuccession(from);
         return this.#checkOffer(question);
       case "prepare":
         return await this.#prepare(from, question);
@@ -379,7 +381,7 @@ export class ReplicaManager implements AsyncDisposable {
   }
 
   #checkStaying(): void {
-    if (this.isDeparting) {
+    if (this.departure !== undefined) {
       throw new MycnetError("unavailable", "the node is stopping, draining or leaving");
     }
   }

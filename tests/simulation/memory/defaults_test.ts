@@ -97,6 +97,20 @@ for (const stops of ["axy", "a x y", "x y a"]) {
   });
 }
 
+for (const ephemeral of [false, true]) {
+  const title = `a stopping backup ${ephemeral ? "that is ephemeral" : "without a store"}`;
+  scenario(`${title} leaves the primary's file valid`, { ...once, seeds: 3 }, async (sim) => {
+    const next = await startFullNode(sim, { replication: false, "memory-exchange": false });
+    await startWorkers(sim, "x");
+    await startWorkers(sim, "y", ephemeral, ephemeral ? {} : { file: false });
+    assert.equal(await next(), 1);
+    await Promise.all([sim.stop("x"), sim.stop("y")]);
+    await sim.restart("x");
+    await startWorkers(sim, "z");
+    assert.equal(await next(), 2);
+  });
+}
+
 scenario("health warns if no holder of a region has a store", once, async (sim) => {
   const next = await startFullNode(sim, { replication: false, "memory-exchange": false });
   await startWorkers(sim, "xy", false, { file: false });
