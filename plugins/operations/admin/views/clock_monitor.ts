@@ -36,7 +36,9 @@ export interface ClockDependencies {
 export interface ClockAnswer {
   /** Its wall-clock time. */
   readonly at: number;
-  /** Release 9 does not tell it. */
+  /** The time that it uses, which differs if it knows its clock to be wrong. Not in release 9. */
+  readonly agreedAt?: number | undefined;
+  /** Not in release 9. */
   readonly uptimeMs?: number | undefined;
 }
 
@@ -44,6 +46,8 @@ export interface ClockAnswer {
 interface Reading {
   readonly id: string;
   readonly originMs: number;
+  /** The origin of the time that the node uses. */
+  readonly usedOriginMs: number;
   readonly isFullNode: boolean;
   readonly uptimeMs: number;
 }
@@ -104,7 +108,11 @@ export class ClockMonitor implements ClockCheck {
 
   /** Returns what this node tells a peer that asks for its time. */
   answer(): ClockAnswer {
-    return { at: this.#deps.host.wallTime(), uptimeMs: this.#uptimeMs };
+    return {
+      at: this.#deps.host.wallTime(),
+      agreedAt: this.agreedTime(),
+      uptimeMs: this.#uptimeMs,
+    };
   }
 
   /** A tie keeps the earlier agreement. */
@@ -121,13 +129,13 @@ export class ClockMonitor implements ClockCheck {
    */
   #originInFirstTie(): number {
     const { isFullNode } = this.#deps;
-    const own = { originMs: this.#comparedOriginMs, isFullNode, uptimeMs: this.#uptimeMs };
+    const own = { usedOriginMs: this.#comparedOriginMs, isFullNode, uptimeMs: this.#uptimeMs };
     const all = [own, ...this.#readings];
     const fullNodes = all.filter((it) => it.isFullNode);
     const voters = fullNodes.length > 0 ? fullNodes : all;
     const longestMs = Math.max(...voters.map((it) => it.uptimeMs));
     const oldest = voters.filter((it) => longestMs - it.uptimeMs < clockTickMs);
-    return Math.min(...oldest.map((it) => it.originMs));
+    return Math.min(...oldest.map((it) => it.usedOriginMs));
   }
 
   get #uptimeMs(): number {
@@ -237,7 +245,8 @@ export class ClockMonitor implements ClockCheck {
         const latestMs = answer.at - sentMs;
         const originMs = Math.min(latestMs, Math.max(latestMs - roundTripMs, this.#originMs));
         const isFullNode = peers.list().some((it) => it.id === id && it.type === "sclerotia");
-        return [{ id, originMs, isFullNode, uptimeMs: answer.uptimeMs ?? this.#uptimeMs }];
+        const { at, agreedAt = at, uptimeMs = this.#uptimeMs } = answer;
+        return [{ id, originMs, usedOriginMs: originMs + agreedAt - at, isFullNode, uptimeMs }];
       }),
     );
     return answers.flat();

@@ -78,7 +78,9 @@ function historyPageOf<T>(item: z.ZodType<T>, most: number) {
 }
 
 /** The response to `clock`. */
-export const clockSchema = z.lazy(() => z.object({ at: time, uptimeMs: time.optional() }));
+export const clockSchema = z.lazy(() =>
+  z.object({ at: time, agreedAt: time.optional(), uptimeMs: time.optional() })
+);
 
 /** The response to `lines`. */
 export const linesSchema = z.lazy(() =>
