@@ -50,31 +50,37 @@ export class LastAddresses implements AsyncDisposable {
   /** @throws `node_running` if this node answers from another process at a recorded address. */
   async checkNoOriginal(): Promise<void> {
     this.#saved = await readTextIfExists(this.#path).catch((error) => this.#report(error));
-    if (this.#saved === undefined || this.#saved === this.#describePlace()) return;
-    const { addresses } = jsonFields(this.#saved);
-    if (Array.isArray(addresses)) await Promise.all(addresses.map((it) => this.#checkAt(`${it}`)));
+    const { place, addresses } = jsonFields(this.#saved ?? "");
+    if (!Array.isArray(addresses) || place === await this.#describePlace()) return;
+    const texts = addresses.filter((it) => typeof it === "string");
+    await Promise.all(texts.map((it) => this.#checkAt(it)));
   }
 
-  /** Records the present addresses. A node that is stopping has none, and keeps the last ones. */
-  async save(): Promise<void> {
-    const text = this.#describePlace();
-    if (text === this.#saved || this.#setup.peers.addresses.length === 0) return;
-    this.#saved = text;
-    this.#writes = this.#writes
-      .then(() => writeFileAtomic(this.#path, text, privateMode, `${Deno.pid}`))
-      .catch((error) => this.#report(error));
-    await this.#writes;
+  /** Records the present addresses. Never rejects. */
+  save(): Promise<void> {
+    this.#writes = this.#writes.then(() => this.#write()).catch((error) => this.#report(error));
+    return this.#writes;
   }
 
   [Symbol.asyncDispose](): Promise<void> {
     return this.#writes;
   }
 
-  /** The interfaces tell machines apart that are configured to advertise the same address. */
-  #describePlace(): string {
-    const { peers, interfaces } = this.#setup;
-    const machine = interfaces().map((it) => it.address);
-    return JSON.stringify({ addresses: peers.addresses.toSorted(), machine: machine.toSorted() });
+  /** A node that is stopping has no addresses, and keeps the last ones. */
+  async #write(): Promise<void> {
+    const { addresses } = this.#setup.peers;
+    const text = JSON.stringify({ place: await this.#describePlace(), addresses });
+    if (text === this.#saved || addresses.length === 0) return;
+    await writeFileAtomic(this.#path, text, privateMode, `${Deno.pid}`);
+    this.#saved = text;
+  }
+
+  /** Identifies this folder on this machine. There the lock keeps a second process out. */
+  async #describePlace(): Promise<string> {
+    const { dir, interfaces } = this.#setup;
+    const { ino } = await Deno.stat(dir);
+    const machine = interfaces().map((it) => it.address).toSorted();
+    return [dir, ino, ...machine].join(" ");
   }
 
   /** No link comes of it: any other node is the wrong one, and this one refuses its own id. */

@@ -8,8 +8,8 @@ import { copyLiveState } from "../../harness/live_state.ts";
 import { tempFolder } from "../../harness/processes.ts";
 import { peers } from "../../../core/contracts/peers.ts";
 
-function start(id: string, stateDir: string, bindAddress = "127.0.0.1:0") {
-  const node = { id, stateDir, bindAddress };
+function start(id: string, stateDir: string, more = {}) {
+  const node = { id, stateDir, bindAddress: "127.0.0.1:0", ...more };
   const plugins = { admin: false, "http-gateway": false, raft: false };
   return createNode({ config: false, log: () => {}, node, plugins });
 }
@@ -24,11 +24,12 @@ clusterTest("a copy of a running node's folder does not start until the node is 
   for (let tries = 0; tries < 2; tries++) {
     await assert.rejects(start("a", copy), /node "a" is already running at tls:/);
   }
+  const { host } = new URL(original.get(peers).addresses[0]);
+  await assert.rejects(start("a", copy, { advertiseAddress: host }), /already running/);
   assert.notEqual(original.health().status, "unhealthy");
 
-  const { host } = new URL(original.get(peers).addresses[0]);
   await original.stop();
-  await using _atOldAddress = await start("b", state, host);
+  await using _atOldAddress = await start("b", state, { bindAddress: host });
   await using moved = await start("a", copy);
   assert.equal(moved.id, "a");
 });
