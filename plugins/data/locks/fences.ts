@@ -57,7 +57,9 @@ export class Fences {
     const { entries: [holder], revision } = await engine.read(affinity, { limit: 1 });
     let isLatest = holder?.created === epoch;
     if (holder === undefined && isOneWay && epoch > 0 && epoch <= revision) {
-      isLatest = wasLastHolder(epoch, await engine.readChanges?.(affinity, epoch) ?? []);
+      const changes = await engine.readChanges?.(affinity, epoch);
+      if (changes === undefined) throw unprovable(affinity);
+      isLatest = wasLastHolder(epoch, changes);
     }
     const highest = this.#highest.get(affinity) ?? 0;
     if (!isLatest || epoch < highest) throw tooOld(affinity);
@@ -91,6 +93,14 @@ function wasLastHolder(epoch: number, changes: readonly TableChange[]): boolean 
     if (!keys.has(own.key)) return keys.size === 0 && index === changes.length - 1;
   }
   return false;
+}
+
+function unprovable(affinity: string): CallError {
+  return new CallError(
+    "lease_lost",
+    `stale fencing token: the lock ${affinity} was released, and the coordination store's ` +
+      "history is too short to rule out a later holder",
+  );
 }
 
 function tooOld(affinity: string): CallError {
