@@ -216,6 +216,16 @@ for (const [name, before] of [["new", {}], ["shorter", { expireAfter: "7d" }]] a
   }
 }
 
+scenario("a new rule waits for a host whose program is slow to start", once, async (sim) => {
+  const cluster = await withOldHostDown(sim, {}, "stop");
+  cluster.programs.set("c", undefined);
+  await cluster.nodes.get("c")!.start();
+  await sim.run(30_000);
+  hosting({})(cluster.node("c"));
+  await sim.run(120_000);
+  assert.equal(await countOn(cluster.node("a")), keys.length);
+});
+
 scenario("a new rule stops waiting for a host that no longer has the type", once, async (sim) => {
   const cluster = await withOldHostDown(sim, {}, "stop");
   cluster.programs.set("c", undefined);

@@ -10,7 +10,7 @@ import {
 import { decodeFormat, formatRecord } from "../../../shared/node/cluster_format.ts";
 import type { SurveyedLog } from "../../../shared/shards/copy_survey.ts";
 import type { OpenShards } from "../../shards/requests/type_shards.ts";
-import { type ExpiryRule, longerRule, noExpiry } from "../handlers/lifetime.ts";
+import { type ExpiryRule, isSameRule, longerRule, noExpiry } from "../handlers/lifetime.ts";
 import type { SessionType } from "../handlers/session_type.ts";
 
 /** The first format in which shards record their rule. */
@@ -19,6 +19,11 @@ const recordedRulesFormat = 10;
 const freshMs = 1000;
 /** How often a shard asks whether all hosts have this one's rule, in ms. */
 export const pollMs = 10_000;
+/**
+ * How long a host still counts once it seems to be gone for good, in ms. One that is only stopping
+ * or starting looks the same for a moment: it answers without the type.
+ */
+const farewellMs = 60_000;
 /** A former host no longer knows that a worker is a host, and refuses it. */
 const absentCodes: readonly unknown[] = ["unavailable", "permission_denied"];
 
@@ -53,6 +58,8 @@ export class HostRules {
   #staleAtMs = 0;
   /** The hosts that the latest answer lacked. A shard that waits for them asks again in time. */
   #wait: { readonly nodes: readonly string[]; readonly untilMs: number } | undefined;
+  /** When each host that may lack this node's rule last had another, or was expected back. */
+  readonly #doubtedMs = new Map<string, number>();
 
   constructor(type: SessionType, node: HostRulesDependencies) {
     this.#type = type;
@@ -92,21 +99,33 @@ export class HostRules {
     const status = (await log.status()).find((it) => it.name === name);
     if (status === undefined) throw new MycnetError("unavailable", `"${name}" has no shards yet`);
     const holders = new Set(status.shards.flatMap((it) => it.copies).map((it) => it.node));
+    this.#forgetAfterPause();
     let longest = rule;
-    const awaited: string[] = [];
+    const answered = new Set<string>();
     await Promise.all(status.hosts.map(async (node) => {
       try {
         const { expiry = noExpiry } = await shards.inspect(node);
         longest = longerRule(longest, expiry);
+        answered.add(node);
+        if (isSameRule(expiry, rule)) this.#doubtedMs.delete(node);
+        else this.#doubtedMs.set(node, this.#host.now());
       } catch (error) {
         if (!absentCodes.includes(codeOf(error))) throw error;
         // A host that stops or fails is soon dropped from the copies, although it will return.
         const counts = holders.has(node) || await (log as SurveyedLog).expectsBack(name, node);
-        if (counts) awaited.push(node);
+        if (counts || !this.#doubtedMs.has(node)) this.#doubtedMs.set(node, this.#host.now());
       }
     }));
-    awaited.sort();
-    this.#wait = { nodes: awaited, untilMs: this.#host.now() + 2 * pollMs };
+    const nowMs = this.#host.now();
+    const awaited = [...this.#doubtedMs]
+      .filter(([node, ms]) => !answered.has(node) && nowMs - ms < farewellMs)
+      .map(([node]) => node).sort();
+    this.#wait = { nodes: awaited, untilMs: nowMs + 2 * pollMs };
     return { longest, awaited };
+  }
+
+  /** While no shard has asked, the hosts may have come and gone. */
+  #forgetAfterPause(): void {
+    if (this.#host.now() >= (this.#wait?.untilMs ?? Infinity)) this.#doubtedMs.clear();
   }
 }
