@@ -46,7 +46,11 @@ for (const release of releases) {
 /** Tables of this release that the previous one never reads, by the end of their file's path. */
 const ignoredTables: Record<string, string> = {};
 
-function withoutIgnoredTables(layout: Record<string, unknown>): Record<string, unknown> {
+/** Files of this release that the previous one never reads. */
+const ignoredFiles = ["state/nodes/a/last_addresses"];
+
+function withoutIgnored(layout: Record<string, unknown>): Record<string, unknown> {
+  for (const path of ignoredFiles) delete layout[path];
   for (const [file, table] of Object.entries(ignoredTables)) {
     const path = Object.keys(layout).find((it) => it.endsWith(file))!;
     const database = layout[path] as { schema: string[] };
@@ -63,7 +67,7 @@ for (const variant of variantsOf(previousRelease)) {
     await Deno.mkdir(now);
     await Runtime.current.run("write_state.ts", [now, `${previousRelease}`], optionsFor(variant));
     // If this fails, a format has changed: see "Changing a format" in CONTRIBUTING.md.
-    assert.deepEqual(withoutIgnoredTables(await folderLayout(now)), await folderLayout(before));
+    assert.deepEqual(withoutIgnored(await folderLayout(now)), await folderLayout(before));
     await using previous = await Runtime.of(previousRelease);
     assert.deepEqual(await contentsOf(previous, now, variant), allContents);
   });

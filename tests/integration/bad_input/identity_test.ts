@@ -272,6 +272,7 @@ clusterTest("a node that is started twice is refused by those who know the first
   // On another machine: in the same folder it would not even start.
   await using copy = await tempFolder();
   await copyLiveState(keys, copy.path);
+  await Deno.remove(`${copy.path}/nodes/friend/last_addresses`); // Nor would it with this file.
   await using twin = await tlsNode("friend", copy.path);
   const error = await refusalOf(twin, target);
   assert.match(error.message, /older incarnation of node "friend"/);
