@@ -38,6 +38,8 @@ const hungMs = 600_000;
 /** It also fails after this much time that was not skipped. A jump of the clock takes about 2 s. */
 const maxMs = 3_600_000;
 const restartMs = 10;
+/** The time in which two nodes compare their clocks. */
+const confirmMs = 10;
 
 /** Runs a script once. */
 export class Trial {
@@ -133,9 +135,16 @@ export class Trial {
       if (sim.now > maxMs) return sim.fail(`it does not end${this.#describeRuns()}`);
       if (!isQuiet || next === Infinity || next <= clock.wall) continue;
       const ms = next - clock.wall;
-      for (const node of sim.nodes) node.clock.step(ms);
-      await this.#nextWork();
+      await this.#jump(ms);
     }
+  }
+
+  /** The host follows a jump once the client has confirmed it. A read has it ask. */
+  async #jump(ms: number): Promise<void> {
+    for (const node of this.#sim.nodes) node.clock.step(ms);
+    await this.#nextWork();
+    await this.#sim.run(confirmMs);
+    await this.#nextWork();
   }
 
   /** Returns when a run has work next. Reading a run also has its shard look at the clock. */

@@ -6,7 +6,14 @@
  * its clock is set, when a peer's request shows another time, while its own differs, and once an
  * hour for drift.
  */
-import type { HealthReport, Host, MetricFamily, PeerInfo, Peers } from "../../../../core/mod.ts";
+import {
+  type HealthReport,
+  type Host,
+  type MetricFamily,
+  type PeerInfo,
+  type Peers,
+  withoutCallContext,
+} from "../../../../core/mod.ts";
 import type { ClockCheck } from "../../../shared/node/cluster_clock.ts";
 import { servesViews } from "./survey.ts";
 
@@ -94,6 +101,8 @@ export class ClockMonitor implements ClockCheck {
     if (this.#agreedOriginMs === undefined) return wallMs;
     const agreedMs = Math.round(this.#agreedOriginMs + host.now());
     if (!exceedsTolerance(wallMs - agreedMs)) return wallMs;
+    // The others may have been set too, and work that is due by then should not wait for a tick.
+    if (this.#wasSet) void withoutCallContext(() => this.tick());
     // The last node of a cluster has nobody to confirm a step.
     return this.#readings.length > 0 || peers.list().some(servesViews) ? agreedMs : wallMs;
   }
