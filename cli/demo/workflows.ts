@@ -59,7 +59,6 @@ const [checkoutV1, checkoutV2] = [1, 2].map((version) =>
     input: z.null(),
     output: z.int(),
     signals: { confirm: z.boolean() },
-    blockOnBugs: true,
   })
 );
 

@@ -105,6 +105,8 @@ export interface ShardState {
 export interface PendingMove {
   /** True in a drain or a stop, while work waits for the move, and shortly before it is forced. */
   readonly isUrgent: boolean;
+  /** How long work that needs a newer host has waited for the move, in ms, if any does. */
+  readonly awaitedMs?: number | undefined;
   /** Has the log ask again now, instead of at its next tick. */
   retry(): void;
 }

@@ -44,7 +44,7 @@ export interface WorkflowParts<
   readonly shards?: number;
   /**
    * Blocks a run whose body has a bug, such as a `TypeError`, until a fix is deployed. Default
-   * false: the run fails, and its steps are undone.
+   * true. With false, the run fails instead, and its steps are undone.
    */
   readonly blockOnBugs?: boolean;
 }

@@ -36,7 +36,6 @@ const partRules: OptionRules<AnyParts> = {
  *   version: 1,
  *   input: z.email(),
  *   signals: { confirm: z.boolean() },
- *   blockOnBugs: true,
  * });
  * ```
  * @throws {MycnetError} `invalid_argument`, naming the field and what it should be.

@@ -103,7 +103,6 @@ export const checkout = defineWorkflow("checkout", {
   input: orderInput,
   output: z.array(ticket),
   status: z.enum(["charging", "booking"]),
-  blockOnBugs: true,
 });
 
 export const receipts = defineQueue("receipts", { version: 1, input: orderInput });

@@ -4,7 +4,7 @@ import { z } from "zod";
 import { NonRetryableError } from "../../../mod.ts";
 import { logged, sleep, test, throwing, workflowOf } from "./fixture.ts";
 
-const careful = workflowOf({ blockOnBugs: true, output: z.string().optional() });
+const careful = workflowOf({ output: z.string().optional() });
 const refuse = throwing(new NonRetryableError("no address"));
 
 /** Hosts a body that pays, and then goes on with `rest`. */
@@ -55,8 +55,8 @@ for (const [name, rest] of Object.entries(failures)) {
   });
 }
 
-test("without the setting, a bug fails the run", async (t) => {
-  await start(t, (run) => run.order.id, workflowOf());
+test("with blockOnBugs off, a bug fails the run", async (t) => {
+  await start(t, (run) => run.order.id, workflowOf({ blockOnBugs: false }));
   await t.until("failed");
 });
 

@@ -112,7 +112,9 @@ for (const [name, after] of sampled(Object.entries(changes))) {
         await startRuns(isNewVersion ? v2 : flow);
       }
       assert.deepEqual((await Promise.all(results)).filter(Boolean), []);
-      assert.deepEqual(logged(sim, /A run cannot go on/), []);
+      // A start may arrive before the first new host has been noticed.
+      const blocked = logged(sim, /A run cannot go on/);
+      assert.deepEqual(blocked.filter((it) => !/not host version 2/.test(it.reason)), []);
       assert.deepEqual(payments.values().map((it) => it.size).toArray(), results.map(() => 1));
     },
   );
@@ -138,8 +140,5 @@ scenario(
     const fresh = await startAll(v2, 0);
     assert.ok(fresh.every((it) => !it.duplicate));
     for (const run of [...old, ...fresh]) await run.result();
-    const sinceMs = sim.now;
-    await assert.rejects(node.workflow(workflowOf({ version: 3 }), "r").start(0), /version 3/);
-    assert.ok(sim.now - sinceMs < 35_000);
   },
 );

@@ -14,6 +14,7 @@ export class MoveWait {
   readonly #context: PlacementContext;
   readonly #shard: Shard;
   #sinceMs: number | undefined;
+  #awaitedSinceMs: number | undefined;
   #postponedMs = -Infinity;
 
   constructor(context: PlacementContext, shard: Shard) {
@@ -35,10 +36,16 @@ export class MoveWait {
     const { host, moveByMs, handoverWorkMs } = this.#context;
     const nowMs = host.now();
     this.#sinceMs ??= nowMs;
+    if (isAwaited) this.#awaitedSinceMs ??= nowMs;
+    // A drain gives running work the time that it is configured with.
+    const awaitedSinceMs = (moveByMs ?? handoverWorkMs) === undefined
+      ? this.#awaitedSinceMs
+      : undefined;
     const leftMs = (moveByMs ?? this.#sinceMs + (handoverWorkMs ?? maxPostponeMs)) - nowMs;
     if (leftMs <= 0) return false;
     const isBusy = this.#shard.state.postponeMove?.({
       isUrgent: isAwaited || moveByMs !== undefined || leftMs <= urgentMs,
+      awaitedMs: awaitedSinceMs === undefined ? undefined : nowMs - awaitedSinceMs,
       retry: () => this.#context.planLater(this.#shard),
     }) ?? false;
     if (isBusy) this.#postponedMs = nowMs;
@@ -48,5 +55,6 @@ export class MoveWait {
   /** No move is wanted, so the next one gets the whole time. */
   reset(): void {
     this.#sinceMs = undefined;
+    this.#awaitedSinceMs = undefined;
   }
 }

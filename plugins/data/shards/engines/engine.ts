@@ -107,8 +107,11 @@ export interface EngineShard extends ShardRows {
   settled(): Promise<unknown>;
   /** Resolves when all writes so far are committed. */
   committed(): Promise<unknown>;
-  /** Lets a pending move go first if it can, and then postpones planned moves until disposed. */
-  startWork(): Promise<Disposable>;
+  /**
+   * Lets a pending move go first if it can, and then postpones planned moves until disposed.
+   * @param isRepeatable true if the next primary can run the work again.
+   */
+  startWork(isRepeatable: boolean): Promise<Disposable>;
   /** Ends the subscriptions of a row, after the events that are committed. */
   endSubscriptions(key: string): void;
   /** Asks to move the shard to a host with a higher `version`. Returns false if there is none. */

@@ -234,13 +234,15 @@ export class EngineRunner implements CallRunner, TermPart {
     const type = this.#type;
     const term = this.#term;
     const { bundling } = this.#definition;
-    const work = { readOnly: false, isSynchronous: false, recentMs: 0 };
+    const singleWork = { readOnly: false, isSynchronous: false, recentMs: 0 };
+    const repeatableWork = { ...singleWork, isRepeatable: true };
     const stored = this.#storedRows(signal);
     const rows = bundling ? new BundledRows(stored, bundling) : stored;
     return {
       signal,
       committed: () => term.answer(null),
-      async startWork() {
+      async startWork(isRepeatable) {
+        const work = isRepeatable ? repeatableWork : singleWork;
         await term.handlers.hold(work, Infinity);
         return term.handlers.track(work, () => {});
       },

@@ -5,6 +5,9 @@
  * While a move is pending, new asynchronous handlers wait briefly, so that the running ones can
  * finish. Behind a slow handler that would be useless, so they then start as usual. Only an urgent
  * move holds slow handlers back, for as long as their deadlines allow.
+ *
+ * Repeatable work is never held back like that, since the next primary can simply run it again. For
+ * the same reason it delays a move only briefly if other work waits for that move.
  */
 import {
   type CallContext,
@@ -21,10 +24,14 @@ const maxHandlerMs = 10 * 60_000;
 const slowMs = 2000;
 /** A move that the log has not asked about for this long is no longer pending, in ms. */
 const pendingMs = 1000;
+/** How long repeatable work may put off a move that other work waits for, in ms. As in a stop. */
+const graceMs = 5000;
 
 /** A method, or an engine's own work. */
 export interface Work {
   readonly readOnly: boolean;
+  /** True if it has no caller, and the next primary runs it again when it is given up. */
+  readonly isRepeatable?: boolean;
   /** Undefined until the handler first returns. False once it has returned a promise. */
   isSynchronous: boolean | undefined;
   /** How long its slowest recent run took, in ms. */
@@ -118,7 +125,8 @@ export class RunningHandlers {
   /** See `ShardState.postponeMove`. */
   postpone(move: PendingMove): boolean {
     this.#pending = { move, askedMs: this.#host.now() };
-    return this.#writers.size > 0;
+    if ((move.awaitedMs ?? 0) < graceMs) return this.#writers.size > 0;
+    return [...this.#writers].some((it) => !it.method.isRepeatable);
   }
 
   /** See `ShardState.cancelMove`. */
@@ -137,8 +145,8 @@ export class RunningHandlers {
     const [oldest] = this.#writers;
     const isBehindSlow = oldest !== undefined && this.#host.now() - oldest.sinceMs >= slowMs;
     // Another slow handler would only delay an urgent move, or be given up.
-    const wouldBeSlow = move.isUrgent && (method.recentMs >= slowMs ||
-      (isBehindSlow && oldest.method === method));
+    const isLikelySlow = method.recentMs >= slowMs || (isBehindSlow && oldest.method === method);
+    const wouldBeSlow = move.isUrgent && isLikelySlow && !method.isRepeatable;
     if (isBehindSlow && !wouldBeSlow) return undefined;
     const waitMs = Math.min(
       wouldBeSlow ? maxHandlerMs : slowMs,

@@ -8,14 +8,14 @@ import {
   type WorkflowFinding,
 } from "../../../../core/mod.ts";
 import { backupFileOf } from "../../../shared/backup/source.ts";
-import { isSetAside, needsUndo, type StepRecord } from "../state/records.ts";
+import { hasBegun, isSetAside, needsUndo, type StepRecord } from "../state/records.ts";
 import { inputOf, readInput } from "../state/sent_values.ts";
 import { hasEffects, literalsOf, unsafeChange } from "../run/changes.ts";
 import { anyValue, DryRun, type Pause } from "../run/dry_run.ts";
 import { endingOf } from "../run/ending.ts";
 import { hideBodyRejections } from "../run/rejections.ts";
 import { RenameGuard } from "../run/renames.ts";
-import type { Version } from "../run/task.ts";
+import { type Version, versionFrom } from "../run/task.ts";
 import { type BackupRun, unfinishedRuns } from "./backup_runs.ts";
 
 type Versions = ReadonlyMap<number, Version>;
@@ -67,7 +67,8 @@ async function checkRun(
   versions: Versions,
   pause: Pause,
 ): Promise<Verdict | undefined> {
-  const version = versions.get(record.version);
+  const number = hasBegun(record, steps) ? record.version : versionFrom(versions, record.version);
+  const version = versions.get(number ?? record.version);
   if (version === undefined) return blocks(`the code has no version ${record.version}`);
   const input = readInput(version.definition, record);
   if (typeof input === "string") return blocks(input);

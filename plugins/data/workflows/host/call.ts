@@ -4,6 +4,7 @@ import {
   CallError,
   notOwner,
   type Policy,
+  requestIdOf,
   type SessionCallContext,
   type WorkflowDefinition,
 } from "../../../../core/mod.ts";
@@ -31,6 +32,25 @@ export interface Call extends RunRef {
   readonly policy: Policy;
   readonly held: HeldCalls;
   readonly context: SessionCallContext;
+}
+
+/**
+ * True if a start or signal for a version is stored unread, until a host has that version. Release 9
+ * would pass such a value to the body without parsing it.
+ */
+export function awaitsVersion({ runs: { workflow } }: RunRef, version: number): boolean {
+  const isNewer = workflow.versions.keys().every((it) => it < version);
+  return isNewer && workflow.parts.connection.isFinalized(workflow.name);
+}
+
+/**
+ * Like {@linkcode awaitsVersion}, for a value that its sender has not checked. If a newer host exists,
+ * the caller waits for that to check it. Nothing unchecked is stored for a gateway's client.
+ */
+export function callAwaitsVersion(call: Call, version: number): boolean {
+  if (!awaitsVersion(call, version)) return false;
+  const isFromGateway = call.context.ambient.depth === 0 && requestIdOf(call.context) !== undefined;
+  return !isFromGateway && !call.runs.shard.requestNewerHost();
 }
 
 /** @throws an error on which the caller retries, while the shard moves to a newer host. */

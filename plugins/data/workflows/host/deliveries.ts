@@ -22,7 +22,7 @@ import {
   waitingValue,
 } from "../state/sent_values.ts";
 import { checkRunId, encodeParsed, signalSchema, storedError } from "../state/values.ts";
-import { type Call, definitionWith, type RunRef } from "./call.ts";
+import { awaitsVersion, type Call, definitionOf, definitionWith, type RunRef } from "./call.ts";
 import type { ShardRuns } from "./shard_runs.ts";
 import { checkOpen, logDroppedSignalFields } from "./signals.ts";
 import { recordOf, startingVersion, startRun } from "./starts.ts";
@@ -65,17 +65,12 @@ export class Deliveries {
     const run = runs.find(id);
     if (run === undefined && start !== undefined) {
       runs.workflow.parts.connection.checkFormat(runs.workflow.name, id);
-      const { input } = startingVersion(ref, start.version).workflow;
-      encodeParsed(input, decode(start.input), () => "the input");
+      checkInput(ref, start);
     } else if (run === undefined && !earlier.some((it) => it.id === id && it.start)) {
       throw noSuchRun(runs.workflow.name, id);
     } else if (run !== undefined && signal !== undefined) {
       checkOpen(ref, run);
-      const schema = signalSchema(
-        definitionWith(ref, run.version, "signals", signal.name),
-        signal.name,
-      );
-      encodeParsed(schema, decode(signal.value), () => `the signal "${signal.name}"`);
+      checkSignal(ref, run, signal);
     }
     const batch = { messages: [...earlier, message], number: runs.store.nextNumber() };
     newBatchLimit().add(batch);
@@ -148,7 +143,10 @@ export class Deliveries {
     const runs = this.#runs;
     for (const { id, start, signal } of messages) {
       const run = runs.find(id);
-      if (run === undefined && start !== undefined) startingVersion({ runs, id }, start.version);
+      const isNew = run === undefined && start !== undefined;
+      if (isNew && !awaitsVersion({ runs, id }, start.version)) {
+        startingVersion({ runs, id }, start.version);
+      }
       if (run && signal && !hasEnded(run)) checkOpen({ runs, id }, run, maxSignals);
     }
     runs.store.atomically(() => {
@@ -180,12 +178,39 @@ export class Deliveries {
   }
 }
 
+/** @throws if a transaction's input is invalid. Its sender has checked one for a later version. */
+function checkInput(ref: RunRef, start: NonNullable<RunMessage["start"]>): void {
+  if (awaitsVersion(ref, start.version)) return;
+  const { input } = startingVersion(ref, start.version).workflow;
+  encodeParsed(input, decode(start.input), () => "the input");
+}
+
+/** Like `checkInput`. A transaction cannot wait for the shard's move to a host that has the signal. */
+function checkSignal(
+  ref: RunRef,
+  run: RunRecord,
+  { name, value }: NonNullable<RunMessage["signal"]>,
+): void {
+  if (awaitsVersion(ref, run.version)) return;
+  const { shard, workflow } = ref.runs;
+  const isKnown = Object.hasOwn(definitionOf(ref, run.version).workflow.signals ?? {}, name);
+  const mayWait = !isKnown && workflow.parts.connection.isFinalized(workflow.name);
+  if (mayWait && shard.requestNewerHost()) return;
+  const schema = signalSchema(definitionWith(ref, run.version, "signals", name), name);
+  encodeParsed(schema, decode(value), () => `the signal "${name}"`);
+}
+
 /** Nobody can be told of an input that its version refuses, so that run starts as failed. */
 function runOf(
   ref: RunRef,
   start: NonNullable<RunMessage["start"]>,
 ): RunRecord {
   const { trace, requestId } = start;
+  if (awaitsVersion(ref, start.version)) {
+    const input: StoredValue = { bytes: start.input, fields: start.fields, isUnparsed: true };
+    const startDigest = shortDigest(decode(start.input));
+    return recordOf(ref, start.version, input, { trace, requestId, startDigest });
+  }
   const definition = startingVersion(ref, start.version);
   const { version } = definition.workflow;
   try {

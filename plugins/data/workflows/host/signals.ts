@@ -15,12 +15,20 @@ import {
   acceptedValue,
   signalReader,
   type StoredValue,
+  unparsedValue,
   type ValueReader,
 } from "../state/sent_values.ts";
 import { hashOf, replySchema } from "../state/values.ts";
 import { fieldsOfCall } from "../requests/sent_fields.ts";
 import { longPollMs, type ReplyAnswer, type SignalRequest } from "../requests/wire.ts";
-import { type Call, definitionWith, existing, labelOf, type RunRef } from "./call.ts";
+import {
+  type Call,
+  callAwaitsVersion,
+  definitionWith,
+  existing,
+  labelOf,
+  type RunRef,
+} from "./call.ts";
 import { addSignalKey, hasSignalKey, signalKeyOf } from "./signal_keys.ts";
 import { newRun, startRun } from "./starts.ts";
 import { logDroppedFields } from "../../shared/dropped_fields.ts";
@@ -48,11 +56,7 @@ export function sendSignal<T>(
   if (wantsReply && store.replies.get(ticket) !== undefined) return answer(ticket);
 
   checkOpen(call, run);
-  const definition = definitionWith(call, run.version, wantsReply ? "replies" : "signals", name);
-  const reader = signalReader(definition, name);
-  const stored = acceptedValue(reader, value, fieldsOfCall(context, "signal"));
-  logDroppedSignalFields(call, reader, value, stored);
-  if (wantsReply) checkHasReply(definition, name);
+  const stored = acceptedSignal(call, run, request);
 
   return store.atomically(() => {
     if (isNew) startRun(call, run);
@@ -62,6 +66,21 @@ export function sendSignal<T>(
     runs.notify(run);
     return answer(ticket);
   }, context);
+}
+
+/** Returns the stored form of a signal. @throws if the run's version refuses it. */
+function acceptedSignal(call: Call, run: RunRecord, request: SignalRequest): StoredValue {
+  const { name, value, wantsReply } = request;
+  const fields = fieldsOfCall(call.context, "signal");
+  if (callAwaitsVersion(call, run.version)) {
+    return unparsedValue(`the signal "${name}"`, value, fields);
+  }
+  const definition = definitionWith(call, run.version, wantsReply ? "replies" : "signals", name);
+  const reader = signalReader(definition, name);
+  const stored = acceptedValue(reader, value, fields);
+  logDroppedSignalFields(call, reader, value, stored);
+  if (wantsReply) checkHasReply(definition, name);
+  return stored;
 }
 
 /** @throws if the workflow declares no reply to a signal. */

@@ -5,6 +5,7 @@ import { shortDigest } from "../../../shared/calls/gateway_client.ts";
 import { formatTraceparent } from "../../../shared/calls/tracing.ts";
 import type { RunRecord } from "../state/records.ts";
 import { probe } from "../run/probe.ts";
+import { versionFrom } from "../run/task.ts";
 import { fieldsOfCall } from "../requests/sent_fields.ts";
 import {
   acceptedValue,
@@ -12,9 +13,10 @@ import {
   inputReader,
   parsedValue,
   type StoredValue,
+  unparsedValue,
 } from "../state/sent_values.ts";
 import { checkRunId, hashOf } from "../state/values.ts";
-import { type Call, definitionOf, labelOf, type RunRef } from "./call.ts";
+import { type Call, callAwaitsVersion, definitionOf, labelOf, type RunRef } from "./call.ts";
 import { newestVersion } from "./shard_runs.ts";
 
 /** Who has started a run, and how. */
@@ -33,8 +35,7 @@ interface StartRequest {
 export function startingVersion(ref: RunRef, wanted: number | undefined): WorkflowDefinition {
   const { workflow } = ref.runs;
   wanted ??= newestVersion(workflow).definition.workflow.version;
-  const version = Math.min(...workflow.versions.keys().filter((it) => it >= wanted));
-  return definitionOf(ref, version === Infinity ? wanted : version);
+  return definitionOf(ref, versionFrom(workflow.versions, wanted) ?? wanted);
 }
 
 /** Returns a run that is not stored yet. @throws `invalid_argument`, `too_large`. */
@@ -42,10 +43,14 @@ export function newRun(call: Call, request: StartRequest, origin: Origin): RunRe
   checkRunId(call.id);
   const { name, parts: { connection } } = call.runs.workflow;
   connection.checkFormat(name, call.id);
-  const definition = startingVersion(call, request.version);
   const fields = fieldsOfCall(call.context, "input");
-  const input = acceptedValue(inputReader(definition), request.input, fields);
   const startDigest = shortDigest(request.input);
+  if (request.version !== undefined && callAwaitsVersion(call, request.version)) {
+    const input = unparsedValue("the input", request.input, fields);
+    return recordOf(call, request.version, input, { ...origin, startDigest });
+  }
+  const definition = startingVersion(call, request.version);
+  const input = acceptedValue(inputReader(definition), request.input, fields);
   return recordOf(call, definition.workflow.version, input, { ...origin, startDigest });
 }
 

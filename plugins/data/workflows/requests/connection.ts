@@ -77,6 +77,12 @@ export class Connection {
     checkRunIdFormat(this.#providers.logs, hosted, id);
   }
 
+  /** True once no host of release 9 can return. @param hosted a type that this node hosts. */
+  isFinalized(hosted: string): boolean {
+    const [log] = this.#providers.logs;
+    return (log?.routes(hosted).format ?? 0) >= 10;
+  }
+
   /** Sends a request about a run, again after each failover. */
   async ask<K extends keyof Requests>(
     { name, id }: { readonly name: string; readonly id: string },

@@ -16,6 +16,7 @@ import {
 import type { RunStore } from "../state/store.ts";
 import {
   type Ending,
+  hasBegun,
   type InboxEntry,
   isRollingBack,
   isSetAside,
@@ -56,11 +57,14 @@ import {
   type Task,
   taskLabel,
   type TaskOwner,
+  versionFrom,
   type WorkflowContext,
 } from "./task.ts";
 
 /** A long replay lets other work run after this many turns. */
 const turnsPerSlice = 256;
+/** How often a run wakes while its shard is about to move to a host that knows its signal, in ms. */
+const newerHostPollMs = 2000;
 /** The longest timer, in ms, because the wall clock may jump. */
 export const maxSleepMs = 60_000;
 
@@ -207,10 +211,7 @@ export class ActiveRun implements TaskOwner {
     if (record.ending?.isSettled) return this.#finish(record.ending);
     if (this.#replay !== undefined) return this.#replay.advance() ?? this.#plan(this.#replay);
     const version = workflow.versions.get(record.version);
-    if (version === undefined) {
-      const reason = `the node "${workflow.parts.node}" does not host version ${record.version}`;
-      return this.#rest("blocked", { reason });
-    }
+    if (version === undefined) return this.#lackVersion();
     const input = readInput(version.definition, record);
     // A run that is cancelled before its first step needs no input.
     const needsInput = record.ending === undefined || this.steps.length > 0;
@@ -223,6 +224,23 @@ export class ActiveRun implements TaskOwner {
     probe?.replaying?.(this, replay);
     const body = () => version.body(decode(record.input), runApi(this, replay));
     return replay.start(body, branchFailureLogger(workflow, record));
+  }
+
+  /** Blocks a run whose version is not hosted, unless it has been waiting to begin. */
+  #lackVersion(): boolean {
+    const { record, workflow } = this;
+    const isUnbegun = !hasBegun(record, this.steps);
+    if (isUnbegun && record.ending !== undefined) {
+      record.ending.isSettled = true;
+      return true;
+    }
+    const next = isUnbegun ? versionFrom(workflow.versions, record.version) : undefined;
+    if (next !== undefined) {
+      this.store.move(record, "running", { version: next });
+      return true;
+    }
+    const reason = `the node "${workflow.parts.node}" does not host version ${record.version}`;
+    return this.#rest("blocked", { reason });
   }
 
   /** Decides what follows once the body has got all outcomes. Returns false if nothing does. */
@@ -359,7 +377,15 @@ export class ActiveRun implements TaskOwner {
     }
     const stuck = this.#idle.values().find((it) => it.progress.isStuck);
     if (stuck !== undefined) return this.#rest("stuck", { reason: stuckReason(stuck) });
+    if (this.#awaitsNewerHost()) wakesAt = Math.min(wakesAt, time + newerHostPollMs);
     return this.#rest("waiting", { wakesAt: wakesAt === Infinity ? undefined : wakesAt });
+  }
+
+  /** True if the run has a signal that only newer code knows. Nothing else would wake it there. */
+  #awaitsNewerHost(): boolean {
+    const { signals = {} } = this.#replay!.version.definition.workflow;
+    const hasUnknown = this.record.inbox?.some(([name]) => !Object.hasOwn(signals, name));
+    return hasUnknown === true && this.shard.requestNewerHost();
   }
 
   /** Returns the reason if the task's signal cannot be read by this code. */

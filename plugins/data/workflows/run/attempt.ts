@@ -5,6 +5,7 @@ import type { Suspect, SuspectSlot } from "../../../shared/calls/suspects.ts";
 import {
   type AttemptEnd,
   isolationOfAttempt,
+  isRepeatable,
   recordFailure,
   recordInterruption,
 } from "./failures.ts";
@@ -26,7 +27,7 @@ export async function attempt(owner: TaskOwner, task: Task): Promise<void> {
     task.abort = (reason) => closed.abort(reason);
     slot = await owner.acquireSlot(isolation, closed.signal);
   }
-  const work = await shard.startWork();
+  const work = await shard.startWork(isRepeatable(task));
   const ended = owner.isClosed || parts.isDraining
     ? Promise.resolve()
     : storeAndRun(owner, task, slot);

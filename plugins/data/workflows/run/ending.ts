@@ -68,7 +68,7 @@ function successOf(
 function failedWith({ definition }: Version, error: unknown, isMistake: boolean): Conclusion {
   const stored = storedError(error);
   const ending: Ending = { state: "failed", error: stored, steps: stepsOfError(error) };
-  if (!isMistake || !definition.workflow.blockOnBugs) return { ending, error };
+  if (!isMistake || definition.workflow.blockOnBugs === false) return { ending, error };
   const text = `${stored.name}: ${stored.message.slice(0, maxReasonLength)}${placeOf(error)}`;
   return { ending, error, bug: `the body has a bug, so deploy a fix or cancel the run: ${text}` };
 }

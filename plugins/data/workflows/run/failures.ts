@@ -31,6 +31,7 @@ import { logProblem } from "./logging.ts";
  * | `aborted`                | not in this attempt        | if an earlier one may have |
  * | `fatal`                  | no                         | no      |
  * | `unknown`, `interrupted` | perhaps                    | yes     |
+ * | `moved`                  | perhaps                    | yes, without using an attempt |
  * | `unrecorded`             | perhaps                    | no      |
  */
 export interface Failure {
@@ -41,6 +42,7 @@ export interface Failure {
     | "fatal"
     | "unknown"
     | "interrupted"
+    | "moved"
     | "unrecorded";
   readonly error: unknown;
 }
@@ -71,6 +73,11 @@ export function attemptsOf({ spec, step, progress }: Task): number {
   return progress === step ? spec.options?.attempts ?? stepAttempts : undoAttempts;
 }
 
+/** False for a step with one attempt, which never runs twice. */
+export function isRepeatable(task: Task): boolean {
+  return task.spec.kind === "transaction" || attemptsOf(task) > 1;
+}
+
 /** Returns how an attempt of a task is kept apart from other suspects, if it is. */
 export function isolationOfAttempt(task: Task, attempt: number): Isolation | undefined {
   return isolationOf(task.progress.losses, attempt >= attemptsOf(task));
@@ -85,7 +92,8 @@ export function recordInterruption(owner: TaskOwner, task: Task): void {
   if (!isLost || !wasAlone || !isCulprit(progress.losses!, isWaiting)) {
     const message = `the attempt was interrupted, because "${node}" failed or gave up the run`;
     const error = new MycnetError("unavailable", message);
-    return recordFailure(owner, task, { kind: "interrupted", error });
+    const kind = !isLost && isRepeatable(task) ? "moved" : "interrupted";
+    return recordFailure(owner, task, { kind, error });
   }
   noteFailure(owner, task, new MycnetError("unavailable", setAsideReason(progress.losses!)));
   progress.isUncertain = true;
@@ -125,16 +133,17 @@ function endAttempt(progress: Progress): void {
   progress.isLost = undefined;
 }
 
-/** Returns how long a task waits without using an attempt: for a `RetryLaterError`, or a shortage. */
+/** Returns how long a task waits if its attempt does not count, as after a `RetryLaterError`. */
 function postponementMs(
   { workflow, record, store }: TaskOwner,
   task: Task,
   { kind, error }: Failure,
 ): number | undefined {
+  if (kind === "moved") return 0;
+  // A cancelled task must run out of attempts, or it could keep its run from ending.
+  if (isCancelled(record, task)) return undefined;
   if (kind === "postponed") return retryLaterOf(error, store.time)?.delayMs ?? shortageRetryMs;
-  // A step with one attempt never runs twice.
-  const mayRepeat = task.spec.kind === "transaction" || attemptsOf(task) > 1;
-  if (kind !== "failed" || !mayRepeat) return undefined;
+  if (kind !== "failed" || !isRepeatable(task)) return undefined;
   const work = `${workflow.name}/${record.id}/${task.step.name}`;
   return shortageDelayMs(workflow.parts.host, work, error);
 }
@@ -151,11 +160,10 @@ export function recordFailure(owner: TaskOwner, task: Task, { kind, error }: Fai
   const { spec, step, progress } = task;
   const isTransaction = spec.kind === "transaction";
   const postponedMs = postponementMs(owner, task, { kind, error });
-  // A cancelled task must run out of attempts, or it could keep its run from ending.
-  const isPostponed = postponedMs !== undefined && !isCancelled(record, task);
+  const isPostponed = postponedMs !== undefined;
   if (isPostponed || (kind === "aborted" && !progress.isUncertain)) endAttempt(progress);
   else noteFailure(owner, task, error);
-  if (kind !== "interrupted") progress.losses = undefined;
+  if (kind !== "interrupted" && kind !== "moved") progress.losses = undefined;
   // A refused connection says nothing about an earlier attempt, whose effect would need its undo.
   const staysUncertain = progress.isUncertain && step.hasUndo && !isTransaction;
   const hadNoEffect = kind === "failed" || kind === "postponed" || kind === "aborted";

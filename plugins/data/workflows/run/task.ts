@@ -154,6 +154,15 @@ export interface TaskOwner extends BodyOwner {
   replied(): void;
 }
 
+/** Returns the version on which a run begins: the wanted one, or else the next higher one. */
+export function versionFrom(
+  versions: WorkflowContext["versions"],
+  wanted: number,
+): number | undefined {
+  const version = Math.min(...versions.keys().filter((it) => it >= wanted));
+  return version === Infinity ? undefined : version;
+}
+
 /** Encodes a step's result. That of an undo is dropped. @throws as `encodeValue`. */
 export function encodeResult(task: Task, value: unknown): Uint8Array | undefined {
   if (value === undefined || task.progress !== task.step) return undefined;

@@ -177,6 +177,11 @@ export interface RunRecord {
   emittingSteps?: number[] | undefined;
 }
 
+/** False while a run waits for code that can read its input. */
+export function hasBegun({ isInputUnparsed }: RunRecord, steps: readonly StepRecord[]): boolean {
+  return !isInputUnparsed || steps.length > 0;
+}
+
 /** True if a run takes no more signals. */
 export function hasEnded({ ending }: RunRecord): boolean {
   return ending !== undefined && ending.state !== "continued";

@@ -56,7 +56,16 @@ export function waitingValue(
   fields: SentFields | undefined,
 ): StoredValue | undefined {
   if (lostFieldReason(reader, value, fields) === undefined) return undefined;
-  return { bytes: encodeValue(value, () => reader.label), fields, isUnparsed: true };
+  return unparsedValue(reader.label, value, fields);
+}
+
+/** Returns a value as it was sent. @throws as `encodeValue`. */
+export function unparsedValue(
+  label: string,
+  value: unknown,
+  fields: SentFields | undefined,
+): StoredValue {
+  return { bytes: encodeValue(value, () => label), fields, isUnparsed: true };
 }
 
 /** Returns the stored form of a value whose sender waits for the answer. @throws as `parsedValue`. */
