@@ -324,14 +324,12 @@ export { forEachConcurrently } from "./kit/concurrency.ts";
 export { defineTopic, topicFilter, topicSubject } from "./kit/define_topic.ts";
 export { checkQueue, defineQueue, durationIn, integerIn, jobDelay } from "./kit/define_queue.ts";
 export {
-  approximateSchema,
   defineService,
   describeMethod,
   describeService,
   hasFields,
   inputError,
   isSessionType,
-  jsonSchema,
   kindOf,
   serviceName,
 } from "./kit/define_service.ts";
@@ -419,6 +417,9 @@ export {
 } from "./kit/request_id.ts";
 export { retry } from "./kit/retry.ts";
 export { type RetryLater, retryLaterOf } from "./kit/retry_later.ts";
+export { approximateSchema, publishedService } from "./kit/approximate_schema.ts";
+export { describeSchema } from "./kit/describe_schema.ts";
+export { checkStateSchema, isStableSchema } from "./kit/state_schema.ts";
 export { followPath } from "./kit/schema_fields.ts";
 export {
   admissionKey,

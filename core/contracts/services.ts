@@ -47,7 +47,7 @@ export interface MethodDescription {
    * @internal
    */
   readonly wholeRecords?: boolean;
-  /** The schemas that JSON Schema cannot express exactly. A date, for example, has no type. */
+  /** The schemas with values that JSON lacks. A date, for example, has only the title "$date". */
   readonly approximate?: {
     readonly input?: JsonSchema;
     readonly output?: JsonSchema;

@@ -9,7 +9,6 @@ import type { DefinitionName, ReservedByServices } from "../contracts/reserved_n
 import type {
   AnySchema,
   ErrorSchemas,
-  JsonSchema,
   MethodDefinition,
   MethodDescription,
   Methods,
@@ -21,6 +20,8 @@ import type {
 import { parseDuration } from "../kernel/config.ts";
 import { MycnetError } from "../kernel/errors.ts";
 import type { SchemaIssue } from "../kernel/schema.ts";
+import { approximateSchema } from "./approximate_schema.ts";
+import { exactSchema } from "./describe_schema.ts";
 import { CallError } from "./failure.ts";
 import { nullable, option, type OptionRules, validateOptions } from "./options.ts";
 import { formatIssues, problemsOf } from "./parsing.ts";
@@ -223,7 +224,7 @@ export function isSessionType(definition: ServiceDefinition): boolean {
 
 /**
  * Describes a method for the directory.
- * @param isCompared false to leave out approximate schemas, which only comparisons use.
+ * @param isCompared false to leave out approximate schemas, which only comparisons and gateways use.
  */
 export function describeMethod(
   name: string,
@@ -231,14 +232,15 @@ export function describeMethod(
   isSession: boolean,
   isCompared = true,
 ): MethodDescription {
-  const input = jsonSchema(method.input, "input");
-  const uploadItem = jsonSchema(method.upload, "input");
-  const output = jsonSchema(method.output, "output");
-  const streamItem = jsonSchema(method.stream, "output");
+  const input = exactSchema(method.input, "input");
+  const uploadItem = exactSchema(method.upload, "input");
+  const output = exactSchema(method.output, "output");
+  const streamItem = exactSchema(method.stream, "output");
   const rough = (part: string, given: AnySchema | undefined, side: "input" | "output") => {
     const schema = isCompared ? approximateSchema(given, side) : undefined;
     const { $schema: _dialect, ...rest } = schema ?? {};
-    return schema && (isSession || hasFields(schema)) ? { [part]: rest } : undefined;
+    const isInformative = Object.keys(rest).length > 0;
+    return schema && (isSession || isInformative) ? { [part]: rest } : undefined;
   };
   const approximate = {
     ...(!input && rough("input", method.input, "input")),
@@ -268,41 +270,4 @@ export function describeMethod(
 export function hasFields(schema: unknown): boolean {
   if (typeof schema !== "object" || schema === null) return false;
   return "properties" in schema || Object.values(schema).some(hasFields);
-}
-
-/**
- * Describes a zod set by its items and a map by its entries.
- * @param other describes the other values that JSON lacks. By default they get no type.
- */
-export function approximateSchema(
-  schema: AnySchema | undefined,
-  side: "input" | "output",
-  other: JsonSchema | "any" = "any",
-  parents: readonly unknown[] = [],
-): JsonSchema | undefined {
-  type Container = { def?: { type: string; keyType?: AnySchema; valueType?: AnySchema } };
-  const unrepresentable = ({ zodSchema }: { zodSchema: Container }) => {
-    const { type, keyType, valueType } = zodSchema.def ?? {};
-    if (type !== "map" && type !== "set") return other;
-    if (parents.includes(zodSchema)) return { $ref: "#" };
-    const [key, value] = [keyType, valueType].map((it) =>
-      approximateSchema(it, side, other, [...parents, zodSchema])
-    );
-    const entry = { type: "object", properties: { 0: key ?? {}, 1: value ?? {} } };
-    return { type, items: type === "map" ? entry : value ?? {} };
-  };
-  return jsonSchema(schema, side, { libraryOptions: { unrepresentable } });
-}
-
-/** Returns a side's JSON Schema, or undefined if it has none, as for a transform or a Date. */
-export function jsonSchema(
-  schema: AnySchema | undefined,
-  side: "input" | "output",
-  options?: object,
-): JsonSchema | undefined {
-  try {
-    return schema?.["~standard"].jsonSchema?.[side]({ ...options, target: "draft-2020-12" });
-  } catch {
-    return undefined;
-  }
 }

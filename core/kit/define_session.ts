@@ -8,10 +8,12 @@ import { parseDuration } from "../kernel/config.ts";
 import { MycnetError } from "../kernel/errors.ts";
 import type { SchemaResult } from "../kernel/schema.ts";
 import { checkIndexes } from "./define_indexes.ts";
-import { checkSchema, defineWithRules, jsonSchema, methodRules } from "./define_service.ts";
+import { checkSchema, defineWithRules, methodRules } from "./define_service.ts";
+import { describeSchema, type RenderOptions, renderSchema } from "./describe_schema.ts";
 import { parseValue } from "./parsing.ts";
 import { unknownKey } from "../kernel/schema.ts";
 import { oneOf, option, type OptionRules, validateStrictly } from "./options.ts";
+import { checkStateSchemaEarly } from "./state_schema.ts";
 
 type AnyParts = SessionParts<AnySchema, SessionMethods, ErrorSchemas, AnySchema | undefined>;
 
@@ -99,6 +101,7 @@ export function defineSessionAs<
   const serviceParts = { version, methods, errors, httpStatuses, retiredFields };
   const service = defineWithRules<M, E>(name, serviceParts, sessionMethodRules);
   checkSchema(`${name}: state`, session.state);
+  checkStateSchemaEarly(name, session.state);
   if (session.events !== undefined) checkSchema(`${name}: events`, session.events);
   if (session.expireAfter !== undefined) parseDuration(session.expireAfter, `${name}: expireAfter`);
   else if (session.expireFrom !== undefined) {
@@ -175,9 +178,10 @@ function subscribeMethod(events: AnySchema): StreamMethod {
       parsed.issues === undefined ? { value: { sequence, value: parsed.value } } : parsed;
     const parsed = parseValue(events, value);
     return parsed instanceof Promise ? parsed.then(event) : event(parsed);
-  }, () => {
+  }, (options) => {
+    const isDescribed = describeSchema(events, "output") !== undefined;
     // References to the root of the event's schema must follow it to its new place.
-    const text = JSON.stringify(jsonSchema(events, "output") ?? {})
+    const text = JSON.stringify(isDescribed ? renderSchema(events, "output", options) : {})
       .replaceAll(/"\$ref":"#(?!\/\$defs)/g, '"$ref":"#/properties/value');
     const { $schema: _dialect, $defs, ...value } = JSON.parse(text);
     const properties = { sequence: position, value };
@@ -191,7 +195,7 @@ function subscribeMethod(events: AnySchema): StreamMethod {
 /** Returns a Standard Schema. `json` throws if there is no JSON Schema. */
 export function schemaOf(
   validate: AnySchema["~standard"]["validate"],
-  json: (options: { target: "draft-2020-12" }) => JsonSchema,
+  json: (options: RenderOptions) => JsonSchema,
 ): AnySchema {
   const jsonSchema = { input: json, output: json };
   return { "~standard": { version: 1, vendor: "mycnet", validate, jsonSchema } };

@@ -1,6 +1,6 @@
 /** Follows the path of a field through a JSON Schema, across arrays and unions. */
 import type { AnySchema, JsonSchema } from "../contracts/services.ts";
-import { jsonSchema } from "./define_service.ts";
+import { describeSchema } from "./describe_schema.ts";
 
 const scalarTypes: readonly unknown[] = ["string", "number", "integer", "boolean", "null"];
 
@@ -17,10 +17,10 @@ export interface PathStep {
 
 /**
  * Returns one step for each part of a dotted path. What the schema does not show may be anything.
- * Zod's dates and bigints, which JSON Schema lacks, have the types "date" and "bigint".
+ * The values that JSON lacks have types of their own, such as "date" and "bigint".
  */
 export function followPath(schema: AnySchema, side: "input" | "output", path: string): PathStep[] {
-  const root = jsonSchema(schema, side, { libraryOptions: { unrepresentable } }) ?? {};
+  const root = describeSchema(schema, side) ?? {};
   let parents = alternativesOf(root);
   return path.split(".").map((name) => {
     const siblings = parents.flatMap((it) => Object.keys(it.properties ?? {}));
@@ -35,13 +35,6 @@ export function followPath(schema: AnySchema, side: "input" | "output", path: st
       hasDefault: [...declared, ...values].some((it) => "default" in it),
     };
   });
-}
-
-function unrepresentable(
-  { zodSchema }: { zodSchema: { def?: { type: string } } },
-): JsonSchema | "any" {
-  const type = zodSchema.def?.type;
-  return type === "date" || type === "bigint" ? { type } : "any";
 }
 
 function alternativesOf(schema: JsonSchema): JsonSchema[] {

@@ -66,9 +66,7 @@ export interface TableCaller {
   readonly mask?: readonly object[] | undefined;
   /** With the mask: the input as that schema parses it, in a list that is empty if it is the same. */
   readonly parsed?: readonly unknown[] | undefined;
-  /** With `parsed`: the paths of the input's values that a `.catch` of that schema has replaced. */
-  readonly caught?: readonly (readonly (string | number)[])[] | undefined;
-  /** True if an update's changes were computed from the record, and so may hold stored values. */
+  /** True if an update's changes were computed from the record. Only a host of release 9 reads it. */
   readonly isEdit?: boolean | undefined;
   /** The fields that an update removes, even if they allow null. */
   readonly removed?: readonly string[] | undefined;

@@ -13,6 +13,7 @@ import type { AnyTable, TableDefinition, TableMethods, TableParts } from "../con
 import { isPlain } from "../kernel/config.ts";
 import { MycnetError } from "../kernel/errors.ts";
 import { defineSessionAs, schemaOf } from "../kit/define_session.ts";
+import { type RenderOptions, renderSchema, type SchemaSide } from "../kit/describe_schema.ts";
 
 /** More shards make each query dearer, and one host can lead only so many at full speed. */
 const defaultShards = 4;
@@ -81,11 +82,10 @@ export function stateVersionOf(method: MethodDefinition): number | undefined {
 }
 
 function standardMethods(state: AnySchema): Record<TableMethodName, SessionMethods[string]> {
-  const describe = (side: "input" | "output", options: { target: "draft-2020-12" }) =>
-    state["~standard"].jsonSchema![side](options);
+  const describe = (side: SchemaSide, options: RenderOptions) => renderSchema(state, side, options);
   const nothing = schemaOf(() => ({ value: undefined }), undescribed);
   const boolean = schemaOf((value) => ({ value }), () => ({ type: "boolean" }));
-  // A stored record has been parsed when it was written, and a transform must not run twice.
+  // A stored record may have values and fields that only another version of the schema accepts.
   const stored = schemaOf((value) => ({ value }), (options) => describe("output", options));
   // The host checks the changed record as a whole.
   const changes = schemaOf(

@@ -8,8 +8,6 @@ import { CallError } from "../kit/failure.ts";
 export interface RecordEdit {
   /** True if no lock keeps the record from changing between them. */
   readonly isOptimistic: boolean;
-  /** The record that the function has got. */
-  before?: unknown;
   /** See `TableCaller.removed`. */
   removed?: readonly string[];
   /** See `TableCaller.defaults`. The `get` sets it. */
@@ -41,7 +39,7 @@ export function editOf(options: unknown): RecordEdit | undefined {
 
 /**
  * Runs the function, and returns the fields that it changes. A field that it returns as it was is
- * left out, since a stored value is no input. One that it deletes from its argument is removed.
+ * left out. One that it deletes from its argument is removed.
  */
 export async function computeChanges(
   table: string,
@@ -60,7 +58,6 @@ export async function computeChanges(
   const isDeleted = (name: string): boolean =>
     before[name] !== undefined && !Object.hasOwn(Object(record), name) &&
     computed[name] === undefined;
-  edit.before = before;
   edit.removed = Object.keys(before).filter(isDeleted);
   const changed = Object.entries(computed).filter(([name, it]) =>
     !isDeepStrictEqual(it, before[name])

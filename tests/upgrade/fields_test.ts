@@ -1,6 +1,7 @@
 // The check of fields, between this code and the previous release.
 import assert from "node:assert/strict";
 import { z } from "zod";
+import * as mini from "zod/mini";
 import * as current from "../../mod.ts";
 import { simulate, simulatedNode } from "../../simulation.ts";
 import { previousRelease } from "./releases.ts";
@@ -8,8 +9,14 @@ import { Runtime } from "./runtimes.ts";
 
 const plain = z.object({ text: z.string() });
 const dated = plain.extend({ at: z.date() });
-const methods = { plain: { input: plain, output: plain }, dated: { input: dated, output: dated } };
-const handlers = { plain: (it) => it, dated: (it) => it };
+/** Release 9 has no description of it. */
+const small = mini.object({ text: mini.string(), at: mini.date() });
+const methods = {
+  plain: { input: plain, output: plain },
+  dated: { input: dated, output: dated },
+  small: { input: small, output: small },
+};
+const handlers = { plain: (it) => it, dated: (it) => it, small: (it) => it };
 
 Deno.test("calls with fields pass between releases, unless one would be lost", async () => {
   await using release = await Runtime.of(previousRelease);
@@ -36,8 +43,15 @@ Deno.test("calls with fields pass between releases, unless one would be lost", a
       const node = nodes[from];
       for (const client of [node.client(service(from, to)), node.session(type(from, to), "k")]) {
         assert.deepEqual(await client.dated(value), value);
+        assert.deepEqual(await client.small(value), value);
         assert.deepEqual(await client.plain(value), { text: "x" });
       }
+    }
+    // Each release finds the other's description of a date equal, so an older host answers.
+    for (const [from, to] of ["ab", "ba"]) {
+      const next = { ...parts, version: 2, shards: 1, state: z.int() };
+      const session = nodes[from].session(code[from].defineSession(`type-${to}`, next), "k");
+      assert.deepEqual(await session.dated(value), value);
     }
     const wider = current.defineService("service-a", {
       ...parts,

@@ -6,13 +6,12 @@ import { simulate, simulatedNode } from "../../simulation.ts";
 import { previousRelease } from "./releases.ts";
 import { Runtime } from "./runtimes.ts";
 
-const cents = z.number().transform((euros) => 100 * euros);
 const narrow = z.object({
   name: z.string(),
   likes: z.int().default(0),
   note: z.string().optional(),
 });
-const wide = narrow.extend({ cents: cents.optional() });
+const wide = narrow.extend({ cents: z.int().optional() });
 
 /** Uses each method of a table. */
 async function useRecord(node, type): Promise<void> {
@@ -53,7 +52,7 @@ Deno.test("a table's calls pass between releases, and lose no field", async () =
       for (const host of "ab") {
         const wider = nodes[from].table(typeOf(from, host, wide));
         const narrower = nodes[to].table(typeOf(to, host, narrow));
-        await wider.put(from, { name: "a", cents: 2 });
+        await wider.put(from, { name: "a", cents: 200 });
         await narrower.put(from, { name: "b" });
         await narrower.update(from, (it) => ({ ...it, likes: 1 }));
         assert.deepEqual(await narrower.get(from), { name: "b", likes: 1 });

@@ -3,7 +3,7 @@
  * not declared either, and any of an input that release 9 has stored. Others keep it from running.
  */
 import type { LogFields, RateLimitedLogger } from "../../../core/mod.ts";
-import { hasStrippedFields, strippedFields } from "../../shared/encoding/unknown_fields.ts";
+import { hasStrippedFields, strippedFields } from "../../shared/records/unknown_fields.ts";
 
 const maxNames = 10;
 

@@ -3,6 +3,7 @@ import {
   type AdminOperation,
   type JsonSchema,
   jsonSchemaOf,
+  publishedService,
   type ServiceListing,
 } from "../../../core/mod.ts";
 import { scopeOf } from "../../shared/http/router.ts";
@@ -82,7 +83,8 @@ export function openApi(
     };
   }
   for (const { service } of services) {
-    for (const { name, kind, input, output, streamItem, uploadItem } of service.methods) {
+    const { methods } = publishedService(service);
+    for (const { name, kind, input, output, streamItem, uploadItem } of methods) {
       const id = `${service.name}.${name}`;
       const uploads = kind === "upload" || kind === "duplex";
       const asked = content(`${id}.input`, input);

@@ -9,6 +9,8 @@ import type { Shape, Variant } from "./shape.ts";
 
 /** The names that lead to a field. Lists and the keys of records add none. */
 export type FieldPath = readonly string[];
+/** The values of an object's fields, by name. */
+export type FieldValues = Pick<ReadonlyMap<string, unknown>, "get">;
 /** True for a field that may be absent on purpose. */
 export type IsRetired = (path: FieldPath) => boolean;
 /** Returns the fields on which two objects disagree. */
@@ -124,7 +126,7 @@ export function findDropped(
 export function counterparts(
   shape: Shape,
   isList: boolean,
-  values: ReadonlyMap<string, unknown>,
+  values: FieldValues,
 ): Variant[] {
   return shape.variants.filter((it) =>
     it.isList === isList &&

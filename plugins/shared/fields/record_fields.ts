@@ -1,7 +1,7 @@
 /** Reads which fields a table's schema declares, and which of them a record may lack. */
-import { type AnySchema, approximateSchema, isPlain } from "../../../core/mod.ts";
-import { fieldsOf, hasDefault, isZodSchema } from "../records/zod_structure.ts";
-import { counterparts, type FieldPath, itemsOf, shapesOfField } from "./gaps.ts";
+import { type AnySchema, describeSchema, isPlain } from "../../../core/mod.ts";
+import { outputsOf } from "../records/item_pairing.ts";
+import { counterparts, type FieldPath, type FieldValues, itemsOf, shapesOfField } from "./gaps.ts";
 import { Shape, type Variant } from "./shape.ts";
 
 type Fields = Record<string, unknown>;
@@ -14,8 +14,6 @@ export interface UndeclaredField {
   readonly variants: readonly Variant[];
 }
 
-/** Describes a date, a bigint or a transform's output. Without a type, it would seem to allow null. */
-const notJson = Object.freeze({ type: "other" });
 const shapes = { input: new WeakMap<AnySchema, Shape>(), output: new WeakMap<AnySchema, Shape>() };
 
 /**
@@ -28,7 +26,7 @@ export function withRemovals(schema: AnySchema, changes: Fields, stored: Fields 
   const inputs = variantsOf([shapeOf(schema, "input")], record);
   const outputs = variantsOf([shapeOf(schema, "output")], record);
   const entries = Object.entries(changes).map(([name, value]) => {
-    const isRemoved = value === null && isRemovable(schema, name, inputs, outputs);
+    const isRemoved = value === null && isRemovable(name, inputs, outputs);
     return [name, isRemoved ? undefined : value];
   });
   return Object.fromEntries(entries);
@@ -41,39 +39,38 @@ export function excludesNull(schema: AnySchema, record: Fields, name: string): b
 }
 
 /**
- * Returns the undeclared fields of a record, at any depth.
+ * Yields the undeclared fields of a record, at any depth.
  * @param whole the whole record if `value` is a part of it, to select the variant of a union.
  */
 export function undeclaredFields(
   schema: AnySchema,
   value: unknown,
   whole: unknown = value,
-): UndeclaredField[] {
-  const found: UndeclaredField[] = [];
-  collectUndeclared(value, variantsOf([shapeOf(schema, "input")], whole), [], found);
-  return found;
+): Generator<UndeclaredField> {
+  return undeclaredIn(value, variantsOf([shapeOf(schema, "input")], whole), []);
 }
 
-function collectUndeclared(
+function* undeclaredIn(
   value: unknown,
   variants: readonly Variant[],
   path: FieldPath,
-  found: UndeclaredField[],
-): void {
+): Generator<UndeclaredField> {
   if (variants.length === 0) return; // The schema says nothing about the fields of this value.
-  const descend = (inner: unknown, allowed: readonly Shape[], at: FieldPath): void => {
-    if (typeof inner === "object") collectUndeclared(inner, variantsOf(allowed, inner), at, found);
-  };
   if (!isPlain(value)) {
     const allowed = variants.flatMap((it) => it.rest ?? []);
-    for (const item of itemsOf(value) ?? []) descend(item, allowed, path);
+    for (const item of itemsOf(value) ?? []) {
+      if (typeof item === "object") yield* undeclaredIn(item, variantsOf(allowed, item), path);
+    }
     return;
   }
-  for (const [name, field] of Object.entries(value)) {
+  for (const name of Object.keys(value)) {
+    const field = value[name];
     if (field === undefined) continue;
     const allowed = shapesOfField(variants, name);
-    if (allowed.length === 0) found.push({ path: [...path, name], value: field, variants });
-    else descend(field, allowed, [...path, name]);
+    if (allowed.length === 0) yield { path: [...path, name], value: field, variants };
+    else if (typeof field === "object") {
+      yield* undeclaredIn(field, variantsOf(allowed, field), [...path, name]);
+    }
   }
 }
 
@@ -91,49 +88,45 @@ export function fieldOfOtherVariant(
 
 function findStripped(value: unknown, parsed: unknown, allowed: Shape[]): FieldPath | undefined {
   if (typeof value !== "object" || value === parsed) return undefined;
-  // A transform may consume fields and move items.
-  if (allowed.some((it) => it.hasType(notJson.type))) return undefined;
   const variants = variantsOf(allowed, value);
   if (isPlain(value) && isPlain(parsed)) {
-    for (const [name, field] of Object.entries(value)) {
-      const declared = shapesOfField(variants, name);
-      if (field === undefined || field === null || declared.length === 0) continue;
+    const isOpen = variants.some((it) => it.rest !== undefined);
+    const names = isOpen ? Object.keys(value) : variants.flatMap((it) => [...it.fields.keys()]);
+    for (const name of new Set(names)) {
+      const field = Object.hasOwn(value, name) ? value[name] : undefined;
+      if (field === undefined || field === null) continue;
       if (!Object.hasOwn(parsed, name)) return [name];
-      const inner = findStripped(field, parsed[name], declared);
+      const inner = findStripped(field, parsed[name], shapesOfField(variants, name));
       if (inner !== undefined) return [name, ...inner];
     }
     return undefined;
   }
   const itemShapes = variants.flatMap((it) => it.rest ?? []);
-  const parsedItems = [...itemsOf(parsed) ?? []];
-  return [...itemsOf(value) ?? []].values()
+  const items = [...itemsOf(value) ?? []];
+  const parsedItems = outputsOf(items, [...itemsOf(parsed) ?? []]);
+  return items.values()
     .map((item, at) => findStripped(item, parsedItems[at], itemShapes))
     .find((it) => it !== undefined);
 }
 
 /** A field with a default is not removable, since that would silently reset it. */
 function isRemovable(
-  schema: AnySchema,
   name: string,
   inputs: readonly Variant[],
   outputs: readonly Variant[],
 ): boolean {
   const allowed = shapesOfField(inputs, name);
   if (allowed.length === 0 || allowed.some((it) => it.allowsNull)) return false;
-  if (allowed.some((it) => it.hasDefault) && !staysMissing(schema, name)) return false;
+  if (allowed.some((it) => it.hasDefault)) return false;
   const isOptional = (variant: Variant): boolean => !variant.required.includes(name);
   return inputs.some(isOptional) && (outputs.length === 0 || outputs.some(isOptional));
 }
 
-/** True if a field is known to have no default. JSON Schema shows the value of a `.catch` as one. */
-function staysMissing(schema: AnySchema, name: string): boolean {
-  const field = isZodSchema(schema) ? new Map(fieldsOf(schema)).get(name) : undefined;
-  return field !== undefined && !hasDefault(field);
-}
-
 function variantsOf(allowed: readonly Shape[], value: unknown): Variant[] {
   const isObject = isPlain(value);
-  const fields = new Map(isObject ? Object.entries(value) : []);
+  const fields: FieldValues = {
+    get: (name) => isObject && Object.hasOwn(value, name) ? value[name] : undefined,
+  };
   const variants = [...new Set(allowed)].flatMap((it) => counterparts(it, !isObject, fields));
   if (variants.length < 2) return variants;
   const fitting = variants.filter((it) => fitsEnums(it, fields));
@@ -141,7 +134,7 @@ function variantsOf(allowed: readonly Shape[], value: unknown): Variant[] {
 }
 
 /** A union's tag may have several values in a variant. A null may be about to remove its field. */
-function fitsEnums(variant: Variant, fields: ReadonlyMap<string, unknown>): boolean {
+function fitsEnums(variant: Variant, fields: FieldValues): boolean {
   return variant.fields.entries().every(([name, shape]) => {
     const value = fields.get(name);
     return value === undefined || value === null || shape.hasDefault || !shape.excludes(value);
@@ -150,6 +143,6 @@ function fitsEnums(variant: Variant, fields: ReadonlyMap<string, unknown>): bool
 
 /** Returns the fields of a schema, as far as its JSON Schema shows them. */
 export function shapeOf(schema: AnySchema, side: "input" | "output"): Shape {
-  const read = (): Shape => Shape.of(approximateSchema(schema, side, notJson));
+  const read = (): Shape => Shape.of(describeSchema(schema, side));
   return shapes[side].getOrInsertComputed(schema, read);
 }

@@ -90,13 +90,6 @@ export class Shape {
     return type === undefined || [type].flat().includes("null");
   }
 
-  /** True if the schema, or a part of its union or intersection, has this type. */
-  hasType(name: string): boolean {
-    const { $ref, anyOf, oneOf, allOf, type } = this.#schema;
-    const parts = $ref === undefined ? anyOf ?? oneOf ?? allOf : [resolve(this.#root, $ref)];
-    return parts?.some((it) => this.#part(it).hasType(name)) ?? type === name;
-  }
-
   #read(): readonly Variant[] {
     const { $ref, anyOf, oneOf, allOf, type, properties, items, prefixItems = [] } = this.#schema;
     if ($ref !== undefined) return this.#part(resolve(this.#root, $ref)).variants;

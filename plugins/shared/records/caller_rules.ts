@@ -1,9 +1,8 @@
 /** Judges a write by its caller's schema, whose rules a host of another version does not know. */
 import { isDeepStrictEqual } from "node:util";
-import type { AnySchema, SchemaResult } from "../../../core/mod.ts";
+import { type AnySchema, parseValue, type SchemaResult } from "../../../core/mod.ts";
 import { settled, type Steps } from "./eventual.ts";
-import { parseStored } from "./stored_values.ts";
-import { parseKnown } from "./unknown_parts.ts";
+import { parseKnown } from "./known_fields.ts";
 
 type Issues = NonNullable<SchemaResult<unknown>["issues"]>;
 
@@ -18,10 +17,11 @@ export function* issuesOfChange(
   after: unknown,
 ): Steps<Issues> {
   if (before === undefined) return issues;
-  const stored = yield* settled(parseKnown(schema, before, (it) => parseStored(schema, it)));
+  const stored = yield* settled(parseKnown(schema, before, parseValue));
+  const storedIssues = new Set(stored.issues?.map(identify));
   const isOld = (issue: Issues[number]): boolean =>
-    isDeepStrictEqual(valueAt(before, issue), valueAt(after, issue)) &&
-    (stored.issues ?? []).some((it) => isSameIssue(it, issue));
+    storedIssues.has(identify(issue)) &&
+    isDeepStrictEqual(valueAt(before, issue), valueAt(after, issue));
   return issues.filter((it) => !isOld(it));
 }
 
@@ -33,6 +33,6 @@ function valueAt(state: unknown, issue: Issues[number]): unknown {
   return keysOf(issue).reduce((value: unknown, key) => Object(value)[key], state);
 }
 
-function isSameIssue(a: Issues[number], b: Issues[number]): boolean {
-  return a.message === b.message && isDeepStrictEqual(keysOf(a), keysOf(b));
+function identify(issue: Issues[number]): string {
+  return JSON.stringify([issue.message, ...keysOf(issue).map(String)]);
 }

@@ -102,7 +102,7 @@ export class Declared {
 const anything = 0;
 /** Ends the walk of a recursive schema that creates new parts for ever. */
 const maxParts = 2000;
-const openTypes: readonly string[] = ["any", "unknown", "custom", "transform"];
+const openTypes: readonly string[] = ["any", "unknown", "custom"];
 const masks = {
   input: new WeakMap<object, FieldMask>(),
   output: new WeakMap<object, FieldMask>(),
@@ -129,6 +129,11 @@ export function maskOf(schema: AnySchema, side: "input" | "output"): FieldMask {
     }
     return maskFrom<ZodSchema>(schema, (part, positionOf) => describe(part, side, positionOf));
   });
+}
+
+/** Returns the fields that a schema takes or gives. */
+export function declaredBy(schema: AnySchema, side: "input" | "output"): Declared {
+  return new Declared(maskOf(schema, side));
 }
 
 /** Returns a copy of an array, a set or a map with other values. Anything else stays as it is. */
@@ -195,11 +200,8 @@ function describe(
       return { items: partsOf(schema).map(positionOf) };
     case "union":
       return { anyOf: partsOf(schema).map(positionOf) };
-    case "pipe": {
-      const isPreprocess = definitionOf(definition.in).type === "transform";
-      const part = side === "output" || isPreprocess ? definition.out : definition.in;
-      return { allOf: [positionOf(part)] };
-    }
+    case "pipe":
+      return { allOf: [positionOf(side === "output" ? definition.out : definition.in)] };
     default: {
       const parts = partsOf(schema);
       return parts.length === 0 ? {} : { allOf: parts.map(positionOf) };

@@ -1,7 +1,7 @@
 /** Identifies a state's schema, so that a host can tell whether a deploy has changed it. */
 import { createHash } from "node:crypto";
 import type { z } from "zod";
-import { type AnySchema, jsonSchema } from "../../../core/mod.ts";
+import { type AnySchema, describeSchema } from "../../../core/mod.ts";
 
 /** Ends the walk of a recursive schema that creates new parts for ever. */
 const maxParts = 20_000;
@@ -21,7 +21,7 @@ const known = new WeakMap<AnySchema, Fingerprint>();
 /** Returns the fingerprint of a schema. Refinements count by their source text. */
 export function fingerprintOf(schema: AnySchema): Fingerprint {
   return known.getOrInsertComputed(schema, () => {
-    const root = "_zod" in schema ? schema : jsonSchema(schema, "input") ?? schema;
+    const root = "_zod" in schema ? schema : describeSchema(schema, "input") ?? schema;
     const hash = createHash("sha256");
     const names = new Set<string>();
     const numbers = new Map<object, number>([[root, 0]]);

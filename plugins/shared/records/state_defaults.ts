@@ -1,17 +1,18 @@
 /**
  * Gives a stored state the defaults of the fields that it lacks, such as those of a newer deploy.
  *
- * The state is not parsed for this. Parsing would slow every call, strip unknown fields, transform
- * stored values again, and fail on a value that only a newer schema accepts. Instead the definition
- * of a zod schema is followed, and only along the paths that lead to a default.
+ * The state is not parsed for this. Parsing would slow every call, strip unknown fields, and fail
+ * on a value that only a newer schema accepts. Instead the definition of a zod schema is followed,
+ * and only along the paths that lead to a default.
  *
- * Some schemas do not show where their defaults go: transforms, unions without a discriminator and
+ * Some schemas do not show where their defaults go: pipes, unions without a discriminator and
  * the schemas of other libraries. There a copy of the value is parsed, and only the missing fields
  * are taken from the result.
  */
 import { isDeepStrictEqual } from "node:util";
 import { decode, encode } from "@mycnet/protocols/codec";
-import { type AnySchema, isPlain, jsonSchema, parseValue } from "../../../core/mod.ts";
+import { type AnySchema, describeSchema, isPlain, parseValue } from "../../../core/mod.ts";
+import { declaredBy } from "./field_mask.ts";
 import {
   containsDefault,
   defaultOf,
@@ -72,11 +73,12 @@ function zodFiller(schema: ZodSchema): Filler {
   };
 }
 
+/** ArkType shows a default only by a field that its output requires, and its input does not. */
 function foreignFiller(schema: AnySchema): Filler {
-  const description = jsonSchema(schema, "input");
-  const mayHaveDefaults = description === undefined ||
-    JSON.stringify(description).includes('"default":');
-  return mayHaveDefaults ? parsingFiller(schema, () => true) : fillNothing;
+  const input = JSON.stringify(describeSchema(schema, "input"));
+  const output = JSON.stringify(describeSchema(schema, "output"));
+  const hasNoDefaults = input !== undefined && input === output && !input.includes('"default":');
+  return hasNoDefaults ? fillNothing : parsingFiller(schema, () => true);
 }
 
 function buildFiller(schema: ZodSchema): Filler {
@@ -104,10 +106,7 @@ function buildFiller(schema: ZodSchema): Filler {
         ? optionFiller(schema, String(definition.discriminator))
         : parsingFiller(schema, combine(parts));
     case "pipe":
-      // The output of a transform may be in another order, so its input's schema is followed.
-      return parts[1] === fillNothing
-        ? validFiller(definition.in, parts[0])
-        : parsingFiller(schema, combine(parts));
+      return parts[1] === fillNothing ? parts[0] : parsingFiller(schema, combine(parts));
     default:
       return combine(parts);
   }
@@ -194,23 +193,17 @@ function optionFiller(union: ZodSchema, discriminator: string): Filler {
   };
 }
 
-/** Fills a value only if it matches a schema. A transform may have given it another shape. */
-function validFiller(schema: ZodSchema, fill: Filler): Filler {
-  return (value, onlyChecks) => {
-    if (!fill(value, true)) return false;
-    if (onlyChecks) return true;
-    const result = parseValue(schema, copyOf(value));
-    return !(result instanceof Promise) && result.issues === undefined && fill(value, false);
-  };
-}
-
 /** Takes the missing fields from a parsed copy, if `check` finds that some may be missing. */
 function parsingFiller(schema: AnySchema | ZodSchema, check: Filler): Filler {
   let isAsynchronous = false;
   return (value, onlyChecks) => {
     if (isAsynchronous || !check(value, true)) return false;
     if (onlyChecks) return true;
-    const result = parseValue(schema, copyOf(value));
+    let result = parseValue(schema, copyOf(value));
+    if (!(result instanceof Promise) && result.issues !== undefined) {
+      // A strict schema refuses the fields of another version.
+      result = parseValue(schema, copyOf(declaredBy(schema, "input").pick(value)));
+    }
     if (result instanceof Promise) {
       isAsynchronous = true;
       return false;
@@ -235,7 +228,7 @@ export function addMissingFields(value: unknown, parsed: unknown): boolean {
   }
   const items = itemsOf(value);
   const outputs = itemsOf(parsed);
-  // If a transform has filtered or sorted the items, their positions do not correspond.
+  // If the schema has filtered or sorted the items, their positions do not correspond.
   const correspond = items.length === outputs.length &&
     items.every((item, index) => isKeptIn(item, outputs[index]));
   if (!correspond) return false;

@@ -24,7 +24,7 @@ Deno.test("missing fields get their defaults in every container, and unknown one
     both: z.intersection(z.object({ id: z.int() }), item),
     either: z.union([z.string(), item]),
     rest: z.object({}).catchall(item),
-    sorted: z.array(item).transform((all) => all.toSorted((a, b) => a.id - b.id)),
+    piped: z.array(item).pipe(z.array(z.any()).min(1)),
   });
   const stateOf = (it: () => object) => ({
     one: it(),
@@ -36,7 +36,7 @@ Deno.test("missing fields get their defaults in every container, and unknown one
     both: it(),
     either: it(),
     rest: { a: it() },
-    sorted: [it()],
+    piped: [it()],
     unknown: { id: 1 },
   });
   assert.deepEqual(
@@ -49,8 +49,6 @@ Deno.test("every way to declare a default counts, and other fields stay absent",
   const schema = z.object({
     plain: z.int().default(1),
     prefault: z.object({ theme: z.string().default("dark") }).prefault({}),
-    caught: z.int().catch(2),
-    transformed: z.int().optional().transform((it) => it ?? 3),
     counts: z.record(z.enum(["old", "added"]), z.int().default(0)),
     cleared: z.int().nullable().default(4),
     optional: item.optional(),
@@ -59,8 +57,6 @@ Deno.test("every way to declare a default counts, and other fields stay absent",
   assert.deepEqual(filled(schema, { counts: { old: 5 }, cleared: null }), {
     plain: 1,
     prefault: { theme: "dark" },
-    caught: 2,
-    transformed: 3,
     counts: { old: 5, added: 0 },
     cleared: null,
   });
@@ -91,21 +87,11 @@ Deno.test("recursive schemas are followed as deep as the state goes", () => {
   }
 });
 
-Deno.test("stored values are not transformed again, and a complete state is not parsed", () => {
+Deno.test("a state is not parsed to get its defaults", () => {
   let runs = 0;
-  const cents = z.int().transform((it) => it * 100);
-  const schema = item.extend({ cents }).transform((it) => {
-    runs++;
-    return it;
-  });
-  assert.deepEqual(filled(schema, { id: 1, cents: 5 }), { id: 1, cents: 5, tags: [] });
+  const schema = item.refine(() => ++runs);
+  assert.deepEqual(filled(schema, { id: 1 }), { id: 1, tags: [] });
   assert.equal(runs, 0);
-});
-
-Deno.test("a default does not hide the value that preprocessing derives", () => {
-  const renamed = z.preprocess((it: { labels: string[] }) => ({ tags: it.labels, ...it }), item);
-  const stored = { id: 1, labels: ["a"] };
-  assert.deepEqual(filled(renamed, stored), { ...stored, tags: ["a"] });
 });
 
 Deno.test("a state that only a newer schema accepts gets the defaults too", () => {
@@ -123,15 +109,12 @@ Deno.test("states do not share a default, with the schemas of any library", () =
   }
 });
 
-Deno.test("a transform that sorts items does not give one the fields of another", () => {
+Deno.test("a schema that sorts items does not give one the fields of another", () => {
   const task = item.extend({ assignee: z.string().optional() });
-  const byId = (all) => all.toSorted((a, b) => a.id - b.id);
-  const stored = [{ id: 2 }, { id: 1, assignee: "ada" }];
-  assert.deepEqual(filled(z.array(task).transform(byId), stored), [
-    { id: 2, tags: [] },
-    { id: 1, assignee: "ada", tags: [] },
-  ]);
-  const state = structuredClone(stored);
-  fillDefaults(z.preprocess(byId, z.array(task)), state);
-  assert.equal(state[0].assignee, undefined);
+  const sorted = z.array(task).transform((all) => all.toSorted((a, b) => a.id - b.id));
+  const { validate } = sorted["~standard"];
+  const foreign: AnySchema = { "~standard": { version: 1, vendor: "other", validate } };
+  const stored = [{ id: 2, assignee: undefined }, { id: 1, assignee: "ada" }];
+  fillDefaults(foreign, stored);
+  assert.equal(stored[0].assignee, undefined);
 });

@@ -10,22 +10,6 @@ type Definition = z.core.$ZodTypes["_zod"]["def"];
 /** Ends the search for a default in a recursive schema that creates new parts for ever. */
 const maxSearchedSchemas = 2000;
 
-/** The settings in which definitions hold their parts, besides an object's shape. */
-const partNames: readonly string[] = [
-  "catchall",
-  "items",
-  "rest",
-  "element",
-  "keyType",
-  "valueType",
-  "options",
-  "left",
-  "right",
-  "in",
-  "out",
-  "innerType",
-];
-
 /** What each lazy schema's getter has returned. A recursive one may build new schemas each time. */
 const lazySchemas = new WeakMap<object, ZodSchema>();
 
@@ -74,12 +58,6 @@ export function partsOf(schema: ZodSchema): readonly ZodSchema[] {
   }
 }
 
-/** Returns the schema of a map's or a record's keys, which `partsOf` leaves out. */
-export function keySchemaOf(schema: ZodSchema): ZodSchema | undefined {
-  const definition = definitionOf(schema);
-  return "keyType" in definition ? definition.keyType : undefined;
-}
-
 /** True if a field at any depth may have a default. */
 export function containsDefault(root: ZodSchema): boolean {
   const schemas = new Set([root]);
@@ -93,7 +71,7 @@ export function containsDefault(root: ZodSchema): boolean {
 
 /** True if parsing gives a field a value when it is missing. */
 export function hasDefault(field: ZodSchema): boolean {
-  // zod has no public form of these. A trial would run every required field's preprocessing.
+  // zod has no public form of these. A trial would run every required field's refinements.
   const { optin, optout } = field._zod;
   if (optin === undefined || (optin === "optional" && optout === "optional")) return false;
   return defaultOf(field) !== undefined;
@@ -118,32 +96,4 @@ export function optionOf(union: ZodSchema, tag: unknown): ZodSchema | undefined 
 function fixedKeysOf(keyType: z.core.$ZodRecordKey): string[] {
   const emptyRecord = z.record(keyType, z.boolean().default(true)).prefault({});
   return Object.keys(defaultOf(emptyRecord) ?? {});
-}
-
-/** Returns a copy of a schema with other parts. Those that may be recursive are made on demand. */
-export function withParts(
-  schema: ZodSchema,
-  map: (part: ZodSchema, isKey?: boolean) => ZodSchema,
-): ZodSchema {
-  const definition = definitionOf(schema);
-  if (definition.type === "lazy") {
-    return z.lazy(() => map(partsOf(schema)[0])).check(
-      ...(definition.checks ?? []) as z.core.$ZodCheck<unknown>[],
-    );
-  }
-  const parts: Record<string, unknown> = {};
-  for (const name of partNames) {
-    const part: ZodSchema | ZodSchema[] | undefined = Reflect.get(definition, name);
-    if (Array.isArray(part)) parts[name] = part.map((it) => map(it));
-    else if (part) parts[name] = map(part, name === "keyType");
-  }
-  if (definition.type === "object") {
-    const shape = {};
-    for (const [name, field] of Object.entries(definition.shape)) {
-      const copy = z.core.util.cached(() => map(field));
-      Object.defineProperty(shape, name, { enumerable: true, get: () => copy.value });
-    }
-    parts.shape = shape;
-  }
-  return z.core.clone(schema, z.core.util.mergeDefs(definition, parts));
 }

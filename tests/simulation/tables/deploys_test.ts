@@ -122,7 +122,7 @@ scenario(
   "a write from an older layout has its own defaults, and keeps new fields",
   once,
   async (sim) => {
-    const cents = z.number().default(1).transform((euros) => 100 * euros);
+    const cents = z.number().default(100);
     const first = defineTable("item", { state: z.object({ name: z.string(), cents }) });
     const second = defineTable("item", {
       stateVersion: 2,
@@ -133,7 +133,7 @@ scenario(
     const newer = on(cluster, "a", second);
     await older.insert("u", { name: "u" });
     assert.deepEqual(await newer.update("u", { stock: 5 }), { name: "u", euros: 1, stock: 5 });
-    await older.put("u", { name: "U", cents: 2 });
+    await older.put("u", { name: "U", cents: 200 });
     assert.deepEqual(await newer.get("u"), { name: "U", euros: 2, stock: 5 });
     await assert.rejects(older.put("u", { name: "U", cents: "2" }), {
       code: "invalid_argument",
@@ -143,7 +143,7 @@ scenario(
 );
 
 scenario("writes to a host with another schema keep their order", once, async (sim) => {
-  const name = z.string().transform((it) => Promise.resolve(it.toUpperCase()));
+  const name = z.string().toUpperCase().refine(() => Promise.resolve(true));
   const hosted = defineTable("item", { state: z.object({ name }) });
   const calling = defineTable("item", { state: z.object({ name, size: z.int().default(1) }) });
   const cluster = await ProgramCluster.start(sim, "a", hosting(hosted));
@@ -198,16 +198,4 @@ scenario("an import replaces only the fields that its caller declares", once, as
     await overwrite(wide);
     assert.deepEqual(await table.get("u"), { name: "U", credits: 0 });
   }
-});
-
-scenario("bulk changes transform a field that only their caller declares", once, async (sim) => {
-  const cents = z.number().transform((euros) => 100 * euros);
-  const narrow = defineTable("item", { state: z.object({ price: cents }) });
-  const wide = defineTable("item", { state: z.object({ price: cents, tax: cents, fee: cents }) });
-  const table = on(await ProgramCluster.start(sim, "a", hosting(narrow)), "a", wide);
-  const rows = [{ key: "u", state: { price: 1, tax: 2, fee: 3 } }];
-  await table.importMany(rows);
-  assert.equal((await table.importMany(rows)).unchanged, 1);
-  await table.updateMany({ prefix: "" }, (state) => void (state.fee = 4));
-  assert.deepEqual(await table.get("u"), { price: 100, tax: 200, fee: 400 });
 });

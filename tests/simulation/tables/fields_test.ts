@@ -6,6 +6,7 @@ import { asClient } from "../../../testing.ts";
 import { scenario } from "../harness.ts";
 import { once, patient } from "../sessions/fixture.ts";
 import { ProgramCluster } from "../sessions/program.ts";
+import { foreign } from "./libraries.ts";
 
 const state = z.object({
   title: z.string(),
@@ -56,8 +57,8 @@ scenario("null removes an optional field, and undefined leaves it", once, async 
 
 scenario("null removes a field whatever kind of schema declares it", once, async (sim) => {
   const note = z.string().optional();
-  const size = z.string().transform(Number);
-  const derived = z.object({ note }).transform((it) => ({ ...it, hasNote: "note" in it }));
+  const size = z.coerce.number();
+  const derived = foreign(z.object({ note }).transform((it) => ({ ...it, hasNote: "note" in it })));
   const union = z.discriminatedUnion("kind", [
     z.object({ kind: z.literal("a"), note }),
     z.object({ kind: z.literal("b"), note: z.string().nullable() }),
@@ -129,15 +130,10 @@ scenario("a write with a field that the table lacks is refused", once, async (si
   assert.deepEqual(await table.getMany(["1", "2"]), [record, undefined]);
 });
 
-scenario("a field that a schema consumes, derives or keeps is not refused", once, async (sim) => {
-  const consuming = z.object({ password: z.string() })
-    .transform(({ password }) => ({ length: password.length }));
-  const { table, deploy } = await start(sim, tableOf(consuming));
-  await table.insert("1", { password: "abc" });
-
+scenario("a field that another library derives or keeps is not refused", once, async (sim) => {
   const deriving = z.object({ name: z.string(), more: z.looseObject({}) })
     .transform((it) => ({ ...it, slug: it.name.toLowerCase() }));
-  const derived = await deploy(tableOf(deriving));
+  const { table: derived } = await start(sim, tableOf(foreign(deriving)));
   await derived.insert("2", { name: "A", more: { any: 1 } });
   await derived.insert("3", await derived.get("2"));
   assert.equal((await derived.update("3", (it) => ({ ...it, name: "B" }))).slug, "b");
@@ -187,7 +183,7 @@ scenario("null is not coerced to a value of a field that must stay", once, async
   const state = z.object({
     at: z.coerce.date(),
     count: z.coerce.number().default(1),
-    label: z.string().nullable().transform((it) => it ?? "none"),
+    label: z.string().nullable(),
     custom: z.custom((it) => it === null || it === 1),
   });
   const { table } = await start(sim, tableOf(state));
@@ -198,7 +194,7 @@ scenario("null is not coerced to a value of a field that must stay", once, async
     await assert.rejects(table.update("1", { [field]: null }), refused);
   }
   const changed = await table.update("1", { label: null, custom: null });
-  assert.deepEqual(changed, { ...record, label: "none", custom: null });
+  assert.deepEqual(changed, { ...record, label: null, custom: null });
 });
 
 scenario("an update stores no unchecked value in a retired field", once, async (sim) => {
@@ -259,7 +255,7 @@ scenario("a field that only another variant or position keeps is refused", once,
   assert.deepEqual(await table.update("1", { note: null }), { phone: "p" });
   assert.deepEqual(await table.update("1", { phone: null, email: "e" }), { email: "e" });
 
-  const title = z.string().transform(Number); // The stored record cannot be parsed again.
+  const title = z.coerce.number();
   const fields = { contact, pair: z.tuple([email, phone]), title };
   const nested = await deploy(tableOf(z.object(fields).partial()));
   const record = { title: "5", contact: { phone: "p" }, pair: [{ email: "e" }, { phone: "p" }] };
@@ -271,30 +267,14 @@ scenario("a field that only another variant or position keeps is refused", once,
   assert.deepEqual(await nested.get("2"), { ...record, title: 5 });
 });
 
-scenario("a transform may consume fields and move items", once, async (sim) => {
+scenario("a schema of another library may move items", once, async (sim) => {
   const id = z.int();
-  const name = z.string();
-  const joined = z.object({ first: name, last: name })
-    .transform(({ first, last }) => ({ name: `${first} ${last}` }));
-  const user = z.union([z.object({ id, name }), z.object({ id })]);
-  const reversed = z.array(user).transform((it) => it.toReversed());
+  const user = z.union([z.object({ id, name: z.string() }), z.object({ id })]);
+  const sorted = z.array(user).transform((all) => all.toSorted((a, b) => b.id - a.id));
   const users = [{ id: 1, name: "a" }, { id: 2 }];
-  const cases = [
-    [z.union([joined, z.object({ name }).partial()]), { first: "a", last: "b" }, { name: "a b" }],
-    [
-      z.object({ user, tag: z.object({ name }).transform((it) => ({ text: it.name })) }),
-      { user: users[0], tag: { name: "t" } },
-      { user: users[0], tag: { text: "t" } },
-    ],
-    [z.object({ users: reversed }), { users }, { users: users.toReversed() }],
-  ] as const;
-  const { node } = await start(sim, tableOf(state));
-  for (const [at, [state, sent, expected]] of cases.entries()) {
-    const type = defineTable(`case${at}`, { state, shards: 1 });
-    await node().host(type).whenReady();
-    await node().table(type).insert("1", sent);
-    assert.deepEqual(await node().table(type).get("1"), expected);
-    await node().table(type).put("1", sent);
-    assert.deepEqual(await node().table(type).get("1"), expected);
+  const { table } = await start(sim, tableOf(foreign(z.object({ users: sorted }))));
+  for (const method of ["insert", "put"]) {
+    await table[method]("1", { users });
+    assert.deepEqual(await table.get("1"), { users: users.toReversed() });
   }
 });

@@ -10,7 +10,7 @@ const state = z.object({
   email: z.string(),
   rank: z.int(),
   at: z.date(),
-  size: z.string().transform(Number),
+  size: z.coerce.number(),
   tags: z.array(z.object({ id: z.union([z.bigint(), z.boolean()]).nullable() })),
 });
 const indexes = {
@@ -53,12 +53,10 @@ scenario("a query refuses to choose a field that no state can have", once, async
   const id = z.int();
   const plain = z.object({ id, n: z.int() });
   const dotted = z.object({ id, "a.b": z.int() });
-  const derived = z.object({ id, m: z.int() }).transform((it) => ({ id: it.id, "a.b": it.m }));
   const allowing = [
     [z.looseObject({ id }), { "a.b": 1 }],
     [dotted, { "a.b": 1 }],
     [z.union([plain, dotted]), { "a.b": 1 }],
-    [z.union([plain, derived]), { m: 1 }],
   ] as const;
   for (const [at, [state, record]] of allowing.entries()) {
     const type = defineTable(`case${at}`, { state, shards: 1, indexes: { byId: { on: ["id"] } } });

@@ -6,50 +6,26 @@ import { defineTable } from "../../../mod.ts";
 import { scenario } from "../harness.ts";
 import { once, patient } from "../sessions/fixture.ts";
 import { ProgramCluster } from "../sessions/program.ts";
+import { type FieldKind, libraries, type Library } from "./libraries.ts";
 
 type Fields = Record<string, unknown>;
 
-/** A kind of field: its schema, an input made from a number, and the value that is stored for it. */
+/** A kind of field: an input made from a number, and the value that is stored for it. */
 interface Kind {
-  readonly schema: z.ZodType;
-  /** The newer version's, if it differs. */
-  readonly newerSchema?: z.ZodType;
-  input(number: number, isNewer: boolean): unknown;
+  input(number: number): unknown;
   stored?(input): unknown;
   readonly byDefault?: unknown;
 }
 
-let lastToken = 0;
-
-const kinds: Record<string, Kind> = {
-  status: {
-    schema: z.enum(["active", "legacy"]).catch("active").optional(),
-    newerSchema: z.enum(["active", "banned"]).catch("active").optional(),
-    input: (it, isNewer) => it % 3 === 0 ? "junk" : isNewer ? "banned" : "legacy",
-    stored: (it) => it === "junk" ? "active" : it,
-  },
-  token: {
-    schema: z.string().default(() => `default ${++lastToken}`),
-    input: (it) => `token ${it}`,
-    byDefault: "default",
-  },
-  note: { schema: z.string().optional(), input: (it) => `note ${it}` },
-  credits: { schema: z.int().default(7), input: (it) => it, byDefault: 7 },
-  price: {
-    schema: z.number().transform((it) => 100 * it).optional(),
-    input: (it) => it,
-    stored: (it) => 100 * it,
-  },
-  at: {
-    schema: z.iso.datetime().transform((it) => new Date(it)).optional(),
-    input: (it) => new Date(it).toISOString(),
-    stored: (it) => new Date(it),
-  },
-  secret: {
-    schema: z.string().transform((it) => Promise.resolve(`#${it}`)).optional(),
-    input: (it) => `${it}`,
-    stored: (it) => `#${it}`,
-  },
+const kinds: Record<FieldKind, Kind> = {
+  token: { input: (it) => `token ${it}`, byDefault: "default" },
+  note: { input: (it) => `note ${it}` },
+  credits: { input: (it) => it, byDefault: 7 },
+  name: { input: (it) => ` name ${it} `, stored: (it) => it.trim() },
+  at: { input: (it) => new Date(it) },
+  big: { input: (it) => BigInt(it) },
+  bytes: { input: (it) => Uint8Array.of(it) },
+  secret: { input: (it) => `${it}` },
 };
 const places = ["top", "inner", "item"] as const;
 const keys = [..."stuvwx"];
@@ -78,28 +54,26 @@ class Version {
   readonly type;
 
   constructor(
+    library: Library,
     readonly layout: Layout,
     version: number,
     isStrict: boolean,
     readonly hasRule: boolean,
-    readonly isNewer = false,
   ) {
-    const schemaOf = (name: string) => isNewer && kinds[name].newerSchema || kinds[name].schema;
-    const object = (names: string[], fixed: z.ZodRawShape) => {
-      const shape = { ...fixed, ...Object.fromEntries(names.map((it) => [it, schemaOf(it)])) };
-      return isStrict ? z.strictObject(shape) : z.object(shape);
+    const object = (names: string[], fixed = {}) => {
+      const declared = Object.fromEntries(names.map((it) => [it, library.fields[it]]));
+      return library.object({ id: library.integer, ...fixed, ...declared }, isStrict);
     };
-    const id = z.int();
     const fields = object(layout.top, {
-      id,
-      inner: object(layout.inner, { id }),
-      items: z.array(object(layout.item, { id })),
+      inner: object(layout.inner),
+      items: library.array(object(layout.item)),
     });
+    const isAllowed = (record): boolean => record.id !== forbiddenId(record);
     this.type = defineTable("item", {
       version,
       shards: 2,
       history: "1h",
-      state: hasRule ? fields.refine((it) => it.id !== forbiddenId(it), "forbidden id") : fields,
+      state: library.state(hasRule ? library.refine(fields, isAllowed, "forbidden id") : fields),
       methods: { touch: { input: z.int(), output: z.void() } },
       indexes: { all: { on: [], orderBy: "id" } },
     });
@@ -159,7 +133,7 @@ class Workload {
     return version.map({ inner: {}, items: [{}, {}] }, (_, names) => ({
       id: this.next(),
       ...Object.fromEntries(
-        this.some(names).map((it) => [it, kinds[it].input(this.next(), version.isNewer)]),
+        this.some(names).map((it) => [it, kinds[it].input(this.next())]),
       ),
     }));
   }
@@ -272,16 +246,16 @@ const changes = {
   },
 };
 
-scenario("a table loses no field between two versions", { ...once, seeds: 2 }, async (sim) => {
+async function runTwoVersions(sim, library: Library): Promise<void> {
   const work = new Workload(() => sim.random.float());
   const draw = (names = Object.keys(kinds)) =>
     Object.fromEntries(places.map((it) => [it, work.some(names)]));
-  const older = new Version(draw(), 1, work.random() < 0.3, work.random() < 0.5);
+  const older = new Version(library, draw(), 1, work.random() < 0.3, work.random() < 0.5);
   const version = work.pick([1, 2]);
   // A caller with a higher version waits for a new host if a field's JSON Schema has changed.
-  const names = Object.keys(kinds).filter((it) => version === 1 || !/status|token/.test(it));
+  const names = Object.keys(kinds).filter((it) => version === 1 || it !== "token");
   const layout = draw(names);
-  const newer = new Version(layout, version, work.random() < 0.3, work.random() < 0.7, true);
+  const newer = new Version(library, layout, version, work.random() < 0.3, work.random() < 0.7);
   const hosting = ({ type }: Version) => (node) =>
     node.host(type, { touch: (id, { state }) => void (state.id = id) });
   const cluster = await ProgramCluster.start(sim, "abcw", hosting(older), "abc");
@@ -306,4 +280,9 @@ scenario("a table loses no field between two versions", { ...once, seeds: 2 }, a
   await run();
   for (const name of "abc") await cluster.deploy(name, hosting(older));
   await run();
-});
+}
+
+for (const [name, library] of Object.entries(libraries)) {
+  const title = `a table of ${name} loses no field between two versions`;
+  scenario(title, { ...once, seeds: 2 }, (sim) => runTwoVersions(sim, library));
+}

@@ -1,11 +1,11 @@
-// Tables with schemas that transform, refine or describe no object.
+// Tables with schemas that normalize, refine or describe no object.
 import assert from "node:assert/strict";
 import { z } from "zod";
-import { defineSession, defineTable } from "../../../mod.ts";
+import { defineTable } from "../../../mod.ts";
 import { scenario } from "../harness.ts";
-import { askAdmin } from "../sessions/admin.ts";
 import { once, patient } from "../sessions/fixture.ts";
 import { ProgramCluster } from "../sessions/program.ts";
+import { foreign } from "./libraries.ts";
 
 /** Hosts a table on one node. `deploy` replaces its schema, and returns the new client. */
 async function start(sim, state) {
@@ -21,29 +21,8 @@ async function start(sim, state) {
   return { table: clientOf(first), deploy };
 }
 
-scenario("a transform runs once for each value that is written", once, async (sim) => {
-  const state = z.object({ price: z.number().transform((it) => it * 100), name: z.string() })
-    .transform((it) => ({ ...it, slug: it.name.toLowerCase() }));
-  const { table } = await start(sim, state);
-  await table.insert("1", { price: 2, name: "A" });
-  assert.deepEqual(await table.get("1"), { price: 200, name: "A", slug: "a" });
-  const renamed = { price: 200, name: "B", slug: "b" };
-  assert.deepEqual(await table.update("1", { name: "B" }), renamed);
-  assert.deepEqual(await table.getMany(["1", "2"]), [renamed, undefined]);
-  assert.equal((await table.update("1", { price: 200 })).price, 20_000);
-});
-
-scenario("a record whose transform has given undefined can be changed", once, async (sim) => {
-  const fields = { note: z.string().transform((it) => it || undefined), name: z.string() };
-  const { table } = await start(sim, z.object(fields).refine((it) => it.name !== it.note));
-  await table.insert("1", { note: "", name: "a" });
-  assert.equal((await table.update("1", { name: "b" })).name, "b");
-  assert.equal((await table.update("1", (it) => ({ ...it, name: "c" }))).name, "c");
-  assert.equal((await table.update("1", { note: "moss" })).note, "moss");
-});
-
 scenario("a record that its schema would not accept is read and changed", once, async (sim) => {
-  const fields = { size: z.string().transform(Number), name: z.string() };
+  const fields = { size: z.coerce.number(), name: z.string() };
   const { table, deploy } = await start(sim, z.object({ ...fields, color: z.string() }));
   await table.insert("1", { size: "3", name: "a", color: "red" });
   assert.deepEqual(await table.get("1"), { size: 3, name: "a", color: "red" });
@@ -79,6 +58,20 @@ scenario("older code keeps the unknown fields of a list's items", once, async (s
   });
 });
 
+scenario("a put keeps the unknown fields of an edited item that has an id", once, async (sim) => {
+  const withItem = (item) => z.object({ lines: z.array(item) });
+  const line = z.object({ id: z.int(), count: z.int() });
+  const newer = withItem(line.extend({ note: z.string().optional() }));
+  const { table, deploy } = await start(sim, newer);
+  await table.insert("1", {
+    lines: [{ id: 1, count: 1, note: "a" }, { id: 2, count: 1, note: "b" }],
+  });
+  const lines = [{ id: 3, count: 1 }, { id: 1, count: 5 }];
+  await (await deploy(withItem(line))).put("1", { lines });
+  const kept = await (await deploy(newer)).get("1");
+  assert.deepEqual(kept.lines, [lines[0], { ...lines[1], note: "a" }]);
+});
+
 scenario("update changes only an object, and only by an object", once, async (sim) => {
   const { table } = await start(sim, z.unknown());
   for (const value of ["text", new Map([[1, 2]]), [1], null]) {
@@ -93,51 +86,6 @@ scenario("update changes only an object, and only by an object", once, async (si
   await assert.rejects(table.update("1", new Map([["size", 2]])), /expected an object/);
 });
 
-scenario("a session's handlers and migrate transform only new values", once, async (sim) => {
-  const price = z.number().transform((euros) => 100 * euros);
-  const at = z.iso.datetime().transform((it) => new Date(it));
-  const state = z.object({ at, prices: z.array(price) });
-  const methods = { add: { input: z.number(), output: z.unknown() } };
-  const typeAt = (stateVersion) =>
-    defineSession("cart", { version: 1, shards: 1, stateVersion, state, methods });
-  const handlers = {
-    create: () => ({ at: new Date(5).toISOString(), prices: [1] }),
-    add: (euros, { state }) => void state.prices.unshift(euros),
-    migrate: (stored) => stored,
-  };
-  const cluster = await ProgramCluster.start(sim, "a", (it) => it.host(typeAt(1), handlers));
-  for (const euros of [2, 3]) await cluster.node("a").session(typeAt(1), "k").add(euros);
-  await cluster.deploy("a", (it) => it.host(typeAt(2), handlers));
-  await cluster.node("a").session(typeAt(2), "k").add(4, patient);
-  const [entry] = await Array.fromAsync(cluster.node("a").sessions(typeAt(2)).list());
-  assert.deepEqual(entry.state, { at: new Date(5), prices: [400, 300, 200, 100] });
-});
-
-scenario(
-  "an update's input is transformed even if another key has that value",
-  once,
-  async (sim) => {
-    const { table } = await start(
-      sim,
-      z.record(z.string(), z.number().transform((it) => 100 * it)),
-    );
-    await table.insert("1", { a: 5 });
-    assert.deepEqual(await table.update("1", { b: 500 }), { a: 500, b: 50_000 });
-  },
-);
-
-scenario("the import of an export transforms nothing again", once, async (sim) => {
-  const cents = z.number().transform((euros) => 100 * euros);
-  const type = defineTable("item", { shards: 1, state: z.object({ cents }) });
-  const node = (await ProgramCluster.start(sim, "a", (it) => it.host(type))).node("a");
-  await node.table(type).insert("k", { cents: 5 });
-  const exported = await askAdmin(node, "GET", "export", "item/export");
-  await node.table(type).delete("k");
-  const lines = exported.lines.map((it) => JSON.stringify(it));
-  await askAdmin(node, "POST", "import", "item/import?id=1", { lines });
-  assert.deepEqual(await node.table(type).get("k"), { cents: 500 });
-});
-
 /** Hosts the older schema, and returns a client with the newer one. */
 async function onOlderHost(sim, older, newer) {
   const hosted = defineTable("item", { state: older, shards: 1 });
@@ -148,37 +96,31 @@ async function onOlderHost(sim, older, newer) {
 scenario("an older host stores the update of a variant's new field", once, async (sim) => {
   const card = z.object({ kind: z.literal("card"), name: z.string() });
   const cash = z.object({ kind: z.literal("cash") });
-  const pin = z.string().transform((it) => `#${it}`).optional();
+  const pin = z.string().trim().optional();
   const table = await onOlderHost(
     sim,
     z.discriminatedUnion("kind", [cash, card]),
     z.discriminatedUnion("kind", [cash, card.extend({ pin })]),
   );
   await table.insert("1", { kind: "card", name: "a", pin: "1" });
-  assert.equal((await table.update("1", { pin: "2" })).pin, "#2");
-  assert.equal((await table.update("1", () => ({ pin: "3" }))).pin, "#3");
+  assert.equal((await table.update("1", { pin: " 2" })).pin, "2");
+  assert.equal((await table.update("1", () => ({ pin: " 3" }))).pin, "3");
   assert.deepEqual(await table.update("1", { pin: null }), { kind: "card", name: "a" });
 });
 
-scenario("an older host refuses a new field that only the caller can parse", once, async (sim) => {
-  const withSlug = (it) => ({ ...it, slug: it.name.toLowerCase() });
+scenario("an older host stores a new field that needs its record to parse", once, async (sim) => {
+  const withSlug = (schema) =>
+    foreign(schema.transform((it) => ({ ...it, slug: it.name.toLowerCase() })));
   const older = z.object({ name: z.string(), inner: z.object({}) });
-  const pin = z.string().optional();
+  const pin = z.string().trim().optional();
   const newer = older.extend({ pin, inner: z.object({ pin }) });
-  const table = await onOlderHost(sim, older.transform(withSlug), newer.transform(withSlug));
-  const record = { name: "A", pin: "1", inner: { pin: "1" } };
-  await table.insert("1", record);
-  for (const changes of [{ pin: "2" }, { inner: { pin: "2" } }]) {
-    await assert.rejects(table.update("1", changes), { code: "unavailable", message: /pin/ });
-  }
-  assert.deepEqual(await table.update("1", { name: "B" }), { ...record, name: "B", slug: "b" });
+  const table = await onOlderHost(sim, withSlug(older), withSlug(newer));
+  await table.insert("1", { name: "A", pin: "1", inner: { pin: "1" } });
+  await table.update("1", { pin: " 2" });
+  await table.update("1", { inner: { pin: " 3" } });
+  const expected = { name: "B", slug: "b", pin: "2", inner: { pin: "3" } };
+  assert.deepEqual(await table.update("1", { name: "B" }), expected);
 });
-
-/** Returns a schema as another library would offer it. */
-function foreign(schema) {
-  const { validate, jsonSchema } = schema["~standard"];
-  return { "~standard": { version: 1, vendor: "other", validate, jsonSchema } };
-}
 
 for (const hosted of ["older", "newer"]) {
   scenario(`another library's schemas lose no field on the ${hosted} host`, once, async (sim) => {
@@ -200,8 +142,6 @@ for (const hosted of ["older", "newer"]) {
     await older.update("1", { inner: { id: 3 } });
     const changed = { ...whole, id: 4, inner: { id: 3, credits: 50 } };
     assert.deepEqual(await newer.update("1", { id: 4 }), changed);
-    const spending = newer.update("1", { credits: 40 });
-    if (hosted === "newer") assert.equal((await spending).credits, 40);
-    else await assert.rejects(spending, { code: "unavailable", message: /credits/ });
+    assert.equal((await newer.update("1", { credits: 40 })).credits, 40);
   });
 }

@@ -47,6 +47,7 @@ import {
   type MethodDescription,
   MycnetError,
   partsOf,
+  publishedService,
   RateLimitedLogger,
   requestIdKey,
   type ServiceDescription,
@@ -278,7 +279,9 @@ export class HttpCalls implements AsyncDisposable {
       return carryTrace(trace, () => this.#call(request, headers, caller, route, options, call));
     }
     const offered = this.#list(caller).find((it) => it.service.name === name);
-    if (offered !== undefined) return json(offered);
+    if (offered !== undefined) {
+      return json({ ...offered, service: publishedService(offered.service) });
+    }
     const isServed = this.#services.list().some((it) => it.service.name === name);
     throw isServed ? closedNameError(name) : this.#unserved(caller, name);
   }

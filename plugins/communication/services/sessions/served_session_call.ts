@@ -132,6 +132,5 @@ export class ServedSessionCall {
 /** `authorize` sees what the host's schema has parsed, so nothing else may be stored or returned. */
 function withHostsSchema(call: SessionCall): SessionCall {
   if (call.tableCaller === undefined) return call;
-  const { isEdit, expected } = call.tableCaller;
-  return { ...call, tableCaller: { isEdit, expected } };
+  return { ...call, tableCaller: { expected: call.tableCaller.expected } };
 }

@@ -79,7 +79,7 @@ export function namedSessionTarget(
   const schemas = {
     ...result,
     input,
-    approximate: { input: approximate?.input, output: result.approximate?.output },
+    approximate: { ...result.approximate, input: approximate?.input },
   };
   return {
     placement: "key",

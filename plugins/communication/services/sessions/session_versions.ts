@@ -30,7 +30,7 @@ export function canAnswer(older: MethodSchemas, newer: MethodSchemas, input: unk
   if (older.stateVersion !== newer.stateVersion) return false;
   const [oldInput, newInput] = [older, newer].map((it) => it.input ?? it.approximate?.input);
   const [oldOutput, newOutput] = [older, newer].map((it) =>
-    it.output ?? it.streamItem ?? it.approximate?.output
+    it.output ?? it.streamItem ?? it.approximate?.output ?? it.approximate?.streamItem
   );
   const takesInput = oldInput === undefined || newInput === undefined
     ? input === undefined || (!older.input && !newer.input && !isContainer(input))

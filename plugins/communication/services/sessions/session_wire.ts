@@ -33,7 +33,6 @@ const tableCallerSchema = z.lazy(() =>
     digest: z.string().optional(),
     mask: maskSchema().optional(),
     parsed: z.array(z.unknown()).optional(),
-    caught: z.array(z.array(z.union([z.string(), z.number()]))).optional(),
     isEdit: z.boolean().optional(),
     removed: z.array(z.string()).optional(),
     expected: z.string().optional(),

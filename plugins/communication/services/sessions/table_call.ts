@@ -15,7 +15,6 @@ import {
   hasRecordRules,
   inputError,
   isPlain,
-  parseValue,
   type RecordEdit,
   type RecordToCheck,
   schemaOfFields,
@@ -27,8 +26,7 @@ import { andThen, type Eventual, runSteps } from "../../../shared/records/eventu
 import { maskOf } from "../../../shared/records/field_mask.ts";
 import { fingerprintOf } from "../../../shared/records/fingerprint.ts";
 import { takeDefaults } from "../../../shared/records/state_defaults.ts";
-import { caughtPaths, parseEdited } from "../../../shared/records/stored_values.ts";
-import { parseKnown, recordDigest, visibleRecord } from "../../../shared/records/unknown_parts.ts";
+import { parseKnown, recordDigest, visibleRecord } from "../../../shared/records/known_fields.ts";
 import { definitionOf, isZodSchema } from "../../../shared/records/zod_structure.ts";
 import { checkUpdate } from "./update_check.ts";
 
@@ -71,19 +69,6 @@ export class TableMethod {
   /** Returns what a host with another schema needs too. @throws `invalid_argument`. */
   describe(args: TableCall, input: unknown, shown?: RecordToCheck): Eventual<TableCaller> {
     const caller = { ...this.callerOf(args), mask: maskOf(this.#schema, "input") };
-    return andThen(
-      caughtPaths(this.#schema, input),
-      (caught) =>
-        this.#describeInput(caught.length > 0 ? { ...caller, caught } : caller, args, input, shown),
-    );
-  }
-
-  #describeInput(
-    caller: TableCaller,
-    args: TableCall,
-    input: unknown,
-    shown: RecordToCheck | undefined,
-  ): Eventual<TableCaller> {
     if (this.#name === "update") {
       return andThen(this.#describeUpdate(caller, input, editOf(args.options)), (described) => {
         if (shown !== undefined) {
@@ -92,8 +77,7 @@ export class TableMethod {
         return hasRecordRules(this.#schema) ? { ...described, checked: "" } : described;
       });
     }
-    const parsed = parseKnown(this.#schema, input, (it) => parseValue(this.#schema, it));
-    return andThen(parsed, (it) => withParsed(caller, input, it));
+    return andThen(parseKnown(this.#schema, input), (it) => withParsed(caller, input, it));
   }
 
   /** Returns a host's result as the program sees it. */
@@ -116,9 +100,7 @@ export class TableMethod {
     const schema = schemaOfChanges(this.#schema, changes);
     if (schema === undefined) return caller;
     const removed = Object.keys(changes).filter((name) => changes[name] === undefined);
-    const parse = (it: unknown): Eventual<SchemaResult<unknown>> =>
-      parseEdited(schema, it, { stored: edit?.before });
-    return andThen(parseKnown(schema, values, parse), (parsed) => {
+    return andThen(parseKnown(schema, values), (parsed) => {
       return withParsed({ ...caller, removed }, input, parsed);
     });
   }

@@ -11,8 +11,7 @@ import { withRemovals } from "../../../shared/fields/record_fields.ts";
 import { issuesOfChange } from "../../../shared/records/caller_rules.ts";
 import { settled, type Steps } from "../../../shared/records/eventual.ts";
 import { addMissingFields, takeDefaults } from "../../../shared/records/state_defaults.ts";
-import { parseEdited, transformsObjects } from "../../../shared/records/stored_values.ts";
-import { parseKnown } from "../../../shared/records/unknown_parts.ts";
+import { parseKnown } from "../../../shared/records/known_fields.ts";
 
 type Fields = Record<string, unknown>;
 
@@ -38,15 +37,14 @@ export function* checkUpdate(
   const removed = Object.keys(changes).filter((name) => changes[name] === undefined);
   const whole = { ...stored, ...changes };
   for (const name of removed) delete whole[name];
-  const basis = { stored, inputFields: caller.isEdit ? undefined : Object.keys(changes) };
-  const result = yield* settled(parseKnown(schema, whole, (it) => parseEdited(schema, it, basis)));
+  const result = yield* settled(parseKnown(schema, whole));
   const checked = { ...caller, defaults, checked: shown.digest };
   if (result.issues !== undefined) {
     const issues = yield* issuesOfChange(schema, result.issues, stored, whole);
     if (issues.length > 0) throw inputError(issues, "the record");
     return checked;
   }
-  if (caller.parsed !== undefined || transformsObjects(schema)) return checked;
+  if (caller.parsed !== undefined) return checked;
   // These changes could not be parsed without their record.
   const parsed = Object.keys(givenFields(changes)).map((it) => [it, Object(result.value)[it]]);
   return { ...checked, removed, parsed: [Object.fromEntries(parsed)] };

@@ -1,6 +1,6 @@
 /** The request with which bulk operations change sessions, and the sum of its outcomes. */
 import type { StoredTimer } from "@mycnet/protocols/sessions";
-import type { SessionBulkReport, TableCaller } from "../../../../core/mod.ts";
+import type { SessionBulkReport } from "../../../../core/mod.ts";
 import type { FieldMask } from "../../../shared/records/field_mask.ts";
 import type { SessionShards, VersionedState } from "../requests/states.ts";
 import type { ShardAsker } from "../../shards/requests/type_shards.ts";
@@ -15,14 +15,8 @@ export interface SessionWrite {
   readonly state?: Uint8Array | undefined;
   /** Default: the host's. */
   readonly stateVersion?: number | undefined;
-  /** True if the state was exported, so that its values have passed their transforms. */
+  /** True if it was exported from a host of release 9 whose schema converts values. */
   readonly isStored?: boolean | undefined;
-  /** See `VersionedState.isValidated`. */
-  readonly isValidated?: boolean | undefined;
-  /** If that schema has transforms or catches: the state as it parses it. */
-  readonly parsed?: Uint8Array | undefined;
-  /** See `TableCaller.caught`. */
-  readonly caught?: TableCaller["caught"];
   /** Default: those that the session has. */
   readonly timers?: readonly StoredTimer[] | undefined;
   /** The state that the session must have, or null if it must not exist. Default: any. */
@@ -96,7 +90,7 @@ export class BulkTally {
 export interface BulkRequests {
   /** Changes sessions without a handler. */
   writeSessions(input: WriteBatch): WriteResult[];
-  /** Returns what `describeState` does, as JSON. */
+  /** Returns what `describeState` does, as JSON. Only release 9 may have transforms. */
   stateSchema(input: null): { stateVersion: number; schema: string; hasTransforms?: boolean };
 }
 

@@ -1,7 +1,6 @@
 /** Applies the writes of a bulk operation on a shard's primary, in line with each session's calls. */
 import { decode } from "@mycnet/protocols/codec";
 import { codeOf, formatIssues, isTable, MycnetError, parseValue } from "../../../../core/mod.ts";
-import { hasTransforms } from "../../../shared/records/stored_values.ts";
 import type { SessionPrimary } from "../primary/session_runner.ts";
 import { checkState } from "../primary/state_acceptance.ts";
 import { refusalOf, writeState } from "../primary/state_writer.ts";
@@ -15,7 +14,7 @@ import { busy, checkServing, lockKey } from "../../shards/primary/primary.ts";
 import { withStoredDefaults } from "./repeats.ts";
 import type { BulkRequests, SessionWrite, WriteBatch, WriteResult } from "./requests.ts";
 import { describeState } from "./state_schema.ts";
-import { overwrittenRecord, withCallersTransforms } from "./table_records.ts";
+import { overwrittenRecord } from "./table_records.ts";
 
 /** How long a receipt outlives its retries, to allow for clock skew, in ms. */
 const graceMs = 60_000;
@@ -25,7 +24,6 @@ const handlers: ShardHandlers<SessionPrimary, BulkRequests> = {
   stateSchema: ({ type }) => ({
     stateVersion: type.stateVersion,
     schema: JSON.stringify(describeState(type.definition.session.state) ?? {}),
-    hasTransforms: hasTransforms(type.definition.session.state),
   }),
 
   async writeSessions(primary, batch, { by }) {
@@ -58,8 +56,7 @@ async function apply(
 ): Promise<WriteResult> {
   const { type, term } = primary;
   const { id, name, client, sequence: acknowledged } = batch;
-  const { key, state, parsed, stateVersion = type.stateVersion, timers, expected } =
-    batch.writes[at];
+  const { key, state, stateVersion = type.stateVersion, timers, expected } = batch.writes[at];
   const sequence = acknowledged + at;
   using lock = await lockKey(primary, key).catch(() => undefined);
   await term.prefetch(key);
@@ -69,22 +66,20 @@ async function apply(
   const record = term.recordOf(key);
   if (expected && !isSameState(expected, record)) return "conflict";
   try {
-    const given = state && { stateVersion, state, isValidated: batch.writes[at].isValidated };
-    const basis = batch.writes[at].isStored ? given : name === "update" ? record : undefined;
+    const given = state && { stateVersion, state };
+    const isEdited = batch.writes[at].isStored || name === "update";
     const namesUnknownFields = batch.unknownFields !== undefined;
-    const options = { dryRun: batch.dryRun, namesUnknownFields, basis };
-    const checked = given && await checkState(primary, key, given, options);
-    const unknownFields = checked?.unknownFields ?? [];
+    const options = { dryRun: batch.dryRun, namesUnknownFields, isEdited };
+    const accepted = given && await checkState(primary, key, given, options);
+    const unknownFields = accepted?.unknownFields ?? [];
     if (batch.unknownFields === "refuse" && unknownFields.length > 0) {
       throw new MycnetError("invalid_argument", unknownFieldProblem(unknownFields[0], state));
     }
     const resultOf = (outcome: "changed" | "unchanged"): WriteResult =>
       batch.unknownFields && unknownFields.length > 0 ? { outcome, unknownFields } : outcome;
-    const accepted = checked && withCallersTransforms(type, given, checked, parsed);
     const overwrites = name === "import" && expected !== null && isTable(type.definition);
-    const caller = { mask: batch.mask, caught: batch.writes[at].caught };
     const after = overwrites && given && accepted && record
-      ? await overwrittenRecord(type, { key, given, accepted, stored: record, ...caller })
+      ? await overwrittenRecord(type, { key, given, accepted, stored: record, mask: batch.mask })
       : accepted;
     const replacesTimers = timers !== undefined && expected !== null;
     if (isSameState(record, after) && !replacesTimers && !batch.eraseHistory) {

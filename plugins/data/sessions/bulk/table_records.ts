@@ -2,15 +2,13 @@
 import { encode } from "@mycnet/protocols/codec";
 import { sessionLimits } from "../../../../core/mod.ts";
 import { decodeState } from "../../../shared/encoding/stored_state.ts";
-import { type ValuePath, withValuesWrittenBack } from "../../../shared/records/caught_values.ts";
 import { runSteps } from "../../../shared/records/eventual.ts";
 import { Declared, type FieldMask } from "../../../shared/records/field_mask.ts";
 import { fillDefaults } from "../../../shared/records/state_defaults.ts";
-import { caughtPaths } from "../../../shared/records/stored_values.ts";
 import { checkLimit } from "../../shards/rows/limits.ts";
 import type { SessionType } from "../handlers/session_type.ts";
 import type { VersionedState } from "../requests/states.ts";
-import { replacedRecord, withCallersValues } from "../tables/records.ts";
+import { replacedRecord } from "../tables/records.ts";
 
 /** An imported record whose key exists. */
 export interface Overwrite {
@@ -21,37 +19,12 @@ export interface Overwrite {
   readonly stored: VersionedState;
   /** The fields that the caller declares. Default: the host's. */
   readonly mask: FieldMask | undefined;
-  /** See `TableCaller.caught`. */
-  readonly caught: readonly ValuePath[] | undefined;
-}
-
-/**
- * Returns an accepted state with the values of the transforms that only its caller has.
- * @param parsed see `SessionWrite.parsed`.
- */
-export function withCallersTransforms(
-  { definition }: SessionType,
-  given: VersionedState,
-  accepted: VersionedState,
-  parsed: Uint8Array | undefined,
-): VersionedState {
-  const { stateVersion } = accepted;
-  if (parsed === undefined || given.stateVersion !== stateVersion) return accepted;
-  const write = {
-    schema: definition.session.state,
-    sent: decodeState(given.state),
-    parsedByCaller: decodeState(parsed),
-  };
-  return {
-    stateVersion,
-    state: encodeRecord(withCallersValues(write, decodeState(accepted.state))),
-  };
 }
 
 /** Returns an imported state with the stored fields that its caller does not declare. */
 export async function overwrittenRecord(
   type: SessionType,
-  { key, given, accepted, stored, mask, caught = [] }: Overwrite,
+  { key, given, accepted, stored, mask }: Overwrite,
 ): Promise<VersionedState> {
   // An import is also a way to repair a record that `migrate` fails for.
   const current = type.isOlder(stored)
@@ -68,10 +41,7 @@ export async function overwrittenRecord(
   const declared = mask && given.stateVersion === stateVersion ? new Declared(mask) : undefined;
   const write = { schema, sent: decodeState(given.state), declared };
   const after = await runSteps(replacedRecord(write, decodeState(accepted.state), before));
-  if (given.stateVersion !== stateVersion) return { stateVersion, state: encodeRecord(after) };
-  const paths = [...await caughtPaths(schema, write.sent), ...caught];
-  const restored = withValuesWrittenBack(after, write.sent, before, paths);
-  return { stateVersion, state: encodeRecord(restored) };
+  return { stateVersion, state: encodeRecord(after) };
 }
 
 function encodeRecord(record: unknown): Uint8Array {

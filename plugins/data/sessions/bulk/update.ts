@@ -10,17 +10,11 @@ import {
   type SessionDefinition,
   textOf,
 } from "../../../../core/mod.ts";
-import { unknownFieldsOf } from "../../../shared/encoding/unknown_fields.ts";
+import { unknownFieldsOf } from "../../../shared/records/unknown_fields.ts";
 import { retiredIn } from "../../../shared/fields/gaps.ts";
 import { issuesOfChange } from "../../../shared/records/caller_rules.ts";
 import { runSteps, settled, type Steps } from "../../../shared/records/eventual.ts";
-import {
-  caughtPaths,
-  hasTransforms,
-  mayTransform,
-  parseEdited,
-} from "../../../shared/records/stored_values.ts";
-import { parseKnown, withUnretiredFields } from "../../../shared/records/unknown_parts.ts";
+import { parseKnown, withUnretiredFields } from "../../../shared/records/known_fields.ts";
 import type { PlannedWrite } from "./writer.ts";
 
 /** Returns the bytes of a state. */
@@ -40,19 +34,9 @@ export function* checkedWrite(
 ): Steps<PlannedWrite> {
   const { state: schema, stateVersion = 1 } = definition.session;
   const state = encodeState(given);
-  const stored = before && decode(before);
-  // A transform may change its input in place.
-  const input = mayTransform(schema) ? decode(state) : given;
-  const result = yield* settled(
-    parseKnown(schema, input, (it) => parseEdited(schema, it, { stored })),
-  );
-  if (result.issues === undefined) {
-    const parsed = hasTransforms(schema) ? encodeState(result.value) : undefined;
-    const write = { key, stateVersion, state, parsed, isValidated: true };
-    const caught = before === undefined ? yield* settled(caughtPaths(schema, given)) : [];
-    return caught.length > 0 ? { ...write, caught } : write;
-  }
-  const issues = yield* issuesOfChange(schema, result.issues, stored, given);
+  const result = yield* settled(parseKnown(schema, given));
+  if (result.issues === undefined) return { key, stateVersion, state };
+  const issues = yield* issuesOfChange(schema, result.issues, before && decode(before), given);
   if (issues.length === 0) return { key, stateVersion, state };
   return { key, reason: `the state does not match its schema: ${formatIssues(issues)}` };
 }
@@ -80,8 +64,8 @@ export async function planUpdate(
   }
   const unknown = await unknownFieldsOf(schema, session.state);
   // Fields of another version stay. Of an invalid state, nobody can tell which those are.
-  const stored = unknown?.length ? await unknownFieldsOf(schema, decode(before)) : undefined;
-  const added = stored && unknown?.find((it) => !stored.includes(it));
+  const stored = unknown?.size ? await unknownFieldsOf(schema, decode(before)) : undefined;
+  const [added] = unknown && stored ? unknown.difference(stored) : [];
   if (added !== undefined) return { key, reason: `the schema has no field "${added}"` };
   return await Promise.try(runSteps, checkedWrite(definition, key, decode(after), before))
     .catch((error) => ({ key, reason: textOf(error) }));

@@ -98,14 +98,14 @@ function* batchesOf(
   let batch = new Map<string, number>();
   let bytes = 0;
   for (const place of places) {
-    const { key, state, parsed, expected, timers = [] } = writes[place];
+    const { key, state, expected, timers = [] } = writes[place];
     if (batch.size >= batchWrites || bytes >= batchBytes || batch.has(key)) {
       yield [...batch.values()];
       batch = new Map();
       bytes = 0;
     }
     batch.set(key, place);
-    bytes += (state?.length ?? 0) + (parsed?.length ?? 0) + (expected?.state.length ?? 0) +
+    bytes += (state?.length ?? 0) + (expected?.state.length ?? 0) +
       timers.length * sessionLimits.timerBytes;
   }
   yield [...batch.values()];

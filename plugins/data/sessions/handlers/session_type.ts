@@ -21,6 +21,7 @@ import {
   asPromise,
   CallError,
   type CallFacts,
+  checkStateSchema,
   copyOf,
   type Host,
   noRecord,
@@ -29,7 +30,7 @@ import {
   stateVersionOf,
 } from "../../../../core/mod.ts";
 import { decodeState } from "../../../shared/encoding/stored_state.ts";
-import { strippedFields } from "../../../shared/encoding/unknown_fields.ts";
+import { strippedFields } from "../../../shared/records/unknown_fields.ts";
 import { sentFieldsOf } from "../../../shared/fields/sent_fields.ts";
 import { andThen, type Eventual } from "../../../shared/records/eventual.ts";
 import type {
@@ -182,6 +183,7 @@ export class SessionType implements ShardType {
     this.lifetime = new Lifetime({ ...this.rule, since: 0 });
     this.readOptions = this.expires ? `${this.rule.afterMs} ${this.rule.from}` : "";
     const declared = Object.entries(definition.methods).filter(([name]) => name !== "subscribe");
+    checkStateSchema(definition.name, definition.session.state);
     checkHandlers(definition, handlers);
     this.indexing = indexing;
     this.migrateHash = hash("sha256", String(handlers.migrate), "base64url").slice(0, hashLength);
@@ -246,21 +248,18 @@ export class SessionType implements ShardType {
 
   /**
    * Validates a state that no handler has made, and returns it as stored. Unknown fields are kept.
-   * @param basis the stored state that it was made from. Without one, all its values are input.
+   * @param isEdited true if it was made from a stored state. A table then keeps the unknown fields
+   * that a strict schema would refuse.
    */
-  accept(key: string, given: VersionedState, basis?: VersionedState): Eventual<Uint8Array> {
-    const kind = basis === undefined ? "imported" : "supplied";
-    if (given.stateVersion !== this.#version) {
-      return andThen(this.#migrated(key, given, basis ? "migrated" : kind), (state) => {
-        if (state instanceof Uint8Array) return state;
-        throw state.error;
-      });
+  accept(key: string, given: VersionedState, isEdited = false): Eventual<Uint8Array> {
+    const kind = isEdited ? "supplied" : "imported";
+    const { state, stateVersion } = given;
+    if (stateVersion === this.#version) {
+      return this.#encodeState(decodeState(state), "the state", { kind, state });
     }
-    const current = basis && this.isOlder(basis) ? this.migrate(key, basis) : basis;
-    return andThen(current, (stored) => {
-      const { state, isValidated } = given;
-      const origin = { kind, state, basis: stored?.state, isValidated } as const;
-      return this.#encodeState(decodeState(given.state), "the state", origin);
+    return andThen(this.#migrated(key, given, kind), (migrated) => {
+      if (migrated instanceof Uint8Array) return migrated;
+      throw migrated.error;
     });
   }
 

@@ -8,22 +8,17 @@ import {
   type SessionDefinition,
 } from "../../../../core/mod.ts";
 import { decodeState } from "../../../shared/encoding/stored_state.ts";
-import { hasStrippedFields, withStoredFields } from "../../../shared/encoding/unknown_fields.ts";
+import { hasStrippedFields, withStoredFields } from "../../../shared/records/unknown_fields.ts";
 import { retiredIn } from "../../../shared/fields/gaps.ts";
 import { andThen, type Eventual } from "../../../shared/records/eventual.ts";
-import { fillDefaults } from "../../../shared/records/state_defaults.ts";
-import { mayTransform, parseEdited, probeStored } from "../../../shared/records/stored_values.ts";
-import { parseKnown, withUnretiredFields } from "../../../shared/records/unknown_parts.ts";
+import { parseKnown, withUnretiredFields } from "../../../shared/records/known_fields.ts";
+import { parseStorable } from "../../../shared/records/storable.ts";
 
 /** The state that a new one was made from. Its unknown fields are kept. */
 export interface Origin {
-  /** An operator has `supplied` a changed or an earlier state. An `imported` one is all input. */
+  /** An operator has `supplied` a changed or an earlier state. An `imported` one is new. */
   readonly kind: "handled" | "migrated" | "supplied" | "imported";
   readonly state: Uint8Array;
-  /** The state whose values are stored ones. Default: `state`. */
-  readonly basis?: Uint8Array | undefined;
-  /** See `Basis.isValidated`. */
-  readonly isValidated?: boolean | undefined;
 }
 
 /** Returns a state as it is to be stored. @throws {TypeError} if the schema refuses it. */
@@ -34,10 +29,11 @@ export function parseState(
   origin: Origin | undefined,
 ): Eventual<unknown> {
   const schema = definition.session.state;
-  if (origin === undefined) return validated(schema, state, what);
+  if (origin === undefined) {
+    return andThen(parseStorable(schema, state), (it) => checkedValue(it, what));
+  }
   const isRecord = isTable(definition) && origin.kind !== "imported";
-  const parse = parserOf(schema, origin);
-  const result = isRecord ? parseKnown(schema, state, parse) : parse(state);
+  const result = isRecord ? parseKnown(schema, state) : parseStorable(schema, state);
   const kept = andThen(
     result,
     (it) => withCarriedFields(schema, state, checkedValue(it, what), origin),
@@ -55,17 +51,6 @@ export function validated(schema: AnySchema, value: unknown, what: string): Even
   return andThen(parseValue(schema, value), (it) => checkedValue(it, what));
 }
 
-function parserOf(
-  schema: AnySchema,
-  { kind, state, basis = state, isValidated }: Origin,
-): (value: unknown) => Eventual<SchemaResult<unknown>> {
-  const isPlainInput = kind === "imported" && !isValidated;
-  if (isPlainInput || !mayTransform(schema)) return (it) => parseValue(schema, it);
-  const stored = kind === "imported" ? undefined : decodeState(basis);
-  fillDefaults(schema, stored);
-  return (it) => parseEdited(schema, it, { stored, isMigrated: kind === "migrated", isValidated });
-}
-
 /** Puts back the stored unknown fields that the new state still had before parsing. */
 function withCarriedFields(
   schema: AnySchema,
@@ -75,9 +60,7 @@ function withCarriedFields(
 ): Eventual<unknown> {
   if (!hasStrippedFields(state, parsed)) return parsed;
   const before = decodeState(origin.state);
-  const parse = (it: unknown): Eventual<SchemaResult<unknown>> =>
-    origin.kind === "imported" ? parseValue(schema, it) : probeStored(schema, it);
-  return andThen(parse(before), (result) => {
+  return andThen(parseValue(schema, before), (result) => {
     const known = result.issues === undefined ? result.value : undefined;
     return withStoredFields(state, parsed, before, known);
   });

@@ -1,7 +1,7 @@
 /** Passes a supplied state through this host's `migrate` and schema. */
 import { inCleanContext, MycnetError, raceTimeout, textOf } from "../../../../core/mod.ts";
 import { decodeState } from "../../../shared/encoding/stored_state.ts";
-import { unknownFieldsOf } from "../../../shared/encoding/unknown_fields.ts";
+import { unknownFieldsOf } from "../../../shared/records/unknown_fields.ts";
 import type { SessionType } from "../handlers/session_type.ts";
 import type { VersionedState } from "../requests/states.ts";
 
@@ -20,7 +20,7 @@ export async function checkHere(
   key: string,
   given: VersionedState,
   namesUnknownFields: boolean,
-  basis: VersionedState | undefined,
+  isEdited: boolean,
 ): Promise<AcceptedState> {
   const { stateVersion } = type;
   const inTime = <T>(work: () => T | Promise<T>): T | Promise<T> => {
@@ -31,11 +31,11 @@ export async function checkHere(
     });
   };
   try {
-    const state = await inTime(() => type.accept(key, given, basis));
+    const state = await inTime(() => type.accept(key, given, isEdited));
     if (!namesUnknownFields) return { stateVersion, state };
     const schema = type.definition.session.state;
-    const unknownFields = await inTime(() => unknownFieldsOf(schema, decodeState(state)));
-    return { stateVersion, state, unknownFields };
+    const names = await inTime(() => unknownFieldsOf(schema, decodeState(state)));
+    return { stateVersion, state, unknownFields: names && [...names] };
   } catch (error) {
     throw new MycnetError("invalid_argument", textOf(error));
   }

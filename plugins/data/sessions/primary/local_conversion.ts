@@ -31,7 +31,9 @@ export async function convertHere(
 }
 
 function converterOf(type: SessionType, input: ConvertInput): StateConverter | undefined {
-  if (input.isSupplied) return (given) => checkHere(type, given.key, given, true, given.basis);
+  if (input.isSupplied) {
+    return (given) => checkHere(type, given.key, given, true, given.basis !== undefined);
+  }
   if (input.index !== undefined) return type.indexing?.converter(type, input);
   return async (stored) => {
     if (stored.stateVersion >= type.stateVersion) return { state: stored.state };

@@ -13,7 +13,7 @@ export interface CheckOptions {
   readonly dryRun?: boolean | undefined;
   readonly namesUnknownFields?: boolean | undefined;
   /** See `SessionType.accept`. */
-  readonly basis?: VersionedState | undefined;
+  readonly isEdited?: boolean | undefined;
 }
 
 /**
@@ -25,17 +25,17 @@ export async function checkState(
   primary: SessionPrimary,
   key: string,
   given: VersionedState,
-  { dryRun = false, namesUnknownFields = false, basis }: CheckOptions = {},
+  { dryRun = false, namesUnknownFields = false, isEdited = false }: CheckOptions = {},
 ): Promise<AcceptedState> {
   const { type, term } = primary;
   const neededVersion = Math.max(given.stateVersion, term.recordOf(key)?.stateVersion ?? 0);
   if (neededVersion > type.stateVersion) {
     if (dryRun) {
-      const accepted = await checkOnNewerHost(primary, key, given, neededVersion, basis);
+      const accepted = await checkOnNewerHost(primary, key, given, neededVersion, isEdited);
       if (accepted !== undefined) return accepted;
     } else if (term.primary.requestNewerHost()) throw term.notOwner(false);
   }
-  return await checkHere(type, key, given, namesUnknownFields, basis);
+  return await checkHere(type, key, given, namesUnknownFields, isEdited);
 }
 
 /** Returns undefined if no host has that version. */
@@ -44,15 +44,10 @@ async function checkOnNewerHost(
   key: string,
   given: VersionedState,
   stateVersion: number,
-  basis: VersionedState | undefined,
+  isEdited: boolean,
 ): Promise<AcceptedState | undefined> {
   const hosts = await runner.open({ timeoutMs: newerHostMs });
-  const states = [{
-    key,
-    stateVersion: given.stateVersion,
-    state: given.state,
-    basis: basis && { stateVersion: basis.stateVersion, state: basis.state },
-  }];
+  const states = [{ key, ...given, basis: isEdited ? given : undefined }];
   const results = await convertStates(hosts, { stateVersion, states, isSupplied: true }).catch(
     (error) => {
       if (Object(partsOf(error, "details").details).reason !== "newer_state") throw error;

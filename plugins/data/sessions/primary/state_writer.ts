@@ -28,7 +28,7 @@ export async function acceptState(
   given: VersionedState,
   dryRun = false,
 ): Promise<Uint8Array> {
-  return (await checkState(primary, key, given, { dryRun, basis: given })).state;
+  return (await checkState(primary, key, given, { dryRun, isEdited: true })).state;
 }
 
 /**

@@ -9,7 +9,7 @@ import {
 import { decodeState } from "../../../shared/encoding/stored_state.ts";
 import { partitionOf } from "../../../shared/shards/placement.ts";
 import { fillDefaults } from "../../../shared/records/state_defaults.ts";
-import { visibleRecord } from "../../../shared/records/unknown_parts.ts";
+import { visibleRecord } from "../../../shared/records/known_fields.ts";
 import { concurrentShards } from "../../shards/requests/client.ts";
 import type { ListedSession, PageQuery } from "../../shards/requests/requests.ts";
 import type { TypeShards } from "../../shards/requests/type_shards.ts";

@@ -6,8 +6,6 @@ import type { HostAsker, TypeShards } from "../../shards/requests/type_shards.ts
 export interface VersionedState {
   readonly stateVersion: number;
   readonly state: Uint8Array;
-  /** True for a supplied state that its caller's schema has accepted. No `.catch` replaces its values. */
-  readonly isValidated?: boolean | undefined;
 }
 
 /** A stored state. */
@@ -15,7 +13,7 @@ export interface KeyedState extends VersionedState {
   readonly key: string;
   /** True if its last conversion has failed, so queries do not wait long for this one. */
   readonly hasFailed?: boolean;
-  /** Of a supplied state. See `SessionType.accept`. */
+  /** Set for a supplied state that was made from a stored one. See `SessionType.accept`. */
   readonly basis?: VersionedState | undefined;
 }
 

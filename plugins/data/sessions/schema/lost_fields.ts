@@ -7,9 +7,8 @@
  */
 import { isDeepStrictEqual } from "node:util";
 import { encode } from "@mycnet/protocols/codec";
-import { isPlain, type SessionFinding } from "../../../../core/mod.ts";
+import { isPlain, parseValue, type SessionFinding } from "../../../../core/mod.ts";
 import { decodeState } from "../../../shared/encoding/stored_state.ts";
-import { parseStored } from "../../../shared/records/stored_values.ts";
 import type { SessionType } from "../handlers/session_type.ts";
 import type { KeyedState } from "../requests/states.ts";
 import { childrenOf, type FieldPath, fieldsOf, hasData, varied } from "./field_paths.ts";
@@ -111,7 +110,7 @@ export class LostFields {
 
   /** An unknown field stays in the stored state, but is of no use to the new code. */
   async #declaredPart(state: Uint8Array): Promise<unknown> {
-    const parsed = await parseStored(this.#type.definition.session.state, decodeState(state));
+    const parsed = await parseValue(this.#type.definition.session.state, decodeState(state));
     return parsed.issues === undefined ? parsed.value : decodeState(state);
   }
 }

@@ -3,6 +3,7 @@ import { encode } from "@mycnet/protocols/codec";
 import {
   type AnySchema,
   inCleanContext,
+  parseValue,
   raceTimeout,
   type SchemaIssue,
   sessionLimits,
@@ -11,7 +12,6 @@ import { decodeState } from "../../../shared/encoding/stored_state.ts";
 import type { SessionType } from "../handlers/session_type.ts";
 import type { KeyedState } from "../requests/states.ts";
 import { fillDefaults } from "../../../shared/records/state_defaults.ts";
-import { parseStored } from "../../../shared/records/stored_values.ts";
 import { checkLimit } from "../../shards/rows/limits.ts";
 import { fingerprintOf } from "../../../shared/records/fingerprint.ts";
 
@@ -38,7 +38,7 @@ export async function mismatchOf(schema: AnySchema, state: unknown): Promise<str
 
 /** Returns the paths at which a state does not match the schema. An empty one is the whole state. */
 export async function invalidPaths(schema: AnySchema, state: unknown): Promise<PropertyKey[][]> {
-  const { issues = [] } = await parseStored(schema, state);
+  const { issues = [] } = await parseValue(schema, state);
   return issues.filter((it) => !isUnknownField(it))
     .map(({ path = [] }) => path.map((it) => typeof it === "object" ? it.key : it));
 }

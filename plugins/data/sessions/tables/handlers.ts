@@ -20,9 +20,7 @@ import {
   type TableMethodName,
 } from "../../../../core/mod.ts";
 import { decodeState } from "../../../shared/encoding/stored_state.ts";
-import { withStoredFields } from "../../../shared/encoding/unknown_fields.ts";
 import { excludesNull, withRemovals } from "../../../shared/fields/record_fields.ts";
-import { withValuesWrittenBack } from "../../../shared/records/caught_values.ts";
 import {
   andThen,
   type Eventual,
@@ -33,13 +31,9 @@ import {
 import { Declared } from "../../../shared/records/field_mask.ts";
 import { fingerprintOf } from "../../../shared/records/fingerprint.ts";
 import { addMissingFields, fillDefaults } from "../../../shared/records/state_defaults.ts";
-import { caughtPaths, parseEdited } from "../../../shared/records/stored_values.ts";
-import {
-  parseKnown,
-  recordDigest,
-  visibleRecord,
-  withUnknownFields,
-} from "../../../shared/records/unknown_parts.ts";
+import { parseKnown, recordDigest, visibleRecord } from "../../../shared/records/known_fields.ts";
+import { checkStorable } from "../../../shared/records/storable.ts";
+import { withStoredFields, withUnknownFields } from "../../../shared/records/unknown_fields.ts";
 import { Draft } from "../handlers/draft.ts";
 import type { SessionType, StandardHandler } from "../handlers/session_type.ts";
 import { changedRecord, recordOf, replacedRecord, type Write } from "./records.ts";
@@ -121,15 +115,14 @@ function* update(type: SessionType, changes: unknown, draft: Draft): Steps<unkno
   addMissingFields(before, callerOf(draft).defaults);
   if (stateVersion < type.stateVersion) return yield* updateOlder(type, changes, draft, before);
   const schema = type.definition.session.state;
-  const { isEdit = false, removed = [], parsed } = callerOf(draft);
+  const { removed = [], parsed } = callerOf(draft);
   fillDefaults(schema, before);
   // A caller that has parsed its changes has also decided what each null means.
   const given = givenFields(changes);
   const resolved = { ...parsed === undefined ? withRemovals(schema, given, before) : given };
   for (const name of removed) resolved[name] = undefined;
   yield* settled(checkChanges(type, draft, before));
-  const changed = yield* changedRecord(writeOf(type, draft, resolved), before, isEdit);
-  const after = yield* withoutFallbacks(type, draft, changed, before);
+  const after = yield* changedRecord(writeOf(type, draft, resolved), before);
   checkNullsKept(type, resolved, Object(after));
   checkUpdateResult(type, draft, before, after);
   checkAuthorized(type, draft, resolved, after);
@@ -221,30 +214,13 @@ function* store(type: SessionType, given: unknown, draft: Draft): Steps<void> {
   const isOlder = layoutOfCaller(type, draft) < type.stateVersion;
   if (isOlder) return yield* storeOlder(type, given, draft);
   const write = writeOf(type, draft, given);
-  const { schema, declared, parsedByCaller } = write;
-  const basis = { stored: undefined, isValidated: parsedByCaller !== undefined };
-  const parsed = declared === undefined
-    ? given
-    : yield* recordOf(parseKnown(schema, given, (it) => parseEdited(schema, it, basis)));
+  const { schema, declared } = write;
+  const parsed = yield* recordOf(
+    declared === undefined ? checkStorable(schema, given) : parseKnown(schema, given),
+  );
   yield* settled(checkRecord(type, draft, parsed));
   const stored = yield* replacedState(type, draft);
-  const after = yield* replacedRecord(write, parsed, stored);
-  draft.state = yield* withoutFallbacks(type, draft, after, stored);
-}
-
-/** Undoes what a `.catch` has done to stored values that the caller has written back. */
-function* withoutFallbacks(
-  type: SessionType,
-  draft: Draft,
-  after: unknown,
-  stored: unknown,
-): Steps<unknown> {
-  const { unparsedInput: sent } = Draft.subjectOf(draft).call as Partial<SessionCallContext>;
-  // `authorize` has seen the fallback, so nothing else may be stored.
-  if (stored === undefined || sent === undefined || isFromGateway(draft)) return after;
-  const ofHost = yield* settled(caughtPaths(type.definition.session.state, sent));
-  const { caught = [] } = callerOf(draft);
-  return withValuesWrittenBack(after, sent, stored, [...ofHost, ...caught]);
+  draft.state = yield* replacedRecord(write, parsed, stored);
 }
 
 function isFromGateway(draft: Draft): boolean {
@@ -275,7 +251,7 @@ function* convert(
   record: unknown,
 ): Steps<{ migrated: unknown; parsed: unknown }> {
   const schema = type.definition.session.state;
-  // Without the caller's schema, its values have not passed their transforms yet.
+  // Without the caller's schema, nothing has stripped the undeclared fields of its input.
   const isParsed = callerOf(draft).parsed !== undefined;
   const { record: before } = Draft.subjectOf(draft);
   const unchanged = draft.method === "update" ? decodeState(before!.state) : undefined;
@@ -283,10 +259,7 @@ function* convert(
   const migrated = yield* settled(
     type.convert(structuredClone(record), layoutOfCaller(type, draft)),
   );
-  const basis = { stored, isMigrated: true };
-  const parsed = yield* recordOf(
-    parseKnown(schema, migrated, (it) => parseEdited(schema, it, basis)),
-  );
+  const parsed = yield* recordOf(parseKnown(schema, migrated));
   // As in a migration of the stored record, the unknown fields that `migrate` passes on stay.
   return {
     migrated,

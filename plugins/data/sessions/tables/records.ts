@@ -17,23 +17,18 @@ import {
   schemaOfFields,
   type SchemaResult,
 } from "../../../../core/mod.ts";
+import { type Eventual, settled, type Steps } from "../../../shared/records/eventual.ts";
+import { type Declared, declaredBy, mapItems } from "../../../shared/records/field_mask.ts";
+import { outputsOf } from "../../../shared/records/item_pairing.ts";
+import { knownPart, parseKnown } from "../../../shared/records/known_fields.ts";
+import { fillDefaults, itemsOf } from "../../../shared/records/state_defaults.ts";
 import {
   hasStrippedFields,
-  outputsOf,
   strippedFields,
   withCopiedFields,
-} from "../../../shared/encoding/unknown_fields.ts";
-import { type Eventual, settled, type Steps } from "../../../shared/records/eventual.ts";
-import { type Declared, mapItems } from "../../../shared/records/field_mask.ts";
-import { fillDefaults, itemsOf } from "../../../shared/records/state_defaults.ts";
-import { mayTransform, parseEdited, parseStored } from "../../../shared/records/stored_values.ts";
-import {
-  declaredBy,
-  knownPart,
-  parseKnown,
   withUnknownFields,
-} from "../../../shared/records/unknown_parts.ts";
-import { definitionOf, isZodSchema } from "../../../shared/records/zod_structure.ts";
+} from "../../../shared/records/unknown_fields.ts";
+import { isZodSchema } from "../../../shared/records/zod_structure.ts";
 
 type Fields = Record<string, unknown>;
 
@@ -72,21 +67,18 @@ export function* replacedRecord(write: Write, parsed: unknown, stored: unknown):
   return filled;
 }
 
-/**
- * Returns what to store after some fields have changed.
- * @param isEdit true if the changes may hold stored values.
- * @throws `invalid_argument`.
- */
-export function* changedRecord(write: Write, stored: Fields, isEdit: boolean): Steps<unknown> {
+/** Returns what to store after some fields have changed. @throws `invalid_argument`. */
+export function* changedRecord(write: Write, stored: Fields): Steps<unknown> {
   const { schema } = write;
   const changes = write.sent as Fields;
   const whole = withChanges(stored, changes);
   checkParsable(write, whole);
-  const parsed = yield* parseChanged(write, stored, isEdit);
+  const parsed = yield* parseChanged(write, stored);
   if (!isPlain(parsed)) return parsed;
   const known = yield* settled(knownPart(schema, stored));
   const after = { ...withUnknownFields(parsed, stored, known) as Fields };
-  const mayDerive = mayTransform(schema) && hasRecordRules(schema);
+  // A schema of another library may derive one field from another.
+  const mayDerive = !isZodSchema(schema);
   for (const name of Object.keys(stored)) {
     if (Object.hasOwn(changes, name) || !Object.hasOwn(after, name)) continue;
     const isSame = !mayDerive || isDeepStrictEqual(parsed[name], Object(known)[name]);
@@ -128,7 +120,7 @@ function checkParsable({ schema, sent, declared, parsedByCaller }: Write, whole:
   }
 }
 
-/** A change to undefined removes its field. A stored undefined stays, as a transform may give it. */
+/** A change to undefined removes its field. A stored undefined stays. */
 function withChanges(stored: Fields, changes: Fields): Fields {
   const isKept = ([name, value]: [string, unknown]): boolean =>
     value !== undefined || !Object.hasOwn(changes, name);
@@ -136,43 +128,22 @@ function withChanges(stored: Fields, changes: Fields): Fields {
 }
 
 /** Returns the changed record as the host's schema parses it. @throws `invalid_argument`. */
-function* parseChanged(write: Write, stored: Fields, isEdit: boolean): Steps<unknown> {
-  const { schema, parsedByCaller } = write;
+function* parseChanged(write: Write, stored: Fields): Steps<unknown> {
+  const { schema } = write;
   const changes = write.sent as Fields;
-  const values = givenFields(changes);
-  const whole = withChanges(stored, changes);
-  const inputFields = isEdit ? undefined : Object.keys(changes);
-  const basis = { stored, inputFields, isValidated: parsedByCaller !== undefined };
-  const parse = (schema: AnySchema, record: unknown): Eventual<SchemaResult<unknown>> =>
-    parseKnown(schema, record, (it) => parseEdited(schema, it, basis));
-  const result = yield* settled(parse(schema, whole));
-  if (result.issues === undefined) {
-    return isEdit ? result.value : yield* withOwnValues(schema, result.value, values);
-  }
-  if (hasRecordRules(schema)) return yield* recordOf(result);
+  const result = yield* settled(parseKnown(schema, withChanges(stored, changes)));
+  if (result.issues === undefined || hasRecordRules(schema)) return yield* recordOf(result);
   // A field that was invalid before must not keep the others from changing.
-  const before = yield* settled(parseStored(schema, stored));
+  const before = yield* settled(parseValue(schema, stored));
   if (before.issues === undefined) return yield* recordOf(result);
-  const parsed = yield* recordOf(parse(schemaOfFields(schema, changes)!, values));
+  const schemaOfChanges = schemaOfFields(schema, changes)!;
+  const parsed = yield* recordOf(parseKnown(schemaOfChanges, givenFields(changes)));
   const kept = Object.entries(stored).filter(([name]) => !Object.hasOwn(changes, name));
   return { ...Object.fromEntries(kept), ...parsed as Fields };
 }
 
-/** The keys of a `z.record` share a transform, so an input may have passed for another's value. */
-function* withOwnValues(schema: AnySchema, parsed: unknown, values: Fields): Steps<unknown> {
-  if (!isZodSchema(schema) || !mayTransform(schema)) return parsed;
-  const definition = definitionOf(schema);
-  if (definition.type !== "record") return parsed;
-  const own = { ...parsed as Fields };
-  for (const [name, value] of Object.entries(values)) {
-    if (!isDeepStrictEqual(own[name], value) && typeof value !== "object") continue;
-    own[name] = yield* recordOf(parseValue(definition.valueType as AnySchema, value));
-  }
-  return own;
-}
-
 /** Adds what only the caller's schema gives. A field that the host's has consumed stays out. */
-export function withCallersValues(
+function withCallersValues(
   { schema, sent, parsedByCaller }: Write,
   parsed: unknown,
 ): unknown {
@@ -183,7 +154,7 @@ export function withCallersValues(
     if (!isPlain(host) || !isPlain(caller)) {
       const callers = itemsOf(caller);
       const raws = itemsOf(raw);
-      // The caller's default or transform counts unless the host has a transform too.
+      // The caller's default or normalized value counts unless the host has changed it too.
       if (raws.length === 0) {
         return raw === undefined || isDeepStrictEqual(host, raw) ? caller : host;
       }
@@ -202,7 +173,7 @@ export function withCallersValues(
   return merge(parsed, parsedByCaller, sent);
 }
 
-/** False if a transform has moved the items of a list. */
+/** False if a schema has moved the items of a list. */
 function isInPlace(parsed: unknown, sent: readonly unknown[]): boolean {
   const items = itemsOf(parsed);
   return outputsOf(sent, items) === items;
@@ -236,7 +207,7 @@ function withoutHostsDefaults(
   return kept;
 }
 
-/** Any write replaces the top-level fields that the host's transform derives. */
+/** Any write replaces the top-level fields that the host's schema derives. */
 function withDerivedFields(replaced: unknown, known: unknown, taken: Declared): unknown {
   if (!isPlain(replaced) || !isPlain(known)) return replaced;
   const field = taken.fieldsOf(known);

@@ -7,9 +7,9 @@
  * A timer's input is not checked, since no caller could correct it.
  */
 import { encode } from "@mycnet/protocols/codec";
-import { CallError, type SessionCallContext } from "../../../../core/mod.ts";
+import { CallError, parseValue, type SessionCallContext } from "../../../../core/mod.ts";
 import { decodeState } from "../../../shared/encoding/stored_state.ts";
-import { hasStrippedFields, unknownFieldsOf } from "../../../shared/encoding/unknown_fields.ts";
+import { hasStrippedFields, strippedNameTest } from "../../../shared/records/unknown_fields.ts";
 import { retiredIn } from "../../../shared/fields/gaps.ts";
 import {
   fieldOfOtherVariant,
@@ -62,19 +62,25 @@ function checkVariants(type: SessionType, whole: unknown, parsed: unknown): void
 function check(type: SessionType, draft: Draft, whole: unknown, stored: unknown): Eventual<void> {
   const { session: { state: schema }, retiredFields } = type.definition;
   const { method, unparsedInput, sessionCall } = callOf(draft);
-  const undeclared = undeclaredFields(schema, unparsedInput, whole);
-  if (undeclared.length === 0) return;
-  const isRetired = retiredIn(method!, retiredFields);
-  const known = new Set(undeclaredFields(schema, stored, whole).map(identify));
   const mask = sessionCall?.tableCaller?.mask;
-  const ofCaller = mask && new Declared(mask).pick(whole);
-  for (const field of undeclaredFields(schema, ofCaller, whole)) known.add(nameOf(field));
-  const added = undeclared.filter((it) =>
-    !isRetired(it.path) && !known.has(identify(it)) && !known.has(nameOf(it))
-  );
-  if (added.length === 0) return;
-  return andThen(unknownFieldsOf(schema, whole), (stripped) => {
-    const lost = added.find(({ path }) => stripped?.includes(path.at(-1)!) ?? true);
+  const isRetired = retiredIn(method!, retiredFields);
+  let callersNames: ReadonlySet<string> | undefined;
+  let storedFields: ReadonlySet<string> | undefined;
+  // A huge input may have many such fields. Only as many are looked at as it takes to refuse it.
+  const added = undeclaredFields(schema, unparsedInput, whole).filter((it) => {
+    callersNames ??= new Set(
+      undeclaredFields(schema, mask && new Declared(mask).pick(whole), whole).map(nameOf),
+    );
+    storedFields ??= new Set(undeclaredFields(schema, stored, whole).map(identify));
+    return !isRetired(it.path) && !callersNames.has(nameOf(it)) && !storedFields.has(identify(it));
+  });
+  const first = added.next().value;
+  if (first === undefined) return;
+  // Only parsing shows whether the schema keeps a field that its description lacks.
+  return andThen(parseValue(schema, whole), (parsed) => {
+    const isStripped = parsed.issues ? () => true : strippedNameTest(whole, parsed.value);
+    const isLost = ({ path }: UndeclaredField): boolean => isStripped(path.at(-1)!);
+    const lost = isLost(first) ? first : added.find(isLost);
     if (lost !== undefined) throw undeclaredError(type.name, lost);
   });
 }

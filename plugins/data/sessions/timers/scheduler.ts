@@ -28,7 +28,7 @@ import {
   type SuspectSlot,
 } from "../../../shared/calls/suspects.ts";
 import type { Semaphore } from "../../../shared/collections/semaphore.ts";
-import { strippedFields } from "../../../shared/encoding/unknown_fields.ts";
+import { strippedFields } from "../../../shared/records/unknown_fields.ts";
 import { lostFieldReason } from "../../../shared/fields/sent_fields.ts";
 import { isShortage } from "../../../shared/node/memory_shortage.ts";
 import { type Calls, idempotencyMs } from "../calls/calls.ts";

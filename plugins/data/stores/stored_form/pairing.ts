@@ -1,8 +1,6 @@
 /** Finds which items of an updated array come from which items of the original. */
+import { ItemPairing, maxCandidates } from "../../../shared/records/item_pairing.ts";
 import type { Snapshot } from "./snapshot.ts";
-
-/** How many originals an edited item without an `id` is compared with. */
-const lookahead = 32;
 
 /**
  * For each item of `are`, the index of its original in `were`, or undefined for a new item. Items
@@ -10,24 +8,18 @@ const lookahead = 32;
  * original between the same neighbours.
  */
 export function pairItems(were: Snapshot[], are: Snapshot[]): (number | undefined)[] {
-  const pairs: (number | undefined)[] = are.map(() => undefined);
-  const taken = new Set<number>();
-  const pair = (i: number, from: number | undefined): void => {
-    if (from === undefined) return;
-    pairs[i] = from;
-    taken.add(from);
-  };
+  const pairing = new ItemPairing(were.length, are.length);
   for (const keyOf of [identityOf, idOf, (it: Snapshot) => it.digest]) {
-    const free = [...were.keys()].filter((from) => !taken.has(from)).reverse();
-    const byKey = Map.groupBy(free, (from): unknown => keyOf(were[from]));
-    byKey.delete(undefined);
-    are.forEach((it, i) => pairs[i] ?? pair(i, byKey.get(keyOf(it))?.pop()));
+    pairing.byKey((from) => keyOf(were[from]), (at) => keyOf(are[at]));
   }
+  const pairs = pairing.origins;
   let start = 0;
-  are.forEach((it, i) => {
-    if (pairs[i] === undefined) pair(i, mostSimilar(it, were, start, taken));
-    start = (pairs[i] ?? start - 1) + 1;
-  });
+  for (const [at, item] of are.entries()) {
+    const from = pairs[at] ?? mostSimilar(item, were, start, pairing);
+    if (from === undefined) continue;
+    pairing.pair(at, from);
+    start = from + 1;
+  }
   if (were.length !== are.length || pairs.some((from, i) => (from ?? i) !== i)) return pairs;
   // Nothing was added, removed or moved, so what is left was edited in place.
   return pairs.map((from, i) => from ?? (idOf(were[i]) === idOf(are[i]) ? i : undefined));
@@ -45,11 +37,11 @@ function mostSimilar(
   item: Snapshot,
   were: Snapshot[],
   start: number,
-  taken: ReadonlySet<number>,
+  pairing: ItemPairing,
 ): number | undefined {
   let [best, mostShared]: [number | undefined, number] = [undefined, 0];
-  const end = Math.min(were.length, start + lookahead);
-  for (let from = start; from < end && !taken.has(from); from++) {
+  const end = Math.min(were.length, start + maxCandidates);
+  for (let from = start; from < end && !pairing.isTaken(from); from++) {
     if (idOf(were[from]) !== idOf(item)) continue;
     const shared = [...item.children]
       .filter(([key, it]) => were[from].children.get(key)?.digest === it.digest).length;

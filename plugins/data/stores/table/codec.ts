@@ -13,6 +13,7 @@ import {
   textOf,
 } from "../../../../core/mod.ts";
 import { addedFields, pinDefaults } from "../stored_form/defaults.ts";
+import { convertedAgain } from "../stored_form/conversions.ts";
 import { UpdateMerge } from "../stored_form/merge.ts";
 
 /** One log per node, because a program may open a store for each request. */
@@ -82,6 +83,20 @@ export class StoreCodec {
     // A record of an earlier release or schema may lack defaults: keep those that the update sees.
     const bytes = await this.#pin(key, stored, input, value);
     return { value, merge: new UpdateMerge(this.#schema, bytes, value) };
+  }
+
+  /**
+   * Returns the input to save for what an update function has returned.
+   * @throws `invalid_argument` if the schema would convert a changed value again.
+   */
+  async inputOfUpdate(key: string, returned: unknown, merge?: UpdateMerge): Promise<unknown> {
+    const input = merge === undefined ? returned : await merge.merge(returned);
+    const path = await convertedAgain(this.#schema, returned, input);
+    if (path === undefined) return input;
+    const what = path.length === 0 ? "the value" : `the field "${path.map(String).join(".")}"`;
+    const message = `${this.#place(key)} was not updated: its schema would convert ${what} again`;
+    const remedy = "Write the schema's input with set and expect, or convert in your own code.";
+    throw new MycnetError("invalid_argument", message, { remedy });
   }
 
   /** Logs a warning about a record, at most once in ten seconds for each store. */

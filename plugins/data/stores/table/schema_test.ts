@@ -78,10 +78,45 @@ Deno.test("an update keeps unknown and transformed fields, also when it mutates 
     sold: { n: 1, by: "new" },
     blocked: true,
   });
-  await store.update("k", (it) => ({ ...it, price: 3 }));
-  assert.equal((await store.get("k")).price, 300);
+  await store.update("k", (it) => ({ ...it, url: "http://b/" }));
+  assert.equal((await store.get("k")).url.host, "b");
   const mutated = store.update("k", (it) => (it.url.pathname = "/b", it));
   await assert.rejects(mutated, { code: "invalid_argument", message: /url/ });
+});
+
+Deno.test("an update is refused if a value that it changes would be converted again", async () => {
+  const bounded = z.number().max(1000).transform((it) => it * 100);
+  const line = z.object({ price: cents });
+  const byPrice = (all) => all.toSorted((a, b) => a.price - b.price);
+  const cases = [
+    [cents, 5, (it) => it + 1, /convert the value again/],
+    [line, { price: 5 }, (it) => ({ price: it.price + 1 }), /"price"/],
+    [line, { price: 0 }, (it) => ({ price: it.price + 1 }), /"price"/],
+    [z.object({ price: bounded }), { price: 5 }, (it) => ({ price: it.price + 1 }), /"price"/],
+    [z.array(line), [{ price: 5 }], (it) => [...it, { ...it[0] }], /"1.price"/],
+    [z.array(line).transform(byPrice), [{ price: 5 }, { price: 2 }], (it) => it.slice(1), /price/],
+    [z.set(cents), new Set([5]), (it) => it.add(501), /"1"/],
+    [z.map(z.string(), cents), new Map([["a", 5]]), (it) => it.set("b", it.get("a")), /"b"/],
+  ];
+  for (const [schema, input, change, message] of cases) {
+    const { open, stored } = setup();
+    await open(schema).set("k", input);
+    await assert.rejects(open(schema).update("k", change), { code: "invalid_argument", message });
+    assert.deepEqual(stored(), input);
+  }
+});
+
+Deno.test("an update may change what its schema only normalizes, derives or has not stored", async () => {
+  const store = setup().open(
+    z.strictObject({
+      name: z.string().trim(),
+      price: cents,
+      latest: z.array(z.int()).transform((all) => all.slice(-2)),
+    }).transform((it) => ({ ...it, sum: it.latest.reduce((a, b) => a + b) })),
+  );
+  await store.update("k", () => ({ name: "a", price: 5, latest: [1, 2] }));
+  await store.update("k", (it) => ({ ...it, name: " b ", latest: [...it.latest, 3] }));
+  assert.deepEqual(await store.get("k"), { name: "b", price: 500, latest: [2, 3], sum: 5 });
 });
 
 Deno.test("array items keep their own stored form when an update edits, moves and removes them", async () => {
@@ -187,18 +222,18 @@ Deno.test("an update takes effect when the schema migrates the stored record", a
 
 Deno.test("set members, moved entries and items edited in place keep their stored form", async () => {
   const { open, stored } = setup();
-  const first = { set: new Set([1]), byName: { a: { p: 1, x: 1 } }, list: [{ name: "a", x: 2 }] };
+  const first = { set: new Set(["1"]), byName: { a: { p: 1, x: 1 } }, list: [{ name: "a", x: 2 }] };
   await open(z.unknown()).set("k", first);
   await open(z.object({
-    set: z.set(cents),
+    set: z.set(z.string().transform(Number)),
     byName: z.record(z.string(), z.object({ p: cents })),
     list: z.array(z.object({ name: z.string() })),
   })).update(
     "k",
-    (it) => ({ set: it.set.add(2), byName: { c: it.byName.a }, list: [{ name: "A" }] }),
+    (it) => ({ set: it.set.add("2"), byName: { c: it.byName.a }, list: [{ name: "A" }] }),
   );
   assert.deepEqual(stored(), {
-    set: new Set([1, 2]),
+    set: new Set(["1", "2"]),
     byName: { c: { p: 1, x: 1 } },
     list: [{ name: "A", x: 2 }],
   });

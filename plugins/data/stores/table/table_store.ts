@@ -155,7 +155,9 @@ export class TableStore<S extends Schema<unknown, unknown>> implements SharedSto
       const { entry, extras } = await this.#readForUpdate(key, options);
       const present = entry && await this.#codec.edit(key, entry.value);
       const next = await change(present?.value as SchemaOutput<S> | undefined);
-      const input = present?.merge && next !== undefined ? await present.merge.merge(next) : next;
+      const input = present !== undefined && next !== undefined
+        ? await this.#codec.inputOfUpdate(key, next, present.merge)
+        : next;
       try {
         const expect = { [key]: entry?.revision ?? 0 };
         await this.#write(undefined, [[key, input]], { ...options, expect }, extras);

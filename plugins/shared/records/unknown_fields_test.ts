@@ -1,7 +1,7 @@
 // deno-lint-ignore-file no-explicit-any -- handlers change fields that their schema does not know.
 import assert from "node:assert/strict";
 import { z } from "zod";
-import { hasStrippedFields, withStoredFields } from "./unknown_fields.ts";
+import { hasStrippedFields, withStoredFields, withUnknownFields } from "./unknown_fields.ts";
 
 /** Returns the state that is stored after a handler has changed `stored`. */
 function change(schema: z.ZodType, stored: object, handler: (state: any) => unknown): any {
@@ -78,4 +78,45 @@ Deno.test("unknown fields survive a schema that freezes its output", () => {
   const frozen = z.object({ items: z.array(item.readonly()).readonly(), saved: z.array(item) })
     .readonly();
   assert.deepEqual(change(frozen, stored, () => {}), stored);
+});
+
+Deno.test("a normalized item is not taken for a later one that had its value", () => {
+  const schema = z.array(z.object({ email: z.string().toLowerCase() }));
+  const before = [{ email: "a", note: 1 }, { email: "a", note: 2 }];
+  assert.deepEqual(change(schema, before, (it) => void (it[0].email = "A")), before);
+});
+
+/** Returns how often `work` reads a field of the items that it makes with `itemsOf`. */
+function readsOf(length: number, work: (itemsOf: (make: (at: number) => object) => any[]) => void) {
+  let reads = 0;
+  const counting = {
+    get: (target: object, name: PropertyKey) => (reads++, Reflect.get(target, name)),
+  };
+  work((make) => Array.from({ length }, (_, at) => new Proxy(make(at), counting)));
+  return reads;
+}
+
+Deno.test("the work for a list is linear, whether its items are normalized, moved or alike", () => {
+  const contact = z.object({ email: z.string().toLowerCase() });
+  const reversed = z.array(contact).transform((all) => all.toReversed());
+  const emails = [(at: number) => `User${at}`, (at: number) => `user${at}`, () => "User"];
+  for (const schema of [z.array(contact), reversed]) {
+    for (const emailAt of emails) {
+      const [short, long] = [500, 2000].map((length) =>
+        readsOf(length, (itemsOf) => {
+          const list = itemsOf((at) => ({ email: emailAt(at), source: at }));
+          const parsed = schema.parse(list);
+          withStoredFields(list, parsed, list, parsed);
+          withUnknownFields(parsed, list, itemsOf((at) => ({ email: emailAt(at) })));
+        })
+      );
+      assert.ok(long < 5 * short, `${short} reads for 500 items, and ${long} for 2000`);
+    }
+  }
+});
+
+Deno.test("a long list that its schema sorts keeps each item's fields", () => {
+  const sorted = z.array(item).transform((all) => all.toSorted((a, b) => a.id - b.id));
+  const before = Array.from({ length: 200 }, (_, id) => ({ id, note: `of ${id}` }));
+  assert.deepEqual(change(sorted, before, (it) => void it.reverse()), before);
 });

@@ -1,0 +1,104 @@
+/**
+ * How the directory describes the values that JSON lacks, and how gateways publish them.
+ *
+ * Release 9 describes a date as any value, and compares descriptions as text, without their titles.
+ * So the directory has a value's type as its title, and both releases find equal schemas equal.
+ */
+import type {
+  AnySchema,
+  JsonSchema,
+  MethodDescription,
+  ServiceDescription,
+} from "../contracts/services.ts";
+import { isPlain } from "../kernel/config.ts";
+import { describeSchema, type NonJsonValue, type SchemaSide } from "./describe_schema.ts";
+
+/** What the HTTP protocol's wrappers hold, by their key, which is also the title. */
+const wrapped = new Map<unknown, JsonSchema>([
+  ["$date", { type: "string", format: "date-time" }],
+  ["$bigint", { type: "string", pattern: "^-?[0-9]+$" }],
+  ["$bytes", { type: "string", contentEncoding: "base64" }],
+]);
+/** The keywords whose value is a schema or a list of schemas. */
+const schemaKeywords = ["items", "prefixItems", "additionalProperties", "anyOf", "oneOf", "allOf"];
+/** The keywords whose value has schemas by name. */
+const namingKeywords = ["properties", "patternProperties", "$defs"];
+/** Bounds the stack on a schema from another node. */
+const maxDepth = 100;
+
+/** Returns the directory's description of a schema that has values which JSON lacks. */
+export function approximateSchema(
+  schema: AnySchema | undefined,
+  side: SchemaSide,
+): JsonSchema | undefined {
+  return describeSchema(schema, side, titled);
+}
+
+/** Returns a service with all its schemas as clients of the HTTP protocol write their values. */
+export function publishedService(service: ServiceDescription): ServiceDescription {
+  return { ...service, methods: service.methods.map(publishedMethod) };
+}
+
+function titled(value: NonJsonValue): JsonSchema | undefined {
+  if ("items" in value) return value;
+  // The reference keeps a comparison from taking two such parts for equal.
+  if (value.type === "recursion") return { title: "$recursion", $ref: "#" };
+  return value.type === "other" ? undefined : { title: `$${value.type}` };
+}
+
+function publishedMethod({ approximate = {}, ...method }: MethodDescription): MethodDescription {
+  const parts = Object.entries(approximate)
+    .filter(([, schema]) => schema !== undefined && Object.keys(schema).length > 0)
+    .map(([part, schema]) => [part, published(schema, ["#"], "#")]);
+  return { ...method, ...Object.fromEntries(parts) };
+}
+
+/**
+ * @param path the JSON Pointer of the result.
+ * @param root the pointer of the document to which its references refer.
+ */
+function published(schema: unknown, path: readonly string[], root: string): unknown {
+  if (path.length > maxDepth) return {};
+  if (Array.isArray(schema)) return schema.map((it, at) => published(it, [...path, `${at}`], root));
+  if (!isPlain(schema)) return schema;
+  const { $schema, ...own } = schema;
+  const base = $schema === undefined ? root : path.join("/");
+  const part = (inner: unknown, ...steps: string[]): unknown =>
+    published(inner, [...path, ...steps.map(escaped)], base);
+  const { title, type, items, ...notes } = own;
+  if (title === "$recursion") return {};
+  if (wrapped.has(title)) return { ...notes, ...wrapper(String(title), wrapped.get(title)) };
+  if (type === "set") {
+    const values = part(items, "properties", "$set", "items");
+    return { ...notes, ...wrapper("$set", { type: "array", items: values }) };
+  }
+  if (type === "map") {
+    const sides = Object.values(Object(Object(items).properties));
+    const prefixItems = part(sides, "properties", "$map", "items", "prefixItems");
+    const entries = { type: "array", items: { type: "array", prefixItems } };
+    return { ...notes, ...wrapper("$map", entries) };
+  }
+  if (typeof own.$ref === "string") own.$ref = own.$ref.replace("#", () => base);
+  for (const keyword of schemaKeywords.filter((it) => it in own)) {
+    own[keyword] = part(own[keyword], keyword);
+  }
+  for (const keyword of namingKeywords.filter((it) => it in own)) {
+    const named = Object.entries(Object(own[keyword]));
+    own[keyword] = Object.fromEntries(named.map(([name, it]) => [name, part(it, keyword, name)]));
+  }
+  return own;
+}
+
+function wrapper(key: string, content: unknown): JsonSchema {
+  return {
+    type: "object",
+    properties: { [key]: content },
+    required: [key],
+    additionalProperties: false,
+  };
+}
+
+/** Escapes a step of a JSON Pointer (RFC 6901). */
+function escaped(step: string): string {
+  return step.replaceAll("~", "~0").replaceAll("/", "~1");
+}
