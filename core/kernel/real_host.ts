@@ -4,8 +4,11 @@
  *
  * Platform timers need two corrections. A delay above 2^31-1 ms (24.8 days) would fire at once, so
  * long delays are split. A timer may fire a fraction of a millisecond early, and is then set again.
+ *
+ * The time and random numbers are read in a clean context, because a workflow's body has its own.
  */
 import { textOf } from "@mycnet/protocols/text";
+import { inCleanContext } from "./async_context.ts";
 import { runCallback } from "./callback.ts";
 import {
   createLogger,
@@ -83,7 +86,7 @@ class RealHost implements Host {
   }
 
   wallTime(): number {
-    return Date.now();
+    return inCleanContext(readClock);
   }
 
   slowdown(): number {
@@ -91,13 +94,13 @@ class RealHost implements Host {
   }
 
   random(): number {
-    return Math.random();
+    return inCleanContext(drawRandom);
   }
 
   randomBytes(length: number): Uint8Array<ArrayBuffer> {
     const bytes = new Uint8Array(length);
     for (let at = 0; at < length; at += randomChunkBytes) {
-      crypto.getRandomValues(bytes.subarray(at, at + randomChunkBytes));
+      inCleanContext(() => crypto.getRandomValues(bytes.subarray(at, at + randomChunkBytes)));
     }
     return bytes;
   }
@@ -263,6 +266,14 @@ class RealTimers {
 }
 
 function nothing(): void {}
+
+function readClock(): number {
+  return Date.now();
+}
+
+function drawRandom(): number {
+  return Math.random();
+}
 
 /** The monotonic clock, for signal handlers that may run while a simulation replaces the global one. */
 export const untrappedNow: () => number = performance.now.bind(performance);

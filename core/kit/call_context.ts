@@ -55,6 +55,7 @@ export interface CallBox {
 const unwindMs = 250;
 
 const storage = contextVariable<CallBox | undefined>();
+const detachment = contextVariable<true>();
 /** The call whose handler is on the stack, if it runs outside the async context. */
 let onStack: ParentCall | undefined;
 let callsAreMade = false;
@@ -168,6 +169,8 @@ export function withoutCallContext<T>(work: () => T): T {
  * disconnects. Metadata, priority and the call depth limit still propagate. The caller must catch
  * its errors. Outside a handler it simply runs the work.
  *
+ * In a workflow's body, the work gets the real time and may draw random numbers, as a logger needs.
+ *
  * @example
  * ```ts ignore
  * get: (key) => {
@@ -178,7 +181,15 @@ export function withoutCallContext<T>(work: () => T): T {
  */
 export function detached<T>(work: () => T): T {
   const call = currentCall();
-  return call === undefined ? work() : runIn(new BackgroundCall(call), work);
+  return detachment.run(
+    true,
+    call === undefined ? work : () => runIn(new BackgroundCall(call), work),
+  );
+}
+
+/** True inside {@linkcode detached}. */
+export function isDetached(): boolean {
+  return detachment.getStore() === true;
 }
 
 /** A parent call that inherits from another as `detached` does, and cancels nothing. */

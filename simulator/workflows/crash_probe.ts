@@ -29,7 +29,7 @@ export interface Execution {
 export class CrashProbe implements Probe {
   /** The descriptions of the points that were passed. */
   readonly points: string[] = [];
-  /** The results of `run.now`. */
+  /** The times that bodies have read. */
   readonly values: Map<string, number>;
   /** All runs, by their label. */
   readonly runs: Map<string, Execution> = new Map();
@@ -53,8 +53,8 @@ export class CrashProbe implements Probe {
     return hashOf(this.#seed, workflow, id, expired && isFinished(expired) ? expired.seed : "");
   }
 
-  now({ record, store }: BodyOwner, name: string): number {
-    return this.values.getOrInsert(record.seed + name, store.time);
+  now({ record }: BodyOwner, name: string, time: number): number {
+    return this.values.getOrInsert(record.seed + name, time);
   }
 
   replaying({ workflow, record, record: { seed } }: TaskOwner, replay: Replay): void {

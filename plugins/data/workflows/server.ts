@@ -18,6 +18,7 @@ import { Connection } from "./requests/connection.ts";
 import { runCacheBytes } from "./host/run_cache_size.ts";
 import { WorkflowHost } from "./host/workflow_host.ts";
 import { workflowRoutes } from "./admin/routes.ts";
+import { wrapGlobals } from "./run/body_globals.ts";
 import { hideBodyRejections } from "./run/rejections.ts";
 import { CommitComparison } from "./admin/run_comparison.ts";
 import type { NodeParts } from "./run/task.ts";
@@ -74,6 +75,7 @@ export function startServer(
   return {
     host(definition, body, options = {}) {
       hiding ??= own(hideBodyRejections());
+      wrapGlobals();
       following ??= needs.engines.each(followRestores);
       return hosting.host(definition, body as never, options);
     },

@@ -72,11 +72,20 @@ const unawaited = {
   "before the body returns": (run) => (run.step("mail", refuse), run.sleep("pause", 1000)),
   "in a branch": (run) => (run.step("mail", refuse).then(() => {}), run.sleep("pause", 1000)),
   "after the body has returned": (run) => void run.step("mail", refuse),
-  "once and is not retried": (run) => void run.step("mail", throwing(new Error("no address"))),
+  "in each attempt": (run) => void run.step("mail", throwing(new Error("no address"))),
 };
 for (const [name, body] of Object.entries(unawaited)) {
-  test(`a step that nothing awaits and fails ${name} is reported`, async (t) => {
+  test(`a step that nothing awaits and fails ${name} blocks the run`, async (t) => {
     await t.start((_, run) => body(run));
+    assert.match(
+      (await t.until("blocked")).reason,
+      /"mail" failed, and nothing awaited.*no address/,
+    );
+  });
+
+  test(`with blockOnBugs off, a step that fails ${name} is only reported`, async (t) => {
+    t.node.host(workflowOf({ blockOnBugs: false }), (_, run) => body(run));
+    await t.run.start(null);
     const { reason } = await t.until("completed");
     assert.equal(reason, 'the step "mail" failed, and nothing awaited it: no address');
     assert.equal(logged(t.sim, /nothing awaited it/)[0].step, "mail");

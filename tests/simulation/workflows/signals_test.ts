@@ -206,7 +206,16 @@ test("a body waits for two approvals at once", async (it) => {
     return await Promise.all([run.signal("go"), run.signal("go")]);
   });
   await it.sim.run(1000);
-  await run.signal("go", "ada").catch(() => {});
-  await it.sim.run(1000);
-  assert.match((await run.get()).reason, /signal "go" that a newer one has replaced/);
+  await run.signal("go", "ada");
+  await run.signal("go", "bob");
+  assert.deepEqual(await run.result(), ["ada", "bob"]);
+});
+
+test("a body that awaits a replaced wait is blocked", async (it) => {
+  const run = await it.start(async (_, run) => {
+    const first = run.signal("go").then(String);
+    return [await run.signal("go"), await first];
+  });
+  await run.signal("go", "ada");
+  assert.match((await it.until("blocked")).reason, /signal "go" that a newer one has replaced/);
 });

@@ -4,12 +4,14 @@ import {
   checkWorkflow,
   type Host,
   invalidOption,
+  rejectionEventsFired,
   type WorkflowCode,
   type WorkflowFinding,
 } from "../../../../core/mod.ts";
 import { backupFileOf } from "../../../shared/backup/source.ts";
 import { hasBegun, isSetAside, needsUndo, type StepRecord } from "../state/records.ts";
 import { inputOf, readInput } from "../state/sent_values.ts";
+import { wrapGlobals } from "../run/body_globals.ts";
 import { hasEffects, literalsOf, unsafeChange } from "../run/changes.ts";
 import { anyValue, DryRun, type Pause } from "../run/dry_run.ts";
 import { endingOf } from "../run/ending.ts";
@@ -33,6 +35,7 @@ export async function* checkRuns(
   code: readonly WorkflowCode[],
 ): AsyncGenerator<WorkflowFinding> {
   using _hiding = hideBodyRejections();
+  wrapGlobals();
   const workflows = versionsOf(code);
   const file = backupFileOf(host, "checkWorkflows", backup);
   for await (const run of unfinishedRuns(host, file, new Set(workflows.keys()))) {
@@ -81,9 +84,10 @@ async function checkRun(
   if (change !== undefined) return blocks(change);
   // Later on, the body may end only because of a placeholder.
   const end = record.ending ? undefined : replay.end;
+  if (end !== undefined) await rejectionEventsFired({ barrier: pause });
   const added = await followAdditions(dry, new RenameGuard(dry, replay, pause));
   if (replay.mismatch !== undefined) return blocks(replay.mismatch);
-  const { ending, bug } = end === undefined ? {} : endingOf({ name, versions }, version, end);
+  const { ending, bug } = end === undefined ? {} : endingOf({ name, versions }, replay, end);
   if (bug !== undefined) return blocks(bug);
   if (ending?.error) return { outcome: "fails", reason: `it would fail: ${ending.error.message}` };
   return added.length > 0 ? { outcome: "runsNewStep", reason: describeAdded(added) } : undefined;

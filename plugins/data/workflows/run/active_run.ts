@@ -4,6 +4,7 @@ import {
   errorFields,
   microtasksEnded,
   MycnetError,
+  rejectionEventsFired,
   type RunState,
   workflowLimits,
 } from "../../../../core/mod.ts";
@@ -34,7 +35,7 @@ import { publish } from "./publishing.ts";
 import type { RunChanges } from "./run_changes.ts";
 import { inputOf, readInput, readSignal } from "../state/sent_values.ts";
 import { hashOf, restoredError, storedError } from "../state/values.ts";
-import { runApi } from "./api.ts";
+import { startBody } from "./api.ts";
 import { attempt } from "./attempt.ts";
 import { BodyWatch } from "./body_watch.ts";
 import { hasEffects, unsafeChange } from "./changes.ts";
@@ -99,6 +100,7 @@ export class ActiveRun implements TaskOwner {
   #undos: Task[] | undefined;
   #timer: Disposable | undefined;
   #isDriving = false;
+  #knowsFailedBranches = false;
   #watch: BodyWatch | undefined;
 
   constructor(host: RunHost, record: RunRecord, steps: StepRecord[]) {
@@ -222,8 +224,7 @@ export class ActiveRun implements TaskOwner {
     this.#replay = replay;
     this.#renames = new RenameGuard(this, replay, () => workflow.parts.host.barrier());
     probe?.replaying?.(this, replay);
-    const body = () => version.body(decode(record.input), runApi(this, replay));
-    return replay.start(body, branchFailureLogger(workflow, record));
+    return startBody(this, replay, branchFailureLogger(workflow, record));
   }
 
   /** Blocks a run whose version is not hosted, unless it has been waiting to begin. */
@@ -251,7 +252,8 @@ export class ActiveRun implements TaskOwner {
     const trial = this.#renames!.review();
     if (trial !== undefined) return trial;
     const end = record.ending === undefined ? replay.end : undefined;
-    const conclusion = end && endingOf(this.workflow, replay.version, end);
+    if (end !== undefined && !this.#knowsFailedBranches) return this.#learnFailedBranches(replay);
+    const conclusion = end && endingOf(this.workflow, replay, end);
     // Nothing of its last turn is stored, so that the fixed body can take that turn again.
     if (conclusion?.bug !== undefined) {
       logBug(this, conclusion.error);
@@ -280,6 +282,14 @@ export class ActiveRun implements TaskOwner {
     return true;
   }
 
+  /** The runtime reports a promise that nothing has awaited only after the body's turn. */
+  async #learnFailedBranches({ rejections }: Replay): Promise<void> {
+    await this.store.beforeFlush();
+    // The last turn may have awaited it after all.
+    if (rejections.unawaited.size > 0) await rejectionEventsFired(this.workflow.parts.host);
+    this.#knowsFailedBranches = true;
+  }
+
   /**
    * Keeps only the tasks that a run whose body has ended still needs.
    * @param missed a step to undo that the body has not reached.
@@ -298,6 +308,9 @@ export class ActiveRun implements TaskOwner {
     const { effects } = replay;
     const { workflow } = this;
     publish(this, replay);
+    for (const task of effects.wantedWaits.splice(0)) {
+      if (task.step.index >= 0 && task.step.endedAt === undefined) this.#idle.add(task);
+    }
     for (const task of effects.cancelled.splice(0)) this.#interrupt(task);
     if (!effects.hasRacedSignals || workflow.hasWarnedOfSignals) return;
     workflow.hasWarnedOfSignals = true;
@@ -349,7 +362,7 @@ export class ActiveRun implements TaskOwner {
     const due: { readonly task: Task; readonly at: number }[] = [];
     let wakesAt = Infinity;
     for (const task of this.#idle) {
-      if (task.isReplaced) {
+      if (task.isReplaced || task.isUnawaited) {
         this.#idle.delete(task);
         continue;
       }
@@ -493,6 +506,7 @@ export class ActiveRun implements TaskOwner {
         seed: hashOf(record.seed),
         ...inputOf({ bytes: value!, fields }),
         version,
+        continuedAt: store.time,
         retriedAfter: undefined,
         publishedTurn: undefined,
         redoneTurns: undefined,

@@ -1,7 +1,9 @@
 /** The `run` object of a body. It checks the arguments, and describes each step to the replay. */
+import { decode } from "@mycnet/protocols/codec";
 import {
   checkQueue,
   checkWorkflow,
+  detached,
   durationIn,
   type HandlerLog,
   invalidOption,
@@ -19,12 +21,13 @@ import {
   type WorkflowRun,
 } from "../../../../core/mod.ts";
 import { jobName, priorities, userId } from "../../shared/jobs.ts";
-import { maxTime } from "../state/records.ts";
+import { hasOldRules, maxTime } from "../state/records.ts";
 import { encodeValue, hashOf, signalSchema } from "../state/values.ts";
 import { formerNames } from "./changes.ts";
 import { EffectCalls } from "./effect_calls.ts";
 import { SignalWaits } from "./signal_waits.ts";
 import { probe } from "./probe.ts";
+import { RecordedGlobals } from "./recorded_globals.ts";
 import { foreignAwait, type Replay } from "./replay.ts";
 import type { BodyOwner, StepSpec, Task } from "./task.ts";
 import { bodyLog, logProblem } from "./logging.ts";
@@ -63,8 +66,20 @@ const signalNames: OptionRule = {
 
 const withLog = lazyFields<HandlerLog>("log");
 
+/** Runs the first turn of a body. See `Replay.start`. */
+export function startBody(
+  owner: BodyOwner,
+  replay: Replay,
+  unhandled: (error: unknown) => void,
+): Promise<void> {
+  const { record } = owner;
+  const globals = hasOldRules(record) ? undefined : new RecordedGlobals(owner, replay);
+  const body = () => replay.version.body(decode(record.input), runApi(owner, replay));
+  return replay.start(body, unhandled, globals);
+}
+
 /** Returns the `run` object. Its methods may be destructured. */
-export function runApi(owner: BodyOwner, replay: Replay): WorkflowRun {
+function runApi(owner: BodyOwner, replay: Replay): WorkflowRun {
   const effects = new EffectCalls(replay, owner.record);
   const calls = new BodyCalls(owner, replay, effects);
   const local =
@@ -106,7 +121,7 @@ export function runApi(owner: BodyOwner, replay: Replay): WorkflowRun {
     continueAsNew: (value: unknown, next = replay.version.definition) =>
       calls.guard("continueAsNew", () => {
         checkWorkflow("run.continueAsNew", next);
-        replay.end ??= { state: "continued", value, next };
+        replay.continueAsNew(value, next);
       }),
   };
   return withLog(api, calls) as WorkflowRun;
@@ -123,7 +138,7 @@ class BodyCalls {
 
   constructor(owner: BodyOwner, replay: Replay, effects: EffectCalls) {
     this.#effects = effects;
-    this.#waits = new SignalWaits(replay.effects);
+    this.#waits = new SignalWaits(replay.effects, hasOldRules(owner.record));
     this.#owner = owner;
     this.#replay = replay;
   }
@@ -170,15 +185,14 @@ class BodyCalls {
   signal(signal: string, options: Options): Promise<unknown> {
     return this.guard("signal", () => {
       check("signal", signal, "the name", signal, userId);
-      return this.#awaitSignal("signal", [signal], options).received;
+      return this.#awaitSignal("signal", [signal], options);
     });
   }
 
   receive(names: readonly string[], options: Options): Promise<unknown> {
     return this.guard("receive", () => {
       check("receive", undefined, "the first argument", names, signalNames);
-      const { task, received } = this.#awaitSignal("receive", [...names], options);
-      return received.then((signal) => signal && this.#received(task, signal as StoredSignal));
+      return this.#awaitSignal("receive", [...names], options);
     });
   }
 
@@ -186,7 +200,8 @@ class BodyCalls {
   act(method: string, call: () => void): void {
     if (!this.#replay.isInTurn) throw this.#late(method);
     try {
-      if (this.#replay.end === undefined && !this.#replay.hasPlaceholders) call();
+      // The schema of an event may have a random id as a default, which the body never sees.
+      if (this.#replay.end === undefined && !this.#replay.hasPlaceholders) detached(call);
     } catch (error) {
       this.#replay.fail(error);
       throw error;
@@ -197,7 +212,7 @@ class BodyCalls {
     method: "signal" | "receive",
     signals: readonly string[],
     options: Options,
-  ): { task: Task; received: Promise<unknown> } {
+  ): Promise<unknown> {
     const replay = this.#replay;
     const { time } = this.#owner.store;
     const namesSignal = method === "receive";
@@ -209,8 +224,8 @@ class BodyCalls {
     const name = this.#nextName(`${method}:${signals[0]}`);
     const received = replay.reach({ kind: "signal", name, signals, namesSignal, dueAt }, time);
     const task = replay.reached.get(name)!;
-    this.#waits.add(task, received);
-    return { task, received };
+    const named = (signal: unknown) => signal && this.#received(task, signal as StoredSignal);
+    return this.#waits.add(task, received, () => namesSignal ? received.then(named) : received);
   }
 
   #received({ spec, step }: Task, { name, value }: StoredSignal): unknown {
@@ -236,7 +251,7 @@ class BodyCalls {
       const { record: { seed }, store: { time } } = this.#owner;
       const value = kind === "random"
         ? randomOf(seed, name)
-        : probe?.now?.(this.#owner, name) ?? time;
+        : probe?.now?.(this.#owner, name, time) ?? time;
       return this.#replay.record({ kind, name }, time, value);
     } catch (error) {
       this.#replay.fail(error);

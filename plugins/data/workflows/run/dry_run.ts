@@ -1,7 +1,6 @@
 /** A replay on copies of a run's rows. It runs no step, and stores, sends and logs nothing. */
-import { decode } from "@mycnet/protocols/codec";
 import type { RunRecord, StepRecord } from "../state/records.ts";
-import { runApi } from "./api.ts";
+import { startBody } from "./api.ts";
 import { type DryStep, Replay } from "./replay.ts";
 import type { BodyOwner, Version } from "./task.ts";
 import { createLogger } from "../../../../core/mod.ts";
@@ -25,7 +24,7 @@ export interface StoredRun {
 }
 
 /** Resolves when other work has had its turn. */
-export type Pause = () => Promise<unknown>;
+export type Pause = () => Promise<void>;
 
 /** One dry execution of a body. */
 export class DryRun implements BodyOwner, StoredRun {
@@ -52,11 +51,7 @@ export class DryRun implements BodyOwner, StoredRun {
 
   /** Runs the body until it has got all stored outcomes that it can reach. */
   async start(): Promise<void> {
-    const { replay, record } = this;
-    await replay.start(
-      () => replay.version.body(decode(record.input), runApi(this, replay)),
-      () => {},
-    );
+    await startBody(this, this.replay, () => {});
     await this.#deliverOutcomes();
   }
 

@@ -30,6 +30,8 @@ export class Effects {
   readonly turns: TurnEvents[] = [];
   readonly replies: ReplyEffect[] = [];
   readonly cancelled: Task[] = [];
+  /** The waits for signals that the body has begun to await, for the first time or again. */
+  readonly wantedWaits: Task[] = [];
   /** True once it has had two `run.signal` open for different names. */
   hasRacedSignals = false;
   /** The signal of the latest wait that a newer one has replaced. */

@@ -3,6 +3,7 @@ import {
   codeOf,
   errorFields,
   invalidOption,
+  MycnetError,
   partsOf,
   rejectionEventsFired,
   stackOf,
@@ -13,7 +14,7 @@ import { inputReader, parsedValue } from "../state/sent_values.ts";
 import { encodeParsed, restoredError, storedError } from "../state/values.ts";
 import { hasEffects } from "./changes.ts";
 import { type BodyEnd, type Replay, stepsOfError } from "./replay.ts";
-import type { TaskOwner, Version, WorkflowContext } from "./task.ts";
+import { taskLabel, type TaskOwner, type Version, type WorkflowContext } from "./task.ts";
 import { logProblem, type RunName } from "./logging.ts";
 
 type Workflow = Pick<WorkflowContext, "name" | "versions">;
@@ -32,16 +33,30 @@ export interface Conclusion {
   readonly bug?: string | undefined;
 }
 
-/** An invalid result or next input fails the run. */
-export function endingOf(workflow: Workflow, version: Version, end: BodyEnd): Conclusion {
+/** An invalid result or next input is a bug, and so is a failure that nothing has awaited. */
+export function endingOf(workflow: Workflow, replay: Replay, end: BodyEnd): Conclusion {
+  const { version } = replay;
   if (end.state === "failed") {
     return failedWith(version, end.error, !end.isThrown || isBug(end.error));
+  }
+  const unawaited = replay.unawaitedErrors.filter((it) => codeOf(it) !== "cancelled");
+  if (unawaited.length > 0 && version.definition.workflow.blockOnBugs !== false) {
+    return failedWith(version, unawaitedFailure(replay, unawaited[0]), true);
   }
   try {
     return { ending: successOf(workflow, version, end) };
   } catch (error) {
     return failedWith(version, error, true);
   }
+}
+
+function unawaitedFailure({ reached }: Replay, cause: unknown): MycnetError {
+  const [index] = stepsOfError(cause);
+  const task = reached.values().find(({ step }) => step.index === index);
+  const subject = task === undefined ? "a branch" : taskLabel(task);
+  const message = `${subject} failed, and nothing awaited it or caught its error: ` +
+    `${textOf(cause)}${placeOf(cause)}`;
+  return new MycnetError("invalid_argument", message, { cause });
 }
 
 function successOf(

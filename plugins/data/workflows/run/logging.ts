@@ -1,5 +1,6 @@
 /** The log lines of a run: those of its body and steps, and the runtime's own about its failures. */
 import {
+  detached,
   handlerLog,
   type LogFields,
   type Logger,
@@ -21,7 +22,17 @@ export function bodyLog({ workflow, record }: BodyOwner, replay: Replay): Logger
   const subject = { workflow: workflow.name, run: record.id, requestId: record.requestId };
   const isMuted = (): boolean =>
     replay.isInTurn && (replay.isRepeatingTurn || record.ending !== undefined);
-  return handlerLog(workflow.parts.host.log, subject, isMuted);
+  const { log } = workflow.parts.host;
+  // The program's sink may read the clock or draw an id.
+  const writer = (level: LogLevel) => (message: string, fields?: LogFields) =>
+    detached(() => log[level](message, fields));
+  const target = {
+    debug: writer("debug"),
+    info: writer("info"),
+    warn: writer("warn"),
+    error: writer("error"),
+  };
+  return handlerLog(target, subject, isMuted);
 }
 
 /** Returns the logger of one attempt of a step or undo. */

@@ -6,8 +6,8 @@ import type { BodyOwner, Task, TaskOwner } from "./task.ts";
 export interface Probe {
   /** Returns the seed of a new run's idempotency keys. */
   seed?(workflow: string, id: string): string;
-  /** Replaces the value of a `run.now`. */
-  now?(owner: BodyOwner, name: string): number;
+  /** Replaces the time that a body reads, from `run.now` or `Date`. */
+  now?(owner: BodyOwner, name: string, time: number): number;
   /** A body starts from the top. */
   replaying?(owner: TaskOwner, replay: Replay): void;
   /** Runs an attempt, or a request to a queue or child. */

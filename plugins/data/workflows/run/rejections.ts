@@ -72,6 +72,11 @@ export class BodyRejections {
   }
 }
 
+/** Returns the body whose code is running, unless that is in one of its steps. */
+export function currentBody(): BodyRejections | undefined {
+  return bodies.getStore();
+}
+
 /** The listeners stay, because a dropped body may still reject. */
 function listen(): void {
   isListening = true;

@@ -14,6 +14,8 @@ import {
 } from "../../../../core/mod.ts";
 import { decode, encode } from "@mycnet/protocols/codec";
 import { countOutcomes, needsUndo, type StepRecord } from "../state/records.ts";
+import { type BodyGlobals, enterTurn, leaveTurn } from "./body_globals.ts";
+import { Branches } from "./branches.ts";
 import { Effects } from "./effects.ts";
 import { restoredError } from "../state/values.ts";
 import { BodyRejections } from "./rejections.ts";
@@ -36,6 +38,7 @@ class Call implements Task {
   interrupt: Task["interrupt"];
   declare isCancelled?: true;
   declare isReplaced?: true;
+  declare isUnawaited?: boolean;
 
   constructor(spec: StepSpec, step: StepRecord) {
     this.spec = shortLived(spec);
@@ -91,6 +94,9 @@ export class Replay {
   readonly revised: StepRecord[] = [];
   /** The body's rejected promises that nothing has awaited. */
   readonly rejections: BodyRejections = new BodyRejections();
+  readonly branches: Branches = new Branches();
+  /** The step whose end is the body's time. One that a deploy has added must not change that. */
+  latestStep: StepRecord | undefined;
   end: BodyEnd | undefined;
   /** The first sign that the code no longer fits the stored steps. See also changes.ts. */
   mismatch: string | undefined;
@@ -125,6 +131,10 @@ export class Replay {
   #lowest = 0;
   /** The method of an unnamed value that is new although the run has others. */
   #extraValue: string | undefined;
+  /** Undefined for a run with the rules of release 9. */
+  #globals: BodyGlobals | undefined;
+  /** What the body has returned. It becomes `end` once the steps that it has left behind have ended. */
+  #returned: BodyEnd | undefined;
 
   constructor(version: Version, steps: readonly StepRecord[], retriedAfter = 0) {
     this.#retriedAfter = retriedAfter;
@@ -151,8 +161,18 @@ export class Replay {
     return this.turn < 0 ? this.#hasRunBefore : this.#isRetracing;
   }
 
+  /** The errors of the branches that nothing has awaited, unless the run has the old rules. */
+  get unawaitedErrors(): unknown[] {
+    return this.#globals === undefined ? [] : [...this.rejections.unawaited.values()];
+  }
+
   /** Runs the first turn. @param unhandled takes the error of a branch that nothing awaits yet. */
-  start(body: () => unknown, unhandled: (error: unknown) => void): Promise<void> {
+  start(
+    body: () => unknown,
+    unhandled: (error: unknown) => void,
+    globals?: BodyGlobals,
+  ): Promise<void> {
+    this.#globals = globals;
     this.rejections.onBranchFailure = unhandled;
     return this.#turn(() =>
       Promise.try(() => this.rejections.start(body)).then(
@@ -175,6 +195,9 @@ export class Replay {
     this.turn = order;
     this.followsAddition = step.change === "added";
     this.#added.delete(call);
+    this.branches.deliver(call.outcome.promise);
+    const isLatest = step.endedAt! >= (this.latestStep?.endedAt ?? 0);
+    if (isLatest && !this.followsAddition) this.latestStep = step;
     this.#isRetracing = order < this.#passed || step.change === "added";
     if (step.error === undefined) {
       return this.#turn(() =>
@@ -191,6 +214,12 @@ export class Replay {
     this.end ??= { state: "failed", error, isThrown: false };
   }
 
+  /** Ends the body with a new input. Only the steps that it has left behind go on. */
+  continueAsNew(value: unknown, next: WorkflowDefinition): void {
+    this.#returned ??= { state: "continued", value, next };
+    this.#endIfFinished();
+  }
+
   /** True if a step has an outcome that the body has not got. */
   isUndelivered({ order }: StepRecord): boolean {
     return order !== undefined && this.#ready.has(order);
@@ -199,6 +228,7 @@ export class Replay {
   /** Returns the promise of a step. @throws for a repeated name, and at the limit. */
   reach(spec: StepSpec, time: number): Promise<unknown> {
     const call = this.#addCall(spec, time);
+    this.branches.add(call, call.outcome.promise);
     if (call.step.change === "added") this.#added.add(call);
     if (call.step.order !== undefined) this.#makeReady(call);
     return call.outcome.promise;
@@ -236,7 +266,7 @@ export class Replay {
     const overtaken = isParallelToPrevious ? this.#undelivered.get(order - 1) : undefined;
     if (overtaken === undefined) return call;
     // An added step may lead to the overtaken one. It goes first, so that a race keeps its winner.
-    const added = [...this.#added].filter((it) => !it.isReplaced);
+    const added = [...this.#added].filter((it) => !it.isReplaced && !it.isUnawaited);
     if (added.length === 0) return call;
     const ended = added.filter((it) => it.step.endedAt !== undefined);
     if (ended.length > 0) return ended.reduce((a, b) => a.step.order! < b.step.order! ? a : b);
@@ -249,8 +279,17 @@ export class Replay {
   }
 
   #complete(value: unknown): void {
-    if (this.isInTurn) this.end ??= { state: "completed", value };
-    else this.fail(foreignAwait("the body returned after awaiting something else"));
+    if (!this.isInTurn) {
+      return this.fail(foreignAwait("the body returned after awaiting something else"));
+    }
+    this.#returned ??= { state: "completed", value };
+    if (this.#globals === undefined) this.#endIfFinished();
+  }
+
+  #endIfFinished(): void {
+    if (this.#returned === undefined) return;
+    const mustWait = this.#globals !== undefined && this.branches.hasUnfinishedStep;
+    if (!mustWait) this.end ??= this.#returned;
   }
 
   #makeReady(call: Call): void {
@@ -325,8 +364,11 @@ export class Replay {
 
   async #turn(resume: () => unknown): Promise<void> {
     this.isInTurn = true;
+    if (this.#globals !== undefined) enterTurn(this.rejections, this.#globals);
     resume();
     await microtasksEnded();
+    leaveTurn(this.rejections);
     this.isInTurn = false;
+    this.#endIfFinished();
   }
 }

@@ -1,41 +1,69 @@
-/** The waits of a body for signals. A newer wait for a name replaces an older one. */
+/**
+ * The waits of a body for signals. Only a wait that the body wants takes one (wait_promise.ts).
+ *
+ * A wait inside an async function stays wanted when that function loses a race. So a new wait for a
+ * name also replaces those that are wanted at that moment.
+ */
 import type { Effects } from "./effects.ts";
 import type { Task } from "./task.ts";
+import { WaitPromise } from "./wait_promise.ts";
 
-/** The waits of one replay that have not ended. */
+/** The waits of one replay. */
 export class SignalWaits {
   readonly #effects: Effects;
-  readonly #byName = new Map<string, Task>();
+  readonly #isAlwaysWanted: boolean;
+  /** The waits that are wanted, and have not ended. */
+  readonly #wanted = new Set<Task>();
 
-  constructor(effects: Effects) {
+  /** @param isAlwaysWanted true for a run of release 9. */
+  constructor(effects: Effects, isAlwaysWanted: boolean) {
     this.#effects = effects;
+    this.#isAlwaysWanted = isAlwaysWanted;
   }
 
-  /** Notes a wait until its promise settles. */
-  add(task: Task, received: Promise<unknown>): void {
-    const names = task.spec.signals!;
-    for (const name of names) {
-      const older = this.#byName.get(name);
-      // The loser of a race would take the next signal, and nothing would see it.
-      if (older === undefined) continue;
-      this.#replace(older);
-      this.#effects.replacedSignal = name;
+  /**
+   * Notes a wait, and returns the promise that the body gets.
+   * @param outcome the promise of its step.
+   * @param result the body's view of that outcome.
+   */
+  add(task: Task, outcome: Promise<unknown>, result: () => Promise<unknown>): Promise<unknown> {
+    this.#replaceOthers(task.spec.signals!);
+    let hasEnded = false;
+    const end = (): void => {
+      hasEnded = true;
+      this.#wanted.delete(task);
+    };
+    outcome.then(end, end);
+    if (this.#isAlwaysWanted) {
+      this.#want(task);
+      return result();
     }
+    task.isUnawaited = true;
+    return new WaitPromise(result(), (isWanted) => {
+      if (hasEnded || task.isReplaced) return;
+      task.isUnawaited = !isWanted;
+      if (isWanted) this.#want(task);
+      else this.#wanted.delete(task);
+    });
+  }
+
+  #replaceOthers(names: readonly string[]): void {
+    for (const older of this.#wanted) {
+      const shared = names.find((it) => older.spec.signals!.includes(it));
+      if (shared === undefined) continue;
+      older.isReplaced = true;
+      this.#wanted.delete(older);
+      this.#effects.replacedSignal = shared;
+    }
+  }
+
+  #want(task: Task): void {
     const isRaced = !task.spec.namesSignal &&
-      this.#byName.values().some((it) => !it.spec.namesSignal);
+      this.#wanted.values().some(({ spec }) =>
+        !spec.namesSignal && spec.signals![0] !== task.spec.signals![0]
+      );
     if (isRaced) this.#effects.hasRacedSignals = true;
-    for (const name of names) this.#byName.set(name, task);
-    received.then(() => this.#remove(task), () => {});
-  }
-
-  #replace(task: Task): void {
-    task.isReplaced = true;
-    this.#remove(task);
-  }
-
-  #remove(task: Task): void {
-    for (const name of task.spec.signals!) {
-      if (this.#byName.get(name) === task) this.#byName.delete(name);
-    }
+    this.#wanted.add(task);
+    this.#effects.wantedWaits.push(task);
   }
 }

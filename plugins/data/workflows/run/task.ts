@@ -63,6 +63,8 @@ export interface Task {
   leadsToUndo?: true;
   /** True once a newer wait for one of its signals has taken its place. */
   isReplaced?: true;
+  /** True for a wait whose promise nothing awaits for now. It takes no signal. */
+  isUnawaited?: boolean;
 }
 
 /** The outcomes of one queue's jobs, as a run sees them. See host/job_feed.ts. */

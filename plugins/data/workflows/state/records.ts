@@ -138,6 +138,8 @@ export interface RunRecord {
   /** A digest of the input that it was started with, as sent. Absent if release 9 wrote the row. */
   readonly startDigest?: string | undefined;
   readonly startedAt: number;
+  /** When it has last continued as new. */
+  continuedAt?: number | undefined;
   /** Identifies the call that started it, whose retry is no duplicate. */
   readonly startedBy?: string | undefined;
   /** A `traceparent`. */
@@ -175,6 +177,14 @@ export interface RunRecord {
   redoneTurns?: number[] | undefined;
   /** The indexes of the steps that have emitted events, and may run again. */
   emittingSteps?: number[] | undefined;
+}
+
+/**
+ * True if release 9 has started or continued a run. Its body may rely on that release's rules: it
+ * sees the real globals, each of its waits takes a signal, and it ends when it returns.
+ */
+export function hasOldRules({ startDigest }: RunRecord): boolean {
+  return startDigest === undefined;
 }
 
 /** False while a run waits for code that can read its input. */

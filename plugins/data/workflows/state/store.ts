@@ -19,7 +19,12 @@
  *
  * Small steps and the entries under `running/` and `completed/` are stored in bundles (layouts.ts).
  */
-import type { Host, RunState, SessionCallContext } from "../../../../core/mod.ts";
+import {
+  type Host,
+  microtasksEnded,
+  type RunState,
+  type SessionCallContext,
+} from "../../../../core/mod.ts";
 import { mergeSentFields, type SentFields } from "../../../shared/fields/sent_fields.ts";
 import { checkFormat, formatVersions } from "../../../shared/storage/formats.ts";
 import type { CallResult, EngineShard } from "../../shards/engines/engine.ts";
@@ -114,6 +119,8 @@ export class RunStore {
   readonly #backlog: WriteBacklog;
   readonly #table: Table;
   #flushing: Promise<void> | undefined;
+  /** The barrier that `flushing` still waits for, and whether `beforeFlush` has given it out. */
+  #barrier: { readonly passed: Promise<void>; isShared: boolean } | undefined;
   /** The commit of `flushing`, once somebody waits for it. */
   #committing: Promise<void> | undefined;
   #isAtomic = false;
@@ -355,6 +362,14 @@ export class RunStore {
     return result;
   }
 
+  /** Resolves in a later turn of the event loop. The changes that follow at once cost no further append. */
+  beforeFlush(): Promise<void> {
+    if (this.#flushing === undefined) this.#flushSoon();
+    if (this.#barrier === undefined) return this.#host.barrier();
+    this.#barrier.isShared = true;
+    return this.#barrier.passed;
+  }
+
   /** Settles when the log has all changes so far. */
   appended(): Promise<void> | undefined {
     return this.#flushing ?? this.#backlog.written;
@@ -393,11 +408,17 @@ export class RunStore {
   }
 
   #flushSoon(): void {
-    this.#flushing = this.#host.barrier().then(() => {
+    const barrier = { passed: this.#host.barrier(), isShared: false };
+    const flush = (): Promise<void> | undefined => {
       this.#flushing = undefined;
       this.#committing = undefined;
       this.#flush();
       return this.#backlog.written;
+    };
+    this.#barrier = barrier;
+    this.#flushing = barrier.passed.then(() => {
+      this.#barrier = undefined;
+      return barrier.isShared ? microtasksEnded().then(flush) : flush();
     });
     this.#flushing.catch(() => {});
   }
