@@ -186,7 +186,7 @@ test("a stop lets a running step finish, and a reload ends no wait", async (t) =
 
 test("a body that awaits something else beside a signal is blocked", async (t) => {
   await t.start(async (_, run) => {
-    void run.signal("go");
+    void run.signal("go").then(() => {});
     await sleep(100);
     await run.step("a", () => {});
   });
@@ -214,12 +214,11 @@ const mistakes = {
   },
 };
 for (const [message, body] of Object.entries(mistakes)) {
-  test(`a mistake fails the run: ${message}`, async (t) => {
+  // The error of a step is thrown into the body, which passes it on.
+  const state = /inside a step|result of the step/.test(message) ? "failed" : "blocked";
+  test(`a run with a mistake is ${state}: ${message}`, async (t) => {
     await t.start((_, run) => body(run));
-    await assert.rejects(t.run.result(), {
-      code: "run_failed",
-      message: new RegExp(`run "r".*${message}`),
-    });
+    assert.match((await t.until(state)).reason, new RegExp(message));
   });
 }
 

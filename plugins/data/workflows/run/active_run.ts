@@ -252,7 +252,8 @@ export class ActiveRun implements TaskOwner {
     const trial = this.#renames!.review();
     if (trial !== undefined) return trial;
     const end = record.ending === undefined ? replay.end : undefined;
-    if (end !== undefined && !this.#knowsFailedBranches) return this.#learnFailedBranches(replay);
+    const hasReturned = end !== undefined && end.state !== "failed";
+    if (hasReturned && !this.#knowsFailedBranches) return this.#learnFailedBranches(replay);
     const conclusion = end && endingOf(this.workflow, replay, end);
     // Nothing of its last turn is stored, so that the fixed body can take that turn again.
     if (conclusion?.bug !== undefined) {
