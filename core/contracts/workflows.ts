@@ -103,7 +103,7 @@ export interface StepChangeOptions {
 
 /** The options of a step. Durations are `"1h"` or milliseconds. */
 export interface StepOptions<T, Context = StepContext> extends StepChangeOptions {
-  /** How often the step is tried. An attempt whose host fails counts. Default 5. */
+  /** How often the step is tried. An attempt whose host crashes counts. Default 5. */
   readonly attempts?: number;
   /** The wait before the first retry. It doubles, up to an hour, with jitter. Default 1 s. */
   readonly backoff?: number | string;

@@ -218,6 +218,7 @@ for (const [message, body] of Object.entries(mistakes)) {
   const state = /inside a step|result of the step/.test(message) ? "failed" : "blocked";
   test(`a run with a mistake is ${state}: ${message}`, async (t) => {
     await t.start((_, run) => body(run));
+    await t.sim.run(5000); // A shard that is busy with large results refuses a read.
     assert.match((await t.until(state)).reason, new RegExp(message));
   });
 }

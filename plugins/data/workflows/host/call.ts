@@ -40,7 +40,7 @@ export interface Call extends RunRef {
  */
 export function awaitsVersion({ runs: { workflow } }: RunRef, version: number): boolean {
   const isNewer = workflow.versions.keys().every((it) => it < version);
-  return isNewer && workflow.parts.connection.isFinalized(workflow.name);
+  return isNewer && workflow.parts.connection.storesUnparsed(workflow.name);
 }
 
 /**

@@ -194,7 +194,7 @@ function checkSignal(
   if (awaitsVersion(ref, run.version)) return;
   const { shard, workflow } = ref.runs;
   const isKnown = Object.hasOwn(definitionOf(ref, run.version).workflow.signals ?? {}, name);
-  const mayWait = !isKnown && workflow.parts.connection.isFinalized(workflow.name);
+  const mayWait = !isKnown && workflow.parts.connection.storesUnparsed(workflow.name);
   if (mayWait && shard.requestNewerHost()) return;
   const schema = signalSchema(definitionWith(ref, run.version, "signals", name), name);
   encodeParsed(schema, decode(value), () => `the signal "${name}"`);

@@ -19,6 +19,9 @@ import { anyShardKey, defaultShards, wholeShardKeyOf } from "../state/shard_keys
 import { numberAt } from "./bulk_wire.ts";
 import { type Requests, type RunHeader, workflowType } from "./wire.ts";
 
+/** The first format whose hosts all parse an input or signal that was stored as it was sent. */
+const unparsedValueFormat = 10;
+
 /** @throws `plugin_missing` if the node runs no shards. */
 export function requireShards(provided: Shards | undefined): Shards {
   if (provided !== undefined) return provided;
@@ -77,10 +80,10 @@ export class Connection {
     checkRunIdFormat(this.#providers.logs, hosted, id);
   }
 
-  /** True once no host of release 9 can return. @param hosted a type that this node hosts. */
-  isFinalized(hosted: string): boolean {
+  /** True if the cluster's format has unparsed values. @param hosted a workflow of this node. */
+  storesUnparsed(hosted: string): boolean {
     const [log] = this.#providers.logs;
-    return (log?.routes(hosted).format ?? 0) >= 10;
+    return (log?.routes(hosted).format ?? 0) >= unparsedValueFormat;
   }
 
   /** Sends a request about a run, again after each failover. */

@@ -147,7 +147,7 @@ class BodyCalls {
     return bodyLog(this.#owner, this.#replay);
   }
 
-  /** A mistake fails the run and is not thrown, since a loop that caught it would block the node. */
+  /** A mistake ends the body and is not thrown, since a loop that caught it would block the node. */
   guard(method: string, call: () => Promise<unknown> | void): Promise<unknown> {
     const { isInTurn, end } = this.#replay;
     if (!isInTurn) {
@@ -196,7 +196,7 @@ class BodyCalls {
     });
   }
 
-  /** Runs a method that returns nothing. A mistake fails the run, and is thrown too. */
+  /** Runs a method that returns nothing. A mistake ends the body, and is thrown too. */
   act(method: string, call: () => void): void {
     if (!this.#replay.isInTurn) throw this.#late(method);
     try {
