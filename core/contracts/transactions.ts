@@ -160,6 +160,8 @@ export interface RemoteBranch {
   prepare(xid: string): Promise<void>;
   /** Commits the prepared work. If this throws, recovery commits it. */
   commit(xid: string): Promise<void>;
+  /** After the commit, returns a promise if its handlers' jobs and signals are still on their way. */
+  delivered(): Promise<unknown> | undefined;
   /** Discards the work, prepared or not. Returns false if the branch had lost its locks. */
   abort(): Promise<boolean>;
   /**

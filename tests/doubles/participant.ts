@@ -117,6 +117,7 @@ export class TestParticipant implements AsyncDisposable {
       end: (key) => void this.notified.push(`end ${key}`),
     };
     const participant = new ShardParticipant({
+      outbox: { lastRows: () => [], untilDelivered: () => Promise.resolve() },
       type,
       term,
       subscriptions: subscriptions as Subscriptions,

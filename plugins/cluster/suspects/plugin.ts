@@ -7,6 +7,7 @@ import {
   type Plugin,
 } from "../../../core/mod.ts";
 import { type Suspects, suspects } from "../../shared/calls/suspects.ts";
+import { healthOf } from "../../shared/node/health.ts";
 import { SuspectLimiter } from "./limiter.ts";
 
 /** Keeps work apart that may have killed a process. */
@@ -18,10 +19,7 @@ const plugin: Plugin<Suspects> = definePlugin({
   config: emptyConfig,
   setup({ host, own, contribute }): Suspects {
     const limiter = own(new SuspectLimiter(host));
-    contribute(healthSources, () => {
-      const reason = limiter.problem;
-      return reason === undefined ? { status: "healthy" } : { status: "degraded", reason };
-    });
+    contribute(healthSources, () => healthOf(undefined, limiter.problem));
     contribute(metricFamilies, {
       name: "mycnet_suspects_running",
       help: "Running work that has lost its process at least twice in a row.",

@@ -110,6 +110,7 @@ export class ScheduledBackups implements AsyncDisposable {
     return {
       status: "degraded",
       reason: `${reason}; \`mycnet cron run ${jobName}\` takes one now`,
+      allowsDeploy: true,
     };
   }
 

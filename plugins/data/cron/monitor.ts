@@ -124,7 +124,9 @@ export class JobMonitor {
     if (first === undefined) return { status: "healthy" };
     const more = others.length === 0 ? "" : ` (other jobs off schedule: ${others.length})`;
     const reason = `the job ${JSON.stringify(first.job)} ${first.reason}${more}`;
-    return { status: "degraded", reason };
+    // The other problems lie in the job's record or the clocks, and a deploy may be their cure.
+    const isOfCode = [first, ...others].some((it) => it.kind === "never");
+    return { status: "degraded", reason, ...!isOfCode && { allowsDeploy: true } };
   }
 
   #problems(): (JobProblem & { readonly job: string })[] {

@@ -24,6 +24,7 @@ import { QueueHost } from "./host/queue_host.ts";
 import type { Connection } from "./requests/connection.ts";
 import { JobStarts } from "./worker/job_starts.ts";
 import { Worker } from "./worker/worker.ts";
+import { healthOf } from "../../shared/node/health.ts";
 import { HeldCalls } from "../shards/engines/held_calls.ts";
 import type { QueuesScope } from "./needs.ts";
 
@@ -78,7 +79,7 @@ export function startServer(
   for (const family of hosting.metrics()) contribute(metricFamilies, family);
   contribute(healthSources, () => {
     const reason = hosting.problem ?? workers.values().find((it) => it.problem)?.problem;
-    return reason === undefined ? { status: "healthy" } : { status: "degraded", reason };
+    return healthOf(reason, reason === undefined ? hosting.warning : undefined);
   });
   return {
     hasWorker: (queue) => workers.values().some((it) => it.queue === queue),

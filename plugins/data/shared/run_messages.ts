@@ -28,6 +28,8 @@ export interface RunMessage {
     readonly name: string;
     readonly value: Uint8Array;
     readonly fields?: SentFields | undefined;
+    /** When it was sent. That counts against a timeout, however late it is delivered. */
+    readonly at?: number | undefined;
   } | undefined;
 }
 

@@ -12,6 +12,7 @@ import {
   type ParentCall,
   type Participant,
   type QueueDefinition,
+  raceTimeout,
   rejectionEventsFired,
   type RemoteBranch,
   type RemoteBranchContext,
@@ -59,6 +60,8 @@ export interface Branch extends Receipted {
   readonly onePhase?: OnePhaseBranch | undefined;
   prepare(xid: string): void | Promise<void>;
   commit(xid: string): void | Promise<void>;
+  /** See `RemoteBranch.delivered`. */
+  delivered?(): Promise<unknown> | undefined;
   /**
    * Resolves with false if the branch had lost its locks.
    * @param xid undefined if prepare was not called.
@@ -175,8 +178,17 @@ export class Attempt implements RemoteBranchContext {
       decider: branch.decider,
       prepare: (xid) => branch.prepare(xid),
       commit: (xid) => branch.commit(xid),
+      delivered: () => branch.delivered(),
       abort: () => branch.abort(),
     });
+  }
+
+  /** After the commit, waits for the jobs and signals of its handlers, for half of the time left. */
+  untilDelivered(): Promise<unknown> | undefined {
+    const deliveries = [...this.branches.values()].flatMap((it) => it.delivered?.() ?? []);
+    if (deliveries.length === 0) return undefined;
+    const all = Promise.allSettled(deliveries);
+    return raceTimeout<unknown>(this.#setup.host, this.deadline() / 2, all, () => {});
   }
 
   /** Returns the result of `work`, or throws as soon as the attempt fails. */

@@ -227,6 +227,7 @@ export class Coordinator implements AsyncDisposable {
     if (attempt.startDecision() && await steps.decide()) {
       this.#setup.host.mark?.("transaction.decided");
       await steps.commit();
+      await attempt.untilDelivered();
       return true;
     }
     attempt.retry(new MycnetError("conflict", "recovery aborted the transaction"));

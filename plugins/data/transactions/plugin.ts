@@ -200,5 +200,6 @@ function healthOf({ inDoubt, problems, failures }: Recovery): HealthReport {
   const reason = inDoubt > 0
     ? `transactions in doubt: ${inDoubt}; see \`mycnet transactions\``
     : problem && `cannot recover the transactions of "${problem[0]}": ${problem[1]}`;
-  return reason === undefined ? { status: "healthy" } : { status: "degraded", reason };
+  if (reason === undefined) return { status: "healthy" };
+  return { status: "degraded", reason, ...problem === undefined && { allowsDeploy: true } };
 }

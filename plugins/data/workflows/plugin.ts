@@ -14,6 +14,7 @@ import {
 } from "../../../core/mod.ts";
 import { guardOnceUsed, guardOwner } from "../../shared/node/owner_guard.ts";
 import { Tracing } from "../../shared/calls/tracing.ts";
+import { ClusterClock } from "../../shared/node/cluster_clock.ts";
 import { deferOnClient } from "../../shared/node/deferred_part.ts";
 import { lazyModule } from "../../shared/node/lazy_module.ts";
 import { outboxReceivers } from "../shards/outbox/receiver.ts";
@@ -36,7 +37,8 @@ const plugin: Plugin<Workflows> = definePlugin({
     const connection = new Connection(host, needs, signal);
     const tracing = new Tracing();
     own(tracing.follow(needs.tracers));
-    contribute(outboxReceivers, runReceiver(connection, tracing));
+    const clock = new ClusterClock(host, needs.clocks);
+    contribute(outboxReceivers, runReceiver(connection, tracing, clock));
     const server = await deferOnClient(
       scope,
       needs.identity.self,

@@ -80,7 +80,7 @@ test("a queue that does not answer delays a deadline only for a while", async (i
 });
 
 const restores = {
-  "the queue, from before the job": ["mycnet.queues", "before", /stuck|is gone/],
+  "the queue, from before the job": ["mycnet.queues", "before", /^2$/],
   "the queue, from before its end": ["mycnet.queues", "waiting", /^2$/],
   "the workflow, from before the outcome": ["flow", "waiting", /^2$/],
 };

@@ -359,7 +359,9 @@ export class NodeDelivery implements Delivery, Disposable {
       return reason ? { status: "degraded", reason, allowsDeploy: true } : { status: "healthy" };
     }
     const help = reasons.length > (problem === undefined ? 0 : 1) ? "; see `mycnet outbox`" : "";
-    return { status: "degraded", reason: reasons.join("; ") + help };
+    const reason = reasons.join("; ") + help;
+    const isOfThisNode = problem !== undefined || slowFrom.length > 0;
+    return { status: "degraded", reason, ...!isOfThisNode && { allowsDeploy: true } };
   }
 
   /**

@@ -10,6 +10,8 @@ import {
   serviceName,
   type SessionCallContext,
 } from "../../../../core/mod.ts";
+import { groupOf } from "../../../shared/shards/placement.ts";
+import type { PreparedRow } from "../../shards/engines/committed_work.ts";
 import { queueFull } from "../requests/wire.ts";
 import {
   type EngineShard,
@@ -29,8 +31,8 @@ const maxQueues = 500;
 const retryMs = 1000;
 /** The requests that wait for their answer, and may lose their permission meanwhile. */
 const heldRequests: readonly string[] = ["sync", "wait", "outcomes"];
-/** The requests that must see the jobs of every transaction that was answered before. */
-const reads: readonly string[] = ["get", "list", "status"];
+/** The requests that follow nothing that a caller has committed. */
+const unorderedRequests: readonly string[] = ["sync", "outcomes"];
 
 /** The dependencies of {@linkcode QueueEngine}. */
 export interface EngineDependencies {
@@ -75,15 +77,18 @@ export class QueueEngine implements ShardEngine {
       const remedy = "Run `mycnet restore --unpause` first.";
       throw new CallError("conflict", "all queues are paused by a restore", { remedy });
     }
-    if (reads.includes(method)) await this.#shard.settled();
+    const earlierWork = this.#earlierWork(key, method, () => context.deadline());
+    if (earlierWork !== undefined) await earlierWork;
     const permitted = access.permittedInput(method, input) as never;
     const answer = (): unknown =>
       requests[method as keyof typeof requests](this.#admitQueue(key), permitted, context);
     const { policy } = this.#dependencies;
     const { revision } = policy;
-    const result = isQuery(method, input)
-      ? await this.#shard.query(`listings of ${key}`, context, answer)
-      : await answer();
+    let result: unknown;
+    if (isQuery(method, input)) {
+      result = await this.#shard.query(`listings of ${key}`, context, answer);
+    } else if (earlierWork === undefined) result = await answer();
+    else result = await this.#shard.load([], context, answer); // A retry may have run meanwhile.
     const mayBeWithdrawn = policy.revision !== revision && heldRequests.includes(method);
     if (mayBeWithdrawn) access.authorize(method, input);
     return result;
@@ -95,13 +100,14 @@ export class QueueEngine implements ShardEngine {
   }
 
   /** Checks a transaction's call, and returns the batch to stage. */
-  admit({ method, caller, key }: StageContext, batch: JobBatch): JobBatch {
+  async admit({ method, caller, key, deadline }: StageContext, batch: JobBatch): Promise<JobBatch> {
     const [, name] = /^([^/]+)\/staged\/[\w.-]+$/.exec(key) ?? [];
     if (method !== "stage" || !name) {
       throw new CallError("invalid_argument", "use tx.queue to add jobs");
     }
     const access = this.#accessOf(caller, name);
     access.authorize(method, batch);
+    await this.#earlierWork(name, method, deadline);
     if (this.#admitQueue(name).queue.room <= 0) throw queueFull(name);
     return access.permittedInput(method, batch);
   }
@@ -118,6 +124,14 @@ export class QueueEngine implements ShardEngine {
   /** Returns the status of each queue. */
   statuses(): QueueStatus[] {
     return [...this.queues.values()].filter((it) => it.exists).map((it) => it.status());
+  }
+
+  /** Returns a promise if jobs that were committed before a request may still be on their way. */
+  #earlierWork(name: string, method: string, deadline: () => number): Promise<unknown> | undefined {
+    if (unorderedRequests.includes(method)) return undefined;
+    const isOwn = ({ key }: PreparedRow): boolean => groupOf(key) === name;
+    const hasSenders = (): boolean => method !== "deliver" && this.#admitQueue(name).hasSenders;
+    return this.#shard.incoming.beforeRequest(deadline, isOwn, hasSenders);
   }
 
   /** Opens the stored queues, because their delays and lost workers need no request. */

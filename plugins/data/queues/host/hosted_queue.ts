@@ -9,7 +9,9 @@ import {
 import type { JobBatch, QueueSettings } from "../../shared/jobs.ts";
 import type { CallResult, EngineShard } from "../../shards/engines/engine.ts";
 import { addJob } from "../state/adding.ts";
+import { endAttempt } from "../state/ending.ts";
 import { jobLayout } from "../state/jobs.ts";
+import type { Outcome } from "../state/outcome.ts";
 import { noSettings, Queue } from "../state/queue.ts";
 import { Table } from "../../shards/engines/table.ts";
 import type { HeldCalls } from "../../shards/engines/held_calls.ts";
@@ -53,6 +55,7 @@ export class HostedQueue {
   readonly #staged = new Set<string>();
   /** Undefined after a failed step, which leaves it ahead of its rows. */
   #queue: Queue | undefined;
+  #mayHaveRestoredAttempts = false;
 
   constructor(
     { host, held, counts }: { host: Host; held: HeldCalls; counts: JobCounts },
@@ -80,6 +83,7 @@ export class HostedQueue {
     const prefix = `${this.name}/staged/`;
     for (const [key] of this.#shard.scan(prefix, prefix)) this.stage(key);
     this.workers.adopt(queue);
+    this.#mayHaveRestoredAttempts = true;
     this.#queue = queue;
     return queue;
   }
@@ -88,6 +92,11 @@ export class HostedQueue {
   get exists(): boolean {
     const { settings, paused, sequence } = this.queue.meta;
     return settings.version > 0 || paused || sequence > 0 || this.#staged.size > 0;
+  }
+
+  /** True once a session's outbox has delivered jobs. */
+  get hasSenders(): boolean {
+    return this.queue.jobs.table.scan("from/", "from/", 1).length > 0;
   }
 
   /** Asks for a step. */
@@ -138,6 +147,7 @@ export class HostedQueue {
       };
       const step = { queue, time: Math.floor(this.#host.wallTime()), checkpoint };
       this.#addStaged(step);
+      if (this.#mayHaveRestoredAttempts) this.#endRestoredAttempts(step);
       const result = change(step);
       if (context !== undefined) unstored = { context, result };
       checkpoint();
@@ -178,9 +188,8 @@ export class HostedQueue {
   arrivalMsOf(id: string): number {
     if (id.startsWith("@")) return 0;
     const isFromHandler = randomId.test(id);
-    const hasSenders = this.queue.jobs.table.scan("from/", "from/", 1).length > 0;
     const isNew = this.#host.now() - this.#openedMs < arrivalMs;
-    return isFromHandler || hasSenders || isNew ? arrivalMs : firstDeliveryMs;
+    return isFromHandler || this.hasSenders || isNew ? arrivalMs : firstDeliveryMs;
   }
 
   /** Fails the held requests, and ends all timers. */
@@ -210,6 +219,24 @@ export class HostedQueue {
       }
       this.#staged.delete(key);
     }
+  }
+
+  /**
+   * A restore has taken back what the attempts before it have changed in the cluster, so they must
+   * not complete their jobs. Their workers abort them when they hear that they no longer hold them.
+   */
+  #endRestoredAttempts({ queue, time, checkpoint }: Step): void {
+    const running = [...queue.running.byWorker.values().flatMap((it) => it.values())];
+    const outcome: Outcome = queue.meta.settings.attempts === 1
+      ? { kind: "lost", reason: "the queue was restored during its only attempt" }
+      : { kind: "released", isUncertain: true };
+    for (const job of running) {
+      const { history = queue.history } = job.attempt!;
+      if (history === queue.history) continue;
+      endAttempt(queue, job, outcome, time, this.#host.random());
+      checkpoint();
+    }
+    this.#mayHaveRestoredAttempts = false;
   }
 
   #advance(step: Step): void {

@@ -30,9 +30,9 @@ export class QueueHost {
   /** Hosts the shards until disposed. */
   host(hostEngine: HostEngine): AsyncDisposable {
     // A transaction's jobs are one session, so that transactions do not lock the queue.
-    const stage = (sent: JobBatch, context: StageContext) => {
+    const stage = async (sent: JobBatch, context: StageContext) => {
       const shard = shardOfKey(groupOf(context.key), shardCount);
-      const { settings, jobs } = this.#engines.get(shard)!.admit(context, sent);
+      const { settings, jobs } = await this.#engines.get(shard)!.admit(context, sent);
       const batch = { settings, jobs: [...context.state.jobs, ...jobs] };
       new BatchSize().add(batch.jobs);
       context.state = batch;
@@ -55,10 +55,14 @@ export class QueueHost {
     return owned;
   }
 
-  /** Why a queue's jobs cannot run, if any cannot. */
+  /** Why this node cannot run a queue, if it cannot. */
   get problem(): string | undefined {
+    return this.#queues().find((it) => it.problem !== undefined)?.problem;
+  }
+
+  /** Why some jobs cannot run, whichever node leads their queue. */
+  get warning(): string | undefined {
     for (const it of this.#queues()) {
-      if (it.problem !== undefined) return it.problem;
       const [unread] = Object.keys(it.queue.meta.unread);
       if (unread === undefined) continue;
       return `jobs of the queue "${it.name}" wait for a version of the worker that can read them; ` +

@@ -48,7 +48,13 @@ export const requests: Handlers = {
     hosted.step((step) => hosted.workers.sync(step, request, context)),
 
   wait: (hosted, { ids, fresh }, context) =>
-    hosted.waiters.wait(hosted.queue, ids, new Set(fresh), context, () => hosted.step(() => {})),
+    hosted.waiters.wait(
+      hosted.catchUp(),
+      ids,
+      new Set(fresh),
+      context,
+      () => hosted.step(() => {}),
+    ),
 
   get: (hosted, id) => withInput(hosted.catchUp(), id) ?? null,
 

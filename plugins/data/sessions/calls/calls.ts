@@ -7,6 +7,7 @@ import {
   decodeRecord,
   idempotencyRow,
   recordRow,
+  type Row,
   type SessionRecord,
 } from "@mycnet/protocols/sessions";
 import {
@@ -38,6 +39,7 @@ import {
   type SessionType,
 } from "../handlers/session_type.ts";
 import type { Outbox } from "../../shards/outbox/outbox.ts";
+import { messageRowsIn } from "../../shards/outbox/outbox_rows.ts";
 import type { PrimaryBase } from "../../shards/primary/primary.ts";
 import type { KeyedResult } from "../../shards/rows/row_keys.ts";
 import { receiptOf } from "../../shards/term/receipts.ts";
@@ -56,6 +58,11 @@ export const idempotencyMs: number = 10 * 60_000;
 /** With this much uncommitted, no call runs ahead of its turn, so that none overloads the shard. */
 const maxAheadBytes = 1024 * 1024;
 const largeStateBytes = 16 * 1024;
+
+/** A result whose answer waits until some rows of the outbox are delivered. */
+class AfterDelivery {
+  constructor(readonly result: unknown, readonly rows: readonly string[]) {}
+}
 
 /** The calls of one term. */
 export class Calls {
@@ -272,22 +279,29 @@ export class Calls {
     return rows.length > 0;
   }
 
-  /** Appends a handler's changes, if it has any, with the result for retries of `context`. */
-  store(invocation: Invocation, outcome: Outcome, context: SessionCallContext | undefined): void {
+  /** Appends a handler's changes, with the result for retries of `context`, and returns them. */
+  store(invocation: Invocation, outcome: Outcome, context: SessionCallContext | undefined): Row[] {
     try {
-      this.#append(invocation, outcome, context);
+      return this.#append(invocation, outcome, context);
     } finally {
       disposeClaims(outcome);
     }
   }
 
-  #append(invocation: Invocation, outcome: Outcome, context: SessionCallContext | undefined): void {
+  #append(
+    invocation: Invocation,
+    outcome: Outcome,
+    context: SessionCallContext | undefined,
+  ): Row[] {
     const time = this.#type.host.wallTime();
     this.#outbox.checkRoom(invocation.effects.sent);
     const { read, lostEventFloor } = this.#term;
     const rows = this.#type.writesOf(invocation, outcome, time, read, lostEventFloor);
-    if (rows.length === 0) return;
-    if (outcome.state === undefined) return this.#tryAppend({ time, rows });
+    if (rows.length === 0) return rows;
+    if (outcome.state === undefined) {
+      this.#tryAppend({ time, rows });
+      return rows;
+    }
     this.#credit.charge(invocation, rows, this.#term.read);
     const receipt = context && receiptOf(context, encode(outcome.result, "result"), time);
     const onCommit = this.#notifierOf(invocation.key, invocation.effects);
@@ -309,6 +323,7 @@ export class Calls {
     const cause = this.#term.keepsHistory ? causeOfHandler(kind, invocation) : undefined;
     this.#term.append({ time, rows, receipt, onCommit }, cause);
     this.#counters.changes++;
+    return rows;
   }
 
   async #runLater(
@@ -397,10 +412,17 @@ export class Calls {
     }
     if (result instanceof Promise) {
       return result.finally(() => this.#release(context))
-        .then((it) => term.answer(it), (error) => term.fail(error));
+        .then((it) => this.#answer(it, context), (error) => term.fail(error));
     }
     this.#release(context);
-    return term.answer(result);
+    return this.#answer(result, context);
+  }
+
+  #answer(result: unknown, context: SessionCallContext): Promise<unknown> {
+    if (!(result instanceof AfterDelivery)) return this.#term.answer(result);
+    return this.#term.answer(null)
+      .then(() => this.#outbox.untilDelivered(result.rows, context.deadline()))
+      .then(() => result.result);
   }
 
   #release(context: SessionCallContext): void {
@@ -412,7 +434,9 @@ export class Calls {
     const earlier = this.#earlierResult(method, input, context);
     if (earlier !== undefined) {
       this.#counters.duplicates++;
-      return decodeOutcome(this.#type.name, earlier);
+      const result = decodeOutcome(this.#type.name, earlier);
+      const rows = this.#outbox.lastRows();
+      return rows.length === 0 ? result : new AfterDelivery(result, rows);
     }
     const { key, permit } = context.sessionCall;
     if (permit?.refusal !== undefined) throw permit.refusal.error;
@@ -452,11 +476,12 @@ export class Calls {
     context: SessionCallContext,
     keepsOutcome: boolean | undefined,
   ): unknown {
-    this.store(invocation, outcome, context);
+    const rows = this.store(invocation, outcome, context);
     if (keepsOutcome && outcome.state === undefined) {
       this.#keep(encodeResult(outcome.result), context);
     }
-    return outcome.result;
+    if (invocation.effects.sent === undefined) return outcome.result;
+    return new AfterDelivery(outcome.result, messageRowsIn(rows));
   }
 
   /** Saving many large states can fill the log. Before the handler has run, a call can be retried. */

@@ -23,7 +23,7 @@ export const sessionsFeature: ShardFeature<SessionPrimary, HostedSessions> = {
       type,
       facts: type.expires ? { expiry: type.rule } : {},
       lead: (primary: SessionPrimary) => primary,
-      get problem() {
+      get warning() {
         return parkedTimers(type, primaries());
       },
     };

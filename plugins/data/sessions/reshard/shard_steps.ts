@@ -44,8 +44,8 @@ export const shardSteps: ShardHandlers<Primary, ReshardRequests> = {
     checkCanClose(primary);
     term.copy.receipts.expire(type.host.wallTime());
     const facts = { keepsHistory: term.keepsHistory, receiptBytes: term.copy.receipts.bytes };
-    if (outbox.problem === undefined) return term.answer(facts);
-    throw new MycnetError("conflict", `"${type.name}" cannot be resharded: ${outbox.problem}`, {
+    if (outbox.warning === undefined) return term.answer(facts);
+    throw new MycnetError("conflict", `"${type.name}" cannot be resharded: ${outbox.warning}`, {
       remedy: "Try again once they are delivered.",
     });
   },
@@ -143,7 +143,7 @@ function unfinishedWork({ type, term, participant, outbox }: Primary): string | 
   const { prepared, decided } = participant.transactionIds();
   if (prepared.length + decided.length > 0) return "a transaction (see `mycnet transactions`)";
   if (!term.isEmpty(outboxRowsAfter(undefined))) {
-    return outbox.problem ?? "the delivery of jobs and signals";
+    return outbox.warning ?? "the delivery of jobs and signals";
   }
   term.copy.receipts.expire(type.host.wallTime());
   if (term.copy.receipts.bytes > maxReceiptBytes) return "callers to acknowledge their results";

@@ -47,7 +47,7 @@ Deno.test("the check counts live results only, and refuses undeliverable message
   assert.ok((await ask("checkReshardable")).receiptBytes >= 1000);
   host.spend(6000);
   assert.equal((await ask("checkReshardable")).receiptBytes, 0);
-  outbox.problem = "a queue is full";
+  outbox.warning = "a queue is full";
   await assert.rejects(ask("checkReshardable"), { ...conflict, message: /a queue is full/ });
 });
 

@@ -13,6 +13,7 @@ import type {
 } from "../../../../core/mod.ts";
 import type { PlacedType } from "../../../shared/shards/placement.ts";
 import type { RepairSteps } from "../repair/damaged_rows.ts";
+import type { CommittedWork } from "./committed_work.ts";
 import type { FollowedRow } from "../term/subscriptions.ts";
 
 /** A call whose result is stored with its changes, so that a retry does not run it again. */
@@ -103,8 +104,8 @@ export interface EngineShard extends ShardRows {
    * @throws as `QueryScheduler.run`.
    */
   query<T>(kind: string, call: SessionCallContext, read: () => T): Promise<Awaited<T>>;
-  /** Waits briefly for prepared transactions, whose callers may already have been answered. */
-  settled(): Promise<unknown>;
+  /** The work that other shards have committed for this one, and that it does not have yet. */
+  readonly incoming: CommittedWork;
   /** Resolves when all writes so far are committed. */
   committed(): Promise<unknown>;
   /**
@@ -153,7 +154,8 @@ export interface ShardEngine {
 }
 
 /** A call that a transaction makes. */
-export interface StagedContext<State> extends Pick<SessionCallContext, "method" | "caller"> {
+export interface StagedContext<State>
+  extends Pick<SessionCallContext, "method" | "caller" | "deadline"> {
   readonly key: string;
   /** The key's row, decoded. A change is stored if the transaction commits. */
   state: State;

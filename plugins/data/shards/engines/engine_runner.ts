@@ -33,6 +33,7 @@ import type { TermPart } from "../term/term_part.ts";
 import type { PendingOutcomes } from "../transactions/pending_outcomes.ts";
 import type { Staging } from "../transactions/staging.ts";
 import { BundledRows, isBundle, unbundle } from "./bundles.ts";
+import { CommittedWork } from "./committed_work.ts";
 import { damagedShard } from "./damaged_shard.ts";
 import {
   type CallResult,
@@ -45,8 +46,6 @@ import {
 } from "./engine.ts";
 import { stageRow } from "./staged_rows.ts";
 
-/** How long a read waits for prepared transactions, in ms. One in doubt must not block it. */
-const outcomesMs = 1000;
 /** How many of a row's events are kept for subscribers that resume. */
 const retention = { count: 1000, bytes: sessionLimits.retainedEventBytes };
 
@@ -79,6 +78,8 @@ export class EngineRunner implements CallRunner, TermPart {
   /** By key, the turn of the latest call that waits for the disk, or behind one that does. */
   readonly #turns = new Map<string, Promise<unknown>>();
   #running: { readonly engine: ShardEngine; readonly stopping: AbortController } | undefined;
+  /** True if the shard has been out of service, other than for a handover. */
+  #followsOutage: boolean;
 
   constructor(primary: PrimaryBase, definition: EngineDefinition, queries: QueryScheduler) {
     this.#queries = queries;
@@ -87,6 +88,7 @@ export class EngineRunner implements CallRunner, TermPart {
     this.#outcomes = primary.participant.outcomes;
     this.#subscriptions = primary.subscriptions;
     this.#definition = definition;
+    this.#followsOutage = primary.term.mayFollowCrash;
     primary.term.primary.signal.addEventListener("abort", () => this.close(), { once: true });
   }
 
@@ -94,7 +96,10 @@ export class EngineRunner implements CallRunner, TermPart {
   resume(): void {
     const term = this.#term;
     this.close();
-    if (!term.isOpen || term.needsRepair || term.restore.phase !== "open") return;
+    if (!term.isOpen || term.needsRepair || term.restore.phase !== "open") {
+      this.#followsOutage = true;
+      return;
+    }
     const stopping = new AbortController();
     const shard = this.#shardFor(stopping.signal);
     this.#running = { engine: withoutCallContext(() => this.#definition.start(shard)), stopping };
@@ -252,7 +257,7 @@ export class EngineRunner implements CallRunner, TermPart {
       isPaused: term.restore.isPaused,
       history: `${term.primary.lineage}/${term.restore.run}`,
       endSubscriptions: (key) => this.#subscriptions.end(key),
-      settled: () => raceTimeout<unknown>(type.host, outcomesMs, this.#outcomes.all(), () => {}),
+      incoming: new CommittedWork(type.host, this.#outcomes, this.#followsOutage),
       load: async <T>(
         keys: Iterable<string>,
         call: SessionCallContext | undefined,

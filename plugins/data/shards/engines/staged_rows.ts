@@ -13,13 +13,14 @@ export async function stageRow(
   type: ShardType,
   handler: TransactionHandler<unknown>,
   input: unknown,
-  { method, caller, sessionCall: { key } }: SessionCallContext,
+  call: SessionCallContext,
   staging: Staging,
 ): Promise<unknown> {
+  const { method, caller, sessionCall: { key } } = call;
   const stored = staging.read(recordRow(key));
   const record = stored && decodeRecord(stored);
   const before = record?.state ?? encode(handler.create());
-  const context = { method, caller, key, state: decode(before) };
+  const context = { method, caller, deadline: () => call.deadline(), key, state: decode(before) };
   const result = await handler.call(input as never, context);
   staging.checkLive();
   const state = encode(context.state, "state");

@@ -148,8 +148,9 @@ export class HostedShard implements ReadableState {
     const cut = new CutRows(type, term, isRunning);
     const subscriptions = new Subscriptions(type.host, type.name, term);
     const outbox = term.add(new Outbox(type, term, receivers));
-    const participant = new ShardParticipant({ ...this.#dependencies, type, term, subscriptions });
-    const base = { type, term, cut, subscriptions, outbox, participant, counters, isRunning };
+    const parts = { type, term, subscriptions, outbox };
+    const participant = new ShardParticipant({ ...this.#dependencies, ...parts });
+    const base = { ...parts, cut, participant, counters, isRunning };
 
     // The code of the type: the handlers of sessions, or an engine.
     const runner = code.start(base);

@@ -12,6 +12,7 @@ import { deletionOf } from "../rows/row_order.ts";
 import type { ShardType } from "../term/shard_type.ts";
 import type { Term } from "../term/term.ts";
 import type { TermPart } from "../term/term_part.ts";
+import { DeliveryWaits } from "./delivery_waits.ts";
 import {
   destinationOfRow,
   messageOf,
@@ -47,6 +48,14 @@ interface Delivery {
   /** The undelivered rows of this term. */
   backlog: number;
   problem?: string | undefined;
+  readonly waits: DeliveryWaits;
+}
+
+/** The next messages to send. */
+interface Batch {
+  readonly row: Row;
+  /** The key of the oldest row that it contains. */
+  readonly first: string;
 }
 
 /** The outbox of one term. */
@@ -63,7 +72,7 @@ export class Outbox implements TermPart {
   }
 
   /** Why messages cannot be delivered, if they cannot. */
-  get problem(): string | undefined {
+  get warning(): string | undefined {
     return this.#deliveries.values().find((it) => it.problem)?.problem;
   }
 
@@ -101,6 +110,28 @@ export class Outbox implements TermPart {
     }
   }
 
+  /** Returns the last row of each destination. They stand for the rows of an unknown change. */
+  lastRows(): string[] {
+    return [...this.#deliveries.keys()].flatMap((name) => {
+      const [last] = this.#term.scanBackward(outboxRowsOf(name));
+      return last?.key ?? [];
+    });
+  }
+
+  /**
+   * Waits until committed rows are delivered. See delivery_waits.ts for when it gives up.
+   * @param deadlineMs the time that the waiting call has left. It keeps half of it.
+   * @throws if the shard moves meanwhile. The call's retry then waits on the next primary.
+   */
+  async untilDelivered(rows: readonly string[], deadlineMs: number): Promise<void> {
+    const waits = rows.map((row) => {
+      const delivery = this.#deliveries.get(destinationOfRow(row) ?? "");
+      return delivery?.waits.until(row, deadlineMs / 2);
+    });
+    await Promise.all(waits);
+    if (!this.#term.isOpen) throw this.#term.notOwner(true);
+  }
+
   /** Notes a committed row of any kind. */
   #note({ key, value }: Row): void {
     const name = destinationOfRow(key);
@@ -113,26 +144,37 @@ export class Outbox implements TermPart {
   async #run(name: string): Promise<void> {
     const { host } = this.#type;
     const term = this.#term;
-    const delivery = this.#deliveries.getOrInsert(name, { backlog: 1 });
+    const waits = new DeliveryWaits(term.deadlines);
+    const delivery: Delivery = { backlog: 1, waits };
+    this.#deliveries.set(name, delivery);
     await host.barrier(); // The log is applying an entry.
     let failures = 0;
     while (term.deliversMessages) {
+      const startedMs = host.now();
       try {
         const { restore } = term;
-        const row = this.#firstBatch(name);
-        if (row === undefined) break;
+        const batch = this.#firstBatch(name);
+        if (batch === undefined) break;
+        const { row, first } = batch;
+        waits.sending(first);
         await term.answer(null);
         await this.#deliver(name, row);
+        waits.delivered();
         host.mark?.("outbox.delivered");
         if (term.restore !== restore) continue;
         term.write([deletionOf(row.key)]);
         failures = 0;
         delivery.problem = undefined;
       } catch (error) {
+        waits.giveUp();
         delivery.problem = this.#reportFailure(name, error, failures === 0);
-        await backOff(host, retries, failures++, term.primary.signal);
+        // A request that has waited in vain is repeated at once, to be there when the receiver is.
+        const backoffs = host.now() - startedMs > retries.cap ? 0 : failures;
+        failures++;
+        await backOff(host, retries, backoffs, term.primary.signal);
       }
     }
+    waits.giveUp();
     this.#deliveries.delete(name);
   }
 
@@ -157,14 +199,14 @@ export class Outbox implements TermPart {
     return receiverOf(this.#receivers, parseDestination(name));
   }
 
-  /** Returns the row of the numbered batch, which it appends if there is none. */
-  #firstBatch(name: string): Row | undefined {
+  /** Returns the numbered batch, which it appends if there is none. */
+  #firstBatch(name: string): Batch | undefined {
     let limit: BatchLimit<object> | undefined;
     const messages: StoredMessage[] = [];
     const writes: Row[] = [];
     for (const row of this.#term.scan(outboxRowsOf(name))) {
       const message = messageOf(row.value);
-      if (message.from !== undefined) return row;
+      if (message.from !== undefined) return { row, first: row.key };
       limit ??= this.#receiverOf(name).newLimit();
       if (!limit.tryAdd(message) && messages.length > 0) break;
       messages.push(message);
@@ -178,7 +220,7 @@ export class Outbox implements TermPart {
     const batch = outboxRow(name, `!${from[0]}`, { ...merged, from });
     writes.push(batch, { key: senderRow, value: encode(sender), due: 0 });
     this.#term.write(writes);
-    return batch;
+    return { row: batch, first: writes[0].key };
   }
 
   /**

@@ -40,6 +40,13 @@ export function destinationOfRow(row: string): string | undefined {
   return row.startsWith(prefix) ? row.slice(prefix.length, row.indexOf("/")) : undefined;
 }
 
+/** Returns the keys of the messages among a change's rows. */
+export function messageRowsIn(rows: Iterable<Row>): string[] {
+  const keys: string[] = [];
+  for (const { key } of rows) if (key.startsWith(prefix)) keys.push(key);
+  return keys;
+}
+
 /** Returns the write that stores a message. */
 export function outboxRow(destination: string, position: string, message: StoredMessage): Row {
   // A `KeyedResult` that never expires.

@@ -36,8 +36,10 @@ import {
 import type { ProgramClientOptions } from "../../../../core/node/program.ts";
 import { placementKey, placementOf } from "../../../shared/shards/placement.ts";
 import {
+  awaitsDelivery,
   checkDurable,
   type Control,
+  type ControlAnswer,
   controlMethod,
   formatHeader,
   isAborted,
@@ -247,6 +249,10 @@ class ShardBranch implements RemoteBranch, DecidingBranch {
   #previous = 0;
   #succeeded = 0;
   #term: string | undefined;
+  /** The rows that its commit adds to the shard's outbox. */
+  #sent: readonly string[] = [];
+  /** Its commit, unless its shard has decided. */
+  #committing: Promise<void> | undefined;
 
   /** @param term the shard's term as this node knows it, if it does. */
   constructor(
@@ -257,7 +263,7 @@ class ShardBranch implements RemoteBranch, DecidingBranch {
   ) {
     this.#context = context;
     this.#first = first;
-    this.#metadata = { ...ambient.metadata, ...first.options?.metadata };
+    this.#metadata = { ...ambient.metadata, ...first.options?.metadata, [awaitsDelivery]: "1" };
     this.#term = term;
   }
 
@@ -287,12 +293,20 @@ class ShardBranch implements RemoteBranch, DecidingBranch {
     }
   }
 
-  async commit(xid: string): Promise<void> {
-    await this.#confirmed(["commit", xid], defaultTimeoutMs);
+  commit(xid: string): Promise<void> {
+    this.#committing = this.#confirmed(["commit", xid], defaultTimeoutMs);
+    return this.#committing;
   }
 
-  abort(): Promise<boolean> {
-    return this.#control(["abort", ""], defaultTimeoutMs);
+  delivered(): Promise<unknown> | undefined {
+    if (this.#sent.length === 0) return undefined;
+    const control: Control = ["await", "", this.#sent as string[]];
+    return Promise.resolve(this.#committing)
+      .then(() => this.#control(control, Math.max(1, this.#context.deadline())));
+  }
+
+  async abort(): Promise<boolean> {
+    return await this.#control(["abort", ""], defaultTimeoutMs) === true;
   }
 
   async decide(xid: string, others: readonly string[], timeoutMs: number): Promise<void> {
@@ -339,19 +353,21 @@ class ShardBranch implements RemoteBranch, DecidingBranch {
 
   /** Middleware may have turned a failure into a fallback value. */
   async #confirmed(control: Control, timeout: number): Promise<void> {
-    if (await this.#control(control, timeout) === true) return;
+    const answer = await this.#control(control, timeout);
+    if (answer === true) return;
+    if (Array.isArray(answer) && answer.length > 0) return void (this.#sent = answer);
     const message = `a middleware replaced the answer to the transaction's ${control[0]}`;
     const remedy = `Let the results and errors of the method ${controlMethod} pass unchanged.`;
     throw new CallError("internal", message, { remedy });
   }
 
-  #control(control: Control, timeout: number): Promise<boolean> {
+  #control(control: Control, timeout: number): Promise<ControlAnswer> {
     const { client, key } = this.#first;
     const priority = this.hasSucceeded ? lockHolderPriority : "normal";
     const own = { timeout, priority, metadata: this.#metadata };
     const session = { key, transaction: this.#header() };
     return withoutCallContext(() =>
-      client[controlMethod](control, own, session) as Promise<boolean>
+      client[controlMethod](control, own, session) as Promise<ControlAnswer>
     );
   }
 

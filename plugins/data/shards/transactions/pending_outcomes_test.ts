@@ -8,7 +8,7 @@ const work = workOf("first", { rows: [rowOf("a", 1), rowOf("b", 1)] });
 
 Deno.test("a read waits until the outcome of a change to its key is committed", async () => {
   await using shard = await FakeShard.open();
-  const outcomes = new PendingOutcomes(shard.term.primary);
+  const outcomes = new PendingOutcomes(shard.term.primary, { now: () => 0 });
   outcomes.add(work);
   assert.equal(outcomes.of("other"), undefined);
   const read = outcomes.of("b");
@@ -24,7 +24,7 @@ Deno.test("a read waits until the outcome of a change to its key is committed", 
 
 Deno.test("an outcome releases no read that waits for the next transaction", async () => {
   await using shard = await FakeShard.open();
-  const outcomes = new PendingOutcomes(shard.term.primary);
+  const outcomes = new PendingOutcomes(shard.term.primary, { now: () => 0 });
   outcomes.add(work);
   outcomes.release(work);
   outcomes.add(workOf("second", { rows: [rowOf("a", 2)] }));
@@ -34,7 +34,7 @@ Deno.test("an outcome releases no read that waits for the next transaction", asy
 
 Deno.test("work that changes no session holds up no read", async () => {
   await using shard = await FakeShard.open();
-  const outcomes = new PendingOutcomes(shard.term.primary);
+  const outcomes = new PendingOutcomes(shard.term.primary, { now: () => 0 });
   outcomes.add(workOf("reader"));
   outcomes.release(workOf("reader"));
   assert.equal(outcomes.isFinishing, false);

@@ -26,6 +26,8 @@ import {
   type SessionCallContext,
   type Transactions,
 } from "../../../../core/mod.ts";
+import type { Outbox } from "../outbox/outbox.ts";
+import { messageRowsIn } from "../outbox/outbox_rows.ts";
 import { checkLimit } from "../rows/limits.ts";
 import { receiptOf } from "../term/receipts.ts";
 import type { ShardType } from "../term/shard_type.ts";
@@ -38,10 +40,12 @@ import { ReplacedShards } from "./replaced_shards.ts";
 import { ShardLocks } from "./shard_locks.ts";
 import type { StagedCall, StagedWork, TransactionRunner } from "./staging.ts";
 import {
+  awaitsDelivery,
   branchLost,
   type CallHeader,
   checkDurable,
   type Control,
+  type ControlAnswer,
   decisionRefused,
   lineageOf,
   maxBranches,
@@ -70,6 +74,7 @@ export interface ParticipantDependencies extends TransactionDependencies {
   readonly type: ShardType;
   readonly term: Term;
   readonly subscriptions: Subscriptions;
+  readonly outbox: Pick<Outbox, "lastRows" | "untilDelivered">;
   readonly counters: { changes: number };
   readonly self: () => { readonly cluster: string };
 }
@@ -113,7 +118,7 @@ export class ShardParticipant {
   constructor(dependencies: ParticipantDependencies) {
     const { type, term } = this.#dependencies = dependencies;
     this.#name = participantName(type.name, term.primary.shard);
-    this.outcomes = new PendingOutcomes(term.primary);
+    this.outcomes = new PendingOutcomes(term.primary, type.host);
     this.#termId = termId(term.primary);
     this.#locks = new ShardLocks(term.locks, (id, why) => this.#drop(id, why));
     this.#store = new PreparedStore(term, type.host);
@@ -175,7 +180,9 @@ export class ShardParticipant {
   }
 
   /** Runs a step of the commit. An abort returns false if the branch had lost its locks. */
-  control([verb, xid, names = []]: Control, context: SessionCallContext): Promise<boolean> {
+  control([verb, xid, names = []]: Control, context: SessionCallContext): Promise<ControlAnswer> {
+    const { term, outbox } = this.#dependencies;
+    if (verb === "await") return outbox.untilDelivered(names, context.deadline()).then(() => true);
     const header = parseHeader(context.sessionCall.transaction);
     const branch = this.#branchOf(header, context);
     const work = this.#prepared.get(header.id);
@@ -186,6 +193,9 @@ export class ShardParticipant {
       );
     } else if (verb === "prepare") {
       if (work === undefined) this.#prepare(branch, header, xid);
+      return term.answer(
+        success(messageRowsIn(this.#prepared.get(header.id)?.rows ?? []), context),
+      );
     } else if (verb === "abort") {
       this.#drop(header.id, "its coordinator aborted it");
       this.#finish(work, false);
@@ -193,7 +203,7 @@ export class ShardParticipant {
       throw new CallError("invalid_argument", `transaction ${header.id} is not prepared`);
     } else this.#finish(work, true);
     const isLost = verb === "abort" && (branch ?? work) === undefined && header.previous > 0;
-    return this.#dependencies.term.answer(!isLost);
+    return term.answer(!isLost);
   }
 
   /** Returns the transactions that are prepared here, and those whose commit this shard holds. */
@@ -396,12 +406,13 @@ export class ShardParticipant {
     xid: string,
     others: readonly string[],
     context: SessionCallContext,
-  ): Promise<boolean> {
-    const { term } = this.#dependencies;
+  ): Promise<ControlAnswer> {
+    const { term, outbox } = this.#dependencies;
     try {
       if (branch === undefined) this.#checkDecided(header, others, context);
       else this.#commit(branch, header, xid, others, context);
-      return term.answer(true);
+      const sent = branch === undefined ? outbox.lastRows() : messageRowsIn(branch.rows.values());
+      return term.answer(success(sent, context));
     } catch (error) {
       // Only this term could have committed the branch, so its refusal needs no confirmation.
       if (branch === undefined || !(error instanceof CallError)) return term.fail(error);
@@ -531,6 +542,11 @@ export class ShardParticipant {
     });
     stack.defer(() => void each[Symbol.asyncDispose]());
   }
+}
+
+/** Returns the answer to a `prepare` or `decide` that has succeeded. */
+function success(sent: readonly string[], { metadata }: SessionCallContext): ControlAnswer {
+  return sent.length > 0 && metadata[awaitsDelivery] !== undefined ? sent : true;
 }
 
 function sizeOf(row: Row | undefined): number {

@@ -24,16 +24,26 @@ export const maxBranches = 4096;
 
 const headerPattern = /^(\S+) (\d{1,9}) (\d{1,9}) (\d{1,9}) (\d{1,9})(?: (\w+\.\d+))?$/;
 const controlInput = z.tuple([
-  z.enum(["prepare", "commit", "abort", "move", "decide", "forget"]),
+  z.enum(["prepare", "commit", "abort", "move", "decide", "forget", "await"]),
   z.string().max(maxShardXidLength),
-  z.array(z.string().max(100)).max(maxBranches).optional(),
+  z.array(z.string().max(300)).max(maxBranches).optional(),
 ]);
 
 /**
  * A verb and its xid, which is empty for an abort. `decide` adds the other participants, and
- * `forget` the ids of transactions. `move` has the version that a call needs.
+ * `forget` the ids of transactions. `move` has the version that a call needs. `await` adds rows of
+ * the outbox, and is answered when they are delivered.
  */
 export type Control = z.infer<typeof controlInput>;
+
+/**
+ * The answer to a control call. In place of true, `prepare` and `decide` return the rows that the
+ * branch adds to the outbox, if it has any and the call has {@linkcode awaitsDelivery}.
+ */
+export type ControlAnswer = boolean | readonly string[];
+
+/** The key of the metadata with which a coordinator says that it can send `await`. */
+export const awaitsDelivery = "tx.await";
 
 /** The coordinator's view of a branch, which the primary compares with its own. */
 export interface CallHeader {
@@ -86,7 +96,7 @@ export function parseHeader(text: string | undefined): CallHeader {
 
 /** Returns a session type's service with the control method added. */
 export function withControlMethod(definition: SessionDefinition): ServiceDefinition {
-  const control = { input: controlInput, output: z.boolean() };
+  const control = { input: controlInput, output: z.union([z.boolean(), z.array(z.string())]) };
   return { ...definition, methods: { ...definition.methods, [controlMethod]: control } };
 }
 

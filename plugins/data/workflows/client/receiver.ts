@@ -11,6 +11,7 @@ import {
 } from "../../../../core/mod.ts";
 import { formatTraceparent, type Tracing } from "../../../shared/calls/tracing.ts";
 import { sentFieldsOf } from "../../../shared/fields/sent_fields.ts";
+import type { ClusterClock } from "../../../shared/node/cluster_clock.ts";
 import type { BatchLimit, Destination } from "../../shards/outbox/receiver.ts";
 import { keyInShard } from "../../../shared/shards/placement.ts";
 import {
@@ -39,7 +40,11 @@ const keyPrefix = "@runs";
 const lanes = defaultShards;
 
 /** Returns the receiver of all workflows. */
-export function runReceiver(connection: Connection, tracing: Tracing): RunReceiver {
+export function runReceiver(
+  connection: Connection,
+  tracing: Tracing,
+  clock: ClusterClock,
+): RunReceiver {
   return {
     type: runReceiverName,
     accepts: ({ key }) => key.startsWith(keyPrefix),
@@ -57,7 +62,8 @@ export function runReceiver(connection: Connection, tracing: Tracing): RunReceiv
           validateStrictly("signal", options, { start: startRule });
           const start = options.start && startOf(definition, options.start.input, tracing);
           const { bytes, fields } = checkedValue(signalReader(definition, name), value);
-          return send(destination, { id, start, signal: { name, value: bytes, fields } });
+          const at = Math.floor(clock.agreedTime());
+          return send(destination, { id, start, signal: { name, value: bytes, fields, at } });
         },
       };
     },

@@ -12,13 +12,15 @@ import { newRun, startRun } from "./starts.ts";
 /** Starts the child of a parent's step. The parent repeats this until it hears of the child's end. */
 export async function startChild(
   call: Call,
-  { parent, isCancelled, requestId, ...request }: Parameters<Requests["startChild"]>[0],
+  { parent, isCancelled, isRepeat, requestId, ...request }: Parameters<Requests["startChild"]>[0],
 ): Promise<null> {
   authorizeHost(call, parent.name);
   let run = call.runs.find(call.id);
   const ending = isCancelled ? { state: "cancelled" } as const : undefined;
   if (run === undefined || wasUndone(run, parent)) {
-    run = startRun(call, newRun(call, request, { parent, ending, requestId }), run);
+    // The transactions of the child that is gone may have committed.
+    const mayRepeat = isRepeat ? true : undefined;
+    run = startRun(call, newRun(call, request, { parent, ending, requestId, mayRepeat }), run);
   }
   if (run.parent?.key !== parent.key) {
     throw new CallError("already_exists", `${labelOf(call)} already exists`, {

@@ -8,6 +8,7 @@ import {
   workflowLimits,
 } from "../../../../core/mod.ts";
 import { shortDigest } from "../../../shared/calls/gateway_client.ts";
+import type { PreparedRow } from "../../shards/engines/committed_work.ts";
 import type { StagedContext } from "../../shards/engines/engine.ts";
 import type { RunBatch, RunMessage } from "../../shared/run_messages.ts";
 import { newBatchLimit } from "../client/receiver.ts";
@@ -23,8 +24,10 @@ import {
 } from "../state/sent_values.ts";
 import { checkRunId, encodeParsed, signalSchema, storedError } from "../state/values.ts";
 import { awaitsVersion, type Call, definitionOf, definitionWith, type RunRef } from "./call.ts";
+import { keepEarlySignal, logDroppedSignal } from "./early_signals.ts";
 import type { ShardRuns } from "./shard_runs.ts";
 import { checkOpen, logDroppedSignalFields } from "./signals.ts";
+import { hasMessages, mentionsRun } from "./staged_ids.ts";
 import { recordOf, startingVersion, startRun } from "./starts.ts";
 
 /** A committed signal cannot be refused, so it waits only at this many unreceived ones. */
@@ -55,11 +58,8 @@ export class Deliveries {
   async stage(message: RunMessage, context: StageContext): Promise<void> {
     const runs = this.#runs;
     const { id, start, signal } = message;
-    if (start === undefined && runs.find(id) === undefined) {
-      // An earlier transaction of the caller may have started it.
-      await runs.shard.settled();
-      this.#applyStaged();
-    }
+    await this.#earlierWork("stage", [id], context.deadline);
+    this.#applyStaged();
     const ref = { runs, id };
     const earlier = context.state?.messages ?? [];
     const run = runs.find(id);
@@ -94,18 +94,41 @@ export class Deliveries {
 
   /**
    * Returns a promise if a request must first wait for what its caller may have committed.
-   * @param needsRun true if the request would fail without the run.
+   * @param scope the runs that the request is about. Undefined for all of the shard's.
+   * @param needsRun true if the request would fail without its run.
    */
-  beforeRequest(call: Call, needsRun: boolean): Promise<void> | undefined {
-    const { store } = this.#runs;
-    const mustWait = store.meta.hasStaged || (needsRun && this.#runs.find(call.id) === undefined);
-    return mustWait ? this.#catchUp(call, needsRun) : undefined;
+  beforeRequest(
+    call: Call,
+    scope: readonly string[] | undefined,
+    needsRun: boolean,
+  ): Promise<void> | undefined {
+    const { context } = call;
+    const earlierWork = this.#earlierWork(context.method, scope, () => context.deadline());
+    if (earlierWork === undefined) this.#applyStaged();
+    const mustWait = earlierWork !== undefined || (needsRun && !this.#runs.find(call.id));
+    return mustWait ? this.#catchUp(call, earlierWork, needsRun) : undefined;
   }
 
-  async #catchUp({ id, held, context }: Call, needsRun: boolean): Promise<void> {
+  #earlierWork(
+    method: string,
+    scope: readonly string[] | undefined,
+    deadline: () => number,
+  ): Promise<unknown> | undefined {
+    const { shard, store } = this.#runs;
+    const isInScope = (row: PreparedRow): boolean =>
+      scope === undefined ? hasMessages(row) : scope.some((id) => mentionsRun(row, id));
+    const hasSenders = (): boolean => method !== "deliver" && store.meta.hasSenders === true;
+    return shard.incoming.beforeRequest(deadline, isInScope, hasSenders);
+  }
+
+  async #catchUp(
+    { id, held, context }: Call,
+    earlierWork: Promise<unknown> | undefined,
+    needsRun: boolean,
+  ): Promise<void> {
     const runs = this.#runs;
-    if (runs.store.meta.hasStaged) {
-      await runs.shard.settled();
+    if (earlierWork !== undefined) {
+      await earlierWork;
       this.#applyStaged();
     }
     if (!needsRun || runs.find(id) !== undefined) return;
@@ -117,6 +140,7 @@ export class Deliveries {
 
   async #applyIn(delayMs: number): Promise<void> {
     const { shard, workflow: { parts: { host } } } = this.#runs;
+    if (delayMs === 0) this.#runs.hasNewMessages = true;
     if (this.#isScheduled) return;
     this.#isScheduled = true;
     await host.sleep(delayMs, shard.signal).catch(() => {});
@@ -127,6 +151,7 @@ export class Deliveries {
   #applyStaged(): void {
     const { store, shard, workflow } = this.#runs;
     if (shard.signal.aborted) return;
+    this.#runs.hasNewMessages = false;
     try {
       for (const key of this.#staged) {
         this.#applyAll(store.staged(key)?.messages ?? [], () => store.deleteStaged(key));
@@ -162,18 +187,18 @@ export class Deliveries {
     if (run === undefined && start !== undefined) run = startRun(ref, runOf(ref, start));
     runs.changes.changed(id);
     if (signal === undefined) return;
+    const { name, value: bytes, fields } = signal;
+    const at = Math.min(signal.at ?? Infinity, runs.store.time);
+    if (run === undefined) {
+      keepEarlySignal(runs, id, { name, bytes, fields, at });
+      return runs.scheduleTick();
+    }
     try {
-      if (run === undefined) throw noSuchRun(runs.workflow.name, id);
       checkOpen(ref, run, Infinity);
-      runs.store.addSignal(run, signal.name, storedSignal(ref, run, signal));
+      runs.store.addSignal(run, name, storedSignal(ref, run, signal), { at });
       runs.notify(run);
     } catch (error) {
-      runs.workflow.parts.host.log.warn("A committed signal cannot be delivered, and is dropped", {
-        workflow: runs.workflow.name,
-        id,
-        signal: signal.name,
-        reason: textOf(error),
-      });
+      logDroppedSignal(runs, id, name, textOf(error));
     }
   }
 }

@@ -33,8 +33,9 @@ import { authorizeMessage, type Call } from "./call.ts";
 import { Deliveries, type StageContext } from "./deliveries.ts";
 import { gatewayMethods } from "./gateway_methods.ts";
 import { repairRuns } from "./repair.ts";
-import { prefetchRun, requests, requestsNeedingRun, shardRequests } from "./requests.ts";
+import { prefetchRun, requests, requestsNeedingRun, scopeOf, shardRequests } from "./requests.ts";
 import { ShardRuns } from "./shard_runs.ts";
+import { hasMessages } from "./staged_ids.ts";
 
 /** How long health reports a failed request, in ms. It is sent again within that time. */
 const reportMs = 25_000;
@@ -152,20 +153,33 @@ export class HostedWorkflow implements WorkflowContext {
     return Promise.allSettled([...this.#shards].map((it) => it.store.committed()));
   }
 
-  /** Why some runs cannot go on, if any cannot. */
+  /** Why this node or its code keeps runs from going on, if it does. That stops a deploy. */
   get problem(): string | undefined {
-    const { name } = this;
     const refusal = this.#shards.values().map((it) => it.store.refusal).find(Boolean);
-    if (refusal) return `the workflow "${name}" cannot store changes: ${textOf(refusal)}`;
+    if (refusal) return `the workflow "${this.name}" cannot store changes: ${textOf(refusal)}`;
+    const faults = Array.from(this.#shards, (it) => it.faults);
+    const dropped = faults.map((it) => it.droppedVersion).find(Boolean);
+    if (dropped !== undefined) return this.#describeMissing(dropped);
+    return faults.some((it) => it.hasBlockedRun) ? this.#describeState("blocked") : undefined;
+  }
+
+  /** Why other runs cannot go on, if any cannot. */
+  get warning(): string | undefined {
     const missing = Object.keys(this.sum("versions")).find((it) => !this.versions.has(+it));
-    if (missing) return `runs of "${name}" need version ${missing}, which this node does not host`;
-    const counts = this.sum("counts");
-    const state = (["stuck", "blocked"] as const).find((it) => counts[it] > 0);
-    if (state) {
-      return `runs of "${name}" are ${state}; see \`mycnet workflows list ${name} ${state}\``;
-    }
+    if (missing) return this.#describeMissing(+missing);
+    const state = this.#describeState("stuck") ?? this.#describeState("blocked");
     const { problem, untilMs = 0 } = this.#reported ?? {};
-    return this.parts.host.now() < untilMs ? problem : undefined;
+    return state ?? (this.parts.host.now() < untilMs ? problem : undefined);
+  }
+
+  #describeMissing(version: number): string {
+    return `runs of "${this.name}" need version ${version}, which this node does not host`;
+  }
+
+  #describeState(state: "stuck" | "blocked"): string | undefined {
+    const { name } = this;
+    if (!this.sum("counts")[state]) return undefined;
+    return `runs of "${name}" are ${state}; see \`mycnet workflows list ${name} ${state}\``;
   }
 
   /** The session type, with the methods that gateways offer for the hosted versions. */
@@ -238,7 +252,7 @@ export class HostedWorkflow implements WorkflowContext {
       },
       isEmpty: () => Object.values(open().runs.store.meta.counts).every((it) => it === 0),
       committed(key) {
-        if (!key.includes("/staged/")) return;
+        if (!hasMessages({ key })) return;
         try {
           open().deliveries.committed(key);
         } catch {
@@ -282,7 +296,8 @@ export class HostedWorkflow implements WorkflowContext {
       return requests[method as keyof typeof requests](call, input as never);
     };
     try {
-      const caughtUp = deliveries.beforeRequest(call, requestsNeedingRun.includes(method));
+      const scope = scopeOf(method, id, input);
+      const caughtUp = deliveries.beforeRequest(call, scope, requestsNeedingRun.includes(method));
       if (isQuery(method, input)) {
         await caughtUp;
         return await runs.shard.query(`listings of ${this.name}`, context, answer);

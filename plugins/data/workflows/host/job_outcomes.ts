@@ -1,14 +1,8 @@
 /**
  * Gives the outcomes of jobs to the runs of one shard. A run need not stay in memory to wait.
  *
- * A step that waits for a job registers with the job's queue, which then reports the outcome. After
- * a restore or a loss of data on either side, the queue may have forgotten the step, or the run an
- * outcome. So each step records the _epoch_ in which it registered:
- *
- * 1. Each shard has a _history_, an id that changes when it is restored or loses data.
- * 2. When the history of either side changes, this shard gives the queue a new epoch.
- * 3. A _sweep_ goes through all waiting runs, and wakes those with a step of an earlier epoch.
- * 4. Those steps register again.
+ * A step that waits for a job registers with the job's queue, which then reports the outcome. It
+ * registers again in each epoch (sweep.ts).
  */
 import { withoutCallContext } from "../../../../core/mod.ts";
 import type { JobOutcome, OutcomePage } from "../../shared/watched_jobs.ts";
@@ -18,16 +12,12 @@ import type { JobWatch, TaskOwner } from "../run/task.ts";
 import { JobFeed } from "./job_feed.ts";
 import type { WatchedQueue } from "../state/store.ts";
 
-/** The number of waiting runs that are checked for steps of an earlier epoch at a time. */
-const sweepPageSize = 100;
-
 /** The runs of a shard. */
 export interface WaitingRuns extends Pick<TaskOwner, "workflow" | "shard" | "store"> {
   find(id: string): RunRecord | undefined;
   /** Returns the record of a step itself, not a copy, so that the caller may change it. */
   findStep(run: RunRecord, index: number): StepRecord | undefined;
   notify(run: RunRecord): void;
-  /** Schedules calls of `sweep` until it returns false. */
   startSweep(): void;
 }
 
@@ -36,8 +26,6 @@ export class JobOutcomes implements JobWatch {
   readonly #runs: WaitingRuns;
   readonly #queues: Map<string, WatchedQueue>;
   readonly #feeds = new Map<string, JobFeed>();
-  /** The last position in the index of waiting runs that the current sweep has checked. */
-  #sweptTo: string | undefined;
 
   constructor(runs: WaitingRuns) {
     this.#runs = runs;
@@ -62,27 +50,6 @@ export class JobOutcomes implements JobWatch {
     return this.#feeds.get(queue) ?? this.#startFeed(queue);
   }
 
-  /** Wakes some of the runs that have steps of an earlier epoch. Returns false if none are left. */
-  sweep(): boolean {
-    const runs = this.#runs;
-    const { store } = runs;
-    if (!store.meta.mustSweep) return false;
-    const page = store.list("waiting", this.#sweptTo ?? "", sweepPageSize);
-    for (const [position, id] of page) {
-      const run = runs.find(id)!;
-      if (store.steps(run).some((step) => this.#mustRegisterAgain(step))) runs.notify(run);
-      this.#sweptTo = position;
-    }
-    const isLastPage = page.length < sweepPageSize;
-    if (isLastPage) store.saveMeta({ mustSweep: undefined });
-    return !isLastPage;
-  }
-
-  #mustRegisterAgain(step: StepRecord): boolean {
-    const waitsForJob = step.watchEpoch !== undefined && step.endedAt === undefined;
-    return waitsForJob && !this.isWatched(step);
-  }
-
   /** Starts to fetch a queue's outcomes. The feed outlives the call that first needs it. */
   #startFeed(queue: string): JobFeed {
     const handlePage = (page: OutcomePage): void => this.#handlePage(queue, page);
@@ -102,10 +69,8 @@ export class JobOutcomes implements JobWatch {
   }
 
   #startEpoch(queue: string, history: string): void {
-    this.#runs.store.saveMeta({ mustSweep: true });
-    this.#save(queue, { history, epoch: this.#newEpoch() });
-    this.#sweptTo = undefined;
     this.#runs.startSweep();
+    this.#save(queue, { history, epoch: this.#newEpoch() });
   }
 
   /** Gives an outcome to the step that its tag names, if that still waits for it. */

@@ -12,6 +12,7 @@ import { visitKeys } from "../../shards/engines/repair.ts";
 import { ordered, Table } from "../../shards/engines/table.ts";
 import type { RepairSteps } from "../../shards/repair/damaged_rows.ts";
 import type { WorkflowContext } from "../run/task.ts";
+import { type EarlyRow, unclaimedRowOf } from "../state/early_signals.ts";
 import { layouts } from "../state/layouts.ts";
 import {
   countOutcomes,
@@ -66,6 +67,7 @@ class RunRepair {
     });
     const [staged] = this.#keys("staged/");
     if (staged !== undefined) this.#meta.hasStaged = true;
+    yield* this.#repairEarlySignals();
     table.set("meta", this.#meta);
     table.flush(undefined);
     for (const prefix of ["step/", "commit/", "signal/"]) {
@@ -83,6 +85,24 @@ class RunRepair {
     });
     yield* this.#deleteAll("trash/");
     yield* this.#deleteAll("repair/");
+  }
+
+  *#repairEarlySignals(): RepairSteps {
+    const table = this.#table;
+    const report = (id: string): void =>
+      this.#shard.report(`signals that waited for ${this.#label(id)}: send them again`);
+    yield* visitKeys(table, this.#lostKeys("early/"), report);
+    yield* this.#deleteAll("unclaimed/");
+    yield* this.#visit("early/", (id) => {
+      const early = table.get<EarlyRow>(`early/${id}`)!;
+      table.set(unclaimedRowOf(early), id);
+      this.#meta.hasEarlySignals = true;
+      for (const { row } of early.signals) {
+        if (table.get(`signal/${row}`) === undefined) report(id);
+        table.set(`repair/${row}`, true);
+        this.#meta.number = Math.max(this.#meta.number, row);
+      }
+    });
   }
 
   /** Deletes an index row unless its run is there. */
@@ -125,7 +145,8 @@ class RunRepair {
       found.add(step.index);
       last = Math.max(last, step.index);
       outcomes = Math.max(outcomes, countOutcomes([step]));
-      if (step.watchEpoch !== undefined && step.target) this.#watchAgain(step.target.name);
+      const isWatchedJob = step.kind === "job" && step.watchEpoch !== undefined;
+      if (isWatchedJob && step.target) this.#watchAgain(step.target.name);
       // Only its commit row tells whether the attempt in flight has committed.
       const isOpen = step.kind === "transaction" && (step.undo ?? step).endedAt === undefined;
       if (isOpen && this.#hasLost(`commit/${run.number}.${step.index}.`)) isDamaged = true;

@@ -1,10 +1,11 @@
 /** Answers the requests about a workflow's runs. */
 import { decode } from "@mycnet/protocols/codec";
 import { requestIdOf } from "../../../../core/mod.ts";
+import type { RunBatch } from "../../shared/run_messages.ts";
 import { headerOf } from "../requests/views.ts";
 import type { Requests } from "../requests/wire.ts";
 import type { StepRecord } from "../state/records.ts";
-import { anyShardKey } from "../state/shard_keys.ts";
+import { anyShardKey, isHistoryKey } from "../state/shard_keys.ts";
 import { noCounts, stepBytes } from "../state/store.ts";
 import { hashOf } from "../state/values.ts";
 import { changePage, deleteRun } from "./bulk.ts";
@@ -39,6 +40,12 @@ export const requestsNeedingRun: readonly string[] = [
 
 /** The requests about a whole shard. */
 export const shardRequests: readonly string[] = ["deliver", "list", "status", "bulk"];
+
+/** Returns the ids of the runs that a request is about, or undefined if it is about any. */
+export function scopeOf(method: string, id: string, input: unknown): string[] | undefined {
+  if (method === "deliver") return (input as RunBatch).messages.map((it) => it.id);
+  return shardRequests.includes(method) ? undefined : [id];
+}
 
 /** The requests that read more of a run than its record. */
 const wholeRunRequests: readonly string[] = ["get", "getStatus", "cancel", "retry", "skip"];
@@ -171,8 +178,10 @@ export const requests: Handlers = {
    * request can skip runs that start later.
    */
   status(call) {
-    // This caller only waits for the shards to exist, and ignores the answer.
-    if (call.id === anyShardKey) return { counts: noCounts(), versions: {}, bound: 0 };
+    // These callers need no permission to see the counts.
+    if (call.id === anyShardKey || isHistoryKey(call.id)) {
+      return { counts: noCounts(), versions: {}, bound: 0, history: call.runs.shard.history };
+    }
     authorizeCall(senderOf(call), { method: "status" });
     const { meta } = call.runs.store;
     return { counts: { ...meta.counts }, versions: { ...meta.versions }, bound: meta.number };

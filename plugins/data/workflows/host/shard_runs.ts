@@ -13,9 +13,14 @@ import type { Isolation, SuspectSlot } from "../../../shared/calls/suspects.ts";
 import { finishedStates, isFinished, type RunRecord, type StepRecord } from "../state/records.ts";
 import { ActiveRun, maxSleepMs, type RunHost } from "../run/active_run.ts";
 import type { Version, WorkflowContext } from "../run/task.ts";
+import { ChildEpochs } from "./child_epochs.ts";
+import { DeployFaults } from "./deploy_faults.ts";
+import { expireEarlySignals } from "./early_signals.ts";
 import { JobOutcomes } from "./job_outcomes.ts";
 import { RunChanges } from "../run/run_changes.ts";
 import { RunStore } from "../state/store.ts";
+import { mentionsRun } from "./staged_ids.ts";
+import { Sweep } from "./sweep.ts";
 import { Takeover } from "./takeover.ts";
 
 /** The most runs of a shard that are `running`. Others wait for their turn. */
@@ -27,6 +32,8 @@ const bytesPerStep = 1000;
 /** The most runs that one tick wakes, and the most that it deletes. */
 const runsPerTick = 100;
 const retryMs = 1000;
+/** How often a timeout checks whether a transaction with a signal has ended, in ms. */
+const transactionPollMs = 50;
 
 /** Returns the highest version that a node hosts. */
 export function newestVersion({ versions }: WorkflowContext): Version {
@@ -42,6 +49,11 @@ export class ShardRuns implements RunHost {
   readonly waiters: ChurnMap<string, Set<(run?: RunRecord) => void>> = new ChurnMap();
   readonly changes: RunChanges = new RunChanges();
   readonly jobs: JobOutcomes;
+  readonly children: ChildEpochs;
+  readonly faults: DeployFaults;
+  /** True from the commit of a transaction's messages until they are first tried. */
+  hasNewMessages = false;
+  readonly #sweep = new Sweep(this);
   readonly #running = new ChurnMap<string, ActiveRun>();
   readonly #cached = new Map<string, ActiveRun>();
   /** The running runs that wait for slots for suspects, and for how many. They leave their room. */
@@ -59,7 +71,9 @@ export class ShardRuns implements RunHost {
     this.shard = shard;
     this.store = new RunStore(workflow.parts.host, shard, workflow.shardCount);
     this.#takeover = new Takeover(shard, this.store);
+    this.faults = new DeployFaults(workflow, this.store);
     this.jobs = new JobOutcomes(this);
+    this.children = new ChildEpochs(this);
     this.#timer = new LazyTimer(workflow.parts.host, () => this.#prefetchAndTick());
     shard.signal.addEventListener("abort", () => {
       this.#timer[Symbol.dispose]();
@@ -90,14 +104,31 @@ export class ShardRuns implements RunHost {
     if (run.state === "waiting" || run.state === "running") this.wake(run);
   }
 
+  /** Has the timed work looked at within a minute. */
+  scheduleTick(): void {
+    this.#tickAt(this.store.time + maxSleepMs);
+  }
+
   startSweep(): void {
+    this.#sweep.restart();
     this.#tickAt(0);
+  }
+
+  isWatched(step: StepRecord): boolean {
+    return step.kind === "job" ? this.jobs.isWatched(step) : this.children.isWatched(step);
+  }
+
+  lateSignalsMs(id: string): number {
+    const { incoming } = this.shard;
+    const mayBeStaged = this.hasNewMessages || incoming.isPrepared((it) => mentionsRun(it, id));
+    return Math.max(incoming.redeliveryLeftMs, mayBeStaged ? transactionPollMs : 0);
   }
 
   /** Stores a run, and has it go on: at once if it is in memory or `steps` are given. */
   wake(record: RunRecord, steps?: StepRecord[]): void {
     const { store, store: { time } } = this;
     const active = this.active(record.id);
+    this.faults.waking(record);
     if (this.#running.has(record.id)) return active!.wake();
     // A run that only has to finish needs no room, so an operator's command waits for nothing.
     const isFinishing = record.ending?.isSettled === true && this.#mayRun;
@@ -128,6 +159,7 @@ export class ShardRuns implements RunHost {
     if (state === "waiting" && !run.isClosed && run.steps.length >= minCachedSteps) {
       this.#cache(run);
     } else run.close();
+    this.faults.rested(record);
     if (state === "blocked" || state === "stuck") {
       parts.log.say(
         "warn",
@@ -148,6 +180,7 @@ export class ShardRuns implements RunHost {
     if (record?.number !== number || record.state !== "waiting") return;
     this.evict(id);
     this.store.move(record, "blocked", { reason });
+    this.faults.rested(record);
   }
 
   async acquireSlot(
@@ -180,13 +213,15 @@ export class ShardRuns implements RunHost {
     try {
       if (store.refusal !== undefined) return this.#tickAt(store.time + retryMs);
       if (!this.#hasRecovered) this.#recover();
+      this.faults.save();
       this.#tickAt(
         Math.min(
           this.#wakeDue(),
           this.#expire(),
           this.#expireReplies(),
+          expireEarlySignals(this),
           this.#seekNewerHost(),
-          this.jobs.sweep() ? 0 : Infinity,
+          this.#sweep.advance() ? 0 : Infinity,
         ),
       );
     } catch (error) {
@@ -272,6 +307,11 @@ export class ShardRuns implements RunHost {
       this.#takeover.noteLosses(record, run.steps);
       if (this.#takeover.mustWatch(record)) run.watchBody();
       this.#start(run);
+    }
+    const { history } = this.shard;
+    if (store.meta.history !== history) {
+      this.#sweep.restart();
+      store.saveMeta({ history });
     }
     this.#hasRecovered = true;
   }

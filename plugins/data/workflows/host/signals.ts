@@ -62,7 +62,7 @@ export function sendSignal<T>(
     if (isNew) startRun(call, run);
     if (key !== undefined) addSignalKey(call, run, key);
     if (wantsReply) store.replies.open(ticket, id);
-    store.addSignal(run, name, stored, wantsReply ? ticket : undefined);
+    store.addSignal(run, name, stored, { ticket: wantsReply ? ticket : undefined });
     runs.notify(run);
     return answer(ticket);
   }, context);

@@ -22,7 +22,7 @@ import { newestVersion } from "./shard_runs.ts";
 /** Who has started a run, and how. */
 export type Origin = Pick<
   RunRecord,
-  "startedBy" | "startDigest" | "parent" | "ending" | "trace" | "requestId"
+  "startedBy" | "startDigest" | "parent" | "ending" | "trace" | "requestId" | "mayRepeat"
 >;
 
 /** The input of a new run, and the version of its sender. */
@@ -97,6 +97,7 @@ export function recordOf(
 export function startRun({ runs }: RunRef, run: RunRecord, replaced?: RunRecord): RunRecord {
   runs.store.atomically(() => {
     if (replaced !== undefined) runs.store.delete(replaced);
+    runs.store.claimEarlySignals(run);
     runs.wake(run, []);
   });
   return run;

@@ -7,6 +7,7 @@ import {
   type ReadinessProbe,
   type WorkflowDefinition,
 } from "../../../../core/mod.ts";
+import { healthOf } from "../../../shared/node/health.ts";
 import { workflowUnhosted } from "../../../shared/node/unfinished_work.ts";
 import { literalsOf } from "../run/changes.ts";
 import type { Version } from "../run/task.ts";
@@ -81,8 +82,8 @@ export class WorkflowHost {
   }
 
   health(): HealthReport {
-    const reason = this.#workflows.values().map((it) => it.problem).find(Boolean);
-    return reason === undefined ? { status: "healthy" } : { status: "degraded", reason };
+    const problem = this.#workflows.values().map((it) => it.problem).find(Boolean);
+    return healthOf(problem, this.#workflows.values().map((it) => it.warning).find(Boolean));
   }
 
   /** Each run is reported by one node, so sum over all nodes. */

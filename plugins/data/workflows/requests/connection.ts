@@ -15,7 +15,7 @@ import type { Shards } from "../../shards/contract.ts";
 import { ownQuery, QueryAdmission } from "../../shards/queries/query_admission.ts";
 import { EngineClient, requestMs } from "../../shards/requests/engine_client.ts";
 import type { RequestAnswer, RequestInput } from "../../shards/requests/type_shards.ts";
-import { anyShardKey, defaultShards, wholeShardKeyOf } from "../state/shard_keys.ts";
+import { anyShardKey, defaultShards, historyKeyOf, wholeShardKeyOf } from "../state/shard_keys.ts";
 import { numberAt } from "./bulk_wire.ts";
 import { type Requests, type RunHeader, workflowType } from "./wire.ts";
 
@@ -112,6 +112,14 @@ export class Connection {
     const all = await this.#askAll(name, "status", null, options);
     const counts = sumCounts(all.map((it) => it.counts));
     return { name, counts, versions: sumCounts(all.map((it) => it.versions)) };
+  }
+
+  /** Returns what changes when one of a workflow's shards is restored or loses data. */
+  async histories(name: string, signal: AbortSignal): Promise<(string | undefined)[]> {
+    const shards = await this.shardsOf(name, { signal });
+    const ids = Array.from({ length: shards }, (_, shard) => historyKeyOf(shard, shards));
+    const all = await this.clientOf(name).askAll("status", null, { signal }, ids);
+    return all.map((it) => it.history);
   }
 
   /** Returns the last number that each shard has given to a run or an index entry. */

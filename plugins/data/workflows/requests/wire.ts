@@ -88,14 +88,16 @@ export interface Requests {
       version: number;
       parent: Parent;
       isCancelled: boolean;
+      /** True if the child was started before, so that a restore has taken it if it is gone. */
+      isRepeat?: boolean;
       requestId?: string;
     },
   ): null;
   childEnded(request: { parent: Parent; outcome: Outcome }): null;
   /** These three are about the key's whole shard. A run comes with its position in the listing. */
   list(request: { state: RunState; after: string; limit: number }): [string, RunHeader][];
-  /** For `bound`, see `BulkRequest`. */
-  status(request: null): Omit<WorkflowStatus, "name"> & { bound: number };
+  /** For `bound`, see `BulkRequest`, and for `history`, `historyKeyOf`. */
+  status(request: null): Omit<WorkflowStatus, "name"> & { bound: number; history?: string };
   bulk(request: BulkRequest): BulkPage;
 }
 
@@ -162,7 +164,8 @@ function internalMethods(): PlacedType["methods"] {
   const message = z.object({
     id: z.string().min(1).max(sessionLimits.keyBytes),
     start: z.object({ input: someBytes, fields, version, trace, requestId }).optional(),
-    signal: z.object({ name: signalName, value: someBytes, fields }).optional(),
+    signal: z.object({ name: signalName, value: someBytes, fields, at: count.optional() })
+      .optional(),
   });
   const write = (input: z.ZodType) => ({ input, output: z.unknown() });
   // These wait behind no other call, and may run twice.
@@ -187,7 +190,14 @@ function internalMethods(): PlacedType["methods"] {
       from: z.tuple([z.hex().max(64), count]),
     })),
     startChild: read(
-      z.object({ input: value, version, parent, isCancelled: z.boolean(), requestId }),
+      z.object({
+        input: value,
+        version,
+        parent,
+        isCancelled: z.boolean(),
+        isRepeat: z.boolean().optional(),
+        requestId,
+      }),
     ),
     childEnded: read(z.object({ parent, outcome })),
     list: read(z.object({ state, after: text, limit: count.min(1).max(1000) })),

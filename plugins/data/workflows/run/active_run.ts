@@ -29,6 +29,7 @@ import {
 } from "../state/records.ts";
 import { cancelledError, isAborted } from "./cancellation.ts";
 import { endOfJob } from "./jobs.ts";
+import { withoutTimeouts } from "./late_signals.ts";
 import { logProblem } from "./logging.ts";
 import { OutcomeOrder } from "./outcome_order.ts";
 import { publish } from "./publishing.ts";
@@ -52,8 +53,17 @@ import { probe } from "./probe.ts";
 import { notifyParent, request, retryTime } from "./remote.ts";
 import { RenameGuard } from "./renames.ts";
 import { endlessWait, Replay } from "./replay.ts";
-import { dueTime, isWithdrawn, outlastsBody, signalFor, stuckReason, undoOf } from "./schedule.ts";
 import {
+  dueTime,
+  isWithdrawn,
+  outlastsBody,
+  signalFor,
+  type StepWatch,
+  stuckReason,
+  undoOf,
+} from "./schedule.ts";
+import {
+  type ChildWatch,
   type JobWatch,
   type Task,
   taskLabel,
@@ -70,8 +80,11 @@ const newerHostPollMs = 2000;
 export const maxSleepMs = 60_000;
 
 /** The shard of a run. */
-export interface RunHost extends Pick<TaskOwner, "workflow" | "shard" | "store" | "jobs"> {
+export interface RunHost
+  extends Pick<TaskOwner, "workflow" | "shard" | "store" | "jobs" | "children">, StepWatch {
   readonly changes: RunChanges;
+  /** Returns for how long a signal that is committed may still be on its way to a run, in ms. */
+  lateSignalsMs(id: string): number;
   /** The run's state is no longer `running`. */
   rested(run: ActiveRun): void;
   block(run: RunRecord, reason: string): void;
@@ -84,6 +97,7 @@ export class ActiveRun implements TaskOwner {
   readonly shard: EngineShard;
   readonly store: RunStore;
   readonly jobs: JobWatch;
+  readonly children: ChildWatch;
   readonly record: RunRecord;
   readonly steps: StepRecord[];
   /** The size of its steps' results. */
@@ -109,6 +123,7 @@ export class ActiveRun implements TaskOwner {
     this.shard = host.shard;
     this.store = host.store;
     this.jobs = host.jobs;
+    this.children = host.children;
     this.#order = new OutcomeOrder(host.jobs, () => this.wake());
     this.record = record;
     this.steps = steps;
@@ -367,14 +382,17 @@ export class ActiveRun implements TaskOwner {
         this.#idle.delete(task);
         continue;
       }
-      const at = dueTime(record, task, time, this.jobs);
+      const at = dueTime(record, task, time, this.#host);
       if (at <= time) due.push({ task, at });
       else wakesAt = Math.min(wakesAt, at);
     }
     if (this.#idle.size === 0) return true;
     due.sort((a, b) => a.at - b.at);
+    const lateMs = due.length === 0 ? 0 : this.#host.lateSignalsMs(record.id);
+    const certain = lateMs === 0 ? due : withoutTimeouts(record, due, this.#idle);
+    if (certain.length < due.length) wakesAt = Math.min(wakesAt, time + Math.ceil(lateMs));
     let hasOutcome = false;
-    for (const { task } of this.#order.admit(due, this.#idle)) {
+    for (const { task } of this.#order.admit(certain, this.#idle)) {
       // The body may end on that outcome, and leave the signal to the run that continues it.
       if (hasOutcome && task.spec.kind === "signal") break;
       // Later outcomes wait too, or they would win a race against the signal.

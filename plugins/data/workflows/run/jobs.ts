@@ -55,7 +55,8 @@ export async function askQueue(owner: TaskOwner, task: Task): Promise<undefined>
     : undefined;
   const watch = {
     watcher: { type: workflow.name, shard: shard.number, tag },
-    wasAdded: step.sent !== undefined,
+    // A job that a restore has taken is added again, unless it must not run again.
+    wasAdded: step.sent !== undefined && (stop !== undefined || queueOf(task).queue.attempts === 1),
     // The job keeps its id when an operator retries the step, because that is its idempotency key.
     retries: step.sent === undefined && Boolean(step.retries),
     stop,

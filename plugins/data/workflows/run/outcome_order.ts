@@ -4,6 +4,7 @@
  * A queue reports a job's end later than it happens, and much later after an outage. Without this,
  * a deadline could win a race against a job that was in time.
  */
+import { isOutcome } from "./late_signals.ts";
 import type { JobWatch, Task } from "./task.ts";
 
 /** The order of one run's outcomes. */
@@ -58,9 +59,4 @@ export class OutcomeOrder {
     this.isWaiting = false;
     this.#wake();
   }
-}
-
-/** True if a due task ends at once, and does not start an attempt or a request. */
-function isOutcome({ spec: { kind }, step }: Task): boolean {
-  return kind === "sleep" || kind === "signal" || step.reply !== undefined;
 }

@@ -69,36 +69,49 @@ export function retryTime({ store, workflow }: TaskOwner, failures: number): num
   return store.time + Math.ceil(backoffMs(retries, failures, workflow.parts.host.random()));
 }
 
-/** Starts or cancels a child. It reports its end by itself. */
+/** Starts or cancels a child, also once more after a restore. It reports its end by itself. */
 async function askChild(
-  { record, workflow: { name, parts: { connection } } }: TaskOwner,
+  owner: TaskOwner,
   task: Task,
   signal: AbortSignal,
 ): Promise<AttemptEnd | undefined> {
+  const { record, children, workflow: { parts: { connection } } } = owner;
   const { spec, step } = task;
-  if (step.sent === undefined) {
-    const [{ id }, { retries = 0 }] = [record, step];
-    const parent = { name, id, step: step.index, key: idempotencyKeyOf(record, step), retries };
-    const child = spec.target as WorkflowDefinition;
-    const { version } = child.workflow;
-    const start = {
-      input: decode(spec.input!),
-      version,
-      parent,
-      isCancelled: isCancelled(record, task),
-      ...requestFields(record.requestId),
-    };
-    const metadata = fieldMetadata(child, start);
-    await connection.ask(step.target!, "startChild", start, { signal, timeout, metadata });
-    return void (step.sent = "start");
+  const epoch = children.epochOf(step.target!.name);
+  const cancels = step.sent !== undefined && isCancelled(record, task);
+  if (cancels) {
+    try {
+      await connection.ask(step.target!, "cancel", false, { signal, timeout });
+    } catch (error) {
+      if (codeOf(error) !== "not_found") throw error;
+      return { kind: "unrecorded", error };
+    }
   }
-  try {
-    await connection.ask(step.target!, "cancel", false, { signal, timeout });
-    step.sent = "cancel";
-  } catch (error) {
-    if (codeOf(error) !== "not_found") throw error;
-    return { kind: "unrecorded", error };
-  }
+  // The code may no longer have a child that is being cancelled.
+  if (!children.isWatched(step) && spec.target !== undefined) await startChild(owner, task, signal);
+  step.sent = cancels ? "cancel" : "start";
+  step.watchEpoch = epoch;
+  return undefined;
+}
+
+async function startChild(
+  { record, workflow: { name, parts: { connection } } }: TaskOwner,
+  task: Task,
+  signal: AbortSignal,
+): Promise<void> {
+  const { spec, step } = task;
+  const key = idempotencyKeyOf(record, step);
+  const child = spec.target as WorkflowDefinition;
+  const start = {
+    input: decode(spec.input!),
+    version: child.workflow.version,
+    parent: { name, id: record.id, step: step.index, key, retries: step.retries ?? 0 },
+    isCancelled: isCancelled(record, task),
+    isRepeat: step.sent !== undefined,
+    ...requestFields(record.requestId),
+  };
+  const metadata = fieldMetadata(child, start);
+  await connection.ask(step.target!, "startChild", start, { signal, timeout, metadata });
 }
 
 /** Tells a child's parent how it has ended. */

@@ -4,12 +4,13 @@ import { type InboxEntry, isRollingBack, mayHaveEffect, type RunRecord } from ".
 import { isCancelled, mustFinish } from "./cancellation.ts";
 import { type JobWatch, type Task, taskLabel } from "./task.ts";
 
-/** Returns the oldest signal that a task waits for, if that was in time. */
+/** Knows whether a step's job or child reports its end without another request. */
+export type StepWatch = Pick<JobWatch, "isWatched">;
+
+/** Returns the first signal that a task waits for, and that was in time. */
 export function signalFor({ inbox }: RunRecord, { spec, step }: Task): InboxEntry | undefined {
-  const entry = spec.signals && inbox?.find(([name]) => spec.signals!.includes(name));
-  if (entry === undefined) return undefined;
-  const [, , arrivedAt] = entry;
-  return arrivedAt <= (step.dueAt ?? Infinity) ? entry : undefined;
+  const { dueAt = Infinity } = step;
+  return spec.signals && inbox?.find(([name, , at]) => at <= dueAt && spec.signals!.includes(name));
 }
 
 /** True if the body has cancelled a task that has had no effect, so that it simply ends. */
@@ -18,14 +19,14 @@ export function isWithdrawn(run: RunRecord, task: Task): boolean {
 }
 
 /** Returns the time at which a task is due, or `Infinity` if it waits for a request. */
-export function dueTime(run: RunRecord, task: Task, now: number, jobs: JobWatch): number {
+export function dueTime(run: RunRecord, task: Task, now: number, shard: StepWatch): number {
   const { spec: { kind }, step, step: { reply, sent }, progress: { isStuck, dueAt } } = task;
   if (isStuck) return Infinity;
   if (isWithdrawn(run, task)) return now;
   const arrivedAt = reply?.at ?? signalFor(run, task)?.[2];
   if (arrivedAt !== undefined) return Math.min(arrivedAt, now);
   if (kind === "signal") return dueAt ?? Infinity;
-  const reportsItself = kind === "child" || (kind === "job" && jobs.isWatched(step));
+  const reportsItself = (kind === "job" || kind === "child") && shard.isWatched(step);
   const hasRequest = sent === undefined || (sent === "start" && isCancelled(run, task));
   return reportsItself && !hasRequest ? Infinity : dueAt ?? now;
 }

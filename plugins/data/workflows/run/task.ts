@@ -84,6 +84,14 @@ export interface JobWatch {
   feedOf(queue: string): QueueFeed;
 }
 
+/** The children that the runs of a shard wait for. See host/child_epochs.ts. */
+export interface ChildWatch {
+  /** Returns the epoch of a child's workflow, and has the shard follow it from now on. */
+  epochOf(workflow: string): string;
+  /** True if a step's child reports its end without another request. */
+  isWatched(step: StepRecord): boolean;
+}
+
 /** The parts of a node that its workflows share. */
 export interface NodeParts {
   readonly host: Host;
@@ -152,6 +160,7 @@ export interface TaskOwner extends BodyOwner {
   /** Stores a task's outcome. */
   settle(task: Task, outcome: Outcome): void;
   readonly jobs: JobWatch;
+  readonly children: ChildWatch;
   /** Tells the senders that wait for the run's replies. */
   replied(): void;
 }

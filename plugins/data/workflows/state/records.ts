@@ -84,7 +84,7 @@ export interface StepRecord extends Progress {
   sent?: "start" | "cancel" | undefined;
   /** The outcome of the child or job, until it becomes the step's. */
   reply?: (Outcome & { readonly at: number }) | undefined;
-  /** The epoch in which its job was told to report its outcome. See host/job_outcomes.ts. */
+  /** The epoch in which its job or child was told to report its outcome. See host/sweep.ts. */
   watchEpoch?: string | undefined;
   /** Names the reply that the sender of its signal waits for. */
   ticket?: string | undefined;

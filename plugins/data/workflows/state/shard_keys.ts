@@ -13,6 +13,7 @@ export const defaultShards = 12;
 
 /** The key of a request whose caller only waits to learn the shards, and ignores the answer. */
 export const anyShardKey = "@any";
+const historyPrefix = "@history";
 
 /** Returns the number of shards with which a definition is hosted. */
 export function shardsOf({ workflow }: WorkflowDefinition): number {
@@ -37,6 +38,16 @@ export function stagedKeyOf(shard: number, shards: number, transaction: string):
 /** Returns the key of a request about a whole shard. It tells how many the caller expects. */
 export function wholeShardKeyOf(shard: number, shards: number): string {
   return keyInShard(shards === defaultShards ? "@shard" : `@shard/${shards}/`, shard, shards);
+}
+
+/** Returns the key of a `status` request that asks only for a shard's `EngineShard.history`. */
+export function historyKeyOf(shard: number, shards: number): string {
+  return keyInShard(historyPrefix, shard, shards);
+}
+
+/** True for a key of {@linkcode historyKeyOf}. */
+export function isHistoryKey(key: string): boolean {
+  return key.startsWith(historyPrefix);
 }
 
 /**

@@ -1,21 +1,22 @@
 /**
  * The runs of one shard, as rows. The changes of one turn of the event loop are appended together.
  *
- * | row                        | value                                           |
- * |----------------------------|-------------------------------------------------|
- * | `meta`                     | the format and the counts                       |
- * | `run/<id>`                 | a `RunRecord`                                   |
- * | `step/<number>.<index>`    | a `StepRecord`                                  |
- * | `commit/<number>.<index>.` | the result that a transaction step has committed |
- * | `signal/<number>`          | the value of a signal in an inbox               |
- * | `status/<id>`              | the status that a body has set                  |
- * | `events/<id>`              | nothing; a run's subscribers follow its events  |
- * | `reply/<ticket>`           | a `Reply`, with an index under `replies/`       |
- * | `queue/<name>`             | a `WatchedQueue`                                |
- * | `staged/<transaction>`     | committed messages that are about to be applied |
- * | `from/<sender>`            | the last batch of an outbox                     |
- * | `<state>/<time><number>`   | a run's id. The `waiting` ones are the timers   |
- * | `trash/<number>`           | the first step of a run that is still to delete |
+ * | row                        | value                                                   |
+ * |----------------------------|---------------------------------------------------------|
+ * | `meta`                     | the format and the counts                               |
+ * | `run/<id>`                 | a `RunRecord`                                           |
+ * | `step/<number>.<index>`    | a `StepRecord`                                          |
+ * | `commit/<number>.<index>.` | the result that a transaction step has committed        |
+ * | `signal/<number>`          | the value of a signal in an inbox                       |
+ * | `early/<id>`               | signals without a run, with an index under `unclaimed/` |
+ * | `status/<id>`              | the status that a body has set                          |
+ * | `events/<id>`              | nothing; a run's subscribers follow its events          |
+ * | `reply/<ticket>`           | a `Reply`, with an index under `replies/`               |
+ * | `queue/<name>`             | a `WatchedQueue`                                        |
+ * | `staged/<transaction>`     | committed messages that are about to be applied         |
+ * | `from/<sender>`            | the last batch of an outbox                             |
+ * | `<state>/<time><number>`   | a run's id. The `waiting` ones are the timers           |
+ * | `trash/<number>`           | the first step of a run that is still to delete         |
  *
  * Small steps and the entries under `running/` and `completed/` are stored in bundles (layouts.ts).
  */
@@ -37,6 +38,7 @@ import {
   runStates,
   type StepRecord,
 } from "./records.ts";
+import { type EarlyRow, EarlySignals } from "./early_signals.ts";
 import { commitKeyOf, defaultShards, rowGroupOf } from "./shard_keys.ts";
 import { layouts } from "./layouts.ts";
 import type { RunBatch } from "../../shared/run_messages.ts";
@@ -69,14 +71,20 @@ export interface Meta {
   isStopping?: true | undefined;
   /** When a primary last took over after a crash. */
   crashedAt?: number | undefined;
+  /** The versions of unfinished runs that the latest primary does not host. */
+  missingVersions?: readonly number[] | undefined;
   /** True once a transaction has sent a message to the shard. */
   hasStaged?: true | undefined;
   /** True once an outbox has. */
   hasSenders?: true | undefined;
   /** True once a run has waited for a job as a row. */
   hasQueues?: true | undefined;
-  /** True until all waiting runs are checked for jobs of an earlier epoch. */
+  /** True once a committed signal has come before its run. */
+  hasEarlySignals?: true | undefined;
+  /** See host/sweep.ts for these three. */
   mustSweep?: true | undefined;
+  history?: string | undefined;
+  childEpochs?: readonly (readonly [workflow: string, epoch: string])[] | undefined;
 }
 
 /** The messages of a transaction. */
@@ -85,7 +93,7 @@ export interface StagedBatch extends RunBatch {
   readonly number: number;
 }
 
-/** A queue whose jobs report to a shard. See host/job_outcomes.ts. */
+/** A queue whose jobs report to a shard. See host/sweep.ts. */
 export interface WatchedQueue {
   readonly epoch: string;
   /** The histories of both shards in that epoch, once the queue has answered. */
@@ -118,6 +126,7 @@ export class RunStore {
   readonly #prefix: string;
   readonly #backlog: WriteBacklog;
   readonly #table: Table;
+  readonly #early: EarlySignals;
   #flushing: Promise<void> | undefined;
   /** The barrier that `flushing` still waits for, and whether `beforeFlush` has given it out. */
   #barrier: { readonly passed: Promise<void>; isShared: boolean } | undefined;
@@ -137,7 +146,9 @@ export class RunStore {
     const time = () => this.time;
     this.replies = new Replies(this.#table, time, () => this.#changed());
     this.prefetcher = new RunPrefetcher(this.#table);
-    this.meta = this.#table.get<Meta>("meta") ?? newMeta(shard.number, shardCount);
+    this.#early = new EarlySignals(this.#table);
+    this.meta = this.#table.get<Meta>("meta") ??
+      { ...newMeta(shard.number, shardCount), history: shard.history };
     checkFormat("workflow runs", `shard ${shard.number}`, this.meta.format);
   }
 
@@ -228,16 +239,49 @@ export class RunStore {
     this.#changed();
   }
 
-  addSignal(run: RunRecord, name: string, value: StoredValue, ticket?: string): void {
-    const { bytes, fields, isUnparsed } = value;
-    const row = this.nextNumber();
-    const { time } = this;
-    this.#table.set(`signal/${row}`, bytes, bytes.length);
-    run.inbox ??= [];
-    if (isUnparsed) run.inbox.push([name, row, time, ticket, true]);
-    else run.inbox.push(ticket === undefined ? [name, row, time] : [name, row, time, ticket]);
-    setSignalFields(run, name, mergeSentFields(signalFieldsOf(run, name), fields));
+  addSignal(
+    run: RunRecord,
+    name: string,
+    { bytes, fields, isUnparsed }: StoredValue,
+    { ticket, at = this.time }: { readonly ticket?: string | undefined; readonly at?: number },
+  ): void {
+    const row = this.#addSignalValue(bytes);
+    if (isUnparsed) addToInbox(run, [name, row, at, ticket, true], fields);
+    else addToInbox(run, ticket === undefined ? [name, row, at] : [name, row, at, ticket], fields);
     this.save(run);
+  }
+
+  /** Returns the signals that wait for a run. */
+  earlySignals(id: string): EarlyRow | undefined {
+    return this.meta.hasEarlySignals && this.#early.get(id);
+  }
+
+  /** Keeps a signal until its run starts. */
+  addEarlySignal(id: string, name: string, { bytes, fields }: StoredValue, at: number): void {
+    this.#early.add(id, { name, row: this.#addSignalValue(bytes), at, fields }, this.time);
+    this.saveMeta({ hasEarlySignals: true });
+  }
+
+  /** Gives a new run the signals that have waited for it. Its `move` must follow at once. */
+  claimEarlySignals(run: RunRecord): void {
+    const early = this.earlySignals(run.id);
+    if (early === undefined) return;
+    const intact = early.signals.filter((it) => this.#table.get(`signal/${it.row}`) !== undefined);
+    this.#early.remove(early);
+    for (const { name, row, at, fields } of intact) {
+      addToInbox(run, [name, row, at, undefined, true], fields);
+    }
+  }
+
+  /** Returns the early signals that expire first. */
+  oldestEarlySignals(): EarlyRow | undefined {
+    return this.meta.hasEarlySignals && this.#early.oldest();
+  }
+
+  deleteEarlySignals(early: EarlyRow): void {
+    for (const { row } of early.signals) this.#table.set(`signal/${row}`, undefined);
+    this.#early.remove(early);
+    this.#changed();
   }
 
   /** Returns the value of a signal in an inbox. */
@@ -387,6 +431,13 @@ export class RunStore {
     await this.#shard.committed();
   }
 
+  /** Returns the number of its row. */
+  #addSignalValue(bytes: Uint8Array): number {
+    const row = this.nextNumber();
+    this.#table.set(`signal/${row}`, bytes, bytes.length);
+    return row;
+  }
+
   #unlist(run: RunRecord): void {
     this.#table.remove(run.entry!);
     this.#count(run, -1);
@@ -427,6 +478,13 @@ export class RunStore {
     this.#mustFlush = false;
     if (call !== undefined || this.#table.bufferedBytes > 0) this.#table.flush(call);
   }
+}
+
+function addToInbox(run: RunRecord, entry: InboxEntry, fields: SentFields | undefined): void {
+  const [name] = entry;
+  run.inbox ??= [];
+  run.inbox.push(entry);
+  setSignalFields(run, name, mergeSentFields(signalFieldsOf(run, name), fields));
 }
 
 function signalFieldsOf({ signalFields }: RunRecord, name: string): SentFields | undefined {

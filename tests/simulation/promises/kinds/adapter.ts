@@ -26,6 +26,13 @@ export interface Adapter {
   submit(node: Node, input: Input, options: SubmitOptions): Promise<unknown>;
   /** For work that is stored: submits it, and cancels it before it is due. */
   submitAndCancel?(node: Node, input: Input): Promise<unknown>;
+  /** For work that can be committed with a change: how to do that, and to repeat it. */
+  readonly committed?: {
+    /** @param sender a transaction, or the context of a session's handler. */
+    submit(sender: unknown, input: Input): unknown;
+    /** Submits the same work directly. */
+    repeat(node: Node, input: Input): Promise<{ duplicate: boolean }>;
+  };
 }
 
 export interface Kind {

@@ -17,6 +17,10 @@ export const job: Kind = {
         const { id } = await node.queue(queue).add(input, { delay: "1s" });
         await node.queue(queue).cancel(id);
       },
+      committed: {
+        submit: (sender, input) => sender.queue(queue).add(input, { id: input.id }),
+        repeat: (node, input) => node.queue(queue).add(input, { id: input.id }),
+      },
     };
   },
 };
@@ -38,6 +42,10 @@ export const workflowStep: Kind = {
       async submitAndCancel(node, input) {
         await node.workflow(flow, input.id).start(input);
         await node.workflow(flow, input.id).cancel();
+      },
+      committed: {
+        submit: (sender, input) => sender.workflow(flow, input.id).start(input),
+        repeat: (node, input) => node.workflow(flow, input.id).start(input),
       },
     };
   },

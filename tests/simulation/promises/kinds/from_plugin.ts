@@ -14,7 +14,7 @@ function fromPlugin(kind: Kind): Kind {
     methodsOf,
     plugins: () => ({ application: { use: plugin } }),
     define(name, version) {
-      const { serve, submit, submitAndCancel } = kind.define(name, version);
+      const { serve, submit, submitAndCancel, committed } = kind.define(name, version);
       return {
         serve: (node, run) =>
           node.get(application).register((it) => {
@@ -24,6 +24,8 @@ function fromPlugin(kind: Kind): Kind {
         submit: (node, ...work) => submit(methodsOf(node), ...work),
         submitAndCancel: submitAndCancel &&
           ((node, input) => submitAndCancel(methodsOf(node), input)),
+        committed: committed &&
+          { ...committed, repeat: (node, input) => committed.repeat(methodsOf(node), input) },
       };
     },
   };

@@ -2,6 +2,7 @@
 import { cancel, expiry, input, key, permission } from "./admission.ts";
 import { handover, newField, newName, reload, stop } from "./deploys.ts";
 import { hangs, kills, throws } from "./handlers.ts";
+import { order } from "./order.ts";
 import { crash, failover, slowLink } from "./outages.ts";
 import type { WorkPromise } from "./promise.ts";
 import { start } from "./start.ts";
@@ -18,6 +19,7 @@ export const promises: readonly WorkPromise[] = [
   crash,
   failover,
   key,
+  order,
   newField,
   newName,
   stop,
