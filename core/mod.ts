@@ -397,12 +397,14 @@ export {
   validateOptions,
   validateStrictly,
 } from "./kit/options.ts";
+export { excessOf, maxInputObjects } from "./kit/input_size.ts";
 export {
   formatIssues,
   jsonFields,
   jsonOr,
   parseCompiled,
   parseValue,
+  problemLimits,
   problemsOf,
 } from "./kit/parsing.ts";
 export { clusterEvents, RateLimitedLogger } from "./kit/rate_limited_logger.ts";

@@ -17,6 +17,7 @@ import type {
 import { asPromise } from "../kernel/callback.ts";
 import { MycnetError } from "../kernel/errors.ts";
 import { checkRetiredFields } from "./define_service.ts";
+import { excessOf } from "./input_size.ts";
 import { option, validateStrictly } from "./options.ts";
 import { formatIssues, parseValue } from "./parsing.ts";
 import { copyOf } from "./slab.ts";
@@ -99,7 +100,7 @@ function invalid(message: string): MycnetError {
 
 /**
  * Validates and encodes a message as it is now. Returns a promise only if the schema does.
- * @throws {MycnetError} `invalid_argument`, naming the field.
+ * @throws {MycnetError} `invalid_argument`, naming the field; `too_large`.
  */
 export function toBytes(
   { name, schema }: MessageDefinition,
@@ -192,6 +193,8 @@ function read(
   bytes: Uint8Array,
   refuse: (problems: string) => never,
 ): unknown {
+  const excess = excessOf(bytes);
+  if (excess !== undefined) refuse(`it ${excess}`);
   let value: unknown;
   try {
     value = bytes.length === 0 ? undefined : decodeViews(bytes);
@@ -214,9 +217,13 @@ function after<T, R>(value: T | Promise<T>, next: (value: T) => R): R | Promise<
 /** Encodes a value. Undefined is zero bytes, so an untyped handler's empty reply is valid. */
 function encoded(value: unknown, what: string): Uint8Array<ArrayBuffer> {
   if (value === undefined) return new Uint8Array(0);
+  let bytes: Uint8Array<ArrayBuffer>;
   try {
-    return encodeAndCopy(value, what, copyOf);
+    bytes = encodeAndCopy(value, what, copyOf);
   } catch (error) {
     throw new MycnetError("invalid_argument", textOf(error), { cause: error });
   }
+  const excess = excessOf(bytes);
+  if (excess !== undefined) throw new MycnetError("too_large", `${what} ${excess}`);
+  return bytes;
 }

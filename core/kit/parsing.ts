@@ -5,12 +5,16 @@
  *
  * zod can compile a schema into a much faster function. That function gives no errors, so a value
  * that it rejects is parsed again by the schema.
+ *
+ * Neither the search for a value's problems nor their report grows with their number.
  */
 import { textOf } from "@mycnet/protocols/text";
 import { z } from "zod";
 import type { AnySchema } from "../contracts/services.ts";
 import { asPromise } from "../kernel/callback.ts";
 import type { SchemaIssue, SchemaResult } from "../kernel/schema.ts";
+import { isLarge, validateWithArkType, validateWithValibot } from "./large_values.ts";
+import { excessIssues } from "./zod_issue_search.ts";
 
 /** One problem as callers see it. */
 interface Problem {
@@ -19,8 +23,17 @@ interface Problem {
   readonly message: string;
 }
 
-/** The maximum number of problems reported. */
-const maxProblems = 20;
+/** The size of a report of problems. A path or a message may quote the input. */
+export const problemLimits = {
+  /** The number of problems. */
+  count: 20,
+  /** The characters of a path. */
+  pathLength: 200,
+  /** The characters of a message. */
+  messageLength: 500,
+} as const;
+
+type Parsed = SchemaResult<unknown> | Promise<SchemaResult<unknown>>;
 
 /** A compiled schema. Returns the parsed value, or `INVALID` if the full schema must decide. */
 type Shortcut = (value: unknown) => unknown;
@@ -28,15 +41,17 @@ type Shortcut = (value: unknown) => unknown;
 const { INVALID } = z.core;
 const noShortcut: Shortcut = () => INVALID;
 const shortcuts = new WeakMap<AnySchema, Shortcut>();
+const largeShortcuts = new WeakMap<AnySchema, Shortcut>();
 
-function compile(schema: AnySchema): Shortcut {
+/** @param mayRepeat true if refinements and transforms may run again for an invalid value. */
+function compile(schema: AnySchema, mayRepeat = false): Shortcut {
   // Another copy of zod may interpret the same definition differently.
   const isOurs = schema instanceof z.core.$ZodType && schema._zod.version === z.core.version;
   if (!isOurs || z.config().jitless) return noShortcut;
   try {
     const compiled = z.core.compileFn(schema);
-    // Other schemas have refinements or transforms, which must not run twice for one value.
-    return compiled.definite ? compiled : noShortcut;
+    // A schema without refinements and transforms is definite.
+    return compiled.definite || mayRepeat ? compiled : noShortcut;
   } catch {
     return noShortcut; // For example, a recursive or asynchronous schema.
   }
@@ -55,18 +70,46 @@ export function parseCompiled<T>(schema: z.ZodLazy<z.ZodType<T>>, value: unknown
 }
 
 /** Parses. Never throws; a promise only where the schema returns one. */
-export function parseValue(
-  schema: AnySchema,
-  value: unknown,
-): SchemaResult<unknown> | Promise<SchemaResult<unknown>> {
+export function parseValue(schema: AnySchema, value: unknown): Parsed {
+  return parseBy(validateBounded, schema, value);
+}
+
+function parseBy(validate: typeof validateWhole, schema: AnySchema, value: unknown): Parsed {
   try {
     const parsed = shortcutOf(schema)(value);
     if (parsed !== INVALID) return { value: parsed };
-    const result = schema["~standard"].validate(value);
+    const result = validate(schema, value);
     return asPromise(result)?.catch(thrownAsIssue) ?? result as SchemaResult<unknown>;
   } catch (error) {
     return thrownAsIssue(error);
   }
+}
+
+function validateWhole(schema: AnySchema, value: unknown): Parsed {
+  return schema["~standard"].validate(value);
+}
+
+function validateBounded(schema: AnySchema, value: unknown): Parsed {
+  const { vendor } = schema["~standard"];
+  // The runtime's own schemas are envelopes, which parse their contents with `parseValue`.
+  if (vendor === "mycnet" || !isLarge(value)) return validateWhole(schema, value);
+  if (vendor === "valibot") return validateWithValibot(schema, value);
+  if (vendor === "arktype") return validateWithArkType(schema, value);
+  if (schema instanceof z.core.$ZodType) return validateWithZod(schema, value);
+  return validateWhole(schema, value);
+}
+
+/** The search repeats a schema's work, so a valid value is spared it where the schema compiles. */
+function validateWithZod(schema: z.core.$ZodType, value: unknown): Parsed {
+  const shortcut = largeShortcuts.getOrInsertComputed(schema, () => compile(schema, true));
+  try {
+    const parsed = shortcut(value);
+    if (parsed !== INVALID) return { value: parsed };
+  } catch {
+    // A refinement has thrown, or has returned a promise. The schema itself handles both.
+  }
+  const issues = excessIssues(schema, value, (it, part) => parseBy(validateWhole, it, part));
+  return issues === undefined ? validateWhole(schema, value) : { issues };
 }
 
 function thrownAsIssue(error: unknown): SchemaResult<unknown> {
@@ -75,10 +118,18 @@ function thrownAsIssue(error: unknown): SchemaResult<unknown> {
 
 /** The issues as plain values that can be sent. */
 export function problemsOf(issues: readonly SchemaIssue[]): Problem[] {
-  return issues.slice(0, maxProblems).map(({ path, message }) => ({
-    path: (path ?? []).map((key) => String(typeof key === "object" ? key.key : key)).join("."),
-    message: textOf(message),
-  }));
+  // Some libraries' lists are of their own classes, which `slice` and `map` would keep.
+  return issues.values().take(problemLimits.count).map(({ path = [], message }) => {
+    const keys = Array.from(path, (key) => textOf(typeof key === "object" ? key.key : key));
+    return {
+      path: shorten(keys.join("."), problemLimits.pathLength),
+      message: shorten(textOf(message), problemLimits.messageLength),
+    };
+  }).toArray();
+}
+
+function shorten(text: string, length: number): string {
+  return text.length <= length ? text : `${text.slice(0, length - 1).toWellFormed()}…`;
 }
 
 /** The issues in one line, `name: expected string; age: too small`. */

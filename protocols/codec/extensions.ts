@@ -26,8 +26,10 @@ export class CodecError extends Error {
 }
 
 const types = { undefined: 0, map: 1, set: 2, bigint: 3, error: 4, timestamp: -1 } as const;
-// The maximum digits of a BigInt, since parsing takes quadratic time.
-const maxDigits = 1024;
+/** The extension types whose payload is MessagePack again. */
+export const nestingTypes: readonly number[] = [types.map, types.set, types.error];
+/** The maximum digits of a BigInt, since parsing takes quadratic time. */
+export const maxDigits = 1024;
 
 /** Encodes and decodes the values nested inside an extension. */
 export interface Inner {

@@ -26,6 +26,8 @@ import {
   isShortBigInt,
   isValidDate,
   marked,
+  maxDigits,
+  nestingTypes,
   Unencodable,
 } from "./extensions.ts";
 import { PlainDecoder, PlainEncoder } from "./plain.ts";
@@ -41,6 +43,8 @@ export const codecLimits = {
   extensionDepth: 8,
   /** Maximum size of a value to decode, in bytes. */
   bytes: 16 * 1024 * 1024,
+  /** Maximum digits of a BigInt. */
+  digits: maxDigits,
 } as const;
 
 // An encoder reuses its buffer unless it has grown beyond this size.
@@ -135,6 +139,34 @@ export function decode(bytes: Uint8Array): unknown {
  */
 export function decodeViews(bytes: Uint8Array): unknown {
   return decodeWith(bytes, true);
+}
+
+/**
+ * Counts the objects that decoding would create: lists, maps, byte arrays and extensions. Each can
+ * take one byte of input, and takes 50 to 200 in the heap.
+ * @throws {CodecError} if the input is malformed or nested too deeply.
+ */
+export function countObjects(bytes: Uint8Array): number {
+  let count = 0;
+  scan(bytes, codecLimits.depth, (start, end) => {
+    const head = bytes[start]!;
+    const isContainer = head < 0xa0 || head >= 0xdc;
+    const isBinary = head >= 0xc4 && head <= 0xc6;
+    if (isContainer || isBinary) count++;
+    const typeAt = extensionTypeOffset(head);
+    if (typeAt === undefined) return;
+    const type = bytes[start + typeAt]!;
+    if (type !== 0) count++; // Type 0 is `undefined`.
+    if (!nestingTypes.includes(type)) return;
+    count += withDepthLimit(() => countObjects(bytes.subarray(start + typeAt + 1, end)));
+  });
+  return count;
+}
+
+/** Returns how far an extension's type is behind its first byte. Undefined for other values. */
+function extensionTypeOffset(head: number): number | undefined {
+  if (head >= 0xc7 && head <= 0xc9) return 1 + (1 << (head - 0xc7));
+  return head >= 0xd4 && head <= 0xd8 ? 1 : undefined;
 }
 
 function decodeWith(bytes: Uint8Array, views: boolean): unknown {
@@ -263,10 +295,15 @@ function messageOf(error: unknown): string {
  * The library trusts lengths: five bytes can make it allocate four billion elements, and only
  * memory limits nesting. This pass reads only the headers. It rejects input that is truncated,
  * announces more elements than it has bytes, nests too deeply or has trailing bytes.
+ * @param visit is called for each value of more than one byte, and for each container's header.
  * @returns true if the value contains byte arrays, which the library returns as views of its input.
  * @throws {CodecError} with the problem and its offset.
  */
-function scan(bytes: Uint8Array, maxDepth: number): boolean {
+function scan(
+  bytes: Uint8Array,
+  maxDepth: number,
+  visit?: (start: number, end: number) => void,
+): boolean {
   const end = bytes.length;
   // The number of values remaining at each outer level. Maps count both keys and values.
   const open: number[] = [];
@@ -353,6 +390,7 @@ function scan(bytes: Uint8Array, maxDepth: number): boolean {
       }
     }
     if (at > end) throw truncated(start);
+    visit?.(start, at);
     if (count > 0) {
       if (count > end - at) throw truncated(start);
       if (open.length >= maxDepth) {

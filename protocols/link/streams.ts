@@ -639,8 +639,16 @@ export class Streams<Owner = undefined> {
     if (!(type >= 0x0100 && type <= 0xffff)) {
       throw new LinkError("invalid", `type: 0x0100 to 0xffff expected, found ${type}`);
     }
+    // `overloaded` makes a sender try again once the link is not full, so the body must fit then.
+    const { maxOutputBytes, outputHighWaterBytes } = this.#limits;
+    const limit = Math.min(this.#maxFrameBytes, maxOutputBytes - outputHighWaterBytes);
+    if (body.length > limit) {
+      const message =
+        `the message has ${body.length} bytes; the limit is ${limit} (peers.link.maxFrameBytes)`;
+      throw new LinkError("too_large", message);
+    }
     const waiting = this.#writer.bytes;
-    if (waiting + body.length > this.#limits.maxOutputBytes) {
+    if (waiting + body.length > maxOutputBytes) {
       throw new LinkError("overloaded", `the send queue is full (${waiting} bytes)`);
     }
   }

@@ -24,9 +24,9 @@ import { recheckLimits } from "../../shared/calls/recheck.ts";
 import { longAffinityKey } from "../../shared/calls/relation.ts";
 
 /** The maximum number of metadata keys per call. */
-const maxMetadataKeys = 64;
+export const maxMetadataKeys = 64;
 /** The maximum encoded size of a call's metadata. */
-const maxMetadataBytes = 8192;
+export const maxMetadataBytes = 8192;
 
 const nothing = new Uint8Array(0);
 const depthKey = ":depth";
@@ -54,7 +54,7 @@ export function encodeBodyShared(value: unknown, name?: string): Uint8Array {
   if (body.length <= maxBodyBytes) return body;
   throw new CallError(
     "too_large",
-    `the message is ${body.length} bytes; the limit is ${maxBodyBytes}`,
+    `the ${name ?? "value"} has ${body.length} bytes; the limit is ${maxBodyBytes}`,
   );
 }
 

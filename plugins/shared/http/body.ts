@@ -13,6 +13,9 @@ import {
   errorCodes,
   MycnetError,
   parseJsonInput,
+  parseValue,
+  problemsOf,
+  type SchemaResult,
   textOf,
 } from "../../../core/mod.ts";
 import { type FieldIssue, isInternal } from "./problem.ts";
@@ -237,12 +240,9 @@ export async function readChecked<T>(request: Request, schema: z.ZodType<T>): Pr
 
 /** Checks a body or a query. @throws `invalid_argument`, naming the fields. */
 export function checked<T>(value: unknown, schema: z.ZodType<T>): T {
-  const parsed = schema.safeParse(value);
-  if (parsed.success) return parsed.data;
+  const parsed = parseValue(schema, value) as SchemaResult<T>;
+  if (parsed.issues === undefined) return parsed.value;
   throw invalidFields(
-    parsed.error.issues.slice(0, 20).map(({ path, message }) => ({
-      field: path.join("."),
-      message,
-    })),
+    problemsOf(parsed.issues).map(({ path, message }) => ({ field: path, message })),
   );
 }

@@ -12,6 +12,7 @@ import {
   type AdminScope,
   type AdminVisitor,
   MycnetError,
+  parseValue,
   problemsOf,
   type Schema,
 } from "../../../core/mod.ts";
@@ -94,7 +95,7 @@ export function operationOf({ handler: _, documented, path, ...rest }: AdminRout
 }
 
 async function validate(schema: Schema<unknown, unknown>, value: unknown): Promise<unknown> {
-  const result = await schema["~standard"].validate(value);
+  const result = await parseValue(schema, value);
   if (result.issues === undefined) return result.value;
   throw invalidFields(
     problemsOf(result.issues).map(({ path, message }) => ({ field: path, message })),

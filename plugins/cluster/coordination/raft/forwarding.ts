@@ -17,6 +17,7 @@ import {
   type Identity,
   isServiceError,
   type Messenger,
+  parseValue,
   type Policy,
   serviceError,
   textOf,
@@ -151,7 +152,7 @@ export class Forwarding implements Disposable {
       policy.refused(caller, "call", name, reason);
       throw new CallError("permission_denied", reason);
     }
-    const checked = await coordinationService.methods[method].input["~standard"].validate(input);
+    const checked = await parseValue(coordinationService.methods[method].input, input);
     if (checked.issues) throw new CallError("invalid_argument", `${method}: invalid input`);
     try {
       const result = handlers[method](checked.value as never, { caller } as never);

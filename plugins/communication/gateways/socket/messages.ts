@@ -1,6 +1,12 @@
 /** Reads what clients send over a WebSocket. See docs/reference/http-protocol.md. */
 import { z } from "zod";
-import { decodeText, MycnetError, parseJsonInput } from "../../../../core/mod.ts";
+import {
+  decodeText,
+  MycnetError,
+  parseJsonInput,
+  parseValue,
+  type SchemaResult,
+} from "../../../../core/mod.ts";
 import { invalidFields } from "../../../shared/http/body.ts";
 
 /** The name of the subprotocol. */
@@ -37,7 +43,9 @@ export type ClientMessage = z.output<typeof message>;
 /** Parses a message. Undefined if it is malformed. */
 export function parseMessage(text: string): ClientMessage | undefined {
   try {
-    const parsed = message.parse(parseJsonInput(text));
+    const result = parseValue(message, parseJsonInput(text)) as SchemaResult<ClientMessage>;
+    if (result.issues !== undefined) return undefined;
+    const parsed = result.value;
     const isTooLong = parsed[1] === "open" && JSON.stringify(parsed[2]).length > maxHeadLength;
     return isTooLong ? undefined : parsed;
   } catch {

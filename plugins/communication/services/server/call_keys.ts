@@ -10,6 +10,7 @@ import {
   CallError,
   codeOf,
   type ErrorCode,
+  excessOf,
   type Peers,
   type Policy,
   textOf,
@@ -124,6 +125,7 @@ export class CallKeys {
 
 /** An undecodable input is refused before its key is taken, so any bytes will do for it. */
 function canonicalInput(body: Uint8Array): Uint8Array {
+  if (excessOf(body) !== undefined) return new Uint8Array();
   try {
     return inputBytes(decodeBody(body));
   } catch {

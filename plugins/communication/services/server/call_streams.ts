@@ -2,6 +2,7 @@
 import {
   type AnySchema,
   CallError,
+  excessOf,
   isMarker,
   parseValue,
   type Source,
@@ -64,6 +65,10 @@ export class CallStreams {
     const uploaded = this.#uploaded;
     if (uploaded === undefined || this.#call.over) return;
     this.#items++;
+    const excess = excessOf(body);
+    if (excess !== undefined) {
+      return uploaded.fail(new CallError("too_large", `an uploaded item ${excess}`));
+    }
     try {
       uploaded.push(decodeBody(body), body.length);
     } catch {

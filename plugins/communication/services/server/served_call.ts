@@ -26,6 +26,7 @@ import {
   type Deadline,
   encodeFailure,
   errorFields,
+  excessOf,
   type ExchangeLoss,
   type Failure,
   handlerLog,
@@ -50,7 +51,7 @@ import { GatewayRequest } from "../authorization/gateway_request.ts";
 import type { ParsedUpload } from "../items.ts";
 import { readEach } from "../sessions/served_batch.ts";
 import { ServedSessionCall } from "../sessions/served_session_call.ts";
-import { isSessionCall } from "../sessions/session_wire.ts";
+import { fieldsOfSessionCall, isSessionCall } from "../sessions/session_wire.ts";
 import { decodeBody, encodeBodyShared, responseQueueFull } from "../wire.ts";
 import { badOutput, failureOf } from "./call_failures.ts";
 import { CallStreams } from "./call_streams.ts";
@@ -149,6 +150,10 @@ export class ServedCall implements IncomingHandlers, IncomingCall, IntrusiveSetM
   /** Starts the call. `body` is valid only until this method returns. Never throws. */
   run(body: Uint8Array): void {
     this.begun = true;
+    const excess = excessOf(isSessionCall(body) ? fieldsOfSessionCall(body) : body);
+    if (excess !== undefined) {
+      return this.fail({ code: "too_large", message: `the input ${excess}`, mayHaveRun: false });
+    }
     if (this.#session !== undefined) return this.#session.run(body);
     let input: unknown;
     try {

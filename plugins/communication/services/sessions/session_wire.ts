@@ -76,7 +76,7 @@ export function encodeSessionCall(call: SessionCall, input: unknown): Uint8Array
   if (input !== undefined) fields.push(input);
   try {
     // The header of the outer array is one byte, which the marker replaces.
-    const body = encodeBody([fields]);
+    const body = encodeBody([fields], "input");
     body[0] = marker;
     return body;
   } catch (error) {
@@ -113,10 +113,15 @@ export function isSessionCall(body: Uint8Array): boolean {
   return body[0] === marker;
 }
 
+/** Returns the part of a session call that is MessagePack. */
+export function fieldsOfSessionCall(body: Uint8Array): Uint8Array {
+  return body.subarray(predecessorOf(body) === undefined ? 1 : 10);
+}
+
 /** Decodes and validates a session call. Returns undefined if it is malformed. */
 export function decodeSessionCall(body: Uint8Array): DecodedSessionCall | undefined {
   const after = predecessorOf(body);
-  const fields = tryDecode(body.subarray(after === undefined ? 1 : 10));
+  const fields = tryDecode(fieldsOfSessionCall(body));
   if (!Array.isArray(fields)) return undefined;
   const [keys, client, sequence, acknowledged, extras, input] = fields;
   const otherKeys: unknown[] | undefined = Array.isArray(keys) ? keys.slice(1) : undefined;
