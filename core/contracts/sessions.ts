@@ -288,7 +288,7 @@ export interface IndexWatchOptions extends SessionQueryOptions {
 
 /** Options of {@linkcode IndexQuery.page}. */
 export interface IndexPageOptions extends IndexWatchOptions {
-  /** The `next` of the previous page. */
+  /** The `next` of the previous page. Absent or empty for the first page. */
   readonly after?: string | undefined;
   /** The number of sessions to skip, from the start or from `after`. Default 0. */
   readonly offset?: number | undefined;

@@ -17,6 +17,7 @@ const reasons = [
   "resharded",
   "cannot_fence",
   "is_folder",
+  "bad_cursor",
 ] as const;
 
 /** The value of an error's `details.reason`. */

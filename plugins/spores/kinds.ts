@@ -2,6 +2,7 @@
  * The kinds of spores, with their keys and tiers.
  *
  * - `services/<node>` (latent): the services that a node currently serves.
+ * - `servicepart/<node>/<index>` (latent): the rest of that record, if it is larger than a spore.
  * - `node/<node>` (all tiers): a node's description and last addresses.
  * - `network/<history>` (primary, seed): the cluster since its bootstrap or last recovery.
  * - `store/<name>/<key>` (latent): a value of `node.store`. An empty body is a tombstone.
@@ -22,7 +23,7 @@ import {
   withoutCodegen,
 } from "../../core/mod.ts";
 import { namesIn } from "../shared/certificates/chain.ts";
-import { readRecord } from "../shared/calls/service_record.ts";
+import { partKind, readPart, readRecord } from "../shared/calls/service_record.ts";
 import { deletionMs, isPresencePage, tombstoneQuota } from "../shared/stores/latent_tables.ts";
 
 /**
@@ -106,6 +107,7 @@ export function sporeKinds(
 ): ReadonlyMap<string, SporeKind> {
   return new Map(Object.entries<SporeKind>({
     services: { tiers: ["latent"], owned: true, read: readRecord },
+    [partKind]: { tiers: ["latent"], owned: true, read: readPart },
     node: {
       tiers: ["primary", "seed", "latent"],
       owned: true,

@@ -11,6 +11,7 @@ import {
   encodeSpore,
   type HeldSpore,
   nextSporeClock,
+  ownerOf,
   readSpore,
   type SignedSpore,
   type Spore,
@@ -42,6 +43,7 @@ import {
   textOf,
   type Verdict,
 } from "../../core/mod.ts";
+import { partKind } from "../shared/calls/service_record.ts";
 import { signerOf } from "../shared/node/actors.ts";
 import { compareWithSigner, ownNames } from "../shared/node/removed_nodes.ts";
 import { Continuity, neverContinuous } from "./continuity.ts";
@@ -278,7 +280,8 @@ export class NodeSpores implements Spores, Disposable {
   }
 
   #isOwn({ kind, subject }: SporeDraft): boolean {
-    return subject === this.#dependencies.identity.self.id && this.#kinds.get(kind)?.owned === true;
+    const isOwned = this.#kinds.get(kind)?.owned === true;
+    return isOwned && ownerOf(subject) === this.#dependencies.identity.self.id;
   }
 
   #signed(tier: SporeTier, draft: SporeDraft, clock: number, sequence: number): Spore {
@@ -375,9 +378,13 @@ export class NodeSpores implements Spores, Disposable {
   }
 
   /** Handles a spore in this node's name that this process does not remember writing. */
-  #contested({ key, kind, clock, sequence, signed: [, signature, chain] }: Spore): void {
+  #contested({ key, kind, subject, clock, sequence, signed: [, signature, chain] }: Spore): void {
     const { host, identity, sequences } = this.#dependencies;
     const generation = Math.ceil(clock / 1000);
+    // An earlier run's record had more parts. Other nodes would keep them as long as this run lives.
+    if (kind === partKind && !this.table.tier("latent").has(key)) {
+      this.publish({ kind, subject, body: new Uint8Array(), bound: true });
+    }
     if (generation < identity.self.generation || sequence > highestSequence) return;
     const rank = compareWithSigner(identity, { signature, chain });
     if (generation === identity.self.generation && rank === 0) {

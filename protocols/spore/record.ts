@@ -157,6 +157,11 @@ export function readSpore(value: unknown, hasher: SporeHasher): Spore | undefine
   };
 }
 
+/** Returns the node to which a spore of an owned kind belongs: its subject, up to a slash. */
+export function ownerOf(subject: string): string {
+  return subject.split("/", 1)[0]!;
+}
+
 /** Returns a spore's approximate wire size in bytes. */
 export function sporeBytes({ signed: [bytes, , chain] }: Spore): number {
   return chain.reduce((sum, it) => sum + it.length, bytes.length + 96);

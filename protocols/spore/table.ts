@@ -16,6 +16,7 @@
  */
 import {
   outranks,
+  ownerOf,
   readSpore,
   type Spore,
   sporeBytes,
@@ -342,7 +343,7 @@ export class SporeTable {
 
   #isOwn({ tier, kind, subject }: Spore): boolean {
     const { self, kinds } = this.#setup;
-    return tier === "latent" && subject === self && kinds.get(kind)?.owned === true;
+    return tier === "latent" && kinds.get(kind)?.owned === true && ownerOf(subject) === self;
   }
 
   #refused(refusal: SporeRefusal): SporeRefusal {

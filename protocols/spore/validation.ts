@@ -13,7 +13,7 @@
 import type { Principal } from "../identity.ts";
 import { trustOf } from "../policy.ts";
 import { textOf } from "../text.ts";
-import type { SignedSpore, Spore, SporeTier } from "./record.ts";
+import { ownerOf, type SignedSpore, type Spore, type SporeTier } from "./record.ts";
 
 /** The checks by name. */
 export type SporeCheck = "temporal" | "cryptographic" | "consistency" | "trust";
@@ -60,7 +60,7 @@ export interface SporeKind {
   /** The tiers in which the kind is allowed. */
   readonly tiers: readonly SporeTier[];
   /**
-   * If true, the subject is a node, which is the only writer in the latent tier. The clock there is
+   * If true, the subject starts with a node, the only writer in the latent tier. The clock there is
    * the node's start time, and skew does not matter because there is no competing writer.
    */
   readonly owned: boolean;
@@ -169,7 +169,7 @@ export function validateSpore(
     return no("consistency", `its body is invalid: ${textOf(error).slice(0, 200)}`, true);
   }
 
-  if (isOwned && spore.subject !== origin) {
+  if (isOwned && ownerOf(spore.subject) !== origin) {
     return no("trust", `it is signed by ${origin}, and only its owner may write it`, true);
   }
   if (!maySignSpores(tier, spore)) {

@@ -10,6 +10,7 @@ import {
 import { magic } from "../../../plugins/shared/backup/file.ts";
 import { Calendar } from "./import_calendar.ts";
 import type { RowRules } from "./import_columns.ts";
+import { decompressed, withStart } from "./import_compression.ts";
 import { csvLines } from "./import_csv.ts";
 import { transcoded, withEncodingHints } from "./import_encodings.ts";
 import { arrayItems, backupLines, exportLines, rowLines } from "./import_json.ts";
@@ -106,7 +107,8 @@ export interface ImportSource {
 
 /** The longest line or row, in bytes. */
 export const maxLineBytes = 12 * 1024 * 1024;
-const maxArrayBytes = 64 * 1024 * 1024;
+/** The largest file that is one JSON array, in bytes. */
+export const maxArrayBytes = 64 * 1024 * 1024;
 /** How much of a file is read to recognize its form. */
 const headBytes = 1024 * 1024;
 const byteOrderMark = Buffer.from("\ufeff");
@@ -119,8 +121,10 @@ export async function openSource(input: ImportInput): Promise<ImportSource> {
   if (format !== undefined && format !== "csv" && format !== "postgres" && format !== "mysql") {
     throw new MycnetError("usage", `--format: expected csv, postgres or mysql, not "${format}"`);
   }
+  const bytes = decompressed(input.chunks, input.file);
+  const plainName = input.file.replace(/\.gz$/i, "");
   const { head, chunks } = await peek(
-    encoding === undefined ? asUtf8(input.chunks) : transcoded(input.chunks, encoding),
+    encoding === undefined ? asUtf8(bytes) : transcoded(bytes, encoding),
   );
   const start = head.trimStart();
   // The export of a type without sessions is empty too.
@@ -131,7 +135,7 @@ export async function openSource(input: ImportInput): Promise<ImportSource> {
       remedy: "Check the program that has written it.",
     });
   }
-  const isJson = /^(\{|\[\s*[{\]])/.test(start) || /\.(nd)?jsonl?$/i.test(input.file);
+  const isJson = /^(\{|\[\s*[{\]])/.test(start) || /\.(nd)?jsonl?$/i.test(plainName);
   if (start.startsWith("PK\x03\x04")) {
     throw new MycnetError("usage", `${input.file} is a workbook or a ZIP archive`, {
       remedy: "Save it as CSV in UTF-8.",
@@ -142,7 +146,7 @@ export async function openSource(input: ImportInput): Promise<ImportSource> {
       remedy: `Run \`mycnet backup export FILE | mycnet sessions import ${input.type} -\`.`,
     });
   }
-  if (!isJson && ((options.key ?? format) !== undefined || /\.[ct]sv$/i.test(input.file))) {
+  if (!isJson && ((options.key ?? format) !== undefined || /\.[ct]sv$/i.test(plainName))) {
     checkOptions(options, "CSV", [...rowOptions, "decimal", "format", "null"]);
     const table = { format, nullText: options.null } as const;
     const lines = csvLines(chunks, head, await rulesOf(input, "key"), table, maxLineBytes);
@@ -175,26 +179,10 @@ function objectLines(chunks: AsyncIterable<Uint8Array>, start: string): AsyncIte
 async function peek(
   stream: AsyncGenerator<Uint8Array>,
 ): Promise<{ head: string; chunks: AsyncIterable<Uint8Array> }> {
-  const pieces: Uint8Array[] = [];
-  let bytes = 0;
-  while (bytes < headBytes) {
-    const { done, value } = await stream.next();
-    if (done) break;
-    pieces.push(value);
-    bytes += value.length;
-  }
-  const marked = Buffer.concat(pieces);
+  const { start: marked, chunks } = await withStart(stream, headBytes);
   const hasMark = byteOrderMark.equals(marked.subarray(0, byteOrderMark.length));
   const start = marked.subarray(hasMark ? byteOrderMark.length : 0);
-  async function* all(): AsyncGenerator<Uint8Array> {
-    try {
-      yield start;
-      yield* stream;
-    } finally {
-      await stream.return(undefined);
-    }
-  }
-  return { head: start.toString("latin1", 0, headBytes), chunks: all() };
+  return { head: start.toString("latin1", 0, headBytes), chunks: chunks(start) };
 }
 
 function checkOptions(options: SourceOptions, form: string, allowed: readonly string[]): void {

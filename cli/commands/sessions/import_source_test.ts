@@ -1,5 +1,6 @@
 import assert from "node:assert/strict";
 import { Buffer } from "node:buffer";
+import { gzipSync, zstdCompressSync } from "node:zlib";
 import { z } from "zod";
 import { describeState } from "../../../plugins/data/sessions/bulk/state_schema.ts";
 import { fromJsonValue } from "../../../plugins/shared/http/json_values.ts";
@@ -529,4 +530,30 @@ Deno.test("what may be the rest of a text of MySQL is no record", async () => {
   assert.match(cut, /^line 2: .*set --format/);
   assert.match(rest, /^line 3: it may continue the line before.*set --format/);
   assert.deepEqual(last.state, { v: "last" });
+});
+
+Deno.test("a file in gzip is read like the plain one, also in several members", async () => {
+  const schema = z.object({ name: z.string() });
+  const options = { schema, file: "users.csv.gz" };
+  const expected = await read("key,name\n1,Zoë\n2,Bob\n", { schema });
+  assert.equal(expected[1].state.name, "Bob");
+  const members = Buffer.concat([gzipSync("key,name\n1,Zoë\n"), gzipSync("2,Bob\n")]);
+  assert.deepEqual(await read(members, options), expected);
+  const legacy = gzipSync(Buffer.from("key,name\n1,Zoë\n2,Bob\n", "latin1"));
+  assert.deepEqual(await read(legacy, { ...options, encoding: "windows-1252" }), expected);
+  const [row] = await read(gzipSync('{"id":"1","name":"Ada"}'), { schema, file: "-", key: "id" });
+  assert.equal(row.state.name, "Ada");
+});
+
+Deno.test("a truncated gzip and another compression are named, and not the encoding", async () => {
+  const text = "id,name\n1,Ada\n";
+  await assert.rejects(read(gzipSync(text).subarray(0, -6)), {
+    code: "corrupted",
+    message: /^users.csv is truncated or damaged gzip/,
+  });
+  await assert.rejects(read(zstdCompressSync(text)), {
+    code: "usage",
+    message: "users.csv is compressed with zstd",
+    remedy: /zstd -dc/,
+  });
 });

@@ -71,6 +71,7 @@ import { ServiceCheck } from "./server/check.ts";
 import { PolicyDrift } from "./directory/policy_drift.ts";
 import type { DirectoryRecord } from "../../shared/calls/service_record.ts";
 import { Directory, offerKindOf } from "./directory/directory.ts";
+import { assertFits, needsParts, type RecordContent } from "./directory/record_bodies.ts";
 import type { DirectoryExchange } from "./directory/directory_exchange.ts";
 import { DirectoryGossip } from "./directory/directory_gossip.ts";
 import { RelatedCalls } from "./caller/failover.ts";
@@ -317,16 +318,12 @@ export class ServiceNode implements Services, AsyncDisposable {
     this.#descriptions.set(name, describe(definition, Boolean(options.authorize)));
     this.#drainMs.set(name, options.drainTimeoutMs);
     const { check } = options;
-    // A session type answers only once its shards are open, so many can share one new record.
-    const isLater = check !== undefined || isSessionType(definition);
     try {
       // A service with a check is published once that has passed, and must fit the record then.
-      if (isLater || this.#checks.values().some((it) => !it.ready)) {
-        const services = [...this.#descriptions.values()];
-        this.#directory.assertFits({ services }, this.#ruleFields(services));
-      }
-      if (!isLater) this.#publish();
-      else if (check === undefined) this.#publishSoon();
+      assertFits([...this.#descriptions.values()]);
+      // A session type answers only once its shards are open, so many can share one new record.
+      if (isSessionType(definition) && check === undefined) this.#publishSoon();
+      else if (check === undefined) this.#publishChange();
     } catch (error) {
       this.#descriptions.delete(name);
       void this.#server.drain(name, 0);
@@ -366,8 +363,10 @@ export class ServiceNode implements Services, AsyncDisposable {
     const before = this.#descriptions.get(definition.name);
     const after = describe(definition, before?.authorizes === true);
     if (before === undefined || isDeepStrictEqual(before, after)) return;
+    const others = [...this.#descriptions.values()].filter((it) => it !== before);
+    assertFits([...others, after]);
     this.#descriptions.set(definition.name, after);
-    this.#publish();
+    this.#publishChange();
   }
 
   client<M extends Methods, E extends ErrorSchemas>(
@@ -388,10 +387,12 @@ export class ServiceNode implements Services, AsyncDisposable {
   }
 
   route(service: string, options?: RouteOptions): string | undefined {
+    this.#publishIfDue();
     return this.#caller.route(service, options);
   }
 
   explain(service: string, options?: RouteOptions): RouteExplanation {
+    this.#publishIfDue();
     return this.#caller.explain(service, options);
   }
 
@@ -710,10 +711,14 @@ export class ServiceNode implements Services, AsyncDisposable {
       .filter(({ name }) => !this.#memory.drains || name === servedWhileDrained);
     const broken = this.#deployCheck.brokenCalls;
     const brokenCalls = broken.length > 0 ? broken : undefined;
-    this.#directory.publish(
-      { services, troubles: this.#problems, brokenCalls },
-      this.#ruleFields(services),
-    );
+    const troubles = this.#problems;
+    this.#directory.publish({ services, troubles, brokenCalls, ...this.#ruleFields(services) });
+  }
+
+  /** Publishes a large record once per turn, so that serving many services takes linear time. */
+  #publishChange(): void {
+    if (needsParts([...this.#descriptions.values()])) this.#publishSoon();
+    else this.#publish();
   }
 
   #publishIfDue(): void {
@@ -721,7 +726,7 @@ export class ServiceNode implements Services, AsyncDisposable {
   }
 
   /** Returns the fields of this node's record that its callers' routing rules use. */
-  #ruleFields(services: readonly ServiceDescription[]): Parameters<Directory["assertFits"]>[1] {
+  #ruleFields(services: readonly ServiceDescription[]): Pick<RecordContent, "metadata" | "ruled"> {
     const { metadata = {} } = this.#deps.identity.self;
     const ruled = services.map(({ name }) => name).filter((it) =>
       this.#rules.cluster.get(it)?.length
@@ -776,7 +781,7 @@ export class ServiceNode implements Services, AsyncDisposable {
         this.#server.markReady(name);
         const level = status === "healthy" ? "info" : "warn";
         host.log[level](`Service is ${status} on this node.`, { service: name, reason });
-        this.#publish();
+        this.#publishChange();
       },
     });
     return it;

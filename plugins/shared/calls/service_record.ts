@@ -5,6 +5,7 @@ import { hash } from "node:crypto";
 import { z } from "zod";
 import {
   boundedInt,
+  type HealthReport,
   isFullAddress,
   type ServiceDescription,
   serviceName,
@@ -34,12 +35,25 @@ export interface DirectoryRecord extends ServiceRecord {
   readonly topics?: RecordedTopics | undefined;
   /** See `Policy.digest`. */
   readonly policy?: string | undefined;
+  /** In the first spore of a record that continues: the hashes of its parts. */
+  readonly parts?: readonly string[] | undefined;
+  /** True if that spore does not even name all services. */
+  readonly isPartial?: boolean | undefined;
 }
 
+/** The kind of the spores in which a record continues. Their subjects are `<node>/<index>`. */
+export const partKind = "servicepart";
+/** The first release that knows {@linkcode partKind}. */
+export const partsRelease = 10;
+/** The most parts of one record. */
+export const maxRecordParts = 128;
+/** The most services in a record's first spore. */
+export const maxListedServices = 1024;
+/** The most methods of one service. */
+export const maxMethods = 1024;
+
 const maxAddresses = 32;
-const maxServices = 1024;
-const maxMethods = 1024;
-/** The limit across all services. More well-formed methods than this do not fit in a record. */
+/** The limit across all services. More well-formed methods than this do not fit in a spore. */
 const maxAllMethods = 2400;
 
 const count = boundedInt(0);
@@ -87,7 +101,7 @@ const brokenCall = z.object({
   version: count,
   reason: stringUpTo(maxReason),
 });
-const serviceList = z.object({ services: z.array(service).max(maxServices) });
+const serviceList = z.object({ services: z.array(service).max(maxListedServices) });
 const topicHashes = z.array(z.number()).max(maxTopics);
 const recordSchema = z.object({
   // Addresses that this build cannot dial are dropped, because others may still work.
@@ -100,6 +114,8 @@ const recordSchema = z.object({
     lost: topicHashes.optional(),
   }).optional().catch(undefined),
   policy: stringUpTo(64).optional().catch(undefined),
+  parts: z.array(stringUpTo(64)).max(maxRecordParts).optional().catch(undefined),
+  isPartial: flag,
   troubles: z.record(stringUpTo(63), trouble).optional().catch(undefined),
 });
 
@@ -108,7 +124,9 @@ const recordSchema = z.object({
  * every node.
  */
 const outline = z.object({
-  services: z.array(z.object({ methods: z.custom<unknown[]>(Array.isArray) })).max(maxServices),
+  services: z.array(z.object({ methods: z.custom<unknown[]>(Array.isArray) })).max(
+    maxListedServices,
+  ),
 }).refine(
   ({ services }) => services.reduce((sum, it) => sum + it.methods.length, 0) <= maxAllMethods,
   "the record lists too many methods",
@@ -128,11 +146,30 @@ export function readService(value: unknown): ServiceDescription | undefined {
   return service.safeParse(value, withoutCodegen).data;
 }
 
+/** Parses the report of a service that is not healthy. Returns undefined if it is malformed. */
+export function readTrouble(value: unknown): HealthReport | undefined {
+  return trouble.safeParse(value, withoutCodegen).data;
+}
+
+/** Returns the hash by which a record names one of its parts. */
+export function partHash(body: Uint8Array): string {
+  return hash("sha256", body, "base64url").slice(0, 16);
+}
+
+/** Returns the {@linkcode partHash} of a part. @throws if it is malformed. */
+export function readPart({ subject, bound, body }: Spore): string {
+  if (!bound) throw new Error("a part of a service record must be bound to its node");
+  const index = /^[^/]+\/(0|[1-9]\d*)$/.exec(subject)?.[1];
+  if (Number(index) < maxRecordParts) return partHash(body);
+  throw new Error("its subject is not a node id and an index");
+}
+
 /** Parses the service record in a spore. @throws if it is malformed. */
 export function readRecord(
   { subject, type, clock, sequence, bound, body }: Spore,
 ): DirectoryRecord {
   if (!bound) throw new Error("a service record must be bound to its node");
+  if (subject.includes("/")) throw new Error("its subject is not a node id");
   const record = decode(body);
   outline.parse(record, withoutCodegen);
   const services = readServices(record as { services: unknown });

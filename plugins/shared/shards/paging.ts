@@ -1,11 +1,15 @@
 /** Reads listings that come in pages. */
 import {
   invalidOption,
+  MycnetError,
   oneOf,
   option,
   type OptionRule,
   validateStrictly,
 } from "../../../core/mod.ts";
+
+/** Longer than any key of a session or store. */
+const maxKeyCursorLength = 16_384;
 
 /** The rule of a time that bounds a selection. */
 const validDate: OptionRule = {
@@ -27,6 +31,21 @@ export function checkBulkOptions(
   const times = { since: validDate, until: validDate };
   const rules = { state, ...filters, ...times, signal: option.signal, onProgress: option.function };
   validateStrictly(method, options, rules);
+}
+
+/** Creates the error for a bad cursor. A handler that throws it blames its own caller. */
+export function badCursor(method: string, expected: string): MycnetError {
+  return new MycnetError("invalid_argument", `${method}: the option "after" must be ${expected}`, {
+    remedy: "",
+    details: { reason: "bad_cursor" },
+  });
+}
+
+/** Checks the cursor of a listing that is sorted by key. @throws {@linkcode badCursor}. */
+export function checkKeyCursor(after: unknown): void {
+  if (typeof after !== "string") return; // The rules of the options report another type.
+  if (after.isWellFormed() && after.length <= maxKeyCursorLength) return;
+  throw badCursor("list", `a key: valid Unicode of at most ${maxKeyCursorLength} characters`);
 }
 
 /** Yields pages, each of which says where the next one starts. */

@@ -4,7 +4,7 @@
  * Each node has one record, a latent spore of kind `services` that only its owner writes. Records
  * are signed, versioned, replicated and expired like any spore (plugins/spores). This file indexes
  * them by service. A node that has said goodbye gets no calls, although its spore stays for a
- * while.
+ * while. A record that is larger than a spore continues in further ones (record_bodies.ts).
  *
  * A record is stored and forwarded as its owner signed it. But this node uses only the services
  * that its own policy lets the owner serve, regardless of which node forwarded the record.
@@ -14,40 +14,30 @@
  */
 import { defined, encode } from "@mycnet/protocols/codec";
 import type { Actor } from "@mycnet/protocols/policy";
-import { type HeldSpore, sporeLimits } from "@mycnet/protocols/spore";
-import {
-  type Host,
-  MycnetError,
-  type Policy,
-  type ServiceDescription,
-  type ServiceListing,
-  type ServiceRecord,
-  type Spores,
+import { type HeldSpore, ownerOf } from "@mycnet/protocols/spore";
+import type {
+  Host,
+  Policy,
+  ServiceDescription,
+  ServiceListing,
+  ServiceRecord,
+  Spores,
 } from "../../../../core/mod.ts";
 import { serviceKindOf } from "./name_clash.ts";
 import type { Offer, Offers } from "./offers.ts";
+import { encodeRecord, type RecordContent } from "./record_bodies.ts";
+import { publishRecord, type WholeRecord, wholeRecord } from "./whole_record.ts";
 import { nodeDetails } from "../rules/node_details.ts";
 import { signerOf } from "../../../shared/node/actors.ts";
-import type { DirectoryRecord } from "../../../shared/calls/service_record.ts";
+import { type DirectoryRecord, partKind } from "../../../shared/calls/service_record.ts";
 
 /** The maximum number of denied nodes listed in an error. */
 const maxDenied = 5;
 const kind = "services";
 
-/** The content of a node's record. */
-type RecordBody = Pick<
-  DirectoryRecord,
-  "addresses" | "services" | "troubles" | "brokenCalls" | "topics" | "policy"
->;
-
-/** The fields of a record that routing rules use. See `NodeDetails`. */
-interface RuleFields {
-  readonly metadata?: Readonly<Record<string, string>> | undefined;
-  readonly ruled?: readonly string[] | undefined;
-}
-
 interface Entry {
   readonly source: HeldSpore;
+  readonly whole: WholeRecord;
   /** Without the services that its owner may not serve. */
   record: ServiceRecord;
   /** Names of services that its owner may not serve. */
@@ -63,7 +53,7 @@ interface DirectoryDependencies {
   readonly self: string;
   readonly addresses: readonly string[];
   /** The metadata of a node without a certificate, which stand in for its tags from the start. */
-  readonly metadata?: RuleFields["metadata"];
+  readonly metadata?: RecordContent["metadata"];
   /** Decides which nodes may serve which services. */
   readonly policy: Policy;
   /** Runs after every change of a node's services or addresses. */
@@ -76,7 +66,7 @@ export function offerKindOf({ session, workflow }: ServiceDescription): "host" |
 }
 
 /** The key of a node's record among the spores. */
-export function recordKey(node: string): string {
+function recordKey(node: string): string {
   return `${kind}/${node}`;
 }
 
@@ -90,7 +80,8 @@ export class Directory implements Offers {
   readonly #held = new Map<string, Entry>();
   readonly #serving = new Map<string, Map<string, Offer>>();
   #own: DirectoryRecord;
-  #ruleFields: RuleFields;
+  /** What this node has last published. */
+  #content: RecordContent;
   /** Services that this node has withdrawn from its record, and that are still draining. */
   readonly #leaving = new Map<string, ServiceDescription>();
 
@@ -100,8 +91,8 @@ export class Directory implements Offers {
     this.#spores = spores;
     this.#policy = policy;
     this.#changed = changed;
-    this.#ruleFields = { metadata };
-    const body = encode(defined({ addresses, services: [], metadata }));
+    this.#content = { addresses, services: [], metadata };
+    const body = encode(defined(this.#content));
     this.#own = spores.publish({ kind, subject: self, body, bound: true }).value as ServiceRecord;
   }
 
@@ -121,64 +112,55 @@ export class Directory implements Offers {
 
   /**
    * Updates this node's record.
-   * @throws {MycnetError} `too_large` if the record is too large even without JSON Schemas. Nothing
-   * is changed in that case.
+   * @throws {MycnetError} `too_large` beyond the directory's limits. Nothing is changed then.
    */
-  publish(part: Partial<RecordBody>, ruleFields: RuleFields = this.#ruleFields): void {
-    const body = this.#encode(part, ruleFields);
-    this.#ruleFields = ruleFields;
-    this.#spores.publish({ kind, subject: this.#own.node, body, bound: true });
-  }
-
-  /** Throws what {@linkcode Directory.publish} would, and changes nothing. */
-  assertFits(part: Partial<RecordBody>, ruleFields: RuleFields): void {
-    this.#encode(part, ruleFields);
-  }
-
-  #encode(part: Partial<RecordBody>, ruleFields: RuleFields): Uint8Array {
-    const { addresses, services, troubles, brokenCalls, topics, policy } = {
-      ...this.#own,
-      ...part,
-    };
-    const encodeWith = (services: readonly ServiceDescription[]): Uint8Array =>
-      encode(
-        defined({ addresses, services, troubles, brokenCalls, topics, policy, ...ruleFields }),
-      );
-    let body = encodeWith(services);
-    if (body.length > sporeLimits.bodyBytes) body = encodeWith(services.map(withExactSchemas));
-    if (body.length > sporeLimits.bodyBytes) {
-      body = encodeWith(services.map(withoutSchemas));
-      if (body.length > sporeLimits.bodyBytes) {
-        throw new MycnetError(
-          "too_large",
-          `this node's services need ${body.length} bytes in the directory, but a record is ` +
-            `limited to ${sporeLimits.bodyBytes}; serve fewer services on one node, or shorten ` +
-            "their names",
-        );
-      }
-      this.#host.log.warn("JSON Schemas are too large for the service directory; omitting them.", {
-        services: services.length,
-      });
+  publish(change: Partial<RecordContent>): void {
+    const content = { ...this.#content, ...change };
+    const bodies = encodeRecord(content);
+    const before = this.#content;
+    // A listener may publish again.
+    this.#content = content;
+    try {
+      publishRecord(this.#spores, this.#own.node, bodies);
+    } catch (error) {
+      this.#content = before;
+      throw error;
     }
-    return body;
   }
 
   /** Updates the index after the spore table has stored or dropped a spore. */
   sporeChanged(source: HeldSpore, gone: boolean): void {
-    if (source.spore.kind !== kind) return;
+    const { spore } = source;
+    if (spore.kind === partKind && !gone) return this.#partArrived(ownerOf(spore.subject));
+    if (spore.kind !== kind) return;
     const { node, generation } = source.value as ServiceRecord;
-    if (node === this.#own.node) return this.#ownChanged(source.value as ServiceRecord);
+    if (node === this.#own.node) return this.#ownChanged(this.#whole(source, this.#own).record);
     const before = this.#held.get(node);
     if (gone) this.#held.delete(node);
     else {
       // A node publishes nothing after its goodbye, so a later record of that incarnation was only
       // delayed.
       const left = before?.left === true && before.record.generation === generation;
-      this.#held.set(node, { source, ...this.#judge(source), left });
+      const whole = this.#whole(source, before?.whole.record);
+      this.#held.set(node, { source, whole, ...this.#judge(source, whole), left });
     }
     const after = this.#held.get(node);
     this.#reindex(before?.record, after?.record);
     this.#touched((after ?? before)!.record, gone);
+  }
+
+  #partArrived(node: string): void {
+    const held = this.#held.get(node);
+    if (held !== undefined && held.whole.missing.length > 0) this.sporeChanged(held.source, false);
+  }
+
+  #whole(first: HeldSpore, previous: DirectoryRecord | undefined): WholeRecord {
+    return wholeRecord(this.#spores, first, previous, this.#host.log);
+  }
+
+  /** Returns the keys of the spores that a node's record is fetched by. */
+  keysOf(node: string): string[] {
+    return [recordKey(node), ...this.#held.get(node)?.whole.missing ?? []];
   }
 
   #ownChanged(record: ServiceRecord): void {
@@ -201,11 +183,13 @@ export class Directory implements Offers {
 
   /**
    * Returns the hash by which gossip identifies a node's record. Empty if the node serves nothing,
-   * or its record is unknown.
+   * or its record has not arrived whole.
    */
   hash(node: string): string {
     const held = this.#source(node);
-    if (held === undefined || (held.value as ServiceRecord).services.length === 0) return "";
+    if (held === undefined || this.#held.get(node)?.whole.missing.length) return "";
+    const { services, parts } = held.value as DirectoryRecord;
+    if (services.length === 0 && parts === undefined) return "";
     // A prefix is enough: it is only a hint, and gossip messages are small.
     return held.spore.hash.slice(0, 11);
   }
@@ -232,7 +216,7 @@ export class Directory implements Offers {
   reapplyPolicy(): void {
     for (const held of this.#held.values()) {
       const before = held.record;
-      Object.assign(held, this.#judge(held.source));
+      Object.assign(held, this.#judge(held.source, held.whole));
       const { services } = held.record;
       const isSame = services.length === before.services.length &&
         services.every((it, at) => it === before.services[at]);
@@ -307,14 +291,14 @@ export class Directory implements Offers {
   }
 
   /** Removes from a record the services that its owner may not serve. */
-  #judge({ spore, value }: HeldSpore): Pick<Entry, "record" | "denied"> {
-    const record = value as ServiceRecord;
+  #judge({ spore }: HeldSpore, { record }: WholeRecord): Pick<Entry, "record" | "denied"> {
     const owner = signerOf(spore, this.#spores.table);
     const denied = record.services
       .filter((it) => this.#policy.check(owner, offerKindOf(it), it.name) !== undefined)
       .map(({ name }) => name);
     if (denied.length === 0) return { record, denied };
-    const services = record.services.filter(({ name }) => !denied.includes(name));
+    const deniedNames = new Set(denied);
+    const services = record.services.filter(({ name }) => !deniedNames.has(name));
     return { record: { ...record, services }, denied };
   }
 
@@ -334,7 +318,8 @@ export class Directory implements Offers {
     const { node, generation } = after;
     const { spore } = this.#source(node)!;
     const { trust } = spore;
-    const details = nodeDetails(spore);
+    const ruled = node === this.#own.node ? this.#content.ruled : this.#held.get(node)?.whole.ruled;
+    const details = nodeDetails(spore, ruled);
     const dialable = after.addresses.length > 0;
     for (const service of after.services) {
       const { name, version, methods: described } = service;
@@ -380,27 +365,4 @@ function methodNames(methods: ServiceDescription["methods"]): ReadonlySet<string
     );
   }
   return names;
-}
-
-/** Drops a service's approximate schemas, to keep room for those that gateways publish. */
-function withExactSchemas(service: ServiceDescription): ServiceDescription {
-  if (service.session) return service;
-  return { ...service, methods: service.methods.map(({ approximate: _, ...exact }) => exact) };
-}
-
-/** Returns a service's description without its schemas, for a record that would be too large. */
-function withoutSchemas(
-  { name, version, methods, session, workflow, authorizes }: ServiceDescription,
-): ServiceDescription {
-  const bare = methods.map(({ name, kind, idempotent, readOnly, stateVersion }) => (
-    { name, kind, idempotent, ...(readOnly && { readOnly }), ...(stateVersion && { stateVersion }) }
-  ));
-  return {
-    name,
-    version,
-    methods: bare,
-    ...(session && { session }),
-    ...(workflow && { workflow }),
-    ...(authorizes && { authorizes }),
-  };
 }

@@ -21,7 +21,7 @@ import {
   textOf,
   type Timer,
 } from "../../../../core/mod.ts";
-import { type Directory, recordKey } from "./directory.ts";
+import type { Directory } from "./directory.ts";
 import type { DirectoryExchange } from "./directory_exchange.ts";
 import { smallClusterNodes } from "../../../shared/node/cluster_size.ts";
 
@@ -221,12 +221,12 @@ export class DirectoryGossip implements GossipTag, Disposable {
    * to dial the owner.
    */
   async #askLinked(id: string): Promise<boolean> {
-    const { host, peers, exchange } = this.#deps;
+    const { host, peers, exchange, directory } = this.#deps;
     const owner = peers.link(id);
     const links = peers.links();
     const link = owner ?? links[Math.floor(host.random() * links.length)];
     if (link === undefined) return false;
-    exchange.ask(link, recordKey(id));
+    for (const key of directory.keysOf(id)) exchange.ask(link, key);
     return await this.#comes(id) || owner !== undefined;
   }
 

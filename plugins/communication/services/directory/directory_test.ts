@@ -17,7 +17,6 @@ import {
   signed,
   view,
 } from "../../../../tests/doubles/services.ts";
-import type { AnySchema } from "../../../../core/contracts/services.ts";
 import { defineService } from "../../../../service.ts";
 
 /** The record of a node as it travels, signed by whoever sends it. */
@@ -236,35 +235,6 @@ Deno.test("one record that changes without end is passed on a hundred times unti
   await network.clock.advance(20_000);
   const known = leaf.layer.records().find(({ node }) => node === "other");
   assert.equal(known?.version, 500, "the last word arrives all the same");
-});
-
-Deno.test("schemas that do not fit a record are left out; services that do not fit are refused", async () => {
-  const network = new FakeNetwork();
-  await using _ = network;
-  const [a, b] = chainOf(network, ["a", "b"]);
-  const wide = z.object(
-    Object.fromEntries(Array.from({ length: 800 }, (_, i) => [`field_number_${i}`, z.string()])),
-  );
-  const broad = (name: string, methods: number, input: AnySchema = wide) =>
-    defineService(name, {
-      version: 1,
-      methods: Object.fromEntries(
-        Array.from({ length: methods }, (_, i) => [`method${i}_${"x".repeat(40)}`, {
-          input,
-          output: z.void(),
-        }]),
-      ),
-    });
-  const handlersOf = (definition: ReturnType<typeof broad>) =>
-    Object.fromEntries(Object.keys(definition.methods).map((it) => [it, () => {}]));
-  const fits = broad("fits", 20);
-  b.layer.serve(fits, handlersOf(fits));
-  await network.settle();
-  assert.equal(a.layer.list()[0].service.methods.length, 20);
-  assert.equal(a.layer.list()[0].service.methods[0].input, undefined);
-  const huge = broad("huge", 1000, z.void());
-  assert.throws(() => b.layer.serve(huge, handlersOf(huge)), { code: "too_large" });
-  assert.deepEqual(Object.keys(view(b)), ["fits"]);
 });
 
 Deno.test("calls by name go by what the directory says of the method", async () => {

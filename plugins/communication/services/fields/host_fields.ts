@@ -2,7 +2,7 @@
  * Finds out which fields the node at the other end of a link declares.
  *
  * The directory usually has them. But the record of a restarted node may be late, a draining node
- * has withdrawn its services, and a large record has no schemas. The node itself is asked then.
+ * has withdrawn its services, and a large record's schemas arrive later. The node is asked then.
  */
 import { messageTypes } from "@mycnet/protocols/frame";
 import { defaultTimeoutMs, MycnetError, type PeerLink } from "../../../../core/mod.ts";

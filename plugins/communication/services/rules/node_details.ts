@@ -12,8 +12,14 @@ const fields = z.object({
   ruled: z.array(z.string()).catch([]),
 });
 
-/** Returns a function that reads a valid record's details when they are first needed. */
-export function nodeDetails({ body, signed: [, , chain] }: Spore): () => NodeDetails {
+/**
+ * Returns a function that reads a valid record's details when they are first needed.
+ * @param allRuled the whole `ruled` of a record that continues beyond this spore.
+ */
+export function nodeDetails(
+  { body, signed: [, , chain] }: Spore,
+  allRuled?: readonly string[],
+): () => NodeDetails {
   let details: NodeDetails | undefined;
   const read = (): NodeDetails => {
     const { metadata, ruled } = fields.parse(decode(body), withoutCodegen);
@@ -21,7 +27,7 @@ export function nodeDetails({ body, signed: [, , chain] }: Spore): () => NodeDet
     let tags = chain.length === 0 ? metadata : undefined;
     return {
       metadata,
-      ruled,
+      ruled: allRuled ?? ruled,
       get tags() {
         return tags ??= namesIn([new X509Certificate(chain[0])])[0]?.tags ?? {};
       },

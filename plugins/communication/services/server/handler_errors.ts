@@ -50,6 +50,13 @@ const publicMessages: Partial<Record<ErrorCode, string>> = {
 /** The codes that say enough without the original message. */
 const routineCodes: ReadonlySet<string> = new Set(["unique_violation", "lock_held", "no_quorum"]);
 
+const badCursor = {
+  code: "invalid_argument",
+  message: "the paging cursor is invalid",
+  remedy: "Pass the cursor that came with the previous page, or none for the first page.",
+  details: { reason: "bad_cursor" },
+} as const;
+
 /** The original message names a session. */
 const needsNewerServer = {
   code: "unavailable",
@@ -71,6 +78,7 @@ const needsNewerServer = {
  *   open the circuit breaker of a healthy server.
  * - Work that the handler could not send is an outage, so a retry with the same key runs again.
  * - A read that needs newer code keeps its reason, so that the caller tries another server.
+ * - A bad paging cursor is the caller's error. Handlers pass cursors on, and no schema can check one.
  */
 export function meantForCaller(
   error: unknown,
@@ -85,6 +93,7 @@ export function meantForCaller(
     return undefined;
   }
   if (statedReason(error) === "newer_state") return { ...needsNewerServer, mayHaveRun: started };
+  if (statedReason(error) === "bad_cursor") return { ...badCursor, mayHaveRun: started };
   const { name, message, method, details } = partsOf(error, "name", "message", "method", "details");
   if (name !== "CallError") return publicFailure(error, started);
   const failure = {

@@ -95,7 +95,7 @@ export interface IndexClientDependencies {
 export function pageInputOf(entries: EntriesInput, options: IndexPageOptions): PageInput {
   const { order, limit = defaultLimit, after } = options;
   const isBackward = order === "desc";
-  const range = after === undefined ? entries.range : rangeAfter(entries, after, isBackward);
+  const range = after ? rangeAfter(entries, after, isBackward) : entries.range;
   return { ...entries, range, isBackward, limit, ...options.count && { counted: entries.range } };
 }
 

@@ -12,6 +12,7 @@ import {
   type SessionDefinition,
   validateStrictly,
 } from "../../../../core/mod.ts";
+import { badCursor } from "../../../shared/shards/paging.ts";
 import { LruCache } from "../../../shared/collections/lru_cache.ts";
 import { fingerprintOf } from "../../../shared/records/fingerprint.ts";
 import { sortable } from "../../shards/rows/row_order.ts";
@@ -159,10 +160,7 @@ export function rangeAfter(
 ): PositionRange {
   const position = positionOfCursor(signature, cursor);
   if (position === undefined) {
-    throw invalidOption(
-      "page",
-      'the option "after" must be the "next" of an earlier page of this index',
-    );
+    throw badCursor("page", 'the "next" of an earlier page of this index');
   }
   return restOfRange(range, position, isBackward);
 }

@@ -11,6 +11,7 @@ import {
   type SessionQueryOptions,
   validateStrictly,
 } from "../../../../core/mod.ts";
+import { checkKeyCursor } from "../../../shared/shards/paging.ts";
 import {
   type AdmittedQuery,
   ownQuery,
@@ -65,6 +66,7 @@ export function collectionOf(
       return await run(requestFor("totals", options), ask);
     };
   async function* list(options: SessionListOptions = {}) {
+    checkKeyCursor(options?.after);
     validateStrictly("list", options, listRules);
     const prefix = prefixWithin(partition, options.prefix);
     let request = requestFor("listings", options);

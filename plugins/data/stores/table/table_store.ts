@@ -34,6 +34,7 @@ import {
   type WatchAllOptions,
   type WriteOptions,
 } from "../../../../core/mod.ts";
+import { checkKeyCursor } from "../../../shared/shards/paging.ts";
 import {
   decodeExpiry,
   expiryKey,
@@ -105,6 +106,7 @@ export class TableStore<S extends Schema<unknown, unknown>> implements SharedSto
   }
 
   async list(options: ListOptions = {}): Promise<StoreRecord<SchemaOutput<S>>[]> {
+    checkKeyCursor(options?.after);
     validateOptions("store.list", options, listRules);
     const { prefix, limit, timeout, signal, onInvalid = refuseInvalid } = options;
     const order = limit === undefined ? undefined : "key";
