@@ -335,7 +335,7 @@ export {
   kindOf,
   serviceName,
 } from "./kit/define_service.ts";
-export { bytesHandler } from "./kit/define_message.ts";
+export { bytesHandler, maxRouteLength } from "./kit/define_message.ts";
 export {
   broadcastTyped,
   payloadSchema,

@@ -217,12 +217,21 @@ export class MycnetError extends Error {
 
   /** Creates an error. The remedy defaults to the code's entry in {@linkcode errorCodes}. */
   constructor(code: ErrorCode, message: string, options?: MycnetErrorOptions) {
-    super(message, options);
+    super(shortened(message), options);
     this.name = "MycnetError";
     this.code = code;
     this.remedy = options?.remedy ?? errorCodes[code];
     if (options?.details !== undefined) this.details = options.details;
   }
+}
+
+/** The longest message of an error, in characters. A message may quote a name of any length. */
+export const maxErrorLength = 65_536;
+
+/** Keeps both ends, since the explanation follows what is quoted. */
+function shortened(message: string): string {
+  if (typeof message !== "string" || message.length <= maxErrorLength) return message;
+  return `${message.slice(0, 1000)}…${message.slice(-1000)}`.toWellFormed();
 }
 
 /** Returns the `code` of any thrown value, if it has one. Never throws. */

@@ -23,7 +23,7 @@ import { formatIssues, parseValue } from "./parsing.ts";
 import { copyOf } from "./slab.ts";
 
 /** The maximum length of a route in a frame, in bytes of UTF-8. */
-const maxRouteLength = 255;
+export const maxRouteLength = 255;
 
 /**
  * Defines a custom message type.

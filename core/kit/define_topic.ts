@@ -3,10 +3,10 @@ import type { AnySchema } from "../contracts/services.ts";
 import type { TopicDefinition, TopicFilter, TopicSubject } from "../contracts/topics.ts";
 import { MycnetError } from "../kernel/errors.ts";
 
-const maxNameLength = 128;
+export const maxNameLength = 128;
 /** Matching follows up to two branches for each parameter. */
-const maxParams = 8;
-const maxParamLength = 256;
+export const maxParams = 8;
+export const maxParamLength = 256;
 const namePart = /^(?:[\w-]+|\{[A-Za-z]\w*\})$/;
 
 /**

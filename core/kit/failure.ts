@@ -150,7 +150,7 @@ export function ownErrorName(service: string, error: unknown): string | undefine
 /** The maximum body size in bytes: the default frame size, less room for the header fields. */
 export const maxBodyBytes: number = 16 * 1024 * 1024 - 16 * 1024;
 /** The maximum length of a message that is sent, in characters. */
-const maxMessageLength = 4096;
+export const maxMessageLength = 4096;
 
 /** A failure as it is sent between nodes. */
 export interface Failure {

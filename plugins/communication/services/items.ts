@@ -1,4 +1,5 @@
 /** The items of streams and uploads on a link: the queue that receives them, and the sender. */
+import { CodecError } from "@mycnet/protocols/codec";
 import {
   type AnySchema,
   bindMethods,
@@ -193,7 +194,7 @@ function itemOf(parsed: SchemaResult<unknown>): Result<unknown> {
 /** Sends the items of an upload until they end or fail, or the call ends. */
 export class UploadSender {
   readonly #exchange: Exchange;
-  readonly #failed: (code: "too_large" | "cancelled", error: unknown) => void;
+  readonly #failed: (code: UploadFailure, error: unknown) => void;
   readonly #check: ((item: Uint8Array) => void) | undefined;
   #source: Source<unknown> | undefined;
   #room: (() => void) | undefined;
@@ -207,7 +208,7 @@ export class UploadSender {
   constructor(
     exchange: Exchange,
     items: AsyncIterable<unknown> | Iterable<unknown>,
-    failed: (code: "too_large" | "cancelled", error: unknown) => void,
+    failed: (code: UploadFailure, error: unknown) => void,
     check?: (item: Uint8Array) => void,
   ) {
     this.#check = check;
@@ -248,9 +249,15 @@ export class UploadSender {
         if (!room && !this.#stopped) await new Promise<void>((resolve) => this.#room = resolve);
       }
     } catch (error) {
-      if (!this.#stopped) {
-        this.#failed(codeOf(error) === "too_large" ? "too_large" : "cancelled", error);
-      }
+      if (!this.#stopped) this.#failed(uploadFailureOf(error), error);
     }
   }
+}
+
+/** Why an upload has failed at its sender: for a bad item, or `cancelled` for its source's error. */
+export type UploadFailure = "too_large" | "invalid_argument" | "cancelled";
+
+function uploadFailureOf(error: unknown): UploadFailure {
+  if (error instanceof CodecError) return "invalid_argument";
+  return codeOf(error) === "too_large" ? "too_large" : "cancelled";
 }

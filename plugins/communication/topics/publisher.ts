@@ -8,7 +8,7 @@ import { answerMs, type TopicDirectory } from "./topic_directory.ts";
 import { topicHash } from "./wire.ts";
 
 /** The largest encoded value, in bytes. */
-const maxValueBytes = 1024 * 1024;
+export const maxValueBytes = 1024 * 1024;
 /** A caller that awaits `publish` in a loop pauses after so many bytes, so that sockets are served. */
 const bytesPerTurn = 512 * 1024;
 /** So many first values of a topic may wait even if the node's budget is exceeded, in bytes. */
@@ -232,7 +232,8 @@ export class Publisher implements Disposable {
 }
 
 function tooLarge(name: string, bytes: number): MycnetError {
-  const message = `"${name}" was not published: ${bytes} bytes exceed the limit of 1 MiB`;
+  const message =
+    `"${name}" was not published: the value has ${bytes} bytes; the limit is ${maxValueBytes}`;
   return new MycnetError("too_large", message, {
     remedy: "Publish a reference to the data, and send the data with node.bulk.",
   });

@@ -19,7 +19,7 @@ import {
 /** A publisher that is further behind gets all filters. */
 const keptChanges = 1024;
 /** The most characters in all filters, so that they fit in one response. */
-const maxCharacters = 4_000_000;
+export const maxCharacters = 4_000_000;
 
 /** A subscription that has started or ended. */
 interface Change {

@@ -18,6 +18,7 @@ import {
   parseValue,
   type QueueDefinition,
   queueLimits,
+  textOf,
   type TransactionBodyContext,
   validateStrictly,
 } from "../../../core/mod.ts";
@@ -217,13 +218,19 @@ export function newJob(
   return { ...job, delayMs: typeof delay === "number" ? delay : parseDuration(delay) };
 }
 
-/** Encodes a job's input, result or progress. @throws `too_large`. */
+/** Encodes a job's input, result or progress. @throws `invalid_argument`, `too_large`. */
 export function encodeValue(
   value: unknown,
   what: string,
   limit: number = queueLimits.valueBytes,
 ): Uint8Array {
-  const bytes = encode(value, what);
+  let bytes: Uint8Array;
+  try {
+    bytes = encode(value, what);
+  } catch (cause) {
+    const message = `the job's ${what} cannot be stored: ${textOf(cause)}`;
+    throw new CallError("invalid_argument", message, { cause });
+  }
   if (bytes.length <= limit) return bytes;
   throw new CallError(
     "too_large",

@@ -4,7 +4,7 @@ import { MycnetError } from "../../../core/mod.ts";
 
 /** The longest name that a table's name contains whole, in characters. */
 const maxWholeLength = 200;
-const maxLockNameLength = 256;
+export const maxLockNameLength = 256;
 
 /** Checks the name of a lock or election. @throws `invalid_argument`. */
 export function checkLockName(name: unknown): void {

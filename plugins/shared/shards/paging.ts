@@ -9,7 +9,13 @@ import {
 } from "../../../core/mod.ts";
 
 /** Longer than any key of a session or store. */
-const maxKeyCursorLength = 16_384;
+const maxKeyPartLength = 16_384;
+
+/** The rule of a prefix or another part of a key. */
+export const keyPart: OptionRule = {
+  expected: `a string of valid Unicode, of at most ${maxKeyPartLength} characters`,
+  accepts: (it) => typeof it === "string" && it.length <= maxKeyPartLength && it.isWellFormed(),
+};
 
 /** The rule of a time that bounds a selection. */
 const validDate: OptionRule = {
@@ -43,9 +49,10 @@ export function badCursor(method: string, expected: string): MycnetError {
 
 /** Checks the cursor of a listing that is sorted by key. @throws {@linkcode badCursor}. */
 export function checkKeyCursor(after: unknown): void {
-  if (typeof after !== "string") return; // The rules of the options report another type.
-  if (after.isWellFormed() && after.length <= maxKeyCursorLength) return;
-  throw badCursor("list", `a key: valid Unicode of at most ${maxKeyCursorLength} characters`);
+  // Another type is the program's own mistake, which the rules of its options report.
+  if (typeof after === "string" && !keyPart.accepts(after)) {
+    throw badCursor("list", keyPart.expected);
+  }
 }
 
 /** Yields pages, each of which says where the next one starts. */

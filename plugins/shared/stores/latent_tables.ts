@@ -214,10 +214,8 @@ export class LatentTables implements StoreEngine {
 export function checkSize({ subject, body }: SporeDraft): void {
   const { subjectLength, bodyBytes } = sporeLimits;
   if (subject.length <= subjectLength && body.length <= bodyBytes) return;
-  throw new MycnetError(
-    "too_large",
-    `"${subject.slice(0, 80)}" is too large: ${body.length} bytes with a name of ` +
-      `${subject.length} characters; the limits of a spore are ${bodyBytes} bytes and ` +
-      `${subjectLength} characters`,
-  );
+  const excess = subject.length > subjectLength
+    ? `${subject.length} characters in its name and key; the limit is ${subjectLength}`
+    : `${body.length} bytes; the limit is ${bodyBytes}`;
+  throw new MycnetError("too_large", `"${subject.slice(0, 80)}" is too large: it has ${excess}`);
 }

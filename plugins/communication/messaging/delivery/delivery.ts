@@ -543,7 +543,7 @@ export class NodeDelivery implements Delivery, Disposable {
       return new MycnetError("invalid_argument", `"${node}" is not a valid node id`);
     }
     if (bytes > maxGuaranteedBytes) {
-      const why = `a guaranteed message must be at most ${maxGuaranteedBytes} bytes, got ${bytes}`;
+      const why = `the guaranteed message has ${bytes} bytes; the limit is ${maxGuaranteedBytes}`;
       return new MycnetError("too_large", why);
     }
     const { unavailable } = this.#setup.databases;

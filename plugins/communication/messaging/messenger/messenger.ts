@@ -18,6 +18,7 @@
  * returned with that code. Any other is returned as `internal`, and its details stay in the
  * receiver's log.
  */
+import { Buffer } from "node:buffer";
 import {
   type MessageFields,
   type ResetCode,
@@ -44,6 +45,7 @@ import {
   type ExchangeLoss,
   type Host,
   lossError,
+  maxRouteLength,
   MycnetError,
   type NamedHandler,
   orAborted,
@@ -629,6 +631,11 @@ export class NodeMessenger implements ByteSender, Disposable {
         "invalid_argument",
         `"${name}" is not a valid message name; use "custom.${name}" or a registered name`,
       );
+    }
+    const nameBytes = Buffer.byteLength(resolved.route ?? "");
+    if (nameBytes > maxRouteLength) {
+      const message = `the message's name has ${nameBytes} bytes; the limit is ${maxRouteLength}`;
+      throw new MycnetError("invalid_argument", message);
     }
     if (this.#names.size < maxNames) this.#names.set(name, resolved);
     return resolved;

@@ -75,7 +75,7 @@ import {
 import { CallReport } from "./call_report.ts";
 import { CallWaits } from "./call_waits.ts";
 import { Candidates, type FirstAttempt } from "./candidates.ts";
-import { UploadSender } from "../items.ts";
+import { type UploadFailure, UploadSender } from "../items.ts";
 import type { Reach } from "../routing/ranking.ts";
 import type { Choice } from "../routing/routing.ts";
 import type { Route } from "../rules/method_routes.ts";
@@ -428,7 +428,7 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
   }
 
   #startUpload(exchange: Exchange, differences: FieldComparison | undefined): void {
-    const failed = (code: "too_large" | "cancelled", error: unknown) =>
+    const failed = (code: UploadFailure, error: unknown) =>
       this.fail(code, `the upload failed: ${textOf(error)}`, error);
     const check = differences && ((item: Uint8Array): void => {
       const refusal = differences.refusal(decodeBody(item), "uploadItem");

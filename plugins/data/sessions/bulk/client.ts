@@ -16,7 +16,7 @@ import {
 } from "../../../../core/mod.ts";
 import { runSteps } from "../../../shared/records/eventual.ts";
 import { maskOf } from "../../../shared/records/field_mask.ts";
-import { keyPart } from "../requests/collection.ts";
+import { keyPart } from "../../../shared/shards/paging.ts";
 import { wholeEntryOf } from "../requests/listing.ts";
 import { inVersion } from "../requests/state_conversion.ts";
 import type { SessionShards } from "../requests/states.ts";

@@ -9,7 +9,7 @@ import type { ConsumerClaim, ConsumerProgress } from "./requests.ts";
 import { consumerRows, viewChange } from "./rows.ts";
 import type { ShardHistory } from "./shard_history.ts";
 
-const maxConsumers = 64;
+export const maxConsumers = 64;
 /** Beyond this many waiting redeliveries, a consumer starts again with a listing. */
 const maxRedeliveries = 2048;
 /** A reader's progress is stored at most this often, in ms, so that it costs writers little. */

@@ -29,7 +29,7 @@ import { catalogRow, idLength, type RowSpace, writeOf } from "./rows.ts";
 import { covers, type IndexSpec, labelOf, levelIn, mergeSpecs, type StateLevel } from "./spec.ts";
 
 /** Leaves room for a second definition of each index during a deploy. */
-const maxIndexes = 2 * indexLimits.indexes;
+export const maxIndexes = 2 * indexLimits.indexes;
 
 /** The first format of a cluster in which an index may have `hasUnordered`. */
 export const unorderedFormat = 10;

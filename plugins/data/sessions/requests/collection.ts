@@ -11,7 +11,7 @@ import {
   type SessionQueryOptions,
   validateStrictly,
 } from "../../../../core/mod.ts";
-import { checkKeyCursor } from "../../../shared/shards/paging.ts";
+import { checkKeyCursor, keyPart } from "../../../shared/shards/paging.ts";
 import {
   type AdmittedQuery,
   ownQuery,
@@ -24,11 +24,6 @@ import { type AdmitRound, entryOf, listSessions, queryOf, totalOf } from "./list
 import { inVersion } from "./state_conversion.ts";
 import type { SessionShards } from "./states.ts";
 
-/** The rule of a prefix or another part of a key. */
-export const keyPart = {
-  expected: "a string of valid Unicode",
-  accepts: (it: unknown) => typeof it === "string" && it.isWellFormed(),
-};
 const queryRules: OptionRules<SessionQueryOptions> = {
   timeout: option.duration,
   signal: option.signal,

@@ -56,7 +56,7 @@ import {
 } from "./wire.ts";
 
 /** The maximum size of a transaction's changes to one shard. They must fit in one log entry. */
-const maxBranchBytes = 3 * 1024 * 1024;
+export const maxBranchBytes = 3 * 1024 * 1024;
 /** How long the mark of a branch's first call outlives the transaction's deadline, in ms. */
 const markGraceMs = 10_000;
 const noResult = new Uint8Array();

@@ -2,6 +2,7 @@
 import { CodecError, decode, encodeShared } from "@mycnet/protocols/codec";
 import { isDeepStrictEqual } from "node:util";
 import {
+  codeOf,
   copyOf,
   formatIssues,
   type Host,
@@ -34,14 +35,21 @@ export class StoreCodec {
   /**
    * The stored form of a value. It validates what a reader will decode, not the value itself, and
    * returns a promise only when it must wait.
+   * @param checkSize throws for bytes that are too many to store, before they are validated.
    * @throws `invalid_argument`.
    */
-  encode(key: string, value: unknown): Uint8Array | Promise<Uint8Array> {
+  encode(
+    key: string,
+    value: unknown,
+    checkSize: (bytes: Uint8Array) => void,
+  ): Uint8Array | Promise<Uint8Array> {
     let bytes: Uint8Array, input: unknown;
     try {
       bytes = copyOf(encodeShared(value, this.#place(key)));
+      checkSize(bytes);
       input = decode(bytes);
     } catch (error) {
+      if (codeOf(error) === "too_large") throw error;
       return this.#refuse(key, value, textOf(error));
     }
     const finish = (parsed: SchemaResult<unknown>): Uint8Array | Promise<Uint8Array> => {

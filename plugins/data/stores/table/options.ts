@@ -10,6 +10,7 @@ import {
   type WatchAllOptions,
   type WriteOptions,
 } from "../../../../core/mod.ts";
+import { keyPart } from "../../../shared/shards/paging.ts";
 import { kindOf } from "../stored_form/snapshot.ts";
 
 const { signal } = nullable<Pick<CoordinationOptions, "signal">>({ signal: option.signal });
@@ -23,10 +24,7 @@ export const readRules: OptionRules<CoordinationOptions> = {
 /** The rules for `watchAll`. */
 export const watchAllRules: OptionRules<WatchAllOptions> = {
   signal,
-  prefix: {
-    expected: "a well-formed string",
-    accepts: (it) => typeof it === "string" && it.isWellFormed(),
-  },
+  prefix: keyPart,
   onInvalid: option.function,
 };
 
@@ -35,7 +33,7 @@ export const listRules: OptionRules<ListOptions> = {
   ...readRules,
   ...watchAllRules,
   limit: option.count,
-  after: watchAllRules.prefix,
+  after: keyPart,
 };
 
 /** The rules for `set`, `write` and `delete`. */

@@ -43,6 +43,7 @@ import {
 } from "../../../shared/coordination/expiry_records.ts";
 import { storeTable } from "../../../shared/stores/tables.ts";
 import { StoreCodec } from "./codec.ts";
+import { checkKeyCount, checkPrimaryKey, checkTotalSize, checkValueSize } from "./write_limits.ts";
 import { listRules, readRules, updateRules, watchAllRules, writeRules } from "./options.ts";
 
 /** The number of attempts of {@linkcode SharedStore.update} before it backs off. */
@@ -240,14 +241,20 @@ export class TableStore<S extends Schema<unknown, unknown>> implements SharedSto
     const { expect = {}, under, ttl } = options;
     const [table, engine] = [this.#table, this.#engine()];
     const at = ttl === undefined ? expiresAt : this.#expiryTime(engine, ttl, values.length);
+    const isLatent = engine.lacksExpiry === true;
+    if (!isLatent) this.#checkPrimaryKeys(values.map(([key]) => key), Object.keys(expect));
     const then: TableWrite[] = [];
     for (const [key, value] of values) {
       checkKey(key);
+      const checkSize = (bytes?: Uint8Array) => checkValueSize(this.#name, key, bytes, isLatent);
       // Awaiting a plain value would double the cost of a write.
-      const encoding = value === undefined ? undefined : this.#codec.encode(key, value);
-      then.push({ table, key, value: encoding instanceof Promise ? await encoding : encoding });
+      const encoding = value === undefined ? undefined : this.#codec.encode(key, value, checkSize);
+      const write = { table, key, value: encoding instanceof Promise ? await encoding : encoding };
+      checkSize(write.value); // Its defaults may have been added.
+      then.push(write);
       if (at !== undefined && value !== undefined) then.push(expiryWrite({ table, key, at }));
     }
+    if (!isLatent) checkTotalSize(then);
     const expected: TableComparison[] = [];
     for (const key of Object.keys(expect)) expected.push({ table, key, revision: expect[key] });
     if (under !== undefined) expected.push(under.record);
@@ -261,6 +268,15 @@ export class TableStore<S extends Schema<unknown, unknown>> implements SharedSto
     }
     const keys = Object.keys(expect).map((it) => JSON.stringify(it)).join(" or ");
     throw new MycnetError("conflict", `${keys} of "${this.#name}" is not at the expected revision`);
+  }
+
+  #checkPrimaryKeys(written: readonly string[], expected: readonly string[]): void {
+    checkKeyCount("values", written.length);
+    checkKeyCount("expect", expected.length);
+    for (const key of [...written, ...expected]) {
+      checkKey(key);
+      checkPrimaryKey(this.#name, key);
+    }
   }
 
   /**
