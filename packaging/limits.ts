@@ -7,12 +7,12 @@ import { maxErrorLength } from "../core/kernel/errors.ts";
 import { maxRouteLength } from "../core/kit/define_message.ts";
 import { maxNameLength, maxParamLength, maxParams } from "../core/kit/define_topic.ts";
 import { maxMessageLength } from "../core/kit/failure.ts";
+import { maxNesting } from "../core/kit/json_input.ts";
 import {
   indexLimits,
   maxBodyBytes,
   maxGuaranteedBytes,
   maxInputObjects,
-  maxNesting,
   problemLimits,
   queueLimits,
   sessionLimits,

@@ -71,13 +71,18 @@ interface ArkSchema extends AnySchema {
 }
 
 interface ArkIssue extends SchemaIssue {
-  readonly code?: string;
-  readonly predicate?: unknown;
+  readonly expected?: string;
   /** Of a union: the first problem of each branch. */
   readonly errors?: readonly ArkIssue[];
 }
 
-const rejectAll = (): boolean => false;
+const nothing = "no value at all";
+
+/** It states what it has found, or ArkType would print the whole value. */
+function rejectAll(_value: unknown, traversal: { reject(problem: object): false }): false {
+  return traversal.reject({ expected: nothing, actual: "" });
+}
+
 const unions = new WeakMap<ArkSchema, ArkSchema>();
 
 /**
@@ -90,6 +95,6 @@ export function validateWithArkType(schema: AnySchema, value: unknown): Result |
   const union = unions.getOrInsertComputed(ark, () => ark.in.or(["unknown", ":", rejectAll]));
   const { issues = [] } = union["~standard"].validate(value) as { issues?: readonly ArkIssue[] };
   const ofSchema = [...issues].flatMap((it) => it.errors ?? [it])
-    .filter((it) => it.predicate !== rejectAll);
+    .filter((it) => it.expected !== nothing);
   return { issues: [...ofSchema, uncheckedRest] };
 }

@@ -8,6 +8,7 @@ import {
   type SessionCallOptions,
   type WorkflowStatus,
 } from "../../../../core/mod.ts";
+import { checkRunId } from "../state/values.ts";
 import { checkRunIdFormat } from "../../shared/long_ids.ts";
 import { missingPlugin } from "../../../shared/node/missing_plugin.ts";
 import { standaloneRefusal } from "../../../shared/node/standalone.ts";
@@ -93,6 +94,7 @@ export class Connection {
     input: RequestInput<Requests[K]>,
     options?: SessionCallOptions,
   ): Promise<RequestAnswer<Requests[K]>> {
+    checkRunId(id);
     this.checkRunnable(name);
     return await this.clientOf(name).ask(id, request, input, options);
   }
