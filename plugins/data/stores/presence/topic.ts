@@ -44,18 +44,23 @@ export class PresenceTopic<S extends Schema<unknown, unknown>> implements Presen
     this.#codec = new StoreCodec(node.host, topic, schema);
   }
 
+  #encode(key: string, value: unknown): Uint8Array | Promise<Uint8Array> {
+    const topic = this.#topic;
+    return this.#codec.encode(key, value, (bytes) => checkRowSize({ topic, key, value: bytes }));
+  }
+
   async track(key: string, value: SchemaInput<S>): Promise<TrackedPresence<SchemaInput<S>>> {
     if (typeof key !== "string" || !key.isWellFormed()) {
       throw invalidOption("presence.track", "the key must be a well-formed string");
     }
-    const row = this.#node.tracker.add(this.#topic, key, await this.#codec.encode(key, value));
+    const row = this.#node.tracker.add(this.#topic, key, await this.#encode(key, value));
     let started = 0;
     let applied = 0;
     return {
       id: row.id,
       update: async (next) => {
         const turn = ++started;
-        const bytes = await this.#codec.encode(key, next);
+        const bytes = await this.#encode(key, next);
         if (turn < applied) return; // A later update was validated sooner.
         row.update(bytes);
         applied = turn;

@@ -134,8 +134,14 @@ export class Tracker implements Disposable {
 }
 
 function checkedRow(row: Row): Row {
+  checkRowSize(row);
+  return row;
+}
+
+/** @throws `too_large`. */
+export function checkRowSize(row: Pick<Row, "topic" | "key" | "value">): void {
   const bytes = Buffer.byteLength(row.key) + row.value.length;
-  if (bytes <= maxRowBytes) return row;
+  if (bytes <= maxRowBytes) return;
   const message = `an entry of "${row.topic}" has ${bytes} bytes; the limit is ${maxRowBytes}`;
   throw new MycnetError("too_large", message);
 }
