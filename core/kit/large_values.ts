@@ -37,7 +37,9 @@ function partsOf(value: unknown): Iterable<unknown> {
   if (typeof value !== "object" || value === null || ArrayBuffer.isView(value)) return [];
   if (Array.isArray(value) || value instanceof Set || value instanceof Map) return value;
   // It calls no getter, since stores use those to learn which fields a schema reads.
-  return Object.keys(value).values().map((key) => Object.getOwnPropertyDescriptor(value, key)?.value);
+  return Object.keys(value).values().map((key) =>
+    Object.getOwnPropertyDescriptor(value, key)?.value
+  );
 }
 
 type Result = SchemaResult<unknown>;

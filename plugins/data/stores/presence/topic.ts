@@ -19,7 +19,7 @@ import {
 import { StoreCodec } from "../table/codec.ts";
 import { readRules } from "../table/options.ts";
 import { isSameRow, type Roster, type RosterEntry } from "./roster.ts";
-import type { Tracker } from "./tracker.ts";
+import { checkRowSize, type Tracker } from "./tracker.ts";
 
 /** What the topics of a node share. */
 export interface NodePresence {
