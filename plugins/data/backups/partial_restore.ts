@@ -110,7 +110,8 @@ export class Precautions {
    */
   async stayingReceivers(): Promise<string[]> {
     const { summary } = this.#plan;
-    const receivers = this.#others.filter((it) => this.#takesMessages(it));
+    // A type that stays may be unhosted, so it is not asked whether it is a workflow.
+    const receivers = this.#others.filter((it) => this.#isReceiver(it) || !internalTypes.has(it));
     if (receivers.length === 0 || !await isOwnBackup(this.#run, summary)) return [];
     const staying: string[] = [];
     for (const receiver of receivers) {
