@@ -1,6 +1,6 @@
 // `simulateWorkflow` finds the mistakes in users' workflows, and no others.
 import assert from "node:assert/strict";
-import { NonRetryableError } from "../../../mod.ts";
+import { detached, NonRetryableError } from "../../../mod.ts";
 import { simulateWorkflow } from "../../../simulation.ts";
 import { hostOrders, order } from "../queues/fixture.ts";
 import { flow, queueOf, throwing, workflowOf } from "./fixture.ts";
@@ -75,6 +75,16 @@ Deno.test("the seed determines the random numbers", async () => {
   assert.notDeepEqual(await draw(1), await draw(2));
 });
 
+Deno.test("no crash changes the time that a body reads", async () => {
+  const { result } = await check(async (run) => {
+    await run.step("a", () => {});
+    const start = Date.now();
+    await run.sleep("wait", "1d");
+    return Date.now() - start;
+  });
+  assert.ok(result >= day, result);
+});
+
 let outside = 0;
 const mistakes = {
   "a step that ignores its key": [
@@ -91,10 +101,11 @@ const mistakes = {
     await run.step("pay", () => isPaid = true);
     await run.step(isPaid ? "ship" : "remind", () => {});
   }, /crash after storing the step "pay" .* changes the run "r".*remind/s],
-  "a branch on the clock": [async (run) => {
-    if (new Date().getUTCMonth() === 1) await run.step("discount", () => {});
+  "a branch on the real clock": [async (run) => {
+    if (detached(() => new Date()).getUTCMonth() === 1) await run.step("discount", () => {});
     await run.sleep("wait", "40d");
   }, /reaches the step "discount" instead of the step "wait"/],
+  "a random id": [(run) => run.step(crypto.randomUUID(), () => {}), /blocked.*run\.random/s],
   "a step that cannot be repeated": [
     (run) => run.step("pay", () => {}, { attempts: 1, undo() {} }),
     /stuck.*may or may not have taken effect/s,
