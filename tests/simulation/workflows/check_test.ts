@@ -90,6 +90,17 @@ Deno.test("a bug behind the last stored step fails a run, or blocks it", async (
   }
 });
 
+Deno.test("it finds a random number, and a typo in a branch that nothing awaits", async () => {
+  const random = await check((run) => (Math.random(), pay(run)));
+  assert.equal(random.filter((it) => /use run.random/.test(it.reason)).length, runCount);
+  const body = async (_, run) => {
+    await pay(run);
+    Promise.resolve().then(() => run.a.b);
+  };
+  const found = await Array.fromAsync(checkWorkflows(() => file, [[flow, body]]));
+  assert.equal(found.filter((it) => /a branch failed/.test(it.reason)).length, runCount);
+});
+
 Deno.test("runs that do not fit into memory are read in further passes", async () => {
   let passes = 0;
   const backup = { name: "backup", open: () => (passes++, file) };

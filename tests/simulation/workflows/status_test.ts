@@ -120,7 +120,8 @@ const mistakes = {
 for (const [text, mistake] of Object.entries(mistakes)) {
   test(`a mistake is named: ${text}`, async (it) => {
     const run = await start(it, (_, run) => mistake(run));
-    await assert.rejects(run.result(), (error) => error.message.includes(text.replace(": ", "")));
+    const { reason } = await it.until(text === "inside a step" ? "failed" : "blocked", run);
+    assert.ok(reason.includes(text.replace(": ", "")), reason);
   });
 }
 
