@@ -397,6 +397,7 @@ export {
   validateOptions,
   validateStrictly,
 } from "./kit/options.ts";
+export { isLarge, isUncheckedRest } from "./kit/large_values.ts";
 export { excessOf, maxInputObjects } from "./kit/input_size.ts";
 export {
   formatIssues,
@@ -404,6 +405,7 @@ export {
   jsonOr,
   parseCompiled,
   parseValue,
+  parseWhole,
   problemLimits,
   problemsOf,
 } from "./kit/parsing.ts";

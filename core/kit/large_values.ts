@@ -18,6 +18,11 @@ export const maxIssues = 100;
 /** Stands for the problems that were not looked for. Its path is that of the unfinished value. */
 export const uncheckedRest: SchemaIssue = { message: "the rest was not checked" };
 
+/** True for the problem that stands for those that were not looked for. */
+export function isUncheckedRest({ message }: SchemaIssue): boolean {
+  return message === uncheckedRest.message;
+}
+
 /** True if a value could have too many problems to collect. Takes constant time for lists. */
 export function isLarge(value: unknown): boolean {
   if (typeof value !== "object") return false;

@@ -74,6 +74,11 @@ export function parseValue(schema: AnySchema, value: unknown): Parsed {
   return parseBy(validateBounded, schema, value);
 }
 
+/** Like {@linkcode parseValue}, but finds all problems. Use it for stored values, never for input. */
+export function parseWhole(schema: AnySchema, value: unknown): Parsed {
+  return parseBy(validateWhole, schema, value);
+}
+
 function parseBy(validate: typeof validateWhole, schema: AnySchema, value: unknown): Parsed {
   try {
     const parsed = shortcutOf(schema)(value);
@@ -108,7 +113,7 @@ function validateWithZod(schema: z.core.$ZodType, value: unknown): Parsed {
   } catch {
     // A refinement has thrown, or has returned a promise. The schema itself handles both.
   }
-  const issues = excessIssues(schema, value, (it, part) => parseBy(validateWhole, it, part));
+  const issues = excessIssues(schema, value, parseWhole);
   return issues === undefined ? validateWhole(schema, value) : { issues };
 }
 

@@ -8,7 +8,7 @@
 import type { z } from "zod";
 import type { AnySchema } from "../contracts/services.ts";
 import type { SchemaIssue, SchemaResult } from "../kernel/schema.ts";
-import { isLarge, maxIssues, uncheckedRest } from "./large_values.ts";
+import { isLarge, isUncheckedRest, maxIssues, uncheckedRest } from "./large_values.ts";
 
 type ZodSchema = z.core.$ZodType;
 type Validate = (
@@ -30,7 +30,7 @@ export function excessIssues(
   validate: Validate,
 ): SchemaIssue[] | undefined {
   const issues = new IssueSearch(validate).inParts(schema, value);
-  return issues.length > maxIssues ? issues : undefined;
+  return issues.some(isUncheckedRest) ? issues : undefined;
 }
 
 class IssueSearch {
@@ -78,13 +78,13 @@ class IssueSearch {
 
   /** A value is wrong if it matches no option. One with excess problems is of the right shape. */
   #inUnion(options: readonly ZodSchema[], value: unknown): SchemaIssue[] {
-    let longest: SchemaIssue[] = [];
+    let chosen: SchemaIssue[] = [];
     for (const option of options) {
       const issues = this.#inValue(option, value);
       if (issues.length === 0) return [];
-      if (issues.length > longest.length) longest = issues;
+      if (!chosen.some(isUncheckedRest)) chosen = issues;
     }
-    return longest;
+    return chosen;
   }
 
   #inObject({ shape, catchall }: z.core.$ZodObjectDef, value: unknown): SchemaIssue[] {

@@ -1,6 +1,12 @@
 /** Judges a write by its caller's schema, whose rules a host of another version does not know. */
 import { isDeepStrictEqual } from "node:util";
-import { type AnySchema, parseValue, type SchemaResult } from "../../../core/mod.ts";
+import {
+  type AnySchema,
+  isLarge,
+  isUncheckedRest,
+  parseWhole,
+  type SchemaResult,
+} from "../../../core/mod.ts";
 import { settled, type Steps } from "./eventual.ts";
 import { parseKnown } from "./known_fields.ts";
 
@@ -17,12 +23,23 @@ export function* issuesOfChange(
   after: unknown,
 ): Steps<Issues> {
   if (before === undefined) return issues;
-  const stored = yield* settled(parseKnown(schema, before, parseValue));
-  const storedIssues = new Set(stored.issues?.map(identify));
+  const stored = yield* settled(parseKnown(schema, before, parseWhole));
+  if (stored.issues === undefined) return issues;
+  // Old problems have ended the search, and may hide those of the change.
+  if (issues.some(isUncheckedRest) && !isLarge(changedValues(before, after))) {
+    issues = (yield* settled(parseKnown(schema, after, parseWhole))).issues ?? issues;
+  }
+  const storedIssues = new Set(stored.issues.map(identify));
   const isOld = (issue: Issues[number]): boolean =>
     storedIssues.has(identify(issue)) &&
     isDeepStrictEqual(valueAt(before, issue), valueAt(after, issue));
   return issues.filter((it) => !isOld(it));
+}
+
+function changedValues(before: unknown, after: unknown): unknown[] {
+  return Object.entries(Object(after))
+    .filter(([name, value]) => !isDeepStrictEqual(Object(before)[name], value))
+    .map(([, value]) => value);
 }
 
 function keysOf({ path = [] }: Issues[number]): PropertyKey[] {

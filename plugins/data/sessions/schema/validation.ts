@@ -3,7 +3,7 @@ import { encode } from "@mycnet/protocols/codec";
 import {
   type AnySchema,
   inCleanContext,
-  parseValue,
+  parseWhole,
   raceTimeout,
   type SchemaIssue,
   sessionLimits,
@@ -38,7 +38,7 @@ export async function mismatchOf(schema: AnySchema, state: unknown): Promise<str
 
 /** Returns the paths at which a state does not match the schema. An empty one is the whole state. */
 export async function invalidPaths(schema: AnySchema, state: unknown): Promise<PropertyKey[][]> {
-  const { issues = [] } = await parseValue(schema, state);
+  const { issues = [] } = await parseWhole(schema, state);
   return issues.filter((it) => !isUnknownField(it))
     .map(({ path = [] }) => path.map((it) => typeof it === "object" ? it.key : it));
 }

@@ -37,3 +37,13 @@ Deno.test("a digest changes with the code, and not with its use", async () => {
   const digests = new Set(fields.map((it) => fingerprintOf(schemaWith(it)).digest));
   assert.equal(digests.size, fields.length);
 });
+
+Deno.test("the unknown fields of a long list are no mismatch, and hide none", async () => {
+  const schema = z.object({ lines: z.array(z.strictObject({ n: z.int() })) });
+  const lines = new Array(2000).fill({ n: 1, ofNewerCode: true });
+  assert.equal(await mismatchOf(schema, { lines }), undefined);
+  assert.equal(
+    await mismatchOf(schema, { lines: [...lines, {}] }),
+    'the field "lines.2000.n" is missing',
+  );
+});
