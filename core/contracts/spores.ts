@@ -20,7 +20,7 @@ import type { PeerLink } from "./peers.ts";
 
 /** The contents of a spore (signed replicated record) before signing. */
 export interface SporeDraft {
-  /** The kind of spore: `services`, `node`, `network` or `store`. */
+  /** The kind of spore: `services`, `servicepart`, `node`, `network` or `store`. */
   readonly kind: string;
   /** The spore's key within its kind. */
   readonly subject: string;
