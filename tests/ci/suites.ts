@@ -32,6 +32,8 @@ export const quickSample: readonly string[] = [
 
 /** Unit tests that compute for seconds. They are in the slow set, so CI runs them all the same. */
 export const slowUnitTests: readonly string[] = [
+  "core/kit/large_values_test.ts",
+  "plugins/communication/services/directory/large_records_test.ts",
   "plugins/cluster/membership/swim_test.ts",
   "plugins/data/shards/store/copy/group_scans_test.ts",
   "plugins/data/shards/store/copy/shard_copy_test.ts",
