@@ -110,7 +110,7 @@ export class Precautions {
    */
   async stayingReceivers(): Promise<string[]> {
     const { summary } = this.#plan;
-    // A type that stays may be unhosted, so it is not asked whether it is a workflow.
+    // A type that stays may be unhosted, so it is not asked whether it has an engine.
     const receivers = this.#others.filter((it) => this.#isReceiver(it) || !internalTypes.has(it));
     if (receivers.length === 0 || !await isOwnBackup(this.#run, summary)) return [];
     const staying: string[] = [];
