@@ -44,6 +44,7 @@ import {
   onAbort,
   type PeerLink,
   type Policy,
+  statedReason,
   textOf,
 } from "../../../../core/mod.ts";
 import {
@@ -509,7 +510,7 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
     const { host, parking } = this.deps;
     if (this.#hasMovedItems || parking.closed) return false;
     // That node's directory record is stale, but other nodes may have the method.
-    if (failure.code === "not_found" && !failure.mayHaveRun) {
+    if (statedReason(failure) === "unknown_method" && !failure.mayHaveRun) {
       return this.#candidates.hasOtherThan(this.#node!.id, "any");
     }
     if (isQuorumRefusal(failure)) return this.#candidates.hasOtherThan(this.#node!.id, "reachable");
