@@ -207,17 +207,18 @@ export class Kernel implements AsyncDisposable {
     this.#closing.signal.throwIfAborted();
     if (!force && this.#running.length > 0) await this.#check(wanted);
     const transition = new Transition(this.#host);
-    let protection: Protection = force ? new Map() : this.#protection(wanted);
+    const mayPause = beforeStop !== undefined;
+    let protection: Protection = force ? new Map() : this.#protection(wanted, mayPause);
     using preparations = new DisposableStack();
     try {
       let { plan, pending } = reducePlan(wanted, this.#inEffect(), protection);
       let kept = this.#survivors(plan);
       const stopping = this.#running.filter((it) => !kept.has(it));
       const preparing = beforeStop?.(stopping.map((it) => it.id), this.#closing.signal);
-      if (preparing !== undefined) {
-        preparations.use(await preparing);
-        // A handler that has finished meanwhile may have given a plugin something to hold.
-        const latest: Protection = force ? new Map() : this.#protection(wanted);
+      if (preparing !== undefined) preparations.use(await preparing);
+      if (mayPause && !force) {
+        // A handler may still run, or may have given a plugin something to hold meanwhile.
+        const latest = this.#protection(wanted, false);
         if (stopping.some((it) => latest.has(it))) {
           protection = latest;
           ({ plan, pending } = reducePlan(wanted, this.#inEffect(), protection));
@@ -269,8 +270,8 @@ export class Kernel implements AsyncDisposable {
     return [...this.#running.map(({ entry }) => entry), ...this.#missing];
   }
 
-  #protection(wanted: readonly PreparedEntry[]): Protection {
-    return findProtected(wanted, this.#running, (token) => this.live(token));
+  #protection(wanted: readonly PreparedEntry[], expectsWorkToEnd: boolean): Protection {
+    return findProtected(wanted, this.#running, (token) => this.live(token), expectsWorkToEnd);
   }
 
   /** Lets each running plugin refuse its change, before anything stops. */

@@ -16,11 +16,15 @@ export type Protection = ReadonlyMap<Instance, string>;
 
 type Path = readonly string[];
 
-/** Finds the instances that hold something now, and all that they depend on. */
+/**
+ * Finds the instances that hold something now, and all that they depend on.
+ * @param expectsWorkToEnd true to leave out the handlers that are running.
+ */
 export function findProtected(
   wanted: readonly PreparedEntry[],
   running: readonly Instance[],
   live: <T>(token: Slot<T>) => LiveList<T>,
+  expectsWorkToEnd: boolean,
 ): Protection {
   const found = new Map<Instance, string>();
   const guards = live(reloadGuards).entries();
@@ -38,6 +42,7 @@ export function findProtected(
   };
   // Consumers first, because their reasons mean most to the application.
   for (const { plugin, value: guard } of guards.toReversed()) {
+    if (guard.isRunningWork && expectsWorkToEnd) continue;
     if (guard.allowsRestart && keepsRunning(running.find((it) => it.id === plugin), wanted)) {
       continue;
     }

@@ -13,6 +13,8 @@ export interface ReloadGuard {
    * reload that removes the plugin, or a capability that it uses.
    */
   readonly allowsRestart?: boolean;
+  /** True if `holds` names running handlers. They get their time to finish before it is asked. */
+  readonly isRunningWork?: boolean;
   /**
    * The `live` dependencies that must keep running too: while `holds` names something or, without
    * `holds`, whenever the plugin is protected.

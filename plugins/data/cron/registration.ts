@@ -11,7 +11,7 @@ import {
   validateOptions,
 } from "../../../core/mod.ts";
 import * as rules from "../../../core/node/option_rules.ts";
-import { guardOwner } from "../../shared/node/owner_guard.ts";
+import { guardOwner, runningWork } from "../../shared/node/owner_guard.ts";
 import { RunningHandlers } from "../../shared/node/running_handlers.ts";
 import { parseJob } from "./arguments.ts";
 import { type CronSetup, runCron } from "./job.ts";
@@ -56,7 +56,7 @@ export function registerJob(
         await Promise.all([job, finishing, aborting].map((it) => it[Symbol.asyncDispose]()));
       },
     },
-    () => handlers.isRunning ? `a run of the cron job "${name}"` : undefined,
+    runningWork(() => handlers.isRunning ? `a run of the cron job "${name}"` : undefined),
     handlers.gate.addOwner,
   );
 }

@@ -14,7 +14,7 @@ import {
   reloadGuards,
   type WorkOptions,
 } from "../../../core/mod.ts";
-import { guardOnceUsed, guardOwner } from "../../shared/node/owner_guard.ts";
+import { guardOnceUsed, guardOwner, runningWork } from "../../shared/node/owner_guard.ts";
 import { deferOnClient, type DeferredPart } from "../../shared/node/deferred_part.ts";
 import { lazyModule } from "../../shared/node/lazy_module.ts";
 import { standaloneRefusal } from "../../shared/node/standalone.ts";
@@ -114,7 +114,7 @@ function startWorker(
       notReady: () => worker.notReady?.(),
       [Symbol.asyncDispose]: () => worker[Symbol.asyncDispose](),
     },
-    () => isBusy() ? `running jobs of "${name}"` : undefined,
+    runningWork(() => isBusy() ? `running jobs of "${name}"` : undefined),
     gate.addOwner,
   );
 }

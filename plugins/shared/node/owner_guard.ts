@@ -14,12 +14,12 @@ import {
  * it to `own`. A reload guard protects that owner until the registration is disposed of. If it is
  * owned in a region's callback, it ends with that callback's term.
  * @param registration an object literal, which is copied.
- * @param holds see {@linkcode ReloadGuard.holds}.
+ * @param held see {@linkcode ReloadGuard.holds} and {@linkcode runningWork}.
  * @param onOwner is called with the id of the owner's plugin.
  */
 export function guardOwner<R extends Partial<Disposable & AsyncDisposable>>(
   registration: R,
-  holds: () => string | undefined = () => undefined,
+  held: ReloadGuard | (() => string | undefined) = () => undefined,
   onOwner?: (plugin: string) => void,
 ): R {
   const key = Symbol.asyncDispose in registration ? Symbol.asyncDispose : Symbol.dispose;
@@ -48,11 +48,16 @@ export function guardOwner<R extends Partial<Disposable & AsyncDisposable>>(
       throw error;
     }
     term?.registrations.add(inTerm);
-    guard = owner.guard({ holds });
+    guard = owner.guard(typeof held === "function" ? { holds: held } : held);
     onOwner?.(owner.id);
   }
   const copy = Object.defineProperties({}, Object.getOwnPropertyDescriptors(registration));
   return Object.assign(copy as R, { [key]: dispose, [setOwner]: ownedBy });
+}
+
+/** Returns the guard of handlers that a reload first lets finish. */
+export function runningWork(holds: () => string | undefined): ReloadGuard {
+  return { holds, isRunningWork: true };
 }
 
 /**

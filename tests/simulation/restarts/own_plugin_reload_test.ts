@@ -29,7 +29,7 @@ const jobs = queueOf();
 const drafts = defineTable("drafts", { version: 1, shards: 1, state: z.string() });
 const review = defineWorkflow("review", { version: 1, input: z.void(), output: z.string() });
 const bytes = new Uint8Array(1);
-const slowly = () => sleep(8000).then(() => "done");
+const slowly = () => sleep(18_000).then(() => "done");
 
 /** Starts a node `a` whose plugin runs `setup`, and a node `b` without it. */
 async function start(sim, setup) {
@@ -62,7 +62,7 @@ const serveReports = ({ needs, config }) =>
     },
   });
 
-/** For each kind of work: how a plugin registers it, and how another node has it run for 8 s. */
+/** For each kind of work: how a plugin registers it, and how another node has it run for 18 s. */
 const kinds = {
   "a call": {
     register: serveReports,
@@ -107,6 +107,17 @@ for (const [name, { register, run }] of Object.entries(kinds)) {
     await sim.run(1000);
     assert.deepEqual((await retitle("B")).pending, []);
     assert.equal(a.get(feature), "B");
+  });
+}
+
+for (const name of ["a request", "a job"]) {
+  scenario(`a change to a plugin applies after ${name} that ends soon`, once, async (sim) => {
+    const { register, run } = kinds[name];
+    const { a, b, retitle } = await start(sim, (scope) => scope.own(register(scope)));
+    const running = run(b);
+    await sim.run(16_000);
+    assert.deepEqual((await retitle("B")).pending, []);
+    assert.deepEqual([await running, a.get(feature)], ["done", "B"]);
   });
 }
 

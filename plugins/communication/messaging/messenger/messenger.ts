@@ -63,7 +63,7 @@ import {
   type TypedSendOptions,
 } from "../../../../core/mod.ts";
 import { type FieldCheck, fieldMetadata } from "./message_fields.ts";
-import { guardOwner } from "../../../shared/node/owner_guard.ts";
+import { guardOwner, runningWork } from "../../../shared/node/owner_guard.ts";
 import type { GuaranteedOptions } from "../../../shared/calls/guaranteed.ts";
 import { checkIdempotencyKey, wireKey } from "../../../shared/calls/idempotency_key.ts";
 import { KeyedRequests } from "../../../shared/calls/keyed.ts";
@@ -356,7 +356,7 @@ export class NodeMessenger implements ByteSender, Disposable {
     const isBusy = () => isApplicationMessage(name) && this.#handlers.runningNames.includes(name);
     return guardOwner(
       handling,
-      () => isBusy() ? `running handlers of "${name}"` : undefined,
+      runningWork(() => isBusy() ? `running handlers of "${name}"` : undefined),
       gate?.addOwner,
     );
   }

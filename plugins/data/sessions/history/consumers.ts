@@ -13,7 +13,7 @@ import {
 } from "../../../../core/mod.ts";
 import { checkName } from "../../../shared/coordination/names.ts";
 import { missingPlugin } from "../../../shared/node/missing_plugin.ts";
-import { guardOwner } from "../../../shared/node/owner_guard.ts";
+import { guardOwner, runningWork } from "../../../shared/node/owner_guard.ts";
 import { RunningHandlers } from "../../../shared/node/running_handlers.ts";
 import type { Follower } from "./follower.ts";
 import type { HistoryScope } from "./scope.ts";
@@ -60,7 +60,9 @@ export function registerConsumer(
         ]);
       },
     },
-    () => handlers.isRunning ? `a running batch of the consumer "${given.name}"` : undefined,
+    runningWork(() =>
+      handlers.isRunning ? `a running batch of the consumer "${given.name}"` : undefined
+    ),
     handlers.gate.addOwner,
   );
 }
