@@ -1,7 +1,14 @@
 // The idempotency key of a service's call holds in the whole cluster.
 import assert from "node:assert/strict";
 import { z } from "zod";
-import { CallError, defineService, defineSession, type Node, serviceError } from "../../../mod.ts";
+import {
+  CallError,
+  defineService,
+  defineSession,
+  defineTable,
+  type Node,
+  serviceError,
+} from "../../../mod.ts";
 import { coordination, sessions } from "../../../plugin.ts";
 import { encodeFormat, formatRecord } from "../../../plugins/shared/node/cluster_format.ts";
 import type { Simulation } from "../../../simulation.ts";
@@ -179,4 +186,36 @@ scenario("a node that wakes from a long sleep does not send a key again", once, 
   await sim.restart("s1");
   await assert.rejects(paid, { message: /too late to repeat/, mayHaveRun: true });
   assert.equal(runs.length, 1);
+});
+
+scenario("an operator frees the keys of a method at once", once, async (sim) => {
+  const { cluster, first } = await start(sim);
+  assert.equal(await first.pay("tea", keyed("a")), "tea 1");
+  const claims = defineSession("claims", { version: 1, state: z.any(), methods: { text } });
+  const all = cluster.node.get(sessions).all({ ...claims, name: "mycnet.claims" });
+  assert.equal((await all.deleteMany({ prefix: "bank/pay/" })).changed, 1);
+  assert.equal(await first.pay("tea", keyed("a")), "tea 2");
+});
+
+scenario("a key holds for a call that has changed nothing", once, async (sim) => {
+  const { node } = await Cluster.start(sim, "a");
+  const notes = defineTable("notes", { state: z.object({ text: z.string() }) });
+  node.host(notes);
+  assert.equal(await node.table(notes).delete("n", keyed("a")), false);
+  await node.table(notes).insert("n", { text: "new" });
+  assert.equal(await node.table(notes).delete("n", keyed("a")), false);
+  assert.deepEqual(await node.table(notes).get("n"), { text: "new" });
+});
+
+scenario("a rule's not_found is not asked of the other servers", once, async (sim) => {
+  let asked = 0;
+  const authorize = () => {
+    asked++;
+    throw new CallError("not_found", "no such account");
+  };
+  const handlers = { pay: () => "", payFor: () => "" };
+  const cluster = await Cluster.start(sim, "ab", (it) => it.serve(bank, handlers, { authorize }));
+  const client = asClient(cluster.node, { name: "ada" }).client(bank);
+  await assert.rejects(client.pay("tea"), { code: "not_found" });
+  assert.equal(asked, 1);
 });

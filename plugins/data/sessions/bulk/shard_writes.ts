@@ -1,6 +1,7 @@
 /** Applies the writes of a bulk operation on a shard's primary, in line with each session's calls. */
 import { decode } from "@mycnet/protocols/codec";
 import { codeOf, formatIssues, isTable, MycnetError, parseValue } from "../../../../core/mod.ts";
+import { holdsKeys } from "../../../shared/shards/internal_types.ts";
 import type { SessionPrimary } from "../primary/session_runner.ts";
 import { checkState } from "../primary/state_acceptance.ts";
 import { refusalOf, writeState } from "../primary/state_writer.ts";
@@ -28,7 +29,8 @@ const handlers: ShardHandlers<SessionPrimary, BulkRequests> = {
 
   async writeSessions(primary, batch, { by }) {
     const { type, term } = primary;
-    if (type.name.startsWith("mycnet.")) throw holdsOwnRows(type.name);
+    const freesKeys = holdsKeys(type.name) && batch.writes.every((it) => it.state === undefined);
+    if (type.name.startsWith("mycnet.") && !freesKeys) throw holdsOwnRows(type.name);
     const outcomes = batch.writes.map((_, at) => apply(primary, batch, at, by));
     return await term.answer(await Promise.all(outcomes));
   },

@@ -297,28 +297,19 @@ export class Calls {
     this.#outbox.checkRoom(invocation.effects.sent);
     const { read, lostEventFloor } = this.#term;
     const rows = this.#type.writesOf(invocation, outcome, time, read, lostEventFloor);
-    if (rows.length === 0) return rows;
+    const isKeyed = context?.sessionCall.idempotencyKey !== undefined;
     if (outcome.state === undefined) {
-      this.#tryAppend({ time, rows });
+      // Its repeat might find another state, and change that.
+      if (isKeyed && !invocation.method.readOnly) {
+        rows.push(keyedRow(invocation, context, encode(outcome.result, "result"), time));
+      }
+      if (rows.length > 0) this.#tryAppend({ time, rows });
       return rows;
     }
     this.#credit.charge(invocation, rows, this.#term.read);
     const receipt = context && receiptOf(context, encode(outcome.result, "result"), time);
     const onCommit = this.#notifierOf(invocation.key, invocation.effects);
-    const idempotencyKey = context?.sessionCall.idempotencyKey;
-    if (idempotencyKey !== undefined) {
-      const { key, method, input } = invocation;
-      const due = time + idempotencyMs;
-      const value: KeyedResult = [fingerprintOf(method, input), receipt!.result, due];
-      const sent = context!.sentInput && fingerprintOf(method, context!.sentInput);
-      const { metadata, ambient: { depth } } = context!;
-      const claims = claimsDigest(metadata, depth);
-      const user = nestedClientDigest(metadata, depth);
-      if (claims !== undefined) value.push(sent ?? null, claims);
-      else if (user !== undefined) value.push(sent ?? null, undefined, user);
-      else if (sent) value.push(sent);
-      rows.push({ key: idempotencyRow(key, idempotencyKey), value: encode(value), due });
-    }
+    if (isKeyed) rows.push(keyedRow(invocation, context, receipt!.result, time));
     const kind = context === undefined ? "timer" : "call";
     const cause = this.#term.keepsHistory ? causeOfHandler(kind, invocation) : undefined;
     this.#term.append({ time, rows, receipt, onCommit }, cause);
@@ -546,6 +537,24 @@ export class Calls {
       if (deleted) this.#subscriptions.end(key);
     };
   }
+}
+
+/** Returns the write that stores the result of a call with an idempotency key. */
+function keyedRow(
+  { key, method, input }: Invocation,
+  { sessionCall, sentInput, metadata, ambient: { depth } }: SessionCallContext,
+  result: Uint8Array,
+  time: number,
+): Row {
+  const due = time + idempotencyMs;
+  const value: KeyedResult = [fingerprintOf(method, input), result, due];
+  const sent = sentInput && fingerprintOf(method, sentInput);
+  const claims = claimsDigest(metadata, depth);
+  const user = nestedClientDigest(metadata, depth);
+  if (claims !== undefined) value.push(sent ?? null, claims);
+  else if (user !== undefined) value.push(sent ?? null, undefined, user);
+  else if (sent) value.push(sent);
+  return { key: idempotencyRow(key, sessionCall.idempotencyKey!), value: encode(value), due };
 }
 
 function disposeClaims({ claims }: Outcome): void {
