@@ -164,6 +164,8 @@ export interface NodeReport {
   readonly allowsDeploy?: true | undefined;
   /** True if one of its problems stops a rolling restart even if it was no healthier before. */
   readonly blocksDeploy?: true | undefined;
+  /** True if each of its problems allows a deploy, or ends with a restart. */
+  readonly endsWithRestart?: true | undefined;
   /** True if nothing stops a deploy except that the node's methods break running callers. */
   readonly onlyBreaksCallers?: true | undefined;
   /** See `Services.called`. */

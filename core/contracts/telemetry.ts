@@ -24,6 +24,11 @@ export interface HealthReport {
    */
   readonly blocksDeploy?: boolean;
   /**
+   * True if a restart ends the problem, or makes it one that allows a deploy. A rolling restart then
+   * does not take it as an excuse for a problem of the new code.
+   */
+  readonly endsWithRestart?: boolean;
+  /**
    * True if the problem makes the cluster refuse writes, and has outlasted an ordinary failover.
    * The cluster's status is then unhealthy. This node's status and probes follow `status` alone.
    */

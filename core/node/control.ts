@@ -82,6 +82,8 @@ function mergeReports(a: HealthReport, b: HealthReport): HealthReport {
     status,
     ...reasons.size > 0 && { reason: [...reasons].join("; ") },
     ...a.allowsDeploy && b.allowsDeploy && { allowsDeploy: true },
+    ...[a, b].every((it) => it.endsWithRestart || it.allowsDeploy) &&
+      (a.endsWithRestart || b.endsWithRestart) && { endsWithRestart: true },
     ...(a.blocksDeploy || b.blocksDeploy) && { blocksDeploy: true },
     ...(a.refusesWrites || b.refusesWrites) && { refusesWrites: true },
   };

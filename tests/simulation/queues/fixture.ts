@@ -44,11 +44,22 @@ export function hostOrders(node: Node, definition) {
 export class Cluster {
   readonly hosts: SimNode<Node>[] = [];
 
-  constructor(readonly sim: Simulation, readonly name: string, readonly plugins) {}
+  constructor(
+    readonly sim: Simulation,
+    readonly name: string,
+    readonly plugins,
+    readonly settings = {},
+  ) {}
 
   /** Starts a cluster with one full node for each letter. `program` runs at each start. */
-  static async start(sim: Simulation, names: string, program?, plugins = {}): Promise<Cluster> {
-    const cluster = new Cluster(sim, names, plugins);
+  static async start(
+    sim: Simulation,
+    names: string,
+    program?,
+    plugins = {},
+    settings = {},
+  ): Promise<Cluster> {
+    const cluster = new Cluster(sim, names, plugins, settings);
     for (const name of names) cluster.hosts.push(await cluster.add(name, program, "sclerotia"));
     await sim.run(names.length > 1 ? 15_000 : 2000);
     return cluster;
@@ -58,7 +69,7 @@ export class Cluster {
     const seeds = [...this.name].map((it) => `${it}:7000`);
     const raft = { bootstrap: this.hosts.length === 0 };
     const start = simulatedNode({
-      node: { type, cluster: this.name },
+      node: { type, cluster: this.name, ...this.settings },
       plugins: { static: { seeds }, file: {}, raft, ...this.plugins },
     });
     return this.sim.node(name, async (host, context) => {

@@ -1,6 +1,7 @@
 // Stored work that cannot go on stops a deploy only if the node's own code is the cause.
 import assert from "node:assert/strict";
-import { flow, queueOf, test, workflowOf } from "./fixture.ts";
+import { scenario } from "../harness.ts";
+import { Cluster, flow, once, queueOf, test, workflowOf } from "./fixture.ts";
 
 const second = workflowOf({ version: 2 });
 const waiting = (_, run) => run.sleep("nap", "1h");
@@ -52,4 +53,26 @@ test("the jobs of a newer version stop no rollback", async (it) => {
   await it.node.queue(queueOf({ version: 2 })).add(null);
   await deploy(it, (node) => node.work(queueOf(), () => {}));
   assert.equal(verdict(it, "mycnet.queues"), "goes on");
+});
+
+scenario("runs that were blocked earlier excuse no broken deploy", once, async (sim) => {
+  const legacy = workflowOf({}, "legacy");
+  const restarted = [];
+  let isDeployed = false;
+  const program = (node) => {
+    const isNew = isDeployed;
+    if (isNew) restarted.push(node.id);
+    node.host(legacy, (input) => input.address);
+    node.host(flow, async (ms, run) => {
+      await run.sleep("wait", ms);
+      if (isNew) run.order.id;
+    });
+    void node.closed.then(() => node.restarting ? sim.restart(node.id) : undefined);
+  };
+  const { node } = await Cluster.start(sim, "abc", program, {}, { supervised: true });
+  for (let at = 0; at < 10; at++) await node.workflow(legacy, `${at}`).start(null);
+  for (let at = 0; at < 100; at++) await node.workflow(flow, `${at}`).start(100 + at * 250);
+  isDeployed = true;
+  await assert.rejects(node.cluster.rollingRestart({ timeout: "30s" }), /"flow" are blocked/);
+  assert.equal(restarted.length, 1);
 });

@@ -153,10 +153,15 @@ export class HostedWorkflow implements WorkflowContext {
     return Promise.allSettled([...this.#shards].map((it) => it.store.committed()));
   }
 
-  /** Why this node or its code keeps runs from going on, if it does. That stops a deploy. */
+  /** Why this node cannot store the changes of runs, if it cannot. */
   get problem(): string | undefined {
     const refusal = this.#shards.values().map((it) => it.store.refusal).find(Boolean);
-    if (refusal) return `the workflow "${this.name}" cannot store changes: ${textOf(refusal)}`;
+    if (!refusal) return undefined;
+    return `the workflow "${this.name}" cannot store changes: ${textOf(refusal)}`;
+  }
+
+  /** Why this node's code keeps runs from going on, if it does. See deploy_faults.ts. */
+  get fault(): string | undefined {
     const faults = Array.from(this.#shards, (it) => it.faults);
     const dropped = faults.map((it) => it.droppedVersion).find(Boolean);
     if (dropped !== undefined) return this.#describeMissing(dropped);

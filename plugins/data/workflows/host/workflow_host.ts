@@ -83,6 +83,10 @@ export class WorkflowHost {
 
   health(): HealthReport {
     const problem = this.#workflows.values().map((it) => it.problem).find(Boolean);
+    const fault = this.#workflows.values().map((it) => it.fault).find(Boolean);
+    if (problem === undefined && fault !== undefined) {
+      return { status: "degraded", reason: fault, endsWithRestart: true };
+    }
     return healthOf(problem, this.#workflows.values().map((it) => it.warning).find(Boolean));
   }
 

@@ -75,6 +75,7 @@ const reportSchema = z.lazy(() =>
     reasons: texts,
     allowsDeploy: z.literal(true).optional(),
     blocksDeploy: z.literal(true).optional(),
+    endsWithRestart: z.literal(true).optional(),
     onlyBreaksCallers: z.literal(true).optional(),
     services: texts,
     calls: texts.optional(),
@@ -306,6 +307,8 @@ export class NodeMaintenance implements Maintenance {
     const { status, reasons, reports, waitingFor } = control.health();
     const problems = Object.values(reports).filter((it) => it.status !== "healthy");
     const allowsDeploy = problems.length > 0 && problems.every((it) => it.allowsDeploy);
+    const endsWithRestart = !allowsDeploy && problems.length > 0 &&
+      problems.every((it) => it.allowsDeploy || it.endsWithRestart);
     const onlyBreaksCallers = reports.services?.blocksDeploy &&
       problems.every((it) => it === reports.services || it.allowsDeploy);
     const state = isReady(control)
@@ -328,6 +331,7 @@ export class NodeMaintenance implements Maintenance {
       reasons,
       allowsDeploy: allowsDeploy || undefined,
       blocksDeploy: problems.some((it) => it.blocksDeploy) || undefined,
+      endsWithRestart: endsWithRestart || undefined,
       onlyBreaksCallers: onlyBreaksCallers || undefined,
       services: names,
       calls: services.called,

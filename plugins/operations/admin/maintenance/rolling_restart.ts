@@ -81,7 +81,7 @@ function missing(
   if (now.state !== "ready") return "to be ready";
   if (lacking.length > 0) return waitingForServices + lacking.slice(0, 5).join(", ");
   // A harmless problem before the restart must not excuse a harmful one after it.
-  const status = before.allowsDeploy ? "healthy" : before.status;
+  const status = before.allowsDeploy || before.endsWithRestart ? "healthy" : before.status;
   if (isWorse(now, { ...before, status }) && !now.allowsDeploy) {
     return `to be ${status}: ${reasons}`;
   }
