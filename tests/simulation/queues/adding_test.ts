@@ -201,3 +201,19 @@ test("replace respects maxWaiting", { maxWaiting: 5 }, async ({ queue, work }) =
   }
   assert.equal((await queue.status()).counts.waiting, 5);
 });
+
+test(
+  "jobs that a full queue has refused go first once it has room",
+  { maxWaiting: 3 },
+  async (it) => {
+    hostOrders(it.node, it.definition);
+    await it.queue.addMany(many(3));
+    await it.node.session(order, "o").place({ input: "create", key: "ada" });
+    await it.sim.run(60_000);
+    it.work();
+    await it.sim.run(300);
+    await it.queue.add("charge", { key: "ada" });
+    await it.sim.run(20_000);
+    assert.deepEqual(it.ran.slice(3), ["create", "charge"]);
+  },
+);

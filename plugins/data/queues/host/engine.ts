@@ -33,6 +33,7 @@ const retryMs = 1000;
 const heldRequests: readonly string[] = ["sync", "wait", "outcomes"];
 /** The requests that follow nothing that a caller has committed. */
 const unorderedRequests: readonly string[] = ["sync", "outcomes"];
+const addingRequests: readonly string[] = ["add", "submit", "stage"];
 
 /** The dependencies of {@linkcode QueueEngine}. */
 export interface EngineDependencies {
@@ -131,7 +132,11 @@ export class QueueEngine implements ShardEngine {
     if (unorderedRequests.includes(method)) return undefined;
     const isOwn = ({ key }: PreparedRow): boolean => groupOf(key) === name;
     const hasSenders = (): boolean => method !== "deliver" && this.#admitQueue(name).hasSenders;
-    return this.#shard.incoming.beforeRequest(deadline, isOwn, hasSenders);
+    const incoming = this.#shard.incoming.beforeRequest(deadline, isOwn, hasSenders);
+    const hosted = addingRequests.includes(method) ? this.queues.get(name) : undefined;
+    if (!hosted?.refusedSenders.areExpected) return incoming;
+    const refused = hosted.refusedSenders.letGoFirst(() => hosted.queue.room > 0, deadline() / 2);
+    return Promise.all([incoming, refused]);
   }
 
   /** Opens the stored queues, because their delays and lost workers need no request. */

@@ -19,6 +19,7 @@ import { arrivalMs } from "../requests/wire.ts";
 import { FailureLog } from "./failure_log.ts";
 import { type JobCounts, totalsOf } from "./job_counts.ts";
 import { OutcomePolls } from "./outcome_polls.ts";
+import { RefusedSenders } from "./refused_senders.ts";
 import { Waiters } from "./waiters.ts";
 import type { Step } from "./step.ts";
 import { Workers } from "./workers.ts";
@@ -43,6 +44,7 @@ export class HostedQueue {
   readonly workers: Workers;
   readonly waiters: Waiters;
   readonly outcomePolls: OutcomePolls;
+  readonly refusedSenders: RefusedSenders;
   /** Why the last step failed, if it did. */
   problem: string | undefined;
   readonly #host: Host;
@@ -72,6 +74,7 @@ export class HostedQueue {
     this.workers = new Workers(host, held, name, () => this.stepIn(0));
     this.waiters = new Waiters(held);
     this.outcomePolls = new OutcomePolls(held);
+    this.refusedSenders = new RefusedSenders(host);
   }
 
   /** The queue, for reading. */

@@ -35,7 +35,11 @@ export const requests: Handlers = {
   deliver(hosted, { settings, jobs, from }) {
     const [row, sequence] = [`from/${from![0]}`, from![1]];
     if (sequence <= (hosted.queue.jobs.table.get<number>(row) ?? 0)) return null;
-    if (hosted.queue.room <= 0) throw queueFull(hosted.name);
+    if (hosted.queue.room <= 0) {
+      hosted.refusedSenders.refused(row);
+      throw queueFull(hosted.name);
+    }
+    hosted.refusedSenders.accepted(row);
     return hosted.step(({ queue, time }) => {
       offerSettings(queue, settings);
       for (const job of jobs) addJob(queue, job, time);

@@ -1,0 +1,50 @@
+/**
+ * Lets the jobs that a full queue has refused go first once it has room.
+ *
+ * They wait in a session's outbox, which tries again only every few seconds. Meanwhile a job that is
+ * added directly would take the room, and overtake an earlier one of its key.
+ */
+import type { Host } from "../../../../core/mod.ts";
+
+/** An outbox tries again within this time, in ms. */
+const retryMs = 6000;
+/** The time for the batches that follow an outbox's refused one, in ms. */
+const followingMs = 250;
+const pollMs = 50;
+
+/** The outboxes that one queue has refused. */
+export class RefusedSenders {
+  readonly #host: Host;
+  /** By sender: until when it is expected. */
+  readonly #expected = new Map<string, number>();
+
+  constructor(host: Host) {
+    this.#host = host;
+  }
+
+  refused(sender: string): void {
+    this.#expected.set(sender, this.#host.now() + retryMs);
+  }
+
+  accepted(sender: string): void {
+    const untilMs = this.#expected.get(sender);
+    if (untilMs === undefined) return;
+    this.#expected.set(sender, Math.min(untilMs, this.#host.now() + followingMs));
+  }
+
+  /** True while one of them is about to deliver. */
+  get areExpected(): boolean {
+    for (const [sender, untilMs] of this.#expected) {
+      if (untilMs <= this.#host.now()) this.#expected.delete(sender);
+    }
+    return this.#expected.size > 0;
+  }
+
+  /** Waits while they are expected and the queue has room, for at most `limitMs`. */
+  async letGoFirst(hasRoom: () => boolean, limitMs: number): Promise<void> {
+    const untilMs = this.#host.now() + limitMs;
+    while (this.areExpected && hasRoom() && this.#host.now() < untilMs) {
+      await this.#host.sleep(pollMs);
+    }
+  }
+}
