@@ -6,7 +6,7 @@
  */
 import { isDeepStrictEqual } from "node:util";
 import { parseValue, type Schema } from "../../../../core/mod.ts";
-import { entriesOf, kindOf, type Path } from "./snapshot.ts";
+import { entriesOf, kindOf, type Path, snapshotOf } from "./snapshot.ts";
 
 /** One place of a value. */
 interface Versions {
@@ -56,8 +56,15 @@ function withOutputs(versions: Versions, path: Path, suspects: Map<Path, unknown
   }
   const returnedParts = partsOf(returned);
   const outputParts = partsOf(output);
-  const parts = [...entriesOf(input)].map(([key, part]): [unknown, unknown] => {
-    const inner = { returned: returnedParts.get(key), input: part, output: outputParts.get(key) };
+  const isList = kind === "array" || kind === "set";
+  if (isList && isSelection(outputParts, returnedParts)) return input;
+  const outputKeys = [...outputParts.keys()];
+  const parts = [...entriesOf(input)].map(([given, part], at): [unknown, unknown] => {
+    const isRenamed = returnedParts.has(given) && !outputParts.has(given) &&
+      isConvertedKey(given, outputKeys[at]);
+    const key = isRenamed ? outputKeys[at] : given;
+    const inner = { returned: returnedParts.get(given), input: part, output: outputParts.get(key) };
+    if (isRenamed) suspects.set([...path, key], inner.output);
     return [key, withOutputs(inner, [...path, key], suspects)];
   });
   if (kind === "object") return Object.fromEntries(parts);
@@ -65,6 +72,18 @@ function withOutputs(versions: Versions, path: Path, suspects: Map<Path, unknown
   // The schema may have filtered the items.
   const items = parts.slice(0, outputParts.size).map(([, it]) => it);
   return kind === "set" ? new Set(items) : items;
+}
+
+/** True if the schema has only sorted or filtered a list's items. */
+function isSelection(output: Map<unknown, unknown>, returned: Map<unknown, unknown>): boolean {
+  const digests = new Set(returned.values().map((it) => snapshotOf(it).digest));
+  return output.values().every((it) => digests.has(snapshotOf(it).digest));
+}
+
+/** True if a key looks like another one with a prefix, in another case, or trimmed. */
+function isConvertedKey(given: unknown, key: unknown): boolean {
+  if (typeof given !== "string" || typeof key !== "string") return false;
+  return key.toLowerCase().includes(given.trim().toLowerCase());
 }
 
 function partsOf(value: unknown): Map<unknown, unknown> {

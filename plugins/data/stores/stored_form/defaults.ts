@@ -75,6 +75,8 @@ export async function pinDefaults(
       continue;
     }
     if (isSame) return { bytes: encode(input), isStable: true };
+    // They are converted keys, which have been converted again.
+    if (result.issues === undefined && addedFields(output, result.value).length > 0) break;
     // Another field varies. The defaults are right as long as they are all that has changed.
     const isSafe = result.issues === undefined && fields.every(({ parent }) => !inArray(parent));
     if (isSafe) return { bytes: encode(input), isStable: false };

@@ -7,7 +7,7 @@
  * that the function has changed.
  */
 import { decode } from "@mycnet/protocols/codec";
-import { parseValue, type Schema } from "../../../../core/mod.ts";
+import { MycnetError, parseValue, type Schema } from "../../../../core/mod.ts";
 import { pairItems } from "./pairing.ts";
 import { entriesOf, kindOf, type Path, type Snapshot, snapshotOf, valueAt } from "./snapshot.ts";
 
@@ -20,6 +20,15 @@ interface MergePaths {
   readonly to: Path;
 }
 
+/** A part that the update function has changed. */
+interface Change {
+  readonly path: Path;
+  /** Its digest before. */
+  readonly former: string;
+  /** True if the parsed value had it, and the stored form did not. */
+  readonly isDerived: boolean;
+}
+
 type Fields = Record<string, unknown>;
 
 /** Remembers a parsed record before an update function sees it, and merges that function's result. */
@@ -28,8 +37,7 @@ export class UpdateMerge {
   readonly #stored: Uint8Array;
   readonly #identities = new Map<unknown, number>();
   readonly #before: Snapshot;
-  /** The parts that the function has changed, each with its former digest. */
-  readonly #changes: { readonly path: Path; readonly former: string }[] = [];
+  readonly #changes: Change[] = [];
   /** The merged objects that kept a field which the parsed value lacks, by the field's name. */
   readonly #extras = new Map<string, Fields[]>();
   #probes = 0;
@@ -58,7 +66,13 @@ export class UpdateMerge {
         return input;
       }
     }
-    return merged;
+    // The other changes have no effect because they normalize to the former value.
+    const lost = (await this.#undoneChanges(merged))?.find((it) => it.isDerived);
+    if (lost === undefined) return merged;
+    const message = `an update cannot change the field "${lost.path.map(String).join(".")}", ` +
+      "which the store's schema derives from another one";
+    const remedy = "Write the schema's input with set and expect.";
+    throw new MycnetError("invalid_argument", message, { remedy });
   }
 
   async #merge(
@@ -87,6 +101,10 @@ export class UpdateMerge {
   ): Promise<object | undefined> {
     // Keys that are objects are equal only by identity, which a decoded copy does not have.
     if (before.children.keys().some((key) => typeof key === "object")) return undefined;
+    // The schema converts a map's keys, so its stored entries cannot be told from unknown ones.
+    if (next.kind === "map" && before.children.keys().some((it) => !stored.has(it))) {
+      return undefined;
+    }
     const keysByValue = new Map(before.children.entries().map(([key, it]) => [it.value, key]));
     const merged = new Map<unknown, unknown>();
     for (const [key, now] of next.children) {
@@ -104,7 +122,7 @@ export class UpdateMerge {
         );
       } else if (isMoved || was?.digest !== now.digest) {
         merged.set(key, now.value);
-        this.#changed([...to, key], before.children.get(key));
+        this.#changed([...to, key], before.children.get(key), was !== undefined && !isMoved);
       }
     }
     for (const [key, was] of before.children) {
@@ -140,8 +158,8 @@ export class UpdateMerge {
     return next.kind === "set" ? new Set(merged) : merged;
   }
 
-  #changed(path: Path, was: Snapshot | undefined): void {
-    this.#changes.push({ path, former: (was ?? snapshotOf(undefined)).digest });
+  #changed(path: Path, was: Snapshot | undefined, isDerived = false): void {
+    this.#changes.push({ path, former: (was ?? snapshotOf(undefined)).digest, isDerived });
   }
 
   /**
@@ -149,25 +167,25 @@ export class UpdateMerge {
    * @returns how many changes still have no effect.
    */
   async #dropMigratedFields(merged: unknown): Promise<number> {
-    let undone = await this.#undoneChanges(merged);
+    let undone = (await this.#undoneChanges(merged))?.length ?? Infinity;
     for (const [key, objects] of this.#extras.entries().take(maxProbes)) {
       if (undone === 0) break;
       const values = objects.map((it) => it[key]);
       for (const it of objects) delete it[key];
-      const left = await this.#undoneChanges(merged);
+      const left = (await this.#undoneChanges(merged))?.length ?? Infinity;
       if (left < undone) undone = left;
       else objects.forEach((it, i) => Object.defineProperty(it, key, field(values[i])));
     }
     return undone;
   }
 
-  /** How many changed parts `input` parses to their former value; Infinity if it does not parse. */
-  async #undoneChanges(input: unknown): Promise<number> {
+  /** Returns the changed parts that `input` parses to their former value, if it parses. */
+  async #undoneChanges(input: unknown): Promise<Change[] | undefined> {
     const result = await parseValue(this.#schema, input);
-    if (result.issues !== undefined) return Infinity;
+    if (result.issues !== undefined) return undefined;
     return this.#changes.filter(({ path, former }) =>
       snapshotOf(valueAt(result.value, path), this.#identities).digest === former
-    ).length;
+    );
   }
 
   /**

@@ -19,6 +19,7 @@ function setup() {
   return { open, stored, warnings };
 }
 const cents = z.number().transform((it) => it * 100);
+const lower = z.string().toLowerCase();
 const id = z.string().default(() => crypto.randomUUID());
 
 Deno.test("generated defaults are stored at any depth, and derived fields are not", async () => {
@@ -97,12 +98,34 @@ Deno.test("an update is refused if a value that it changes would be converted ag
     [z.array(line).transform(byPrice), [{ price: 5 }, { price: 2 }], (it) => it.slice(1), /price/],
     [z.set(cents), new Set([5]), (it) => it.add(501), /"1"/],
     [z.map(z.string(), cents), new Map([["a", 5]]), (it) => it.set("b", it.get("a")), /"b"/],
+    [z.record(lower, cents), { ann: 5 }, (it) => ({ ...it, Bob: it.ann }), /"bob"/],
+    [line.transform((it) => ({ total: it.price })), { price: 5 }, () => ({ total: 1 }), /"total"/],
   ];
   for (const [schema, input, change, message] of cases) {
     const { open, stored } = setup();
     await open(schema).set("k", input);
     await assert.rejects(open(schema).update("k", change), { code: "invalid_argument", message });
     assert.deepEqual(stored(), input);
+  }
+});
+
+Deno.test("an update works with converted keys, and with sorted or filtered lists", async () => {
+  const at = z.string().transform((it) => new Date(it));
+  const votes = z.object({ votes: z.map(lower, z.int()), at });
+  const voted = { votes: new Map([["Ann", 1]]), at: "2026-01-01" };
+  const prefixed = z.record(z.string().transform((it) => `u:${it}`), z.int());
+  const filtered = z.array(z.string().nullable()).transform((it) => it.filter(Boolean));
+  const cases = [
+    [votes, voted, (it) => (it.votes.set("ann", 2), it), (it) => it.votes.get("ann"), 2],
+    [votes, voted, (it) => (it.votes.delete("ann"), it), (it) => it.votes.size, 0],
+    [prefixed, { a: 1 }, (it) => it, Object.keys, ["u:a"]],
+    [filtered, ["a"], (it) => [null, ...it, "c"], (it) => it, ["a", "c"]],
+  ];
+  for (const [schema, input, change, read, expected] of cases) {
+    const store = setup().open(schema);
+    await store.set("k", input);
+    await store.update("k", change);
+    assert.deepEqual(read(await store.get("k")), expected);
   }
 });
 
