@@ -425,7 +425,7 @@ export { retry } from "./kit/retry.ts";
 export { type RetryLater, retryLaterOf } from "./kit/retry_later.ts";
 export { approximateSchema, publishedService } from "./kit/approximate_schema.ts";
 export { describeSchema } from "./kit/describe_schema.ts";
-export { checkStateSchema, isStableSchema } from "./kit/state_schema.ts";
+export { checkStateSchema, unstableFields } from "./kit/state_schema.ts";
 export { followPath } from "./kit/schema_fields.ts";
 export {
   admissionKey,

@@ -32,14 +32,14 @@ const partNames: readonly string[] = [
   "out",
   "innerType",
 ];
-const scalarTypes: readonly string[] = ["string", "number", "boolean", "bigint", "date"];
+const openTypes = ["any", "unknown", "custom"] as const;
 const conversionRemedy = "Declare the field as it is stored, and convert the value in the caller " +
   "or in a method's input.";
 const catchRemedy = "Use a default for a missing value, and a string for an enum that may grow.";
 const describeRemedy = "Use zod 4 or ArkType, wrap a Valibot schema in toStandardJsonSchema of " +
   "@valibot/to-json-schema, or give the schema a Standard JSON Schema.";
 
-const stableSchemas = new WeakMap<AnySchema, boolean>();
+const unstableFieldsOf = new WeakMap<AnySchema, string[][]>();
 /** The source texts of zod's own string normalizations, which may run twice. */
 let normalizations: ReadonlySet<string> | undefined;
 
@@ -105,16 +105,24 @@ function checkDescribed(name: string, schema: AnySchema): void {
 }
 
 /**
- * True if a state's schema is known to accept its own output unchanged. Another library may hide a
- * conversion. A pipe's first half, or a check before a `trim`, may refuse the final value.
+ * Returns the fields in which a schema may refuse its own output, each as the names on its path.
+ * That is a pipe's first half, or a check before a `trim`. Another library may do so anywhere.
  */
-export function isStableSchema(schema: AnySchema): boolean {
-  return stableSchemas.getOrInsertComputed(schema, () => {
-    if (!(schema instanceof z.core.$ZodType)) return false;
-    return partsWithPaths(schema).every(([{ _zod: { def } }]) =>
-      def.type !== "pipe" && overwritesOf(def).length === 0
-    );
+export function unstableFields(schema: AnySchema): readonly (readonly string[])[] {
+  return unstableFieldsOf.getOrInsertComputed(schema, () => {
+    if (!(schema instanceof z.core.$ZodType)) return [[]];
+    return partsWithPaths(schema)
+      .filter(([{ _zod: { def } }]) => def.type === "pipe" || checksBeforeOverwrite(def))
+      .map(([, path]) => path === "" ? [] : path.split("."))
+      .toArray();
   });
+}
+
+function checksBeforeOverwrite(definition: z.core.$ZodTypeDef): boolean {
+  const isOverwrite = (definition.checks ?? []).map((it) => it._zod.def.check === "overwrite");
+  // A format such as `z.email()` is its own first check.
+  const firstCheck = "check" in definition ? 0 : isOverwrite.indexOf(false);
+  return firstCheck >= 0 && isOverwrite.includes(true, firstCheck);
 }
 
 /** Yields each part of a schema once, with the dotted path of its field. */
@@ -156,9 +164,14 @@ function conversionOf(definition: Definition): string | undefined {
 
 /** True for a pipe such as `z.string().pipe(z.coerce.number())`, which refuses its own output. */
 function changesType(pipe: z.core.$ZodPipeDef): boolean {
-  const from = pipe.in._zod.def.type;
-  const to = pipe.out._zod.def.type;
-  return from !== to && scalarTypes.includes(from) && scalarTypes.includes(to);
+  const accepted = new Set(partsWithPaths(pipe.in).map(([it]) => it._zod.def.type));
+  if (openTypes.some((it) => accepted.has(it))) return false;
+  if (partsWithPaths(pipe.in).some(([it]) => isCoercing(it))) return false;
+  return partsWithPaths(pipe.out).some(([it]) => isCoercing(it) && !accepted.has(it._zod.def.type));
+}
+
+function isCoercing({ _zod: { def } }: ZodSchema): boolean {
+  return Reflect.get(def, "coerce") === true;
 }
 
 /** Returns the source texts of the functions with which a part's checks replace its value. */

@@ -24,6 +24,12 @@ Deno.test("a state's schema that converts is refused, with the field and the rep
     [z.stringbool(), "a codec"],
     [z.number().overwrite((it) => 100 * it), "an overwrite"],
     [z.string().pipe(z.coerce.number()), "a pipe into another type"],
+    [z.string().optional().pipe(z.coerce.number()), "a pipe into another type"],
+    [z.enum(["1", "2"]).pipe(z.coerce.number()), "a pipe into another type"],
+    [
+      z.object({ n: z.string() }).pipe(z.object({ n: z.coerce.date() })),
+      "a pipe into another type",
+    ],
     [z.int().catch(0), "a catch"],
     [z.record(z.string().transform((it) => `#${it}`), z.int()), "a transform"],
     [z.union([z.null(), z.lazy(() => z.map(z.string(), cents))]).optional(), "a transform"],

@@ -22,10 +22,6 @@ interface ParsedRow {
 /** The rows in so many bytes show a file's conventions, before the first row is read. */
 const sampleBytes = 4 * 1024 * 1024;
 const lineBreak = /\r\n?|\n/g;
-const syntaxProblems: Readonly<Record<string, string>> = {
-  CSV_QUOTE_NOT_CLOSED: "a quote is never closed",
-  CSV_MAX_RECORD_SIZE: "the row is too long, or a quote is never closed",
-};
 const strayQuote = "it has a stray quote; put the cell in quotes, and double those within it";
 const restOfRow = "it may continue the line before, whose line break has an escape of MySQL; " +
   "set --format to mysql or csv";
@@ -167,8 +163,14 @@ async function* rowsOf(
   yield* rows;
   if (!error) return;
   const { code, index } = error as { code: string; index: number };
-  const problem = `${syntaxProblems[code] ?? strayQuote}${formatHint(dialect)}`;
+  const problem = `${syntaxProblem(code, maxRowBytes)}${formatHint(dialect)}`;
   yield { number, problem: `column ${index + 1}: ${problem}. The rest of the file was not read` };
+}
+
+function syntaxProblem(code: string, maxRowBytes: number): string {
+  if (code === "CSV_QUOTE_NOT_CLOSED") return "a quote is never closed";
+  if (code !== "CSV_MAX_RECORD_SIZE") return strayQuote;
+  return `the row is too long, with over ${maxRowBytes} bytes, or a quote is never closed`;
 }
 
 function formatHint({ mayHaveEscapes, possibleEscapes }: Dialect): string {

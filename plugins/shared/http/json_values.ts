@@ -16,6 +16,7 @@
  * for it in arrays, maps and sets. Decoding exactly reverses encoding. Other types are rejected
  * with an error that names their path.
  */
+import { codecLimits } from "@mycnet/protocols/codec";
 import { invalidFields, maxBodyBytes } from "./body.ts";
 import { MycnetError, parseJsonInput, parseJsonUnbounded, textOf } from "../../../core/mod.ts";
 
@@ -208,8 +209,8 @@ function unwrap(
       }
     case "$bigint":
       // BigInt takes quadratic time in the digits, so their number is bounded.
-      if (!/^-?\d{1,1000}$/.test(inner)) {
-        refuse(at, "must be a decimal integer of up to 1000 digits");
+      if (!/^-?\d+$/.test(inner) || inner.replace("-", "").length > codecLimits.digits) {
+        refuse(at, `must be a decimal integer of up to ${codecLimits.digits} digits`);
       }
       return BigInt(inner);
     case "$date": {

@@ -52,7 +52,7 @@ Deno.test("wrappers that hold the wrong thing are refused with the place", () =>
     ['{"$bytes": 1}', /^body\.\$bytes: must be a string/],
     ['[{"$bytes": "!"}]', /^body\.0\.\$bytes: must be base64/],
     ['{"a": {"$bigint": "1.5"}}', /^body\.a\.\$bigint: must be a decimal/],
-    [`{"$bigint": "${"9".repeat(1001)}"}`, /up to 1000 digits/],
+    [`{"$bigint": "${"9".repeat(1025)}"}`, /up to 1024 digits/],
     ['{"$date": "2026-02-31T09:30:00Z"}', /ISO 8601/],
     ['{"$date": "1"}', /ISO 8601/],
     ['{"$date": "2025-13-01T00:00:00Z"}', /ISO 8601/],

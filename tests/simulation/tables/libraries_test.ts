@@ -27,6 +27,20 @@ for (const [name, { fields, integer, object, array, state }] of Object.entries(l
   });
 }
 
+scenario("a default is stored as it is declared, also beside a trim", once, async (sim) => {
+  const state = z.object({
+    name: z.string().min(2).trim(),
+    website: z.url().default(""),
+    language: z.string().toLowerCase().default("en-US"),
+  });
+  const users = defineTable("user", { state, shards: 1 });
+  const cluster = await ProgramCluster.start(sim, "a", (it) => it.host(users));
+  const table = cluster.node("a").table(users);
+  await table.put("ada", { name: "Ada" });
+  assert.equal((await table.get("ada")).website, "");
+  await assert.rejects(table.put("bob", { name: " B " }), /name: .* refuses its own output/);
+});
+
 const toCents = (euros: number): number => 100 * euros;
 const valibotCents = v.pipe(v.number(), v.transform(toCents));
 const converting = {
