@@ -112,3 +112,24 @@ for (const [name, body] of Object.entries(awaited)) {
     assert.deepEqual(logged(t.sim, /awaited/), []);
   });
 }
+
+const stepBugs = {
+  "a use of run": (run) => run.step("inner", () => {}),
+  "an unknown name": () => {
+    throw new ReferenceError("ordr is not defined");
+  },
+};
+for (const [name, bug] of Object.entries(stepBugs)) {
+  test(`${name} in a step undoes nothing, and a retry follows its fix`, async (it) => {
+    const bodyWith = (ship) => async (_, run) => {
+      await run.step(...it.undoable("charge"));
+      await run.step("ship", () => ship(run), { attempts: 2 });
+    };
+    await it.start(bodyWith(bug));
+    assert.match((await it.until("blocked")).reason, /deploy a fix and retry the run/);
+    await it.restart(bodyWith(it.effect("ship")));
+    await it.run.retry();
+    await it.until("completed");
+    assert.deepEqual(it.ran, ["charge", "ship"]);
+  });
+}

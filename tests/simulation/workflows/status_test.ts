@@ -120,7 +120,7 @@ const mistakes = {
 for (const [text, mistake] of Object.entries(mistakes)) {
   test(`a mistake is named: ${text}`, async (it) => {
     const run = await start(it, (_, run) => mistake(run));
-    const { reason } = await it.until(text === "inside a step" ? "failed" : "blocked", run);
+    const { reason } = await it.until("blocked", run);
     assert.ok(reason.includes(text.replace(": ", "")), reason);
   });
 }

@@ -215,7 +215,7 @@ const mistakes = {
 };
 for (const [message, body] of Object.entries(mistakes)) {
   // The error of a step is thrown into the body, which passes it on.
-  const state = /inside a step|result of the step/.test(message) ? "failed" : "blocked";
+  const state = /result of the step/.test(message) ? "failed" : "blocked";
   test(`a run with a mistake is ${state}: ${message}`, async (t) => {
     await t.start((_, run) => body(run));
     await t.sim.run(5000); // A shard that is busy with large results refuses a read.

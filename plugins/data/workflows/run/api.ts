@@ -275,7 +275,7 @@ class BodyCalls {
     });
     // A run that has left memory meanwhile would never see the error.
     this.#owner.block(error.message);
-    return Object.assign(error, { nonRetryable: true });
+    return Object.assign(error, { nonRetryable: true, breaksRunRule: true });
   }
 }
 

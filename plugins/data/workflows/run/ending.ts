@@ -37,7 +37,11 @@ export interface Conclusion {
 export function endingOf(workflow: Workflow, replay: Replay, end: BodyEnd): Conclusion {
   const { version } = replay;
   if (end.state === "failed") {
-    return failedWith(version, end.error, !end.isThrown || isBug(end.error));
+    return failedWith(
+      version,
+      end.error,
+      !end.isThrown || isBug(end.error) || isBugOfStep(end.error),
+    );
   }
   const unawaited = replay.unawaitedErrors.filter((it) => codeOf(it) !== "cancelled");
   if (unawaited.length > 0 && version.definition.workflow.blockOnBugs !== false) {
@@ -85,7 +89,14 @@ function failedWith({ definition }: Version, error: unknown, isMistake: boolean)
   const ending: Ending = { state: "failed", error: stored, steps: stepsOfError(error) };
   if (!isMistake || definition.workflow.blockOnBugs === false) return { ending, error };
   const text = `${stored.name}: ${stored.message.slice(0, maxReasonLength)}${placeOf(error)}`;
-  return { ending, error, bug: `the body has a bug, so deploy a fix or cancel the run: ${text}` };
+  // A step's failure is stored, so the fixed code alone does not run it again.
+  const hasFailedStep = [error, partsOf(error, "cause").cause].some((it) =>
+    stepsOfError(it).length > 0
+  );
+  const remedy = hasFailedStep
+    ? "deploy a fix and retry the run, or cancel it"
+    : "deploy a fix or cancel the run";
+  return { ending, error, bug: `the body has a bug, so ${remedy}: ${text}` };
 }
 
 /** Returns where the language has thrown an error, for the end of a message. */
@@ -98,6 +109,12 @@ function placeOf(error: unknown): string {
 function isBug(error: unknown): boolean {
   const errorClass = partsOf(error, "constructor").constructor;
   return bugClasses.some((it) => it === errorClass) && stepsOfError(error).length === 0;
+}
+
+/** A step's `TypeError` does not count, since that is also how `fetch` reports an outage. */
+function isBugOfStep(error: unknown): boolean {
+  const { name, breaksRunRule } = partsOf(error, "name", "breaksRunRule");
+  return stepsOfError(error).length > 0 && (name === "ReferenceError" || breaksRunRule === true);
 }
 
 /** Logs the error with which a run fails. */
