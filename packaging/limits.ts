@@ -98,9 +98,25 @@ const sections: readonly Section[] = [
     ],
     note:
       `With zod, Valibot and ArkType, the validation of a large value stops after its first problems, so
-a wrong list costs about as much as a right one. To find them, a refinement may run more than once.
-Another library, and an asynchronous refinement of zod, check every item: give such a list a
-maximum length that is checked first.`,
+a wrong list costs about as much as a right one. A value is large if it has more than 1,000 items and
+fields, or about 16,000 characters and bytes. Valibot then reports only its first problem. The
+function of a \`catch\` or \`fallback\` also gets only the first problems.
+
+These forms check every item, and a long wrong list can exhaust the node's memory:
+
+- Items with an asynchronous refinement or transform. In zod, one such part makes every transform of
+  the schema asynchronous. In Valibot, these are \`arrayAsync\` and its like.
+- The keys of a zod record that is a side of an intersection.
+- A Valibot schema inside \`v.config\` with \`abortEarly: false\`.
+- A schema that your own refinement or transform calls, and a schema of another library.
+- A list that a conversion makes from a small value, for example by decompressing it.
+
+Limit the size of such a value in an earlier stage of a pipe:
+
+\`\`\`ts ignore
+z.array(z.unknown()).max(1000).pipe(z.array(item));
+v.pipeAsync(v.array(v.unknown()), v.maxLength(1000), v.arrayAsync(item));
+\`\`\``,
   },
   {
     title: "Services",

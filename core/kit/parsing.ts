@@ -13,8 +13,8 @@ import { z } from "zod";
 import type { AnySchema } from "../contracts/services.ts";
 import { asPromise } from "../kernel/callback.ts";
 import type { SchemaIssue, SchemaResult } from "../kernel/schema.ts";
-import { isLarge, validateWithArkType, validateWithValibot } from "./large_values.ts";
-import { excessIssues } from "./zod_issue_search.ts";
+import { validateWithZod } from "./bounded_zod.ts";
+import { mayGrowLarge, validateWithArkType, validateWithValibot } from "./large_values.ts";
 
 /** One problem as callers see it. */
 interface Problem {
@@ -41,17 +41,15 @@ type Shortcut = (value: unknown) => unknown;
 const { INVALID } = z.core;
 const noShortcut: Shortcut = () => INVALID;
 const shortcuts = new WeakMap<AnySchema, Shortcut>();
-const largeShortcuts = new WeakMap<AnySchema, Shortcut>();
 
-/** @param mayRepeat true if refinements and transforms may run again for an invalid value. */
-function compile(schema: AnySchema, mayRepeat = false): Shortcut {
+function compile(schema: AnySchema): Shortcut {
   // Another copy of zod may interpret the same definition differently.
   const isOurs = schema instanceof z.core.$ZodType && schema._zod.version === z.core.version;
   if (!isOurs || z.config().jitless) return noShortcut;
   try {
     const compiled = z.core.compileFn(schema);
-    // A schema without refinements and transforms is definite.
-    return compiled.definite || mayRepeat ? compiled : noShortcut;
+    // Other schemas have refinements or transforms, which must not run twice for one value.
+    return compiled.definite ? compiled : noShortcut;
   } catch {
     return noShortcut; // For example, a recursive or asynchronous schema.
   }
@@ -97,24 +95,11 @@ function validateWhole(schema: AnySchema, value: unknown): Parsed {
 function validateBounded(schema: AnySchema, value: unknown): Parsed {
   const { vendor } = schema["~standard"];
   // The runtime's own schemas are envelopes, which parse their contents with `parseValue`.
-  if (vendor === "mycnet" || !isLarge(value)) return validateWhole(schema, value);
+  if (vendor === "mycnet" || !mayGrowLarge(value)) return validateWhole(schema, value);
   if (vendor === "valibot") return validateWithValibot(schema, value);
   if (vendor === "arktype") return validateWithArkType(schema, value);
   if (schema instanceof z.core.$ZodType) return validateWithZod(schema, value);
   return validateWhole(schema, value);
-}
-
-/** The search repeats a schema's work, so a valid value is spared it where the schema compiles. */
-function validateWithZod(schema: z.core.$ZodType, value: unknown): Parsed {
-  const shortcut = largeShortcuts.getOrInsertComputed(schema, () => compile(schema, true));
-  try {
-    const parsed = shortcut(value);
-    if (parsed !== INVALID) return { value: parsed };
-  } catch {
-    // A refinement has thrown, or has returned a promise. The schema itself handles both.
-  }
-  const issues = excessIssues(schema, value, parseWhole);
-  return issues === undefined ? validateWhole(schema, value) : { issues };
 }
 
 function thrownAsIssue(error: unknown): SchemaResult<unknown> {
