@@ -104,6 +104,13 @@ const races = {
   "a sleep, in Promise.any": (run) => Promise.any([run.signal("go"), patience(run)]),
   "a sleep, in Promise.all": (run) =>
     Promise.race([Promise.all([run.signal("go"), run.signal("count")]), patience(run)]),
+  "a sleep, beside a catch": (run) => {
+    const wait = run.signal("go");
+    wait.catch(() => {});
+    return Promise.race([wait, patience(run)]);
+  },
+  "a sleep, as the result of a callback": (run) =>
+    Promise.race([run.sleep("first", "1s").then(() => run.signal("go")), patience(run)]),
   "a failure": (run) =>
     Promise.all([run.signal("go"), patience(run).then(throwing(new Error()))]).catch(() => {}),
 };
@@ -160,6 +167,44 @@ test("a newer wait replaces one in an async function that has lost", async (t) =
   assert.equal(await run.result(), "yes");
 });
 
+test("two waits for one name get two signals, also with callbacks", async (t) => {
+  const run = await t.start((_, run) =>
+    Promise.all([1, 2].map(() => run.signal("count").then((it) => -it)))
+  );
+  await run.signal("count", 1);
+  await run.signal("count", 2);
+  assert.deepEqual((await t.until("completed")).result, [-1, -2]);
+});
+
+test("a wait keeps its timeout if another takes the signal that was there", async (t) => {
+  const run = await t.start(async (_, run) => {
+    await patience(run);
+    return await Promise.all([1, 2].map(() => run.signal("go", { timeout: "1m" })));
+  });
+  await run.signal("go", "yes");
+  assert.deepEqual((await t.until("completed")).result, ["yes", undefined]);
+});
+
+const delays = {
+  "a sleep until a time": [2, (run, at) => run.sleep("pause", at - Date.now())],
+  "a timeout at a time": [2, (run, at) => run.signal("go", { timeout: at - Date.now() })],
+  "a sleep from run.now": [2, (run, at) => (Date.now(), run.sleep("pause", at - run.now()))],
+  "a sleep without the clock": [3, (run) => run.sleep("pause", 120_000)],
+  "a sleep with a unit": [3, (run) => (Date.now(), run.sleep("pause", "2m"))],
+};
+for (const [name, [minutes, wait]] of Object.entries(delays)) {
+  test(`${name} ends on time after the run was blocked`, async (t) => {
+    const start = Date.now();
+    await t.start((_, run) => run.order.id);
+    await t.sim.run(60_000);
+    await t.restart(async (_, run) => {
+      await wait(run, start + 120_000);
+      return Math.round((Date.now() - start) / 60_000);
+    });
+    assert.equal((await t.until("completed")).result, minutes);
+  });
+}
+
 /** Returns a step's function whose first attempt fails. */
 const flaky = (t, name) => ({ attempt }) => {
   if (attempt === 1) throw new Error("503");
@@ -184,10 +229,32 @@ for (const [name, end] of Object.entries(ends)) {
   });
 }
 
+test("a body that has continued as new leaves its signals to the next", async (t) => {
+  const run = await t.start((isContinued, run) => {
+    if (isContinued) return run.signal("go", { timeout: "1s" });
+    run.signal("go").then(() => {});
+    run.step("report", flaky(t, "report"), { backoff: "1m" });
+    return run.continueAsNew(true);
+  });
+  await t.sim.run(1000);
+  await run.signal("go", "yes");
+  assert.equal((await t.until("completed")).result, "yes");
+});
+
+const charge = (t, run) => run.step("charge", flaky(t, "charge"), { backoff: "2m" });
+const slowStep = (run) => run.step("reserve", () => sleep(21_000));
 const losers = {
-  "a step": (t, run) => run.step("charge", flaky(t, "charge"), { backoff: "1h" }),
+  "a step": charge,
+  "a callback of a wait": (t, run) =>
+    run.signal("go", { timeout: "1s" }).then(() => charge(t, run)),
+  "a late callback": (t, run) => slowStep(run).then(() => charge(t, run)).finally(() => {}),
+  "a late async callback": (t, run) => slowStep(run).then(async () => await charge(t, run)),
+  "a callback of a sleep": (t, run) => run.sleep("later", "1m").then(() => charge(t, run)),
+  "Promise.all with a wait": (t, run) => Promise.all([charge(t, run), run.signal("go")]),
+  "a long chain": (t, run) =>
+    Array.from({ length: 20_000 }).reduce((chain) => chain.then(() => {}), charge(t, run)),
   "an async function": async (t, run) => {
-    await run.step("reserve", () => sleep(21_000));
+    await slowStep(run);
     await run.step("confirm", () => sleep(60_000));
     await run.step("charge", t.effect("charge"));
   },
@@ -197,12 +264,30 @@ for (const [name, loser] of Object.entries(losers)) {
     await t.start(async (_, run) => {
       await Promise.race([loser(t, run), patience(run)]);
       await run.sleep("grace", "5s");
-      run.step("mail", flaky(t, "mail"));
+      run.step("mail", flaky(t, "mail"), { backoff: "10m" });
     });
     await t.until("completed");
     assert.deepEqual(t.ran, ["mail"]);
   });
 }
+
+/** Returns a body that leaves a branch behind, and wins a race against `loser`. */
+const payingBeside = (t, loser) => (_, run) => {
+  slowStep(run).then(() => run.step("pay", t.effect("pay")));
+  return Promise.race([run.sleep("winner", "1s"), loser(run)]);
+};
+
+test("a loser with a callback takes no other branch with it", async (t) => {
+  await t.start(payingBeside(t, (run) => patience(run).then(() => "timeout")));
+  assert.equal((await t.until("completed")).reason, undefined);
+  assert.deepEqual(t.ran, ["pay"]);
+});
+
+test("a run names the step that it has given up with an async loser", async (t) => {
+  await t.start(payingBeside(t, async (run) => await patience(run)));
+  assert.match((await t.until("completed")).reason, /"reserve" was given up/);
+  assert.ok(t.sim.logs.some((it) => it.level === "warn" && /gave up/.test(it.message)));
+});
 
 const typos = {
   "before its first step": (run) => run.order.id,

@@ -213,9 +213,11 @@ test("a body waits for two approvals at once", async (it) => {
 
 test("a body that awaits a replaced wait is blocked", async (it) => {
   const run = await it.start(async (_, run) => {
-    const first = run.signal("go").then(String);
+    const first = (async () => await run.signal("go"))();
+    await run.step("between", () => {});
     return [await run.signal("go"), await first];
   });
+  await it.sim.run(1000);
   await run.signal("go", "ada");
   assert.match((await it.until("blocked")).reason, /signal "go" that a newer one has replaced/);
 });

@@ -46,6 +46,7 @@ import {
   logBug,
   logFailure,
   logUnreceived,
+  reportAbandoned,
   reportUnawaited,
 } from "./ending.ts";
 import { type AttemptEnd, recordFailure } from "./failures.ts";
@@ -54,7 +55,9 @@ import { notifyParent, request, retryTime } from "./remote.ts";
 import { RenameGuard } from "./renames.ts";
 import { endlessWait, Replay } from "./replay.ts";
 import {
+  deadlineOf,
   dueTime,
+  isNeedless,
   isWithdrawn,
   outlastsBody,
   signalFor,
@@ -358,11 +361,7 @@ export class ActiveRun implements TaskOwner {
           replay.fail(new MycnetError("too_large", message));
           continue;
         }
-        // A signal that is already there is in time, whatever the clock says.
-        const { signals } = task.spec;
-        if (signals && this.record.inbox?.some(([name]) => signals.includes(name))) {
-          step.dueAt = undefined;
-        }
+        step.dueAt = deadlineOf(this.record, task);
         step.index = this.steps.length;
         this.steps.push(step);
         this.store.addStep(this.record, step);
@@ -378,7 +377,7 @@ export class ActiveRun implements TaskOwner {
     const due: { readonly task: Task; readonly at: number }[] = [];
     let wakesAt = Infinity;
     for (const task of this.#idle) {
-      if (task.isReplaced || task.isUnawaited) {
+      if (isNeedless(record, task)) {
         this.#idle.delete(task);
         continue;
       }
@@ -517,6 +516,7 @@ export class ActiveRun implements TaskOwner {
     const unawaited = reporting && await reporting;
     // A run that is continuing as new can still be cancelled.
     if (this.isClosed || record.ending !== ending) return;
+    const abandoned = isRollingBack(record) ? undefined : reportAbandoned(this, this.#replay);
     if (state === "continued") {
       this.close();
       store.discardSteps(record);
@@ -541,7 +541,7 @@ export class ActiveRun implements TaskOwner {
       });
     }
     const reason = failedStep === undefined
-      ? unawaited
+      ? unawaited ?? abandoned
       : `the step "${this.steps[failedStep].name}" failed: ${error!.message}`;
     if (this.isClosed) return;
     if (state === "completed") logUnreceived(this);

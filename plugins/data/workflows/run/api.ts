@@ -23,6 +23,7 @@ import {
 import { jobName, priorities, userId } from "../../shared/jobs.ts";
 import { hasOldRules, maxTime } from "../state/records.ts";
 import { encodeValue, hashOf, signalSchema } from "../state/values.ts";
+import { BodyPromise } from "./body_promise.ts";
 import { formerNames } from "./changes.ts";
 import { EffectCalls } from "./effect_calls.ts";
 import { SignalWaits } from "./signal_waits.ts";
@@ -109,7 +110,7 @@ function runApi(owner: BodyOwner, replay: Replay): WorkflowRun {
     sleep: (name: string, until: Until) =>
       calls.reach("sleep", name, undefined, () => {
         check("sleep", name, "the second argument", until, jobDelay);
-        return { kind: "sleep", name, dueAt: timeOf(until, owner.store.time) };
+        return { kind: "sleep", name, dueAt: calls.timeOf(until) };
       }),
     signal: (name: string, options: Options) => calls.signal(name, options),
     receive: (names: readonly string[], options: Options) => calls.receive(names, options),
@@ -138,7 +139,7 @@ class BodyCalls {
 
   constructor(owner: BodyOwner, replay: Replay, effects: EffectCalls) {
     this.#effects = effects;
-    this.#waits = new SignalWaits(replay.effects, hasOldRules(owner.record));
+    this.#waits = new SignalWaits(replay, hasOldRules(owner.record));
     this.#owner = owner;
     this.#replay = replay;
   }
@@ -172,14 +173,30 @@ class BodyCalls {
     return this.guard(kind, () => {
       // Arguments that are made of placeholders would fail the checks.
       if (this.#replay.hasPlaceholders) {
-        return this.#replay.reach({ kind, name: `${name}`, options }, this.#owner.store.time);
+        return this.#reach({ kind, name: `${name}`, options });
       }
       check(kind, name, "the name", name, userId);
       if (options !== undefined) {
         validateStrictly<object>(`run.${kind}("${name}")`, options, rules[kind]);
       }
-      return this.#replay.reach(describe(), this.#owner.store.time);
+      return this.#reach(describe());
     });
+  }
+
+  #reach(spec: StepSpec): Promise<unknown> {
+    const { record, store } = this.#owner;
+    const outcome = this.#replay.reach(spec, store.time);
+    return hasOldRules(record) ? outcome : BodyPromise.ofStep(this.#replay.branches, outcome);
+  }
+
+  /** A number may be `at - Date.now()`, so it counts from the time that the body has just seen. */
+  timeOf(until: Until): number {
+    if (until instanceof Date) return +until;
+    const { time } = this.#owner.store;
+    const isNumber = typeof until === "number";
+    const start = isNumber ? this.#replay.shownTime ?? time : time;
+    const ms = isNumber ? until : parseDuration(until);
+    return Math.min(maxTime, start + Math.max(0, Math.ceil(ms)));
   }
 
   signal(signal: string, options: Options): Promise<unknown> {
@@ -220,7 +237,7 @@ class BodyCalls {
       validateStrictly<object>(`run.${method}("${signals[0]}")`, options, rules[method]);
     }
     for (const signal of signals) signalSchema(replay.version.definition, signal);
-    const dueAt = options?.timeout === undefined ? undefined : timeOf(options.timeout, time);
+    const dueAt = options?.timeout === undefined ? undefined : this.timeOf(options.timeout);
     const name = this.#nextName(`${method}:${signals[0]}`);
     const received = replay.reach({ kind: "signal", name, signals, namesSignal, dueAt }, time);
     const task = replay.reached.get(name)!;
@@ -248,6 +265,7 @@ class BodyCalls {
     try {
       if (name !== undefined) check(kind, name, "the name", name, userId);
       name ??= this.#nextName(kind);
+      if (kind === "now") this.#replay.shownTime = undefined;
       const { record: { seed }, store: { time } } = this.#owner;
       const value = kind === "random"
         ? randomOf(seed, name)
@@ -288,10 +306,4 @@ function check(kind: string, name: unknown, what: string, value: unknown, rule: 
 /** It is derived like the idempotency keys, so that a restored run repeats a step with the same values. */
 function randomOf(seed: string, name: string): number {
   return parseInt(hashOf(seed, name).slice(0, 13), 16) / 16 ** 13;
-}
-
-function timeOf(until: Until, now: number): number {
-  if (until instanceof Date) return +until;
-  const ms = typeof until === "number" ? until : parseDuration(until);
-  return Math.min(maxTime, now + Math.max(0, Math.ceil(ms)));
 }

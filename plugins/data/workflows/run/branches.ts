@@ -4,7 +4,7 @@
  * A step in a `forEach` is such a step. The loser of a race is not: after a deadline has won, a
  * payment must not be tried again. A loser may also be an async function, whose steps are unknown.
  * While one is pending, all steps from before the race's end, and those that follow from them, may be
- * its own.
+ * its own. The run names such a step, since it may have been another branch's.
  */
 import type { Task } from "./task.ts";
 
@@ -12,11 +12,11 @@ import type { Task } from "./task.ts";
 interface OpenStep {
   readonly task: Task;
   /** Its place among the reached steps, or that of the step from which a loser has got to it. */
-  readonly origin: number;
+  origin: number;
   hasLostRace: boolean;
 }
 
-/** A loser that is not the promise of a step. */
+/** A loser whose steps are unknown. */
 interface LosingBranch {
   /** The number of steps that the body had reached when the race ended. */
   readonly reached: number;
@@ -25,6 +25,8 @@ interface LosingBranch {
 
 /** The open steps of one replay. */
 export class Branches {
+  /** The steps that were abandoned only because they may be those of a loser. */
+  readonly doubtful: Task[] = [];
   readonly #open = new Map<Promise<unknown>, OpenStep>();
   /** The latest one is last. */
   readonly #losers: LosingBranch[] = [];
@@ -32,13 +34,25 @@ export class Branches {
   /** The origin of the step with whose outcome the latest turn began, if it may be a loser's. */
   #turnOrigin = Infinity;
 
+  /** The number of steps that the body has reached. */
+  get reached(): number {
+    return this.#reached;
+  }
+
   /** True if the run must not end yet. Jobs and children go on by themselves. */
   get hasUnfinishedStep(): boolean {
-    for (const { task, origin, hasLostRace } of this.#open.values()) {
-      const runsHere = task.spec.kind === "step" || task.spec.kind === "transaction";
-      if (runsHere && !task.isCancelled && !hasLostRace && !this.#mayHaveLost(origin)) return true;
+    return this.#open.values().some(({ task }) => needsRun(task));
+  }
+
+  /** Ends the losers and the waits of a body that has returned, while its other branches go on. */
+  abandonLosers(): void {
+    for (const [promise, { task, origin, hasLostRace }] of this.#open) {
+      const isCertain = hasLostRace || task.spec.kind === "signal";
+      if (!isCertain && !this.#mayHaveLost(origin)) continue;
+      if (!isCertain && needsRun(task)) this.doubtful.push(task);
+      task.isAbandoned = true;
+      this.#open.delete(promise);
     }
-    return false;
   }
 
   /** The body has reached a step. */
@@ -55,20 +69,28 @@ export class Branches {
     this.#open.delete(promise);
   }
 
-  /** Notes the members of a race that has ended. Those that are still pending have lost. */
-  endRace(members: readonly Promise<unknown>[]): void {
-    for (const member of members) {
-      const step = this.#open.get(member);
-      if (step === undefined) this.#addLoser(member);
-      else step.hasLostRace = true;
-    }
+  /** Notes a step in a race that has ended. If it is still open, it has lost. */
+  loseStep(promise: Promise<unknown>): void {
+    const step = this.#open.get(promise);
+    if (step !== undefined) step.hasLostRace = true;
   }
 
-  #addLoser(member: Promise<unknown>): void {
-    const loser = { reached: this.#reached, isPending: true };
+  /** Notes another promise in a race, which has ended when the body had reached so many steps. */
+  loseBranch(promise: Promise<unknown>, reached: number): void {
+    const loser = { reached, isPending: true };
     const end = (): void => void (loser.isPending = false);
-    member.then(end, end);
-    this.#losers.push(loser);
+    promise.then(end, end);
+    const previous = this.#losers.findLastIndex((it) => it.reached <= reached);
+    this.#losers.splice(previous + 1, 0, loser);
+  }
+
+  /** A loser's callback has run. The steps from `first` on count as from before its race's end. */
+  continueLoser(first: number): void {
+    if (!this.#mayHaveLost(0)) return;
+    this.#turnOrigin = 0;
+    for (const step of this.#open.values()) {
+      if (step.origin >= first) step.origin = 0;
+    }
   }
 
   #mayHaveLost(origin: number): boolean {
@@ -76,4 +98,8 @@ export class Branches {
     while (losers.at(-1)?.isPending === false) losers.pop();
     return origin < (losers.at(-1)?.reached ?? 0);
   }
+}
+
+function needsRun({ spec: { kind }, isCancelled }: Task): boolean {
+  return (kind === "step" || kind === "transaction") && !isCancelled;
 }

@@ -164,6 +164,22 @@ export function reportUnawaited(
   });
 }
 
+/** Logs the steps that were given up although they may be no loser's, and describes the first. */
+export function reportAbandoned(
+  { workflow, record }: TaskOwner,
+  replay: Replay | undefined,
+): string | undefined {
+  const tasks = replay?.branches.doubtful ?? [];
+  if (tasks.length === 0) return undefined;
+  logProblem(workflow, record, "warn", "A run gave up steps that may belong to a race's loser", {
+    step: tasks[0].step.name,
+    count: tasks.length,
+    remedy: "Await the steps that must finish, and end those of the loser with run.cancel.",
+  });
+  return `the branch of ${taskLabel(tasks[0])} was given up, since it may belong to an async ` +
+    "function that has lost a race";
+}
+
 /** True also for a step that was left in its backoff. */
 function hasFailed(step: StepRecord): boolean {
   if (!hasEffects(step)) return false;

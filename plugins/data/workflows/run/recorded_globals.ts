@@ -1,10 +1,10 @@
 /** What the clock, randomness and races mean in the body of one run. See body_globals.ts. */
 import { MycnetError } from "../../../../core/mod.ts";
 import type { BodyGlobals, Combinator, Combine } from "./body_globals.ts";
+import { BodyPromise } from "./body_promise.ts";
 import { probe } from "./probe.ts";
 import type { Replay } from "./replay.ts";
 import type { BodyOwner } from "./task.ts";
-import { WaitPromise } from "./wait_promise.ts";
 
 /** The clock stands still during a turn, so a loop that waits for it would block the node. */
 const maxClockReads = 1_000_000;
@@ -25,6 +25,7 @@ export class RecordedGlobals implements BodyGlobals {
     const { continuedAt, startedAt } = this.#owner.record;
     const { endedAt = 0, name = "" } = this.#replay.latestStep ?? {};
     const time = Math.max(continuedAt ?? startedAt, endedAt);
+    this.#replay.shownTime = time;
     return probe?.now?.(this.#owner, `@clock ${name}`, time) ?? time;
   }
 
@@ -36,21 +37,8 @@ export class RecordedGlobals implements BodyGlobals {
   }
 
   combine(name: Combinator, members: unknown[], original: Combine): Promise<unknown> {
-    const waits = members.filter((it) => it instanceof WaitPromise);
-    const decide = (hasLosers: boolean): void => {
-      consumer?.decide();
-      if (hasLosers) this.#replay.branches.endRace(members.filter(isPlainPromise));
-    };
-    const plain = original(members.map((it) => it instanceof WaitPromise ? it.plain : it));
-    const decided = plain.then((value) => {
-      decide(name === "race" || name === "any");
-      return value;
-    }, (error) => {
-      decide(true);
-      throw error;
-    });
-    const consumer = waits.length > 0 ? WaitPromise.consumerOf(waits, decided) : undefined;
-    return consumer ?? decided;
+    const isRace = name === "race" || name === "any";
+    return BodyPromise.combining(this.#replay.branches, members, original, isRace);
   }
 
   #countClockRead(): void {
@@ -64,8 +52,4 @@ export class RecordedGlobals implements BodyGlobals {
     this.#replay.fail(error);
     throw error;
   }
-}
-
-function isPlainPromise(value: unknown): value is Promise<unknown> {
-  return value instanceof Promise && !(value instanceof WaitPromise);
 }

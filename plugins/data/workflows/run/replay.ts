@@ -19,7 +19,7 @@ import { Branches } from "./branches.ts";
 import { Effects } from "./effects.ts";
 import { restoredError } from "../state/values.ts";
 import { BodyRejections } from "./rejections.ts";
-import type { StepSpec, Task, Version } from "./task.ts";
+import { isIgnored, type StepSpec, type Task, type Version } from "./task.ts";
 
 /** How a body has ended. */
 export type BodyEnd =
@@ -37,7 +37,8 @@ class Call implements Task {
   abort: Task["abort"];
   interrupt: Task["interrupt"];
   declare isCancelled?: true;
-  declare isReplaced?: true;
+  declare isReplaced?: boolean;
+  declare isAbandoned?: true;
   declare isUnawaited?: boolean;
 
   constructor(spec: StepSpec, step: StepRecord) {
@@ -97,6 +98,8 @@ export class Replay {
   readonly branches: Branches = new Branches();
   /** The step whose end is the body's time. One that a deploy has added must not change that. */
   latestStep: StepRecord | undefined;
+  /** The time that `Date` has shown in this turn, unless the body has used `run.now` since. */
+  shownTime: number | undefined;
   end: BodyEnd | undefined;
   /** The first sign that the code no longer fits the stored steps. See also changes.ts. */
   mismatch: string | undefined;
@@ -112,6 +115,8 @@ export class Replay {
   readonly #undelivered = new Map<number, StepRecord>();
   /** The reached steps whose outcome it has not got, by order. */
   readonly #ready = new Map<number, Call>();
+  /** The orders of the outcomes of abandoned steps, which it never gets. */
+  readonly #withheld = new Set<number>();
   /** The reached steps that a deploy has added, until the body gets their outcomes. */
   readonly #added = new Set<Call>();
   /** The reached steps that are stored under a former name, by that name. */
@@ -192,9 +197,13 @@ export class Replay {
     this.#highest = Math.max(this.#highest, order);
     this.#ready.delete(order);
     this.#undelivered.delete(order);
+    this.#added.delete(call);
+    if (call.isAbandoned) {
+      this.#withheld.add(order);
+      return Promise.resolve();
+    }
     this.turn = order;
     this.followsAddition = step.change === "added";
-    this.#added.delete(call);
     this.branches.deliver(call.outcome.promise);
     const isLatest = step.endedAt! >= (this.latestStep?.endedAt ?? 0);
     if (isLatest && !this.followsAddition) this.latestStep = step;
@@ -222,7 +231,7 @@ export class Replay {
 
   /** True if a step has an outcome that the body has not got. */
   isUndelivered({ order }: StepRecord): boolean {
-    return order !== undefined && this.#ready.has(order);
+    return order !== undefined && (this.#ready.has(order) || this.#withheld.has(order));
   }
 
   /** Returns the promise of a step. @throws for a repeated name, and at the limit. */
@@ -266,7 +275,7 @@ export class Replay {
     const overtaken = isParallelToPrevious ? this.#undelivered.get(order - 1) : undefined;
     if (overtaken === undefined) return call;
     // An added step may lead to the overtaken one. It goes first, so that a race keeps its winner.
-    const added = [...this.#added].filter((it) => !it.isReplaced && !it.isUnawaited);
+    const added = [...this.#added].filter((it) => !isIgnored(it));
     if (added.length === 0) return call;
     const ended = added.filter((it) => it.step.endedAt !== undefined);
     if (ended.length > 0) return ended.reduce((a, b) => a.step.order! < b.step.order! ? a : b);
@@ -288,8 +297,11 @@ export class Replay {
 
   #endIfFinished(): void {
     if (this.#returned === undefined) return;
-    const mustWait = this.#globals !== undefined && this.branches.hasUnfinishedStep;
-    if (!mustWait) this.end ??= this.#returned;
+    if (this.#globals !== undefined) {
+      this.branches.abandonLosers();
+      if (this.branches.hasUnfinishedStep) return;
+    }
+    this.end ??= this.#returned;
   }
 
   #makeReady(call: Call): void {
@@ -364,6 +376,7 @@ export class Replay {
 
   async #turn(resume: () => unknown): Promise<void> {
     this.isInTurn = true;
+    this.shownTime = undefined;
     if (this.#globals !== undefined) enterTurn(this.rejections, this.#globals);
     resume();
     await microtasksEnded();

@@ -2,7 +2,7 @@
 import { decode } from "@mycnet/protocols/codec";
 import { type InboxEntry, isRollingBack, mayHaveEffect, type RunRecord } from "../state/records.ts";
 import { isCancelled, mustFinish } from "./cancellation.ts";
-import { type JobWatch, type Task, taskLabel } from "./task.ts";
+import { isIgnored, type JobWatch, type Task, taskLabel } from "./task.ts";
 
 /** Knows whether a step's job or child reports its end without another request. */
 export type StepWatch = Pick<JobWatch, "isWatched">;
@@ -42,6 +42,20 @@ export function outlastsBody(run: RunRecord, task: Task): boolean {
   if (kind === "sleep" || kind === "signal") return false;
   const isUntried = step.attempts === 0 && step.dueAt === undefined;
   return isUntried || mayHaveEffect(step);
+}
+
+/** True if a run need not go on with a task. A rollback would still cancel a job or child. */
+export function isNeedless(run: RunRecord, task: Task): boolean {
+  const { kind } = task.spec;
+  if (!isIgnored(task) || kind === "job" || kind === "child") return false;
+  return kind === "signal" || !outlastsBody(run, task);
+}
+
+/** Returns the end of a new wait. A signal that is there is in time, whatever the clock says. */
+export function deadlineOf({ inbox = [] }: RunRecord, { spec, step }: Task): number | undefined {
+  if (spec.signals === undefined || step.dueAt === undefined) return step.dueAt;
+  const arrived = inbox.filter(([name]) => spec.signals!.includes(name));
+  return arrived.reduce((latest, [, , at]) => Math.max(latest, at), step.dueAt);
 }
 
 /** Returns the task that undoes a step. */

@@ -1,22 +1,26 @@
 /**
- * The waits of a body for signals. Only a wait that the body wants takes one (wait_promise.ts).
+ * The waits of a body for signals. Only a wait that the body wants takes one (body_promise.ts).
  *
  * A wait inside an async function stays wanted when that function loses a race. So a new wait for a
- * name also replaces those that are wanted at that moment.
+ * name also replaces those that are wanted at that moment, until the body awaits them anew.
  */
+import { BodyPromise } from "./body_promise.ts";
+import type { Branches } from "./branches.ts";
 import type { Effects } from "./effects.ts";
+import type { Replay } from "./replay.ts";
 import type { Task } from "./task.ts";
-import { WaitPromise } from "./wait_promise.ts";
 
 /** The waits of one replay. */
 export class SignalWaits {
   readonly #effects: Effects;
+  readonly #branches: Branches;
   readonly #isAlwaysWanted: boolean;
   /** The waits that are wanted, and have not ended. */
   readonly #wanted = new Set<Task>();
 
   /** @param isAlwaysWanted true for a run of release 9. */
-  constructor(effects: Effects, isAlwaysWanted: boolean) {
+  constructor({ effects, branches }: Replay, isAlwaysWanted: boolean) {
+    this.#branches = branches;
     this.#effects = effects;
     this.#isAlwaysWanted = isAlwaysWanted;
   }
@@ -39,8 +43,8 @@ export class SignalWaits {
       return result();
     }
     task.isUnawaited = true;
-    return new WaitPromise(result(), (isWanted) => {
-      if (hasEnded || task.isReplaced) return;
+    return BodyPromise.ofWait(this.#branches, result(), (isWanted) => {
+      if (hasEnded) return;
       task.isUnawaited = !isWanted;
       if (isWanted) this.#want(task);
       else this.#wanted.delete(task);
@@ -58,6 +62,8 @@ export class SignalWaits {
   }
 
   #want(task: Task): void {
+    if (this.#wanted.has(task)) return;
+    task.isReplaced = false;
     const isRaced = !task.spec.namesSignal &&
       this.#wanted.values().some(({ spec }) =>
         !spec.namesSignal && spec.signals![0] !== task.spec.signals![0]

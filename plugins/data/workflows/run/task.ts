@@ -61,10 +61,12 @@ export interface Task {
   isCancelled?: true;
   /** True if it must run although the run is ending, because the body has yet to reach an undo. */
   leadsToUndo?: true;
-  /** True once a newer wait for one of its signals has taken its place. */
-  isReplaced?: true;
+  /** True while a newer wait for one of its signals has taken its place. */
+  isReplaced?: boolean;
   /** True for a wait whose promise nothing awaits for now. It takes no signal. */
   isUnawaited?: boolean;
+  /** True if its branch has ended with the body, which never gets its outcome. See branches.ts. */
+  isAbandoned?: true;
 }
 
 /** The outcomes of one queue's jobs, as a run sees them. See host/job_feed.ts. */
@@ -178,6 +180,11 @@ export function versionFrom(
 export function encodeResult(task: Task, value: unknown): Uint8Array | undefined {
   if (value === undefined || task.progress !== task.step) return undefined;
   return encodeValue(value, () => `the result of ${taskLabel(task)}`);
+}
+
+/** True if the body does not want a task's outcome, for now or for good. */
+export function isIgnored({ isReplaced, isUnawaited, isAbandoned }: Task): boolean {
+  return Boolean(isReplaced || isUnawaited || isAbandoned);
 }
 
 /** Names a task in a message. */
