@@ -71,6 +71,7 @@ import { ServiceCheck } from "./server/check.ts";
 import { PolicyDrift } from "./directory/policy_drift.ts";
 import type { DirectoryRecord } from "../../shared/calls/service_record.ts";
 import { Directory, offerKindOf } from "./directory/directory.ts";
+import { PublicationPacer } from "./directory/publication_pacer.ts";
 import { assertFits, needsParts, type RecordContent } from "./directory/record_bodies.ts";
 import type { DirectoryExchange } from "./directory/directory_exchange.ts";
 import { DirectoryGossip } from "./directory/directory_gossip.ts";
@@ -177,12 +178,16 @@ export class ServiceNode implements Services, AsyncDisposable {
   #stopping: Promise<void> | undefined;
   #loggedClash: string | undefined;
   #isPublishDue = false;
+  /** True while a publication waits for the end of this turn. */
+  #isTurnPending = false;
+  readonly #pacer: PublicationPacer;
   readonly #openStreams = new Set<OpenStream>();
   /** Only full nodes compare policies. */
   readonly #drift: PolicyDrift | undefined;
 
   constructor(deps: ServiceNodeDependencies) {
     this.#deps = deps;
+    this.#pacer = this.#stop.use(new PublicationPacer(deps.host, () => this.#tryToPublish()));
     this.#chain = new MiddlewareChain(new ReloadGates(deps.host, "requests"));
     const { host, peers, policy, balancers, settings, tracing = new Tracing() } = deps;
     const { spores, exchange, identity: { self } } = deps;
@@ -657,7 +662,10 @@ export class ServiceNode implements Services, AsyncDisposable {
       if (busy === undefined) this.#drainMs.delete(name);
       else this.#lingering.add(name);
     }
-    this.#publish();
+    this.#isPublishDue = true;
+    // The services that leave a large record in one turn share one publication.
+    if (this.#isRecordLarge) await Promise.resolve();
+    if (this.#isPublishDue) this.#publish();
     const longestMs = Math.max(...limits);
     const heard = this.#deps.exchange.spread(Math.min(longestMs, maxConfirmMs));
     const services = names.map((name, at) => ({ name, untilMs: beganMs + limits[at] }));
@@ -715,9 +723,13 @@ export class ServiceNode implements Services, AsyncDisposable {
     this.#directory.publish({ services, troubles, brokenCalls, ...this.#ruleFields(services) });
   }
 
-  /** Publishes a large record once per turn, so that serving many services takes linear time. */
+  get #isRecordLarge(): boolean {
+    return needsParts(this.#descriptions.values());
+  }
+
+  /** Combines the changes of a large record, so that serving many services takes linear time. */
   #publishChange(): void {
-    if (needsParts([...this.#descriptions.values()])) this.#publishSoon();
+    if (this.#isRecordLarge) this.#publishSoon();
     else this.#publish();
   }
 
@@ -750,11 +762,23 @@ export class ServiceNode implements Services, AsyncDisposable {
 
   #publishSoon(): void {
     this.#isPublishDue = true;
-    Promise.resolve().then(() => this.#publishIfDue()).catch((error) =>
+    if (this.#isTurnPending) return;
+    this.#isTurnPending = true;
+    void Promise.resolve().then(() => {
+      this.#isTurnPending = false;
+      if (this.#isRecordLarge && this.#stopping === undefined) this.#pacer.request();
+      else this.#tryToPublish();
+    });
+  }
+
+  #tryToPublish(): void {
+    try {
+      this.#publishIfDue();
+    } catch (error) {
       this.#deps.host.log.warn("Failed to update this node's directory record.", {
         error: textOf(error),
-      })
-    );
+      });
+    }
   }
 
   /** The health reports of this node's services that are not healthy. */

@@ -175,9 +175,8 @@ export class Directory implements Offers {
 
   /** Removes a withdrawn service of this node after it has drained. */
   gone(name: string): void {
-    const before = this.#ownOffers;
     if (!this.#leaving.delete(name)) return;
-    this.#reindex(before, this.#ownOffers);
+    this.#removeOffer(name, this.#own.node);
     this.revision++;
   }
 
@@ -308,12 +307,14 @@ export class Directory implements Offers {
     this.#touched(held.record, left);
   }
 
+  #removeOffer(service: string, node: string): void {
+    const nodes = this.#serving.get(service);
+    nodes?.delete(node);
+    if (nodes?.size === 0) this.#serving.delete(service);
+  }
+
   #reindex(before: ServiceRecord | undefined, after: ServiceRecord | undefined): void {
-    for (const { name } of before?.services ?? []) {
-      const nodes = this.#serving.get(name);
-      nodes?.delete(before!.node);
-      if (nodes?.size === 0) this.#serving.delete(name);
-    }
+    for (const { name } of before?.services ?? []) this.#removeOffer(name, before!.node);
     if (after === undefined || this.#held.get(after.node)?.left) return;
     const { node, generation } = after;
     const { spore } = this.#source(node)!;

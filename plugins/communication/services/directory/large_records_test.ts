@@ -69,6 +69,39 @@ Deno.test("300 large services reach every node whole, in one record", async () =
   }
 });
 
+Deno.test("services that come and go in many turns share a few records", async () => {
+  const network = new FakeNetwork();
+  await using _ = network;
+  const [a, b] = chainOf(network, ["a", "b"]);
+  const version = () => b.spores.table.about("services/b")[0].spore.hash;
+  let records = 0;
+  let last = version();
+  const countRecord = () => {
+    if (version() !== last) records++;
+    last = version();
+  };
+  const servings = [];
+  for (const it of manyWide(100)) {
+    servings.push(serveWide(b, it));
+    await Promise.resolve();
+    countRecord();
+  }
+  assert.ok(records < 20, `${records} records`);
+  await network.clock.advance(200);
+  assert.equal(a.layer.list().length, 100);
+
+  records = 0;
+  const leaving = servings.map((it) => {
+    const left = it[Symbol.asyncDispose]();
+    countRecord();
+    return left;
+  });
+  assert.ok(records < 20, `${records} records`);
+  await network.clock.advance(2000);
+  await Promise.all(leaving);
+  assert.deepEqual([view(a), view(b)], [{}, {}]);
+});
+
 Deno.test("one more service changes only the last part, and a small record has none", async () => {
   const network = new FakeNetwork();
   await using _ = network;

@@ -76,9 +76,15 @@ function cachedForm(reduce: (service: ServiceDescription) => ServiceDescription)
 }
 
 /** True if services are too large for a single spore, even without the rest of their record. */
-export function needsParts(services: readonly ServiceDescription[]): boolean {
-  const bytes = services.reduce((sum, it) => sum + whole(it).bytes, 0);
-  return bytes > sporeLimits.bodyBytes || services.length > maxListedServices;
+export function needsParts(services: Iterable<ServiceDescription>): boolean {
+  let bytes = 0;
+  let count = 0;
+  for (const service of services) {
+    bytes += whole(service).bytes;
+    count++;
+    if (bytes > sporeLimits.bodyBytes || count > maxListedServices) return true;
+  }
+  return false;
 }
 
 /** Throws what {@linkcode encodeRecord} would for a record of these services. */

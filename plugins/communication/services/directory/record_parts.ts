@@ -66,7 +66,7 @@ interface Unpacked {
 /** The most that an item adds to its compressed service: a failed check's reason, in UTF-8. */
 const itemBytes = 650;
 const lengthBytes = 4;
-const maxCompressedBytes = maxRecordParts * sporeLimits.bodyBytes;
+export const maxCompressedBytes = maxRecordParts * sporeLimits.bodyBytes;
 
 const packed = new WeakMap<ServiceDescription, Packed>();
 /** By the hash of the compressed form. The replicas of a service share one description. */
@@ -78,11 +78,18 @@ class SizeTotal {
   readonly #total: Size = { services: 0, methods: 0, bytes: 0, objects: 0 };
 
   /** @throws `too_large` once a limit is exceeded. */
-  add(size: Partial<Size>): void {
-    for (const unit of Object.keys(size) as (keyof Size)[]) {
-      this.#total[unit] += size[unit]!;
-      if (this.#total[unit] > directoryLimits[unit]) throw tooLarge(directoryLimits[unit], unit);
+  add({ services = 0, methods = 0, bytes = 0, objects = 0 }: Partial<Size>): void {
+    const total = this.#total;
+    total.services += services;
+    total.methods += methods;
+    total.bytes += bytes;
+    total.objects += objects;
+    if (total.services > directoryLimits.services) {
+      throw tooLarge(directoryLimits.services, "services");
     }
+    if (total.methods > directoryLimits.methods) throw tooLarge(directoryLimits.methods, "methods");
+    if (total.bytes > directoryLimits.bytes) throw tooLarge(directoryLimits.bytes, "bytes");
+    if (total.objects > directoryLimits.objects) throw tooLarge(directoryLimits.objects, "objects");
   }
 }
 
