@@ -20,7 +20,10 @@ import {
   workflowLimits,
 } from "../core/mod.ts";
 import { maxPath } from "../plugins/communication/bulk/files/protocol.ts";
-import { directoryLimits } from "../plugins/communication/services/directory/record_parts.ts";
+import {
+  directoryLimits,
+  maxCompressedBytes,
+} from "../plugins/communication/services/directory/record_parts.ts";
 import { maxMetadataBytes, maxMetadataKeys } from "../plugins/communication/services/wire.ts";
 import { maxValueBytes as maxTopicValueBytes } from "../plugins/communication/topics/publisher.ts";
 import { maxCharacters } from "../plugins/communication/topics/subscription_table.ts";
@@ -80,7 +83,7 @@ const sections: readonly Section[] = [
         count(codecLimits.depth),
       ],
       ["Nesting of maps, sets and errors", count(codecLimits.extensionDepth)],
-      ["Digits of a bigint", count(codecLimits.digits)],
+      ["Digits of a bigint, with its minus sign", count(codecLimits.digits)],
       [
         "Objects, lists, dates and byte arrays in one input, uploaded item or typed message",
         count(maxInputObjects),
@@ -132,6 +135,12 @@ v.pipeAsync(v.array(v.unknown()), v.maxLength(1000), v.arrayAsync(item));
       ],
       ["Their methods together", count(directoryLimits.methods)],
       ["Their descriptions together, with JSON Schemas", bytes(directoryLimits.bytes)],
+      [
+        "The same after compression, with room for each one's health report",
+        bytes(maxCompressedBytes),
+      ],
+      ["Objects and lists in those descriptions", count(directoryLimits.objects)],
+      ["The description of one service", bytes(codecLimits.bytes)],
     ],
     note: `Every node holds the compressed descriptions of all nodes, up to
 [\`plugins.spores.maxBytes\`](options.md#spores). Raise that if a node logs "Rejected a spore" for lack
@@ -239,11 +248,15 @@ of room.`,
       ["A key", characters(coordinationLimits.nameLength)],
       ["A value", bytes(coordinationLimits.valueBytes)],
       ["Keys of one `write`, or of its `expect`", count(coordinationLimits.items)],
+      ["Keys of `expect` in a write with `under`", count(coordinationLimits.items - 1)],
       ["Keys of one `write` with a `ttl`", count(coordinationLimits.items / 2)],
       ["The values of one `write` together", bytes(coordinationLimits.transactionBytes)],
       ["One store on Raft", bytes(coordinationLimits.stateBytes / 2)],
       ["All stores on Raft", bytes(coordinationLimits.stateBytes)],
-      ["A latent store's name and key together", characters(sporeLimits.subjectLength - 1)],
+      [
+        "A latent store's name and key together; `/` and `%` in the name count as three",
+        characters(sporeLimits.subjectLength - 1),
+      ],
       ["A latent value", bytes(sporeLimits.bodyBytes)],
       ["A presence entry with its key", bytes(maxRowBytes)],
       ["The name of a lock or election", characters(maxLockNameLength)],

@@ -27,19 +27,32 @@ export function defineTopic<const Name extends string, S extends AnySchema>(
   name: Name,
   schema: S,
 ): TopicDefinition<Name, S> {
-  const parts = typeof name === "string" && name.length <= maxNameLength ? name.split(".") : [""];
+  if (typeof name === "string" && name.length > maxNameLength) {
+    throw invalid(
+      `the topic name "${
+        name.slice(0, 40)
+      }…" has ${name.length} characters; the limit is ${maxNameLength}`,
+      "Use a shorter name.",
+    );
+  }
+  const parts = typeof name === "string" ? name.split(".") : [""];
   if (!parts.every((it) => namePart.test(it))) {
     throw invalid(
       `the topic name ${JSON.stringify(name)} is invalid`,
-      `Use up to ${maxNameLength} characters: words and {parameters} between dots, such as ` +
-        '"reading.{site}".',
+      'Use words and {parameters} between dots, such as "reading.{site}".',
     );
   }
   const params = parts.filter((it) => it.startsWith("{")).map((it) => it.slice(1, -1));
-  if (params.length > maxParams || new Set(params).size < params.length) {
+  if (params.length > maxParams) {
     throw invalid(
-      `the topic "${name}" has too many parameters, or one of them twice`,
-      `Use up to ${maxParams} parameters with different names.`,
+      `the topic "${name}" has too many parameters: ${params.length}; the limit is ${maxParams}`,
+      "Move some of them into the topic's value.",
+    );
+  }
+  if (new Set(params).size < params.length) {
+    throw invalid(
+      `the topic "${name}" has one of its parameters twice`,
+      "Give the parameters different names.",
     );
   }
   if (typeof schema?.["~standard"]?.validate !== "function") {

@@ -43,7 +43,7 @@ export const codecLimits = {
   extensionDepth: 8,
   /** Maximum size of a value to decode, in bytes. */
   bytes: 16 * 1024 * 1024,
-  /** Maximum digits of a BigInt. */
+  /** Maximum digits of a BigInt. A minus sign counts as one. */
   digits: maxDigits,
 } as const;
 
@@ -238,21 +238,24 @@ function findUnencodable(value: unknown, path: string, depth: number): string | 
     }
     return undefined;
   };
+  if (depth > codecLimits.depth) {
+    return `${
+      path.slice(0, 80)
+    }…: nested more than ${codecLimits.depth} deep; does it contain itself?`;
+  }
   switch (typeof value) {
     case "function":
     case "symbol":
       return `${path}: a ${typeof value} cannot be encoded`;
     case "bigint":
-      return isShortBigInt(value) ? undefined : `${path}: the BigInt has too many digits`;
+      if (isShortBigInt(value)) return undefined;
+      return `${path}: the BigInt has ${
+        String(value).length
+      } characters; the limit is ${maxDigits}`;
     case "object":
       break;
     default:
       return undefined;
-  }
-  if (depth > codecLimits.depth) {
-    return `${
-      path.slice(0, 80)
-    }…: nested more than ${codecLimits.depth} deep; does it contain itself?`;
   }
   if (value === null || value instanceof Uint8Array || value instanceof Error) return undefined;
   if (Array.isArray(value)) return first(value.map((item, i) => [`[${i}]`, item]));

@@ -158,7 +158,7 @@ Deno.test("what has no encoding is refused by its path", () => {
   refuses(new Map([["k", new Point()]]), /^input\.get\("k"\): a Point cannot be encoded/);
   refuses(new Set([new Point()]), /^input\{0\}: a Point cannot be encoded/);
   refuses({ at: new Date(NaN) }, /^input\.at: a Date cannot be encoded/);
-  refuses(10n ** 2000n, /^input: the BigInt has too many digits$/);
+  refuses(10n ** 2000n, /^input: the BigInt has 2001 characters; the limit is 1024$/);
 });
 
 Deno.test("a value that contains itself is refused, through Maps too", () => {

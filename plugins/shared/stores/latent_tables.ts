@@ -211,11 +211,16 @@ export class LatentTables implements StoreEngine {
 }
 
 /** @throws `too_large` if the draft exceeds a spore's limits. */
-export function checkSize({ subject, body }: SporeDraft): void {
+export function checkSize(draft: SporeDraft): void {
+  const { subject, body } = draft;
   const { subjectLength, bodyBytes } = sporeLimits;
   if (subject.length <= subjectLength && body.length <= bodyBytes) return;
+  // A store's subject has a slash between the name and the key, which the caller did not write.
+  const added = draft.kind === kind ? 1 : 0;
   const excess = subject.length > subjectLength
-    ? `${subject.length} characters in its name and key; the limit is ${subjectLength}`
+    ? `${subject.length - added} characters in its name and key; the limit is ${
+      subjectLength - added
+    }`
     : `${body.length} bytes; the limit is ${bodyBytes}`;
   throw new MycnetError("too_large", `"${subject.slice(0, 80)}" is too large: it has ${excess}`);
 }

@@ -242,7 +242,7 @@ export class TableStore<S extends Schema<unknown, unknown>> implements SharedSto
     const [table, engine] = [this.#table, this.#engine()];
     const at = ttl === undefined ? expiresAt : this.#expiryTime(engine, ttl, values.length);
     const isLatent = engine.lacksExpiry === true;
-    if (!isLatent) this.#checkPrimaryKeys(values.map(([key]) => key), Object.keys(expect));
+    if (!isLatent) this.#checkPrimaryKeys(values.map(([key]) => key), options);
     const then: TableWrite[] = [];
     for (const [key, value] of values) {
       checkKey(key);
@@ -270,9 +270,10 @@ export class TableStore<S extends Schema<unknown, unknown>> implements SharedSto
     throw new MycnetError("conflict", `${keys} of "${this.#name}" is not at the expected revision`);
   }
 
-  #checkPrimaryKeys(written: readonly string[], expected: readonly string[]): void {
+  #checkPrimaryKeys(written: readonly string[], { expect = {}, under }: WriteOptions): void {
+    const expected = Object.keys(expect);
     checkKeyCount("values", written.length);
-    checkKeyCount("expect", expected.length);
+    checkKeyCount("expect", expected.length, under !== undefined);
     for (const key of [...written, ...expected]) {
       checkKey(key);
       checkPrimaryKey(this.#name, key);

@@ -29,11 +29,15 @@ export function checkPrimaryKey(store: string, key: string): void {
   if (!key.isWellFormed()) refuse("contains an unpaired surrogate");
 }
 
-/** @throws `invalid_argument` for more keys than one write of the primary tier can have. */
-export function checkKeyCount(field: "values" | "expect", count: number): void {
-  const { items } = coordinationLimits;
-  if (count <= items) return;
-  const message = `${field}: ${count} keys in one write; the limit is ${items}`;
+/**
+ * @param hasLock true if the comparison of a lock takes the place of one key.
+ * @throws `invalid_argument` for more keys than one write of the primary tier can have.
+ */
+export function checkKeyCount(field: "values" | "expect", count: number, hasLock = false): void {
+  const limit = coordinationLimits.items - (hasLock ? 1 : 0);
+  if (count <= limit) return;
+  const condition = hasLock ? " with `under`" : "";
+  const message = `${field}: ${count} keys in one write; the limit is ${limit}${condition}`;
   throw new MycnetError("invalid_argument", message, { remedy: "Write them in several steps." });
 }
 
