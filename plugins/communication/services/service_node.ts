@@ -180,14 +180,14 @@ export class ServiceNode implements Services, AsyncDisposable {
   #isPublishDue = false;
   /** True while a publication waits for the end of this turn. */
   #isTurnPending = false;
-  readonly #pacer: PublicationPacer;
+  /** Only a node with a large record has one. */
+  #pacer: PublicationPacer | undefined;
   readonly #openStreams = new Set<OpenStream>();
   /** Only full nodes compare policies. */
   readonly #drift: PolicyDrift | undefined;
 
   constructor(deps: ServiceNodeDependencies) {
     this.#deps = deps;
-    this.#pacer = this.#stop.use(new PublicationPacer(deps.host, () => this.#tryToPublish()));
     this.#chain = new MiddlewareChain(new ReloadGates(deps.host, "requests"));
     const { host, peers, policy, balancers, settings, tracing = new Tracing() } = deps;
     const { spores, exchange, identity: { self } } = deps;
@@ -766,9 +766,15 @@ export class ServiceNode implements Services, AsyncDisposable {
     this.#isTurnPending = true;
     void Promise.resolve().then(() => {
       this.#isTurnPending = false;
-      if (this.#isRecordLarge && this.#stopping === undefined) this.#pacer.request();
+      if (this.#isRecordLarge && this.#stopping === undefined) this.#publishPaced();
       else this.#tryToPublish();
     });
+  }
+
+  #publishPaced(): void {
+    const { host } = this.#deps;
+    this.#pacer ??= this.#stop.use(new PublicationPacer(host, () => this.#tryToPublish()));
+    this.#pacer.request();
   }
 
   #tryToPublish(): void {
