@@ -1,5 +1,4 @@
 /** The items of streams and uploads on a link: the queue that receives them, and the sender. */
-import { CodecError } from "@mycnet/protocols/codec";
 import {
   type AnySchema,
   bindMethods,
@@ -7,6 +6,7 @@ import {
   type Exchange,
   inputError,
   parseValue,
+  partsOf,
   type Result,
   type SchemaResult,
   type Source,
@@ -258,6 +258,6 @@ export class UploadSender {
 export type UploadFailure = "too_large" | "invalid_argument" | "cancelled";
 
 function uploadFailureOf(error: unknown): UploadFailure {
-  if (error instanceof CodecError) return "invalid_argument";
+  if (partsOf(error, "name").name === "CodecError") return "invalid_argument";
   return codeOf(error) === "too_large" ? "too_large" : "cancelled";
 }
