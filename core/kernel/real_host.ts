@@ -86,7 +86,7 @@ class RealHost implements Host {
   }
 
   wallTime(): number {
-    return inCleanContext(readClock);
+    return RealDate.now();
   }
 
   slowdown(): number {
@@ -267,9 +267,8 @@ class RealTimers {
 
 function nothing(): void {}
 
-function readClock(): number {
-  return Date.now();
-}
+/** In a workflow's body, the global `Date` gives the run's recorded time. */
+const RealDate = Date;
 
 function drawRandom(): number {
   return Math.random();

@@ -1,5 +1,5 @@
 /** Tells a gateway client's retry from a call on behalf of someone else, by the call's metadata. */
-import { createHash } from "node:crypto";
+import { hash } from "node:crypto";
 import { isDeepStrictEqual } from "node:util";
 import { CallError, clientMetadata, type GatewayClient, requestIdKey } from "../../../core/mod.ts";
 import { inputBytes } from "./keyed.ts";
@@ -14,7 +14,7 @@ const lastingClaim = /^client\.(?!(exp|iat|nbf|auth_time|jti)$)/;
 
 /** Returns a digest of 96 bits, which does not depend on the order of an object's keys. */
 export function shortDigest(...values: unknown[]): string {
-  return createHash("sha256").update(inputBytes(values)).digest("base64url").slice(0, 16);
+  return hash("sha256", inputBytes(values), "base64url").slice(0, 16);
 }
 
 /**

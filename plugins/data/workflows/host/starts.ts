@@ -9,7 +9,6 @@ import { versionFrom } from "../run/task.ts";
 import { fieldsOfCall } from "../requests/sent_fields.ts";
 import {
   acceptedValue,
-  inputOf,
   inputReader,
   parsedValue,
   type StoredValue,
@@ -84,7 +83,9 @@ export function recordOf(
       ? hashOf(origin.parent.key, origin.parent.retries)
       : probe?.seed?.(workflow.name, id) ?? workflow.parts.host.id(),
     version,
-    ...inputOf(input),
+    input: input.bytes,
+    inputFields: input.fields,
+    isInputUnparsed: input.isUnparsed,
     startedAt: store.time,
     changedAt: store.time,
     state: "waiting",
