@@ -163,7 +163,8 @@ Deno.test("a call goes on from a node that has gone back to a version without th
   for (const node of nodes) server(node);
   await network.settle();
   const message = "work (version 1) has no method once";
-  const refusal = encodeFailure({ code: "not_found", message, mayHaveRun: false });
+  const details = { reason: "unknown_method" };
+  const refusal = encodeFailure({ code: "not_found", message, mayHaveRun: false, details });
   const lacking = { request: (exchange: IncomingExchange) => void exchange.fail(refusal) };
   const type = messageTypes["service.call"];
   nodes[0].peers.handlers.set(type, lacking as unknown as MessageHandler);
