@@ -6,7 +6,7 @@ import { probe } from "./probe.ts";
 import type { Replay } from "./replay.ts";
 import type { BodyOwner } from "./task.ts";
 
-/** The clock stands still during a turn, so a loop that waits for it would block the node. */
+/** The clock is frozen during a turn, so a loop that waits for it would block the node. */
 const maxClockReads = 1_000_000;
 
 /** The globals of one replay. */

@@ -2,7 +2,7 @@
  * The waits of a body for signals. Only a wait that the body wants takes one (body_promise.ts).
  *
  * A wait inside an async function stays wanted when that function loses a race. So a new wait for a
- * name also replaces those that are wanted at that moment, until the body awaits them anew.
+ * name also replaces those that are wanted at that moment, until the body awaits them again.
  */
 import { BodyPromise } from "./body_promise.ts";
 import type { Branches } from "./branches.ts";
