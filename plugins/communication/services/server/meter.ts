@@ -15,6 +15,7 @@ import { Histogram, histogramValue, RecentDurations } from "../../../shared/netw
 const timedEachMs = 8;
 /** A prime, so that sampling does not align with any batch size. */
 const stride = 31;
+const noDurations = histogramValue(new Histogram());
 
 /** The counts of one method. */
 export class MethodMeter {
@@ -89,7 +90,7 @@ export class MethodMeter {
       calls: this.#calls,
       errors: { ...this.#errors },
       active: this.#active,
-      seconds: histogramValue(this.#durations?.all ?? new Histogram()),
+      seconds: this.#durations === undefined ? noDurations : histogramValue(this.#durations.all),
       p50Ms,
       p99Ms,
     };
@@ -101,16 +102,18 @@ export function methodFamilies(
   node_id: string,
   figures: () => readonly MethodStatistics[],
 ): MetricFamily[] {
-  const each = (value: (it: MethodStatistics) => MetricSample["value"]) => () =>
-    figures().map((it) => ({
-      labels: { node_id, service: it.service, method: it.method },
-      value: value(it),
-    }));
+  const sample = (it: MethodStatistics, value: MetricSample["value"]): MetricSample => ({
+    labels: { node_id, service: it.service, method: it.method },
+    value,
+  });
+  // A method that was never called has only its count of 0, from which the rate of its first calls is
+  // computed. Its empty histogram would be twenty times as long.
+  const called = () => figures().filter((it) => it.calls + it.active > 0);
   return [{
     name: "mycnet_service_calls_total",
     help: "Calls answered, failed or rejected by this node, by method.",
     type: "counter",
-    read: each((it) => it.calls),
+    read: () => figures().map((it) => sample(it, it.calls)),
   }, {
     name: "mycnet_service_errors_total",
     help: "Calls failed or rejected by this node, by method and error code.",
@@ -126,11 +129,11 @@ export function methodFamilies(
     name: "mycnet_service_calls_active",
     help: "Calls queued or running on this node, by method.",
     type: "gauge",
-    read: each((it) => it.active),
+    read: () => called().map((it) => sample(it, it.active)),
   }, {
     name: "mycnet_service_call_duration_seconds",
     help: "Duration of unary calls on this node, including queueing time.",
     type: "histogram",
-    read: each((it) => it.seconds),
+    read: () => called().map((it) => sample(it, it.seconds)),
   }];
 }

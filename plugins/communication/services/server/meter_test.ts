@@ -3,7 +3,7 @@ import { z } from "zod";
 import { createTestCluster } from "../../../../testing.ts";
 import { services } from "../../../../core/contracts/services.ts";
 import { defineService } from "../../../../core/kit/define_service.ts";
-import { MethodMeter } from "./meter.ts";
+import { methodFamilies, MethodMeter } from "./meter.ts";
 
 Deno.test("a server counts calls by method, and errors by code, those at the door too", async () => {
   const method = { input: z.int(), output: z.int() };
@@ -19,6 +19,19 @@ Deno.test("a server counts calls by method, and errors by code, those at the doo
   assert.deepEqual([used.method, used.calls, used.active, used.seconds.count], ["twice", 4, 0, 3]);
   assert.deepEqual(used.errors, { invalid_argument: 1, rate_limited: 1 });
   assert.deepEqual([idle.calls, idle.p99Ms], [0, undefined]);
+});
+
+Deno.test("a method that was never called has one series, its count of calls", () => {
+  const meter = new MethodMeter();
+  const families = methodFamilies("a", () => [{ service: "s", method: "m", ...meter.read(0) }]);
+  const series = () => families.flatMap((family) => Array.from(family.read(), () => family.name));
+  assert.deepEqual(series(), ["mycnet_service_calls_total"]);
+  meter.enter(0);
+  assert.deepEqual(series(), [
+    "mycnet_service_calls_total",
+    "mycnet_service_calls_active",
+    "mycnet_service_call_duration_seconds",
+  ]);
 });
 
 Deno.test("of a flood few calls are timed, and they tell the same as all would", () => {
