@@ -21,6 +21,7 @@ import {
   retryRequest,
   RunningHash,
 } from "./copying.ts";
+import { downloadBatch } from "./download_batch.ts";
 import { Leftovers } from "./leftovers.ts";
 import { isFolderError, openLocal } from "./local_files.ts";
 import type { RemotePath } from "./paths.ts";
@@ -276,6 +277,7 @@ export async function downloadTree(
     pages: (folder) => remotePages(copying, place(folder)),
     make: (folder, mode) => makeFolder(join(root, folder), mode),
     copy: (copying, file) => downloadTo(copying, place(file), join(root, file), leftovers),
+    copyBatch: (copying, files) => downloadBatch(copying, from, root, files, leftovers),
     probe: () => requestStat(copying, from),
   });
   if (note !== undefined && root === to && copied.failed === 0 && copied.ended === undefined) {

@@ -13,11 +13,21 @@ export class Leftovers {
 
   /** Removes the other partial files of the same destination. */
   async removeOthers(partial: string): Promise<void> {
-    const folder = dirname(partial);
-    const found = await (this.#folders.get(folder) ?? this.#folders.set(folder, search(folder)));
-    for (const other of found.get(destinationKey(partial)) ?? []) {
+    for (const other of await this.#ofDestination(partial)) {
       if (other !== partial) await Deno.remove(other).catch(ignoreNotFound);
     }
+  }
+
+  /** Removes a partial file if an earlier run has left it. */
+  async remove(partial: string): Promise<void> {
+    const found = await this.#ofDestination(partial);
+    if (found.includes(partial)) await Deno.remove(partial).catch(ignoreNotFound);
+  }
+
+  async #ofDestination(partial: string): Promise<readonly string[]> {
+    const folder = dirname(partial);
+    const found = await (this.#folders.get(folder) ?? this.#folders.set(folder, search(folder)));
+    return found.size === 0 ? [] : found.get(destinationKey(partial)) ?? [];
   }
 }
 

@@ -1,9 +1,11 @@
 /** Reads the local files and folders that are copied. */
 import { join } from "node:path";
 import { codeOf, MycnetError, textOf } from "../../../core/mod.ts";
+import { batchLimits } from "../../../plugins/communication/bulk/files/protocol.ts";
 import { isPartial } from "../../../plugins/shared/storage/partial_files.ts";
 import { lstatIfExists } from "../../../plugins/shared/storage/state_files.ts";
 import type { Entry, Page } from "./tree.ts";
+import { versionOf } from "./upload_sources.ts";
 
 /** The number of entries in a page of a local listing. */
 const pageSize = 512;
@@ -29,6 +31,25 @@ export async function openLocal(path: string): Promise<Deno.FsFile> {
   throw new MycnetError("usage", `${path} is not a regular file`, {
     remedy: "To copy from a pipe, use standard input: mycnet cp - <node>:<path>.",
   });
+}
+
+/**
+ * Reads a file for a batch. Returns undefined if it is no small, readable file, or changes meanwhile.
+ * It blocks, which costs a fraction of the CPU time and holds up only this command.
+ */
+export function readSmallFile(
+  path: string,
+): { readonly content: Uint8Array; readonly info: Deno.FileInfo } | undefined {
+  try {
+    const info = Deno.statSync(path);
+    if (!info.isFile || info.size > batchLimits.fileBytes) return undefined;
+    const content = Deno.readFileSync(path);
+    const isSame = content.length === info.size &&
+      versionOf(Deno.statSync(path)) === versionOf(info);
+    return isSame ? { content, info } : undefined;
+  } catch {
+    return undefined;
+  }
 }
 
 /** Lists a local folder, in no particular order. */

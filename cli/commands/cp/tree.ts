@@ -2,11 +2,14 @@
  * Walks and copies a folder tree, in either direction.
  *
  * The walk is depth-first and paged, so memory grows with the tree's depth and not with its size. A
- * folder is created before its contents. Several files are copied concurrently, because small files
- * are bound by latency. A failure is counted and the walk continues. The copy aborts only if an
- * entry has used up its retries on a transient error and a probe of the node fails too.
+ * folder is created before its contents. Small files are copied in batches, and several batches or
+ * files concurrently. What a batch leaves out is copied by itself, with retries.
+ *
+ * A failure is counted and the walk continues. The copy aborts only if an entry has used up its
+ * retries on a transient error and a probe of the node fails too.
  */
-import { codeOf, MycnetError, textOf } from "../../../core/mod.ts";
+import { codeOf, forEachConcurrently, MycnetError, textOf } from "../../../core/mod.ts";
+import { batchLimits } from "../../../plugins/communication/bulk/files/protocol.ts";
 import {
   type CopiedTree,
   type CopyContext,
@@ -16,8 +19,8 @@ import {
   type Progress,
 } from "./copying.ts";
 
-/** The number of files copied concurrently. */
-const maxConcurrentFiles = 4;
+/** The number of files or batches copied concurrently. */
+const maxConcurrentCopies = 4;
 /** The number of failures that are reported individually. */
 const maxFailures = 10;
 /** The number of skipped links that are named. */
@@ -53,6 +56,8 @@ export interface Tree {
   make(folder: string, mode: number): Promise<void>;
   /** Copies a file. */
   copy(copying: CopyContext, file: string): Promise<CopyResult>;
+  /** Copies small files together, without retries. Returns the results of those that it has copied. */
+  copyBatch(copying: CopyContext, files: readonly string[]): Promise<Map<string, CopyResult>>;
   /** Sends the node one small request, without retries. */
   probe(): Promise<unknown>;
 }
@@ -61,6 +66,12 @@ export interface Tree {
 export interface TreeProgress extends Progress {
   /** The number of files processed. */
   files: number | undefined;
+}
+
+/** A file that the walk has found. */
+interface ListedFile {
+  readonly path: string;
+  readonly size: number;
 }
 
 /** A folder that is being walked. */
@@ -110,6 +121,11 @@ class Walk {
   readonly #failures: Failure[] = [];
   readonly #skipped = { links: 0, special: 0 };
   readonly #links: string[] = [];
+  /** The small files that wait for their batch to fill. */
+  #batch: ListedFile[] = [];
+  #batchBytes = 0;
+  /** False once a batch was refused, as by a node of release 9. */
+  #mayBatch = true;
   #files = 0;
   #folders = 0;
   #bytes = 0;
@@ -138,9 +154,10 @@ class Walk {
           continue;
         }
         const path = joinRelative(level.path, entry.name);
-        if (entry.kind === "file") await this.#startCopy(path, entry.size);
+        if (entry.kind === "file") await this.#add({ path, size: entry.size });
         else if (await this.#make(path, entry.mode)) levels.push(this.#level(path));
       }
+      await this.#startBatch();
     } finally {
       for (const { pages } of levels) await pages.return?.();
       await Promise.all(this.#running);
@@ -209,33 +226,63 @@ class Walk {
     }
   }
 
-  /** Starts copying a file as soon as the concurrency limit allows. */
-  async #startCopy(path: string, size: number): Promise<void> {
-    while (this.#running.size >= maxConcurrentFiles) {
+  async #add(file: ListedFile): Promise<void> {
+    if (!this.#mayBatch || file.size > batchLimits.fileBytes) {
+      return await this.#start(() => this.#copy(file));
+    }
+    const isFull = this.#batch.length === batchLimits.files ||
+      this.#batchBytes + file.size > batchLimits.bytes;
+    if (isFull) await this.#startBatch();
+    this.#batch.push(file);
+    this.#batchBytes += file.size;
+  }
+
+  async #startBatch(): Promise<void> {
+    const files = this.#batch;
+    this.#batch = [];
+    this.#batchBytes = 0;
+    if (files.length > 0) await this.#start(() => this.#copyBatch(files));
+  }
+
+  /** Starts a copy as soon as the concurrency limit allows. */
+  async #start(work: () => Promise<void>): Promise<void> {
+    while (this.#running.size >= maxConcurrentCopies) {
       // Not `Promise.race`: every race would leak a reaction on the promise of a slow file.
       this.#slotFreed = Promise.withResolvers();
       await this.#slotFreed.promise;
     }
-    const copy = this.#copy(path, size).finally(() => {
+    const copy = work().finally(() => {
       this.#running.delete(copy);
       this.#slotFreed?.resolve();
     });
     this.#running.add(copy);
   }
 
-  async #copy(path: string, size: number): Promise<void> {
+  async #copyBatch(files: readonly ListedFile[]): Promise<void> {
+    if (this.#copying.signal.aborted) return;
+    let results = new Map<string, CopyResult>();
+    try {
+      results = await this.#tree.copyBatch(this.#copying, files.map((it) => it.path));
+    } catch (error) {
+      if (!isTransient(error)) this.#mayBatch = false;
+    }
+    for (const { path, size } of files) {
+      const copied = results.get(path);
+      if (copied === undefined) continue;
+      this.#count(copied, size);
+      this.#progress.bytes += copied.bytes;
+      this.#progress.files!++;
+    }
+    const rest = files.filter((it) => !results.has(it.path));
+    await forEachConcurrently(rest, maxConcurrentCopies, (it) => this.#copy(it));
+  }
+
+  async #copy({ path, size }: ListedFile): Promise<void> {
     if (this.#copying.signal.aborted) return;
     const progress = new FileProgress(this.#progress);
     try {
       const copied = await this.#tree.copy({ ...this.#copying, progress }, path);
-      if (copied.isUnchanged) this.#unchanged++;
-      else {
-        this.#files++;
-        this.#bytes += copied.bytes;
-        this.#resumed += copied.resumedAt;
-      }
-      // The file may have grown since it was listed.
-      this.#progress.total! += copied.bytes - size;
+      this.#count(copied, size);
       progress.bytes = copied.bytes;
     } catch (error) {
       progress.bytes = 0;
@@ -243,6 +290,17 @@ class Walk {
       await this.#fail(path, error);
     }
     this.#progress.files!++;
+  }
+
+  #count(copied: CopyResult, listedSize: number): void {
+    if (copied.isUnchanged) this.#unchanged++;
+    else {
+      this.#files++;
+      this.#bytes += copied.bytes;
+      this.#resumed += copied.resumedAt;
+    }
+    // The file may have grown since it was listed.
+    this.#progress.total! += copied.bytes - listedSize;
   }
 
   async #fail(path: string, error: unknown): Promise<void> {

@@ -5,7 +5,7 @@ import { MycnetError } from "../../../core/kernel/errors.ts";
 import { createHost } from "../../../core/kernel/real_host.ts";
 import { AdminClient } from "../../admin_client.ts";
 import { inFolder } from "../../fakes.ts";
-import type { CopiedTree, CopyContext } from "./copying.ts";
+import type { CopiedTree, CopyContext, CopyResult } from "./copying.ts";
 import { remotePages } from "./download.ts";
 import { copyTree, type Page, type Tree, type TreeProgress } from "./tree.ts";
 import { localPages } from "./local_files.ts";
@@ -36,6 +36,8 @@ class FakeTree implements Tree {
   readonly done: string[] = [];
   /** Thrown for what is named. */
   readonly fails = new Map<string, Error>();
+  /** The number of files in each batch. */
+  readonly batches: number[] = [];
   isLost = false;
   atOnce = 0;
   mostAtOnce = 0;
@@ -85,6 +87,12 @@ class FakeTree implements Tree {
     } finally {
       this.atOnce--;
     }
+  }
+
+  /** It leaves every file to `copy`. */
+  copyBatch(_: CopyContext, files: readonly string[]): Promise<Map<string, CopyResult>> {
+    this.batches.push(files.length);
+    return Promise.resolve(new Map());
   }
 
   probe(): Promise<void> {
@@ -237,4 +245,16 @@ Deno.test("names and pages that a node makes up lead nowhere", async () => {
   assert.deepEqual(first.entries.map(({ name }) => name), ["a"]);
   assert.deepEqual(first.unfit, ["c\\d", ...bad]);
   await assert.rejects(read.next(), { code: "corrupted" });
+});
+
+Deno.test("a batch is limited by files and by bytes, and takes no large file", async () => {
+  const batchesOf = async (count: number, bytes: number) => {
+    const names = Array.from({ length: count }, (_, at) => [`f${at}`, bytes]);
+    const tree = new FakeTree(Object.fromEntries(names));
+    assert.equal((await copyTree(copyingWith(), tree)).files, count);
+    return tree.batches;
+  };
+  assert.deepEqual(await batchesOf(600, 10), [256, 256, 88]);
+  assert.deepEqual(await batchesOf(7, 200_000), [5, 2]);
+  assert.deepEqual(await batchesOf(3, 300_000), []);
 });

@@ -30,6 +30,11 @@ const chunkTimeoutMs = 10 * 60_000;
 /** How long a failed upload waits for the removal of its partial file, in ms. */
 const discardTimeoutMs = 5000;
 
+/** Returns the id that every upload of this version of a file to one place has. */
+export function transferIdOf(from: string, info: Deno.FileInfo, to: RemotePath): string {
+  return idOf(from, versionOf(info), to.node, to.path);
+}
+
 /** Copies a file. */
 export async function uploadFile(
   copying: CopyContext,
@@ -39,7 +44,7 @@ export async function uploadFile(
   using file = await openLocal(from);
   const info = await file.stat();
   copying.progress.total = info.size;
-  const transfer = idOf(from, versionOf(info), to.node, to.path);
+  const transfer = transferIdOf(from, info, to);
   const upload = new Upload(copying, fileSource(from, file, info), transfer, to);
   try {
     return await upload.run();

@@ -34,6 +34,11 @@ export function versionOf({ size, mtime, ctime, ino }: Deno.FileInfo): string {
   return [size, mtime?.getTime(), ctime?.getTime(), ino].join();
 }
 
+/** Returns what the copy of a file keeps. */
+export function attributesOf({ mode, mtime }: Deno.FileInfo): { mode: number; modifiedAt: number } {
+  return { mode: (mode ?? 0o644) & 0o777, modifiedAt: Math.max(0, mtime?.getTime() ?? 0) };
+}
+
 /** @param before the file's metadata when it was opened. */
 export function fileSource(path: string, file: Deno.FsFile, before: Deno.FileInfo): Source {
   const hash = new RunningHash();
@@ -54,8 +59,7 @@ export function fileSource(path: string, file: Deno.FsFile, before: Deno.FileInf
           remedy: "Copy it again when it is no longer being written.",
         });
       }
-      const modifiedAt = Math.max(0, before.mtime?.getTime() ?? 0);
-      return { mode: (before.mode ?? 0o644) & 0o777, modifiedAt };
+      return attributesOf(before);
     },
   };
 }

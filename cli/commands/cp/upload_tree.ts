@@ -12,6 +12,7 @@ import { localPages } from "./local_files.ts";
 import type { RemotePath } from "./paths.ts";
 import { copyTree, joinRelative, type TreeProgress } from "./tree.ts";
 import { uploadFile } from "./upload.ts";
+import { uploadBatch } from "./upload_batch.ts";
 
 /**
  * Uploads a folder.
@@ -51,6 +52,7 @@ export async function uploadTree(
     pages: (folder) => localPages(join(from, folder)),
     make: async (folder, mode) => void await retryRequest(copying, () => make(place(folder), mode)),
     copy: (copying, file) => uploadFile(copying, join(from, file), place(file)),
+    copyBatch: (copying, files) => uploadBatch(copying, from, root, files),
     // Any response will do, including the error for the shared folder's empty path.
     probe: () => make(root, null),
   });

@@ -32,3 +32,37 @@ export async function setModifiedAt(path: string, modifiedAt: number | undefined
   const time = new Date(Math.max(0, modifiedAt));
   await Deno.utime(path, time, time);
 }
+
+/** A file that fits into memory. */
+export interface WholeFile {
+  readonly content: Uint8Array;
+  /** Permission bits. */
+  readonly mode: number;
+  /** See {@linkcode setModifiedAt}. */
+  readonly modifiedAt: number | undefined;
+}
+
+/**
+ * Writes and syncs a new partial file, and moves it to its destination. It does not sync the folder.
+ * @throws `EEXIST` if the partial file exists. After any other error, that file is removed.
+ */
+export async function writeThroughPartial(
+  partial: string,
+  destination: string,
+  { content, mode, modifiedAt }: WholeFile,
+): Promise<void> {
+  const opened = await Deno.open(partial, { write: true, createNew: true, mode: 0o600 });
+  try {
+    {
+      using file = opened;
+      for (let rest = content; rest.length > 0;) rest = rest.subarray(await file.write(rest));
+      if (Deno.build.os !== "windows") await Deno.chmod(partial, mode & 0o777);
+      await setModifiedAt(partial, modifiedAt);
+      await file.sync();
+    }
+    await Deno.rename(partial, destination);
+  } catch (error) {
+    await Deno.remove(partial).catch(() => {});
+    throw error;
+  }
+}

@@ -374,3 +374,35 @@ clusterTest("--preserve keeps times, and new content under an old time is copied
   await nodes.copied("-r", "bob:site/.", "back");
   assert.deepEqual(contents(`${nodes.desk}/back`), { same: "x", version: "1.0.3" });
 });
+
+/** Records the `op` of each file request of a command, and refuses some as release 9 does. */
+function watchRequests(unknown: readonly string[] = []): Disposable & { ops: string[] } {
+  const { fetch } = globalThis;
+  const ops: string[] = [];
+  globalThis.fetch = (input, init) => {
+    const url = new URL(String(input));
+    const op = url.searchParams.get("op") ?? "";
+    if (url.pathname.startsWith("/api/v1/files/")) ops.push(op);
+    if (unknown.includes(op)) url.searchParams.set("op", "unknown");
+    return fetch(url, init);
+  };
+  return { ops, [Symbol.dispose]: () => void (globalThis.fetch = fetch) };
+}
+
+clusterTest("small files share requests, unless the node does not know batches", async () => {
+  await using nodes = await FileNodes.start();
+  for (let i = 0; i < 30; i++) plant(`${nodes.desk}/dir`, { [`${i % 2}/${i}`]: `${i}` });
+  const opsOf = async (name: string, unknown: string[]) => {
+    using requests = watchRequests(unknown);
+    assert.equal((await nodes.copied("-r", "dir", `bob:${name}`)).files, 30);
+    assert.equal((await nodes.copied("-r", `bob:${name}`, name)).files, 30);
+    assert.deepEqual(contents(`${nodes.desk}/${name}`), contents(`${nodes.desk}/dir`));
+    return requests.ops;
+  };
+  assert.equal(
+    (await opsOf("together", [])).join(" "),
+    "make make make store store finish stat list list list load",
+  );
+  const alone = await opsOf("alone", ["store", "load"]);
+  assert.equal(alone.filter((it) => it === "have").length, 30);
+});

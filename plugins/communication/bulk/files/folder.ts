@@ -67,6 +67,17 @@ export interface OpenFile extends Disposable {
   readonly info: Deno.FileInfo;
 }
 
+/** The checked folders of one request for many files, by their paths in the shared folder. */
+export type KnownFolders = Map<string, Promise<string>>;
+
+/** A name in an existing folder. */
+export interface Place {
+  readonly dir: string;
+  readonly name: string;
+  /** Of what has that name now, without following links. */
+  readonly info: Deno.FileInfo | undefined;
+}
+
 /** The shared folder. */
 export class Folder {
   /** The absolute path, with symbolic links resolved. */
@@ -110,12 +121,21 @@ export class Folder {
    * @throws `invalid_argument`, `not_found`, or `permission_denied` for a symbolic link or a
    * private file.
    */
-  async place(
-    path: string,
-    make: boolean,
-  ): Promise<{ readonly dir: string; readonly name: string }> {
+  async place(path: string, make: boolean, known: KnownFolders = new Map()): Promise<Place> {
     const names = [...namesOf(path)];
     const name = names.pop()!;
+    const dir = await known.getOrInsertComputed(
+      names.join("/"),
+      () => this.#descend(path, names, make),
+    );
+    const at = join(dir, name);
+    const info = await lstatIfExists(at);
+    if (await this.isPrivate(at, info ?? null)) throw isOwn(path);
+    return { dir, name, info };
+  }
+
+  /** Returns the absolute path of the parent folder of `path`, which has these names. */
+  async #descend(path: string, names: readonly string[], make: boolean): Promise<string> {
     let dir = this.root;
     if (await this.isPrivate(dir)) throw isOwn(path);
     for (const next of names) {
@@ -132,12 +152,11 @@ export class Folder {
         throw bad(path, `passes through ${JSON.stringify(next)}, which is a file`);
       }
     }
-    if (await this.isPrivate(join(dir, name))) throw isOwn(path);
-    return { dir, name };
+    return dir;
   }
 
   /** Whether an absolute path is private to the node, and so excluded from the folder. */
-  isPrivate(at: string, info?: Deno.FileInfo): Promise<boolean> {
+  isPrivate(at: string, info?: Deno.FileInfo | null): Promise<boolean> {
     return this.#own.has(at, info);
   }
 
@@ -146,25 +165,34 @@ export class Folder {
    * @param path Empty for the shared folder itself.
    * @throws Like {@linkcode Folder.place}, and `invalid_argument` for a special file.
    */
-  async look(path: string): Promise<{ readonly at: string; readonly info: Deno.FileInfo }> {
-    let at = this.root;
-    if (path !== "") {
-      const { dir, name } = await this.place(path, false);
-      at = join(dir, name);
-    } else if (await this.isPrivate(at)) throw isOwn(path);
-    const info = await lstatIfExists(at);
+  async look(
+    path: string,
+    known?: KnownFolders,
+  ): Promise<{ readonly at: string; readonly info: Deno.FileInfo }> {
+    const { dir, name, info } = path === ""
+      ? await this.#rootPlace()
+      : await this.place(path, false, known);
+    const at = join(dir, name);
     if (info === undefined) throw missing(path);
     if (info.isSymlink) throw symlink(path);
     if (!info.isFile && !info.isDirectory) throw bad(path, "is neither a file nor a folder");
     return { at, info };
   }
 
+  async #rootPlace(): Promise<Place> {
+    return {
+      dir: await this.#descend("", [], false),
+      name: "",
+      info: await lstatIfExists(this.root),
+    };
+  }
+
   /**
    * Opens a file for reading. @throws Like {@linkcode Folder.look}, and `invalid_argument` for a
    * folder.
    */
-  async read(path: string): Promise<OpenFile> {
-    const { at, info: before } = await this.look(path);
+  async read(path: string, known?: KnownFolders): Promise<OpenFile> {
+    const { at, info: before } = await this.look(path, known);
     if (!before.isFile) throw bad(path, "is not a file");
     const file = await Deno.open(at);
     return await same(file, before, path);
@@ -300,11 +328,12 @@ export class PrivateFiles {
     return found ?? (await this.has(root) ? root : undefined);
   }
 
-  /** Whether a path is private. The file need not exist. */
-  async has(at: string, info?: Deno.FileInfo): Promise<boolean> {
+  /** Whether a path is private. @param info null if the file is known not to exist. */
+  async has(at: string, info?: Deno.FileInfo | null): Promise<boolean> {
     const known = await this.#identities();
     if (known.size === 0) return false;
     for (const place of known.keys()) if (isWithin(at, place)) return true;
+    if (info === null) return false;
     const found = info ?? await Deno.lstat(at).catch(() => undefined);
     const identity = found === undefined ? undefined : identityOf(found);
     if (identity === undefined) return false;

@@ -9,6 +9,8 @@
  *   `digest`.
  * - Writing a folder: `make`, each file, `finish`.
  * - Reading a folder: `list`, page by page, then each file.
+ * - Many small files of a folder: `store` or `load`, which carry the contents themselves. A node of
+ *   release 9 refuses both as unknown.
  *
  * Incoming data goes to a partial file next to the destination, named after the transfer. `commit`
  * verifies its SHA-256 and renames it. So the destination is always the old or the new file, and a
@@ -31,6 +33,16 @@ export const getPrefix = "mycnet.files.get.";
 export const maxPath = 1024;
 /** Maximum names examined for one page of a folder listing. */
 export const pageNames = 512;
+/** The limits of one `store` or `load`. */
+export const batchLimits = {
+  files: 256,
+  /** Of all contents. */
+  bytes: 1024 * 1024,
+  /** A larger file is copied by itself. */
+  fileBytes: 256 * 1024,
+  /** The files that are read or written at once. A file system commits concurrent syncs together. */
+  concurrency: 8,
+};
 
 const path = z.string().min(1).max(maxPath);
 /** A path, or empty for the shared folder itself. */
@@ -46,6 +58,27 @@ const version = z.string().min(1).max(100);
 const bytes = z.int().nonnegative();
 const sha256 = z.string().regex(/^[0-9a-f]{64}$/, "must be 64 hexadecimal digits");
 const mode = z.int().min(0).max(0o777);
+
+const content = z.instanceof(Uint8Array) as z.ZodType<Uint8Array>;
+
+/** The files of a `store`. Each `name` is a path below the request's folder. */
+export const offeredFiles = z.lazy(() =>
+  z.array(z.object({
+    name: path,
+    transfer: transferId,
+    bytes: bytes.max(batchLimits.fileBytes),
+    sha256,
+    mode,
+    modifiedAt: z.int().optional(),
+    /** Without it, the node only compares the file with its destination. */
+    content: content.optional(),
+  })).max(batchLimits.files)
+);
+
+/** The files of a `load`. The content of one whose hash is `sha256` is left out of the answer. */
+export const wantedFiles = z.lazy(() =>
+  z.array(z.object({ name: path, sha256: sha256.optional() })).max(batchLimits.files)
+);
 
 const questions = z.lazy(() =>
   z.discriminatedUnion("op", [
@@ -101,6 +134,10 @@ const questions = z.lazy(() =>
     }),
     // The SHA-256 of a file.
     z.object({ op: z.literal("digest"), path, version }),
+    // Writes small files to existing folders.
+    z.object({ op: z.literal("store"), path: folderPath, files: offeredFiles }),
+    // Reads small files.
+    z.object({ op: z.literal("load"), path: folderPath, files: wantedFiles }),
   ])
 );
 
@@ -155,6 +192,14 @@ const answers = {
   ),
   fetch: z.object({ bytes }),
   digest: z.object({ sha256 }),
+  /** For each file. `needed` asks for its content, and `skipped` for an upload of that file alone. */
+  store: z.lazy(() =>
+    z.object({ outcomes: z.array(z.enum(["stored", "unchanged", "needed", "skipped"])) })
+  ),
+  /** For each file; null if it must be downloaded by itself. */
+  load: z.lazy(() =>
+    z.object({ files: z.array(stat.extend({ sha256, content: content.optional() }).nullable()) })
+  ),
 };
 
 /** The response to each request. */

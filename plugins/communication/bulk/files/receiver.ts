@@ -194,6 +194,11 @@ export class Receiver implements Disposable {
     }
   }
 
+  /** Owns a part until disposed of. Returns undefined if a transfer or a commit has it. */
+  claim(at: string): Disposable | undefined {
+    return this.#writing.has(at) ? undefined : this.#take(at);
+  }
+
   [Symbol.dispose](): void {
     this.sweeper[Symbol.dispose]();
   }

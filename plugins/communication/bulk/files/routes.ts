@@ -14,11 +14,15 @@
  *     POST &op=discard&transfer=T                     removes what was sent
  *     POST &op=make&transfer=T {"mode"?}              {"made"}: sees to it that a folder is there
  *     POST &op=finish&transfer=T                      that folder's copy is complete
+ *     POST &op=store, a list in MessagePack           {"outcomes"}: writes small files below the folder
+ *     POST &op=load {"files"}                         those files, in MessagePack
  *
  * Every interrupted request can be repeated: see protocol.ts.
  */
 import { z } from "zod";
-import { limitBody, readChecked, uploadOf } from "../../../shared/http/body.ts";
+import { decode } from "@mycnet/protocols/codec";
+import type { Priority } from "@mycnet/protocols/frame";
+import { checked, limitBody, readChecked, uploadOf } from "../../../shared/http/body.ts";
 import {
   type Bulk,
   codeOf,
@@ -32,13 +36,16 @@ import {
 } from "../../../../core/mod.ts";
 import {
   type Answer,
+  batchLimits,
   getPrefix,
   maxPath,
+  offeredFiles,
   putName,
   type Question,
   questionName,
   readAnswer,
   transferId,
+  wantedFiles,
   written,
 } from "./protocol.ts";
 import { type AdminRouteInput, typedGroup, typedRoute } from "../../../shared/http/router.ts";
@@ -55,6 +62,11 @@ const commitBody = z.strictObject({
 const makeBody = z.strictObject({
   mode: z.int().min(0).max(0o777).optional(),
 });
+
+const loadBody = z.strictObject({ files: wantedFiles });
+
+/** The contents of a batch, and room for its longest names. */
+const maxBatchBodyBytes = 2 * batchLimits.bytes;
 
 /** The parsed target of a request. */
 interface FileRequest {
@@ -109,7 +121,7 @@ export function fileRoutes(client: Client, stopped: AbortSignal) {
       handler: (input) => upload(client, parse(input)),
     }),
     typedRoute("POST", `${root}/:node`, {
-      summary: "Completes an upload, or creates the folder at ?path=.",
+      summary: "Completes an upload, creates the folder at ?path=, or copies small files in it.",
       handler: (input) => commit(client, parse(input)),
     }),
   ], { unboundedBodies: true });
@@ -151,11 +163,29 @@ async function commit(
       const transfer = transferOf(query);
       return await client.ask(node, { op: "finish", path, transfer }, signal);
     }
+    case "store": {
+      const files = checked(await readMessagePack(request), offeredFiles);
+      return await client.ask(node, { op: "store", path, files }, signal);
+    }
+    case "load": {
+      const { files } = await readChecked(limitBody(request, maxBatchBodyBytes), loadBody);
+      const answer = await client.ask(node, { op: "load", path, files }, signal);
+      return new Response(written(answer), { headers: { "content-type": "application/msgpack" } });
+    }
     default:
       throw new MycnetError(
         "invalid_argument",
-        "op: must be make, finish or discard, or be omitted",
+        "op: must be make, finish, discard, store or load, or be omitted",
       );
+  }
+}
+
+async function readMessagePack(request: Request): Promise<unknown> {
+  const bytes = await limitBody(request, maxBatchBodyBytes).bytes();
+  try {
+    return decode(bytes);
+  } catch {
+    throw new MycnetError("invalid_argument", "the body must be a list of files in MessagePack");
   }
 }
 
@@ -234,7 +264,9 @@ export type FileOperation =
   >
   | Operation<Post, "discard", Answer<"discard">, { transfer: string }>
   | Operation<Post, "make", Answer<"make">, { transfer?: string }, z.input<typeof makeBody>>
-  | Operation<Post, "finish", Answer<"finish">, { transfer: string }>;
+  | Operation<Post, "finish", Answer<"finish">, { transfer: string }>
+  | Operation<Post, "store", Answer<"store">>
+  | Operation<Post, "load", Response, unknown, z.input<typeof loadBody>>;
 
 /** The timeout of a request, in ms. The other node may have to read a whole file. */
 const questionMs = 10 * 60_000;
@@ -266,7 +298,9 @@ export class Client {
     question: Q,
     signal?: AbortSignal,
   ): Promise<Answer<Q["op"]>> {
-    const options = { timeout: questionMs, ...(signal === undefined ? {} : { signal }) };
+    // Contents give way to other traffic, as in a transfer.
+    const priority: Priority = "files" in question ? "low" : "normal";
+    const options = { timeout: questionMs, priority, ...(signal === undefined ? {} : { signal }) };
     let answer: Uint8Array;
     try {
       const { messenger } = this.#setup;

@@ -2,6 +2,7 @@
 import { resolve } from "node:path";
 import { FairShareQuota, MycnetError } from "../../../../core/mod.ts";
 import type { Principal } from "@mycnet/protocols/identity";
+import { Batches } from "./batches.ts";
 import type { FilesScope } from "./needs.ts";
 import { Folder, PrivateFiles } from "./folder.ts";
 import { FolderReader, Sender } from "./sender.ts";
@@ -28,6 +29,7 @@ const writes: ReadonlySet<Question["op"]> = new Set([
   "discard",
   "make",
   "finish",
+  "store",
 ]);
 
 /** @throws `permission_denied`. */
@@ -67,6 +69,13 @@ export async function shareFolder(scope: FilesScope, root: string): Promise<{ ro
   const sender = new Sender({ host, folder, bulk, signal });
   const making = new FolderMaker(folder);
   const listing = new FolderReader(folder);
+  const batches = new Batches({
+    folder,
+    receiver,
+    disks: needs.disks,
+    maxBytes,
+    mayRead: config.read,
+  });
   const have = async (question: Question<"have">): Promise<Answer<"have">> => {
     const { bytes, ...more } = await receiver.have(question);
     // Only nodes with read access may learn the size of the existing file.
@@ -92,6 +101,10 @@ export async function shareFolder(scope: FilesScope, root: string): Promise<{ ro
         return sender.fetch(question, from.id);
       case "digest":
         return sender.digest(question);
+      case "store":
+        return batches.store(question);
+      case "load":
+        return batches.load(question);
     }
   };
   const underWay = new FairShareQuota(2 * maxQuestions);
