@@ -14,7 +14,7 @@ const shortUnits: (number[] | undefined)[] = Array.from({ length: maxShortBytes 
 
 /** Returns the UTF-8 length of `text`, in bytes. */
 export function utf8Length(text: string): number {
-  // Not `text.length` and `text.charCodeAt`: codec/plain.ts says why.
+  // Not `text.length` and `text.charCodeAt`: codec/plain_encoder.ts says why.
   const { length: units } = `${text}`;
   let length = units;
   for (let i = 0; i < units; i++) {
@@ -35,7 +35,7 @@ export function utf8Length(text: string): number {
  * three bytes for each UTF-16 code unit.
  */
 export function writeUtf8(target: Uint8Array, offset: number, text: string): number {
-  // Not `text.length` and `text.charCodeAt`: codec/plain.ts says why.
+  // Not `text.length` and `text.charCodeAt`: codec/plain_encoder.ts says why.
   const { length } = `${text}`;
   for (let i = 0; i < length; i++) {
     let unit = charCodeAt.call(text, i);

@@ -8,7 +8,7 @@ export type WorkCounts = Record<string, number>;
 /** The functions that each count adds up, as the end of a path and a name. */
 const countedFunctions: Record<string, readonly string[]> = {
   "decodings": ["codec/mod.ts decodeWith"],
-  "encodings": ["codec/plain.ts encode"],
+  "encodings": ["codec/plain_encoder.ts encode"],
   "validations": ["kit/parsing.ts parseValue"],
   "messages": ["prefix.ts writeMessage"],
   "socket writes": ["/connection.ts write"],

@@ -25,7 +25,8 @@ export class CodecError extends Error {
   }
 }
 
-const types = { undefined: 0, map: 1, set: 2, bigint: 3, error: 4, timestamp: -1 } as const;
+/** The extension types, by the value that they hold. */
+export const types = { undefined: 0, map: 1, set: 2, bigint: 3, error: 4, timestamp: -1 } as const;
 /** The extension types whose payload is MessagePack again. */
 export const nestingTypes: readonly number[] = [types.map, types.set, types.error];
 /** The maximum digits of a BigInt, since parsing takes quadratic time. */
@@ -82,9 +83,7 @@ export function extensions(inner: Inner): ExtensionCodec {
       if (isPlain(value)) return null;
       if (value === undefinedMark) return new ExtData(types.undefined, new Uint8Array(1));
       if (value instanceof Map) {
-        const flat: unknown[] = [];
-        for (const [key, item] of value) flat.push(key, item);
-        return new ExtData(types.map, inner.encode(flat));
+        return new ExtData(types.map, inner.encode(flatEntries(value)));
       }
       if (value instanceof Set) return new ExtData(types.set, inner.encode([...value]));
       if (isShortBigInt(value)) return new ExtData(types.bigint, encodeUtf8(value.toString()));
@@ -103,15 +102,9 @@ export function extensions(inner: Inner): ExtensionCodec {
       switch (type) {
         case types.undefined:
           return undefined;
-        case types.map: {
-          const flat = list(inner.decode(data), "Map");
-          if (flat.length % 2 !== 0) throw new CodecError("a Map with a key and no value");
-          const map = new Map<unknown, unknown>();
-          for (let i = 0; i < flat.length; i += 2) map.set(flat[i], flat[i + 1]);
-          return map;
-        }
+        case types.map:
         case types.set:
-          return new Set(list(inner.decode(data), "Set"));
+          return collectionOf(type, inner.decode(data));
         case types.bigint:
           return decodeBigInt(data);
         case types.error:
@@ -146,6 +139,23 @@ export function isShortBigInt(value: unknown): value is bigint {
 export function isValidDate(value: unknown): boolean {
   return Object.prototype.toString.call(value) === "[object Date]" &&
     Number.isFinite(Number(value));
+}
+
+/** Returns the payload of a Map: key, value, key, value… */
+export function flatEntries(map: ReadonlyMap<unknown, unknown>): unknown[] {
+  const flat: unknown[] = [];
+  for (const [key, item] of map) flat.push(key, item);
+  return flat;
+}
+
+/** Returns the Map or the Set of a decoded payload. @throws {CodecError} if it is malformed. */
+export function collectionOf(type: number, payload: unknown): Map<unknown, unknown> | Set<unknown> {
+  if (type === types.set) return new Set(list(payload, "Set"));
+  const flat = list(payload, "Map");
+  if (flat.length % 2 !== 0) throw new CodecError("a Map with a key and no value");
+  const map = new Map<unknown, unknown>();
+  for (let i = 0; i < flat.length; i += 2) map.set(flat[i], flat[i + 1]);
+  return map;
 }
 
 function list(value: unknown, what: string): unknown[] {

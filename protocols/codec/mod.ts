@@ -4,7 +4,7 @@
  * A value that cannot be encoded throws an error that names its path. Decoded values never share
  * memory with the input.
  *
- * Plain values, which are nearly all traffic, take a fast path (plain.ts). Everything else,
+ * Plain values, which are nearly all traffic, take a fast path (plain_*.ts). Everything else,
  * including every error, falls back to the MessagePack library, so both paths give the same result.
  * Input is scanned (`scan`) before the library decodes it, so hostile input costs no more than its
  * length.
@@ -30,7 +30,9 @@ import {
   nestingTypes,
   Unencodable,
 } from "./extensions.ts";
-import { PlainDecoder, PlainEncoder } from "./plain.ts";
+import type { FastPathLimits } from "./fast_path.ts";
+import { PlainDecoder } from "./plain_decoder.ts";
+import { PlainEncoder } from "./plain_encoder.ts";
 import { LosslessDecoder, LosslessEncoder } from "./strings.ts";
 
 export { CodecError };
@@ -57,12 +59,13 @@ const codec = extensions({
 });
 let encoder = newEncoder();
 const decoder = new LosslessDecoder({ extensionCodec: codec });
+const limits: FastPathLimits = { maxDepth: codecLimits.depth, nest: withDepthLimit };
 const plainEncoder = new PlainEncoder(
   (value) => encoder.encodeSharedRef(marked(value, codecLimits.depth)),
-  codecLimits.depth,
+  limits,
   maxRetainedBytes,
 );
-const plainDecoder = new PlainDecoder(decodeInner, codecLimits.depth);
+const plainDecoder = new PlainDecoder(decodeInner, limits);
 
 /**
  * Encodes a value.

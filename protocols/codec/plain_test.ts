@@ -3,7 +3,8 @@ import fc from "fast-check";
 import { Decoder, Encoder } from "@msgpack/msgpack";
 import { CodecError, decode, decodeViews, encode } from "./mod.ts";
 import { extensions, marked } from "./extensions.ts";
-import { PlainDecoder, PlainEncoder } from "./plain.ts";
+import { PlainDecoder } from "./plain_decoder.ts";
+import { PlainEncoder } from "./plain_encoder.ts";
 
 // The long way, put together here once more: what the short one is measured by.
 const extensionCodec = extensions({
@@ -15,9 +16,10 @@ const long = {
   encode: (value: unknown) => new Encoder(options).encode(marked(value, 64)),
   decode: (bytes: Uint8Array) => new Decoder({ extensionCodec }).decode(bytes),
 };
+const limits = { maxDepth: 64, nest: <T>(work: () => T) => work() };
 const short = {
-  encoder: new PlainEncoder(long.encode, 64, 64 * 1024),
-  decoder: new PlainDecoder(long.decode, 64),
+  encoder: new PlainEncoder(long.encode, limits, 64 * 1024),
+  decoder: new PlainDecoder(long.decode, limits),
 };
 
 const values = fc.anything({
@@ -72,13 +74,7 @@ Deno.test("the short way writes the very bytes of the library, and reads what it
         return;
       }
       assert.deepEqual(short.encoder.encode(value)!.slice(), expected);
-      let read: unknown;
-      try {
-        read = short.decoder.decode(expected);
-      } catch {
-        return; // A key that is long.
-      }
-      assert.deepEqual(read, long.decode(expected));
+      assert.deepEqual(short.decoder.decode(expected), long.decode(expected));
     }),
     { numRuns: 3000 },
   );
@@ -94,6 +90,10 @@ Deno.test("counts and lengths at which heads change their form are written as th
         { around: [Object.fromEntries(keys), "behind"] },
         "x".repeat(count),
         "é".repeat(count),
+        `${"x".repeat(count)}’`,
+        { ["k".repeat(count)]: 1 },
+        new Set([new Uint8Array(count)]),
+        new Map(keys),
         new Uint8Array(count).fill(9),
       ]
     ) {
@@ -135,9 +135,12 @@ Deno.test("what is plain goes the short way all the way", () => {
     id: 70_001,
     text: "thirty-two letters and some more",
     list: [1.5, -3, true, null, undefined, new Uint8Array(3)],
+    dates: [new Date(1_700_000_000_000), new Date(1_700_000_000_123)],
+    texts: ["é", "ключ".repeat(10), "it’s ".repeat(100)],
+    "123e4567-e89b-12d3-a456-426614174000": new Map([[1, new Set([{ a: 1 }])]]),
   };
-  const bytes = new PlainEncoder(leave, 64, 1024).encode(plain)!.slice();
-  assert.deepEqual(new PlainDecoder(leave, 64).decode(bytes), plain);
+  const bytes = new PlainEncoder(leave, limits, 1024).encode(plain)!.slice();
+  assert.deepEqual(new PlainDecoder(leave, limits).decode(bytes), plain);
 });
 
 Deno.test("a getter that encodes something itself spoils nothing", () => {

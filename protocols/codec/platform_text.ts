@@ -1,10 +1,10 @@
 /**
- * ASCII through the platform's encoder and decoder, which the MessagePack library needs too. A call
+ * UTF-8 through the platform's encoder and decoder, which the MessagePack library needs too. A call
  * costs as much as a loop over 60 characters, whatever the length.
  */
 
 declare const TextEncoder: new () => {
-  encodeInto(text: string, bytes: Uint8Array): { read: number };
+  encodeInto(text: string, bytes: Uint8Array): { read: number; written: number };
 };
 declare const TextDecoder: new () => { decode(bytes: Uint8Array): string };
 declare const Buffer: { prototype: { utf8Slice?(start: number, end: number): string } };
@@ -17,14 +17,15 @@ const decoder = new TextDecoder();
 /** Twice as fast as `decoder`. Browsers lack it. */
 const utf8Slice = typeof Buffer === "undefined" ? undefined : Buffer.prototype.utf8Slice;
 
-/** Writes a string into as many bytes as it has characters. Returns false if it is not ASCII. */
-export function writeAscii(text: string, bytes: Uint8Array): boolean {
-  return encoder.encodeInto(text, bytes).read === bytes.length;
+/** Writes as much of a string as fits. A lone surrogate becomes U+FFFD. */
+export function writeText(text: string, bytes: Uint8Array): { read: number; written: number } {
+  return encoder.encodeInto(text, bytes);
 }
 
-/** Decodes some bytes. Returns undefined if they are not ASCII. */
-export function readAscii(bytes: Uint8Array, start: number, length: number): string | undefined {
+/** Decodes some bytes. Returns undefined if they may be malformed, or start with U+FEFF. */
+export function readText(bytes: Uint8Array, start: number, length: number): string | undefined {
+  if (bytes[start] === 0xef && bytes[start + 1] === 0xbb) return undefined;
   const end = start + length;
   const text = utf8Slice?.call(bytes, start, end) ?? decoder.decode(bytes.subarray(start, end));
-  return text.length === length && !text.includes("\ufffd") ? text : undefined;
+  return text.includes("\ufffd") ? undefined : text;
 }

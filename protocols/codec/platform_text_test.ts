@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { encode as libraryEncode } from "@msgpack/msgpack";
 import { decode, encode } from "./mod.ts";
-import { readAscii } from "./platform_text.ts";
+import { readText } from "./platform_text.ts";
 
 Deno.test("long strings keep their encoding, wherever they stop being ASCII", () => {
   for (const length of [62, 63, 64, 199, 200, 254, 255, 256, 65_535, 65_536]) {
@@ -14,6 +14,6 @@ Deno.test("long strings keep their encoding, wherever they stop being ASCII", ()
   }
 });
 
-Deno.test("a malformed byte is not ASCII, although it decodes to one character", () => {
-  assert.equal(readAscii(Uint8Array.of(0x61, 0xff)), undefined);
+Deno.test("a malformed byte is left to the library, although it decodes to one character", () => {
+  assert.equal(readText(Uint8Array.of(0x61, 0xff), 0, 2), undefined);
 });

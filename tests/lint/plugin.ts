@@ -346,7 +346,7 @@ export const maxFunctionLines = 70;
 
 /** Functions that may be longer, by file, and why. */
 export const longFunctions: ReadonlyMap<string, string> = new Map([
-  ["protocols/codec/plain.ts", "one switch over the first byte of a value"],
+  ["protocols/codec/plain_decoder.ts", "one switch over the first byte of a value"],
   ["protocols/codec/mod.ts", "one switch over the first byte of a value"],
   ["protocols/frame/prefix.ts", "one layout, written field by field without a call between"],
   ["protocols/frame/reader.ts", "the same layout, read"],
