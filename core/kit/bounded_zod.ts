@@ -4,10 +4,13 @@
  * zod's own `abortEarly` does not stop in a record, nor at a failed check such as `min`. The copy
  * runs in place of the schema, so no conversion runs twice. It differs in one way: it skips the
  * remaining parts of a value that has too many problems already, and so is invalid in any case.
+ *
+ * Each part that can be compiled is, so one refinement does not slow down the rest of its schema.
  */
 import { z } from "zod";
 import type { AnySchema } from "../contracts/services.ts";
 import type { SchemaResult } from "../kernel/schema.ts";
+import { INVALID, type Shortcut, shortcutOf } from "./compiled_zod.ts";
 import { maxIssues, uncheckedRest } from "./large_values.ts";
 
 type ZodSchema = z.core.$ZodType;
@@ -100,10 +103,17 @@ function standIn(schema: ZodSchema, run: Run): ZodSchema {
 function boundedPart(schema: ZodSchema): ZodSchema {
   // The copy is made at its first use, since a schema may contain itself.
   let copy: ZodSchema | undefined;
+  let shortcut: Shortcut | undefined;
   return parts.getOrInsertComputed(schema, () =>
     standIn(schema, (payload, context) => {
       if (current?.stops()) {
         stopped.add(context);
+        return payload;
+      }
+      shortcut ??= shortcutOf(schema);
+      const parsed = shortcut(payload.value);
+      if (parsed !== INVALID) {
+        payload.value = parsed;
         return payload;
       }
       copy ??= withBoundedParts(schema);

@@ -3,9 +3,6 @@
  *
  * A synchronous schema allocates no promise. A schema that throws counts as a failed validation.
  *
- * zod can compile a schema into a much faster function. That function gives no errors, so a value
- * that it rejects is parsed again by the schema.
- *
  * Neither the search for a value's problems nor their report grows with their number.
  */
 import { textOf } from "@mycnet/protocols/text";
@@ -14,6 +11,7 @@ import type { AnySchema } from "../contracts/services.ts";
 import { asPromise } from "../kernel/callback.ts";
 import type { SchemaIssue, SchemaResult } from "../kernel/schema.ts";
 import { validateWithZod } from "./bounded_zod.ts";
+import { INVALID, shortcutOf } from "./compiled_zod.ts";
 import { mayGrowLarge, validateWithArkType, validateWithValibot } from "./large_values.ts";
 
 /** One problem as callers see it. */
@@ -34,32 +32,6 @@ export const problemLimits = {
 } as const;
 
 type Parsed = SchemaResult<unknown> | Promise<SchemaResult<unknown>>;
-
-/** A compiled schema. Returns the parsed value, or `INVALID` if the full schema must decide. */
-type Shortcut = (value: unknown) => unknown;
-
-const { INVALID } = z.core;
-const noShortcut: Shortcut = () => INVALID;
-const shortcuts = new WeakMap<AnySchema, Shortcut>();
-
-function compile(schema: AnySchema): Shortcut {
-  // Another copy of zod may interpret the same definition differently.
-  const isOurs = schema instanceof z.core.$ZodType && schema._zod.version === z.core.version;
-  if (!isOurs || z.config().jitless) return noShortcut;
-  try {
-    const compiled = z.core.compileFn(schema);
-    // Other schemas have refinements or transforms, which must not run twice for one value.
-    return compiled.definite ? compiled : noShortcut;
-  } catch {
-    return noShortcut; // For example, a recursive or asynchronous schema.
-  }
-}
-
-function shortcutOf(schema: AnySchema): Shortcut {
-  let shortcut = shortcuts.get(schema);
-  if (shortcut === undefined) shortcuts.set(schema, shortcut = compile(schema));
-  return shortcut;
-}
 
 /** Like `schema.parse`, but compiled, for a lazy schema on a hot path. */
 export function parseCompiled<T>(schema: z.ZodLazy<z.ZodType<T>>, value: unknown): T {
@@ -94,11 +66,11 @@ function validateWhole(schema: AnySchema, value: unknown): Parsed {
 
 function validateBounded(schema: AnySchema, value: unknown): Parsed {
   const { vendor } = schema["~standard"];
+  if (vendor === "zod" && schema instanceof z.core.$ZodType) return validateWithZod(schema, value);
   // The runtime's own schemas are envelopes, which parse their contents with `parseValue`.
   if (vendor === "mycnet" || !mayGrowLarge(value)) return validateWhole(schema, value);
   if (vendor === "valibot") return validateWithValibot(schema, value);
   if (vendor === "arktype") return validateWithArkType(schema, value);
-  if (schema instanceof z.core.$ZodType) return validateWithZod(schema, value);
   return validateWhole(schema, value);
 }
 
