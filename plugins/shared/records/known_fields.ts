@@ -7,7 +7,7 @@ import { type AnySchema, isPlain, parseValue, type SchemaResult } from "../../..
 import { inputBytes } from "../calls/keyed.ts";
 import type { FieldPath, IsRetired } from "../fields/gaps.ts";
 import { andThen, type Eventual } from "./eventual.ts";
-import { declaredBy, mapItems } from "./field_mask.ts";
+import { declaredBy, mapItems } from "./declared.ts";
 import { outputsOf } from "./item_pairing.ts";
 import { fillDefaults, itemsOf } from "./state_defaults.ts";
 import { parseStorable } from "./storable.ts";

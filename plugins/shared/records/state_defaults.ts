@@ -12,7 +12,7 @@
 import { isDeepStrictEqual } from "node:util";
 import { decode, encode } from "@mycnet/protocols/codec";
 import { type AnySchema, describeSchema, isPlain, parseValue } from "../../../core/mod.ts";
-import { declaredBy } from "./field_mask.ts";
+import { declaredBy } from "./declared.ts";
 import {
   containsDefault,
   defaultOf,

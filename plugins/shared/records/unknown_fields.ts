@@ -13,7 +13,7 @@ import { decode, encode } from "@mycnet/protocols/codec";
 import { type AnySchema, isPlain, parseValue } from "../../../core/mod.ts";
 import { inputBytes } from "../calls/keyed.ts";
 import { andThen, type Eventual } from "./eventual.ts";
-import { mapItems } from "./field_mask.ts";
+import { mapItems } from "./declared.ts";
 import { ItemPairing, outputsOf } from "./item_pairing.ts";
 import { itemsOf } from "./state_defaults.ts";
 
@@ -35,8 +35,10 @@ export function hasStrippedFields(value: unknown, parsed: unknown): boolean {
   if (isPlain(value)) {
     if (!isPlain(parsed)) return true;
     for (const name of Object.keys(value)) {
-      if (value[name] === undefined) continue;
-      if (!Object.hasOwn(parsed, name) || hasStrippedFields(value[name], parsed[name])) return true;
+      const field = value[name];
+      if (field === undefined) continue;
+      if (!Object.hasOwn(parsed, name)) return true;
+      if (typeof field === "object" && hasStrippedFields(field, parsed[name])) return true;
     }
     return false;
   }

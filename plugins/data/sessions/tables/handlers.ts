@@ -28,7 +28,7 @@ import {
   settled,
   type Steps,
 } from "../../../shared/records/eventual.ts";
-import { Declared } from "../../../shared/records/field_mask.ts";
+import { Declared } from "../../../shared/records/declared.ts";
 import { fingerprintOf } from "../../../shared/records/fingerprint.ts";
 import { addMissingFields, fillDefaults } from "../../../shared/records/state_defaults.ts";
 import { parseKnown, recordDigest, visibleRecord } from "../../../shared/records/known_fields.ts";

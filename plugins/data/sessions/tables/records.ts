@@ -18,7 +18,7 @@ import {
   type SchemaResult,
 } from "../../../../core/mod.ts";
 import { type Eventual, settled, type Steps } from "../../../shared/records/eventual.ts";
-import { type Declared, declaredBy, mapItems } from "../../../shared/records/field_mask.ts";
+import { type Declared, declaredBy, mapItems } from "../../../shared/records/declared.ts";
 import { outputsOf } from "../../../shared/records/item_pairing.ts";
 import { knownPart, parseKnown } from "../../../shared/records/known_fields.ts";
 import { fillDefaults, itemsOf } from "../../../shared/records/state_defaults.ts";

@@ -16,7 +16,7 @@ import {
   type UndeclaredField,
   undeclaredFields,
 } from "../../../shared/fields/record_fields.ts";
-import { Declared } from "../../../shared/records/field_mask.ts";
+import { Declared } from "../../../shared/records/declared.ts";
 import { Draft } from "../handlers/draft.ts";
 import { andThen, type Eventual } from "../../../shared/records/eventual.ts";
 import type { SessionType } from "../handlers/session_type.ts";
