@@ -47,17 +47,17 @@ const maxRatio = 7 / 8;
  */
 const smallBatchBytes = 32 * 1024;
 const shardBatch = messageTypes["shards.batch"];
+const serviceCall = messageTypes["service.call"];
 /**
  * At level `low`, these types are compressed only between datacenters, as in Cassandra. That level
  * handles about 300 MB/s on the thread that also commits, and a datacenter's network is faster.
  */
-const shardDataTypes: readonly number[] = [shardBatch, messageTypes["sessions.data"]];
+const requestTypes: readonly number[] = [shardBatch, messageTypes["sessions.data"], serviceCall];
 /**
- * The same holds for calls below this size, at the levels `low` and `medium`. Setting zstd up on both
+ * The same holds for calls below this size at level `medium`. Setting zstd up on both
  * ends takes as long as the rest of such a call.
  */
 const smallCallBytes = 8 * 1024;
-const serviceCall = messageTypes["service.call"];
 /** A link with longer round trips is distant or congested, and compresses those types too. In ms. */
 const slowRoundTripMs = 50;
 /** Consecutive failures to shrink after which a message type is skipped. */
@@ -285,8 +285,8 @@ export class LinkCompressor implements LinkCompression {
     if (type === shardBatch && size < smallBatchBytes) return true;
     // A few slow round trips may be pauses of either process.
     if (this.#slowRoundTrips >= 5) return false;
-    if (type === serviceCall) return size < smallCallBytes && this.#algorithm === "zstd";
-    return level === steps[0] && shardDataTypes.includes(type);
+    if (level === steps[0]) return requestTypes.includes(type);
+    return type === serviceCall && size < smallCallBytes && this.#algorithm === "zstd";
   }
 
   #deflate(bytes: Uint8Array, level: number, zstd = deflate): Uint8Array {

@@ -247,8 +247,8 @@ Deno.test("links share the compression of a shard batch only while its bytes are
   assert.notEqual(new LinkCompressor("high").compress(batch, type), second.compress(batch, type));
 });
 
-Deno.test("level low compresses the data of shards only between datacenters", () => {
-  for (const name of ["shards.batch", "sessions.data"] as const) {
+Deno.test("level low compresses calls and the data of shards only between datacenters", () => {
+  for (const name of ["shards.batch", "sessions.data", "service.call"] as const) {
     const compressor = new LinkCompressor("low");
     assert.equal(compressor.compress(text(50_000), messageTypes[name]), undefined);
     assert.ok(compressor.compress(text(50_000)));
