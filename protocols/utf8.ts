@@ -113,11 +113,11 @@ function decodeAny(bytes: Uint8Array, start: number, end: number): string {
       else units.push(0xd800 | (point - 0x10000) >> 10, 0xdc00 | (point - 0x10000) & 0x3ff);
     }
     if (units.length >= 1024) {
-      text += String.fromCharCode(...units);
+      text += String.fromCharCode.apply(null, units);
       units.length = 0;
     }
   }
-  return text + String.fromCharCode(...units);
+  return text + String.fromCharCode.apply(null, units);
 }
 
 function isSurrogate(unit: number): boolean {

@@ -4,7 +4,7 @@
  * Other values are passed to the library one at a time. On any error the fast path gives up
  * entirely, so that error messages are produced in one place (mod.ts).
  */
-import { utf8Length, writeUtf8 } from "../utf8.ts";
+import { writeUtf8 } from "../utf8.ts";
 import { flatEntries, types } from "./extensions.ts";
 import { type FastPathLimits, needsSlowPath } from "./fast_path.ts";
 import { minPlatformLength, writeText } from "./platform_text.ts";
@@ -224,11 +224,20 @@ export class PlainEncoder {
   /** Writes a string of under {@linkcode minPlatformLength} characters, so of under 256 bytes. */
   #shortUnicode(text: string): void {
     if (!text.isWellFormed()) return this.#other(text);
-    const size = utf8Length(text);
-    this.#reserve(2 + size);
-    if (size >= 32) this.#bytes[this.#at++] = 0xd9;
-    this.#bytes[this.#at++] = size < 32 ? 0xa0 | size : size;
-    this.#at = writeUtf8(this.#bytes, this.#at, text);
+    this.#reserve(2 + 3 * minPlatformLength);
+    const bytes = this.#bytes;
+    const start = this.#at;
+    const end = writeUtf8(bytes, start + 2, text);
+    const size = end - start - 2;
+    if (size < 32) {
+      bytes[start] = 0xa0 | size;
+      for (let at = start + 2; at < end; at++) bytes[at - 1] = bytes[at]!;
+      this.#at = end - 1;
+    } else {
+      bytes[start] = 0xd9;
+      bytes[start + 1] = size;
+      this.#at = end;
+    }
   }
 
   /** Writes the header of an ASCII string first, and corrects it if the text took more bytes. */
