@@ -17,7 +17,9 @@ export interface RowBuffer {
   release(): void;
 }
 
+/** The size of the row cache if the memory limit is unknown, and its largest. */
 const defaultCacheBytes = 60 * 1024 * 1024;
+const maxCacheBytes = 512 * 1024 * 1024;
 /** The part of a memory limit that the buffers get, and the cache too. */
 const limitShare = 1 / 32;
 /** The size of the key cache, relative to that of the row cache. */
@@ -56,7 +58,7 @@ export class RowBudget {
     const bytes = Math.floor(memoryLimitBytes * limitShare);
     return new RowBudget(
       Math.min(defaultBudgetBytes, bytes),
-      Math.min(defaultCacheBytes, bytes),
+      bytes === Infinity ? defaultCacheBytes : Math.min(maxCacheBytes, bytes),
       Math.min(defaultBudgetBytes, memoryLimitBytes * expandedShare),
     );
   }

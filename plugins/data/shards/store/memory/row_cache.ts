@@ -24,6 +24,8 @@ const bytesPerSlot = 128;
 const initialBytes = 16 * 1024;
 /** Growing blocks the event loop for as long as the copy takes, and unused pages take no memory. */
 const growthFactor = 8;
+/** A count of the records looks at no more slots, so that it does not block the event loop. */
+const maxCountedSlots = 512 * 1024;
 const recordMark = recordRows[0].charCodeAt(0);
 
 /** Rows by owner and key, without their due times. It grows up to a limit. */
@@ -94,22 +96,24 @@ export class RowCache {
     this.#records = undefined;
   }
 
-  /** Counts the records that an owner has. */
+  /** Counts the records that an owner has. Above 64 MiB, that is an estimate from a sample. */
   countRecords(owner: number): number {
     this.#records ??= this.#countAllRecords();
-    return this.#records.get(owner) ?? 0;
+    return Math.round(this.#records.get(owner) ?? 0);
   }
 
   #countAllRecords(): Map<number, number> {
     const counts = new Map<number, number>();
-    for (let slot = 0; slot < this.#positions.length; slot++) {
+    const slots = Math.min(this.#positions.length, maxCountedSlots);
+    const weight = this.#positions.length / slots;
+    for (let slot = 0; slot < slots; slot++) {
       if (!this.#isLive(slot)) continue;
       const offset = this.#offsetOf(slot);
       const owner = this.#words[offset / 4];
       const isRecord = this.#words[offset / 4 + 1] > 0 &&
         this.#units[(offset + headerBytes) / 2] === recordMark;
       const exists = this.#words[offset / 4 + 2] !== absent;
-      if (isRecord && exists) counts.set(owner, (counts.get(owner) ?? 0) + 1);
+      if (isRecord && exists) counts.set(owner, (counts.get(owner) ?? 0) + weight);
     }
     return counts;
   }
