@@ -159,6 +159,8 @@ export interface SessionCallContext extends CallContext {
 export interface DirectRecord {
   /** Undefined if the key has none. */
   readonly record: unknown;
+  /** Its stored size. */
+  readonly bytes: number;
   /** Set if the caller gets the record only after this, so that other work has its turn. */
   readonly pause: Promise<void> | undefined;
 }

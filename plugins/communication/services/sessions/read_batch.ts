@@ -62,7 +62,8 @@ function sendAll(deps: SessionCallDependencies, reads: readonly Read[], round: n
     const shard = storedKeyOf(key) === key ? routes?.shardOf(key) : undefined;
     const owner = shard === undefined ? undefined : hostOf(shard, plan);
     // Middleware may have given each read other metadata.
-    return owner && `${owner} ${JSON.stringify(plan.plainMetadata)}`;
+    const { plainMetadata } = plan;
+    return owner && plainMetadata ? `${owner} ${JSON.stringify(plainMetadata)}` : owner;
   };
   for (const [group, own] of Map.groupBy(reads, groupOf)) {
     if (group === undefined || own.length === 1) {

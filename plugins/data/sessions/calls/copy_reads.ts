@@ -48,7 +48,8 @@ function directRecord(
 ): DirectRecord | undefined {
   const found = findRecord(type, reader, id, key);
   if (found === undefined) return undefined;
-  return { record: found.record && decodeState(found.record.state), pause: reader.pace() };
+  const state = found.record?.state;
+  return { record: state && decodeState(state), bytes: state?.length ?? 0, pause: reader.pace() };
 }
 
 /** Runs a read-only call on a backup. @throws as `CopyReader.decline`, or what its handler throws. */
