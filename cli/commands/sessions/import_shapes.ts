@@ -14,17 +14,19 @@ const anyTypes = ["string", "number", "boolean", "null", "array", "object"];
 export class Shape {
   readonly alternatives: readonly Alternative[];
   readonly #root: JsonSchema;
+  readonly #types: ReadonlySet<string>;
   readonly #parts = new Map<string | number, Shape>();
   #fields: ReadonlySet<string> | undefined;
 
   constructor(root: JsonSchema, schemas: readonly JsonSchema[] = [root]) {
     this.#root = root;
     this.alternatives = schemas.flatMap((it) => alternativesOf(root, it, []));
+    this.#types = new Set(this.alternatives.map((it) => it.type));
   }
 
   /** True if the value may have one of these types. */
   allows(...types: string[]): boolean {
-    return this.alternatives.some((it) => types.includes(it.type));
+    return types.some((it) => this.#types.has(it));
   }
 
   /** The names of the declared fields. */

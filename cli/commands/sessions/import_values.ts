@@ -64,9 +64,11 @@ function readText(text: string, shape: Shape, conventions: Conventions): unknown
   try {
     const structure = readStructure(text.trim(), shape, conventions);
     if (structure !== undefined) return structure;
-    const readings = shape.alternatives.map((it) => readScalar(text, it, shape, conventions));
-    const [value, other] = new Set(readings.filter((it) => it !== undefined));
-    if (other !== undefined) {
+    let value: unknown;
+    for (const alternative of shape.alternatives) {
+      const other = readScalar(text, alternative, shape, conventions);
+      value ??= other;
+      if (other === undefined || other === value) continue;
       throw new UnclearValue(
         `may be a ${typeof value} or a ${typeof other}; give the field one type, or import JSON`,
       );

@@ -19,6 +19,7 @@ const kinds = {
 /** Above the number of digits of any bigint that fits in a state. */
 const maxDigits = 9_999_999;
 const float = new DataView(new ArrayBuffer(8));
+const floatBytes = new Uint8Array(float.buffer);
 // deno-lint-ignore no-control-regex -- rows' keys may have neither these nor lone surrogates
 const unsafeCharacter = /[\x00-!\u{d7ff}-\u{dfff}]/gu;
 const escapeStart = /[!\ud7ff]/;
@@ -74,11 +75,9 @@ function encodeNumber(value: number): string {
   const isNegative = value < 0;
   const high = isNegative ? ~float.getUint32(0) : float.getUint32(0) | 0x80000000;
   const low = isNegative ? ~float.getUint32(4) : float.getUint32(4);
-  return hex(high) + hex(low);
-}
-
-function hex(bits: number): string {
-  return (bits >>> 0).toString(16).padStart(8, "0");
+  float.setUint32(0, high);
+  float.setUint32(4, low);
+  return floatBytes.toHex();
 }
 
 /** The sign, the number of digits and the digits. For a negative number they are complemented. */

@@ -47,8 +47,10 @@ export async function writeState(
   if (after !== undefined) term.growth.checkRoom();
   else if (!cause.erased?.includes(key)) term.growth.checkDeletion();
   const call = { deadline: () => lockWaitMs };
-  using _claims = after &&
-    await runner.calls.admission.admit({ key, before: term.recordOf(key), after, call });
+  const claiming = after &&
+    runner.calls.admission.admit({ key, before: term.recordOf(key), after, call });
+  // Without a wait in between, the append reuses the index entries that the check has derived.
+  using _claims = claiming && await claiming;
   await term.whenLogHasRoom(() => {
     checkServing(primary);
     const record = term.recordOf(key);

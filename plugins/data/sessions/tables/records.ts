@@ -88,7 +88,8 @@ export function* changedRecord(write: Write, stored: Fields): Steps<unknown> {
   const callersKnown = write.declared?.pick(stored) ?? known;
   const carry = (value: unknown, known: unknown): unknown =>
     hasStrippedFields(whole, value) ? withCopiedFields(whole, value, stored, known) : value;
-  const carried = carry(carry(parsed, known), callersKnown);
+  const forHost = carry(parsed, known);
+  const carried = callersKnown === known ? forHost : carry(forHost, callersKnown);
   const replaced = yield* replacedRecord({ ...write, sent: whole }, carried, stored);
   for (const name of Object.keys(changes)) {
     if (Object.hasOwn(Object(replaced), name)) after[name] = Object(replaced)[name];

@@ -19,6 +19,7 @@ export function joinParts(base: Uint8Array, parts: readonly Part[]): Uint8Array 
 export function partsOf(base: Uint8Array, value: Uint8Array): Part[] {
   const parts: Part[] = [];
   let searches = 0;
+  let baseText: string | undefined;
   const compare = (start: number, end: number, from: number, to: number): void => {
     const first = start;
     const last = end;
@@ -36,14 +37,19 @@ export function partsOf(base: Uint8Array, value: Uint8Array): Part[] {
     for (const fraction of [0.5, 0.25, 0.75]) {
       if (++searches > maxSearches) return undefined;
       const offset = Math.floor((to - from) * fraction);
-      const anchor = value.subarray(from + offset, from + offset + anchorBytes);
+      const anchor = textOfBytes(value.subarray(from + offset, from + offset + anchorBytes));
       // Data may repeat, so the search starts where insertions alone would have left the sample.
       const earliest = Math.max(0, offset - Math.max(0, to - from - (end - start)));
-      const searched = Buffer.from(base.buffer, base.byteOffset + start, end - start);
-      const found = searched.indexOf(anchor, earliest);
+      baseText ??= textOfBytes(base);
+      const found = baseText.slice(start, end).indexOf(anchor, earliest);
       if (found >= 0) return [start + found, from + offset] as const;
     }
   };
   compare(0, base.length, 0, value.length);
   return parts;
+}
+
+/** A search in a string is native code, and many times faster than one in a `Buffer`. */
+function textOfBytes({ buffer, byteOffset, length }: Uint8Array): string {
+  return Buffer.from(buffer, byteOffset, length).toString("latin1");
 }
