@@ -1,5 +1,6 @@
 /** Lists the sessions of a type in key order, by merging the pages of its shards. */
 import {
+  codeOf,
   forEachConcurrently,
   isTable,
   type SessionDefinition,
@@ -11,8 +12,13 @@ import { partitionOf } from "../../../shared/shards/placement.ts";
 import { fillDefaults } from "../../../shared/records/state_defaults.ts";
 import { visibleRecord } from "../../../shared/records/known_fields.ts";
 import { concurrentShards } from "../../shards/requests/client.ts";
-import type { ListedSession, PageQuery } from "../../shards/requests/requests.ts";
-import type { TypeShards } from "../../shards/requests/type_shards.ts";
+import type {
+  ListedSession,
+  ListingRequests,
+  Page,
+  PageQuery,
+} from "../../shards/requests/requests.ts";
+import type { HostAsker, TypeShards } from "../../shards/requests/type_shards.ts";
 import { keyOrder } from "../../shards/rows/row_keys.ts";
 import { byOrder } from "../../shards/rows/row_order.ts";
 import { needsNewerCode } from "./state_conversion.ts";
@@ -57,13 +63,9 @@ export async function* listSessions(
   const cursors = asked.map((shard): Cursor => (
     { shard, after, pages: 0, refillAt: 0, unread: [] }
   ));
-  const fetch = async (from: TypeShards, cursor: Cursor): Promise<void> => {
-    const limit = Math.min(maxPageSessions, firstLimit * 4 ** cursor.pages);
-    const input = { ...query, after: cursor.after!, limit, maxBytes, isFirst: !cursor.pages++ };
-    const { sessions, next } = await from.read(cursor.shard, "list", input);
-    for (const session of sessions) cursor.unread.push({ order: keyOrder(session[0]), session });
-    cursor.after = next;
-    cursor.refillAt = sessions.length >> 1;
+  const queryAt = ({ after, pages }: Cursor): PageQuery => {
+    const limit = Math.min(maxPageSessions, firstLimit * 4 ** pages);
+    return { ...query, after: after!, limit, maxBytes, isFirst: pages === 0 };
   };
   let latest = shards;
   let lastKey = after;
@@ -72,7 +74,8 @@ export async function* listSessions(
     await admit(async (from) => {
       latest = from;
       if (from.layout !== shards.layout) return;
-      await forEachConcurrently(low, concurrentShards, (it) => fetch(from, it));
+      const pages = await readPages(from, new Map(low.map((it) => [it.shard, queryAt(it)])));
+      for (const cursor of low) addPage(cursor, pages.get(cursor.shard)!);
     });
     if (latest.layout !== shards.layout) {
       return yield* listSessions(latest, { ...query, after: lastKey }, admit);
@@ -88,6 +91,37 @@ export async function* listSessions(
     lastKey = batch.at(-1)?.[0] ?? lastKey;
     yield batch;
   }
+}
+
+/** Asks each host once for its shards, and then each shard that has been left out. */
+async function readPages(
+  shards: TypeShards,
+  queries: ReadonlyMap<number, PageQuery>,
+): Promise<Map<number, Page>> {
+  const asked = [...queries.keys()];
+  const pages = new Map<number, Page>();
+  const inputFor = (own: readonly number[]) => ({ queries: own.map((it) => queries.get(it)!) });
+  const answers = asked.length < 2 ? [] : await (shards as TypeShards & HostAsker<ListingRequests>)
+    .readHosts(asked.slice(0, concurrentShards), "listShards", inputFor)
+    .catch((error) => {
+      if (codeOf(error) === "invalid_argument") return []; // A host has release 9.
+      throw error;
+    });
+  for (const { shards: own, result } of answers) {
+    for (const [at, page] of result.entries()) pages.set(own[at], page);
+  }
+  const rest = asked.filter((it) => !pages.has(it));
+  await forEachConcurrently(rest, concurrentShards, async (shard) => {
+    pages.set(shard, await shards.read(shard, "list", queries.get(shard)!));
+  });
+  return pages;
+}
+
+function addPage(cursor: Cursor, { sessions, next }: Page): void {
+  for (const session of sessions) cursor.unread.push({ order: keyOrder(session[0]), session });
+  cursor.pages++;
+  cursor.after = next;
+  cursor.refillAt = sessions.length >> 1;
 }
 
 /** Adds up the totals of all shards. */

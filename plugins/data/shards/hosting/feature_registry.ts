@@ -4,7 +4,7 @@ import { shardBackup } from "../backups/shard_backup.ts";
 import { shardRestore } from "../backups/shard_restore.ts";
 import type { HostedFeature, ShardFeature } from "../primary/feature.ts";
 import type { Primary } from "../primary/primary.ts";
-import { copyReads, recordReads } from "../records/reads.ts";
+import { copyReads, hostReads, recordReads } from "../records/reads.ts";
 import { inspectRequest } from "../requests/wire.ts";
 
 /** The runtime's own rows. The README lists what each holds. */
@@ -20,6 +20,7 @@ const runtime: ShardFeature<Primary> = {
     ...shardRestore,
     lossReport: ({ term, repair }) => term.answer(repair.report()),
   },
+  hostHandlers: hostReads,
   copyHandlers: copyReads,
   rules: {
     isEmpty: { access: "read" },
@@ -32,6 +33,7 @@ const runtime: ShardFeature<Primary> = {
       waitsFor: () => false,
       isOpenToHosts: (input) => Object(input).isSchemaCheck === true,
     },
+    listShards: { access: "read", reads: "listed sessions", waitsFor: () => false },
     get: { access: "read", reads: "read a session" },
     lossReport: { reads: "read the names of lost data" },
     read: { reads: "took a backup" },

@@ -6,12 +6,20 @@ import {
   viewRecord,
 } from "@mycnet/protocols/sessions";
 import { z } from "zod";
-import type { CopiesTarget, ShardHandlers } from "../primary/feature.ts";
+import { MycnetError, parseCompiled } from "../../../../core/mod.ts";
+import type { CopiesTarget, HostTarget, ShardHandlers } from "../primary/feature.ts";
 import { checkReadable, type Primary, untilCurrent } from "../primary/primary.ts";
-import type { QueryStep } from "../queries/query_scheduler.ts";
-import type { ListedSession, Page, PageQuery, RecordReads } from "../requests/requests.ts";
+import type { QueryStep, RunQuery } from "../queries/query_scheduler.ts";
+import type { ConfirmedCopy } from "../reads/copy_reader.ts";
+import type {
+  ListedSession,
+  ListingRequests,
+  Page,
+  PageQuery,
+  RecordReads,
+} from "../requests/requests.ts";
 import { keyOrder, rowPrefix } from "../rows/row_keys.ts";
-import { byOrder, type LiveRow, recordRows, sortable } from "../rows/row_order.ts";
+import { byOrder, type LiveRow, recordRows, type RowRange, sortable } from "../rows/row_order.ts";
 import { isParked } from "../rows/stored_timers.ts";
 import type { ShardCopy } from "../store/mod.ts";
 import type { ShardType } from "../term/shard_type.ts";
@@ -22,6 +30,9 @@ const totalPartMs = 1;
 
 /** The sessions that a count reads in one step. */
 const countedRows = 256;
+
+/** An answer for several shards takes no further page once its states have this size. */
+const maxAnswerBytes = 2 * 1024 * 1024;
 
 /** The bounds of a page, which nodes other than full nodes may ask for too. */
 const pageSchema = z.lazy(() =>
@@ -53,7 +64,7 @@ function primarySource(primary: Primary): RecordSource {
   };
 }
 
-function copySource({ type, copies: [confirmed] }: CopiesTarget<unknown>): RecordSource {
+function copySource(type: ShardType, confirmed: ConfirmedCopy): RecordSource {
   const { reader } = confirmed;
   return {
     type,
@@ -68,10 +79,12 @@ function copySource({ type, copies: [confirmed] }: CopiesTarget<unknown>): Recor
   };
 }
 
+type ScanRequests = Pick<RecordReads, "total" | "countPartition" | "list">;
+
 /** Returns the handlers of the requests that any source can answer. */
 function scanHandlers<Target>(
   sourceOf: (target: Target) => RecordSource,
-): ShardHandlers<Target, Pick<RecordReads, "total" | "countPartition" | "list">> {
+): ShardHandlers<Target, ScanRequests> {
   return {
     total(target, { of }, { runQuery }) {
       const source = sourceOf(target);
@@ -84,22 +97,25 @@ function scanHandlers<Target>(
       return runQuery(kind, (step) => countPartition(source, partition, step));
     },
 
-    list(target, query, { runQuery }) {
-      pageSchema.parse(query);
-      const source = sourceOf(target);
-      return runQuery(`listings of ${source.type.name}`, async (step) => {
-        await source.copy.prefetchRange(rowPrefix(query.after || query.prefix), query.limit);
-        await source.untilCurrent(rowPrefix(query.prefix), query.isFirst);
-        return await step(() => listPage(source, query));
-      });
+    async list(target, query, { runQuery }) {
+      const [page] = await listPages([sourceOf(target)], [query], runQuery);
+      return page;
     },
   };
 }
 
 /** The requests that any in-sync copy answers. */
-export const copyReads: ReturnType<typeof scanHandlers<CopiesTarget<unknown>>> = scanHandlers(
-  copySource,
-);
+export const copyReads: ShardHandlers<CopiesTarget<unknown>, ScanRequests & ListingRequests> = {
+  ...scanHandlers(({ type, copies }) => copySource(type, copies[0])),
+  listShards: ({ type, copies }, { queries }, { runQuery }) =>
+    listPages(copies.map((it) => copySource(type, it)), queries, runQuery),
+};
+
+/** The requests that a host answers for several of its primaries. */
+export const hostReads: ShardHandlers<HostTarget<Primary, unknown>, ListingRequests> = {
+  listShards: ({ primaries }, { queries }, { runQuery }) =>
+    listPages(primaries.map(primarySource), queries, runQuery),
+};
 
 /** The requests that only read. */
 export const recordReads: ShardHandlers<Primary, RecordReads> = {
@@ -147,7 +163,7 @@ async function countPartition(
   const before = rowPrefix(`${partition}0`); // The character after the slash.
   let total = 0;
   for (let after = rowPrefix(`${partition}/`);;) {
-    await copy.prefetchRange(after, countedRows);
+    await copy.prefetchRange(after, countedRows, before);
     const keys = await step(() => {
       source.check();
       return copy.scan([after, before]).take(countedRows).map((it) => it.key).toArray();
@@ -156,6 +172,43 @@ async function countPartition(
     if (keys.length < countedRows) return total;
     after = keys.at(-1)!;
   }
+}
+
+/** Reads a page of each source, until the answer is full. */
+function listPages(
+  sources: readonly RecordSource[],
+  queries: readonly PageQuery[],
+  runQuery: RunQuery,
+): Promise<Page[]> {
+  if (sources.length === 0 || queries?.length !== sources.length) {
+    throw new MycnetError("invalid_argument", "queries: expected one for each shard");
+  }
+  for (const query of queries) parseCompiled(pageSchema, query);
+  return runQuery(`listings of ${sources[0].type.name}`, async (step) => {
+    const pages: Page[] = [];
+    let bytes = 0;
+    for (const [at, source] of sources.entries()) {
+      const query = queries[at];
+      const [after, before] = rowsOfQuery(query);
+      await source.copy.prefetchRange(after, query.limit, before);
+      await source.untilCurrent(rowPrefix(query.prefix), query.isFirst);
+      const page = await step(() => listPage(source, query));
+      pages.push(page);
+      for (const [key, size] of page.sessions) bytes += key.length + size;
+      if (bytes >= maxAnswerBytes) break;
+    }
+    return pages;
+  });
+}
+
+/** Returns the rows among which a page's records are. */
+function rowsOfQuery({ prefix, after }: Pick<PageQuery, "prefix" | "after">): RowRange {
+  const start = rowPrefix(prefix);
+  const from = keyOrder(after) > sortable(start) ? rowPrefix(after) : start;
+  // The end follows the prefix's first ASCII characters, whose successors are easy to tell.
+  const ascii = /^[ -~]*/.exec(start)![0];
+  const end = ascii.slice(0, -1) + String.fromCharCode(ascii.charCodeAt(ascii.length - 1) + 1);
+  return [from, end];
 }
 
 async function listPage(source: RecordSource, query: PageQuery): Promise<Page> {
@@ -203,10 +256,9 @@ export function recordsAfter(
 ): { rows: LiveRow[]; hasMore: boolean } {
   const [start, least] = [rowPrefix(prefix), keyOrder(after)];
   const found: { order: string; row: LiveRow }[] = [];
-  const from = least > sortable(start) ? rowPrefix(after) : start;
   let bytes = 0;
   let hasMore = false;
-  for (const row of copy.scan([from, recordRows[1]])) {
+  for (const row of copy.scan(rowsOfQuery({ prefix, after }))) {
     if (!row.key.startsWith(start)) break;
     const order = sortable(row.key.slice(0, -1));
     if (order <= least) continue;

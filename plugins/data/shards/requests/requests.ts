@@ -57,6 +57,12 @@ export interface Page {
   readonly next?: string | undefined;
 }
 
+/** The request by which a listing asks a host for several shards. Release 9 does not know it. */
+export interface ListingRequests {
+  /** Takes a query for each named shard. A full answer has pages only for the first of them. */
+  listShards(input: { queries: readonly PageQuery[] }): Page[];
+}
+
 /** What one host of a type reports of itself. */
 export interface HostFacts {
   /** The highest `stateVersion` that it can read. */

@@ -205,9 +205,9 @@ export class ShardCopy implements Disposable {
     return this.#cached.prefetch(key);
   }
 
-  /** Like `prefetch`, for a `scan` of about so many rows after a key. */
-  async prefetchRange(after: string, rows: number): Promise<void> {
-    if (!this.#storedIsStale) await this.#stored.prefetch(after, rows).catch(() => {});
+  /** Like `prefetch`, for a `scan` of about so many rows after a key, and before another. */
+  async prefetchRange(after: string, rows: number, before = "\u{10ffff}"): Promise<void> {
+    if (!this.#storedIsStale) await this.#stored.prefetch([after, before], rows).catch(() => {});
   }
 
   /** Like `prefetch`, for the first rows of a scan within one group. */

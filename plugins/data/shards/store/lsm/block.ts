@@ -10,7 +10,7 @@ import { crc32 } from "node:zlib";
 import { hashText } from "@mycnet/protocols/balancing";
 import { decodeUtf8, utf8Length, writeUtf8 } from "@mycnet/protocols/utf8";
 import type { Row } from "@mycnet/protocols/sessions";
-import { allocate } from "../../../../../core/mod.ts";
+import { allocate, copyOf } from "../../../../../core/mod.ts";
 import type { StoredRow } from "../database/checksums.ts";
 
 const headerBytes = 15;
@@ -173,9 +173,9 @@ export class RowCursor {
   row(key: string = this.key): StoredRow | undefined {
     if (this.isDeleted) return undefined;
     const { block, keyEnd, end } = this;
+    if (end - keyEnd > smallBytes) return this.#rowWith(key, copyOf(block.subarray(keyEnd, end)));
     const value = new Uint8Array(end - keyEnd);
-    if (value.length > smallBytes) value.set(block.subarray(keyEnd, end));
-    else for (let at = keyEnd; at < end; at++) value[at - keyEnd] = block[at];
+    for (let at = keyEnd; at < end; at++) value[at - keyEnd] = block[at];
     return this.#rowWith(key, value);
   }
 

@@ -115,14 +115,15 @@ export class Sstable {
     if (this.#cachedIndex === undefined) void this.#fetchIndex();
   }
 
-  /** Caches a share of its blocks from a key on, in the background. Returns true if more follow. */
-  async prefetch(after: Uint8Array, share: number): Promise<boolean> {
+  /** Caches a share of its blocks within a range, in the background. Returns true if more follow. */
+  async prefetch(after: Uint8Array, before: Uint8Array, share: number): Promise<boolean> {
     const store = this.#store;
     const index = this.#cachedIndex ?? await this.#fetchIndex();
     if (index === undefined) return false;
     const { rowBlocks } = this.summary;
     const first = blockFor(index, rowBlocks, after);
-    const length = Math.min(rowBlocks - first, Math.ceil(rowBlocks * share) + 1);
+    const inRange = Math.max(0, this.#blockNear(index, before) + 1 - first);
+    const length = Math.min(inRange, Math.ceil(rowBlocks * share) + 1);
     const ids = Array.from({ length }, (_, at) => this.firstId + first + at)
       .filter((it) => store.blocks.get(it) === undefined);
     for (const [id, block] of ids.length > 0 ? await store.fetchAll(ids) : []) {

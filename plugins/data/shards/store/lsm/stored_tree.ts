@@ -9,6 +9,7 @@ import { digestOf, Manifest } from "./manifest.ts";
 import { MergeCursor, type SortedRun } from "./merge_cursor.ts";
 import { flushed, merged } from "./new_sstables.ts";
 import { inputOf, type Merge, type Partition, urgentMerges } from "./partition.ts";
+import { countRows, type KeyWrite } from "./row_count.ts";
 import { Sstable } from "./sstable.ts";
 import type { NewSstable } from "./sstable_builder.ts";
 import { LsmTree } from "./tree.ts";
@@ -106,15 +107,21 @@ export class StoredTree {
   }
 
   /** Counts the first rows of a range, or their bytes. Returns undefined at its end. */
-  async total(of: "count" | "size", [after, before]: RowRange): Promise<RowTotal | undefined> {
-    const end = keyBytes(before);
-    let total = 0;
-    const last = await this.#visit(after, (row) => {
-      if (row.compareKey(end) < 0) {
-        total += of === "count" ? 1 : row.end - row.keyStart;
-      }
-    });
-    return last === undefined ? undefined : { total, last };
+  async total(of: "count" | "size", range: RowRange): Promise<RowTotal | undefined> {
+    const partition = this.#partitionAfter(range[0]);
+    if (partition === undefined || isBeyond(partition, range)) return undefined;
+    const readTotal = async (): Promise<number> => {
+      const end = keyBytes(range[1]);
+      let total = 0;
+      await this.#visit(range[0], (row) => {
+        if (row.compareKey(end) < 0) total += of === "count" ? 1 : row.end - row.keyStart;
+      });
+      return total;
+    };
+    const total = of === "count" && isWithin(partition, range)
+      ? await countRows(partition, { countAll: readTotal, writesIn: (it) => this.#writesIn(it) })
+      : await readTotal();
+    return { total, last: lastKeyOf(partition)! };
   }
 
   /** Checks the first partition that has rows after a key, and returns its size. */
@@ -193,6 +200,18 @@ export class StoredTree {
     return await this.#store.borrow(ids, (blocks) => visitRows(partition, blocks, after, visitor));
   }
 
+  #writesIn(sstables: readonly Sstable[]): Promise<KeyWrite[]> {
+    return this.#store.borrow(blockIdsOf(sstables), (blocks) => {
+      using _pins = pin(sstables, blocks);
+      const rows = new MergeCursor(sstables, "");
+      const writes: KeyWrite[] = [];
+      for (let row = rows.next(); row !== undefined; row = rows.next()) {
+        writes.push({ key: row.key, isDeleted: row.isDeleted });
+      }
+      return writes;
+    });
+  }
+
   async #commit(
     removed: readonly Sstable[],
     built: readonly NewSstable[],
@@ -258,17 +277,33 @@ function pageOf(partition: Partition, blocks: Blocks, after: string): RowPage | 
 
 /** Checks a partition's blocks, visits its live rows after a key, and returns its last key. */
 function visitRows(
-  { sstables, lastOrder }: Partition,
+  partition: Partition,
   blocks: Blocks,
   after: string,
   visitor: ((row: RowCursor) => void) | undefined,
 ): string | undefined {
+  const { sstables } = partition;
   using _pins = pin(sstables, blocks);
   if (visitor !== undefined) {
     const rows = new MergeCursor(sstables, after);
     for (let row = rows.nextLive(); row !== undefined; row = rows.nextLive()) visitor(row);
   }
-  return sstables.map((it) => it.summary.last).find((it) => sortable(it) === lastOrder);
+  return lastKeyOf(partition);
+}
+
+function lastKeyOf({ sstables, lastOrder }: Partition): string | undefined {
+  return sstables.find((it) => it.lastOrder === lastOrder)?.summary.last;
+}
+
+/** True if all keys of a partition are in a range. */
+function isWithin({ sstables }: Partition, range: RowRange): boolean {
+  const [after, before] = range.map(sortable);
+  return sstables.every((it) => it.firstOrder > after && it.lastOrder < before);
+}
+
+/** True if all keys of a partition follow a range. */
+function isBeyond({ sstables }: Partition, range: RowRange): boolean {
+  return sstables.every((it) => it.firstOrder >= sortable(range[1]));
 }
 
 /** Yields the rows and tombstones of a range. */

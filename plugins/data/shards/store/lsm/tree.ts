@@ -101,15 +101,17 @@ export class LsmTree {
     return fetchFrom(0);
   }
 
-  /** Brings about so many rows after a key into the cache, in the background. */
-  async prefetch(after: string, rows: number): Promise<void> {
-    const key = keyBytes(after);
+  /** Brings about so many rows at the start of a range into the cache, in the background. */
+  async prefetch([after, before]: RowRange, rows: number): Promise<void> {
+    const start = keyBytes(after);
+    const end = keyBytes(before);
     const first = this.partitionAt(after);
+    const last = Math.min(first + 1, this.partitionAt(before));
     // The rows may reach into the next partition.
-    for (const { sstables, bytes } of this.partitions.slice(first, first + 2)) {
+    for (const { sstables, bytes } of this.partitions.slice(first, last + 1)) {
       const mostRows = Math.max(...sstables.map((it) => it.summary.rows));
       const share = Math.min(rows / mostRows, maxPrefetchBytes / bytes);
-      const haveMore = await Promise.all(sstables.map((it) => it.prefetch(key, share)));
+      const haveMore = await Promise.all(sstables.map((it) => it.prefetch(start, end, share)));
       if (haveMore.includes(true)) return;
     }
   }

@@ -1,5 +1,5 @@
-/** The keys that a memtable has of one group of rows. */
-import { groupLength, type RowRange, sortable } from "../../rows/row_order.ts";
+/** The keys that a memtable has of one group of rows, or of its records. */
+import { type RowRange, sortable } from "../../rows/row_order.ts";
 
 /** Above this many new keys, sorting all is cheaper than inserting each. */
 const maxInserted = 64;
@@ -18,7 +18,7 @@ export class GroupKeys {
   between([after, before]: RowRange): string[] {
     const keys = this.#keys;
     if (this.#sortedCount < keys.length) this.#sort();
-    const from = after.length === groupLength ? 0 : this.#countBelow(after);
+    const from = this.#countBelow(after);
     return keys.slice(keys[from] === after ? from + 1 : from, this.#countBelow(before));
   }
 

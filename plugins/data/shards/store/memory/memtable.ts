@@ -6,6 +6,7 @@ import {
   groupOfRow,
   type LiveRow,
   overlay,
+  recordRows,
   type RowRange,
   sortable,
   sortedKeys,
@@ -30,6 +31,8 @@ export class Memtable {
   #blockBytes = 0;
   /** The keys of each group. It exists once a group has been read, so backups never pay for it. */
   #groups: Map<string, GroupKeys> | undefined;
+  /** The keys of the records, once they have been scanned. A listing scans them for each page. */
+  #records: GroupKeys | undefined;
 
   /** The estimated memory that it takes. */
   get bytes(): number {
@@ -52,7 +55,9 @@ export class Memtable {
   set(row: Row): void {
     if (this.#blocks.length > 0 && this.#blocksAround(row.key).length > 0) this.decodeBlocks();
     const isNew = this.#rows.set(row);
-    if (this.#groups !== undefined && isNew) this.#addToGroup(row.key);
+    if (!isNew) return;
+    if (this.#groups !== undefined) this.#addToGroup(row.key);
+    if (this.#records !== undefined) this.#addRecord(row.key);
   }
 
   /** Adds sorted rows without tombstones. */
@@ -121,13 +126,27 @@ export class Memtable {
     const group = groupOfRange(range);
     if (group === undefined) {
       this.decodeBlocks();
-      return sortedKeys(this.#rows.keys(), range);
+      return hasOnlyRecords(range)
+        ? this.#recordKeys().between(range)
+        : sortedKeys(this.#rows.keys(), range);
     }
     if (this.#groups === undefined) {
       this.#groups = new Map();
       for (const key of this.#rows.keys()) this.#addToGroup(key);
     }
     return this.#groups.get(group)?.between(range) ?? [];
+  }
+
+  #recordKeys(): GroupKeys {
+    if (this.#records === undefined) {
+      this.#records = new GroupKeys();
+      for (const key of this.#rows.keys()) this.#addRecord(key);
+    }
+    return this.#records;
+  }
+
+  #addRecord(key: string): void {
+    if (key.startsWith(recordRows[0])) this.#records!.add(key);
   }
 
   #addToGroup(key: string): void {
@@ -151,6 +170,10 @@ export class Memtable {
     const order = sortable(key);
     return this.#blocks.filter((it) => it.first <= order && order <= it.last);
   }
+}
+
+function hasOnlyRecords([after, before]: RowRange): boolean {
+  return after.startsWith(recordRows[0]) && before <= recordRows[1];
 }
 
 function describe(bytes: Uint8Array): HeldBlock {

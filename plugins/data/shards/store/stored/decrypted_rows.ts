@@ -89,8 +89,8 @@ export class DecryptedRows {
   }
 
   /** As `LsmTree.prefetch`. */
-  async prefetch(after: string, rows: number): Promise<void> {
-    await this.#rows.tree.version.prefetch(after, rows);
+  async prefetch(range: RowRange, rows: number): Promise<void> {
+    await this.#rows.tree.version.prefetch(range, rows);
   }
 
   /** As `LsmTree.prefetchGroup`. */

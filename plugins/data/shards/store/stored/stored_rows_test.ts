@@ -273,7 +273,7 @@ Deno.test("cold rows are read in the background, and absent ones not at all", as
   }
   const reads = numbered(1000).flatMap((it) => tree.fetch(`${it}x`, () => {}) ?? []);
   assert.ok((await Promise.all(reads)).length < 20);
-  await tree.prefetch('"100300"', 200);
+  await tree.prefetch(['"100300"', "~"], 200);
   assert.equal([...world.rows.scan(['"100300"', "~"]).take(200)].length, 200);
   assert.equal(world.counts.blockingReads, 0);
 });
@@ -318,6 +318,28 @@ Deno.test("replaced due rows are skipped in bounded steps, with few reads", asyn
   }
   assert.deepEqual(world.rows.earliest(1), [{ key: keys[16_000], due: 16_001 }]);
   assert.ok(pauses > 20 && world.counts.blockingReads < 2000, `${world.counts.blockingReads}`);
+});
+
+Deno.test("a count reads only what has changed since the last one", async () => {
+  using world = new World();
+  const keys = numbered(6000);
+  await world.write(keys.map((it) => row(it)), true);
+  const { file } = world.database;
+  const { read } = file;
+  let readBytes = 0;
+  file.read = async (...query) => {
+    const found = await read(...query);
+    readBytes += found[0].data.length;
+    return found;
+  };
+  const random = new Random(1);
+  for (let round = 0; round < 8; round++) {
+    const parts = await Array.fromAsync(world.rows.totals("count", all));
+    assert.equal(parts.reduce((a, b) => a + b, 0), world.model.size);
+    const [changed, deleted, beside] = [random.pick(keys), random.pick(keys), random.pick(keys)];
+    await world.write([row(changed), deletion(deleted), row(`${beside}x`), deletion(`${beside}y`)]);
+  }
+  assert.ok(readBytes < world.counts.writtenBytes / 20, `${readBytes} bytes were read`);
 });
 
 Deno.test("many counts do not make a flush fail", async () => {
@@ -402,8 +424,8 @@ Deno.test("counting all shards at once holds few partitions, and leaves no garba
     most = Math.max(most, buffers.filter((it) => !it.detached).length);
     return found;
   };
-  const counts = await Promise.all(shards.map((it) => Array.fromAsync(it.totals("count", all))));
-  assert.deepEqual(counts.flat(), Array(8).fill(100));
+  const counts = await Promise.all(shards.map((it) => Array.fromAsync(it.totals("size", all))));
+  assert.equal(counts.flat().filter((it) => it > 0).length, 8);
   assert.ok(most <= 2, `${most} partitions were in memory`);
   assert.ok(buffers.every((it) => it.detached));
 });
