@@ -51,3 +51,17 @@ Deno.test("a refinement runs once for a value, also for one that it refuses", ()
   for (const code of ["good", "bad"]) parseValue(schema, { code });
   assert.deepEqual(seen, ["good", "bad"]);
 });
+
+Deno.test("a refinement runs once for each item, and the parts beside it are compiled", () => {
+  const plain = z.object({ name: z.string() });
+  const { run } = plain._zod;
+  let interpreted = 0;
+  plain._zod.run = (...given) => (interpreted++, run(...given));
+  const seen = [];
+  const schema = z.array(z.object({ plain, n: z.int().refine((it) => seen.push(it) && it > 0) }));
+  const items = [1, 0, 2].map((n) => ({ plain: { name: "a", other: 1 }, n }));
+  assert.deepEqual(parseValue(schema, items).issues.map((it) => it.path), [[1, "n"]]);
+  assert.deepEqual(seen, [1, 0, 2]);
+  assert.deepEqual(parseValue(schema, [items[0]]).value, [{ plain: { name: "a" }, n: 1 }]);
+  assert.equal(interpreted, 0);
+});
