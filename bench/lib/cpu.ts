@@ -37,15 +37,24 @@ export function threadCpuUs(programs: readonly Pick<Program, "pid">[], prefix = 
   return ns / 1000;
 }
 
+/** Returns the CPU time of this process's children that have ended, in µs. */
+export function endedChildrenUs(): number {
+  return statusOf(Deno.pid).endedUs;
+}
+
+function statusOf(pid: number): { pid: number; parent: number; endedUs: number } {
+  const usPerTick = 10_000;
+  const fields = Deno.readTextFileSync(`/proc/${pid}/stat`).split(") ").at(-1)!.split(" ");
+  const endedUs = (Number(fields[13]) + Number(fields[14])) * usPerTick;
+  return { pid, parent: Number(fields[1]), endedUs };
+}
+
 /** Returns the CPU time of these programs and all their descendants, also ended ones, in µs. */
 export function treeCpuUs(programs: readonly Pick<Program, "pid">[]): number {
-  const usPerTick = 10_000;
   const processes = [...Deno.readDirSync("/proc")].flatMap(({ name }) => {
     if (!/^\d+$/.test(name)) return [];
     try {
-      const fields = Deno.readTextFileSync(`/proc/${name}/stat`).split(") ").at(-1)!.split(" ");
-      const endedUs = (Number(fields[13]) + Number(fields[14])) * usPerTick;
-      return [{ pid: Number(name), parent: Number(fields[1]), endedUs }];
+      return [statusOf(Number(name))];
     } catch {
       return []; // The process has ended.
     }

@@ -1,12 +1,12 @@
 /** Compares the CPU time that all processes of two systems take for the same work. */
-import { treeCpuUs } from "./cpu.ts";
+import { endedChildrenUs, treeCpuUs } from "./cpu.ts";
 import type { Program } from "./program.ts";
 import type { Column, Row } from "./report.ts";
 import { alternate, median, ratioOfMedians } from "./rounds.ts";
 
 /** One side of a comparison. */
 export interface Side {
-  /** Their descendants count too. */
+  /** Their descendants count too, and so do the commands that `work` runs to their end. */
   readonly processes: readonly Pick<Program, "pid">[];
   /** Runs before each turn, and is not measured. */
   prepare?(): Promise<unknown>;
@@ -36,9 +36,10 @@ export async function compareCpu(
   const turnOf = (side: Side | undefined) => async (): Promise<number> => {
     if (side === undefined) return NaN;
     await side.prepare?.();
-    const beforeUs = treeCpuUs(side.processes);
+    const usedUs = (): number => treeCpuUs(side.processes) + endedChildrenUs();
+    const beforeUs = usedUs();
     await side.work();
-    return (treeCpuUs(side.processes) - beforeUs) / operations;
+    return (usedUs() - beforeUs) / operations;
   };
   const turns = { ours: turnOf(sides.ours), theirs: turnOf(sides.theirs) };
   await alternate(1, turns);

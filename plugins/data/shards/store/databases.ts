@@ -173,7 +173,7 @@ export class ShardDatabases implements AsyncDisposable {
     const file = this.#file ??= new DiskFile({
       host,
       databases,
-      cacheBytes: this.#budget.bytes,
+      cacheBytes: this.#budget.cacheBytes,
       converted: this.#shrinker.changed,
       release: () => Promise.allSettled([...this.#durable].map((it) => it.reopen())),
     });

@@ -35,6 +35,8 @@ const maxSlack = 1 / 8;
 /** Keeps the total size of row buffers near a limit. */
 export class RowBudget {
   readonly bytes: number;
+  /** The size of the row cache, from which those of the other caches are derived. */
+  readonly cacheBytes: number;
   readonly cache: RowCache;
   readonly keys: KeyCacheBudget;
   readonly expanded: ExpandedRows;
@@ -48,6 +50,7 @@ export class RowBudget {
     expandedBytes: number = bytes,
   ) {
     this.bytes = bytes;
+    this.cacheBytes = cacheBytes;
     this.cache = new RowCache(cacheBytes);
     this.keys = new KeyCacheBudget(cacheBytes * keyCacheShare);
     this.expanded = new ExpandedRows(expandedBytes);
