@@ -9,6 +9,6 @@ import { costPlugin } from "../shared/calls/balancing.ts";
 const plugin: Plugin<Balancer> = costPlugin({
   name: "latency",
   summary: "Prefers nodes with lower response latency.",
-  exponents: { connections: 1, latency: 1 },
+  exponents: { connections: 1, latency: 1, byCapacity: true },
 });
 export default plugin;

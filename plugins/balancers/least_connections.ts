@@ -1,6 +1,6 @@
 /**
  * A balancer that compares two nodes and picks the one with fewer in-flight requests from this
- * node. It suits identical servers with uneven requests, because requests accumulate on a slow
+ * node, relative to its capacity. It suits uneven requests, because those accumulate on a slow
  * server.
  */
 import type { Balancer, Plugin } from "../../core/mod.ts";
@@ -10,6 +10,6 @@ import { costPlugin } from "../shared/calls/balancing.ts";
 const plugin: Plugin<Balancer> = costPlugin({
   name: "least_connections",
   summary: "Prefers nodes with the fewest in-flight requests from this node.",
-  exponents: { connections: 1 },
+  exponents: { connections: 1, byCapacity: true },
 });
 export default plugin;

@@ -10,6 +10,6 @@ import { costPlugin } from "../shared/calls/balancing.ts";
 const plugin: Plugin<Balancer> = costPlugin({
   name: "load",
   summary: "Prefers nodes that report lower load.",
-  exponents: { connections: 1, load: 4 },
+  exponents: { connections: 1, load: 4, byCapacity: true },
 });
 export default plugin;

@@ -1,11 +1,14 @@
 /**
  * A balancer that keeps calls with the same `affinity` key on the node that served the first one.
  *
- * The first node is chosen as by `adaptive`, and keeps the key for as long as it can take the key's
- * calls. By default a key is forgotten an hour after its last call. Each caller has its own table:
+ * The first node is drawn by weight, and keeps the key for as long as it can take the key's calls.
+ * Latency and load play no part, since a key outlasts a slow moment by far. Of two nodes drawn, the
+ * nearer one wins.
+ *
+ * By default a key is forgotten an hour after its last call. Each caller has its own table:
  * use `consistent_hash` when several callers must pick the same node.
  */
-import { cheaperOfTwo } from "@mycnet/protocols/balancing";
+import { cheaperOfTwo, type Exponents } from "@mycnet/protocols/balancing";
 import { z } from "zod";
 import {
   type Balancer,
@@ -19,6 +22,14 @@ import {
 } from "../../core/mod.ts";
 import { adaptiveExponents, HotSpots, spillAbove } from "../shared/calls/balancing.ts";
 import { LruCache } from "../shared/collections/lru_cache.ts";
+
+/** The cost by which a new key is placed: only what does not change from moment to moment. */
+const placementExponents: Exponents = {
+  ...adaptiveExponents,
+  connections: 0,
+  latency: 0,
+  load: 0,
+};
 
 /** The node of an affinity key within one destination of a service's routing rules. */
 interface Assignment {
@@ -90,12 +101,15 @@ const plugin: Plugin<Balancer> = definePlugin({
       ),
     spillAbove,
   }).meta({ "x-remote": ["idle", "maxAffinities", "spillAbove"] }),
-  setup(
-    { id, config: { idle: maxAgeMs, maxAffinities: maxEntries, spillAbove }, host, contribute },
-  ): Balancer {
-    const limits = { maxEntries, maxAgeMs };
+  setup({ id, config, host, contribute, onReconfigure }): Balancer {
+    let limits = { maxEntries: config.maxAffinities, maxAgeMs: config.idle };
     const places = new LruCache<Assignment[]>(() => limits);
-    const hot = new HotSpots(spillAbove, () => host.now());
+    const hot = new HotSpots(config.spillAbove, () => host.now());
+    onReconfigure((next) => {
+      limits = { maxEntries: next.maxAffinities, maxAgeMs: next.idle };
+      hot.setLimit(next.spillAbove);
+      return true;
+    });
     contribute(metricsSources, hot.metrics);
     const random = () => host.random();
     const best = (nodes: readonly Candidate[]) => cheaperOfTwo(nodes, adaptiveExponents, random);
@@ -113,7 +127,7 @@ const plugin: Plugin<Balancer> = definePlugin({
         if (candidates[place.index]?.id !== place.node) {
           const found = indexOf(candidates, place.node);
           if (found < 0 && keepsAffinity) return best(candidates);
-          place.index = found < 0 ? best(candidates) : found;
+          place.index = found < 0 ? cheaperOfTwo(candidates, placementExponents, random) : found;
           place.node = candidates[place.index].id;
           if (found < 0) return place.index;
         }

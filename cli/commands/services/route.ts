@@ -79,6 +79,7 @@ function row(it: RouteCandidate, chosen: string | undefined, predicts: boolean):
     number(it.load, 2),
     number(it.distance),
     number(it.weight, 2),
+    number(it.capacityWeight, 2),
     printable(it.why ?? ""),
   ];
 }
@@ -102,6 +103,7 @@ function showExplanation(out: Output, found: RouteExplanation): void {
       "LOAD",
       "DISTANCE",
       "WEIGHT",
+      "CAPACITY",
       "REASON",
     ],
     found.nodes.map((it) => row(it, found.chosen, predicts)),

@@ -155,6 +155,10 @@ export const spillAbove: z.ZodDefault<z.ZodNumber> = boundedNumber(1).default(10
     "reports spare capacity.",
 );
 
+function limiterOf(perSecond: number): RateLimiter {
+  return new RateLimiter({ perSecond, burst: perSecond * hotAfterSeconds });
+}
+
 /**
  * Detects nodes that get too many calls, from one hot affinity key or from many keys on the same
  * node. Both overload the node, so calls are counted per node, and only while the node is busy.
@@ -170,13 +174,18 @@ export class HotSpots {
     maxEntries: maxHotSpots,
     maxAgeMs: hotAfterSeconds * 1000,
   }));
-  readonly #nodes: RateLimiter;
+  #nodes: RateLimiter;
   readonly #now: () => number;
 
   /** @param perSecond see {@linkcode spillAbove}. @param now monotonic milliseconds. */
   constructor(perSecond: number, now: () => number) {
-    this.#nodes = new RateLimiter({ perSecond, burst: perSecond * hotAfterSeconds });
+    this.#nodes = limiterOf(perSecond);
     this.#now = now;
+  }
+
+  /** Changes the call rate above which calls spill over. */
+  setLimit(perSecond: number): void {
+    if (perSecond !== this.#nodes.rate.perSecond) this.#nodes = limiterOf(perSecond);
   }
 
   /** Whether a call should go to the next best node instead of its preferred node. */

@@ -18,7 +18,7 @@ export function explainServer(
   { node, rank, offer: { leaving, trouble } }: RankedNode,
   { isOffered, givenWeight, cost, predictedMs, vitals }: RoutingFacts,
 ): RouteCandidate {
-  const { id, inFlight, latencyMs, load, distance, bandwidth, weight } = node;
+  const { id, inFlight, latencyMs, load, distance, bandwidth, weight, capacityWeight } = node;
   const breakers = node.breakerNotes();
   const { reason, quality } = vitals ?? {};
   const overdue = node.link !== undefined && node.link.info.health !== "healthy";
@@ -40,7 +40,7 @@ export function explainServer(
     : rank === avoidedRank && breakers.length > 0
     ? "failing"
     : rankLabels[rank];
-  const facts = { inFlight, latencyMs, load, distance, bandwidth, weight };
+  const facts = { inFlight, latencyMs, load, distance, bandwidth, weight, capacityWeight };
   const { health, usage: { asks: calls } } = node;
   const prediction = Number.isFinite(predictedMs) && { predictedMs };
   return { node: id, standing, why, health, quality, calls, cost, ...prediction, ...facts };
