@@ -5,6 +5,18 @@ import { MycnetError, textOf } from "../../../core/mod.ts";
 /** A pattern, or a nickname such as `@daily`. The library also takes single dates; jobs do not. */
 const fields = /^@\w+$|^\S+(?: +\S+){4,5}$/;
 
+/** The platform (ICU) takes many of these for an unexpected zone: BST is Bangladesh there. */
+const abbreviation = /^[a-z]{3}$/i;
+/** The names of three letters that IANA has. */
+const shortZones = /^(?:UTC|UCT|GMT|CET|EET|MET|WET|EST|MST|HST|PRC|ROC|ROK)$/i;
+
+/** @throws for a name that the platform accepts, but that is not in the IANA database. */
+function checkTimeZone(timeZone: string): void {
+  const isAbbreviation = abbreviation.test(timeZone) && !shortZones.test(timeZone);
+  if (!isAbbreviation && !/^SystemV\//i.test(timeZone)) return;
+  throw new Error(`timeZone: "${timeZone}" is not an IANA time zone, such as "Europe/London"`);
+}
+
 /**
  * The times of a job, in ms since 1970. The library's `nextRun` and `previousRuns` read the machine's
  * clock, which a simulation forbids, only to pass it to the two methods that are called here; its
@@ -20,10 +32,12 @@ export class Schedule {
   /** @throws `invalid_argument` for an invalid pattern or time zone. */
   constructor(pattern: string, timeZone: string) {
     try {
-      if (!fields.test(pattern)) {
+      checkTimeZone(timeZone);
+      const spaced = pattern.trim().replaceAll("\t", " ");
+      if (!fields.test(spaced)) {
         throw new Error(`${JSON.stringify(pattern)} must have five or six fields`);
       }
-      this.#cron = new Cron(pattern, {
+      this.#cron = new Cron(spaced, {
         timezone: timeZone,
         paused: true,
         mode: "5-or-6-parts",
