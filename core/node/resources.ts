@@ -66,8 +66,9 @@ export function cgroupLimits(
           cpus = lowest(cpus, quota / period);
         }
         if (controller !== "cpu") {
-          const [limit] = numbers(controller ? "memory.limit_in_bytes" : "memory.max");
-          memoryBytes = lowest(memoryBytes, limit);
+          // Above `memory.high` the kernel slows a process down until it has freed memory.
+          const files = controller ? ["memory.limit_in_bytes"] : ["memory.max", "memory.high"];
+          memoryBytes = lowest(memoryBytes, ...numbers(...files));
         }
       }
     }

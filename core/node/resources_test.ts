@@ -20,6 +20,11 @@ Deno.test("cgroup v2: the lowest limit of the cgroup and its ancestors applies",
   assert.deepEqual(limits("0::/pod/a:b\n", files), [1.5, 4096]);
 });
 
+Deno.test("cgroup v2: memory.high is a limit too", () => {
+  const files = { "memory.max": "max\n", "memory.high": "4096\n" };
+  assert.deepEqual(limits("0::/\n", files), [Infinity, 4096]);
+});
+
 Deno.test("cgroup v1: a container has the host's path, and its own files at the root", () => {
   const cgroup = "5:cpuset:/other\n4:memory:/docker/1\n3:cpu,cpuacct:/docker/1\n0::/\n";
   const files = {
