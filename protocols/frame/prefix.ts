@@ -9,7 +9,7 @@
  * optional field, and the fields follow the order of their flags, so a reader
  * of an older minor version reads what it knows and skips the rest by `headerSize`.
  */
-import { writeUtf8 } from "../utf8.ts";
+import { encodeUtf8, writeUtf8 } from "../utf8.ts";
 import { FrameError, headerBytes, writeHeader, writeU16, writeU32 } from "./format.ts";
 
 /** Message priorities, the most urgent first. */
@@ -34,6 +34,10 @@ export interface TraceContext {
   readonly spanId: Uint8Array;
   /** One byte; bit 0 says that the trace is sampled. */
   readonly flags: number;
+  /** The `tracestate` header, at most 512 bytes. */
+  readonly state?: string | undefined;
+  /** The `baggage` header of W3C Baggage, at most 4096 bytes. */
+  readonly baggage?: string | undefined;
 }
 
 /** The optional fields of a message; each is announced by a flag. Absent fields cost nothing. */
@@ -80,8 +84,8 @@ export const noFields: MessageFields = Object.freeze({});
 
 /**
  * The prefix flags. Their fields follow in this order, lowest bit first. `upload` has no field: it
- * means that items follow the request. `more` is reserved for further flags, whose fields will
- * follow all current ones.
+ * means that items follow the request. The field of `more` has further flags, whose fields
+ * follow it.
  */
 export const flag = {
   upload: 1 << 0,
@@ -101,6 +105,9 @@ export const flag = {
   compressed: 1 << 14,
   more: 1 << 15,
 } as const;
+
+/** The flags in the field of `more`. Version 1.0 skips them and their fields. */
+export const moreFlag = { traceState: 1 << 0, baggage: 1 << 1 } as const;
 
 /** The flags in the top byte of a sequence number. The other bits are reserved. */
 export const sequenceMark = { durable: 1 << 0, redelivered: 1 << 1 } as const;
@@ -128,7 +135,14 @@ export const normalLane = 2;
 export const prefixBytes = 10;
 
 /** The bounds of variable fields, in bytes. */
-export const fieldLimits = { route: 255, key: 64, nodeId: 63, metadata: 8 * 1024 } as const;
+export const fieldLimits = {
+  route: 255,
+  key: 64,
+  nodeId: 63,
+  metadata: 8 * 1024,
+  traceState: 512,
+  baggage: 4096,
+} as const;
 
 /** The lanes by priority: 0 critical, 1 high, 2 normal, 3 low. */
 export const laneCount = 4;
@@ -193,15 +207,17 @@ export function writeMessage(
   if (fields === noFields) fields = undefined;
   const { length } = body;
   const large = length >= lane.referencedBytes;
+  const more = fields?.trace === undefined ? undefined : encodeMoreFields(fields.trace);
   lane.reserve(
     headerBytes + prefixBytes + (large ? 0 : length) +
       (fields === undefined ? 0 : maxFieldBytes + (fields.metadata?.length ?? 0)) +
-      (originalSize === 0 ? 0 : compressedFieldBytes),
+      (originalSize === 0 ? 0 : compressedFieldBytes) + (more?.length ?? 0),
   );
   const target = lane.buffer;
   const frame = lane.length;
   const start = frame + headerBytes;
-  const flags = (upload ? flag.upload : 0) | (originalSize === 0 ? 0 : flag.compressed);
+  const flags = (upload ? flag.upload : 0) | (originalSize === 0 ? 0 : flag.compressed) |
+    (more === undefined ? 0 : flag.more);
   let at = start + prefixBytes;
   if (fields === undefined) writeU16(target, start, flags);
   else at = writeFields(target, start, flags, fields);
@@ -209,6 +225,10 @@ export function writeMessage(
     target[at] = algorithm;
     writeU32(target, at + 1, originalSize);
     at += compressedFieldBytes;
+  }
+  if (more !== undefined) {
+    target.set(more, at);
+    at += more.length;
   }
   writeU16(target, start + 2, at - start);
   target[start + 4] = kindNumber;
@@ -234,6 +254,24 @@ export function writeMessage(
     for (let i = 0; i < length; i++) target[at + i] = body[i]!;
   } else target.set(body, at);
   lane.length = at + length;
+}
+
+/** Returns the further flags and their fields, if there are any. One that is too long is left out. */
+function encodeMoreFields({ state = "", baggage = "" }: TraceContext): Uint8Array | undefined {
+  if (state === "" && baggage === "") return undefined;
+  const fields = [
+    { bit: moreFlag.traceState, text: encodeUtf8(state), limit: fieldLimits.traceState },
+    { bit: moreFlag.baggage, text: encodeUtf8(baggage), limit: fieldLimits.baggage },
+  ].filter(({ text, limit }) => text.length > 0 && text.length <= limit);
+  const bytes = new Uint8Array(fields.reduce((sum, it) => sum + 2 + it.text.length, 2));
+  writeU16(bytes, 0, fields.reduce((flags, it) => flags | it.bit, 0));
+  let at = 2;
+  for (const { text } of fields) {
+    writeU16(bytes, at, text.length);
+    bytes.set(text, at + 2);
+    at += 2 + text.length;
+  }
+  return bytes;
 }
 
 /**

@@ -14,6 +14,7 @@ import {
   fieldLimits,
   flag,
   type MessageFields,
+  moreFlag,
   type NodeRef,
   noFields,
   normalLane,
@@ -249,11 +250,6 @@ export class PrefixReader {
     return (this.#flags & flag.compressed) !== 0;
   }
 
-  /** True if flags unknown to this version are set. */
-  get unknownFlags(): boolean {
-    return (this.#flags & flag.more) !== 0;
-  }
-
   /**
    * Decodes the optional fields of the last message read, from the same `bytes`. Byte fields are
    * copied, so the result may be kept.
@@ -351,6 +347,10 @@ export class PrefixReader {
       need(at + compressedFieldBytes, end, "compressed");
       this.algorithm = bytes[at]!;
       this.originalSize = readU32(bytes, at + 1);
+      at += compressedFieldBytes;
+    }
+    if (flags & flag.more && fields.trace !== undefined) {
+      fields.trace = { ...fields.trace, ...readTraceHeaders(bytes, at, end) };
     }
     // Any remaining bytes belong to flags of a newer minor version.
     return fields;
@@ -425,4 +425,31 @@ function number53(high: number, low: number, field: string): number {
 
 function malformed(what: string): FrameError {
   return new FrameError("peer", `malformed message: ${what}`);
+}
+
+/** Reads the further flags at `start`, and the fields of those that this version knows. */
+function readTraceHeaders(
+  bytes: Uint8Array,
+  start: number,
+  end: number,
+): Pick<TraceContext, "state" | "baggage"> {
+  need(start + 2, end, "more");
+  const flags = readU16(bytes, start);
+  let at = start + 2;
+  const readText = (field: keyof typeof moreFlag): string => {
+    need(at + 2, end, field);
+    const length = readU16(bytes, at);
+    if (length > fieldLimits[field]) throw malformed(`${field} of ${length} bytes`);
+    at += 2 + length;
+    need(at, end, field);
+    try {
+      return decodeUtf8(bytes, at - length, at);
+    } catch {
+      throw malformed(`${field} that is not UTF-8`);
+    }
+  };
+  const headers: { state?: string; baggage?: string } = {};
+  if (flags & moreFlag.traceState) headers.state = readText("traceState");
+  if (flags & moreFlag.baggage) headers.baggage = readText("baggage");
+  return headers;
 }

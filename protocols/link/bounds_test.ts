@@ -85,9 +85,9 @@ Deno.test("what no honest peer sends ends the link and names the reason", () => 
 Deno.test("kinds and control frames of a newer minor version are passed over", () => {
   const pair = Pair.up();
   const newKind = forged(9, 0);
-  newKind[5] = 1;
+  newKind[5] = 2;
   const newControl = control("link.hello", none);
-  newControl[5] = 1;
+  newControl[5] = 2;
   newControl[7] = 0x42;
   pair.acceptor.handleBytes(new Uint8Array([...newKind, ...newControl]), 0);
   pair.acceptor.handleBytes(forged(kind.message, 0, bytes("after")), 0);
@@ -210,7 +210,7 @@ Deno.test("a flood of pings that reads no pongs gets few of them", () => {
 Deno.test("the bytes of ping, credit and reset are these", () => {
   const pair = Pair.up({}, { limits: { streamWindowBytes: 8 } });
   pair.acceptor.handleTimer(pair.acceptor.nextTimerMs!);
-  assert.equal(pair.acceptor.takeOutput()!.toHex(), "4d59434e01000004" + "00000004" + "00000001");
+  assert.equal(pair.acceptor.takeOutput()!.toHex(), "4d59434e01010004" + "00000004" + "00000001");
   const stream = pair.dialer.streams.open(call, noFields, none, true, 0);
   pair.dialer.streams.item(stream, new Uint8Array(8));
   pair.flush();
@@ -218,8 +218,8 @@ Deno.test("the bytes of ping, credit and reset are these", () => {
   pair.acceptor.streams.reset(stream, "overloaded", "no");
   assert.equal(
     pair.acceptor.takeOutput()!.toHex(),
-    "4d59434e01000007" + "00000008" + "00000001" + "00000008" +
-      "4d59434e01000008" + "00000007" + "00000001" + "03" + "6e6f",
+    "4d59434e01010007" + "00000008" + "00000001" + "00000008" +
+      "4d59434e01010008" + "00000007" + "00000001" + "03" + "6e6f",
   );
 });
 
@@ -228,7 +228,7 @@ Deno.test("the bytes of accept, goodbye and refuse are these", () => {
   pair.acceptor.takeOutput();
   pair.carry(pair.dialer, pair.acceptor);
   const accept = pair.acceptor.takeOutput()!.toHex();
-  assert.equal(accept.slice(0, 24), "4d59434e01000002" + "00000074");
+  assert.equal(accept.slice(0, 24), "4d59434e01010002" + "00000074");
   assert.equal(accept.slice(24, 24 + 28), "82" + "aa7472616e736372697074" + "c420");
   assert.equal(
     accept.slice(24 + 28 + 64),
@@ -240,13 +240,13 @@ Deno.test("the bytes of accept, goodbye and refuse are these", () => {
   const reason = "82" + "a4636f6465" + "a469646c65" + "a76d657373616765" + "a26e6f";
   const up = Pair.up();
   up.dialer.goodbye("idle", "no", 0);
-  assert.equal(up.dialer.takeOutput()!.toHex(), "4d59434e01000009" + "00000016" + reason);
+  assert.equal(up.dialer.takeOutput()!.toHex(), "4d59434e01010009" + "00000016" + reason);
   const refusing = new Pair({}, { admit: () => ({ code: "full", message: "no" }) });
   refusing.acceptor.takeOutput();
   refusing.carry(refusing.dialer, refusing.acceptor);
   assert.equal(
     refusing.acceptor.takeOutput()!.toHex(),
-    "4d59434e01000003" + "00000016" + reason.replace("69646c65", "66756c6c"),
+    "4d59434e01010003" + "00000016" + reason.replace("69646c65", "66756c6c"),
   );
 });
 

@@ -292,7 +292,7 @@ Deno.test("what has no place in a handshake ends it: messages, pings, early or s
 
 Deno.test("control frames of a newer version that are not known are passed over", () => {
   const { machine } = answerTo(
-    new Uint8Array([...frame(0x0042, new Uint8Array(3), 0x0101), ...frame(hello, helloOf())]),
+    new Uint8Array([...frame(0x0042, new Uint8Array(3), 0x0102), ...frame(hello, helloOf())]),
   );
   assert.equal(machine.state, "handshake");
   assert.equal(machine.streams.size, 0);
@@ -348,9 +348,9 @@ Deno.test("closing during the handshake tells the peer that we shut down", () =>
 Deno.test("the bytes of a hello begin like this", () => {
   const pair = new Pair();
   const sent = pair.dialer.takeOutput()!;
-  assert.equal(sent.subarray(0, 8).toHex(), "4d59434e01000001");
+  assert.equal(sent.subarray(0, 8).toHex(), "4d59434e01010001");
   assert.equal(
     sent.subarray(12, 60).toHex(),
-    "89a776657273696f6ecd0100aa6d696e56657273696f6ecd0100a46e6f646585a7636c7573746572a474657374a47479",
+    "89a776657273696f6ecd0101aa6d696e56657273696f6ecd0100a46e6f646585a7636c7573746572a474657374a47479",
   );
 });

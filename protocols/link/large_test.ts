@@ -162,16 +162,12 @@ Deno.test("compressed bytes that are not what they say end the link, as the peer
   }
 });
 
-Deno.test("a flag that is reserved for later is a newer version's to use", () => {
+Deno.test("further flags that are not known are passed over", () => {
   const reserved = forged(kind.message, 0, bytes("after"));
   reserved[headerBytes] = flag.more >> 8;
   const pair = Pair.up();
-  const newer = reserved.slice();
-  newer[5] = 1;
-  pair.acceptor.handleBytes(newer, 0);
-  assert.deepEqual(pair.acceptorEvents.take(), [["message", call, "after"]]);
   pair.acceptor.handleBytes(reserved, 0);
-  assert.match(pair.acceptorEvents.closedBecause!.message, /unknown flags/);
+  assert.deepEqual(pair.acceptorEvents.take(), [["message", call, "after"]]);
 });
 
 Deno.test("what was under way at the end knows whether it can have left", () => {

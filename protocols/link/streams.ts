@@ -384,7 +384,6 @@ export class Streams<Owner = undefined> {
   ): void {
     const prefix = this.#prefix;
     prefix.read(bytes, start, end);
-    if (prefix.unknownFlags && !newer) throw new FrameError("peer", "a message of unknown flags");
     this.#counters.messagesReceived++;
     this.#counters.types.received(type);
     const { stream } = prefix;

@@ -3,7 +3,7 @@ import type { NodeDescription } from "../identity.ts";
 import type { ProfileOverrides } from "./profiles.ts";
 
 /** The wire protocol version, major and minor. Majors are incompatible; minors only add. */
-export const protocolVersion = 0x0100;
+export const protocolVersion = 0x0101;
 /** The oldest protocol version that this build supports. */
 export const minProtocolVersion = 0x0100;
 

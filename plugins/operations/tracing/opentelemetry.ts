@@ -6,8 +6,8 @@
  * or a program registers its own SDK. `"tracing": false` switches spans off in both cases.
  *
  * A call has a client span and a server span, with attributes from the RPC semantic conventions.
- * The trace context is sent in a field of the frame, not in metadata. `tracestate` is not
- * propagated, which W3C Trace Context 3.3 allows.
+ * The trace context is sent in a field of the frame, not in metadata, with its `tracestate` and the
+ * active baggage.
  *
  * The process's sampler decides about every span (OTEL_TRACES_SAMPLER, or the SDK's sampler), also
  * under a parent that was not sampled.
@@ -26,6 +26,7 @@ import {
   tracer,
 } from "../../../core/mod.ts";
 import { traceContextOf } from "../../shared/calls/tracing.ts";
+import { formatBaggage, formatTraceState, parseBaggage } from "./headers.ts";
 
 type Api = typeof import("@opentelemetry/api");
 type TraceContext = Span["context"];
@@ -49,8 +50,27 @@ const inactive: Tracer = {
   current: () => undefined,
 };
 
-function toTraceContext({ traceId, spanId, traceFlags }: SpanContext): TraceContext | undefined {
-  return traceContextOf(traceId, spanId, traceFlags);
+/** Returns what a frame carries of a span, and of the baggage of the context that it runs in. */
+function toTraceContext(api: Api, span: SpanContext, under: Context): TraceContext | undefined {
+  const ids = traceContextOf(span.traceId, span.spanId, span.traceFlags);
+  const state = formatTraceState(span.traceState);
+  const baggage = formatBaggage(api.propagation.getBaggage(under));
+  return ids && (state ?? baggage) !== undefined ? { ...ids, state, baggage } : ids;
+}
+
+/** Returns a context whose span and baggage are those of another process. */
+function withRemoteParent(api: Api, under: Context, parent: TraceContext | undefined): Context {
+  if (parent === undefined) return under;
+  const { propagation, trace } = api;
+  const traced = trace.setSpanContext(under, {
+    traceId: parent.traceId.toHex(),
+    spanId: parent.spanId.toHex(),
+    traceFlags: parent.flags,
+    isRemote: true,
+    ...parent.state !== undefined && { traceState: api.createTraceState(parent.state) },
+  });
+  if (parent.baggage === undefined) return traced;
+  return propagation.setBaggage(traced, propagation.createBaggage(parseBaggage(parent.baggage)));
 }
 
 /** Which RPC semantic conventions spans follow. In the stable ones, `rpc.method` includes the service. */
@@ -100,18 +120,10 @@ function tracerOf(api: Api, node: string): Tracer {
   const conventions = rpcConventions();
   const kinds = { client: SpanKind.CLIENT, server: SpanKind.SERVER, consumer: SpanKind.CONSUMER };
 
-  const withRemoteParent = (under: Context, parent: TraceContext | undefined): Context =>
-    parent === undefined ? under : trace.setSpanContext(under, {
-      traceId: parent.traceId.toHex(),
-      spanId: parent.spanId.toHex(),
-      traceFlags: parent.flags,
-      isRemote: true,
-    });
-
   const parentOf = (kind: TracedWork["kind"], parent: TraceContext | undefined): Context => {
-    if (kind !== "client") return withRemoteParent(ROOT_CONTEXT, parent);
+    if (kind !== "client") return withRemoteParent(api, ROOT_CONTEXT, parent);
     const here = context.active();
-    return trace.getSpanContext(here) === undefined ? withRemoteParent(here, parent) : here;
+    return trace.getSpanContext(here) === undefined ? withRemoteParent(api, here, parent) : here;
   };
 
   return {
@@ -128,7 +140,7 @@ function tracerOf(api: Api, node: string): Tracer {
     apart: (work) => context.with(ROOT_CONTEXT, work),
     current() {
       const here = trace.getSpanContext(context.active());
-      return here === undefined ? undefined : toTraceContext(here);
+      return here === undefined ? undefined : toTraceContext(api, here, context.active());
     },
   };
 }
@@ -162,7 +174,7 @@ class OtelSpan implements Span {
     this.#isRpc = isRpc;
     this.#span = span;
     this.#parentContext = under;
-    this.context = toTraceContext(span.spanContext()) ?? parent ?? emptyContext;
+    this.context = toTraceContext(api, span.spanContext(), under) ?? parent ?? emptyContext;
     this.#isRecording = span.isRecording();
   }
 

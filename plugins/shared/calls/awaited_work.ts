@@ -44,8 +44,8 @@ export function hasAwaitedMark(trace: TraceContext | undefined): boolean {
 /** Returns the trace field for a call, which has the mark only if the running code is awaited. */
 export function withAwaitedMark(trace: TraceContext | undefined): TraceContext | undefined {
   if (!isAwaitedWork()) return trace && withoutAwaitedMark(trace);
-  const { traceId, spanId, flags } = trace ?? noTrace;
-  return { traceId, spanId, flags: flags | awaitedFlag };
+  const context = trace ?? noTrace;
+  return { ...context, flags: context.flags | awaitedFlag };
 }
 
 /** Returns the context as a tracer knows it. */

@@ -20,6 +20,7 @@ export class Tracing {
   follow(tracers: LiveList<Tracer>): AsyncDisposable {
     const look = () => {
       this.#tracer = [...tracers].find(({ active }) => active);
+      hasHadTracer ||= this.#tracer !== undefined;
     };
     return tracers.each(() => {
       look();
@@ -48,7 +49,9 @@ export class Tracing {
 
   /** Returns the context to send with a message: its span's, or else the current one. */
   outgoing(span?: Span): TraceContext | undefined {
-    return span?.context ?? this.#tracer?.current() ?? carriedTrace();
+    const trace = span?.context ?? this.#tracer?.current() ?? carriedTrace();
+    const dropsBaggage = trace?.baggage !== undefined && isFromOutside.getStore();
+    return dropsBaggage ? { ...trace, baggage: undefined } : trace;
   }
 
   /** Returns the trace field of a call or request, whose sender awaits it. See awaited_work.ts. */
@@ -90,6 +93,28 @@ export function carryTrace<T>(trace: TraceContext | undefined, work: () => T): T
   if (trace === undefined && !used) return work();
   used = true;
   return storage.run(trace, work);
+}
+
+/** True within a gateway's request, whose baggage the HTTP server may have made the active one. */
+const isFromOutside = new AsyncLocalStorage<boolean>();
+/** Without a tracer there is no active baggage. Only an optimization. */
+let hasHadTracer = false;
+
+/**
+ * Runs a gateway's request as part of the client's trace. Its calls carry no baggage, because
+ * services may trust what they find there.
+ */
+export function carryOutsideTrace<T>(
+  { traceparent, tracestate }: {
+    traceparent?: string | undefined;
+    tracestate?: string | undefined;
+  },
+  work: () => T,
+): T {
+  const parent = traceparent ? parseTraceparent(traceparent) : undefined;
+  const trace = parent && tracestate ? { ...parent, state: tracestate } : parent;
+  if (!hasHadTracer) return carryTrace(trace, work);
+  return isFromOutside.run(true, () => carryTrace(trace, work));
 }
 
 /** False if this process has never propagated a trace. */

@@ -32,6 +32,7 @@ export class CallHeaders {
   options: Map<string, string> | undefined;
   encoding: Encoding = 1;
   traceparent: string | undefined;
+  tracestate: string | undefined;
   /** True if the client wants to be told whether it may reopen a stream. */
   resumes = false;
   /** The id that all attempts of one `add` share. */
@@ -44,6 +45,7 @@ export class CallHeaders {
       if (name === "content-length") this.#contentLength = Number(value);
       else if (name === "transfer-encoding") this.#isChunked = true;
       else if (name === "traceparent") this.traceparent = value;
+      else if (name === "tracestate") this.tracestate = value;
       else if (name === "mycnet-encoding") this.encoding = value === "2" ? 2 : 1;
       else if (name === "mycnet-resume") this.resumes = true;
       else if (name === "mycnet-call-id") this.callId = value;

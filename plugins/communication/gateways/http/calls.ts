@@ -57,7 +57,7 @@ import {
   unknownServiceRemedy,
   withoutCallContext,
 } from "../../../../core/mod.ts";
-import { carryTrace, parseTraceparent } from "../../../shared/calls/tracing.ts";
+import { carryOutsideTrace } from "../../../shared/calls/tracing.ts";
 import {
   type Encoding,
   fromJsonValue,
@@ -273,10 +273,12 @@ export class HttpCalls implements AsyncDisposable {
       if (headers.callId && !isRequestId(headers.callId)) {
         options.metadata = { ...options.metadata, [callIdKey]: shortDigest(headers.callId) };
       }
-      const trace = headers.traceparent ? parseTraceparent(headers.traceparent) : undefined;
       const call = this.#inFlight.begin(caller.name);
       call.isOverSocket = caller.takeStream !== undefined;
-      return carryTrace(trace, () => this.#call(request, headers, caller, route, options, call));
+      return carryOutsideTrace(
+        headers,
+        () => this.#call(request, headers, caller, route, options, call),
+      );
     }
     const offered = this.#list(caller).find((it) => it.service.name === name);
     if (offered !== undefined) {

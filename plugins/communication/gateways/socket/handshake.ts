@@ -18,7 +18,8 @@ export interface HeaderRules {
   readonly webSocket: false | { readonly headers: readonly string[] };
 }
 
-const knownHeaders = /^(authorization|idempotency-key|last-event-id|traceparent|mycnet-.*)$/;
+const knownHeaders =
+  /^(authorization|idempotency-key|last-event-id|traceparent|tracestate|mycnet-.*)$/;
 /** Headers that describe the handshake itself, or that are the same for every stream. */
 const transportHeaders =
   /^(accept|connection|content-length|content-type|transfer-encoding|upgrade|sec-websocket-.*)$/;
