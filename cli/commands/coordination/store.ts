@@ -2,7 +2,7 @@
 import { parseJson } from "../../../plugins/shared/http/json_values.ts";
 import { maxPageRecords } from "../../../plugins/data/stores/routes/messages.ts";
 import type { JsonRecord } from "../../../plugins/shared/views/store_views.ts";
-import { didYouMean, MycnetError, textOf } from "../../../core/mod.ts";
+import { didYouMean, MycnetError, type StoreTier, textOf } from "../../../core/mod.ts";
 import { AdminClient, adminOptions, explainMissingRoute } from "../../admin_client.ts";
 import {
   type Command,
@@ -11,7 +11,8 @@ import {
   type OptionSpecs,
 } from "../../command.ts";
 import { readStdin } from "../../io.ts";
-import { exitCodes, printableJson } from "../../output.ts";
+import { exitCodes, printable, printableJson } from "../../output.ts";
+import { findTier, openedStores } from "./store_tier.ts";
 import { watchStore } from "./store_watch.ts";
 
 /** The longest value that is read from standard input, in bytes. */
@@ -20,7 +21,7 @@ const maxInputBytes = 8 << 20;
 const storeOptions = {
   latent: {
     type: "boolean",
-    description: "Use the latent tier (eventually consistent) instead of consensus.",
+    description: "Use the latent tier. Default: only if it alone has a store of that name.",
   },
   prefix: { type: "string", value: "P", description: "list, watch: only keys with this prefix." },
   values: { type: "boolean", description: "list: show the values too." },
@@ -53,8 +54,14 @@ interface Operation {
   run(context: Context, ...args: string[]): Promise<void>;
 }
 
-function tierOf({ options }: Context): "latent" | "primary" {
-  return options.latent ? "latent" : "primary";
+/** Connects to a node, and finds the store's tier. */
+async function openStore(
+  context: Context,
+  store: string,
+): Promise<{ client: AdminClient; tier: StoreTier }> {
+  const client = await AdminClient.open(context);
+  const tier = context.options.latent ? "latent" : await findTier(client, context.out, store);
+  return { client, tier };
 }
 
 async function listStores(context: Context): Promise<void> {
@@ -67,10 +74,12 @@ async function listStores(context: Context): Promise<void> {
     params: { id: seenFrom },
   });
   const stores = view.stores.map(({ name, size }) => ({ name, keys: size }));
-  if (out.json) out.value({ stores });
-  else if (stores.length === 0) {
-    out.note("No stores. Only non-empty stores that a running node has opened are listed.");
-  } else out.table(["STORE", "KEYS"], stores.map((it) => [it.name, `${it.keys}`]));
+  const latent = await openedStores(client, "latent");
+  if (out.json) return out.value({ stores, ...latent.length > 0 && { latent } });
+  if (stores.length > 0) out.table(["STORE", "KEYS"], stores.map((it) => [it.name, `${it.keys}`]));
+  if (latent.length > 0) out.line(`Latent stores: ${latent.map(printable).join(", ")}`);
+  if (stores.length + latent.length > 0) return;
+  out.note("No stores. Only non-empty stores that a running node has opened are listed.");
 }
 
 async function list(context: Context, store?: string): Promise<void> {
@@ -79,11 +88,11 @@ async function list(context: Context, store?: string): Promise<void> {
   if (limit !== undefined && !(/^[1-9]\d*$/.test(limit) && Number(limit) <= maxPageRecords)) {
     throw new MycnetError("usage", `--limit ${limit}: give a number from 1 to ${maxPageRecords}`);
   }
-  const client = await AdminClient.open(context);
+  const { client, tier } = await openStore(context, store);
   const shown = (it: JsonRecord) => it.error ? `(${it.error})` : printableJson(it.value);
   let { after } = context.options;
   do {
-    const page = await client.call(`GET /api/v1/stores/${tierOf(context)}/records`, {
+    const page = await client.call(`GET /api/v1/stores/${tier}/records`, {
       query: { store, prefix, after, limit, values: values || undefined },
     });
     if (out.json) out.value(page);
@@ -103,8 +112,8 @@ async function list(context: Context, store?: string): Promise<void> {
 }
 
 async function get(context: Context, store: string, key: string): Promise<void> {
-  const client = await AdminClient.open(context);
-  const record = await client.call(`GET /api/v1/stores/${tierOf(context)}/record`, {
+  const { client, tier } = await openStore(context, store);
+  const record = await client.call(`GET /api/v1/stores/${tier}/record`, {
     query: { store, key },
   });
   context.out.value(context.out.json ? record : record.value);
@@ -127,8 +136,8 @@ async function valueText({ io, options }: Context, given: string): Promise<strin
 async function set(context: Context, store: string, key: string, value: string): Promise<void> {
   const { out, options: { expect, force, ttl } } = context;
   const body = await valueText(context, value);
-  const client = await AdminClient.open(context);
-  const receipt = await client.call(`PUT /api/v1/stores/${tierOf(context)}/record`, {
+  const { client, tier } = await openStore(context, store);
+  const receipt = await client.call(`PUT /api/v1/stores/${tier}/record`, {
     query: { store, key, expect, force: force || undefined, ttl },
     rawBody: body,
   });
@@ -140,8 +149,8 @@ async function set(context: Context, store: string, key: string, value: string):
 
 async function remove(context: Context, store: string, key: string): Promise<void> {
   const { out, options: { expect } } = context;
-  const client = await AdminClient.open(context);
-  const result = await client.call(`DELETE /api/v1/stores/${tierOf(context)}/record`, {
+  const { client, tier } = await openStore(context, store);
+  const result = await client.call(`DELETE /api/v1/stores/${tier}/record`, {
     query: { store, key, expect },
   });
   if (out.json) out.value(result);
@@ -150,14 +159,15 @@ async function remove(context: Context, store: string, key: string): Promise<voi
 }
 
 async function watch(context: Context, store: string, key?: string): Promise<void> {
-  const { prefix, latent } = context.options;
+  const { prefix } = context.options;
+  const { tier } = await openStore(context, store);
   await watchStore(
     context,
     (client) =>
-      client.follow(`GET /api/v1/stores/${tierOf(context)}/watch`, {
+      client.follow(`GET /api/v1/stores/${tier}/watch`, {
         query: { store, key, prefix },
       }),
-    latent,
+    tier === "latent",
   );
 }
 

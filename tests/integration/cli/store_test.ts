@@ -182,3 +182,13 @@ engineTest("a latent key of any length can be read and deleted", async ({ nodes,
   assert.equal(await store.get(key), undefined);
   assert.notEqual((await mycnet("store", "get", "notes", key)).code, 0);
 });
+
+engineTest("a command finds a latent store, and writes no other of its name", async (lab) => {
+  const { nodes, mycnet } = lab;
+  const stores = nodes.map((it) => it.store("switches", z.boolean(), { tier: "latent" }));
+  assert.equal((await mycnet("store", "set", "switches", "paused", "true")).code, 0);
+  assert.equal((await mycnet("store", "get", "switches", "paused", "--latent")).out, "true\n");
+  assert.ok((await Promise.all(stores.map((it) => it.get("paused")))).includes(true));
+  assert.match((await mycnet("store", "list")).out, /Latent stores: switches/);
+  assert.equal(await nodes[0].store("switches", z.boolean()).get("paused"), undefined);
+});

@@ -114,7 +114,7 @@ export class StoreApi {
     const place = `key ${JSON.stringify(key)} of store ${JSON.stringify(store)}`;
     if (entry === undefined) {
       throw new MycnetError("not_found", `${place} does not exist`, {
-        remedy: "`mycnet store list <store>` shows the keys. For a latent store, add --latent.",
+        remedy: "`mycnet store list <store>` shows the keys.",
       });
     }
     const record = withValue(entry);

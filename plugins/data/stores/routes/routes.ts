@@ -26,6 +26,10 @@ export function storeRoutes(
     loaded ??= import("./api.ts")
       .then(({ StoreApi }) => new StoreApi({ host, signal, engine, schemas }));
   return typedGroup(path, [
+    typedRoute("GET", `${path}/opened`, {
+      summary: "Lists the stores that this node's program has opened.",
+      handler: () => ({ stores: [...schemas.keys()].sort() }),
+    }),
     typedRoute("GET", `${path}/records`, {
       summary: "Lists one page of a store's keys.",
       scope: "operate",
