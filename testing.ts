@@ -22,6 +22,7 @@
  * (`@mycnet/runtime/simulation`).
  * @module
  */
+import { resolve } from "node:path";
 import * as browser from "@mycnet/client";
 import type { GatewayClient } from "./core/contracts/gateway.ts";
 import type { QueueDefinition } from "./core/contracts/queues.ts";
@@ -40,7 +41,8 @@ import {
   validateOptions,
   validateStrictly,
 } from "./core/kit/options.ts";
-import type { NodeOptions } from "./core/node/config/options.ts";
+import { mergeConfig, type NodeOptions } from "./core/node/config/options.ts";
+import { readTestProject, type TestProject } from "./core/node/config/test_project.ts";
 import { overPresets } from "./core/node/config/presets.ts";
 // @ts-types="./core/node/opaque.d.ts"
 import { createNodeWith } from "./core/node/create_node.ts";
@@ -103,6 +105,11 @@ export type TestNodeOptions = Pick<
 
 /** Options of {@linkcode createTestCluster}. */
 export interface TestClusterOptions {
+  /**
+   * The path of a project's `deno.json`. Every node gets its plugins and their settings, except
+   * those that name ports, keys, folders or other servers. `node` overrides them.
+   */
+  readonly config?: string;
   /** Returns the configuration overrides for each node; `index` starts at 0. */
   readonly node?: (index: number) => TestNodeOptions;
   /** How long nodes may take to link, in milliseconds. Default 10,000. */
@@ -110,6 +117,7 @@ export interface TestClusterOptions {
 }
 
 const clusterRules: OptionRules<TestClusterOptions> = nullable<TestClusterOptions>({
+  config: option.string,
   node: option.function,
   linkTimeoutMs: option.number,
 });
@@ -151,8 +159,9 @@ export async function createTestCluster(
   }
   validateOptions("createTestCluster", options, clusterRules);
   const nodes = Array.from({ length: size }, (_, index) => options.node?.(index) ?? {});
+  const project = options.config ? await readTestProject(resolve(options.config)) : undefined;
   const hasFounder = nodes.some((it) => raftConfigOf(it)?.bootstrap === true);
-  const cluster = new MemoryCluster(options.linkTimeoutMs ?? 10_000, hasFounder);
+  const cluster = new MemoryCluster(options.linkTimeoutMs ?? 10_000, hasFounder, project);
   try {
     for (const node of nodes) await cluster.start(node);
     await cluster.ready();
@@ -275,18 +284,22 @@ class MemoryCluster implements TestCluster {
   readonly #databases = new Map<string, SimDatabases>();
   readonly #linkTimeoutMs: number;
   readonly #participants = new WeakMap<Node, RaftParticipant>();
+  readonly #project: TestProject | undefined;
   #started = 0;
   /** Some node bootstraps the Raft group, or has done so. */
   #hasFounder: boolean;
   /** Serializes starts, because a node's seeds are the nodes that run when it starts. */
   #lastStart: Promise<unknown> = Promise.resolve();
 
-  constructor(linkTimeoutMs: number, hasFounder: boolean) {
+  constructor(linkTimeoutMs: number, hasFounder: boolean, project: TestProject | undefined) {
+    this.#project = project;
     this.#hasFounder = hasFounder;
     this.#linkTimeoutMs = linkTimeoutMs;
   }
 
-  start(options: TestNodeOptions): Promise<Node> {
+  start(given: TestNodeOptions): Promise<Node> {
+    const project = this.#project;
+    const options = project ? { ...given, ...mergeConfig(project.config, given) } : given;
     const started = this.#lastStart.then(() => this.#start(options));
     this.#lastStart = started.catch(() => {});
     return started;
@@ -314,6 +327,7 @@ class MemoryCluster implements TestCluster {
     const node = await createNodeWith(catalog, {
       ...options,
       config: false,
+      cwd: this.#project?.folder,
       adapt: (entries) => hasDatabases ? entries : withDatabases(entries),
       node: {
         id,

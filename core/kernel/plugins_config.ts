@@ -118,8 +118,20 @@ async function resolveOne(
       `${at}: ${hint} (with "use", put settings under "config")`,
     );
   }
-  const plugin = isPlugin(use) ? use : await bySpecifier(use, `${at}.use`, options);
+  const specifier = containedPlugin(id, use, options.builtIns) ?? use;
+  const plugin = isPlugin(use) ? use : await bySpecifier(specifier, `${at}.use`, options);
   return { id, plugin, config, path: [...path, "config"] };
+}
+
+/**
+ * An executable cannot load modules, but may contain the plugin that a project's `use` names.
+ * Returns the name of a program's own plugin that matches the instance's id or the module's name.
+ */
+function containedPlugin(id: string, use: unknown, builtIns: BuiltIns): string | undefined {
+  if (typeof use !== "string" || !/^(?:\.{0,2}\/|npm:|jsr:|file:)/.test(use)) return undefined;
+  const moduleName = use.split(/[/:]/).at(-1)!.replace(/\.[cm]?[jt]sx?$|@.*$/, "");
+  return [id, moduleName, moduleName.replaceAll("_", "-")]
+    .find((it) => Object.hasOwn(builtIns, it) && builtIns[it].isOwn);
 }
 
 function bySpecifier(

@@ -29,6 +29,8 @@ import {
   type ErrorSchemas,
   type FollowOptions,
   type GivenHandlers,
+  type HandlerLog,
+  handlerLog,
   type Handlers,
   type Host,
   type HostedRegion,
@@ -257,6 +259,11 @@ export class Node extends NodeMessages implements AsyncDisposable {
   /** The node id. */
   get id(): string {
     return this.self.id;
+  }
+
+  /** The node's log, which `mycnet logs` shows. A handler's own `log` also names its work. */
+  get log(): HandlerLog["log"] {
+    return handlerLog(this.#host.log, {});
   }
 
   /** The addresses that the node listens on, as `scheme://host:port`. */

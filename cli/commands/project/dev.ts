@@ -33,6 +33,11 @@ const options = {
     description: "The configuration file. Default: the nearest deno.json with a mycnet key.",
   },
   ...envFileOptions,
+  workers: {
+    type: "string",
+    value: "N",
+    description: "Also run this many worker nodes, named w1, w2 and so on. Default: 0.",
+  },
   watch: { type: "boolean", description: "Restart the nodes when an imported file changes." },
   ...inspectOptions,
   "log-level": {
@@ -46,17 +51,35 @@ const options = {
 type Context = CommandContext<typeof options>;
 
 /** Three full nodes are the fewest that survive the loss of one. */
-const nodes: readonly NodeToStart[] = ["a", "b", "c"].map((id) => ({ id, type: "sclerotia" }));
+const fullNodes: readonly NodeToStart[] = ["a", "b", "c"].map((id) => ({ id, type: "sclerotia" }));
+/** Each is a process on this machine. */
+const maxWorkers = 32;
+
+/** Returns the nodes to run. @throws `usage` for an invalid `--workers`. */
+function nodesOf({ options: { workers = "0" } }: Context): NodeToStart[] {
+  if (!/^\d+$/.test(workers) || Number(workers) > maxWorkers) {
+    throw new MycnetError("usage", `--workers ${workers}: give a number from 0 to ${maxWorkers}`);
+  }
+  const worker = (_: unknown, at: number): NodeToStart => ({
+    id: `w${at + 1}`,
+    type: "rhizomorph",
+  });
+  return [...fullNodes, ...Array.from({ length: Number(workers) }, worker)];
+}
 
 /** The cluster to run. */
 interface DevCluster {
+  readonly nodes: readonly NodeToStart[];
   readonly stateDir: string;
   /** The unvalidated `mycnet` key of the configuration. */
   readonly config: unknown;
 }
 
 /** Creates the `mycnet` key, the cluster and its nodes, as far as they are missing. */
-async function initialize({ io, runtime, options }: Context): Promise<DevCluster> {
+async function initialize(
+  { io, runtime, options }: Context,
+  nodes: readonly NodeToStart[],
+): Promise<DevCluster> {
   const editable = await editableConfig(io, options.config);
   if (editable.value === undefined) {
     const text = withOwnRuntime(editable.text ?? "", editable.path, runtime.invocation);
@@ -73,7 +96,7 @@ async function initialize({ io, runtime, options }: Context): Promise<DevCluster
     await initCluster({ stateDir, nodes: missing, host: runtime.host, cluster });
     await ignoreFolder(stateDir);
   }
-  return { stateDir, config: file.value };
+  return { nodes, stateDir, config: file.value };
 }
 
 /** Returns the command line of each node. */
@@ -90,8 +113,8 @@ async function nodeCommands(context: Context, cluster: DevCluster): Promise<stri
     ...(inspect ? ["--inspect"] : []),
     ...(inspectPort === undefined ? [] : [`--inspect-port=${inspectPort}`]),
   ];
-  const own = startOptions(nodes, 0, cluster.config);
-  return nodes.map(({ id }, at) => [...common, `--id=${id}`, ...own[at]]);
+  const own = startOptions(cluster.nodes, 0, cluster.config);
+  return cluster.nodes.map(({ id }, at) => [...common, `--id=${id}`, ...own[at]]);
 }
 
 /** Passes the two requests that have a meaning, "drain" and "at once", on to every node. */
@@ -104,12 +127,13 @@ async function broadcast(requests: StopRequests, queues: readonly StopRequests[]
 
 async function run(context: Context): Promise<number> {
   const { runtime: { host, invocation }, options, positionals: [module] } = context;
+  const nodes = nodesOf(context);
   const io = withEnvFiles(context.io, options);
   const envPaths = envFilePaths(io, options);
   const watched = options.watch ? watchedFiles(io, module, options.config, invocation) : undefined;
   if (module !== undefined) await moduleSpecifier(module, io.cwd);
   using requests = new StopRequests(context.io, options["exit-with-stdin"]);
-  const cluster = await initialize({ ...context, io });
+  const cluster = await initialize({ ...context, io }, nodes);
   const commands = await nodeCommands(context, cluster);
   const output = new MergedOutput(context, nodes.map((it) => it.id), cluster.stateDir);
   const queues = nodes.map(() => new StopRequests());
@@ -144,7 +168,7 @@ async function run(context: Context): Promise<number> {
 
 export const dev: Command = defineCommand({
   summary: "Run the project as three nodes on this machine, with merged logs.",
-  usage: ["dev [module] [options]", "dev --watch app.ts"],
+  usage: ["dev [module] [options]", "dev --watch app.ts", "dev --workers 2 app.ts"],
   details:
     "The nodes a, b and c are a cluster of their own in .mycnet/dev, which is created if it is\n" +
     "missing. Delete that folder to start without data. Node a has the configured ports, and b and c\n" +

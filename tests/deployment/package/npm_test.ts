@@ -71,6 +71,11 @@ async function connectsAScript(shell: Shell, project: string) {
   await using node = await shell.node(npx, ["app.ts"], project);
   const script = [...denoOf(project), "run", "--check", "--allow-all", "script.ts"];
   assert.match(await shell.run(script, project), /Hello, Ada, from a/);
+  const command = [...denoOf(project), "run", "-A", "npm:@mycnet/runtime"];
+  assert.match(
+    await shell.run([...command, "call", "greeter/hello", '"Bo"'], project),
+    /Hello, Bo/,
+  );
   assert.equal((await node.stop()).code, 0);
 }
 

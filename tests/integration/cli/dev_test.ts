@@ -59,6 +59,17 @@ function isRunning(pid: number): boolean {
   }
 }
 
+clusterTest("dev starts workers beside the full nodes", async () => {
+  await using folder = await tempFolder();
+  const cwd = folder.path;
+  await writeProject(cwd);
+  const app = `export default (node) => console.log(node.id + " is a " + node.self.type);`;
+  await Deno.writeTextFile(`${cwd}/app.ts`, app);
+  await using dev = startMycnet(["dev", "--workers", "1", "app.ts"], { cwd });
+  await printed(dev, /^w1 \| w1 is a rhizomorph$/);
+  await printed(dev, /^a +\| .*Member joined.*node=w1/);
+});
+
 clusterTest("dev runs three nodes with merged logs, and Ctrl-C stops them all", async (t) => {
   await using folder = await tempFolder();
   const cwd = folder.path;
