@@ -7,6 +7,7 @@
  */
 import { type Topic, topic } from "../kernel/host.ts";
 import { type Capability, capability } from "../kernel/plugin.ts";
+import type { ReadinessProbe, ReadyOptions } from "./services.ts";
 
 // The exchange.
 
@@ -248,7 +249,7 @@ export interface Replication {
     name: string,
     options: HostRegionOptions,
     run: RegionCallback<PrimaryRegion>,
-  ): HostedRegion;
+  ): RegionHosting;
   /** See `Node.saveRegion`. */
   saveRegion(
     name: string,
@@ -392,7 +393,16 @@ export type RegionCallback<R extends Region = Region> = (
 export interface HostedRegion extends AsyncDisposable {
   /** True while this node has the region open. */
   readonly isPrimary: boolean;
+  /**
+   * Resolves when this node has started the callback, or stands by for another node that has the
+   * region open.
+   * @throws as `Serving.whenReady`.
+   */
+  whenReady(options?: ReadyOptions): Promise<void>;
 }
+
+/** A {@linkcode HostedRegion} as its plugin returns it. */
+export type RegionHosting = Omit<HostedRegion, "whenReady"> & ReadinessProbe;
 
 /** Options of `node.saveRegion`. */
 export interface SaveRegionOptions {

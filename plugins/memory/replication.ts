@@ -24,7 +24,6 @@ import {
   definePlugin,
   healthSources,
   holders,
-  type HostedRegion,
   identity,
   live,
   maybe,
@@ -38,6 +37,7 @@ import {
   type Plugin,
   policy,
   policyChanged,
+  type RegionHosting,
   reloadGuards,
   type Replication,
   replication,
@@ -180,11 +180,12 @@ const plugin: Plugin<Replication> = definePlugin({
 export default plugin;
 
 /** A restart of its owner would move the region, or lose it if it has no backup. */
-function guardedRegion(name: string, hosted: HostedRegion): HostedRegion {
+function guardedRegion(name: string, hosted: RegionHosting): RegionHosting {
   return guardOwner({
     get isPrimary() {
       return hosted.isPrimary;
     },
+    notReady: () => hosted.notReady?.(),
     [Symbol.asyncDispose]: () => hosted[Symbol.asyncDispose](),
   }, () => `the region "${name}"`);
 }

@@ -12,7 +12,6 @@ import {
   errorFields,
   hasTrait,
   type Host,
-  type HostedRegion,
   type HostRegionOptions,
   inCleanContext,
   MycnetError,
@@ -25,6 +24,7 @@ import {
   raceTimeout,
   RateLimitedLogger,
   type RegionCallback,
+  type RegionHosting,
   RegistrationScope,
   textOf,
   untilAborted,
@@ -99,7 +99,7 @@ export class RegionHosts implements AsyncDisposable {
   }
 
   /** See `Node.hostRegion`. */
-  add(name: string, given: HostRegionOptions, run: RegionCallback<PrimaryRegion>): HostedRegion {
+  add(name: string, given: HostRegionOptions, run: RegionCallback<PrimaryRegion>): RegionHosting {
     if (typeof run !== "function") {
       throw new MycnetError(
         "invalid_argument",
@@ -120,9 +120,9 @@ export class RegionHosts implements AsyncDisposable {
       name,
       run,
       stopping: this.#stopping,
-      open(signal, undidHeap) {
+      open(signal, listeners) {
         regions.checkRoomToOpen(spec);
-        return regions.open(name, { ...options, fingerprints, undidHeap, signal });
+        return regions.open(name, { ...options, fingerprints, ...listeners, signal });
       },
       withdrawn: () => void this.#standbys.delete(name),
     });
@@ -148,11 +148,14 @@ interface StandbySetup {
   readonly name: string;
   readonly run: RegionCallback<PrimaryRegion>;
   readonly stopping: AbortSignal;
-  open(signal: AbortSignal, undidHeap: () => void): Promise<OpenRegion>;
+  open(
+    signal: AbortSignal,
+    listeners: { readonly undidHeap: () => void; readonly standsBy: () => void },
+  ): Promise<OpenRegion>;
   withdrawn(): void;
 }
 
-class Standby implements HostedRegion {
+class Standby implements RegionHosting {
   readonly #setup: StandbySetup;
   readonly #log: RateLimitedLogger;
   readonly #withdrawn = new AbortController();
@@ -168,6 +171,8 @@ class Standby implements HostedRegion {
   /** The latest traps, oldest first. */
   #traps: { readonly atMs: number; readonly text: string }[] = [];
   #hasAdvisedRun = false;
+  /** True once this attempt has found the region open on another node. */
+  #isStandingBy = false;
 
   constructor(setup: StandbySetup) {
     this.#setup = setup;
@@ -177,6 +182,11 @@ class Standby implements HostedRegion {
 
   get isPrimary(): boolean {
     return this.#region?.closed.aborted === false;
+  }
+
+  notReady(): string | undefined {
+    if (this.isPrimary || this.#isStandingBy) return undefined;
+    return this.#failure ?? "no node is known to have it open yet";
   }
 
   get isWorking(): boolean {
@@ -242,7 +252,10 @@ class Standby implements HostedRegion {
       let isLost = false;
       try {
         using _recovery = host.after(recoveredMs, () => this.#forgetFailures());
-        await using region = await open(signal, () => this.#adviseRun());
+        await using region = await open(signal, {
+          undidHeap: () => this.#adviseRun(),
+          standsBy: () => void (this.#isStandingBy = true),
+        });
         if (!signal.aborted) await this.#serve(region);
       } catch (error) {
         if (signal.aborted) return;
@@ -260,6 +273,7 @@ class Standby implements HostedRegion {
       } finally {
         this.#noteTrap(this.#region?.trap);
         this.#region = undefined;
+        this.#isStandingBy = false;
       }
       await this.#pause(isLost, signal);
     }

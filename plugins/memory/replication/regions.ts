@@ -63,6 +63,8 @@ interface OpenOptions extends RegionOptions {
   /** See `fingerprintsOf`. */
   readonly fingerprints?: readonly string[];
   readonly undidHeap?: () => void;
+  /** Called when another node is found to have the region open. */
+  readonly standsBy?: () => void;
   /** True if the default of `saveOnStop` replaces an earlier setting. */
   readonly resetsSaveOnStop?: boolean;
 }
@@ -264,6 +266,7 @@ export class Regions {
         answeredMs = host.now();
       } catch (error) {
         const code = codeOf(error) ?? "";
+        if (code === "lock_held") options.standsBy?.();
         const limitMs = code === "lock_held"
           ? untilMs
           : Math.max(untilMs, answeredMs + answerTimeoutMs);

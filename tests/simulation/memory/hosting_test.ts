@@ -242,3 +242,13 @@ scenario(
     assert.deepEqual(metric.read(), []);
   },
 );
+
+scenario("whenReady waits for the callback, or for another node's term", once, async (sim) => {
+  const site = await Site.start(sim, "xyz");
+  const terms: string[] = [];
+  for (const name of "xyz") {
+    const hosted = site.nodes[name].value.hostRegion("orders", { bytes }, () => terms.push(name));
+    await hosted.whenReady({ timeout: "5s" });
+    assert.deepEqual(terms, ["x"]);
+  }
+});
