@@ -108,6 +108,8 @@ export {
   type Holder,
   holders,
   type Holding,
+  type RunningWork,
+  type WorkList,
 } from "./core/contracts/holders.ts";
 export {
   type Applicant,
@@ -181,6 +183,7 @@ export {
   type Region,
   type RegionCallback,
   type RegionCommit,
+  type RegionHosting,
   type RegionOptions,
   type RegionRunOptions,
   type Replica,

@@ -359,6 +359,7 @@ export {
   type ExchangeLoss,
   type Failure,
   failureOf,
+  isOwnRefusal,
   isServiceError,
   isUniqueViolation,
   lossError,

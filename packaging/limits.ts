@@ -24,6 +24,7 @@ import {
   directoryLimits,
   maxCompressedBytes,
 } from "../plugins/communication/services/directory/record_parts.ts";
+import { maxQueuedCalls } from "../plugins/communication/services/caller/place_queue.ts";
 import { maxMetadataBytes, maxMetadataKeys } from "../plugins/communication/services/wire.ts";
 import { maxValueBytes as maxTopicValueBytes } from "../plugins/communication/topics/publisher.ts";
 import { maxCharacters } from "../plugins/communication/topics/subscription_table.ts";
@@ -129,6 +130,7 @@ v.pipeAsync(v.array(v.unknown()), v.maxLength(1000), v.arrayAsync(item));
       ["A call's metadata", bytes(maxMetadataBytes)],
       ["An idempotency key", bytes(maxKeyBytes)],
       ["Methods of a service", count(maxMethods)],
+      ["A node's calls that wait for a free place, per method", count(maxQueuedCalls)],
       [
         "Services, tables, session types and workflows of one node",
         count(directoryLimits.services),

@@ -7,8 +7,11 @@ const drainingPlugins = ["services", "messenger", "bulk", "peers", "admin", "pub
 
 /** Returns the sum of a project's drain timeouts, plus time to hand over leadership and exit. */
 export function stopSecondsOf(project: unknown): number {
+  const { drainTimeout: ofServices = "5s" } = pluginConfig(project, "services") ?? {};
   const drainsMs = drainingPlugins.map((name) => {
-    const { drainTimeout = "5s" } = pluginConfig(project, name) ?? {};
+    // The messenger and bulk have that default too, but drain at the same time as the services.
+    const inherits = name === "public-gateway" && pluginConfig(project, name) !== undefined;
+    const { drainTimeout = inherits ? ofServices : "5s" } = pluginConfig(project, name) ?? {};
     return parseDuration(drainTimeout as string | number, `plugins.${name}.drainTimeout`);
   });
   // The time to exit has room for this gateway's default.

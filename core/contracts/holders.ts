@@ -45,6 +45,19 @@ export interface Handover {
   readonly signal: AbortSignal;
 }
 
+/** Work that a node is doing. */
+export interface RunningWork {
+  /** What it is, in the singular, such as `job`. */
+  readonly kind: string;
+  /** What it belongs to, such as a queue. */
+  readonly name?: string | undefined;
+  /** How many there are. Default 1. */
+  readonly count?: number | undefined;
+}
+
+/** Lists the running work that a restart or leave still waits for. It is called often. */
+export type WorkList = () => readonly RunningWork[];
+
 /** A plugin's part in a stop, drain or leave: work to finish, or something to hand over. */
 export interface Holder {
   /**
@@ -84,6 +97,12 @@ export interface Holder {
    * for the list for a `permanent` one, except in the stages `ingress`, `work` and `last`.
    */
   holdings(absence: Absence): readonly Holding[];
+  /**
+   * Called before an operator's restart or leave, while the node still serves. Until `signal`
+   * aborts, the plugin takes no new work that another node can do. The operation goes on once the
+   * returned list is empty, so that must leave out endless work.
+   */
+  quiesce?(signal: AbortSignal): WorkList | Promise<WorkList>;
   /**
    * Ends its work or moves its holdings. The operation waits for the promise, which must settle
    * within `timeoutMs`. A rejection refuses a leave, while a stop or drain logs it and goes on. It

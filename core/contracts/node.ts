@@ -184,6 +184,8 @@ export interface NodeReport {
   readonly holdings?: string | undefined;
   /** What the node is doing in order to leave, such as `handing over 3 shards of "cart"`. */
   readonly leaveProgress?: string | undefined;
+  /** In the answer to `Maintenance.quiesce`: the work that still runs, such as `2 jobs of "a"`. */
+  readonly runningWork?: string | undefined;
   /** Why the node is still here after it was last asked to leave. */
   readonly leaveRefusal?: string | undefined;
 }
@@ -221,6 +223,12 @@ export interface Maintenance {
    */
   restart(id: string, turn?: string): Promise<void>;
   /**
+   * Has a node take no new work that another node can do, and returns its report.
+   * @param ms for how long, at most a minute; renew it as needed. 0 ends it.
+   * @throws `invalid_argument` from a node of release 9; `restart_running` as `restart` does.
+   */
+  quiesce?(id: string, turn: string, ms: number): Promise<NodeReport>;
+  /**
    * Hands over all that this node holds, and then starts its leave. See `node.cluster.leave`.
    * @throws `unavailable`, `no_quorum` or `aborted` if the node stays.
    */
@@ -246,6 +254,11 @@ export interface RollingRestartOptions {
   readonly delay?: string | number | undefined;
   /** How long to wait until a node can be spared, and then until it is back. Default `"2m"`. */
   readonly timeout?: string | number | undefined;
+  /**
+   * How long each node may finish its running work before it drains. Default `"15m"`,
+   * or 0 with `force`.
+   */
+  readonly wait?: string | number | undefined;
   /** Restarts nodes that cannot be spared, to repair a broken cluster. Calls may fail. */
   readonly force?: boolean | undefined;
   /** Called when the restart goes on although calls may fail. Default: the node logs a warning. */

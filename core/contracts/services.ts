@@ -26,6 +26,8 @@ export interface MethodDescription {
   readonly idempotent: boolean;
   /** True for a stream that is declared `endless`. */
   readonly endless?: boolean;
+  /** True if the server has a `concurrency` for the method. */
+  readonly limited?: boolean;
   /** The method's own `timeout`, in ms. Absent if it declares none. */
   readonly timeoutMs?: number;
   /** The JSON Schema of the input. Absent if any input is accepted. */
@@ -542,6 +544,12 @@ export interface ServeOptions {
    * client of a public gateway counts as a caller, unless the gateway runs on a hyphae.
    */
   readonly rate?: Rate;
+  /**
+   * How many calls run at once on this node, from all callers: a number for the whole service, or
+   * one for each method that has a limit. Further calls go to another server, or wait for a free
+   * place within their timeout. Default: unlimited.
+   */
+  readonly concurrency?: number | Readonly<Record<string, number | undefined>>;
   /**
    * With `"quorum"`, this node refuses calls unless it can reach a majority of the cluster, so that
    * only one side of a partition serves. A refused call goes to another server, or fails with

@@ -20,7 +20,10 @@ export const unknownServiceRemedy: string =
 
 /** The optional details of a {@linkcode CallError}. */
 export interface CallFailure extends ErrorOptions {
-  /** Whether a handler may have run. Default false. */
+  /**
+   * Whether a handler may have run. Default false. A service's handler that throws `overloaded`
+   * with an explicit false declares that it has done nothing, and the call goes to another server.
+   */
   readonly mayHaveRun?: boolean;
   /** The number of nodes tried. Default 0. */
   readonly attempts?: number;
@@ -78,7 +81,19 @@ export class CallError extends MycnetError {
     this.details = failure.details;
     this.errorName = failure.errorName;
     this.data = failure.data;
+    const isOwn = failure.service === undefined && failure.method === undefined;
+    if (code === "overloaded" && failure.mayHaveRun === false && isOwn) {
+      Object.defineProperty(this, refusalKey, { value: true });
+    }
   }
+}
+
+/** Marks a handler's refusal. The default of `mayHaveRun` is no promise that nothing was done. */
+const refusalKey = Symbol.for("mycnet.refusal");
+
+/** True for an `overloaded` error that was created with `mayHaveRun: false`, and not by a call. */
+export function isOwnRefusal(error: unknown): boolean {
+  return codeOf(error) === "overloaded" && Object.hasOwn(error as object, refusalKey);
 }
 
 /** The union of a service's declared errors, discriminated by `errorName`. */
@@ -165,6 +180,8 @@ export interface Failure {
   readonly remedy?: string;
   /** True if a session call that was sent ahead failed in its turn, and not for being early. */
   readonly hadTurn?: boolean;
+  /** Set if the server is full: by its `concurrency`, or according to its handler. */
+  readonly full?: "limit" | "handler";
 }
 
 /** A failure to send. `mayHaveRun` defaults to true. */
@@ -210,7 +227,7 @@ export function encodeFailure(failure: OutgoingFailure): Uint8Array<ArrayBuffer>
 /** Decodes a failure. Never throws. */
 export function decodeFailure(body: Uint8Array): Failure {
   try {
-    const { code, message, mayHaveRun, details, errorName, data, remedy, hadTurn } = decode(
+    const { code, message, mayHaveRun, details, errorName, data, remedy, hadTurn, full } = decode(
       body,
     ) as Record<string, unknown>;
     return {
@@ -222,6 +239,7 @@ export function decodeFailure(body: Uint8Array): Failure {
       data,
       ...(typeof remedy === "string" ? { remedy: remedy.slice(0, maxMessageLength) } : {}),
       ...(hadTurn === true && { hadTurn }),
+      ...((full === "limit" || full === "handler") && mayHaveRun === false && { full }),
     };
   } catch {
     return {

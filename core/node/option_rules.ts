@@ -84,6 +84,8 @@ const caller = objectWith<AllowedCaller>({
   minTrust: number,
 });
 
+const isPlaceCount = (it: unknown): boolean => Number.isSafeInteger(it) && Number(it) >= 1;
+
 /** For `serve`. */
 export const serve: OptionRules<ServeOptions> = nullable<ServeOptions>({
   drainTimeoutMs: number,
@@ -92,6 +94,13 @@ export const serve: OptionRules<ServeOptions> = nullable<ServeOptions>({
     accepts: (it) => (Array.isArray(it) || it instanceof Set) && [...it].every(caller.accepts),
   },
   rate: objectWith<Rate>({ perSecond: number, burst: number }),
+  concurrency: {
+    expected: "an integer of at least 1, or an object with one for each method that has a limit",
+    accepts: (it) =>
+      object.accepts(it)
+        ? Object.values(it!).every((limit) => limit === undefined || isPlaceCount(limit))
+        : isPlaceCount(it),
+  },
   check: option.function,
   authorize: option.function,
   requires: delegated,
@@ -274,6 +283,7 @@ export const rollingRestart: OptionRules<RollingRestartOptions> = {
     type: delegated,
     delay: delegated,
     timeout: delegated,
+    wait: delegated,
     force: boolean,
     signal,
     onProgress: option.function,

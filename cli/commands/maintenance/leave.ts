@@ -4,9 +4,11 @@ import {
   hasTrait,
   MycnetError,
   type NodeReport,
+  parseDuration,
   statedReason,
   textOf,
 } from "../../../core/mod.ts";
+import { defaultWorkWait } from "../../../plugins/operations/admin/maintenance/quiescence.ts";
 import { AdminClient, adminOptions, explainMissingRoute } from "../../admin_client.ts";
 import { type Command, type CommandContext, defineCommand, exitCodes } from "../../command.ts";
 import { printable } from "../../output.ts";
@@ -40,8 +42,34 @@ const options = {
     type: "boolean",
     description: "Stop it even if the quorum is lost or sessions stop answering.",
   },
+  wait: {
+    type: "string",
+    value: "TIME",
+    description: "How long the node may finish its running work first. Default: 15m.",
+  },
   cancel: { type: "boolean", description: "Keep a node that is still handing over its data." },
 } as const;
+
+/** Returns `--wait` in ms. */
+function waitOf({ options: { wait, force } }: CommandContext<typeof options>): number {
+  if (force && wait !== undefined) throw new MycnetError("usage", "pass either --force or --wait");
+  return parseDuration(wait ?? defaultWorkWait, "--wait");
+}
+
+/** The admin endpoint of release 9 refuses `wait`, and is then asked without it. */
+async function requestLeave(
+  client: AdminClient,
+  body: { readonly id: string; readonly force: boolean },
+  wait: number,
+) {
+  const route = "POST /api/v1/network/upkeep/leave";
+  try {
+    return await client.call(route, { body: { ...body, wait } });
+  } catch (error) {
+    if (codeOf(error) !== "invalid_argument") throw error;
+    return await client.call(route, { body });
+  }
+}
 
 function notLeft(message: string): MycnetError {
   const remedy = "Keep the node's disk. Try again later, or use --force to accept an outage.";
@@ -96,18 +124,19 @@ export async function awaitStop(
 
 export const leave: Command = defineCommand({
   summary: "Hand over a node's data and vote, then drain and stop it.",
-  usage: ["leave <node> [--force]", "leave <node> --cancel"],
+  usage: ["leave <node> [--wait 1h]", "leave <node> --force", "leave <node> --cancel"],
   details:
     "Use it on a running node, to scale down or to replace it. It refuses if the remaining voters\n" +
     "would have no quorum or sessions too few copies, and returns when the node has stopped. The node\n" +
     "is not banned, and rejoins if it is started again.\n" +
-    "It waits as long as copying takes. After Ctrl-C the node goes on leaving: use --cancel.",
+    "It waits for running work, then for copying. After Ctrl-C the node goes on leaving: use --cancel.",
   maxPositionals: 1,
   options,
   async run(context) {
     const { out, options: { force, cancel }, positionals: [id] } = context;
     if (id === undefined) throw new MycnetError("usage", "name the node: mycnet leave <node>");
     if (force && cancel) throw new MycnetError("usage", "pass either --force or --cancel");
+    const wait = waitOf(context);
     const client = await AdminClient.open(context, { actsOnNode: true });
     if (cancel) {
       await client.call("POST /api/v1/network/upkeep/cancel-leave", { body: { id } }).catch(
@@ -133,12 +162,8 @@ export const leave: Command = defineCommand({
         },
       );
     });
-    const { self, leaveProgress } = await client.call("POST /api/v1/network/upkeep/leave", {
-      body: {
-        id,
-        force,
-      },
-    }).catch(explainRefusal);
+    const { self, leaveProgress } = await requestLeave(client, { id, force }, wait)
+      .catch(explainRefusal);
     if (!out.json) out.note(`"${id}" is leaving. Waiting for it to stop.`);
     await awaitStop(context, id, leaveProgress, async () => {
       try {

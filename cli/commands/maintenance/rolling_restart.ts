@@ -8,6 +8,7 @@ import {
   type NodeReport,
   parseDuration,
   type RollingRestartProgress,
+  statedReason,
   textOf,
 } from "../../../core/mod.ts";
 import {
@@ -46,6 +47,11 @@ const options = {
     type: "string",
     value: "TIME",
     description: "How long to wait for a node to be spared, or to come back. Default: 2m.",
+  },
+  wait: {
+    type: "string",
+    value: "TIME",
+    description: "How long each node may finish its running work before it drains. Default: 15m.",
   },
   force: {
     type: "boolean",
@@ -98,6 +104,11 @@ async function raiseFormatForWorker(client: AdminClient): Promise<string | undef
   }
 }
 
+/** The admin endpoint of release 9 has no route to quiesce a node. */
+function ignoreMissingRoute(error: unknown): undefined {
+  if (statedReason(error) !== "no_route") throw error;
+}
+
 function warn(out: Output, message: string): void {
   if (out.json) out.value({ event: "warning", message });
   else out.note(printable(message));
@@ -134,6 +145,9 @@ async function adminChannel(
     },
     restart: async (id, turn) =>
       void await client.call("POST /api/v1/network/upkeep/restart", { body: { id, turn } }),
+    quiesce: (id, turn, ms) =>
+      client.call("POST /api/v1/network/upkeep/quiesce", { body: { id, turn, ms } })
+        .catch(ignoreMissingRoute),
     hold: async (turn, ms) =>
       void await client.call("POST /api/v1/network/upkeep/hold", { body: { turn, ms } }),
     services: async () => (await client.call("GET /api/v1/services")).services,
@@ -192,7 +206,7 @@ function namesIn(list: string | undefined): string[] | undefined {
 }
 
 async function run(context: Context): Promise<number> {
-  const { out, signal, runtime, options: { only, type, retired, delay, timeout } } = context;
+  const { out, signal, runtime, options: { only, type, retired, delay, timeout, wait } } = context;
   const releases = new Map<string, ReleaseChange>();
   const restart = new RollingRestart(await adminChannel(context, releases), runtime.host, {
     only: namesIn(only),
@@ -200,6 +214,7 @@ async function run(context: Context): Promise<number> {
     type: type as NodeType | undefined, // An unknown type matches no node, which is reported.
     delay: parseDuration(delay ?? "5s", "--delay"),
     timeout: parseDuration(timeout ?? "2m", "--timeout"),
+    wait: wait === undefined ? undefined : parseDuration(wait, "--wait"),
     force: context.options.force,
     signal,
     onWarning: (message) => warn(out, message),
@@ -238,7 +253,8 @@ export const rollingRestart: Command = defineCommand({
     "rolling-restart --retired old-search",
   ],
   details:
-    "Each node drains, exits and is restarted by its supervisor, with any new code and configuration.\n" +
+    "Each node first finishes its running calls, jobs, cron runs and transfers, and serves meanwhile.\n" +
+    "It then drains, exits and is restarted by its supervisor, with any new code and configuration.\n" +
     "The next one follows when it is as healthy as before and serves the same services. Stops at the\n" +
     "first node that does not come back. If the deploy removes a service, name it with --retired.",
   options,

@@ -9,6 +9,8 @@ class FakeNodes implements AsyncDisposable {
   readonly nodes = new Map<string, NodeReport>();
   /** What was asked of them. */
   readonly asked: string[] = [];
+  /** What the nodes are still doing, at each request to quiesce. */
+  runningWork: string[] = [];
   silent: readonly string[] = [];
   withoutUpkeep: { id: string; type: string }[] = [];
   /** Changes what comes back. */
@@ -78,6 +80,9 @@ class FakeNodes implements AsyncDisposable {
       return Response.json(what ? this.nodes.get(what) : all);
     }
     const { id, ms } = await request.json();
+    if (what === "quiesce") {
+      return Response.json({ ...this.nodes.get(id), runningWork: this.runningWork.shift() });
+    }
     this.asked.push(what === "hold" ? `hold ${ms}` : `${what} ${id}`);
     if (id === "a" && this.gone !== undefined) {
       this.#away = true;
@@ -99,6 +104,15 @@ Deno.test("nodes restart in turn, the one that is asked last, and clients not at
   assert.equal(code, 0);
   assert.deepEqual(nodes.asked, ["hold 30000", "restart b", "restart c", "restart a", "hold 0"]);
   assert.match(out, /Restarted: b, c, a$/m);
+});
+
+Deno.test("it shows the work that it waits for, and says when --wait is over", async () => {
+  await using nodes = new FakeNodes("a", "b");
+  nodes.runningWork = ['2 jobs of "builds"'];
+  assert.match((await nodes.run("--only", "b")).out, /b still has to finish 2 jobs of "builds"/);
+  nodes.runningWork = Array(10).fill('1 job of "builds"');
+  const { err } = await nodes.run("--only", "b", "--wait", "1ms");
+  assert.match(err, /The wait is over: "b" restarts despite 1 job/);
 });
 
 Deno.test("a refusal to raise the format for an upgraded worker is shown once", async () => {

@@ -1,5 +1,6 @@
 /** A gateway without a port or authentication, through which a test calls as one client. */
 import { clientMetadata, type GatewayClient, type Host, type Services } from "../../../core/mod.ts";
+import { usualDrainMs } from "../../../core/node/drain.ts";
 import { callOptions } from "./http/call_options.ts";
 import { type Caller, HttpCalls } from "./http/calls.ts";
 import type { Config } from "./public/config.ts";
@@ -18,7 +19,8 @@ export function inProcessGateway(
 ): (url: string, init: RequestInit) => Promise<Response> {
   const gateways = new WeakMap<Services, HttpCalls>();
   const open = (services: Services): HttpCalls => {
-    const calls = new HttpCalls({ host, services, limits: config, namesNodes: false });
+    const limits = { ...config, drainTimeout: config.drainTimeout ?? usualDrainMs };
+    const calls = new HttpCalls({ host, services, limits, namesNodes: false });
     void stopped.then(() => calls.drain(Promise.resolve()));
     return calls;
   };

@@ -32,7 +32,7 @@ import {
   settings,
   type SocketHolder,
 } from "../../../core/mod.ts";
-import { maxDrainMs } from "./http/limits.ts";
+import { usualDrainMs } from "../../../core/node/drain.ts";
 import { lastOpenRelease } from "../../shared/calls/closed_names.ts";
 import { releaseOfTags } from "../../shared/node/release.ts";
 import { tokenFiles } from "../../shared/http/token_files.ts";
@@ -60,6 +60,19 @@ const needs = {
   memberships: live(membership),
 };
 type GatewayScope = Scope<Config, typeof needs>;
+
+/** The time that a stop leaves for closing connections, beyond the drain timeout, in ms. */
+const closeMs = 20_000;
+
+/** Returns the limits. The default drain timeout follows a reload of `services`. */
+function limitsOf(scope: GatewayScope, config: Config = scope.config) {
+  return {
+    ...config,
+    get drainTimeout(): number {
+      return config.drainTimeout ?? scope.needs.services.drainTimeoutMs ?? usualDrainMs;
+    },
+  };
+}
 
 function tokenPaths({ tokens }: Config): string[] {
   return Object.values(tokens).flatMap((it) => it.tokenPath ?? []);
@@ -123,7 +136,9 @@ function closeOnStop(
   const idle = (): Promise<void> => listener.idle().then(() => calls.idle());
   const holder: SocketHolder = {
     stage: "ingress",
-    drainTimeoutMs: maxDrainMs,
+    get drainTimeoutMs(): number {
+      return limitsOf(scope).drainTimeout + closeMs;
+    },
     holdings: () => [],
     drainSockets: () => sockets.drain(),
     // The mount stays open for the requests that the application's own server has accepted.
@@ -252,7 +267,7 @@ const plugin: Plugin<PublicGateway> = definePlugin({
     const calls = new HttpCalls({
       host,
       services,
-      limits: config,
+      limits: limitsOf(scope),
       namesNodes: false,
       isStarting: () => scope.needs.control.starting !== undefined,
       isUnpublishedQueue,
@@ -277,7 +292,7 @@ const plugin: Plugin<PublicGateway> = definePlugin({
     checkNames(config);
     scope.onReconfigure((next) => {
       access = access.successor = accessBy(next);
-      calls.limits = next;
+      calls.limits = limitsOf(scope, next);
       checkNames(next);
       return true;
     });

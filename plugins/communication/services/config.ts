@@ -36,8 +36,9 @@ export const config = z.strictObject({
     ),
   weights: weights.describe(
     "Relative load balancing weights, by node id. Unlisted nodes have weight 1, and a node " +
-      "with weight 0 is used only as a last resort. If no weights are set, `weighted` and " +
-      "`adaptive` use each node's `capacity.cpus`.",
+      "with weight 0 is used only as a last resort. If no weights are set, `adaptive`, " +
+      "`weighted`, `load`, `latency`, `least_connections` and `sticky` use each node's " +
+      "`capacity.cpus`.",
   ),
   routes: z.record(z.string(), route)
     .superRefine((routes, context) => {
@@ -96,8 +97,10 @@ export const config = z.strictObject({
   ),
   maxDepth: boundedInt(1, 1000).default(32)
     .describe("Maximum depth of nested calls. This stops call cycles."),
-  drainTimeout: duration("5s", { maxMs: 600_000 })
-    .describe("How long to wait for in-flight calls when a service stops."),
+  drainTimeout: duration("5s").describe(
+    "How long a node that stops waits for running calls, jobs, steps and cron runs. It is also " +
+      "the default of messenger, bulk and public-gateway.",
+  ),
   maxResults: boundedInt(1, 1_000_000).default(defaultResultLimits.maxEntries)
     .describe(
       "Maximum idempotency keys kept in memory per caller, where the cluster does not record them. " +

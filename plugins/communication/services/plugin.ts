@@ -119,7 +119,11 @@ const plugin: Plugin<Services> = definePlugin({
       node.reconfigured();
       return true;
     });
-    scope.contribute(holders, { holdings: () => [], isBusy: () => node.hasFinishingWork });
+    scope.contribute(holders, {
+      holdings: () => [],
+      isBusy: () => node.hasFinishingWork,
+      quiesce: (signal) => node.quiesce(signal),
+    });
     scope.own(scope.host.on(ownTopicsChanged, (topics) => node.setTopics(topics)));
     const told = () => node.setAddresses(peers.addresses);
     scope.own(scope.host.on(addressesChanged, told));

@@ -48,6 +48,7 @@ import {
   sporeChanged,
   type Spores,
   textOf,
+  type WorkList,
 } from "../../../core/mod.ts";
 import { ReloadGates } from "../../shared/node/reload_gate.ts";
 import { guardOwner } from "../../shared/node/owner_guard.ts";
@@ -58,7 +59,12 @@ import { LruCache } from "../../shared/collections/lru_cache.ts";
 import { KeyPins, type PinnedNode } from "./caller/key_pins.ts";
 import type { RecordedTopics } from "../../shared/calls/topic_record.ts";
 import { Tracing } from "../../shared/calls/tracing.ts";
-import { type CallCounts, type OpenStream, ParkingLot } from "./caller/attempts.ts";
+import {
+  type CallCounts,
+  type CallDependencies,
+  type OpenStream,
+  ParkingLot,
+} from "./caller/attempts.ts";
 import {
   Caller,
   makeClient,
@@ -75,6 +81,10 @@ import { PublicationPacer } from "./directory/publication_pacer.ts";
 import { assertFits, needsParts, type RecordContent } from "./directory/record_bodies.ts";
 import type { DirectoryExchange } from "./directory/directory_exchange.ts";
 import { DirectoryGossip } from "./directory/directory_gossip.ts";
+import { QuiesceState } from "../../shared/node/running_work.ts";
+import { AwaitedCalls } from "./caller/awaited_calls.ts";
+import { PlaceQueues } from "./caller/place_queue.ts";
+import { isRuntimeService } from "./runtime_services.ts";
 import { RelatedCalls } from "./caller/failover.ts";
 import { hedgeAllowance } from "./caller/hedged_call.ts";
 import type { MemoryGuard } from "./server/memory_guard.ts";
@@ -105,6 +115,11 @@ import { HostFields } from "./fields/host_fields.ts";
 const maxConfirmMs = 1000;
 /** A Raft member serves until its node stops: it may be the only voter. */
 const servedWhileDrained = "mycnet.coordination";
+/** Callers of every release use a server with this report only if they have no other one. */
+const quiescingReport: HealthReport = {
+  status: "unhealthy",
+  reason: "the node is finishing its work before it restarts or leaves",
+};
 
 interface ServiceNodeDependencies {
   readonly host: Host;
@@ -160,6 +175,8 @@ export class ServiceNode implements Services, AsyncDisposable {
   readonly #byName: CallsByName;
   readonly #calls: CallCounts = { made: 0, open: 0, failed: 0, retried: 0, hedged: 0 };
   readonly #parking = new ParkingLot();
+  readonly #awaitedCalls = new AwaitedCalls();
+  readonly #quiescing = new QuiesceState();
   readonly #descriptions = new Map<string, ServiceDescription>();
   /** The health checks of the services that have one. */
   readonly #checks = new Map<string, ServiceCheck>();
@@ -233,14 +250,13 @@ export class ServiceNode implements Services, AsyncDisposable {
       clock,
       router: new RuleRouter({ host, routing, rules, counts: memory.ruleCounts }),
       hostFields: new HostFields(directory, (it) => this.#deployCheck.addCalled(it)),
-      counts: this.#calls,
+      ...this.#openCalls(),
       sessions: this.#sessions,
       server,
-      parking: this.#parking,
       keyPins: new KeyPins(places, deps.keyClaims ?? [], peers),
+      placeQueues: new PlaceQueues(deadlines),
       allowance,
       related: new RelatedCalls(),
-      openStreams: this.#openStreams,
       hedges: hedgeAllowance(),
       tracing,
       chain: this.#chain,
@@ -255,6 +271,16 @@ export class ServiceNode implements Services, AsyncDisposable {
     for (const held of spores.table.tier("latent").values()) directory.sporeChanged(held, false);
     this.#clusterRules = this.#stop.use(this.#newClusterRules(rules));
     this.#publishPolicy();
+  }
+
+  /** What keeps track of the outgoing calls that have not ended. */
+  #openCalls(): Pick<CallDependencies, "counts" | "parking" | "awaitedCalls" | "openStreams"> {
+    return {
+      counts: this.#calls,
+      parking: this.#parking,
+      awaitedCalls: this.#awaitedCalls,
+      openStreams: this.#openStreams,
+    };
   }
 
   #newClusterRules(rules: RouteRules): ClusterRules {
@@ -320,7 +346,7 @@ export class ServiceNode implements Services, AsyncDisposable {
     }
     const { name } = definition;
     this.#server.add(definition, handlers as Readonly<Record<string, unknown>>, options);
-    this.#descriptions.set(name, describe(definition, Boolean(options.authorize)));
+    this.#descriptions.set(name, this.#describe(definition, Boolean(options.authorize)));
     this.#drainMs.set(name, options.drainTimeoutMs);
     const { check } = options;
     try {
@@ -364,9 +390,18 @@ export class ServiceNode implements Services, AsyncDisposable {
     return this.#calls.open > 0 || this.#server.hasLongCalls(this.drainTimeoutMs / 2);
   }
 
+  #describe(definition: ServiceDefinition, authorizes: boolean): ServiceDescription {
+    const described = { ...describeService(definition), ...(authorizes && { authorizes }) };
+    const isLimited = ({ name }: { readonly name: string }): boolean =>
+      this.#server.hasPlaces(`${definition.name}/${name}`);
+    if (!described.methods.some(isLimited)) return described;
+    const methods = described.methods.map((it) => isLimited(it) ? { ...it, limited: true } : it);
+    return { ...described, methods };
+  }
+
   #describeAgain(definition: ServiceDefinition): void {
     const before = this.#descriptions.get(definition.name);
-    const after = describe(definition, before?.authorizes === true);
+    const after = this.#describe(definition, before?.authorizes === true);
     if (before === undefined || isDeepStrictEqual(before, after)) return;
     const others = [...this.#descriptions.values()].filter((it) => it !== before);
     assertFits([...others, after]);
@@ -594,6 +629,18 @@ export class ServiceNode implements Services, AsyncDisposable {
     };
   }
 
+  /** See `Holder.quiesce`. */
+  async quiesce(signal: AbortSignal): Promise<WorkList> {
+    this.#quiescing.add(signal);
+    signal.addEventListener("abort", () => this.#publishSoon(), { once: true });
+    this.#isPublishDue = true;
+    this.#tryToPublish();
+    await this.#deps.exchange.spread(maxConfirmMs);
+    const incoming = this.#server.watchWork(this.drainTimeoutMs / 2);
+    const outgoing = this.#awaitedCalls.watch();
+    return () => [...incoming(), ...outgoing()];
+  }
+
   /** True while a drain waits for the application's calls. */
   get hasFinishingWork(): boolean {
     return this.#finishing?.isRunning === true;
@@ -719,8 +766,15 @@ export class ServiceNode implements Services, AsyncDisposable {
       .filter(({ name }) => !this.#memory.drains || name === servedWhileDrained);
     const broken = this.#deployCheck.brokenCalls;
     const brokenCalls = broken.length > 0 ? broken : undefined;
-    const troubles = this.#problems;
+    const troubles = this.#quiescing.isActive ? this.#withQuiescing(services) : this.#problems;
     this.#directory.publish({ services, troubles, brokenCalls, ...this.#ruleFields(services) });
+  }
+
+  /** Returns the health reports that send callers to the other servers of these services. */
+  #withQuiescing(services: readonly ServiceDescription[]): Record<string, HealthReport> {
+    const movable = services.filter((it) => !it.session && !isRuntimeService(it.name));
+    const reports = Object.fromEntries(movable.map(({ name }) => [name, quiescingReport]));
+    return { ...this.#problems, ...reports };
   }
 
   get #isRecordLarge(): boolean {
@@ -899,8 +953,4 @@ export class ServiceMemory {
   constructor(now: () => number) {
     this.keys = new KeyedRequests({ now });
   }
-}
-
-function describe(definition: ServiceDefinition, authorizes: boolean): ServiceDescription {
-  return { ...describeService(definition), ...(authorizes && { authorizes }) };
 }

@@ -133,6 +133,11 @@ export class SubscriptionTable {
     return this.#all().some((it) => it.isBusy);
   }
 
+  /** The number of subscriptions that are busy. */
+  get busyCount(): number {
+    return this.#all().reduce((count, it) => count + Number(it.isBusy), 0);
+  }
+
   /** See `Subscription.finish`. */
   async finish(): Promise<void> {
     await Promise.all(this.#all().map((it) => it.finish()));

@@ -20,6 +20,7 @@ import {
   type TopicSubject,
   type TopicSubscriber,
 } from "../../../core/mod.ts";
+import { reportAborted } from "../../shared/node/running_work.ts";
 import { hungAfterMs } from "../../shared/calls/hung_handlers.ts";
 import { listCulprits } from "../../shared/calls/suspects.ts";
 import { actorOf } from "../../shared/node/actors.ts";
@@ -199,7 +200,10 @@ export class TopicNode implements AsyncDisposable {
       isBusy: () => table.isBusy,
       handOver: async ({ operation, timeoutMs }) => {
         if (operation !== "stop") return;
-        await raceTimeout(this.#scope.host, timeoutMs, table.finish(), () => {});
+        const { host } = this.#scope;
+        const giveUp = (): void =>
+          reportAborted(host, [{ kind: "topic handler", count: table.busyCount }]);
+        await raceTimeout(host, timeoutMs, table.finish(), giveUp);
       },
     };
   }

@@ -90,8 +90,8 @@ export interface CronSetup {
   readonly owner: string;
   /** True once the node takes no new work. */
   readonly drains?: () => boolean;
-  /** True while a reload keeps handlers waiting. Another node may claim a run meanwhile. */
-  readonly isReloading?: () => boolean;
+  /** True during a reload, or while the node quiesces. Another node may claim a run meanwhile. */
+  readonly isHeldBack?: () => boolean;
   /** Reports on all jobs of the node. Without it, problems are only logged. */
   readonly monitor?: JobMonitor;
   /** Keeps runs apart that may have killed a process. Without it, they are only counted. */
@@ -247,7 +247,7 @@ class Job implements ScheduledJob, MonitoredJob {
       }
       const cause = this.#isHandlerRunning
         ? "its previous run has not ended on this node"
-        : this.#setup.drains?.()
+        : this.#setup.drains?.() || this.#setup.isHeldBack?.()
         ? "this node is draining and no other node has started it"
         : "no node is known to have started it: " +
           `${this.#writeError ?? "coordination is not responding"}`;
@@ -380,7 +380,7 @@ class Job implements ScheduledJob, MonitoredJob {
     const hasRun = record.runs.some((it) => !isManual(it));
     if (hasRun && record.last <= nowMs) this.#passed = Math.max(this.#passed, record.last);
     if (this.#run !== undefined || this.#isPaused) return pollIntervalMs;
-    if (this.#setup.isReloading?.()) return reloadPollMs;
+    if (this.#setup.isHeldBack?.()) return reloadPollMs;
     if (run?.state === "running") {
       if (known.runner !== this.#id && run.startedBy?.includes(this.#id)) {
         await this.#recordSurvival(known);

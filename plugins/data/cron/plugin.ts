@@ -19,6 +19,7 @@ import { applicationSources } from "../../shared/views/application_status.ts";
 import { cronSource } from "./application.ts";
 import { JobMonitor } from "./monitor.ts";
 import { guardOnceUsed } from "../../shared/node/owner_guard.ts";
+import { QuiesceState } from "../../shared/node/running_work.ts";
 import { registerJob } from "./registration.ts";
 
 /** Its one required dependency has no settings, so its counters outlive every reload. */
@@ -43,13 +44,24 @@ const plugin: Plugin<Cron> = definePlugin({
       isWindingDown = true;
     };
     own(host.on(ingressClosing, windDown));
-    contribute(holders, { stage: "work", holdings: () => [], handOver: windDown });
+    const quiescing = new QuiesceState();
+    contribute(holders, {
+      stage: "work",
+      holdings: () => [],
+      handOver: windDown,
+      quiesce(signal) {
+        quiescing.add(signal);
+        return () => []; // Each job lists its own run.
+      },
+    });
     const noteUse = guardOnceUsed(scope, "cron jobs", [coordination]);
     return {
       schedule(contender, ...job) {
         noteUse();
         const drains = (): boolean => isWindingDown || contender.drains();
-        return registerJob(scope, { ...contender, drains, host, monitor, suspects, clock }, ...job);
+        const isHeldBack = (): boolean => quiescing.isActive;
+        const setup = { ...contender, drains, isHeldBack, host, monitor, suspects, clock };
+        return registerJob(scope, setup, ...job);
       },
     };
   },

@@ -9,10 +9,12 @@ import {
   raceTimeout,
   type Scope,
   validateOptions,
+  type WorkList,
 } from "../../../core/mod.ts";
 import * as rules from "../../../core/node/option_rules.ts";
 import { guardOwner, runningWork } from "../../shared/node/owner_guard.ts";
 import { RunningHandlers } from "../../shared/node/running_handlers.ts";
+import { reportAborted } from "../../shared/node/running_work.ts";
 import { parseJob } from "./arguments.ts";
 import { type CronSetup, runCron } from "./job.ts";
 
@@ -29,15 +31,17 @@ export function registerJob(
   const { timeoutMs } = parseJob(name, pattern, options);
   const handlers = new RunningHandlers(setup.host);
   const tracked = handlers.track(handler, timeoutMs);
-  const isReloading = (): boolean => handlers.isPaused;
-  const job = runCron({ ...setup, isReloading }, name, pattern, options, tracked);
+  const isHeldBack = (): boolean => handlers.isPaused || setup.isHeldBack?.() === true;
+  const job = runCron({ ...setup, isHeldBack }, name, pattern, options, tracked);
+  const runs: WorkList = () => handlers.isBusy ? [{ kind: "cron run", name }] : [];
   const finishing = contribute(holders, {
     stage: "work",
     holdings: () => [],
     isBusy: () => handlers.isBusy,
+    quiesce: () => runs,
     async handOver({ operation, timeoutMs }) {
       if (operation !== "stop") return;
-      await raceTimeout(setup.host, timeoutMs, job.idle(), () => {});
+      await raceTimeout(setup.host, timeoutMs, job.idle(), () => reportAborted(setup.host, runs()));
     },
   });
   // A run that has outlasted the `work` stage is aborted while the node's services still work.

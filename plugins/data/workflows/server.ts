@@ -57,6 +57,7 @@ export function startServer(
     holdings: () => [],
     handOver: ({ operation, workMs }) => operation === "leave" ? undefined : hosting.drain(workMs),
     isBusy: () => hosting.hasRunningSteps,
+    quiesce: () => hosting.watchSteps(),
   });
   contribute(applicationSources, workflowsSource(connection, needs));
   contribute(

@@ -64,6 +64,7 @@ const method = z.object({
   kind: z.enum(["unary", "stream", "upload", "duplex"]),
   idempotent: z.boolean(),
   endless: flag,
+  limited: flag,
   timeoutMs: z.number().positive().max(2 ** 31).optional().catch(undefined),
   input: jsonSchema,
   output: jsonSchema,

@@ -1,12 +1,21 @@
 /** Pauses a plugin's inbound work when the node drains, and while the program restarts. */
-import { holders, type Needs, programRestarting, type Scope } from "../../../core/mod.ts";
+import {
+  holders,
+  type Needs,
+  programRestarting,
+  type RunningWork,
+  type Scope,
+} from "../../../core/mod.ts";
+import { reportAborted } from "./running_work.ts";
 
 /** A provider whose handlers end with `pause`. */
 export interface Pausable {
   pause(limitMs?: number): Promise<void>;
   resume(): void;
-  /** The default limit of `pause`, in ms. */
-  readonly drainTimeoutMs: number;
+  /** Its own drain timeout, in ms. Default: that of `services`. */
+  readonly drainTimeoutMs: number | undefined;
+  /** Describes each piece of running work, by an object that stands for it. */
+  runningWork(): ReadonlyMap<object, RunningWork>;
 }
 
 /** Has the provider's running handlers finish while they can still use their node. */
@@ -16,11 +25,21 @@ export function pauseInStops(
 ): void {
   contribute(holders, {
     stage: "work",
-    get drainTimeoutMs(): number {
+    get drainTimeoutMs(): number | undefined {
       return provider.drainTimeoutMs;
     },
     holdings: () => [],
-    handOver: ({ timeoutMs }) => provider.pause(timeoutMs),
+    // Its work is addressed to this node, so more may come. Only what runs now is waited for.
+    quiesce() {
+      const earlier = new WeakSet(provider.runningWork().keys());
+      return () =>
+        [...provider.runningWork()].filter(([it]) => earlier.has(it)).map(([, it]) => it);
+    },
+    async handOver({ operation, timeoutMs }) {
+      await provider.pause(timeoutMs);
+      // A drain alone leaves the rest running.
+      if (operation === "stop") reportAborted(host, [...provider.runningWork().values()]);
+    },
   });
   own(host.on(programRestarting, ({ ended, waitUntil }) => {
     waitUntil(provider.pause());

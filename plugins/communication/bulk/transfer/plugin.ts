@@ -34,6 +34,8 @@ import {
   type Plugin,
   reloadGuards,
   repeatEvery,
+  requiredDuration,
+  type RunningWork,
   validateOptions,
 } from "../../../../core/mod.ts";
 import * as rules from "../../../../core/node/option_rules.ts";
@@ -45,6 +47,7 @@ import { OutgoingTransfer } from "./outgoing_transfer.ts";
 import { decodeHead, encodeHead, maxNameBytes } from "./wire.ts";
 import { register } from "../../../shared/collections/registration.ts";
 import { checkWellFormed } from "../../../shared/encoding/well_formed.ts";
+import { usualDrainMs } from "../../../../core/node/drain.ts";
 import { pauseInStops } from "../../../shared/node/pausable.ts";
 import {
   pluginRestarting,
@@ -60,8 +63,10 @@ const config = z.strictObject({
       "Maximum concurrent transfers per node and direction; the total for all nodes is twice " +
         "this. Further transfers fail as overloaded.",
     ),
-  drainTimeout: duration("5s", { maxMs: 25_000 })
-    .describe("How long to wait for in-flight transfers when the node stops or reloads."),
+  drainTimeout: requiredDuration().optional().describe(
+    "How long to wait for in-flight transfers when the node stops or reloads. Default: " +
+      "services.drainTimeout for a stop, and 5s for a reload.",
+  ),
 });
 
 /** The limits of a node's transfers. Times are in ms. */
@@ -228,12 +233,20 @@ export class NodeBulk implements Bulk, Disposable {
     return guardOwner({ [Symbol.dispose]: () => handling.dispose() }, holds, gate.addOwner);
   }
 
-  /** The default limit of `pause`, in ms. */
-  get drainTimeoutMs(): number {
+  /** See `Pausable`. */
+  get drainTimeoutMs(): number | undefined {
     return this.#config().drainTimeout;
   }
 
-  async pause(limitMs: number = this.drainTimeoutMs): Promise<void> {
+  /** See `Pausable`. */
+  runningWork(): ReadonlyMap<object, RunningWork> {
+    const work = new Map<object, RunningWork>();
+    for (const it of this.#incoming) work.set(it, { kind: "transfer", name: it.name });
+    for (const it of this.#outgoing) work.set(it, { kind: "outgoing transfer" });
+    return work;
+  }
+
+  async pause(limitMs: number = this.drainTimeoutMs ?? usualDrainMs): Promise<void> {
     this.#paused = true;
     if (this.#active === 0) return;
     await new Promise<void>((resolve) => {

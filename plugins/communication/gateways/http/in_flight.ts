@@ -22,9 +22,10 @@ import {
   type Host,
   MycnetError,
   raceTimeout,
+  stopExtended,
   type Timer,
 } from "../../../../core/mod.ts";
-import { maxDrainMs } from "./limits.ts";
+import { reportAborted } from "../../../shared/node/running_work.ts";
 import { type StreamLimits, StreamQuota } from "./stream_quota.ts";
 import { Sweep } from "./sweep.ts";
 
@@ -271,8 +272,6 @@ export class InFlightCalls implements AsyncDisposable {
   readonly #checks: Sweep;
   #idle: PromiseWithResolvers<void> | undefined;
   #isClosed = false;
-  /** How long {@linkcode drainSockets} has waited, in ms. */
-  #socketDrainMs = 0;
   /** How long {@linkcode awaitOpenCalls} has waited, in ms. */
   #callDrainMs = 0;
 
@@ -354,25 +353,29 @@ export class InFlightCalls implements AsyncDisposable {
   async drain(idle: Promise<void>): Promise<void> {
     await this.awaitOpenCalls(idle);
     this.#isClosed = true;
-    for (const call of this.#calls) stop(call);
+    this.#stopCalls(() => true);
     this.#deadlines[Symbol.dispose]();
   }
 
   /** Waits for `idle`, and ends endless streams. All such waits share one drain timeout. */
   async awaitOpenCalls(idle: Promise<void>): Promise<void> {
     const beganMs = this.#host.now();
-    const limitMs = Math.min(this.#limits.drainTimeout, maxDrainMs - this.#socketDrainMs);
-    await this.#waitFor(idle, Math.max(0, limitMs - this.#callDrainMs), () => true);
+    const limitMs = Math.max(0, this.#limits.drainTimeout - this.#callDrainMs);
+    await this.#waitFor(idle, limitMs, () => true);
     this.#callDrainMs += this.#host.now() - beganMs;
   }
 
   /** Like {@linkcode drain}, for the streams of WebSockets only. Other calls are still accepted. */
   async drainSockets(idle: Promise<void>): Promise<void> {
-    const beganMs = this.#host.now();
-    const limitMs = Math.min(this.#limits.drainTimeout, maxDrainMs / 2);
-    await this.#waitFor(idle, limitMs, (call) => call.isOverSocket);
-    this.#socketDrainMs += this.#host.now() - beganMs;
-    for (const call of this.#calls) if (call.isOverSocket) stop(call);
+    await this.#waitFor(idle, this.#limits.drainTimeout, (call) => call.isOverSocket);
+    this.#stopCalls((call) => call.isOverSocket);
+  }
+
+  #stopCalls(isChosen: (call: InFlightCall) => boolean): void {
+    const calls = [...this.#calls].filter(isChosen);
+    const count = calls.filter((it) => !it.isEndless).length;
+    reportAborted(this.#host, [{ kind: "gateway request", count }]);
+    for (const call of calls) stop(call);
   }
 
   /** Waits for `idle`, and meanwhile ends the chosen endless streams at their next pause. */
@@ -382,6 +385,8 @@ export class InFlightCalls implements AsyncDisposable {
     isChosen: (call: InFlightCall) => boolean,
   ): Promise<void> {
     const beganMs = this.#host.now();
+    // A plugin that is disposed of waits for sockets, and then for calls.
+    this.#host.emit(stopExtended, 2 * this.#limits.drainTimeout);
     using _look = this.#host.every(pollIntervalMs, () => {
       const untilMs = this.#host.now() - quietMs;
       for (const call of this.#calls) {

@@ -3,9 +3,6 @@ import { maxBodyBytes } from "../../../shared/http/body.ts";
 import { boundedInt, duration } from "../../../../core/mod.ts";
 import { defaultMaxStreams } from "./stream_quota.ts";
 
-/** The longest time for which a stopping gateway waits for sockets and calls together, in ms. */
-export const maxDrainMs = 25_000;
-
 /** The fields of a gateway's configuration that bound its calls. */
 export const limitsConfig = {
   maxCalls: boundedInt(1, 100_000).default(2048).describe(
@@ -18,6 +15,6 @@ export const limitsConfig = {
   ),
   maxBodyBytes: boundedInt(1, 16 * maxBodyBytes).default(maxBodyBytes)
     .describe("Maximum size of a call's input and of each uploaded item, in bytes."),
-  drainTimeout: duration("5s", { maxMs: maxDrainMs })
+  drainTimeout: duration("5s")
     .describe("How long to wait for in-flight calls when the gateway stops."),
 };

@@ -159,6 +159,9 @@ export const config = z.strictObject({
     ),
   maxTimeout: duration("60s").describe("Maximum timeout that a client may request for a call."),
   ...limitsConfig,
+  drainTimeout: requiredDuration().optional().describe(
+    "How long to wait for in-flight calls when the gateway stops. Default: services.drainTimeout.",
+  ),
 }).superRefine(
   ({ bindAddress, listen, maxConnections, tls, insecure, services, anonymous }, context) => {
     const refuse = (message: string, ...path: (string | number)[]) =>

@@ -282,7 +282,12 @@ export class Handlers implements Disposable {
 
   /** The message names of the running handlers. */
   get runningNames(): string[] {
-    return [...this.#invocations].filter((it) => !this.#waiting.has(it)).map((it) => it.name);
+    return this.running.map((it) => it.name);
+  }
+
+  /** The invocations whose handlers run. */
+  get running(): readonly { readonly name: string }[] {
+    return [...this.#invocations].filter((it) => !this.#waiting.has(it));
   }
 
   /** Aborts the running invocations and unregisters all handlers. */

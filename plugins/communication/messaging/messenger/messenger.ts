@@ -57,11 +57,13 @@ import {
   raceTimeout,
   type Reply,
   type RequestOptions,
+  type RunningWork,
   type SendOptions,
   type Span,
   textOf,
   type TypedSendOptions,
 } from "../../../../core/mod.ts";
+import { usualDrainMs } from "../../../../core/node/drain.ts";
 import { type FieldCheck, fieldMetadata } from "./message_fields.ts";
 import { guardOwner, runningWork } from "../../../shared/node/owner_guard.ts";
 import type { GuaranteedOptions } from "../../../shared/calls/guaranteed.ts";
@@ -89,8 +91,8 @@ const sent = Promise.resolve();
 
 /** Timeouts for handlers, in ms. */
 interface HandlingTimes {
-  /** How long to wait for handlers when the node stops or reloads. Default 5 s. */
-  readonly drainTimeout: number;
+  /** How long to wait for handlers when the node stops or reloads. */
+  readonly drainTimeout?: number | undefined;
   /**
    * The limit for the handler of a guaranteed message, which blocks later messages. Default 30
    * minutes.
@@ -98,7 +100,7 @@ interface HandlingTimes {
   readonly handlerTimeout: number;
 }
 
-const defaultTimes: HandlingTimes = { drainTimeout: 5000, handlerTimeout: 1_800_000 };
+const defaultTimes: HandlingTimes = { handlerTimeout: 1_800_000 };
 
 /** The time in which a node learns of the others. What is meant for all of them waits for its end. */
 interface Start {
@@ -361,13 +363,19 @@ export class NodeMessenger implements ByteSender, Disposable {
     );
   }
 
-  pause(limitMs: number = this.drainTimeoutMs): Promise<void> {
+  pause(limitMs: number = this.drainTimeoutMs ?? usualDrainMs): Promise<void> {
     return this.#handlers.pause(limitMs);
   }
 
-  /** The default limit of `pause`, in ms. */
-  get drainTimeoutMs(): number {
+  /** See `Pausable`. */
+  get drainTimeoutMs(): number | undefined {
     return this.#times().drainTimeout;
+  }
+
+  /** See `Pausable`. */
+  runningWork(): ReadonlyMap<object, RunningWork> {
+    const running = this.#handlers.running.filter((it) => isApplicationMessage(it.name));
+    return new Map(running.map((it) => [it, { kind: "message", name: it.name }]));
   }
 
   resume(): void {

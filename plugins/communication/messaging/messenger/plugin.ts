@@ -15,6 +15,7 @@ import {
   peers,
   type Plugin,
   reloadGuards,
+  requiredDuration,
   spores,
   tracer,
 } from "../../../../core/mod.ts";
@@ -54,8 +55,10 @@ const plugin: Plugin<Messenger> = definePlugin({
       ),
     resultTtl: duration("10m", { minMs: 1000 })
       .describe("How long a response stays cached for repeated requests after its last use."),
-    drainTimeout: duration("5s", { maxMs: 25_000 })
-      .describe("How long to wait for running handlers when the node stops or reloads."),
+    drainTimeout: requiredDuration().optional().describe(
+      "How long to wait for running handlers when the node stops or reloads. Default: " +
+        "services.drainTimeout for a stop, and 5s for a reload.",
+    ),
     handlerTimeout: duration("30m", { minMs: 10 })
       .describe(
         "Timeout for the handler of a guaranteed message. Exceeding it counts as a failed " +

@@ -7,6 +7,8 @@ export class AttemptHistory {
   attempts = 0;
   /** True if a handler may have run for an attempt that has ended. */
   mayHaveRun = false;
+  /** True if the latest attempt goes to a node that has reserved a place for it. */
+  hasPlace = false;
   /** The failure that led to the latest retry. */
   lastFailure: AttemptFailure | undefined;
   /** True once an attempt has failed for a reason that may pass, unlike a node's version. */

@@ -29,6 +29,8 @@ import type { Tracing } from "../../../shared/calls/tracing.ts";
 import type { TakeOver } from "../../../../core/node/program.ts";
 import type { CallOutcomes, CountedMethod } from "./outcomes.ts";
 import type { RelatedCalls } from "./failover.ts";
+import type { AwaitedCalls } from "./awaited_calls.ts";
+import type { PlaceQueues } from "./place_queue.ts";
 import type { KeyPins } from "./key_pins.ts";
 import type { RoutingTarget } from "../routing/ranking.ts";
 import type { Routing } from "../routing/routing.ts";
@@ -90,6 +92,8 @@ export interface CallDependencies {
   readonly outcomes: CallOutcomes;
   readonly parking: ParkingLot;
   readonly keyPins: KeyPins;
+  readonly placeQueues: PlaceQueues;
+  readonly awaitedCalls: AwaitedCalls;
   readonly allowance: RetryAllowance;
   readonly related: RelatedCalls;
   /** The streams and uploads in flight, which could outlast their server's permission. */

@@ -9,6 +9,7 @@ import {
   tookOver,
 } from "../../../../core/mod.ts";
 import type { CallDependencies, CallPlan } from "./attempts.ts";
+import type { CallPeriod } from "./awaited_calls.ts";
 import type { MethodOutcomes } from "./outcomes.ts";
 
 /** Reports one call. Create it in the caller's async context, because attempts may start in another. */
@@ -21,6 +22,8 @@ export class CallReport {
   readonly #counts: CallDependencies["counts"] | undefined;
   /** Undefined too for a part of a hedged call, which counts as a whole. */
   readonly #outcomes: MethodOutcomes | undefined;
+  /** Undefined for a call that may never end, or is the runtime's. */
+  readonly #period: CallPeriod | undefined;
   #span: Span | undefined;
   #isOpen = true;
 
@@ -32,6 +35,10 @@ export class CallReport {
       this.#counts = counts;
       counts.made++;
       counts.open++;
+    }
+    if (isCounted && !target.streaming && !target.isLongPoll) {
+      this.#period = deps.awaitedCalls.current;
+      this.#period.open++;
     }
     if (target.isCounted && hedge === undefined && target.method !== controlMethod) {
       this.#outcomes = deps.outcomes.of(target);
@@ -72,6 +79,7 @@ export class CallReport {
     if (!this.#isOpen) return;
     this.#isOpen = false;
     if (this.#counts !== undefined) this.#counts.open--;
+    if (this.#period !== undefined) this.#period.open--;
     if (this.#outcomes !== undefined) this.#outcomes.calls++;
   }
 

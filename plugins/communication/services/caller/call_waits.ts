@@ -6,6 +6,8 @@ import type { CallDependencies, CallPlan, ParkedCall } from "./attempts.ts";
 export class CallWaits implements Disposable {
   /** With `failover: { wait }`: ends the wait for the failed node. A call waits for only one. */
   failoverWait: Deadline | undefined;
+  /** The call's entry in the queue for a free place, while it waits there. */
+  queued: Disposable | undefined;
   readonly #deps: CallDependencies;
   readonly #call: ParkedCall;
   #isParked = false;
@@ -79,6 +81,7 @@ export class CallWaits implements Disposable {
     this.cancelPause();
     this.failoverWait?.cancel();
     this.#related?.[Symbol.dispose]();
+    this.queued?.[Symbol.dispose]();
     this.unwatchDirectory();
   }
 }

@@ -4,7 +4,7 @@ import type { Selection } from "../../../../core/mod.ts";
 import type { CallArguments, CallDependencies, CallPlan } from "./attempts.ts";
 import type { PinnedNode } from "./key_pins.ts";
 import { CallRoute } from "./call_route.ts";
-import type { Reach } from "../routing/ranking.ts";
+import { bestRank, type RankedNode, type Reach, unlinkedRank } from "../routing/ranking.ts";
 import type { Choice } from "../routing/routing.ts";
 import type { Route } from "../rules/method_routes.ts";
 import type { ServerNode } from "../routing/server_node.ts";
@@ -24,6 +24,8 @@ export class Candidates {
   awaited: string | undefined;
   /** The nodes that have failed in this round. */
   excluded: Set<string> | undefined;
+  /** The nodes that have refused the call as full since it last waited for a place. */
+  full: Set<string> | undefined;
   /** See `Selection.keepsAffinity`. */
   keepsAffinity = false;
   readonly #deps: CallDependencies;
@@ -115,6 +117,35 @@ export class Candidates {
     return this.route === undefined
       ? routing.offered(this.#plan.target.routing, excluded, reach)
       : router.offered(this.route, host.now(), excluded, reach);
+  }
+
+  /**
+   * Returns the nodes on the route that are fit for the call. It rather waits for a full one of
+   * those than go to one that is unhealthy or avoided.
+   * @param only the only node that may be tried, if there is one.
+   */
+  fitNodes(now: number, only: string | undefined): ServerNode[] {
+    const able = this.#rankedNodes(now);
+    const worstRank = Math.max(bestRank(able), unlinkedRank);
+    const isFit = ({ node, rank }: RankedNode): boolean =>
+      only === undefined ? rank <= worstRank : node.id === only;
+    return able.filter(isFit).map(({ node }) => node);
+  }
+
+  #rankedNodes(now: number): readonly RankedNode[] {
+    const { routing } = this.#deps;
+    if (this.route === undefined) {
+      routing.refresh(this.#plan.target.routing, now);
+      return this.#plan.target.routing.able;
+    }
+    const able: RankedNode[] = [];
+    for (let at: Route | undefined = this.route; at !== undefined; at = at.next) {
+      const { target, group } = at.pool;
+      routing.refresh(target, now);
+      able.push(...target.able);
+      if (!group.fallsBack && target.isUsable) break;
+    }
+    return able;
   }
 
   /** True if this round has a node left besides that one. */

@@ -4,6 +4,8 @@
  * A call is choosing a node, waiting for the directory to list one, waiting for a link, in flight,
  * or pausing between rounds. One deadline covers all of these. After a failed attempt:
  * - If nothing was sent, or the node refused to run it, any call goes to another node at once.
+ * - If the node is full, the call tries each other node. If `concurrency` has filled them all, it
+ *   waits for a place (place_queue.ts). An upload cannot be repeated, so it gets its place first.
  * - If the node failed and the method is idempotent, it does so too, within its budget
  *   ({@linkcode Retries}). After a lost link it prefers another rack, because a whole rack may have
  *   failed unnoticed.
@@ -73,6 +75,7 @@ import {
   isQuorumRefusal,
   isStillServing,
 } from "./failure_kinds.ts";
+import { maxQueuedCalls } from "./place_queue.ts";
 import { CallReport } from "./call_report.ts";
 import { CallWaits } from "./call_waits.ts";
 import { Candidates, type FirstAttempt } from "./candidates.ts";
@@ -262,7 +265,10 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
   failure(fields: MessageFields, body: Uint8Array): void {
     if (this.over) return;
     if (fields.retryBudget !== undefined) this.#retries.returned(fields.retryBudget);
-    this.#attemptFailed({ ...decodeFailure(body), sent: true });
+    const failure = { ...decodeFailure(body), sent: true };
+    if (failure.full !== "limit") this.#attemptFailed(failure);
+    else if (this.#hasMovedItems) this.#reject({ ...failure, code: "overloaded" });
+    else this.#leaveFullNode();
   }
 
   closed(reason: ExchangeEnd): void {
@@ -304,24 +310,31 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
    * Returns a node to try, or undefined if there is none or a rule's function has failed the call.
    */
   #choose(now: number, choice: Choice): ServerNode | undefined {
-    try {
-      this.#candidates.applyRules(this.args);
-    } catch (error) {
-      this.fail("internal", `a routing rule's function failed: ${textOf(error)}`, error);
-      return undefined;
-    }
-    return this.#candidates.choose(now, choice);
+    return this.#applyRules() ? this.#candidates.choose(now, choice) : undefined;
   }
 
-  #tryNext(now: number): void {
+  /** Returns false if a rule's function has failed the call. */
+  #applyRules(): boolean {
+    try {
+      this.#candidates.applyRules(this.args);
+      return true;
+    } catch (error) {
+      this.fail("internal", `a routing rule's function failed: ${textOf(error)}`, error);
+      return false;
+    }
+  }
+
+  /** @param granted the node that has reserved a place for the call. */
+  #tryNext(now: number, granted?: string): void {
     if (this.over) return;
     const { plan, deps } = this;
     // While related calls are in flight on a node, this call must go there too.
     const relatedNode = plan.related && deps.related.node(plan.related);
+    if (granted === undefined && this.#mustWaitForPlace(now)) return;
     const node = this.#choose(now, {
       balancer: plan.balancer,
       selection: this.#candidates.selection,
-      only: this.#candidates.only ?? relatedNode,
+      only: granted ?? this.#candidates.only ?? relatedNode,
       excluded: this.#candidates.excluded,
     });
     if (this.over) return;
@@ -342,8 +355,70 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
       deps.related.enter(plan.related, node.id);
       this.#relatedKey = plan.related;
     }
+    this.#history.hasPlace = granted !== undefined;
     if (node.link !== undefined) return this.#open(node, node.link);
     this.#openLater(node, deps.routing.connect(node));
+  }
+
+  /** Ends an attempt on a node that has no free place. That is no failure, and costs no retry. */
+  #leaveFullNode(): void {
+    this.#leaveExchange();
+    if (this.deps.parking.closed) return this.nodeStopped();
+    (this.#candidates.full ??= new Set()).add(this.#node!.id);
+    this.#candidates.pinLaterCalls(this.#history.mayHaveRun ? this.#link?.peer : undefined);
+    this.#node = undefined;
+    this.#tryNext(this.deps.host.now());
+  }
+
+  /** Leaves out the nodes that are known to be full. Queues the call if no other one is left. */
+  #mustWaitForPlace(now: number): boolean {
+    const candidates = this.#candidates;
+    const queue = this.deps.placeQueues.get(this.plan.target.route);
+    if (queue === undefined && candidates.full === undefined) return false;
+    if (!this.#applyRules()) return true;
+    const nodes = this.#fitNodes(now);
+    const full = nodes.filter(({ id }) => candidates.full?.has(id) || queue?.isFull(id));
+    if (full.length === 0) return false;
+    for (const { id } of full) candidates.exclude(id);
+    candidates.keepsAffinity = true;
+    if (nodes.some(({ id }) => !candidates.excluded!.has(id))) return false;
+    this.#waitForPlace(full);
+    return true;
+  }
+
+  #fitNodes(now: number): ServerNode[] {
+    const { related } = this.plan;
+    const only = this.#candidates.only ?? (related && this.deps.related.node(related));
+    return this.#candidates.fitNodes(now, only);
+  }
+
+  #waitForPlace(full: readonly ServerNode[]): void {
+    const { host, placeQueues } = this.deps;
+    const waits = this.#ensureWaits();
+    waits.failOnNodeStop();
+    this.#candidates.full = undefined;
+    this.#candidates.excluded = undefined;
+    waits.queued = placeQueues.add(this.plan.target.route, {
+      priority: this.plan.priority ?? "normal",
+      startedAt: this.#startedAt,
+      servers: () => this.#fitNodes(host.now()),
+      resume: (granted) => {
+        waits.queued = undefined;
+        this.#tryNext(host.now(), granted);
+      },
+    }, full);
+    if (waits.queued === undefined) this.#rejectAsFull(`${maxQueuedCalls} calls already wait`);
+  }
+
+  #rejectAsFull(reason: string): void {
+    this.#node = undefined;
+    this.#reject({
+      code: "overloaded",
+      message: `every server is full, and ${reason}`,
+      mayHaveRun: false,
+      sent: false,
+      remedy: "Raise the call's timeout or the servers' concurrency, or add servers.",
+    });
   }
 
   /** Sends the attempt once its link has room, unless the node is unfit for this call. */
@@ -352,6 +427,7 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
     const link = this.#linkWithRoom(node, nodeLink);
     if (link instanceof Promise) return this.#openLater(node, link);
     this.#waits?.ignoreNodeStop();
+    if (this.plan.target.uploads && this.#needsPlace(node)) return this.#leaveFullNode();
     const { bound } = this.#candidates;
     const hasRestarted = bound !== undefined && link.peer.generation !== bound.generation;
     if (hasRestarted) {
@@ -375,6 +451,11 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
     const refusal = differences?.refusal(decodeBody(this.#body));
     if (refusal === undefined) this.#send(node, link, differences);
     else this.#attemptFailed({ ...refusal, sent: false });
+  }
+
+  #needsPlace({ id }: ServerNode): boolean {
+    const { service, method } = this.plan.target;
+    return !this.#history.hasPlace && this.deps.routing.isLimited(id, service, method);
   }
 
   /** Notes the time of a keyed call's first attempt. True if a further one might run it again. */
@@ -513,6 +594,8 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
     if (statedReason(failure) === "unknown_method" && !failure.mayHaveRun) {
       return this.#candidates.hasOtherThan(this.#node!.id, "any");
     }
+    const isFull = failure.full === "handler";
+    if (isFull && this.#candidates.hasOtherThan(this.#node!.id, "reachable")) return true;
     if (isQuorumRefusal(failure)) return this.#candidates.hasOtherThan(this.#node!.id, "reachable");
     // The node cannot check the fencing token, or would drop a field of the input.
     if (isFenceRefusal(failure) || (!failure.sent && isIncompatibleNode(failure))) {
@@ -650,6 +733,9 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
   #expired(): void {
     if (this.over) return;
     const { target, timeoutMs, node } = this.plan;
+    if (this.#waits?.queued !== undefined) {
+      return this.#rejectAsFull(`no place became free within ${Math.round(timeoutMs)} ms`);
+    }
     // A call that began with no time left has not looked for a server.
     const hasFoundNone = this.#history.attempts === 0 && timeoutMs > 0;
     if (this.#waits?.lacksServer || hasFoundNone) {

@@ -391,6 +391,12 @@ export class Routing {
     return this.#peers.get(id)?.generation === generation;
   }
 
+  /** True if a node has announced a `concurrency` for a method. See `MethodDescription.limited`. */
+  isLimited(node: string, service: string, method: string): boolean {
+    const offer = this.#view.serving(service).find((it) => it.node === node);
+    return offer?.described?.find((it) => it.name === method)?.limited === true;
+  }
+
   /** Returns a usable link to a node, dialling if necessary. */
   connect(node: ServerNode): Promise<PeerLink> {
     return node.connectionState.dialling ??= this.#dial(node.connectionState);

@@ -4,12 +4,14 @@ import {
   errorFields,
   type Failure,
   formatIssues,
+  isOwnRefusal,
   type LogFields,
   NeverRunError,
   parseValue,
   type SchemaIssue,
   type SchemaResult,
 } from "../../../../core/mod.ts";
+import { isRuntimeService } from "../runtime_services.ts";
 import { type DeclaredError, declaredErrorOf, howToDeclare } from "./declared_error.ts";
 import type { IncomingCall } from "./incoming_call.ts";
 import { hidesCause, meantForCaller } from "./handler_errors.ts";
@@ -57,6 +59,9 @@ export function undeclaredFailure(call: IncomingCall, error: unknown): Failure {
   const isRefusal = (QuorumRefusal.is(error) || CannotFenceError.is(error)) && !call.hasMadeCalls;
   const failure = meantForCaller(error, call.started && !isRefusal, inChain);
   if (failure === undefined) return internalFailure(call, line, errorFields(error));
+  // A session has no other server, and the runtime's handlers pass errors on.
+  const mayMove = !call.method.isSession && !isRuntimeService(call.method.service.name);
+  if (mayMove && isOwnRefusal(error)) return { ...failure, mayHaveRun: false, full: "handler" };
   if (hidesCause(failure)) call.log.warn(line, { caller: call.caller.id, ...errorFields(error) });
   return failure;
 }

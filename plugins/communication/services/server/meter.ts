@@ -62,6 +62,12 @@ export class MethodMeter {
     return this.#active > 0 && (this.#longestMs ?? Infinity) > limitMs;
   }
 
+  /** True unless most of the method's recent calls are known to have taken at most `limitMs`. */
+  usuallyRunsLongerThan(limitMs: number, nowMs: number): boolean {
+    const [medianMs] = this.#durations?.recent.percentilesMs([0.5], nowMs) ?? [];
+    return (medianMs ?? Infinity) > limitMs;
+  }
+
   /** Ends a call without counting it. */
   forget(): void {
     this.#active--;

@@ -46,6 +46,7 @@ import {
   type ServiceDefinition,
   type SessionAdmission,
   stateVersionOf,
+  type WorkList,
 } from "../../../../core/mod.ts";
 import { IntrusiveSet } from "../../../shared/collections/intrusive_set.ts";
 import type { KeyedRequests, ResultLimits } from "../../../shared/calls/keyed.ts";
@@ -65,6 +66,10 @@ import { MethodMeter } from "./meter.ts";
 import type { MiddlewareChain } from "../middleware.ts";
 import { PausedCalls } from "./paused_calls.ts";
 import type { ReloadGate } from "../../../shared/node/reload_gate.ts";
+import { type Places, placesByMethod, refusePlaces } from "./places.ts";
+import { decodePlaceRequest, placesRoute } from "../place_wire.ts";
+import { doesWork, watchRunningCalls, workOf } from "./running_calls.ts";
+import { reportAborted } from "../../../shared/node/running_work.ts";
 import { ServedCall } from "./served_call.ts";
 import { isEndless, type ServedMethod } from "./served_method.ts";
 import { decodeSessionCall, isSessionCall } from "../sessions/session_wire.ts";
@@ -147,6 +152,8 @@ class Service {
 interface Route extends ServedMethod {
   readonly owner: Service;
   readonly meter: MethodMeter;
+  /** Undefined without a `concurrency`. */
+  readonly places: Places | undefined;
   /** The answer to `describeRoute`, once a caller has asked. */
   description?: Uint8Array;
 }
@@ -382,6 +389,7 @@ export class ServiceServer implements ServedCallOwner<ServedCall>, MessageHandle
     );
     const service = new Service(definition, options, paused);
     const authorize = options.authorize ?? undefined;
+    const places = placesByMethod(definition, options.concurrency, this.deadlines);
     const routes = Object.entries(definition.methods).map(([method, declared]): Route => {
       const handler = handlers[method];
       if (typeof handler !== "function") {
@@ -393,6 +401,7 @@ export class ServiceServer implements ServedCallOwner<ServedCall>, MessageHandle
       }
       return {
         owner: service,
+        places: places.get(method),
         meter: new MethodMeter(method === controlMethod || isLongPollOf(definition, method)),
         service: definition,
         name: method,
@@ -432,9 +441,12 @@ export class ServiceServer implements ServedCallOwner<ServedCall>, MessageHandle
     if (service === undefined) return;
     service.leaving = true;
     service.paused.leave();
+    for (const route of this.#routes.values()) if (route.owner === service) route.places?.close();
     for (const call of service.calls) call.leave();
     const hasCalls = () => this.#services.values().some((it) => it.leaving && it.calls.size > 0);
     if (drainMs > 0 && hasCalls()) await this.waitWhile(hasCalls, drainMs);
+    const aborted = [...service.calls].filter((it) => it.started && isOpenWork(it));
+    reportAborted(this.host, aborted.map(workOf));
     for (const call of service.calls) call.shutDown();
     this.#services.delete(name);
     for (const method of Object.keys(service.definition.methods)) {
@@ -456,6 +468,22 @@ export class ServiceServer implements ServedCallOwner<ServedCall>, MessageHandle
       }
       return false;
     };
+  }
+
+  /** See {@linkcode watchRunningCalls}. */
+  watchWork(longMs: number): WorkList {
+    const calls = (): ServedCall[] =>
+      this.#services.values().flatMap((it) => [...it.calls]).filter(isOpenWork).toArray();
+    // A session's calls come as long as its shards are here, and streams are not timed.
+    const mayTakeLong = ({ method }: ServedCall): boolean =>
+      !method.isSession && method.kind === "unary" &&
+      (method as Route).meter.usuallyRunsLongerThan(longMs, this.host.now());
+    return watchRunningCalls(this.host, calls, mayTakeLong, longMs);
+  }
+
+  /** True if a method has a `concurrency`. */
+  hasPlaces(route: string): boolean {
+    return this.#routes.get(route)?.places !== undefined;
   }
 
   /** Waits while a condition on the running calls holds, for at most `limitMs`. */
@@ -491,11 +519,7 @@ export class ServiceServer implements ServedCallOwner<ServedCall>, MessageHandle
     upload: boolean,
   ): IncomingHandlers | undefined {
     const route = this.#routes.get(fields.route ?? "");
-    if (route === undefined) {
-      if (fields.route === describeRoute) return this.#describe(exchange, body);
-      return this.#turns.request(exchange, fields.route) ??
-        this.#refuseUnknown(exchange, fields.route);
-    }
+    if (route === undefined) return this.#requestOther(exchange, fields.route, body);
     const caller = actorOf(exchange.link);
     if (this.#isRefused(route, exchange.link)) {
       // With the key, the refusal can name the entry that would allow this very call.
@@ -507,6 +531,7 @@ export class ServiceServer implements ServedCallOwner<ServedCall>, MessageHandle
     }
     if (!route.owner.ready) return this.#refuse(route, exchange, "unavailable", notReady);
     const { id } = caller;
+    if (route.places?.hasPlaceFor(id) === false) return this.#refuseAsFull(route, exchange);
     const waitMs = this.#waitMs(route.owner, exchange.link, fields);
     if (waitMs > 0) return this.#refuseForNow(route, exchange, waitMs);
     const bytes = body.length;
@@ -542,6 +567,7 @@ export class ServiceServer implements ServedCallOwner<ServedCall>, MessageHandle
     call.link = exchange.link;
     const { owner } = route;
     owner.calls.add(call);
+    route.places?.take(id);
     const times = route.meter.enter(this.clock.now());
     if (times > 0 && route.kind === "unary") call.timing = { sinceMs: this.host.now(), times };
     if (owner.leaving) call.leave();
@@ -609,6 +635,25 @@ export class ServiceServer implements ServedCallOwner<ServedCall>, MessageHandle
     return this.#isRefused(method as Route, link!, key, "get");
   }
 
+  /** Handles a request that names no served method. */
+  #requestOther(
+    exchange: IncomingCall,
+    route: string | undefined,
+    body: Uint8Array,
+  ): IncomingHandlers | undefined {
+    if (route === describeRoute) return this.#describe(exchange, body);
+    if (route === placesRoute) return this.#requestPlaces(exchange, body);
+    return this.#turns.request(exchange, route) ?? this.#refuseUnknown(exchange, route);
+  }
+
+  #requestPlaces(exchange: IncomingCall, body: Uint8Array): IncomingHandlers | undefined {
+    const request = decodePlaceRequest(body);
+    const route = this.#routes.get(request?.route ?? "");
+    if (request === undefined || route?.places === undefined) return refusePlaces(exchange);
+    if (this.#isRefused(route, exchange.link)) return refusePlaces(exchange);
+    return route.places.request(actorOf(exchange.link).id, request, exchange);
+  }
+
   /** Sends a method's schemas to a caller whose directory lacks them. */
   #describe(exchange: IncomingCall, body: Uint8Array): undefined {
     const route = this.#routes.get(tryDecode(body) as string);
@@ -658,7 +703,7 @@ export class ServiceServer implements ServedCallOwner<ServedCall>, MessageHandle
   }
 
   released(call: ServedCall, code: string | undefined): void {
-    const { owner, meter } = call.method as Route;
+    const { owner, meter, places } = call.method as Route;
     // The call comes again, and is counted then.
     const { timing, wasRedirected } = call;
     if (wasRedirected) meter.forget();
@@ -674,6 +719,7 @@ export class ServiceServer implements ServedCallOwner<ServedCall>, MessageHandle
       else this.counts.served++;
     }
     owner.calls.delete(call);
+    places?.give();
     owner.paused.released(call);
     if (this.#draining.size > 0) { for (const wake of this.#draining) wake(); }
   }
@@ -817,6 +863,12 @@ export class ServiceServer implements ServedCallOwner<ServedCall>, MessageHandle
     }));
   }
 
+  /** The method's errors do not count this, since the call goes on elsewhere or later. */
+  #refuseAsFull({ places, service, name }: Route, exchange: ServerExchange): undefined {
+    this.counts.refused++;
+    exchange.fail(encodeFailure(places!.refusal(`${service.name}/${name}`)));
+  }
+
   #refuseForNow({ owner, meter }: Route, exchange: ServerExchange, waitMs: number): undefined {
     const { definition: { name }, limiter } = owner;
     meter.fail("rate_limited");
@@ -853,6 +905,11 @@ interface CallQuotas {
   readonly streams: FairShareQuota;
   /** Bytes of the inputs of both. */
   readonly inputs: FairShareQuota;
+}
+
+/** True for a call of the application whose caller still waits for its end. */
+function isOpenWork(call: ServedCall): boolean {
+  return !call.over && doesWork(call.method);
 }
 
 function callsIn({ places, streams }: CallQuotas): number {

@@ -215,7 +215,7 @@ export class Adder {
   #overloaded(): CallError {
     const message = `add() of the queue "${this.#queue}" waited too long behind earlier adds`;
     const remedy = "Nothing was added. Add jobs more slowly, or raise the timeout.";
-    return new CallError("overloaded", message, { mayHaveRun: false, remedy });
+    return new CallError("overloaded", message, { remedy });
   }
 
   #aborted(signal: AbortSignal, isSent: boolean): CallError {

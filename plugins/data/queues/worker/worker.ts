@@ -16,11 +16,13 @@ import {
   type QueueDefinition,
   raceTimeout,
   RateLimitedLogger,
+  type RunningWork,
   textOf,
   withoutCallContext,
   type WorkOptions,
 } from "../../../../core/mod.ts";
 import { ChurnSet } from "../../../shared/collections/churn_set.ts";
+import { reportAborted } from "../../../shared/node/running_work.ts";
 import { settingsOf } from "../../shared/jobs.ts";
 import type { Suspects } from "../../../shared/calls/suspects.ts";
 import type { Connection } from "../requests/connection.ts";
@@ -58,7 +60,7 @@ export interface WorkerDependencies {
   readonly starts: JobStarts;
   /** That of this node's process. */
   readonly generation: number;
-  /** True while the node is short of memory, or a plugin that the handler needs restarts. */
+  /** True while the node is short of memory or quiesces, or a plugin of the handler restarts. */
   readonly mustWait: () => boolean;
 }
 
@@ -89,6 +91,7 @@ export class Worker {
   /** True if the queue must hear from it now, even without an outcome. */
   #hasNews = true;
   #isSendDue = false;
+  #hasReportedAborted = false;
   #draining: Promise<void> | undefined;
 
   /** Its arguments must have passed `checkWork`. */
@@ -135,6 +138,17 @@ export class Worker {
     return this.#owner.definition.name;
   }
 
+  /** Its jobs whose outcomes the queue does not know yet. */
+  get runningWork(): RunningWork {
+    return { kind: "job", name: this.queue, count: this.#runs.size };
+  }
+
+  /** Tells the queue at once that `mustWait` has changed, so that it offers jobs to others. */
+  reconsider(): void {
+    this.#hasNews = true;
+    this.#sendSoon();
+  }
+
   /** See `StartingWorker.contact`. */
   async contact(): Promise<void> {
     if (this.#runs.size === 0) return;
@@ -168,6 +182,7 @@ export class Worker {
     for (const run of this.#runs.values()) if (!run.hasStarted) run.abort(reason, released);
     this.#sendSoon();
     await within(limitMs, haveEnded);
+    this.#reportAborted();
     for (const run of this.#runs.values()) run.stop(reason, released);
     await within(abortGraceMs, haveEnded);
     const isReported = () => this.#runs.size + this.#inFlight.size === 0 && !this.#hasNews;
@@ -184,6 +199,14 @@ export class Worker {
     this.#starts.workers.delete(this);
     this.#suspects[Symbol.dispose]();
     for (const run of this.#runs.values()) run.stop(reason, released, 0);
+  }
+
+  /** Reports once, although several drains may overlap. */
+  #reportAborted(): void {
+    if (this.#hasReportedAborted) return;
+    this.#hasReportedAborted = true;
+    const running = [...this.#runs.values()].filter((it) => it.outcome === undefined);
+    reportAborted(this.#owner.host, [{ ...this.runningWork, count: running.length }]);
   }
 
   /** Waits a turn, so that jobs that end together are reported together. */

@@ -1,12 +1,14 @@
 /** The part of session timers in a stop. A timer that loses its shard midway would run again. */
 import { type Holder, type Host, raceTimeout } from "../../../../core/mod.ts";
 import { type ReloadGate, ReloadGates } from "../../../shared/node/reload_gate.ts";
+import { reportAborted } from "../../../shared/node/running_work.ts";
 
 /** The timers that run on this node, of all types. */
 export class RunningTimers {
   readonly #gate: ReloadGate;
   readonly #host: Host;
-  #count = 0;
+  /** Holds the function that ends each running timer. */
+  readonly #running = new Set<() => void>();
   #isStopping = false;
   #onIdle: (() => void) | undefined;
 
@@ -19,13 +21,19 @@ export class RunningTimers {
   }, {
     stage: "work",
     holdings: () => [],
-    isBusy: () => this.#count > 0,
+    isBusy: () => this.#running.size > 0,
+    quiesce: () => {
+      const earlier = new Set(this.#running);
+      return () => [{ kind: "session timer", count: earlier.intersection(this.#running).size }];
+    },
   }, {
     stage: "output",
     holdings: () => [],
     handOver: async ({ operation, timeoutMs }) => {
       // The stop of a drained node skips `data`, although it may have kept shards.
-      if (operation === "stop" && !this.#isStopping) await this.#finish(timeoutMs);
+      if (operation !== "stop") return;
+      if (!this.#isStopping) await this.#finish(timeoutMs);
+      reportAborted(this.#host, [{ kind: "session timer", count: this.#running.size }]);
     },
   }];
 
@@ -47,10 +55,10 @@ export class RunningTimers {
   /** Counts a timer while `fire` runs, and then until its outcome is committed or lost. */
   async track<T>(fire: () => Promise<T>, committed: () => Promise<unknown>): Promise<T> {
     const end = (): void => {
-      this.#count--;
-      if (this.#count === 0) this.#onIdle?.();
+      this.#running.delete(end);
+      if (this.#running.size === 0) this.#onIdle?.();
     };
-    this.#count++;
+    this.#running.add(end);
     try {
       return await this.#gate.run(fire);
     } finally {
@@ -60,7 +68,7 @@ export class RunningTimers {
 
   async #finish(timeoutMs: number): Promise<void> {
     this.#isStopping = true;
-    if (this.#count === 0) return;
+    if (this.#running.size === 0) return;
     const idle = new Promise<void>((resolve) => this.#onIdle = resolve);
     await raceTimeout(this.#host, timeoutMs, idle, () => {});
   }

@@ -79,7 +79,6 @@ export function ownQuery(
 /** Returns the error for a query that overload has kept from starting or finishing. */
 export function tooManyQueries({ kind }: QueryRequest, outcome: string): CallError {
   return new CallError("overloaded", `too many ${kind} are running, so this one ${outcome}`, {
-    mayHaveRun: false,
     remedy: "Make fewer of them at a time, raise their timeout, or add hosts.",
   });
 }

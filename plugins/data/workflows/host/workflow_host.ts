@@ -6,8 +6,10 @@ import {
   raceTimeout,
   type ReadinessProbe,
   type WorkflowDefinition,
+  type WorkList,
 } from "../../../../core/mod.ts";
 import { healthOf } from "../../../shared/node/health.ts";
+import { reportAborted } from "../../../shared/node/running_work.ts";
 import { workflowUnhosted } from "../../../shared/node/unfinished_work.ts";
 import { literalsOf } from "../run/changes.ts";
 import type { Version } from "../run/task.ts";
@@ -67,6 +69,16 @@ export class WorkflowHost {
     return parts.isDraining ? this.#isFinishing : parts.attempts.size > 0;
   }
 
+  /** Lists the steps that run now. Later ones still start, since no other node could run them. */
+  watchSteps(): WorkList {
+    const { attempts } = this.#dependencies.parts;
+    const earlier = new Set(attempts);
+    return () => [{
+      kind: "workflow step",
+      count: [...attempts].filter((it) => earlier.has(it)).length,
+    }];
+  }
+
   /** Starts no more attempts, and waits for those that run. */
   async drain(limitMs: number): Promise<void> {
     const { parts, held } = this.#dependencies;
@@ -77,7 +89,9 @@ export class WorkflowHost {
     this.#isFinishing = parts.attempts.size > 0;
     const stored = Promise.allSettled(parts.attempts)
       .then(() => Promise.all(this.#workflows.values().map((it) => it.committed())));
-    await raceTimeout<unknown>(parts.host, limitMs, stored, () => {})
+    const giveUp = (): void =>
+      reportAborted(parts.host, [{ kind: "workflow step", count: parts.attempts.size }]);
+    await raceTimeout<unknown>(parts.host, limitMs, stored, giveUp)
       .finally(() => this.#isFinishing = false);
   }
 

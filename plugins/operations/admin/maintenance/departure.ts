@@ -1,5 +1,6 @@
 /**
- * An unforced leave: the node takes its turn, hands over its data and then its vote, and stops.
+ * An unforced leave: the node finishes its running work, takes its turn, hands over its data and
+ * then its vote, and stops.
  *
  * Copying has no deadline. The node serves meanwhile, so after a refusal or a cancellation it simply
  * takes its share of the data again.
@@ -32,6 +33,7 @@ import {
   tryHandOver,
 } from "../../../../core/node/handover.ts";
 import { takeLock } from "../../../shared/coordination/locks.ts";
+import { Quiescence } from "./quiescence.ts";
 
 /** The longest text in a node's report. */
 export const maxText = 4096;
@@ -47,6 +49,8 @@ export interface DepartureDependencies {
   readonly id: string;
   /** The drain timeout, in ms. */
   readonly workMs: number;
+  /** How long running work may delay the handover, in ms. */
+  readonly waitMs: number;
   readonly engines: Iterable<Coordination>;
   readonly holders: LiveList<Holder>;
   readonly control: Pick<NodeControl, "reloading">;
@@ -62,13 +66,18 @@ export class Departure {
   readonly outcome: Promise<void>;
   readonly #dependencies: DepartureDependencies;
   readonly #cancelled = new AbortController();
-  #phase: "turn" | Stage | "stopping" = "turn";
+  #phase: "quiesce" | "turn" | Stage | "stopping" = "turn";
+  /** When the wait for running work ends. */
+  #waitUntilMs: number;
+  /** What that wait is for. */
+  #runningWork: string | undefined;
   /** The calls of `handOver` that have not settled. */
   #unfinished = 0;
   #refusal: string | undefined;
 
   constructor(dependencies: DepartureDependencies) {
     this.#dependencies = dependencies;
+    this.#waitUntilMs = dependencies.host.now() + dependencies.waitMs;
     this.outcome = this.#run();
     this.outcome.catch((error) => {
       this.#refusal = textOf(error);
@@ -87,6 +96,11 @@ export class Departure {
     return { leaveProgress: this.#progress()?.slice(0, maxText) };
   }
 
+  /** Shortens the wait for running work, for a further request to leave. */
+  limitWait(waitMs: number): void {
+    this.#waitUntilMs = Math.min(this.#waitUntilMs, this.#dependencies.host.now() + waitMs);
+  }
+
   /** Ends the attempt. Returns false if it is too late for that. */
   cancel(why: string): boolean {
     if (this.#phase === "vote" || this.#phase === "stopping") return false;
@@ -96,7 +110,7 @@ export class Departure {
   }
 
   async #run(): Promise<void> {
-    const { host, holders, control, stopped, stop } = this.#dependencies;
+    const { host, holders, control, stopped, stop, waitMs } = this.#dependencies;
     const startedMs = host.now();
     await using stack = new AsyncDisposableStack();
     stack.defer(() => this.#cancelled.abort()); // The holders take their share again.
@@ -109,6 +123,7 @@ export class Departure {
       },
     })));
     this.#refuseIfBlocked();
+    if (waitMs > 0) await this.#finishWork(stack.use(new Quiescence(host, holders)));
     const turn = await this.#takeTurn();
     stack.defer(() => void turn?.release().catch(() => {})); // It may have to wait for a quorum.
     this.#refuseIfBlocked();
@@ -130,6 +145,21 @@ export class Departure {
     stack.move(); // The turn and the handovers end with the node.
     if (host.now() - startedMs > leaveHandoverMs) await host.sleep(lingerMs);
     stop();
+  }
+
+  async #finishWork(quiescence: Quiescence): Promise<void> {
+    const { host } = this.#dependencies;
+    const { signal } = this.#cancelled;
+    this.#phase = "quiesce";
+    this.#runningWork = await quiescence.runningWork();
+    while (this.#runningWork !== undefined && host.now() < this.#waitUntilMs) {
+      await host.sleep(holdingsCheckMs, signal);
+      this.#runningWork = await quiescence.runningWork();
+    }
+    signal.throwIfAborted();
+    this.#phase = "turn";
+    if (this.#runningWork === undefined) return;
+    host.log.warn("The node leaves although work still runs", { work: this.#runningWork });
   }
 
   /** Without turns, two nodes of which only one can go would both be refused. No data depends on it. */
@@ -206,6 +236,7 @@ export class Departure {
 
   #progress(): string | undefined {
     if (this.#phase === "stopping") return undefined;
+    if (this.#phase === "quiesce") return `finishing ${this.#runningWork ?? "its work"}`;
     if (this.#phase === "turn") return `waiting for its turn to leave (the lock "${turnLock}")`;
     const holdings = this.#holdings();
     if (holdings.length === 0) return "finishing its handover";

@@ -34,6 +34,7 @@ import {
 } from "../../../../core/node/handover.ts";
 import { explainUnhandled } from "../missing_plugin.ts";
 import { Departure, type DepartureDependencies, maxText } from "./departure.ts";
+import type { QuiescenceLease } from "./quiescence.ts";
 import { typedGroup, typedRoute } from "../../../shared/http/router.ts";
 import { decodeAs } from "../../../shared/encoding/decoding.ts";
 
@@ -56,7 +57,8 @@ const requestSchema = z.lazy(() =>
     z.object({ do: z.literal("report") }),
     z.object({ do: z.literal("drain"), timeout }),
     z.object({ do: z.literal("restart"), turn: turn.optional() }),
-    z.object({ do: z.literal("leave"), force: z.boolean() }),
+    z.object({ do: z.literal("leave"), force: z.boolean(), waitMs: z.number().min(0).optional() }),
+    z.object({ do: z.literal("quiesce"), turn, ms }),
     z.object({ do: z.literal("stay") }),
     z.object({ do: z.literal("hold"), turn, ms }),
   ])
@@ -86,6 +88,7 @@ const reportSchema = z.lazy(() =>
     holdings: z.string().max(maxText).optional(),
     leaveProgress: z.string().max(maxText).optional(),
     leaveRefusal: z.string().max(maxText).optional(),
+    runningWork: z.string().max(maxText).optional(),
   })
 );
 
@@ -100,6 +103,7 @@ interface MaintenanceDependencies
   readonly peers: Peers;
   readonly messenger: Messenger;
   readonly services: Services;
+  readonly quiescence: QuiescenceLease;
   /** The latest unforced leave. A reload ends it, and the report must still say so. */
   readonly departures: { latest?: Departure | undefined };
 }
@@ -152,15 +156,23 @@ export class NodeMaintenance implements Maintenance {
     await this.#dispatch(id, { do: "restart", turn });
   }
 
+  async quiesce(id: string, turn: string, ms: number): Promise<NodeReport> {
+    if (id === this.#deps.self.id) return await this.#quiesce(turn, ms);
+    return readReport(await this.#ask(id, { do: "quiesce", turn, ms }));
+  }
+
   /** Makes a node leave. A long handover goes on after this resolves: see its report. */
   async leave(id: string, force: boolean): Promise<void> {
     await this.requestLeave(id, force);
   }
 
-  /** Like `leave`, but returns the report with which the node has answered. */
-  async requestLeave(id: string, force: boolean): Promise<NodeReport> {
-    const asked = { do: "leave", force } as const;
-    if (id === this.#deps.self.id) return await this.#leave(force, id);
+  /**
+   * Like `leave`, but returns the report with which the node has answered.
+   * @param wait how long an unforced leave first waits for running work.
+   */
+  async requestLeave(id: string, force: boolean, wait: string | number = 0): Promise<NodeReport> {
+    const asked = { do: "leave", force, waitMs: parseDuration(wait, "wait") } as const;
+    if (id === this.#deps.self.id) return await this.#leave(asked, id);
     return readReport(await this.#ask(id, asked, answerMs + leaveHandoverMs));
   }
 
@@ -169,7 +181,7 @@ export class NodeMaintenance implements Maintenance {
     const stop = (): void => {
       control.leave(reason).catch((error) => host.log.error("Failed to leave", errorFields(error)));
     };
-    return this.#departure(self.id, stop).outcome;
+    return this.#departure(self.id, stop, 0).outcome;
   }
 
   /** Cancels a node's leave. @throws `conflict` if it is not leaving, or has almost left. */
@@ -200,14 +212,23 @@ export class NodeMaintenance implements Maintenance {
     try {
       this.#allow(exchange.link.peer);
       const asked = readRequest(body);
-      const by = exchange.link.peer.id;
-      const report = asked.do === "leave"
-        ? await this.#leave(asked.force, by)
-        : this.#execute(asked, by);
+      const report = await this.#handle(asked, exchange.link.peer.id);
       exchange.respond(encode(defined(report)));
     } catch (error) {
       exchange.fail(encodeFailure(failureOf(error, "the maintenance request failed")));
     }
+  }
+
+  #handle(asked: MaintenanceRequest, by: string): NodeReport | Promise<NodeReport> {
+    if (asked.do === "leave") return this.#leave(asked, by);
+    if (asked.do === "quiesce") return this.#quiesce(asked.turn, asked.ms);
+    return this.#execute(asked, by);
+  }
+
+  async #quiesce(turn: string, ms: number): Promise<NodeReport> {
+    this.#check(turn);
+    const runningWork = await this.#deps.quiescence.renew(ms);
+    return defined({ ...this.#report(), runningWork: runningWork?.slice(0, maxText) });
   }
 
   #allow(from: Principal): void {
@@ -230,7 +251,10 @@ export class NodeMaintenance implements Maintenance {
   }
 
   /** @throws the reason why the node stays, if that is known within {@linkcode leaveAnswerMs}. */
-  async #leave(force: boolean, by: string): Promise<NodeReport> {
+  async #leave(
+    { force, waitMs = 0 }: Extract<MaintenanceRequest, { do: "leave" }>,
+    by: string,
+  ): Promise<NodeReport> {
     const { host, departures } = this.#deps;
     const stop = () => this.#execute({ do: "leave", force }, by);
     if (force) {
@@ -238,18 +262,19 @@ export class NodeMaintenance implements Maintenance {
       departures.latest = undefined;
       return stop();
     }
-    await raceTimeout(host, leaveAnswerMs, this.#departure(by, stop).outcome, () => {});
+    const { outcome } = this.#departure(by, stop, waitMs);
+    await raceTimeout(host, leaveAnswerMs, outcome, () => {});
     return this.#report();
   }
 
   /** Returns the unforced leave that is under way, or starts one. */
-  #departure(by: string, stop: () => void): Departure {
+  #departure(by: string, stop: () => void, waitMs: number): Departure {
     const { host, departures, self: { id } } = this.#deps;
     if (departures.latest === undefined || departures.latest.hasFailed) {
       host.log.info("Handing over before leaving the cluster", { by });
       const workMs = this.#deps.services.drainTimeoutMs ?? usualDrainMs;
-      departures.latest = new Departure({ ...this.#deps, id, workMs, stop });
-    }
+      departures.latest = new Departure({ ...this.#deps, id, workMs, waitMs, stop });
+    } else departures.latest.limitWait(waitMs);
     return departures.latest;
   }
 
@@ -378,7 +403,8 @@ function readReport(bytes: Uint8Array): NodeReport {
 const node = z.string().max(100).optional();
 const drainBody = z.strictObject({ id: node, timeout });
 const restartBody = z.strictObject({ id: node, turn: turn.optional() });
-const leaveBody = z.strictObject({ id: node, force: z.boolean().optional() });
+const leaveBody = z.strictObject({ id: node, force: z.boolean().optional(), wait: timeout });
+const quiesceBody = z.strictObject({ id: node, turn, ms });
 const cancelBody = z.strictObject({ id: node });
 const holdBody = z.strictObject({ turn, ms });
 
@@ -405,11 +431,16 @@ export function maintenanceRoutes(node: NodeMaintenance, self: string) {
       body: restartBody,
       handler: ({ body: { id = self, turn } }) => node.restart(id, turn).then(accepted),
     }),
+    typedRoute("POST", `${path}/quiesce`, {
+      summary: "Keeps new work away from a node for a time, and reports the work that still runs.",
+      body: quiesceBody,
+      handler: ({ body: { id = self, turn, ms } }) => node.quiesce(id, turn, ms),
+    }),
     typedRoute("POST", `${path}/leave`, {
       summary: "Makes a node leave the cluster.",
       body: leaveBody,
-      handler: ({ body: { id = self, force = false } }) =>
-        node.requestLeave(id, force).then(({ leaveProgress }) =>
+      handler: ({ body: { id = self, force = false, wait } }) =>
+        node.requestLeave(id, force, wait).then(({ leaveProgress }) =>
           json({ self, leaveProgress }, 202)
         ),
     }),

@@ -37,7 +37,9 @@ import {
 } from "../../../../core/mod.ts";
 import { deferOnClient } from "../../../shared/node/deferred_part.ts";
 import { lazyModule } from "../../../shared/node/lazy_module.ts";
+import { workAborted } from "../../../shared/node/running_work.ts";
 import { maintenanceRoutes, NodeMaintenance } from "./node_maintenance.ts";
+import { QuiescenceLease } from "./quiescence.ts";
 
 const restartRoutesModule = lazyModule(() => import("./rolling_restart_routes.ts"));
 
@@ -68,6 +70,7 @@ const plugin: Plugin<Maintenance> = definePlugin({
     const node = new NodeMaintenance({
       ...needs,
       departures,
+      quiescence: own(new QuiescenceLease(host, needs.holders)),
       self,
       host,
       stopped,
@@ -80,9 +83,11 @@ const plugin: Plugin<Maintenance> = definePlugin({
         return { item() {}, end() {}, closed() {}, writable() {} };
       },
     }));
+    const counts = lasting("counts", () => ({ work_aborted: 0 }));
+    own(host.on(workAborted, (count) => void (counts.work_aborted += count)));
     contribute(metricsSources, {
       category: "failover",
-      read: () => ({ rolling_restarts: node.rollingRestarts }),
+      read: () => ({ rolling_restarts: node.rollingRestarts, ...counts }),
     });
     const current = () => ({ maintenance: node, services: needs.services.list() });
     await deferOnClient(scope, self, restartRoutesModule, (it) => {

@@ -23,10 +23,13 @@ import {
   type ServiceListing,
 } from "../../../../core/mod.ts";
 import { missingPlugin } from "../missing_plugin.ts";
+import { defaultWorkWait } from "./quiescence.ts";
 import { inRestartOrder, runtimePrefix } from "./restart_order.ts";
 
 /** The full node through which the restart works. */
 export interface RestartChannel extends Pick<Maintenance, "report" | "restart" | "hold"> {
+  /** Like `Maintenance.quiesce`. Undefined if the channel's node cannot pass the request on. */
+  quiesce?(id: string, turn: string, ms: number): Promise<NodeReport | undefined>;
   /** Like `Maintenance.nodes`, plus the id of the channel's node. */
   nodes(): Promise<Awaited<ReturnType<Maintenance["nodes"]>> & { readonly self: string }>;
   services(): Promise<readonly ServiceListing[]>;
@@ -144,6 +147,7 @@ export class RollingRestart {
   readonly #turn: string;
   readonly #delayMs: number;
   readonly #timeoutMs: number;
+  readonly #waitMs: number;
   /** The id of the channel's node. */
   #self = "";
   #plan: readonly NodeReport[] = [];
@@ -153,6 +157,8 @@ export class RollingRestart {
   #waitingFor: string | undefined;
   /** The current node's report, if it has restarted with a problem that blocks the deploy. */
   #blocked: NodeReport | undefined;
+  /** The report with which the current node could be spared, unless it has restarted by itself. */
+  #spared: NodeReport | undefined;
   /** The services that the current node has yet to offer again. */
   #lacking: readonly string[] = [];
   /** How many nodes offered each service at the start. */
@@ -166,6 +172,7 @@ export class RollingRestart {
     this.#turn = host.randomBytes(16).toHex();
     this.#delayMs = parseDuration(options.delay ?? "5s", "delay");
     this.#timeoutMs = parseDuration(options.timeout ?? "2m", "timeout");
+    this.#waitMs = parseDuration(options.wait ?? (options.force ? 0 : defaultWorkWait), "wait");
   }
 
   /**
@@ -236,6 +243,8 @@ export class RollingRestart {
       using _holding = repeatEvery(this.#host, () => renewHoldMs, () => void hold(holdMs));
       for (const [at, before] of this.#plan.entries()) {
         await this.#untilSpared(before, ids.slice(at));
+        await this.#finishWork(before, ids.slice(at));
+        this.#warnOfStop(before.id);
         if (restartsSelf && before.id === this.#self) continue;
         if (await this.#restart(before)) continue;
         // Code that blocks a deploy must also be replaced on the nodes that it has reached.
@@ -258,12 +267,13 @@ export class RollingRestart {
     const sinceMs = this.#host.now();
     let told: string | undefined;
     let awaitedOthers = false;
+    this.#spared = undefined;
     while (true) {
       const report = await this.#ask(() => this.#channel.report(id));
       signal?.throwIfAborted();
       if (report !== undefined && report.generation > generation) return;
       if (report !== undefined && (report.owes === undefined || force)) {
-        if (!awaitedOthers) return this.#warnOfStop(report);
+        if (!awaitedOthers) return void (this.#spared = report);
         // The node that has just returned must stay up for as long as a restarted one.
         awaitedOthers = false;
         await this.#host.sleep(this.#delayMs, signal);
@@ -283,7 +293,63 @@ export class RollingRestart {
     }
   }
 
-  #warnOfStop({ id, owes, withoutRedundancy }: NodeReport): void {
+  /** Waits for a node's running work. The node takes work again if the restart does not go on. */
+  async #finishWork(node: NodeReport, left: readonly string[]): Promise<void> {
+    if (this.#waitMs === 0 || this.#spared === undefined) return;
+    const renew = (ms: number): Promise<unknown> => this.#quiesce(node.id, ms).catch(() => {});
+    try {
+      if (!await this.#awaitWork(node)) return;
+      // Another node may have failed meanwhile.
+      using _renewing = repeatEvery(this.#host, () => renewHoldMs, () => void renew(holdMs));
+      await this.#untilSpared(node, left);
+    } catch (error) {
+      await renew(0);
+      throw error;
+    }
+  }
+
+  /** Returns false if there was nothing to wait for. */
+  async #awaitWork({ id, generation }: NodeReport): Promise<boolean> {
+    const { signal, onProgress } = this.#options;
+    const sinceMs = this.#host.now();
+    let heardMs = sinceMs;
+    let told: string | undefined;
+    while (true) {
+      const answer = await this.#ask(() => this.#quiesce(id, holdMs));
+      signal?.throwIfAborted();
+      const nowMs = this.#host.now();
+      if (answer !== undefined) {
+        const work = answer.generation > generation ? undefined : answer.runningWork;
+        if (work === undefined) return told !== undefined;
+        if (work !== told) {
+          onProgress?.({ id, waitingFor: `to finish ${work}`, tookMs: nowMs - sinceMs });
+        }
+        told = work;
+        heardMs = nowMs;
+      }
+      // The next step reports a node that does not answer.
+      if (nowMs - heardMs > holdMs) return true;
+      if (nowMs - sinceMs >= this.#waitMs) {
+        if (told !== undefined) this.#warn(`The wait is over: "${id}" restarts despite ${told}.`);
+        return true;
+      }
+      await this.#host.sleep(pollIntervalMs, signal);
+    }
+  }
+
+  /** A node of release 9 does not know the request, and counts as idle. */
+  async #quiesce(id: string, ms: number): Promise<Pick<NodeReport, "generation" | "runningWork">> {
+    const idle = { generation: 0 };
+    try {
+      return await this.#channel.quiesce?.(id, this.#turn, ms) ?? idle;
+    } catch (error) {
+      if (codeOf(error) === "invalid_argument") return idle;
+      throw error;
+    }
+  }
+
+  #warnOfStop(id: string): void {
+    const { owes, withoutRedundancy } = this.#spared ?? {};
     if (owes !== undefined) this.#warn(`Restarting "${id}" by force, although it has yet ${owes}.`);
     if (withoutRedundancy === undefined) return;
     this.#warn(
@@ -414,6 +480,7 @@ export class RollingRestart {
     const words = ["mycnet rolling-restart --only", left.join(",")];
     const retired = [...this.#options.retired ?? [], ...alsoRetired];
     if (retired.length > 0) words.push("--retired", retired.join(","));
+    if (this.#options.wait !== undefined) words.push("--wait", `${this.#waitMs / 1000}s`);
     if (this.#options.force) words.push("--force");
     return words.join(" ");
   }
@@ -447,6 +514,7 @@ export function ownChannel(
     nodes: async () => ({ self, ...await current().maintenance.nodes() }),
     report: async (id) => await current().maintenance.report(id),
     restart: async (id, turn) => await current().maintenance.restart(id, turn),
+    quiesce: async (id, turn, ms) => await current().maintenance.quiesce?.(id, turn, ms),
     hold: async (turn, ms) => await current().maintenance.hold(turn, ms),
     services: () => Promise.resolve(current().services),
   };

@@ -32,6 +32,9 @@ const body = z.lazy(() =>
     timeout: duration.describe(
       "How long to wait until a node can be spared, and then until it is back. Default: 2m.",
     ),
+    wait: duration.describe(
+      "How long each node may finish its running work before it drains. Default: 15m.",
+    ),
     force: z.boolean().optional().describe("Also restart nodes that cannot be spared."),
   })
 );

@@ -12,6 +12,7 @@ export * from "./log.ts";
 export * from "./memory_sessions.ts";
 export * from "./messages.ts";
 export * from "./partitions.ts";
+export * from "./places.ts";
 export * from "./presence.ts";
 export * from "./regions.ts";
 export * from "./register.ts";
