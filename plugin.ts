@@ -299,6 +299,8 @@ export {
   type ClientMethod,
   type ClientOptions,
   type ErrorSchemas,
+  type FileContext,
+  type FileDescription,
   type Handler,
   type HandlerContext,
   type HandlerLog,
@@ -444,6 +446,7 @@ export {
   tracer,
 } from "./core/contracts/telemetry.ts";
 export {
+  type ServeTopicOptions,
   type TopicContext,
   type TopicDefinition,
   type TopicGap,

@@ -9,6 +9,8 @@ export type {
   Client,
   ClientOptions,
   ErrorSchemas,
+  FileContext,
+  FileDescription,
   Handler,
   HandlerLog,
   Handlers,
@@ -88,6 +90,7 @@ export type {
   AnyTable,
   RecordChanges,
   RecordsOf,
+  RecordWatches,
   TableDefinition,
   TableHandlers,
   TableMethods,
@@ -145,6 +148,7 @@ export type {
   WorkflowStatus,
 } from "./core/contracts/workflows.ts";
 export type {
+  ServeTopicOptions,
   TopicContext,
   TopicDefinition,
   TopicGap,

@@ -25,6 +25,8 @@
 import { resolve } from "node:path";
 import * as browser from "@mycnet/client";
 import type { GatewayClient } from "./core/contracts/gateway.ts";
+import type { TopicDefinition } from "./core/contracts/topics.ts";
+import { servedName } from "./core/kit/topic_service.ts";
 import type { QueueDefinition } from "./core/contracts/queues.ts";
 import { type ServiceDefinition, services } from "./core/contracts/services.ts";
 import type { SessionDefinition } from "./core/contracts/sessions.ts";
@@ -190,6 +192,8 @@ export interface TestClient {
   workflow<D extends WorkflowDefinition>(definition: D, id: string): browser.RunClient<D>;
   /** Returns the client of a queue. */
   queue<D extends QueueDefinition>(definition: D): browser.QueueClient<D>;
+  /** Returns the client of a served topic. @param name of its service, if `serveTopic` has set one. */
+  topic<D extends TopicDefinition>(definition: D, name?: string): browser.TopicClient<D>;
 }
 
 /**
@@ -226,6 +230,7 @@ export function asClient(
     workflow: (it, id) =>
       browser.workflows<typeof it>(urlOf(it.name), { ...common, version: it.workflow.version })(id),
     queue: (it) => browser.queue<typeof it>(urlOf(it.name), common),
+    topic: (it, name = servedName(it)) => browser.topic<typeof it>(urlOf(name), common),
   };
 }
 

@@ -6,8 +6,8 @@ import { fetchDirectly } from "./loopback.ts";
 import { durationMs, optionsProblem } from "./options.ts";
 import type { StreamEvent } from "./socket.ts";
 import { openStream } from "./streams.ts";
-import type { CallOptions, ClientOptions, Problem } from "./types.ts";
-import { decode, encode, events, type Items, uploadBody } from "./wire.ts";
+import type { CallOptions, ClientOptions, DownloadOptions, Problem } from "./types.ts";
+import { decode, encode, events, isFile, type Upload, uploadBody } from "./wire.ts";
 
 export const defaultTimeoutMs = 30_000;
 /** A call without a timeout that takes this long asks whether its method declares a longer one. */
@@ -22,6 +22,18 @@ const longestPauseMs = 5000;
 const idleTimeoutMs = 45_000;
 /** The statuses of transient failures; undefined stands for no response. */
 const transientStatuses = [undefined, 429, 502, 503, 504];
+/** The codes of a proxy's own refusals. Any other page of a proxy is `unavailable`. */
+const proxyCodes: Readonly<Record<number, string>> = {
+  401: "unauthenticated",
+  403: "permission_denied",
+  413: "too_large",
+  429: "rate_limited",
+};
+const contentTypes = {
+  input: "application/json",
+  items: "application/x-ndjson",
+  file: "application/octet-stream",
+};
 
 /**
  * True in a browser's pages and workers. Elsewhere a socket is not the default, because Deno does
@@ -75,13 +87,20 @@ export class Call {
   /** The gateway's id of the latest attempt, once it has been accepted. */
   #requestId: string | undefined;
   readonly #method: string;
-  readonly #options: ClientOptions & CallOptions;
+  readonly #options: ClientOptions & CallOptions & Partial<DownloadOptions>;
   /** The session's key, for a call to a session. */
   readonly #key: string | undefined;
-  /** The encoded input, unless the call is an upload. */
   #inputText: string | undefined;
+  #upload: "items" | "file" | undefined;
   /** True if it reopens a stream, and so may be repeated. */
   #isReopening = false;
+  /** The failure of the attempts so far. */
+  #lastFailure: CallError | undefined;
+  /** 0 once the call must not be repeated. */
+  #attemptsLeft = 0;
+  /** The token of the latest request, and a fresh one for the next if that was refused. */
+  #sentToken: string | undefined;
+  #freshToken: string | undefined;
   /** True if the caller iterates the response, which may then come over the WebSocket. */
   isStream = false;
   /** Set for a call that may have an effect. A poll or a reopened stream takes any fresh token. */
@@ -117,6 +136,20 @@ export class Call {
     return call;
   }
 
+  /**
+   * Returns a call that makes the remaining attempts of a stream that no gateway has accepted yet.
+   * Unless its caller has set a timeout, only their number limits them.
+   */
+  continuation(): Call | undefined {
+    const attempts = this.#attemptsLeft;
+    if (attempts < 1 || this.#upload || this.#options.timeout !== undefined) return undefined;
+    const call = new Call(this.#gateways, this.#method, { ...this.#options, attempts }, this.#key);
+    call.isStream = true;
+    call.firstUser = this.firstUser;
+    call.#lastFailure = this.#lastFailure;
+    return call;
+  }
+
   /** Returns the input as it was sent. The caller may have changed its object since. */
   sentInput(): unknown {
     return this.#inputText && decode(this.#inputText);
@@ -125,12 +158,13 @@ export class Call {
   /** Makes the call, and returns its result or a {@linkcode StreamAnswer}. */
   async make(
     input: unknown,
-    items: Items | undefined,
+    items: Upload | undefined,
     own: CallOptions,
     pauseMs = 0,
   ): Promise<unknown> {
     checkOptions(this.#method, own);
     const { signal, timeout, attempts = Math.max(3, this.#gateways.urls.length) } = this.#options;
+    this.#upload = items && (isFile(items) ? "file" : "items");
     const body = this.#body(input, items);
     if (signal?.aborted) this.cancel();
     else signal?.addEventListener("abort", this.cancel);
@@ -144,13 +178,15 @@ export class Call {
       ? setTimeout(() => this.#extendDeadline().catch(() => {}), slowMs)
       : undefined;
     const attempt = () =>
-      this.#attempt(body, !!items, {
-        "content-type": `application/${items ? "x-ndjson" : "json"}`,
+      this.#attempt(body, {
+        "content-type": contentTypes[this.#upload ?? "input"],
         "mycnet-input": items && input === null ? "null" : undefined,
+        "accept": this.#options.as && contentTypes.file,
       });
     try {
       if (pauseMs > 0) await this.#pause(pauseMs);
-      return await this.#repeat(attempt, body instanceof ReadableStream ? 1 : attempts);
+      if (body instanceof ReadableStream) return await this.#repeat(attempt, 1);
+      return await this.#repeat(() => this.#withValidToken(attempt), attempts);
     } catch (error) {
       this.cancel();
       throw error;
@@ -160,27 +196,37 @@ export class Call {
     }
   }
 
-  #body(input: unknown, items: Items | undefined): BodyInit | null {
+  #body(input: unknown, items: Upload | undefined): BodyInit | null {
     try {
       if (/[^ -~]/.test(this.#options.idempotencyKey ?? "")) {
         throw new TypeError("idempotencyKey must be printable ASCII");
       }
       encodeURIComponent(this.#key!); // Throws for a lone surrogate.
-      if (items) return uploadBody(input, items, (it) => this.#end("aborted", `upload: ${it}`, it));
       if (input !== undefined) this.#inputText = encode(input);
-      return this.#inputText ?? null;
+      if (!items) return this.#inputText ?? null;
+      return uploadBody(input, items, {
+        failed: (error) => this.#end("aborted", `upload: ${error}`, error),
+        sending: (bytes) => this.#allowTimeFor(bytes),
+      });
     } catch (error) {
       const detail = `${this.#method}: ${error}`;
       throw new CallError({ code: "invalid_argument", detail, mayHaveRun: false }, error);
     }
   }
 
+  /** `fetch` hides an upload's progress, so each byte gets a millisecond. The gateway sees a stall. */
+  #allowTimeFor(bytes: number): void {
+    if (this.#options.timeout !== undefined) return;
+    this.#untilMs = Math.max(this.#untilMs, performance.now() + defaultTimeoutMs) + bytes;
+  }
+
   async #repeat(attempt: () => Promise<unknown>, attempts: number): Promise<unknown> {
     const gateways = this.#gateways;
     // Any gateway may repeat a session's call, because the session itself deduplicates it.
     const isSession = this.#key !== undefined;
-    let failure: CallError | undefined;
+    let failure = this.#lastFailure;
     for (let made = 1; Date.now() < this.sendBefore || !failure; made++) {
+      this.#attemptsLeft = 0;
       const sentAt = Date.now();
       let isAsking = !isSession && !this.#isReopening && failure?.mayHaveRun;
       this.#url = gateways.current;
@@ -188,7 +234,7 @@ export class Call {
       try {
         if (isAsking && !(await this.#describe()).idempotent) break;
         isAsking = false;
-        return await this.#withValidToken(attempt);
+        return await attempt();
       } catch (error) {
         const { problem, mayHaveRun, cause } = this.#failure(error);
         const { code, status } = problem;
@@ -204,26 +250,36 @@ export class Call {
           this.sendBefore = Math.min(this.sendBefore, sentAt + repeatKeyMs);
         }
       }
+      this.#lastFailure = failure;
+      // A refused token uses up no attempt: see `ResumingStream`.
+      const mayRefresh = failure.code === "unauthenticated" && !failure.mayHaveRun &&
+        typeof this.#options.token === "function";
+      if (mayRefresh) this.#attemptsLeft = attempts - made + 1;
       if (made >= attempts || !isTransient(failure.problem)) break;
+      this.#attemptsLeft = attempts - made;
       if (this.#abort.signal.aborted) break;
       const isElsewhere = gateways.current !== this.#url;
       if (isElsewhere && made < gateways.urls.length) continue;
       const pauseMs = (failure.problem.retryAfterMs ?? 0) + backoffMs(made);
       if (pauseMs >= this.#leftMs()) break;
+      if (this.isStream && !this.#isReopening) this.#options.onStatus?.("reconnecting", failure);
       await this.#pause(pauseMs);
     }
     throw failure;
   }
 
-  /** Makes an attempt, and makes it again if its token has expired and the user has a newer one. */
+  /** Makes an attempt. If its token is refused, asks once for a fresh one of the same user. */
   async #withValidToken(attempt: () => Promise<unknown>): Promise<unknown> {
     try {
       return await attempt();
     } catch (error) {
       const { code, mayHaveRun } = this.#failure(error);
-      if (code !== "unauthenticated" || mayHaveRun) throw error;
-      const isReplaced = this.firstUser?.replaceRefused();
-      if (!isReplaced) throw error;
+      const { token } = this.#options;
+      if (code !== "unauthenticated" || mayHaveRun || typeof token !== "function") throw error;
+      const fresh = await this.#unlessAborted(token({ isRefused: true }));
+      const next = this.firstUser ? this.firstUser.replaceRefused(fresh) : fresh;
+      if (!next || next === this.#sentToken) throw error;
+      this.#freshToken = next;
       return await attempt();
     }
   }
@@ -236,20 +292,23 @@ export class Call {
 
   async #attempt(
     body: BodyInit | null,
-    uploads: boolean,
     more: Record<string, string | undefined>,
   ): Promise<unknown> {
     const { timeout, version, idempotencyKey, affinity, metadata, credentials } = this.#options;
-    const query = this.#key === undefined ? "" : `?key=${encodeURIComponent(this.#key)}`;
-    const url = `${this.#url}/${encodeURIComponent(this.#method)}${query}`;
+    const isSession = this.#key !== undefined;
+    let url = `${this.#url}/${encodeURIComponent(this.#method)}`;
+    if (isSession) url += `?key=${encodeURIComponent(this.#key!)}`;
+    if (this.#upload === "file" && this.#inputText) {
+      url += `?mycnet-input=${encodeURIComponent(this.#inputText.trim())}`;
+    }
     const headers = await this.#headers({
       ...more,
       "mycnet-encoding": "2",
-      "mycnet-resume": query ? undefined : "1",
+      "mycnet-resume": "1",
       "mycnet-version": version?.toString(),
       "idempotency-key": idempotencyKey,
       // A browser may send a request again by itself. The gateway then refuses the copy.
-      "mycnet-call-id": this.callId ?? (query ? undefined : `once-${randomKey()}`),
+      "mycnet-call-id": this.callId ?? (isSession ? undefined : `once-${randomKey()}`),
       "mycnet-affinity": affinity && encodeURIComponent(affinity),
       "mycnet-metadata": `${new URLSearchParams(metadata)}`,
       "mycnet-timeout": timeout === undefined ? undefined : `${this.#leftMs()}`,
@@ -263,7 +322,7 @@ export class Call {
         duplex: "half",
       });
     const { webSocket = isBrowser && !this.#options.fetch } = this.#options;
-    const response = this.isStream && !uploads && webSocket
+    const response = this.isStream && !this.#upload && webSocket
       ? await this.#unlessAborted(openStream({
         url,
         headers,
@@ -278,6 +337,7 @@ export class Call {
       return new StreamAnswer(this.#untilEnd(response.events));
     }
     this.#requestId = requestIdOf(response);
+    if (this.#options.as) return this.#file(response);
     if (hasType(response, "text/event-stream")) {
       return new StreamAnswer(this.#untilEnd(this.#events(response)));
     }
@@ -301,8 +361,11 @@ export class Call {
 
   async #headers(more: Record<string, string | undefined>, user?: FirstUser): Promise<Headers> {
     const { token } = this.#options;
-    const present = await this.#unlessAborted(typeof token === "function" ? token() : token);
+    const present = this.#freshToken ??
+      await this.#unlessAborted(typeof token === "function" ? token() : token);
     const bearer = user ? user.choose(present) : present;
+    this.#freshToken = undefined;
+    this.#sentToken = bearer;
     const headers = new Headers(this.#options.headers);
     if (bearer) headers.set("authorization", `Bearer ${bearer}`);
     for (const [name, value] of Object.entries(more)) if (value) headers.set(name, value);
@@ -316,7 +379,8 @@ export class Call {
     const all = { ...init, ...(credentials && { credentials }), headers, signal };
     const response = await send(url, all);
     const isAnswer = hasType(response, "application/json") ||
-      hasType(response, "text/event-stream");
+      hasType(response, "text/event-stream") ||
+      (this.#options.as && requestIdOf(response));
     if (response.ok && isAnswer) return response;
     const text = await response.text();
     if (hasType(response, "application/problem+json")) {
@@ -327,21 +391,45 @@ export class Call {
     }
     const { ok, status } = response; // From a proxy, or a site that serves a page for every path.
     const type = response.headers.get("content-type") ?? "no content type";
-    const detail = `${this.#url} is not a mycnet gateway: it responded ${status} with ${type}`;
-    throw new CallError({ code: "unavailable", detail, status, mayHaveRun: ok || status >= 500 });
+    const code = proxyCodes[status];
+    const subject = code ? "was refused by a proxy" : "is not a mycnet gateway";
+    throw new CallError({
+      code: code ?? "unavailable",
+      reason: "proxy",
+      detail: `${this.#url} ${subject}: it responded ${status} with ${type}`,
+      status,
+      mayHaveRun: ok || status >= 500,
+    });
+  }
+
+  #readUnlessStalled(reader: ReadableStreamDefaultReader<Uint8Array>) {
+    const timer = setTimeout(
+      () => this.#end("unreachable", "the stream stalled: no data from the gateway"),
+      idleTimeoutMs,
+    );
+    return reader.read().finally(() => clearTimeout(timer));
+  }
+
+  /** Returns a download whose body fails with a `CallError` unless it is complete. */
+  #file({ body, headers }: Response): Response {
+    const reader = body!.getReader();
+    const pull = async (controller: ReadableStreamDefaultController): Promise<void> => {
+      const { done, value } = await this.#readUnlessStalled(reader).catch((error) => {
+        const failure = new CallError({ ...this.#failure(error).problem, mayHaveRun: true }, error);
+        this.cancel();
+        throw failure;
+      });
+      if (!done) return controller.enqueue(value);
+      this.#options.signal?.removeEventListener("abort", this.cancel);
+      controller.close();
+    };
+    return new Response(new ReadableStream({ pull, cancel: this.cancel }), { headers });
   }
 
   async *#events(response: Response): AsyncGenerator<StreamEvent> {
     const reader = response.body!.getReader();
-    const read = () => {
-      const timer = setTimeout(
-        () => this.#end("unreachable", "the stream stalled: no data from the gateway"),
-        idleTimeoutMs,
-      );
-      return reader.read().finally(() => clearTimeout(timer));
-    };
     try {
-      yield* events(read);
+      yield* events(() => this.#readUnlessStalled(reader));
     } finally {
       await reader.cancel().catch(() => {}); // It may have failed already.
     }
@@ -369,7 +457,7 @@ export class Call {
   }
 
   #leftMs(): number {
-    return Math.max(1, Math.ceil(this.#untilMs - performance.now()));
+    return Math.max(1, Math.ceil(Math.min(this.#untilMs - performance.now(), longestTimeoutMs)));
   }
 
   #unlessAborted<T>(value: T | Promise<T>): Promise<T> {

@@ -9,26 +9,23 @@ const changingClaims = /^(exp|iat|nbf|auth_time|jti)$/;
  */
 export class FirstUser {
   #kept: string | undefined;
-  /** The application's latest token. */
-  #present = "";
   /** True once the application has had no token, or a JWT of another subject. */
   #hasLeft = false;
 
   /** Gets the application's present token, and returns the one to send. */
   choose(present: string | undefined): string {
     const token = present ?? "";
-    this.#present = token;
     this.#kept ??= token;
     this.#hasLeft ||= !token || claimsOf(token)?.sub !== claimsOf(this.#kept)?.sub;
     if (identityOf(token) === identityOf(this.#kept)) this.#kept = token;
     return this.#kept;
   }
 
-  /** Replaces a token that the gateway has refused. Returns false if the user has no other. */
-  replaceRefused(): boolean {
-    if (this.#hasLeft || !this.#kept || this.#kept === this.#present) return false;
-    this.#kept = this.#present;
-    return true;
+  /** Returns the token to send after a refusal: the fresh one, unless that is another user's. */
+  replaceRefused(fresh: string): string | undefined {
+    this.choose(fresh);
+    if (!this.#hasLeft) this.#kept = fresh;
+    return this.#kept;
   }
 }
 

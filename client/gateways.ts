@@ -24,8 +24,8 @@ export class Gateways {
  * although the gateway may have run the call.
  */
 export function sentOnce(body: BodyInit | null): BodyInit | null {
-  if (!("Deno" in globalThis) || body instanceof ReadableStream) return body;
-  return new Blob([body as string ?? ""]).stream().pipeThrough(new TransformStream());
+  if (!("Deno" in globalThis) || (body !== null && typeof body !== "string")) return body;
+  return new Blob([body ?? ""]).stream().pipeThrough(new TransformStream());
 }
 
 /** True if `fetch` failed before it had a connection. Node and Deno tell; browsers do not. */

@@ -17,20 +17,24 @@ import { Gateways } from "./gateways.ts";
 import { addJob, jobResult, type QueueCall } from "./jobs.ts";
 import { ResumingStream } from "./resume.ts";
 import { type RunCall, runReply, runResult } from "./runs.ts";
+import { topicValues } from "./topics.ts";
 import type {
   CallOptions,
   Client,
   ClientOptions,
   DeclaredError,
+  DownloadOptions,
   Queue,
   QueueClient,
   RunClient,
   Service,
   SessionClient,
   SessionType,
+  Topic,
+  TopicClient,
   Workflow,
 } from "./types.ts";
-import type { Items } from "./wire.ts";
+import { isUpload, type Upload } from "./wire.ts";
 
 export { CallError };
 export type * from "./types.ts";
@@ -60,17 +64,16 @@ export function client<D extends Service>(
   checkOptions("client", options);
   const gateways = new Gateways([url].flat());
   return withMethods((name) => (input: unknown, second?: object, third?: object) => {
-    const uploads = second && (Symbol.iterator in second || Symbol.asyncIterator in second);
-    const own: CallOptions = (uploads ? third : second) ?? {};
+    const upload = isUpload(second) ? second : undefined;
+    const own: CallOptions & Partial<DownloadOptions> = (upload ? third : second) ?? {};
     const all = merged(options, own);
     const call = new Call(gateways, name, all);
     call.firstUser = new FirstUser();
-    const answer = call.make(input, uploads ? second as Items : undefined, own);
-    // A loop that begins at once is in time for the WebSocket, since no call is sent at once.
-    const iterate = () => new ResumingStream(call, () => answer, all);
-    const result = answer.then((it) => it instanceof StreamAnswer ? iterate() : it);
-    result.catch(() => {}); // A stream may fail before its loop begins.
-    return Object.assign(result, { [Symbol.asyncIterator]: iterate });
+    const answer = call.make(input, upload as Upload | undefined, own);
+    if (!own.as) return resultOrStream(call, answer, all);
+    return (answer as Promise<Response>).then<unknown>((it) =>
+      own.as === "blob" ? blobOf(it) : it.body
+    );
   });
 }
 
@@ -95,9 +98,14 @@ export function sessions<D extends SessionType>(
     withMethods((name) => (input?: object, own: CallOptions = {}) => {
       const all = merged(options, own);
       if (name === "subscribe") {
-        return { [Symbol.asyncIterator]: () => subscribe(gateways, key, input, all, own) };
+        return {
+          [Symbol.asyncIterator]: () => openStream(gateways, name, input, options, own, key),
+        };
       }
-      return callSession(gateways, key, name, input, all, own);
+      const call = sessionCall(gateways, key, name, all, own);
+      const answer = call.make(input, undefined, own);
+      // A table's `watch` streams, but a method of its own may have that name.
+      return name === "watch" ? resultOrStream(call, answer, all) : answer;
     });
 }
 
@@ -123,7 +131,7 @@ export function workflows<D extends Workflow>(
   const { version, ...common } = options;
   return (id) => {
     const call = (name: string, input: object, own: CallOptions = {}): Promise<unknown> =>
-      callSession(gateways, id, name, input, merged(common, own), own);
+      sessionCall(gateways, id, name, merged(common, own), own).make(input, undefined, own);
     const waiting = (own: CallOptions): RunCall => ({
       gateways,
       id,
@@ -142,7 +150,7 @@ export function workflows<D extends Workflow>(
       getStatus: async (own) => (await call("getStatus", {}, own) as { status: never }).status,
       subscribe: ({ after = 0, ...own } = {}) => ({
         [Symbol.asyncIterator]: () =>
-          subscribe(gateways, id, { after }, merged(common, own), own) as never,
+          openStream(gateways, "subscribe", { after }, common, own, id) as never,
       }),
     };
     return run;
@@ -175,32 +183,76 @@ export function queue<D extends Queue>(
     add: (input, { id, key, delay, priority, ...own } = {}) =>
       addJob(callOf(own), input, { id, key, delay, priority }),
     result: (id, own = {}) => jobResult(callOf(own), id) as never,
+    watch: (id, own = {}) => ({
+      [Symbol.asyncIterator]: () => openStream(gateways, "watch", { id }, options, own) as never,
+    }),
   };
 }
 
-function callSession(
+/**
+ * Creates the client of a topic that a node serves with `serveTopic`.
+ *
+ * ```ts ignore
+ * import type { reading } from "./reading.ts";
+ *
+ * const { subscribe } = topic<typeof reading>("https://api.example/services/reading");
+ * for await (const { value } of subscribe({ site: "ams" }, { onGap: reload })) show(value);
+ * ```
+ */
+export function topic<D extends Topic>(
+  url: string | URL | readonly (string | URL)[],
+  options: ClientOptions = {},
+): TopicClient<D> {
+  checkOptions("topic", options);
+  const gateways = new Gateways([url].flat());
+  return {
+    subscribe: (params, own = {}) => ({
+      [Symbol.asyncIterator]: () =>
+        topicValues(openStream(gateways, "subscribe", params, options, own), own) as never,
+    }),
+  };
+}
+
+/** Returns what can be awaited or iterated, since only the answer tells which is right. */
+function resultOrStream(call: Call, answer: Promise<unknown>, all: CallOptions): unknown {
+  // A loop that begins at once is in time for the WebSocket, since no call is sent at once.
+  const iterate = () => new ResumingStream(call, () => answer, all);
+  const result = answer.then((it) => it instanceof StreamAnswer ? iterate() : it);
+  result.catch(() => {}); // A stream may fail before its loop begins.
+  return Object.assign(result, { [Symbol.asyncIterator]: iterate });
+}
+
+/** A browser's `response.blob()` would replace the `CallError` of a broken download. */
+async function blobOf({ body, headers }: Response): Promise<Blob> {
+  const parts: Blob[] = [];
+  await body!.pipeTo(new WritableStream({ write: (it) => void parts.push(new Blob([it])) }));
+  return new Blob(parts, { type: headers.get("content-type") ?? "" });
+}
+
+function sessionCall(
   gateways: Gateways,
   key: string,
   method: string,
-  input: unknown,
   all: ClientOptions & CallOptions,
   own: CallOptions,
-): Promise<unknown> {
+): Call {
   // The prefix lets an anonymous client repeat the key from another address.
   const idempotencyKey = own.idempotencyKey ?? `random-${randomKey()}`;
   const call = new Call(gateways, method, { ...all, idempotencyKey }, key);
   call.firstUser = new FirstUser();
-  return call.make(input, undefined, own);
+  return call;
 }
 
-function subscribe(
+function openStream(
   gateways: Gateways,
-  key: string,
+  method: string,
   input: object | undefined,
-  all: ClientOptions & CallOptions,
+  options: ClientOptions,
   own: CallOptions,
+  key?: string,
 ): AsyncIterator<unknown> {
-  const call = new Call(gateways, "subscribe", all, key);
+  const all = merged(options, own);
+  const call = new Call(gateways, method, all, key);
   return new ResumingStream(call, () => call.make(input, undefined, own), all);
 }
 

@@ -1,5 +1,5 @@
 /** Checks the options of clients and calls. The package imports nothing and has a size limit. */
-import type { CallOptions, ClientOptions } from "./types.ts";
+import type { CallOptions, ClientOptions, DownloadOptions } from "./types.ts";
 
 type Rule = (value: unknown) => boolean;
 
@@ -18,7 +18,7 @@ const isObject: Rule = (it) => typeof it === "object";
 const isNotObject: Rule = (it) => !isObject(it);
 
 /** One table for both, because a call's options are merged over its client's. */
-const rules: Record<keyof (ClientOptions & CallOptions), Rule> = {
+const rules: Record<keyof (ClientOptions & CallOptions & DownloadOptions), Rule> = {
   timeout: (it) => isNumeric(durationMs(it as string)),
   attempts: isNumeric,
   version: isNumeric,
@@ -33,6 +33,8 @@ const rules: Record<keyof (ClientOptions & CallOptions), Rule> = {
   fetch: isFunction,
   resume: isBoolean,
   onStatus: isFunction,
+  onGap: isFunction,
+  as: (it) => it === "blob" || it === "stream",
 };
 
 /** Describes a malformed value or an unknown name. */

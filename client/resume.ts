@@ -8,8 +8,16 @@ import type { CallOptions, Problem, SessionEvent } from "./types.ts";
 
 /** A stream that breaks sooner than this does not reset the backoff, in ms. */
 const stableMs = 1000;
-/** How many 401s in a row end a stream. The token's refresh may be under way at the first ones. */
-const maxRefusals = 3;
+/** How long a stream outlasts 401s, in ms. The token's refresh may be under way. */
+const refreshMs = 20_000;
+const gapReason = "events_missed";
+
+/** Reports missed events to the caller's `onGap`. @throws `not_found` if it has none. */
+export async function reportGap({ onGap }: CallOptions): Promise<void> {
+  const detail = "the subscription has missed events; read the state again, or pass onGap";
+  if (!onGap) throw new CallError({ code: "not_found", reason: gapReason, detail, status: 404 });
+  await onGap();
+}
 
 /** One stream, over as many connections as it takes. */
 export class ResumingStream implements AsyncIterableIterator<unknown> {
@@ -24,7 +32,9 @@ export class ResumingStream implements AsyncIterableIterator<unknown> {
   #awaitsFirstItem = true;
   #isLeft = false;
   #failures = 0;
-  #refusals = 0;
+  #pauseMs = 0;
+  /** The pauses since the first of a row of 401s. A clock would count a device's sleep too. */
+  #refusedMs = 0;
 
   /** @param open returns the answer to `call`. */
   constructor(call: Call, open: () => Promise<unknown>, options: CallOptions) {
@@ -51,6 +61,7 @@ export class ResumingStream implements AsyncIterableIterator<unknown> {
 
   async *#resume(open: () => Promise<unknown>): AsyncGenerator<unknown, void> {
     let answer = open();
+    let input: unknown;
     while (true) {
       try {
         const result = await answer;
@@ -61,17 +72,36 @@ export class ResumingStream implements AsyncIterableIterator<unknown> {
         this.#call.cancel();
         if (this.#isLeft) return;
         if (!(error instanceof CallError)) throw error;
-        this.#countFailure(error.problem);
-        if (this.#isFinal(error.problem)) throw error;
-        const input = this.#after === undefined ? this.#call.sentInput() : { after: this.#after };
-        const pauseMs = (error.problem.retryAfterMs ?? 0) + backoffMs(this.#failures);
+        const pauseMs = this.#countFailure(error.problem);
+        input = this.#after === undefined
+          ? input ?? this.#call.sentInput()
+          : { after: this.#after };
+        if (error.problem.reason === gapReason && this.#options.onGap) {
+          await reportGap(this.#options);
+          if (this.#isLeft) return;
+          // It goes on with the oldest event that is kept.
+          input = { after: 0 };
+          this.#after = undefined;
+          this.#isResumable = true;
+          this.#call = this.#call.reopening();
+        } else this.#call = this.#nextCall(error);
         this.#openedAtMs = undefined;
-        this.#awaitsFirstItem = false;
-        this.#call = this.#call.reopening();
         this.#options.onStatus?.("reconnecting", error);
         answer = this.#call.make(input, undefined, {}, pauseMs);
       }
     }
+  }
+
+  /** @throws the error, if it is final. */
+  #nextCall(error: CallError): Call {
+    if (this.#refusedMs > refreshMs || error.code === "aborted") throw error;
+    if (this.#isResumable && !this.#isFinal(error.problem)) {
+      this.#awaitsFirstItem = false;
+      return this.#call.reopening();
+    }
+    const next = this.#isResumable ? undefined : this.#call.continuation();
+    if (!next) throw error;
+    return next;
   }
 
   async *#read({ events }: StreamAnswer): AsyncGenerator<unknown, void> {
@@ -81,8 +111,10 @@ export class ResumingStream implements AsyncIterableIterator<unknown> {
       if (name === "resumable" || name === "position") this.#isResumable = true;
       if (name !== "position" && name !== "item") continue;
       this.#awaitsFirstItem = false;
-      this.#refusals = 0;
+      this.#refusedMs = 0;
       if (name === "position") {
+        // After 0, a session sends what it has kept. It starts later only if that is not all.
+        if (this.#after === 0 && value !== 0) await reportGap(this.#options);
         this.#after = value as number;
         continue;
       }
@@ -91,28 +123,32 @@ export class ResumingStream implements AsyncIterableIterator<unknown> {
     }
   }
 
-  #countFailure({ code }: Problem): void {
+  /** Returns the pause before the next attempt, in ms. */
+  #countFailure({ code, retryAfterMs = 0 }: Problem): number {
     if (performance.now() - (this.#openedAtMs ?? Infinity) >= stableMs) {
       this.#failures = 0;
-      this.#refusals = 0;
+      this.#refusedMs = 0;
     }
     this.#failures++;
-    if (code === "unauthenticated") this.#refusals++;
+    const isRefused = code === "unauthenticated";
+    // The first refusal starts the count, and each further one adds the pause before it.
+    this.#refusedMs = isRefused ? this.#refusedMs + (this.#refusedMs ? this.#pauseMs : 1) : 0;
+    this.#pauseMs = retryAfterMs + backoffMs(this.#failures);
+    return this.#pauseMs;
   }
 
   #isFinal(problem: Problem): boolean {
-    if (!this.#isResumable || this.#options.resume === false) return true;
-    if (problem.reason === "authorize_undecided") return false;
+    if (this.#options.resume === false) return true;
+    if (problem.reason === "authorize_undecided" || problem.reason === "proxy") return false;
     switch (problem.code) {
       case "unauthenticated":
-        return this.#refusals >= maxRefusals;
+      case "unavailable":
+        return false;
       case "deadline_exceeded":
         return this.#awaitsFirstItem;
       case "internal":
         // Before it is accepted, that is a check that could not be made, not a refusal.
         return this.#openedAtMs !== undefined;
-      case "unavailable":
-        return false; // Also a proxy's page, whatever its status.
       default:
         return !isTransient(problem);
     }

@@ -9,7 +9,8 @@ export interface CallOptions {
    * The timeout for all attempts together, such as `"5s"` or in ms. For a stream it applies to
    * the first item.
    * Default: the gateway allows each attempt the method's timeout or 5 s, and the client waits 30 s
-   * or the method's timeout if that is longer. A stream without any timeout may stay idle.
+   * or the method's timeout if that is longer. Without a timeout, a stream may stay idle, and an
+   * upload goes on while it makes progress.
    */
   readonly timeout?: number | string;
   /** Cancels the call, including on the server. */
@@ -29,6 +30,17 @@ export interface CallOptions {
   readonly resume?: boolean;
   /** Called when a stream opens, and with the cause before each attempt to reopen it. */
   readonly onStatus?: (status: StreamStatus, error?: Error) => void;
+  /**
+   * Called when a subscription has missed events. The next event waits for its result. Without it,
+   * the subscription throws `not_found` with the reason `"events_missed"`.
+   */
+  readonly onGap?: () => unknown;
+}
+
+/** Options that have a method whose `stream` is bytes answer with a file. */
+export interface DownloadOptions<As = "blob" | "stream"> extends CallOptions {
+  /** `"blob"` returns the whole file, and `"stream"` its bytes as they arrive. */
+  readonly as: As;
 }
 
 /** Whether a stream is connected. */
@@ -40,8 +52,9 @@ export interface ClientOptions
   /**
    * The bearer token or JWT, or a function that is called for it before each request. A call's
    * retries keep its first token while that is valid, and never take a JWT of another subject.
+   * After a 401, the function is called once more with `{ isRefused: true }`.
    */
-  readonly token?: string | (() => string | Promise<string>);
+  readonly token?: string | ((request?: { readonly isRefused: true }) => string | Promise<string>);
   /**
    * As in `fetch`: `"include"` sends cookies to a gateway of another origin, which must set
    * `credentials`. Default `"same-origin"`.
@@ -74,15 +87,39 @@ export type Result<M> = M extends { stream: infer S extends object }
   : M extends { output: infer S } ? Promise<JsonAnswer<Infer<S, "output">>>
   : never;
 
+/** What a method uploads. One whose items are bytes also takes a file. */
+export type UploadSource<Item> =
+  | Iterable<Item>
+  | AsyncIterable<Item>
+  | ([Item] extends [Uint8Array] ? Blob | ReadableStream<Uint8Array> : never);
+
+/** The further forms of a method whose `stream` is bytes. */
+export interface Download<Arguments extends unknown[]> {
+  /** Returns the whole file. */
+  (...all: [...Arguments, options: DownloadOptions<"blob">]): Promise<Blob>;
+  /** Returns the file's bytes as they arrive. */
+  (...all: [...Arguments, options: DownloadOptions<"stream">]): Promise<ReadableStream<Uint8Array>>;
+}
+
+/** A client function, with the forms of a {@linkcode Download} if its method streams bytes. */
+export type WithDownload<M, Arguments extends unknown[], Plain> = M extends
+  { stream: infer S extends object }
+  ? [Infer<S, "output">] extends [Uint8Array] ? Download<Arguments> & Plain : Plain
+  : Plain;
+
 /** The client function for a method. */
 export type Method<M, In = M extends { input: infer S } ? Infer<S, "input"> : never> = M extends
-  { upload: infer S extends object } ? (
-    input: In,
-    items: Iterable<Infer<S, "input">> | AsyncIterable<Infer<S, "input">>,
-    options?: CallOptions,
-  ) => Result<M>
-  : undefined extends In ? (input?: In, options?: CallOptions) => Result<M>
-  : (input: In, options?: CallOptions) => Result<M>;
+  { upload: infer S extends object } ? WithDownload<
+    M,
+    [input: In, items: UploadSource<Infer<S, "input">>],
+    (input: In, items: UploadSource<Infer<S, "input">>, options?: CallOptions) => Result<M>
+  >
+  : WithDownload<
+    M,
+    [input: In],
+    undefined extends In ? (input?: In, options?: CallOptions) => Result<M>
+      : (input: In, options?: CallOptions) => Result<M>
+  >;
 
 /** The part of a `defineService` result that the client needs. */
 export interface Service {
@@ -99,8 +136,8 @@ export type Client<D extends Service> = {
 
 /** The part of a `defineSession` result that the client needs. */
 export interface SessionType extends Service {
-  /** The session's settings, with the schema of its events. */
-  readonly session: { readonly events?: unknown };
+  /** The session's settings, with the schemas of its state and its events. */
+  readonly session: { readonly state?: unknown; readonly events?: unknown };
 }
 
 /** An event that a session published. */
@@ -111,9 +148,18 @@ export interface SessionEvent<T> {
   readonly value: T;
 }
 
+/** The method that a table's record has, unless the table declares one of that name. */
+export interface RecordWatch<State> {
+  /** Streams the record as it is, and again after each change. Null means that it is absent. */
+  readonly watch: (input?: undefined, options?: CallOptions) => AsyncIterable<State | null>;
+}
+
 /** The typed client of one session. It has `subscribe` if the type declares events. */
 export type SessionClient<D extends SessionType> =
   & Client<D>
+  & (D extends { isTable: true } ? "watch" extends keyof D["methods"] ? unknown
+    : RecordWatch<Infer<D["session"]["state"], "output">>
+    : unknown)
   & ([NonNullable<D["session"]["events"]>] extends [never] ? unknown : {
     readonly subscribe: (
       input?: { readonly after?: number | undefined },
@@ -219,6 +265,22 @@ export interface AddedJob {
   readonly duplicate: boolean;
 }
 
+/** The result of a queue's jobs, or undefined if it declares none. */
+export type JobResult<D extends Queue> = [NonNullable<D["queue"]["output"]>] extends [never]
+  ? undefined
+  : Infer<NonNullable<D["queue"]["output"]>, "output">;
+
+/** A job as its watcher sees it. `progress` is the last value that its attempt has reported. */
+export type JobUpdate<Result> =
+  & { readonly progress?: unknown }
+  & (
+    | { readonly state: "completed"; readonly result: Result }
+    | {
+      readonly state: "waiting" | "delayed" | "running" | "failed" | "cancelled";
+      readonly result?: undefined;
+    }
+  );
+
 /** The typed client of a queue. */
 export interface QueueClient<D extends Queue> {
   /** Adds a job once, durably. @throws `conflict` if another client's different job has the id. */
@@ -233,10 +295,37 @@ export interface QueueClient<D extends Queue> {
   result(
     id: string,
     options?: Pick<CallOptions, "timeout" | "signal" | "metadata">,
-  ): Promise<
-    [NonNullable<D["queue"]["output"]>] extends [never] ? undefined
-      : Infer<NonNullable<D["queue"]["output"]>, "output">
-  >;
+  ): Promise<JobResult<D>>;
+  /** Streams a job as it is, and again after each change, until it has finished. @throws `not_found`. */
+  watch(id: string, options?: CallOptions): AsyncIterable<JobUpdate<JobResult<D>>>;
+}
+
+/** The part of a `defineTopic` result that the client needs. */
+export interface Topic {
+  /** The name with its placeholders. */
+  readonly name: string;
+  /** The schema of a value. */
+  readonly schema: unknown;
+}
+
+/** The names of the placeholders in a topic's name. */
+export type TopicParam<Name> = Name extends `${string}{${infer Param}}${infer Rest}`
+  ? Param | TopicParam<Rest>
+  : never;
+
+/** The typed client of a topic. */
+export interface TopicClient<D extends Topic> {
+  /**
+   * Streams the values that are published from now on. A reconnect is a gap: see `onGap`.
+   * @param params only those that the server lists as `wildcards` may be left out.
+   */
+  subscribe(
+    params: Readonly<Partial<Record<TopicParam<D["name"]>, string>>>,
+    options?: CallOptions,
+  ): AsyncIterable<{
+    readonly params: Readonly<Record<TopicParam<D["name"]>, string>>;
+    readonly value: Infer<D["schema"], "output">;
+  }>;
 }
 
 /** One of the errors that a service declares. */

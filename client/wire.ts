@@ -61,32 +61,63 @@ export const encode = (value: unknown): string => `${JSON.stringify(write(value)
 /** Decodes a value. */
 export const decode = (text: string): unknown => read(JSON.parse(text));
 
-/** The items of an upload. */
-export type Items = Iterable<unknown> | AsyncIterable<unknown>;
+/** The items of an upload, or a file. */
+export type Upload = Iterable<unknown> | AsyncIterable<unknown> | Blob | ReadableStream;
+
+/** True for the second argument of a method with `upload`. Others take their options there. */
+export function isUpload(value: object | undefined): value is Upload {
+  return isFile(value) || Symbol.iterator in Object(value) || Symbol.asyncIterator in Object(value);
+}
+
+/** True for a `Blob` or a byte stream. The chunks of any other stream are items. */
+export function isFile(value: unknown): value is Blob | ReadableStream<Uint8Array> {
+  if (value instanceof Blob) return true;
+  try {
+    (value as ReadableStream).getReader({ mode: "byob" }).releaseLock();
+    return true;
+  } catch {
+    return false;
+  }
+}
+
+/** What an upload reports to its call. */
+export interface UploadEvents {
+  /** Its source has thrown. `fetch` would report that as a network failure. */
+  failed(error: unknown): void;
+  sending(bytes: number): void;
+}
 
 /** Returns an upload's body. Synchronous items become one string, which every browser can send. */
-export function uploadBody(
-  input: unknown,
-  items: Items,
-  failed: (error: unknown) => void,
-): BodyInit {
-  if (Symbol.iterator in items) return [input ?? null, ...items].map(encode).join("");
-  const source = items[Symbol.asyncIterator]();
+export function uploadBody(input: unknown, upload: Upload, events: UploadEvents): BodyInit {
+  if (upload instanceof Blob) {
+    events.sending(upload.size);
+    return upload;
+  }
+  if (Symbol.iterator in upload) {
+    const text = [input ?? null, ...upload].map(encode).join("");
+    events.sending(text.length);
+    return text;
+  }
+  const isRaw = isFile(upload);
+  const source = (upload as AsyncIterable<unknown>)[Symbol.asyncIterator]();
   const bytes = (value: unknown) => new TextEncoder().encode(encode(value));
   return new ReadableStream({
-    start: (controller) => controller.enqueue(bytes(input ?? null)),
+    start(controller) {
+      if (!isRaw) controller.enqueue(bytes(input ?? null));
+    },
     async pull(controller) {
-      let line;
+      let chunk;
       try {
         const { done, value } = await source.next();
-        if (!done) line = bytes(value);
+        if (!done) chunk = isRaw ? value as Uint8Array : bytes(value);
       } catch (error) {
-        failed(error); // `fetch` would report it as a network failure.
+        events.failed(error);
         await source.return?.();
         throw error;
       }
-      if (line) controller.enqueue(line);
-      else controller.close();
+      if (!chunk) return controller.close();
+      events.sending(chunk.length);
+      controller.enqueue(chunk);
     },
     cancel: async () => void await source.return?.(),
   });

@@ -323,6 +323,15 @@ export {
 } from "./kit/call_context.ts";
 export { clientMembership } from "./kit/client_membership.ts";
 export { forEachConcurrently } from "./kit/concurrency.ts";
+export {
+  changeNotices,
+  type ChangesInput,
+  changesMethod,
+  latestValues,
+  recordChanges,
+  withChangesMethod,
+} from "./kit/watch.ts";
+export { servedName, type TopicItem, topicService } from "./kit/topic_service.ts";
 export { defineTopic, topicFilter, topicSubject } from "./kit/define_topic.ts";
 export { checkQueue, defineQueue, durationIn, integerIn, jobDelay } from "./kit/define_queue.ts";
 export {
@@ -424,7 +433,7 @@ export {
 } from "./kit/request_id.ts";
 export { retry } from "./kit/retry.ts";
 export { type RetryLater, retryLaterOf } from "./kit/retry_later.ts";
-export { approximateSchema, publishedService } from "./kit/approximate_schema.ts";
+export { approximateSchema, hasByteItems, publishedService } from "./kit/approximate_schema.ts";
 export { describeSchema } from "./kit/describe_schema.ts";
 export { checkStateSchema, unstableFields } from "./kit/state_schema.ts";
 export { followPath } from "./kit/schema_fields.ts";
@@ -436,7 +445,9 @@ export {
   controlMethod,
   type DirectRead,
   type DirectRecord,
+  eventsMissed,
   feedInterrupted,
+  gapBetween,
   isFeedInterrupted,
   isMarker,
   isNotOwner,

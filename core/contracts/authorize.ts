@@ -20,7 +20,7 @@ export type RunRequest<D extends WorkflowDefinition> =
   }
   | { readonly method: "result" | "reply" | "getStatus" | "subscribe"; readonly input: unknown };
 
-/** The requests about a job. For `result`, the key and the input are those of the stored job. */
+/** The requests about a job. A `watch` counts as `result`, which has the stored job's key and input. */
 export type JobRequest<D extends QueueDefinition> =
   & { readonly key: string | undefined; readonly input: SchemaOutput<D["queue"]["input"]> }
   & (

@@ -216,6 +216,12 @@ export interface QueueClient<Input = unknown, Result = unknown> {
   ): Promise<Result>;
   /** Returns a job, if it is stored. */
   get(id: string): Promise<JobInfo | undefined>;
+  /**
+   * Yields a job as it is, and again after each change of its state or progress. It ends once the
+   * job has finished. A slow reader skips to the latest.
+   * @throws `not_found`; `aborted`.
+   */
+  watch(id: string, options?: { readonly signal?: AbortSignal }): AsyncIterableIterator<JobInfo>;
   /** Streams the jobs of one state. A job that changes meanwhile may be missed. */
   list(state: JobState): AsyncIterableIterator<JobInfo>;
   /** Returns the queue's counts and workers. */

@@ -16,7 +16,8 @@ export type ReservedBySessions =
   | "create"
   | "migrate"
   | "subscribe"
-  | "mycnetTransaction";
+  | "mycnetTransaction"
+  | "mycnetChanges";
 
 /**
  * The type of a definition's name: `string`, unless a method has one of the reserved names. A check

@@ -66,6 +66,8 @@ export interface ServiceDescription {
   readonly version: number;
   /** The methods, in definition order. */
   readonly methods: readonly MethodDescription[];
+  /** The JSON Schemas of the data of its declared errors, by name. */
+  readonly errors?: Readonly<Record<string, JsonSchema>>;
   /** HTTP statuses of declared errors. See {@linkcode ServiceDefinition.httpStatuses}. */
   readonly httpStatuses?: Readonly<Record<string, number>>;
   /** Fields that are removed on purpose. See {@linkcode ServiceDefinition.retiredFields}. */
@@ -131,7 +133,8 @@ export interface CallOptions {
   /**
    * The timeout for all attempts together: `"2s"`, `"100ms"` or milliseconds. Default 5 s. For a
    * stream it applies to the first item. A stream without a timeout may stay idle indefinitely; the
-   * 5 s then only limit the wait for a server to accept the call.
+   * 5 s then only limit the wait for a server to accept the call. An upload without a timeout
+   * fails only after 30 s without progress, or after its method's `timeout` without progress.
    */
   readonly timeout?: number | string;
   /** Cancels the call, including on the server. */
@@ -305,8 +308,11 @@ export type HandlerResult<M extends MethodDefinition> = M extends
   : never;
 
 /** The context that a method's handler gets. */
-export type HandlerContext<M extends MethodDefinition> = M extends
-  { upload: infer U extends AnySchema } ? UploadContext<SchemaOutput<U>> : CallContext;
+export type HandlerContext<M extends MethodDefinition> =
+  & (M extends { upload: infer U extends AnySchema } ? UploadContext<SchemaOutput<U>> : CallContext)
+  & (M extends { stream: infer S extends AnySchema }
+    ? [SchemaOutput<S>] extends [Uint8Array] ? FileContext : unknown
+    : unknown);
 
 /** The handler of one method: a function, or an async generator for a stream. */
 export type Handler<M extends MethodDefinition, Extra = unknown> = (
@@ -374,6 +380,26 @@ export interface HandlerLog {
 export interface UploadContext<Item> extends CallContext {
   /** The validated items from the caller. Iterate once; breaking out rejects the rest. */
   readonly upload: AsyncIterableIterator<Item>;
+}
+
+/** How a gateway sends a stream of bytes as a file. */
+export interface FileDescription {
+  /** The media type. Default `application/octet-stream`. */
+  readonly type?: string | undefined;
+  /** The number of bytes. A download with any other number fails. Default: unknown. */
+  readonly length?: number | undefined;
+  /** The name under which a browser saves it. */
+  readonly name?: string | undefined;
+  /** True lets a browser show the file instead of saving it. It runs no script. */
+  readonly inline?: boolean | undefined;
+  /** The `Cache-Control` header. Default `private, no-store`. */
+  readonly cacheControl?: string | undefined;
+}
+
+/** What the context of a method whose `stream` is bytes has too. */
+export interface FileContext {
+  /** Describes the file that a gateway's client downloads. Call it before the first chunk. */
+  describeFile(file: FileDescription): void;
 }
 
 /** A call as middleware sees it. */
@@ -693,6 +719,9 @@ export interface Services {
    *
    * `recheckable` gets a function that asks `authorize` again for the subscription's client, also
    * after this call has ended. That returns undefined if the type has no `authorize`.
+   *
+   * `described` is for a stream of bytes. It is called before the first chunk if the handler has
+   * described a file.
    */
   stream(
     service: string,
@@ -700,6 +729,7 @@ export interface Services {
     input: unknown,
     options?: NamedCallOptions & {
       readonly accepted?: () => void;
+      readonly described?: (file: FileDescription) => void;
       readonly subscribed?: (after: number) => void;
       readonly shareable?: (feed: string) => void;
       readonly recheckable?: (check: (after: number) => Promise<void> | undefined) => void;

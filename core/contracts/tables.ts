@@ -115,5 +115,19 @@ export type RecordsOf<D extends AnyTable> = TableRecords<
   SchemaInput<D["session"]["state"]>
 >;
 
+/** Follows the records of a table. */
+export interface RecordWatches<State = unknown> {
+  /**
+   * Yields a record as it is, and again after each change. Undefined means that the key is absent.
+   * A slow reader skips to the latest value, and an outage only delays it.
+   * @param options apply to each read.
+   * @throws as `get`; `aborted`.
+   */
+  watch(key: string, options?: TableReadOptions): AsyncIterableIterator<State | undefined>;
+}
+
 /** The result of `node.table` for a definition: its records by key, and all of `node.sessions`. */
-export type TableOf<D extends AnyTable> = RecordsOf<D> & SessionsOf<D>;
+export type TableOf<D extends AnyTable> =
+  & RecordsOf<D>
+  & RecordWatches<SchemaOutput<D["session"]["state"]>>
+  & SessionsOf<D>;

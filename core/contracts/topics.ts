@@ -2,7 +2,8 @@
 import type { Principal } from "@mycnet/protocols/identity";
 import { type Capability, capability } from "../kernel/plugin.ts";
 import type { SchemaInput, SchemaOutput } from "../kernel/schema.ts";
-import type { AnySchema } from "./services.ts";
+import type { AuthenticatedClient } from "./gateway.ts";
+import type { AnySchema, ReadinessProbe } from "./services.ts";
 
 /** A topic, created by `defineTopic`. */
 export interface TopicDefinition<Name extends string = string, S extends AnySchema = AnySchema> {
@@ -52,6 +53,19 @@ export interface TopicSubscribeOptions {
   readonly onGap?: (gap: TopicGap) => unknown;
 }
 
+/** Options of `node.serveTopic`. */
+export interface ServeTopicOptions<Name extends string = string, Wildcard extends string = string> {
+  /** Runs before a gateway's client subscribes, and again while it does. Only `true` allows it. */
+  readonly authorize: (request: {
+    readonly client: AuthenticatedClient;
+    readonly params: Omit<TopicParams<Name>, Wildcard> & Partial<TopicParams<Name>>;
+  }) => boolean | Promise<boolean>;
+  /** The parameters that a client may leave out, to get all their values. Default: none. */
+  readonly wildcards?: readonly (Wildcard & keyof TopicParams<Name>)[];
+  /** The name of the service. Default: the topic's name without its parameters. */
+  readonly name?: string;
+}
+
 /** A topic's name, followed by its parameters. */
 export type TopicSubject = readonly string[];
 
@@ -80,6 +94,11 @@ export interface Topics {
     handler: NoInfer<(value: SchemaOutput<S>, context: TopicContext<Name>) => unknown>,
     options?: TopicSubscribeOptions,
   ): Promise<AsyncDisposable>;
+  /** See `Node.serveTopic`. A plugin passes the result to `own`. */
+  serve<Name extends string, Wildcard extends string = never>(
+    definition: TopicDefinition<Name>,
+    options: ServeTopicOptions<NoInfer<Name>, Wildcard>,
+  ): AsyncDisposable & ReadinessProbe;
 }
 
 /** The capability token of {@linkcode Topics}. */

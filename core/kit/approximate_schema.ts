@@ -36,7 +36,21 @@ export function approximateSchema(
 
 /** Returns a service with all its schemas as clients of the HTTP protocol write their values. */
 export function publishedService(service: ServiceDescription): ServiceDescription {
-  return { ...service, methods: service.methods.map(publishedMethod) };
+  const errors = Object.entries(service.errors ?? {})
+    .map(([name, schema]) => [name, published(schema, ["#"], "#")]);
+  return {
+    ...service,
+    methods: service.methods.map(publishedMethod),
+    ...(service.errors && { errors: Object.fromEntries(errors) }),
+  };
+}
+
+/** True if each item that a method uploads, or streams, is a `Uint8Array`. */
+export function hasByteItems(
+  method: MethodDescription,
+  part: "uploadItem" | "streamItem",
+): boolean {
+  return method.approximate?.[part]?.title === "$bytes";
 }
 
 function titled(value: NonJsonValue): JsonSchema | undefined {

@@ -9,6 +9,7 @@ import type { DefinitionName, ReservedByServices } from "../contracts/reserved_n
 import type {
   AnySchema,
   ErrorSchemas,
+  JsonSchema,
   MethodDefinition,
   MethodDescription,
   Methods,
@@ -196,6 +197,9 @@ export function inputError(issues: readonly SchemaIssue[], what = "the input"): 
   });
 }
 
+/** The runtime's own methods of a session type. */
+const hiddenMethods: readonly string[] = ["mycnetTransaction", "mycnetChanges"];
+
 /** Describes a service for the directory, with JSON Schemas where they are available. */
 export function describeService(definition: ServiceDefinition): ServiceDescription {
   // A workflow's other methods are for nodes. What the directory lacks, no gateway can call.
@@ -203,18 +207,27 @@ export function describeService(definition: ServiceDefinition): ServiceDescripti
   const isSession = isSessionType(definition);
   // The runtime's own services stay compatible without a comparison of their fields.
   const isCompared = isSession || !definition.name.startsWith("mycnet.");
+  const errors = definition.name.startsWith("mycnet.")
+    ? []
+    : Object.entries(definition.errors ?? {});
   return {
     name: definition.name,
     version: definition.version,
     methods: Object.entries(definition.methods)
-      .filter(([name]) => name !== "mycnetTransaction" || !isSession)
+      .filter(([name]) => !hiddenMethods.includes(name) || !isSession)
       .filter(([name]) => workflowMethods?.includes(name) ?? true)
       .map(([name, method]) => describeMethod(name, method, isSession, isCompared)),
+    ...(errors.length > 0 && { errors: Object.fromEntries(errors.map(describeError)) }),
     ...(definition.httpStatuses && { httpStatuses: definition.httpStatuses }),
     ...(definition.retiredFields && { retiredFields: definition.retiredFields }),
     ...(isSession && { session: true }),
     ...(workflowMethods && { workflow: true }),
   };
+}
+
+function describeError([name, schema]: [string, AnySchema]): [string, JsonSchema] {
+  const { $schema: _dialect, ...described } = approximateSchema(schema, "output") ?? {};
+  return [name, described];
 }
 
 /** Returns true for a definition that `defineSession` created. */

@@ -50,7 +50,13 @@ const sessionMethodRules: OptionRules<StreamMethod & Omit<SessionMethods[string]
 };
 
 /** Handlers and client functions that are not methods of the definition. */
-const reserved: readonly string[] = ["create", "migrate", "subscribe", "mycnetTransaction"];
+const reserved: readonly string[] = [
+  "create",
+  "migrate",
+  "subscribe",
+  "mycnetTransaction",
+  "mycnetChanges",
+];
 
 /**
  * Defines a session type: keyed state with one owner, and the methods that read and change it.
@@ -179,17 +185,27 @@ function subscribeMethod(events: AnySchema): StreamMethod {
     const parsed = parseValue(events, value);
     return parsed instanceof Promise ? parsed.then(event) : event(parsed);
   }, (options) => {
-    const isDescribed = describeSchema(events, "output") !== undefined;
-    // References to the root of the event's schema must follow it to its new place.
-    const text = JSON.stringify(isDescribed ? renderSchema(events, "output", options) : {})
-      .replaceAll(/"\$ref":"#(?!\/\$defs)/g, '"$ref":"#/properties/value');
-    const { $schema: _dialect, $defs, ...value } = JSON.parse(text);
-    const properties = { sequence: position, value };
-    return { type: "object", properties, required: ["sequence", "value"], ...($defs && { $defs }) };
+    const others = { sequence: position };
+    return { ...describeWithin(others, "value", events, options), required: ["sequence", "value"] };
   });
   const method: StreamMethod = { input, stream, endless: true, idempotent: true };
   subscribeMethods.add(method);
   return method;
+}
+
+/** Describes an object that has a schema's output as the property `name`, beside others. */
+export function describeWithin(
+  others: Readonly<Record<string, JsonSchema>>,
+  name: string,
+  schema: AnySchema | undefined,
+  options: RenderOptions,
+): JsonSchema {
+  const isDescribed = describeSchema(schema, "output") !== undefined;
+  // References to the root of the schema must follow it to its new place.
+  const text = JSON.stringify(isDescribed ? renderSchema(schema!, "output", options) : {})
+    .replaceAll(/"\$ref":"#(?!\/\$defs)/g, `"$ref":"#/properties/${name}`);
+  const { $schema: _dialect, $defs, ...inner } = JSON.parse(text);
+  return { type: "object", properties: { ...others, [name]: inner }, ...($defs && { $defs }) };
 }
 
 /** Returns a Standard Schema. `json` throws if there is no JSON Schema. */

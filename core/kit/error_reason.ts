@@ -18,6 +18,7 @@ const reasons = [
   "cannot_fence",
   "is_folder",
   "bad_cursor",
+  "events_missed",
 ] as const;
 
 /** The value of an error's `details.reason`. */

@@ -18,6 +18,8 @@ export interface GatewayTerms {
   readonly recheckMs?: number | undefined;
   /** The call ends after `authorize`, and reaches no middleware or handler. */
   readonly isRecheck?: boolean | undefined;
+  /** A stream of bytes may start with the item that describes them as a file. */
+  readonly wantsFile?: boolean | undefined;
 }
 
 /** Returns the metadata that names a client. */

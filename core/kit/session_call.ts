@@ -105,6 +105,23 @@ export function isMarker(item: unknown): item is SubscriptionMarker {
   return (item as Partial<SubscriptionMarker>).marker === true;
 }
 
+/**
+ * Returns the failure of a subscription that is resumed at a later position than its own. A session
+ * without events is at position 0, where `after` asks for whatever is kept, so its owner cannot tell.
+ */
+export function gapBetween(own: number | undefined, resumed: number): CallError | undefined {
+  if (own !== 0 || resumed === 0) return undefined;
+  return eventsMissed("the session no longer keeps its first events, which the subscriber missed");
+}
+
+/** Returns the error of a subscription that cannot go on without a gap. */
+export function eventsMissed(message: string): CallError {
+  return new CallError("not_found", message, {
+    remedy: "Read the session's state again, and subscribe without `after`.",
+    details: { reason: "events_missed" },
+  });
+}
+
 /** The error of a shareable subscription whose owner has changed. Its readers subscribe again. */
 export const feedInterrupted = { code: "unavailable", details: { feedInterrupted: true } } as const;
 
@@ -115,6 +132,9 @@ export function isFeedInterrupted(details: unknown): boolean {
 
 /** The hidden method of every session type: for prepare, commit and abort, and to move a shard. */
 export const controlMethod = "mycnetTransaction";
+
+/** The hidden stream of tables and queues that says when something may have changed (watch.ts). */
+export const changesMethod = "mycnetChanges";
 
 /** The error with which a host has the caller look up the key's owner again and retry. */
 export function notOwner(message: string, mayHaveRun: boolean, reason?: ErrorReason): CallError {
@@ -216,6 +236,8 @@ export interface SessionAddress {
   readonly transaction?: string | undefined;
   /** Reads of a table that are made together with the same object share a request for each host. */
   readonly batch?: object | undefined;
+  /** For a subscription that goes on after a reload: the position that it has reached. */
+  readonly position?: number | undefined;
   /** See {@linkcode SessionCall.otherKeys}. */
   readonly otherKeys?: readonly string[] | undefined;
 }

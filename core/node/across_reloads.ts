@@ -1,7 +1,9 @@
 /** Clients of queues and workflows that outlive reloads, which replace the plugin behind them. */
 import {
+  CancellableIterator,
   codeOf,
   type Host,
+  type JobInfo,
   parseDuration,
   type QueueClient,
   type RunClient,
@@ -56,6 +58,7 @@ export function programQueue<I, R>(current: CurrentPlugin<QueueClient<I, R>>): Q
     addMany: (jobs, options) => current.use((it) => it.addMany(jobs, options)),
     result: (id, options) => current.wait(options, (it, options) => it.result(id, options)),
     get: (id) => current.use((it) => it.get(id)),
+    watch: (id, options) => watchJob(current, id, options),
     async *list(state) {
       yield* await current.use((it) => it.list(state));
     },
@@ -70,6 +73,29 @@ export function programQueue<I, R>(current: CurrentPlugin<QueueClient<I, R>>): Q
     pause: () => current.use((it) => it.pause()),
     resume: () => current.use((it) => it.resume()),
   };
+}
+
+/** Watches a job, and starts again with the next plugin after a reload. */
+function watchJob(
+  current: CurrentPlugin<QueueClient<never>>,
+  id: string,
+  options: Parameters<QueueClient["watch"]>[1],
+): ReturnType<QueueClient["watch"]> {
+  let client: QueueClient<never> | undefined;
+  let jobs: ReturnType<QueueClient["watch"]> | undefined;
+  let isClosed = false;
+  return new CancellableIterator<JobInfo>({
+    next: () =>
+      current.wait(undefined, (it) => {
+        if (it !== client) jobs = it.watch(id, options);
+        client = it;
+        return isClosed ? jobs!.return!() : jobs!.next();
+      }),
+    async close() {
+      isClosed = true;
+      await jobs?.return?.();
+    },
+  });
 }
 
 /** Returns the client of a run. */

@@ -85,6 +85,7 @@ import {
   type SchemaInput,
   type SchemaOutput,
   type ServeOptions,
+  type ServeTopicOptions,
   type ServiceDefinition,
   type ServiceRecord,
   type Services,
@@ -700,6 +701,32 @@ export class Node extends NodeMessages implements AsyncDisposable {
     options?: TopicSubscribeOptions,
   ): Promise<AsyncDisposable> {
     return this.#topics.subscribe(definition, params, handler as never, options);
+  }
+
+  /**
+   * Serves a topic to the clients of gateways until disposed, as a service with one endless stream.
+   *
+   * @example
+   * ```ts
+   * import { defineTopic, type Node } from "@mycnet/runtime";
+   * import { z } from "zod";
+   *
+   * const reading = defineTopic("reading.{site}.{device}", z.object({ celsius: z.number() }));
+   *
+   * function app(node: Node) {
+   *   node.serveTopic(reading, {
+   *     wildcards: ["device"],
+   *     authorize: ({ client, params }) => params.site === client.claims.site,
+   *   });
+   * }
+   * ```
+   * @throws `invalid_argument`; `duplicate_handler` if this node already serves that name.
+   */
+  serveTopic<Name extends string, Wildcard extends string = never>(
+    definition: TopicDefinition<Name>,
+    options: ServeTopicOptions<NoInfer<Name>, Wildcard>,
+  ): Serving {
+    return this.#topics.serve(definition, options as never);
   }
 
   /**

@@ -149,6 +149,7 @@ const headers = {
 
 type StreamCallbacks = {
   accepted?: unknown;
+  described?: unknown;
   subscribed?: unknown;
   shareable?: unknown;
   recheckable?: unknown;
@@ -164,6 +165,7 @@ export const namedCall: OptionRules<NamedCallOptions & StreamCallbacks> = {
     preferredVersion: number,
     headers,
     accepted: option.function,
+    described: option.function,
     subscribed: option.function,
     shareable: option.function,
     recheckable: option.function,

@@ -31,9 +31,10 @@ export function programClient(
   const later = async (name: string, args: unknown[], spentMs = 0): Promise<unknown> => {
     const { timeout, stream, upload } = definition.methods[name];
     const at = upload === undefined ? 1 : 2;
-    const usual = stream === undefined ? defaultTimeoutMs : undefined;
+    const usual = timeout ?? (stream === undefined ? defaultTimeoutMs : undefined);
     const given = args[at] as CallOptions | undefined;
-    const whole = given?.timeout ?? options?.timeout ?? timeout ?? usual;
+    // An upload's usual timeout limits only the time without progress.
+    const whole = given?.timeout ?? options?.timeout ?? (upload === undefined ? usual : undefined);
     const left = whole === undefined
       ? undefined
       : Math.max(1, parseDuration(whole, "timeout") - spentMs);

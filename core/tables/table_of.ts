@@ -1,8 +1,9 @@
 /** The whole client of a table, for programs and plugins. */
 import { hash } from "node:crypto";
+import type { ServiceDefinition } from "../contracts/services.ts";
 import type { Sessions } from "../contracts/session_provider.ts";
 import type { SessionCallOptions } from "../contracts/sessions.ts";
-import type { AnyTable, TableOf, TableRecords } from "../contracts/tables.ts";
+import type { AnyTable, RecordWatches, TableOf, TableRecords } from "../contracts/tables.ts";
 import type { Transactions } from "../contracts/transactions.ts";
 import { parseDuration } from "../kernel/config.ts";
 import type { Host } from "../kernel/host.ts";
@@ -10,6 +11,7 @@ import { CallError } from "../kit/failure.ts";
 import type { KeyedClient } from "../kit/session_call.ts";
 import { sessionsOf } from "../kit/sessions_of.ts";
 import { defaultTimeoutMs } from "../kit/time.ts";
+import { changeNotices, latestValues, recordChanges } from "../kit/watch.ts";
 import { tableRecords } from "./table_client.ts";
 
 /** The longest pause between two attempts to update a record in memory, in ms. */
@@ -20,6 +22,8 @@ export interface TableAccess {
   readonly host: Host;
   /** The client of the table's session type. */
   readonly client: KeyedClient;
+  /** Returns a client of another definition of the same type. */
+  readonly clientOf: (definition: ServiceDefinition) => KeyedClient;
   readonly transaction: Transactions["run"];
   /** Returns the running sessions plugin. */
   readonly plugin: () => Sessions;
@@ -27,7 +31,7 @@ export interface TableAccess {
 
 /** Returns the client of a table. */
 export function tableOf<D extends AnyTable>(
-  { host, client, transaction, plugin }: TableAccess,
+  { host, client, clientOf, transaction, plugin }: TableAccess,
   definition: D,
 ): TableOf<D> {
   // A type in memory takes part in no transaction.
@@ -45,7 +49,17 @@ export function tableOf<D extends AnyTable>(
       });
     },
   });
-  return { ...sessionsOf(plugin, definition), ...records } as TableOf<D>;
+  let changes: KeyedClient | undefined;
+  const watch: RecordWatches["watch"] = (key, options) =>
+    latestValues({
+      host,
+      read: (signal) => records.get(key, { ...options, signal }),
+      notices(signal) {
+        changes ??= clientOf(recordChanges(definition.name));
+        return changeNotices(changes, key, signal);
+      },
+    }, options?.signal);
+  return { ...sessionsOf(plugin, definition), ...records, watch } as TableOf<D>;
 }
 
 /** Repeats a read and its conditional write. Each repeat means that another write has succeeded. */

@@ -73,7 +73,7 @@ const methodsOf: Readonly<Record<CalleeKind, Methods>> = {
   },
   queue: {
     grantedBy: { ...grantedByBulk, add: ["addMany"], resume: ["pause"] },
-    sentAs: { addMany: "add" },
+    sentAs: { addMany: "add", watch: "get" },
     unkeyed: [...manyAtOnce, "list", "status", "pause", "resume", "destroy"],
     listings: ["list"],
     managing: ["work", [...manyAtOnce, "retry", "delete", "pause", "resume", "destroy"]],

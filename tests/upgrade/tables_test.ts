@@ -3,6 +3,7 @@ import assert from "node:assert/strict";
 import { z } from "zod";
 import * as current from "../../mod.ts";
 import { simulate, simulatedNode } from "../../simulation.ts";
+import { asClient } from "../../testing.ts";
 import { previousRelease } from "./releases.ts";
 import { Runtime } from "./runtimes.ts";
 
@@ -66,5 +67,44 @@ Deno.test("a table's calls pass between releases, and lose no field", async () =
     const like = (table) => table.update("k", (it) => ({ likes: it.likes + 1 }));
     await Promise.all([like(memory), like(nodes.a.table(inMemory("a")))]);
     assert.equal((await memory.get("k")).likes, 2);
+  });
+});
+
+Deno.test("records and jobs are watched at a host of the previous release", async () => {
+  await using release = await Runtime.of(previousRelease);
+  const older = {
+    ...await import(`file://${release.path}mod.ts`),
+    ...await import(`file://${release.path}simulation.ts`),
+  };
+  const plugins = { static: { seeds: ["a:7000"] }, raft: true };
+  const parts = { state: narrow, shards: 1 };
+  const type = current.defineTable("notes", parts);
+  await simulate({ seed: 1, runs: 1 }, async (sim) => {
+    const { value: host } = await sim.node("a", older.simulatedNode({ plugins }));
+    host.host(older.defineTable("notes", parts), {}, { authorize: () => true });
+    const { value: node } = await sim.node(
+      "b",
+      simulatedNode({ node: { type: "rhizomorph" }, plugins }),
+    );
+    await sim.run(15_000);
+    const queue = node.queue(current.defineQueue("letters", { version: 1, input: z.int() }));
+    const { id } = await queue.add(1);
+    const watches = [
+      node.table(type).watch("k"),
+      asClient(node, { name: "ada" }).session(type, "k").watch()[Symbol.asyncIterator](),
+      queue.watch(id),
+    ];
+    const next = async () =>
+      (await Promise.all(watches.map((it) => it.next()))).map(({ value }) =>
+        value?.name ?? value?.state
+      );
+    assert.deepEqual(await next(), [undefined, undefined, "waiting"]);
+    const changed = next();
+    await sim.run(30_000);
+    await Promise.all([node.table(type).put("k", { name: "new" }), queue.cancel(id)]);
+    const sinceMs = sim.now;
+    assert.deepEqual(await changed, ["new", "new", "cancelled"]);
+    assert.ok(sim.now - sinceMs < 1500);
+    for (const watch of watches) await watch.return();
   });
 });

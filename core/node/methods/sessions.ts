@@ -8,6 +8,7 @@ import {
   type HostSessionOptions,
   type KeyedClient,
   replicationLog,
+  type ServiceDefinition,
   type Serving,
   type SessionDefinition,
   type Sessions,
@@ -66,7 +67,8 @@ export function tableClient<D extends AnyTable>(
   checkTable("node.table", definition);
   const client = sessionTypeClient(context, definition);
   const plugin = (): Sessions => context.node.get(sessions);
-  return tableOf({ host: context.host, client, transaction, plugin }, definition);
+  const clientOf = (it: ServiceDefinition) => programClient(context.program, it, { keyed: true });
+  return tableOf({ host: context.host, client, clientOf, transaction, plugin }, definition);
 }
 
 /** Implements `node.follow`. */

@@ -1,8 +1,15 @@
 /** The methods of `Node` that publish and subscribe. Their plugin validates the arguments. */
-import { RegistrationScope, type Topics, topics } from "../../mod.ts";
+import {
+  RegistrationScope,
+  type ServeTopicOptions,
+  type Serving,
+  type TopicDefinition,
+  type Topics,
+  topics,
+} from "../../mod.ts";
 import { type MethodContext, requirePlugin } from "./context.ts";
 
-/** Implements `node.publish` and `node.subscribe`. */
+/** Implements `node.publish`, `node.subscribe` and `node.serveTopic`. */
 export class TopicMethods {
   readonly #context: MethodContext;
   /** The latest provider. It outlives reloads, and keeps values in order during one. */
@@ -46,6 +53,13 @@ export class TopicMethods {
     }
     return handle;
   };
+
+  serve(definition: TopicDefinition, options: ServeTopicOptions): Serving {
+    const context = this.#context;
+    requirePlugin(context, "node.serveTopic", topics, "mycnet.topics");
+    const attach = (it: Topics) => it.serve(definition, options);
+    return context.catalog.withReadiness(context, `topic "${definition?.name}"`, topics, attach);
+  }
 
   #current(method: string): Topics {
     if (!this.#isRunning) requirePlugin(this.#context, method, topics, "mycnet.topics");

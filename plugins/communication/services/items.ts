@@ -195,7 +195,7 @@ function itemOf(parsed: SchemaResult<unknown>): Result<unknown> {
 export class UploadSender {
   readonly #exchange: Exchange;
   readonly #failed: (code: UploadFailure, error: unknown) => void;
-  readonly #check: ((item: Uint8Array) => void) | undefined;
+  readonly #sending: (item: Uint8Array) => void;
   #source: Source<unknown> | undefined;
   #room: (() => void) | undefined;
   #stopped = false;
@@ -203,15 +203,15 @@ export class UploadSender {
   /**
    * Starts sending at once.
    * @param failed Called if an item could not be read or sent.
-   * @param check Sees each item before it is sent, and may stop the upload.
+   * @param sending Sees each item before it is sent, and may stop the upload.
    */
   constructor(
     exchange: Exchange,
     items: AsyncIterable<unknown> | Iterable<unknown>,
     failed: (code: UploadFailure, error: unknown) => void,
-    check?: (item: Uint8Array) => void,
+    sending: (item: Uint8Array) => void,
   ) {
-    this.#check = check;
+    this.#sending = sending;
     this.#exchange = exchange;
     this.#failed = failed;
     this.#send(items);
@@ -243,7 +243,7 @@ export class UploadSender {
           return this.#exchange.end();
         }
         const item = encodeBody(value, "item");
-        this.#check?.(item);
+        this.#sending(item);
         if (this.#stopped) return;
         const room = this.#exchange.item(item);
         if (!room && !this.#stopped) await new Promise<void>((resolve) => this.#room = resolve);

@@ -15,6 +15,7 @@
  */
 import {
   CancellableIterator,
+  changesMethod,
   type Middleware,
   type MiddlewareCall,
   type Owner,
@@ -47,10 +48,11 @@ export class MiddlewareChain {
 
   /**
    * Returns true if middleware applies to a service's calls. The runtime's own services are exempt,
-   * because their callers cannot supply what a program may require, such as a tenant.
+   * because their callers cannot supply what a program may require, such as a tenant. So are the
+   * notices of a watch, which carry no data.
    */
-  wraps(service: string): boolean {
-    return this.#all.length > 0 && !isRuntimeService(service);
+  wraps(service: string, method?: string): boolean {
+    return this.#all.length > 0 && !isRuntimeService(service) && method !== changesMethod;
   }
 
   /** Adds a middleware as the innermost one, until the result is disposed. */

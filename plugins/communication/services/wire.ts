@@ -120,11 +120,12 @@ interface DecodedMetadata {
 
 /** @throws if the text is malformed. */
 function decodeTerms(text: string): GatewayTerms {
-  const { isRequired, isStrict, isRecheck, recheckMs } = JSON.parse(text);
+  const { isRequired, isStrict, isRecheck, recheckMs, wantsFile } = JSON.parse(text);
   return {
     isRequired: isRequired === true,
     isStrict: isStrict === true,
     isRecheck: isRecheck === true,
+    wantsFile: wantsFile === true,
     recheckMs: typeof recheckMs === "number"
       ? Math.min(Math.max(recheckMs, recheckLimits.minMs), recheckLimits.maxMs)
       : undefined,

@@ -3,6 +3,7 @@ import { definePlugin, emptyConfig, type Plugin, type Topics, topics } from "../
 import { deferOnClient } from "../../shared/node/deferred_part.ts";
 import { lazyModule } from "../../shared/node/lazy_module.ts";
 import { needs } from "./needs.ts";
+import { serveTopic } from "./served_topic.ts";
 import { TypedTopics } from "./typed_topics.ts";
 
 const serverModule = lazyModule(() => import("./server.ts"));
@@ -18,7 +19,13 @@ const plugin: Plugin<Topics> = definePlugin({
     const part = await deferOnClient(scope, self, serverModule, (it) => it.startServer(scope));
     const typed = scope.lasting("typed", () => new TypedTopics(scope.host, scope.closing));
     scope.own(typed.attach(part));
-    return { publish: typed.publish, subscribe: typed.subscribe } as Topics;
+    const { publish, subscribe } = typed as unknown as Topics;
+    const { services } = scope.needs;
+    return {
+      publish,
+      subscribe,
+      serve: (topic, options) => serveTopic({ services, subscribe }, topic, options as never),
+    };
   },
 });
 export default plugin;

@@ -8,6 +8,7 @@ import {
   type HostSessionOptions,
   type KeyedClient,
   type Plugin,
+  type ServiceDefinition,
   type SessionDefinition,
   type Sessions,
   sessions,
@@ -106,11 +107,12 @@ function tableClient(
 ): TableOf<AnyTable> {
   checkTable("sessions.table", definition);
   const options: ProgramClientOptions = { keyed: true };
-  const client = needs.services.client(definition, options) as KeyedClient;
+  const clientOf = (it: ServiceDefinition) => needs.services.client(it, options) as KeyedClient;
+  const client = clientOf(definition);
   const transaction: Transactions["run"] = (body, options) => {
     const [transactions] = needs.transactions;
     if (transactions !== undefined) return transactions.run(body, options);
     throw missingPlugin("transactions", "an update with a function needs the transactions plugin");
   };
-  return tableOf({ host, client, transaction, plugin: () => provided }, definition);
+  return tableOf({ host, client, clientOf, transaction, plugin: () => provided }, definition);
 }

@@ -1,34 +1,16 @@
 /** Generates the OpenAPI 3.1 document from the admin routes and the service directory. */
 import {
   type AdminOperation,
+  hasByteItems,
   type JsonSchema,
   jsonSchemaOf,
-  publishedService,
   type ServiceListing,
 } from "../../../core/mod.ts";
+import { failure, OpenApiDocument } from "../../shared/http/openapi_document.ts";
+import { addService } from "../../shared/http/openapi_services.ts";
 import { scopeOf } from "../../shared/http/router.ts";
 
 const text = { type: "string" };
-const sessionKey = {
-  name: "key",
-  in: "query",
-  required: true,
-  description: "The session's key: 1 to 256 bytes of UTF-8.",
-  schema: text,
-};
-const problem = {
-  description: "A problem document (RFC 9457).",
-  content: {
-    "application/problem+json": {
-      schema: {
-        type: "object",
-        required: ["status", "code", "detail", "remedy"],
-        properties: { status: { type: "integer" }, code: text, detail: text, remedy: text },
-      },
-    },
-  },
-};
-const failure = { $ref: "#/components/responses/problem" };
 
 /** The schemas of what the built-in routes answer, as `deno task generate` derives them. */
 export interface ResponseSchemas {
@@ -53,15 +35,8 @@ export function openApi(
   services: readonly ServiceListing[],
   builtIn: ResponseSchemas,
 ): object {
-  const paths: Record<string, Record<string, object>> = {};
-  const schemas: Record<string, unknown> = { ...builtIn.components };
-  /** Registers a schema as a component, and rebases its references to that location. */
-  const content = (name: string, schema: JsonSchema = {}, type = "application/json") => {
-    const key = name.replace(/[^\w.-]/g, "_");
-    const $ref = `#/components/schemas/${key}`;
-    schemas[key] = JSON.parse(JSON.stringify(schema).replaceAll('"$ref":"#', `"$ref":"${$ref}`));
-    return { [type]: { schema: { $ref } } };
-  };
+  const document = new OpenApiDocument(builtIn.components);
+  const { paths } = document;
   const ids = new Set<string>();
   for (const it of operations) {
     const method = it.method.toLowerCase();
@@ -71,49 +46,25 @@ export function openApi(
     const operationId = claimId(ids, [method, ...words].join("_"));
     const answer = it.response === undefined
       ? builtInContent(builtIn, `${it.method} ${it.path}`)
-      : content(`${operationId}.response`, jsonSchemaOf(it.response));
+      : document.content(`${operationId}.response`, jsonSchemaOf(it.response));
     item[method] = {
       operationId,
       summary: it.summary,
       tags: words.slice(0, 1),
       security: it.scope === "open" ? [] : [{ token: [scopeOf(it)] }],
       parameters: parametersOf(it),
-      requestBody: it.body && { content: content(operationId, jsonSchemaOf(it.body)) },
+      requestBody: it.body && { content: document.content(operationId, jsonSchemaOf(it.body)) },
       responses: { "2XX": { description: "Success.", content: answer }, default: failure },
     };
   }
   for (const { service } of services) {
-    const { methods } = publishedService(service);
-    for (const { name, kind, input, output, streamItem, uploadItem } of methods) {
-      const id = `${service.name}.${name}`;
-      const uploads = kind === "upload" || kind === "duplex";
-      const asked = content(`${id}.input`, input);
-      const answered = kind === "stream" || kind === "duplex"
-        ? content(`${id}.item`, streamItem, "text/event-stream")
-        : content(`${id}.output`, output);
-      const post = {
-        operationId: id,
-        summary: `Calls ${name} (${kind}) of ${service.name}, version ${service.version}.`,
-        tags: [`service ${service.name}`],
-        security: [{ token: ["operate"] }],
-        ...(service.session && { parameters: [sessionKey] }),
-        requestBody: {
-          content: uploads ? content(`${id}.upload`, uploadItem, "application/x-ndjson") : asked,
-        },
-        responses: {
-          200: { description: "The method's result.", content: answered },
-          default: failure,
-        },
-      };
-      paths[`/services/${service.name}/${name}`] = { post };
-    }
+    addService(document, service, {
+      httpMethodsOf: (method) => hasByteItems(method, "uploadItem") ? ["POST", "PUT"] : ["POST"],
+      securityOf: () => [{ token: ["operate"] }],
+    });
   }
-  const securitySchemes = { token: { type: "http", scheme: "bearer" } };
-  const components = { schemas, responses: { problem }, securitySchemes };
-  const info = { title: "mycnet admin", version };
-  // Relative to the document, so that it also holds under an application's prefix.
-  const servers = [{ url: "." }];
-  return { openapi: "3.1.0", info, servers, paths, components };
+  const token = { type: "http", scheme: "bearer" };
+  return document.complete({ title: "mycnet admin", version }, { token });
 }
 
 function builtInContent({ bodies, items }: ResponseSchemas, route: string): object | undefined {

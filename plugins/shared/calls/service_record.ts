@@ -87,6 +87,7 @@ const service = z.object({
   // A newer node may have method kinds that this build does not know. Those methods are ignored.
   methods: z.array(method.nullable().catch(null)).max(maxMethods)
     .transform((all) => all.filter((it) => it !== null)),
+  errors: z.record(stringUpTo(63), z.record(z.string(), z.unknown())).optional().catch(undefined),
   httpStatuses: z.record(stringUpTo(63), boundedInt(400, 499)).optional().catch(undefined),
   retiredFields: z.array(z.string()).optional().catch(undefined),
   session: flag,

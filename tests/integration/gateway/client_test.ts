@@ -130,7 +130,7 @@ Deno.test("the timeout holds while a token does not come", async () => {
   await assert.rejects(who(), { code: "deadline_exceeded" });
 });
 
-Deno.test("the client is under 21 KiB, and works in Node", async () => {
+Deno.test("the client is under 25 KiB, and works in Node", async () => {
   await using it = await openShop();
   await using folder = await tempFolder();
   const file = `${folder.path}/client.mjs`;
@@ -143,7 +143,7 @@ Deno.test("the client is under 21 KiB, and works in Node", async () => {
     "client/mod.ts",
   ], { cwd: rootPath });
   assert.equal((await bundler.ended()).code, 0, bundler.stderr.join("\n"));
-  assert.ok((await Deno.stat(file)).size < 21 * 1024);
+  assert.ok((await Deno.stat(file)).size < 25 * 1024);
   const script = `
     import { client } from "./client.mjs";
     const { echo, sum, count, follow, buy } = client("${it.url}", { token: "${token}" });

@@ -33,9 +33,11 @@ function mount(use, firstOwner: string | undefined) {
     },
   });
   const renders = [];
+  const latest = {};
   let effects = 0;
   function Page({ owner }) {
-    const { status, data, error } = use(watch, owner);
+    const { status, data, error, retry } = use(watch, owner);
+    latest.retry = retry;
     useEffect(() => void effects++, []);
     renders.push([owner, status, data, error?.code].filter(Boolean).join(" "));
     return null;
@@ -48,6 +50,7 @@ function mount(use, firstOwner: string | undefined) {
     streams,
     renders,
     render,
+    retry: () => latest.retry(),
     shows: (text: string) => waitFor(text, () => renders, (all) => all.includes(text)),
     opens: (count: number) => waitFor("a stream", () => streams.length, (it) => it === count),
     async [Symbol.asyncDispose]() {
@@ -98,6 +101,20 @@ Deno.test("a reducer gets each item once, however renders are batched", async ()
   for (const item of "abc") page.streams[0].send("item", item);
   page.streams[0].send("end", null);
   await page.shows("ada ended >abc");
+});
+
+Deno.test("a gap keeps the data, and a retry starts the reducer again", async () => {
+  const reducer = { initial: ">", reduce: (text, item) => text + item };
+  await using page = mount((watch) => useLive((it) => watch(1, it), [], reducer), "ada");
+  await page.opens(1);
+  page.streams[0].send("item", "a");
+  page.streams[0].send("error", { ...problem("not_found", ""), reason: "events_missed" });
+  await page.shows("ada failed >a not_found");
+  page.retry();
+  await page.opens(2);
+  await page.shows("ada connecting >a");
+  page.streams[1].send("item", "b");
+  await page.shows("ada live >b");
 });
 
 Deno.test("unmounting ends a stream that was opened without the options", async () => {

@@ -79,15 +79,12 @@ Deno.test("a stream outlasts every answer that is not the gateway's final one", 
 });
 
 Deno.test("the gateway's final answer ends a stream", async () => {
-  const signedOut = () => stream(resumable, failure("unauthenticated"));
   const cases = [
     ["permission_denied", stream(resumable, failure("permission_denied"))],
     ["permission_denied", stream(resumable), refusal("permission_denied")],
     ["state_lost", stream(resumable), refusal("state_lost")],
     ["internal", stream(resumable, failure("internal"))],
     ["deadline_exceeded", stream(resumable, failure("deadline_exceeded"))],
-    ["unauthenticated", signedOut(), refusal("unauthenticated"), refusal("unauthenticated")],
-    ["unauthenticated", signedOut(), signedOut(), signedOut()],
   ];
   await Promise.all(cases.map(async ([code, ...responses]) => {
     const { options } = scripted(...responses);

@@ -92,6 +92,7 @@ const operations: Record<string, Operation> = {
     assert.equal(own.status, "fulfilled");
     return other.status === "fulfilled";
   },
+  "table: watch": async ({ device, key }) => void await first(device.table(settings).watch(key)),
   "session": ({ device, key }) => device.session(room, key).say(),
   "session: subscribe": async ({ hub, device, key }) => {
     await hub.node.session(room, key).say();
@@ -308,6 +309,7 @@ function checked(name: string, side: Side, key: string, isConfined: boolean): bo
 /** Methods that reach other nodes only by the requests of another one. */
 const sameRequests = {
   follow: "sessions",
+  serveTopic: "serve",
   hostRegion: "memory",
   loadRegion: "memory",
   saveRegion: "memory",

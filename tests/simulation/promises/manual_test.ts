@@ -2,6 +2,7 @@
 import assert from "node:assert/strict";
 import { kinds } from "./kinds/all.ts";
 import { promises } from "./rows/all.ts";
+import { pageStreams } from "./page_streams.ts";
 
 const page = Deno.readTextFileSync(new URL("../../../docs/reference/promises.md", import.meta.url));
 const exceptions = [...new Set(promises.flatMap((it) => it.exceptions))];
@@ -34,6 +35,10 @@ Deno.test("the manual lists each exception", () => {
 Deno.test("the manual lists each kind of work with its guarantee", () => {
   const expected = kinds.map((it) => [it.name, guaranteeText(it), it.isStored ? "yes" : "no"]);
   assert.deepEqual(tableUnder("Kinds of work"), expected);
+});
+
+Deno.test("the manual lists each stream of a page with its promise", () => {
+  assert.deepEqual(tableUnder("Streams of a page"), pageStreams.map((it) => [it.name, it.promise]));
 });
 
 Deno.test("each exception names a kind of work", () => {

@@ -12,7 +12,7 @@
  *
  * A single response is JSON. A response stream is sent item by item (response_stream.ts), because an
  * array would have to be buffered whole. An upload is newline-delimited JSON of any length, with
- * the input on the first line. Values that JSON lacks are wrapped
+ * the input on the first line. Bytes may go either way as a raw body (call_input.ts, download.ts). Values that JSON lacks are wrapped
  * (plugins/shared/http/json_values.ts), and options are headers (call_options.ts). Failures are
  * problem documents, which say whether the call may have run. The `traceparent` header makes the
  * call part of a trace.
@@ -22,15 +22,6 @@
  */
 import { isUndecided } from "../../../shared/calls/recheck.ts";
 import { isCommitUnknown } from "../../../shared/calls/unknown_outcome.ts";
-import {
-  chunksOf,
-  limitBody,
-  mediaType,
-  parseBody,
-  readJson,
-  unreadable,
-  uploadOf,
-} from "../../../shared/http/body.ts";
 import {
   json,
   notAllowed,
@@ -58,14 +49,7 @@ import {
   withoutCallContext,
 } from "../../../../core/mod.ts";
 import { carryOutsideTrace } from "../../../shared/calls/tracing.ts";
-import {
-  type Encoding,
-  fromJsonValue,
-  ndjsonType,
-  parseJson,
-  readNdjson,
-  toJsonValue,
-} from "../../../shared/http/json_values.ts";
+import { type Encoding, toJsonValue } from "../../../shared/http/json_values.ts";
 import {
   closedNameError,
   type Publication,
@@ -75,10 +59,14 @@ import { publishQueueRemedy } from "../../../shared/shards/unpublished_queues.ts
 import { CallHeaders, type MutableOptions, type OptionHeaders } from "./call_options.ts";
 import { type MethodRoute, Routes } from "./routes.ts";
 import { Catalog, type PublishedMethod } from "./catalog.ts";
-import { checkTransport } from "./transport_check.ts";
+import { readInput, shortBytes } from "./call_input.ts";
+import { download } from "./download.ts";
+import { isRecordWatch, openRecordWatch, withRecordWatch } from "./record_watch.ts";
+import { checkTransport, httpMethodsOf, wantsFile } from "./transport_check.ts";
 import { keepAuthenticated } from "./reauthentication.ts";
 import { Feeds } from "./feeds.ts";
 import { openServiceStream, ResponseStream, type StreamRequest } from "./response_stream.ts";
+import type { StreamItems } from "./stream_item.ts";
 import { sessionKey, subscribeInput } from "./sessions.ts";
 import { type InFlightCall, InFlightCalls, type InFlightLimits } from "./in_flight.ts";
 import { isRequestId, ResentRequests } from "./resent_requests.ts";
@@ -99,8 +87,8 @@ export interface Caller {
   readonly name: string;
   /** Absent for an operator, whose calls `authorize` does not check. */
   readonly settings?: AuthorizeSettings;
-  /** True if it may subscribe to a session with GET, as a browser's `EventSource` does. */
-  readonly subscribesByGet?: boolean;
+  /** True if it may open a stream with GET, as a link or a browser's `EventSource` does. */
+  readonly streamsByGet?: boolean;
   /** True if its request arrived in this turn of the event loop, so it cannot have disconnected yet. */
   readonly hasJustArrived?: boolean;
   /** Set if the request came over a WebSocket, which carries nothing but response streams. */
@@ -126,10 +114,6 @@ export interface Caller {
   readonly reauthenticate?: ((isEndless?: boolean) => Promise<void>) | undefined;
 }
 
-/**
- * Bodies with a declared length up to this are read in one piece, at a third of a stream's cost.
- */
-const shortBytes = 16 * 1024;
 /** How long a call waits for a service or method that this gateway has never heard of, in ms. */
 const unknownWaitMs = 1000;
 /** How long a call waits for a service that is expected back, as a node's client does, in ms. */
@@ -143,12 +127,6 @@ interface AnswerFormat {
   readonly requestId: string;
   /** The HTTP statuses of the service's declared errors, once its method has been found. */
   statuses?: ServiceDescription["httpStatuses"];
-}
-
-/** The input of a call, and the items that go with it. */
-interface CallInput {
-  readonly input: unknown;
-  readonly upload?: AsyncIterable<unknown>;
 }
 
 type Listing = Pick<ServiceListing, "service"> & Partial<ServiceListing>;
@@ -246,6 +224,11 @@ export class HttpCalls implements AsyncDisposable {
     }
   }
 
+  /** Returns the services and methods that a caller may call. */
+  servicesOf(caller: Caller): ServiceDescription[] {
+    return this.#list(caller).map((it) => it.service);
+  }
+
   /** Returns the response for a call that was not sent. */
   #refusal(error: unknown, requestId: string): Response {
     const problem = this.#problem(error, { encoding: 1, requestId });
@@ -255,11 +238,12 @@ export class HttpCalls implements AsyncDisposable {
   #route(request: Request, caller: Caller, requestId: string): Response | Promise<Response> {
     const route = this.#routes.of(request.url);
     const { service: name, method } = route;
-    const wanted = method === undefined ? "GET" : "POST";
-    const also = wanted === "GET"
-      ? "HEAD"
-      : method === "subscribe" && caller.subscribesByGet && request.url.includes("key=") && "GET";
-    if (request.method !== wanted && request.method !== also) return notAllowed(wanted);
+    const isRead = request.method === "GET" || request.method === "HEAD";
+    const isWrite = request.method === "POST" || request.method === "PUT";
+    if (method === undefined && !isRead) return notAllowed("GET");
+    if (method !== undefined && !isWrite && !(isRead && caller.streamsByGet)) {
+      return notAllowed("POST");
+    }
     if (name === undefined) return json({ services: this.#list(caller).map(outline) });
     this.#mustSee(caller, name, method);
     if (method !== undefined) {
@@ -296,7 +280,8 @@ export class HttpCalls implements AsyncDisposable {
   /** The services and methods that a caller sees. */
   #list(caller: Caller): Listing[] {
     const seen = this.#services.list().filter((it) => caller.sees(it.service.name));
-    return seen.flatMap(({ service, ...where }) => {
+    return seen.flatMap(({ service: listed, ...where }) => {
+      const service = withRecordWatch(listed);
       const visible = service.methods.filter((it) => caller.sees(service.name, it.name));
       const methods = this.#openMethods(caller, service, visible);
       if (methods.length === 0 && visible.length > 0) return [];
@@ -411,11 +396,18 @@ export class HttpCalls implements AsyncDisposable {
       const isSession = description.session === true;
       format.statuses = description.httpStatuses;
       const streaming = method.kind === "stream" || method.kind === "duplex";
-      checkTransport(request, call.isOverSocket, subject, method, isSession);
+      if (request.method !== "POST" && !httpMethodsOf(method, isSession).includes(request.method)) {
+        call.finish();
+        return notAllowed(httpMethodsOf(method, isSession).join(", "));
+      }
+      checkTransport(request, call.isOverSocket, subject, method);
+      // A session's client sends a key with each call. A stream has no result to come back for.
+      if (key !== undefined && isSession && streaming) call.follow(request.signal);
+      const target = { method, isSession, maxBytes: this.#maxBodyBytes, signal: call.signal };
       const { input, upload } = await call.atMost(
         Math.min(left(), inputMs),
         `${subject}: timed out reading the request body`,
-        readInput(request, headers, method, this.#maxBodyBytes, call.signal),
+        readInput(request, headers, target),
       );
       all.signal = call.signal;
       all.headers = request.headers;
@@ -436,7 +428,8 @@ export class HttpCalls implements AsyncDisposable {
       if (streaming) {
         const isResumable = headers.resumes && call.isEndless && method.idempotent && !upload;
         const stream = { service, method: name, input: sent, options: all, encoding, isResumable };
-        return await this.#stream(stream, call, format, caller.takeStream);
+        if (wantsFile(request, method)) return await this.#download(request, stream, call, format);
+        return this.#stream(await this.#open(method, stream), call, format, caller.takeStream);
       }
       const value = toJsonValue(await this.#services.call(service, name, input, all), encoding);
       return call.deliver(`${JSON.stringify(value)}\n`);
@@ -468,18 +461,37 @@ export class HttpCalls implements AsyncDisposable {
   }
 
   /**
-   * Responds only once a server has accepted the call or sent its first item, so that a refused
+   * Resolves only once a server has accepted the call or sent its first item, so that a refused
    * call gets an error status.
    */
-  async #stream(
+  #open(method: MethodDescription, request: StreamRequest): Promise<StreamItems> {
+    if (isRecordWatch(method)) return openRecordWatch(this.#host, this.#services, request);
+    if (request.options.key !== undefined) return this.#feeds.follow(request);
+    return openServiceStream(this.#services, request);
+  }
+
+  #download(
+    { method }: Request,
     request: StreamRequest,
     call: InFlightCall,
     format: AnswerFormat,
-    takeStream: Caller["takeStream"],
   ): Promise<Response> {
-    const items = request.options.key === undefined
-      ? await openServiceStream(this.#services, request)
-      : await this.#feeds.follow(request);
+    // Nobody gets that problem, but making it logs an internal error.
+    const failed = (error: unknown): void => void this.#problem(call.reasonOf(error), format);
+    return download(request, {
+      services: this.#services,
+      call,
+      omitsBody: method === "HEAD",
+      failed,
+    });
+  }
+
+  #stream(
+    items: StreamItems,
+    call: InFlightCall,
+    format: AnswerFormat,
+    takeStream: Caller["takeStream"],
+  ): Response {
     const problem = (error: unknown) => this.#problem(error, format);
     const stream = new ResponseStream(this.#host, call, items, format.encoding, problem);
     if (takeStream === undefined) return stream.asServerSentEvents();
@@ -560,33 +572,4 @@ function outline({ service, nodes }: Listing): object {
     methods: methods.map(({ name, kind, idempotent }) => ({ name, kind, idempotent })),
     nodes,
   };
-}
-
-/** Reads the body in the form that the method's kind requires, until the signal aborts. */
-async function readInput(
-  request: Request,
-  headers: CallHeaders,
-  { name, kind }: MethodDescription,
-  maxBytes: number,
-  signal: AbortSignal,
-): Promise<CallInput> {
-  const { encoding } = headers;
-  if (request.method === "GET") return { input: undefined };
-  if (kind === "unary" || kind === "stream") {
-    const value = headers.isBodyWithin(Math.min(shortBytes, maxBytes))
-      ? parseBody(await request.bytes().catch(unreadable), request, parseJson)
-      : await readJson(limitBody(request, maxBytes), signal, parseJson);
-    return { input: fromJsonValue(value, "body", encoding) };
-  }
-  if (mediaType(request) !== ndjsonType || request.body === null) {
-    throw new MycnetError(
-      "unsupported_media_type",
-      `${name} takes a stream; send ${ndjsonType} with the input on the first line (null for ` +
-        "no input)",
-    );
-  }
-  const upload = readNdjson(chunksOf(uploadOf(request), signal), maxBytes, encoding);
-  const { value } = await upload.next();
-  const isNull = value === null && request.headers.get("mycnet-input") === "null";
-  return { input: isNull ? null : value ?? undefined, upload };
 }

@@ -1,6 +1,7 @@
 /** Looks up methods in the service directory, and chooses which versions a call may go to. */
 import { isDeepStrictEqual } from "node:util";
 import type { MethodDescription, ServiceDescription, Services } from "../../../../core/mod.ts";
+import { withRecordWatch } from "./record_watch.ts";
 
 /** A method as the gateway publishes it. */
 export interface PublishedMethod {
@@ -57,9 +58,14 @@ export class Catalog {
     const live = new Set(listing.nodes);
     const served = this.#services.records().filter((it) => live.has(it.node))
       .flatMap((it) => it.services.filter(({ name }) => name === service));
-    const offers = [listing.service, ...served].flatMap(({ version, methods }) =>
-      methods.filter((it) => it.name === name).map((method) => ({ method, version }))
-    ).sort((a, b) => b.version - a.version);
+    const offersOf = (all: readonly ServiceDescription[]) =>
+      all.flatMap(({ version, methods }) =>
+        methods.filter((it) => it.name === name).map((method) => ({ method, version }))
+      ).sort((a, b) => b.version - a.version);
+    const all = [listing.service, ...served];
+    // A `watch` that any version of a table declares wins over the gateway's.
+    const declared = offersOf(all);
+    const offers = declared.length > 0 ? declared : offersOf(all.map(withRecordWatch));
     if (offers.length === 0) return undefined;
     const [{ method, version: highest }] = offers;
     const differing = offers.find((it) =>

@@ -1,5 +1,12 @@
 /** One client's subscription to a session: the events that it has yet to read. */
-import { CallError, codeOf, type Host, inCleanContext, type Timer } from "../../../../core/mod.ts";
+import {
+  CallError,
+  codeOf,
+  gapBetween,
+  type Host,
+  inCleanContext,
+  type Timer,
+} from "../../../../core/mod.ts";
 import type { StreamRequest } from "./response_stream.ts";
 import { StreamItem, type StreamItems } from "./stream_item.ts";
 import { isRefusalCode, Recheck } from "../../../shared/calls/recheck.ts";
@@ -57,6 +64,8 @@ export class Follower implements StreamItems {
   start(position: number): void {
     this.failedResumes = 0;
     if (!this.hasEnded) this.#restartRechecks();
+    const gap = gapBetween(this.position, position);
+    if (gap !== undefined) this.end(gap);
     if (this.position !== undefined) return;
     this.#enqueue(new StreamItem("position", position, position));
     if (this.#deadlineMs === undefined) return;

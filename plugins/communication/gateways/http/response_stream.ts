@@ -26,8 +26,17 @@ export async function openServiceStream(
   const { promise: hasAccepted, resolve: accepted } = Promise.withResolvers<void>();
   const stream = services.stream(service, method, input, { ...options, accepted });
   const items = stream[Symbol.asyncIterator]();
-  let first: Promise<IteratorResult<unknown>> | undefined = items.next();
+  const first = items.next();
   await Promise.race([first, hasAccepted]);
+  return itemsOf(items, first, isResumable);
+}
+
+/** Returns the items of a stream whose first one has been asked for already. */
+export function itemsOf(
+  items: AsyncIterator<unknown>,
+  first: Promise<IteratorResult<unknown>> | undefined,
+  isResumable: boolean | undefined,
+): StreamItems {
   let owesNote = isResumable;
   return {
     async next(): Promise<StreamItem | undefined> {

@@ -5,24 +5,7 @@
  * "." and ".." even when they are percent-encoded, and proxies often decode "%2F".
  */
 import { invalidFields } from "../../../shared/http/body.ts";
-
-/** Returns a query parameter. Unlike `URLSearchParams`, it refuses malformed UTF-8. */
-function parameter(url: string, field: string): string | undefined {
-  const at = url.indexOf("?");
-  if (at < 0) return undefined;
-  const query = url.slice(at + 1);
-  // Middleware would take `%6Bey=a&key=b` for a request for "a".
-  if (/(^|&)[^&=]*%/.test(query)) {
-    throw invalidFields([{ field: "query", message: "must not have a percent-encoded name" }]);
-  }
-  const given = query.split("&").filter((it) => it === field || it.startsWith(`${field}=`));
-  if (given.length > 1) throw invalidFields([{ field, message: "must be given only once" }]);
-  try {
-    return given[0] && decodeURIComponent(given[0].slice(field.length + 1).replaceAll("+", " "));
-  } catch {
-    throw invalidFields([{ field, message: "must be percent-encoded UTF-8" }]);
-  }
-}
+import { parameter } from "./query.ts";
 
 /** Returns the session key of a request. @throws `invalid_argument` if it has none. */
 export function sessionKey(request: Request, type: string): string {

@@ -174,7 +174,7 @@ export class Access {
     return {
       name,
       settings: this.#config,
-      subscribesByGet: true,
+      streamsByGet: true,
       hasJustArrived,
       sees: (service, method) =>
         isPublic(service, method) && (services === undefined || covers(services, service, method)),

@@ -19,9 +19,13 @@ const names = z.array(
     .refine((it) => !it.startsWith("mycnet."), "internal mycnet.* services cannot be made public"),
 ).max(1000);
 
-/** True for an Origin as browsers send it: scheme, host, and the port unless it is the default. */
+/**
+ * True for an Origin as browsers send it: scheme, host, and the port unless it is the default. Apps
+ * and browser extensions have schemes of their own, such as `capacitor://localhost`.
+ */
 function isOrigin(text: string): boolean {
-  return /^https?:\/\//.test(text) && URL.parse(text)?.origin === text;
+  if (/^https?:/.test(text)) return URL.parse(text)?.origin === text;
+  return /^(?!(file|ftp|wss?):)[a-z][a-z\d+.-]*:\/\/[\w.-]+(:\d+)?$/.test(text);
 }
 
 /** True for a URL from which keys cannot be altered in transit. */
@@ -96,7 +100,12 @@ export const config = z.strictObject({
     .describe("Host header values accepted in addition to localhost when tls is not set."),
   proxies: z.int().min(0).max(8).default(0)
     .describe("Number of trusted proxies that append to X-Forwarded-For. 0 ignores the header."),
-  origins: z.array(z.string().refine(isOrigin, "must be an origin such as https://shop.example"))
+  origins: z.array(
+    z.string().refine(
+      isOrigin,
+      "must be an origin such as https://shop.example or capacitor://localhost",
+    ),
+  )
     .max(1000).default([])
     .describe(
       "Origins allowed to call from browsers (CORS), such as https://shop.example. No wildcards.",

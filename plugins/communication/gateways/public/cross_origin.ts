@@ -27,7 +27,7 @@ export function preflight({ headers }: Request): Response {
   return new Response(null, {
     status: 204,
     headers: {
-      "access-control-allow-methods": "GET, POST",
+      "access-control-allow-methods": "GET, POST, PUT",
       // Allow any header: an application's authentication function may need its own.
       "access-control-allow-headers": asked ?? "",
       "access-control-max-age": "600",
@@ -52,7 +52,7 @@ export function withCorsHeaders(
   if (credentials) headers.set("access-control-allow-credentials", "true");
   headers.set(
     "access-control-expose-headers",
-    `allow, retry-after, www-authenticate, ${requestIdHeader}`,
+    `allow, content-disposition, retry-after, www-authenticate, ${requestIdHeader}`,
   );
   return response;
 }

@@ -7,6 +7,7 @@ import {
 } from "../../../../core/mod.ts";
 import { authorizeRemedy, isClosed } from "../../../shared/calls/closed_names.ts";
 import { publishQueueRemedy } from "../../../shared/shards/unpublished_queues.ts";
+import { withRecordWatch } from "../http/record_watch.ts";
 import type { Config } from "./config.ts";
 
 /** The wait before the first check, in ms. It lets a program serve its names. */
@@ -89,7 +90,7 @@ export class ListedNames implements Disposable {
 
   #checkMethods(name: string, versions: readonly ServiceDescription[]): void {
     const { services, anonymous, tokens, jwt } = this.#config;
-    const known = versions.flatMap((it) => it.methods).map((it) => it.name);
+    const known = versions.flatMap((it) => withRecordWatch(it).methods).map((it) => it.name);
     const granted = [...Object.values(tokens), jwt].flatMap((it) => it?.services ?? []);
     for (const listed of new Set([...services, ...anonymous, ...granted])) {
       const [service, method] = listed.split("/");

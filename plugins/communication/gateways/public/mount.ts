@@ -14,6 +14,7 @@ import {
   RateLimitedLogger,
 } from "../../../../core/mod.ts";
 import { problemOf, problemResponse } from "../../../shared/http/problem.ts";
+import { hasRawBody } from "../http/call_input.ts";
 import { reopenError } from "../http/reauthentication.ts";
 import { pathOf } from "../http/routes.ts";
 import type { Forward } from "../socket/forwarding.ts";
@@ -26,7 +27,7 @@ type Handler = Parameters<PublicGateway["serve"]>[0];
 /** Marks a socket's stream, or a recheck. Unlike its identity, a header survives a copy. */
 const streamHeader = "x-mycnet-stream";
 /** The gateway's paths. No name needs percent-encoding, which would give it further spellings. */
-const ownPath = /^\/(readyz|services(\/|(\/[A-Za-z][\w.-]*){0,2}))$/;
+const ownPath = /^\/(readyz|openapi\.json|services(\/|(\/[A-Za-z][\w.-]*){0,2}))$/;
 
 /** Passes requests to the running gateway. It outlives a restart of the plugin, as the server does. */
 export class Mount implements Application {
@@ -211,12 +212,20 @@ function withPath(request: Request, path: string): Request {
 
 /**
  * Copies a request whose body has been read. The new body is no JSON, so that no method runs if
- * middleware drops the header that marks the copy.
+ * middleware drops the header that marks the copy. In place of a file, it cannot be read at all.
  */
-function recheckOf({ url, method, headers }: Request): Request {
-  const body = method === "POST" ? "recheck" : undefined;
+function recheckOf(request: Request): Request {
+  const { url, method, headers } = request;
+  if (method === "GET" || method === "HEAD") return new Request(url, { method, headers });
+  if (hasRawBody(request) && request.body !== null) {
+    const body = new ReadableStream({
+      start: (it) => it.error(new Error("a recheck has no file")),
+    });
+    return new Request(url, { method, headers, body });
+  }
+  const body = "recheck";
   const copy = new Request(url, { method, headers, body });
   copy.headers.delete("transfer-encoding");
-  if (body !== undefined) copy.headers.set("content-length", `${body.length}`);
+  copy.headers.set("content-length", `${body.length}`);
   return copy;
 }

@@ -8,7 +8,7 @@ import {
   requestIdHeader,
 } from "../../../../core/mod.ts";
 import { requestError } from "../../../shared/http/body.ts";
-import { isInternal, problemOf, problemResponse } from "../../../shared/http/problem.ts";
+import { isInternal, json, problemOf, problemResponse } from "../../../shared/http/problem.ts";
 import { isServing } from "../../../shared/node/readiness.ts";
 import type { HttpCalls } from "../http/calls.ts";
 import { pathOf } from "../http/routes.ts";
@@ -18,6 +18,7 @@ import { isHandshake } from "../socket/messages.ts";
 import { Sockets } from "../socket/sockets.ts";
 import type { Access, Peer } from "./access.ts";
 import { preflight, withCorsHeaders } from "./cross_origin.ts";
+import { publicOpenApi } from "./openapi.ts";
 
 /** The dependencies of {@linkcode Requests}. */
 interface RequestsDependencies {
@@ -77,7 +78,9 @@ export class Requests {
       } else {
         const caller = access().callerOf(request, peer);
         const known = caller instanceof Promise ? await caller : caller;
-        response = await calls.answer(request, known, requestId);
+        response = request.method === "GET" && pathOf(request.url) === "/openapi.json"
+          ? json(publicOpenApi(access().config, calls.servicesOf(known)))
+          : await calls.answer(request, known, requestId);
       }
     } catch (error) {
       if (wantsSocket) this.sockets.logRefusal(error);

@@ -15,6 +15,7 @@ import {
   type ErrorCode,
   type ExchangeHandlers,
   type Failure,
+  type FileDescription,
   type GatewayTerms,
   hasTrait,
   type Host,
@@ -135,6 +136,8 @@ export interface CallArguments {
   readonly items?: AsyncIterable<unknown> | Iterable<unknown>;
   /** Called when a server has accepted a stream but has no item yet. */
   readonly accepted?: () => void;
+  /** See {@linkcode Services.stream}. */
+  readonly described?: ((file: FileDescription) => void) | undefined;
   /** Called with the position at which a subscription to a session starts. */
   readonly subscribed?: (after: number) => void;
   /** See {@linkcode Services.stream}. */
@@ -157,6 +160,8 @@ export interface CallPlan {
    * True if the timeout covers only a server's acceptance of the stream, and not its first item.
    */
   readonly timeoutEndsOnAccept: boolean;
+  /** For an upload whose caller has set no timeout: how long it may go without progress, in ms. */
+  readonly idleMs: number | undefined;
   /** See `GatewayTerms.isRequired`. */
   readonly needsAuthorize: boolean;
   readonly signal: AbortSignal | undefined;

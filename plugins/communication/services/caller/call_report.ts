@@ -3,6 +3,7 @@ import type { TraceContext } from "@mycnet/protocols/frame";
 import {
   type CallError,
   callRetried,
+  changesMethod,
   controlMethod,
   type ErrorCode,
   type Span,
@@ -40,7 +41,8 @@ export class CallReport {
       this.#period = deps.awaitedCalls.current;
       this.#period.open++;
     }
-    if (target.isCounted && hedge === undefined && target.method !== controlMethod) {
+    const isHidden = target.method === controlMethod || target.method === changesMethod;
+    if (target.isCounted && hedge === undefined && !isHidden) {
       this.#outcomes = deps.outcomes.of(target);
     }
     if (tracing.active) {

@@ -14,6 +14,7 @@ import {
   CallError,
   type CallOptions,
   CancellableIterator,
+  changesMethod,
   type Client,
   codeOf,
   controlMethod,
@@ -91,14 +92,14 @@ export function makeClient<M extends Methods, E extends ErrorSchemas>(
     const session = options?.keyed ? sessionTarget(definition, name) : undefined;
     const target = methodTarget(service, version, name, kind, idempotent, timeoutMs, session);
     target.isLongPoll = isLongPollOf(definition, name);
-    if (hasUserSchemas && name !== controlMethod) {
+    if (hasUserSchemas && name !== controlMethod && name !== changesMethod) {
       target.fields = CallerFields.ofDefinition(name, method);
     }
     const call = target.streaming
       ? (args: CallArguments) => caller.stream(target, defaults, args)
       : (args: CallArguments) => caller.unary(target, defaults, args);
     const keyed = target.streaming
-      ? (args: CallArguments) => resumeAfterReload(args, call, defaults.takeOver)
+      ? (args: CallArguments) => resumeAfterReload(name, args, call, defaults.takeOver)
       : call;
     client[name] = session !== undefined
       ? (input: unknown, options: CallOptions | undefined, session: SessionAddress) =>
@@ -165,6 +166,8 @@ interface CallerDependencies extends DirectGetDependencies {
 }
 
 const defaultAttempts = 3;
+/** How long an upload may stall by default, in ms. A mobile network pauses for more than 5 s. */
+const uploadIdleMs = 30_000;
 const noOptions: CallOptions = Object.freeze({});
 
 const clientRules: OptionRules<ProgramClientOptions> = {
@@ -235,7 +238,7 @@ export class Caller {
   ): AsyncIterableIterator<unknown> {
     try {
       if (args.options !== undefined) this.#validate(defaults, args.options);
-      if (this.#deps.chain.wraps(target.service)) {
+      if (this.#deps.chain.wraps(target.service, target.method)) {
         return this.#streamThroughMiddleware(target, defaults, args);
       }
       const plan = this.#plan(target, defaults, args);
@@ -422,6 +425,9 @@ export class Caller {
       target,
       timeoutMs: ambient === undefined ? ownMs : Math.min(ownMs, ambient.deadline()),
       timeoutEndsOnAccept: givenMs === undefined && target.streaming,
+      idleMs: target.uploads && (timeout ?? defaults.timeoutMs) === undefined
+        ? target.timeoutMs ?? (target.streaming ? undefined : uploadIdleMs)
+        : undefined,
       needsAuthorize: terms?.isRequired === true,
       signal: options.signal,
       priority,
@@ -510,4 +516,4 @@ export type NamedOptions = NamedCallOptions;
 /** Options of a stream by name. */
 export type StreamOptions =
   & NamedOptions
-  & Pick<CallArguments, "accepted" | "subscribed" | "shareable" | "recheckable">;
+  & Pick<CallArguments, "accepted" | "described" | "subscribed" | "shareable" | "recheckable">;

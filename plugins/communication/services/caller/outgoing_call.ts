@@ -29,7 +29,8 @@
  * call_waits.ts the waits, and call_report.ts the metrics.
  *
  * A stream's deadline covers its first item or, if the caller set no timeout, its acceptance by a
- * server. The stream then lasts until one side ends it or the link is lost.
+ * server. The stream then lasts until one side ends it or the link is lost. Unless the caller has
+ * set a timeout, an upload's deadline counts from its latest item.
  */
 import { type MessageFields, messageTypes, type ResetCode } from "@mycnet/protocols/frame";
 import { AsyncLocalStorage } from "node:async_hooks";
@@ -127,6 +128,8 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
   #firstSentAt: number | undefined;
   #onAbort: Disposable | undefined;
   #upload: UploadSender | undefined;
+  /** When the upload has last made progress. */
+  #progressAt: number | undefined;
   /**
    * Restores the caller's async context for reading the upload, because attempts may start in
    * another.
@@ -484,9 +487,10 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
     this.#candidates.pinLaterCalls(link.peer);
     const { plan } = this;
     const { target, ambient } = plan;
+    const isOpenEnded = target.streaming || plan.idleMs !== undefined;
     const fields: MessageFields = {
       route: target.route,
-      deadlineMs: target.streaming ? wireDeadline(ambient?.deadline() ?? Infinity) : this.#leftMs(),
+      deadlineMs: isOpenEnded ? wireDeadline(ambient?.deadline() ?? Infinity) : this.#leftMs(),
       retryBudget: this.#retries.send(),
       priority: plan.priority,
       affinityKey: plan.affinity,
@@ -512,13 +516,15 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
   #startUpload(exchange: Exchange, differences: FieldComparison | undefined): void {
     const failed = (code: UploadFailure, error: unknown) =>
       this.fail(code, `the upload failed: ${textOf(error)}`, error);
-    const check = differences && ((item: Uint8Array): void => {
-      const refusal = differences.refusal(decodeBody(item), "uploadItem");
+    const sending = (item: Uint8Array): void => {
+      this.#progressAt = this.deps.clock.now();
+      const refusal = differences?.refusal(decodeBody(item), "uploadItem");
       if (refusal === undefined) return;
       this.#giveUp(callFailedLike(this.#progress(true), { ...refusal, sent: true }), "cancelled");
-    });
+    };
+    this.#progressAt = this.#sentAt;
     this.#upload = this.#inCallerContext!(() =>
-      new UploadSender(exchange, this.args.items!, failed, check)
+      new UploadSender(exchange, this.args.items!, failed, sending)
     );
   }
 
@@ -732,9 +738,13 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
 
   #expired(): void {
     if (this.over) return;
-    const { target, timeoutMs, node } = this.plan;
+    const { target, timeoutMs, node, idleMs, ambient } = this.plan;
     if (this.#waits?.queued !== undefined) {
       return this.#rejectAsFull(`no place became free within ${Math.round(timeoutMs)} ms`);
+    }
+    const hasParentTime = (ambient?.deadline() ?? Infinity) > 0;
+    if (idleMs !== undefined && this.#progressAt !== undefined && hasParentTime) {
+      return this.#expireIfIdle(idleMs, this.#progressAt);
     }
     // A call that began with no time left has not looked for a server.
     const hasFoundNone = this.#history.attempts === 0 && timeoutMs > 0;
@@ -755,6 +765,13 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
       (last === undefined ? "" : `; previous attempt: ${last.message}`);
     this.#blame("deadline_exceeded");
     this.#giveUp(this.#error("deadline_exceeded", message, last?.cause), "deadline_exceeded");
+  }
+
+  #expireIfIdle(idleMs: number, progressAt: number): void {
+    const leftMs = progressAt + idleMs - this.deps.clock.now();
+    if (leftMs > 0) return this.#expireIn(leftMs);
+    const message = `the upload has made no progress and had no answer for ${idleMs} ms`;
+    this.#giveUp(this.#error("deadline_exceeded", message), "deadline_exceeded");
   }
 
   #aborted(): CallError {

@@ -1,6 +1,7 @@
 /** An outgoing call that yields a stream of items. */
 import type { CallError } from "../../../../core/mod.ts";
 import type { CallArguments, CallDependencies, CallPlan } from "./attempts.ts";
+import { checkedFile } from "../file_description.ts";
 import { ItemQueue } from "../items.ts";
 import { decodeBody } from "../wire.ts";
 import { OutgoingCall } from "./outgoing_call.ts";
@@ -22,7 +23,13 @@ export class StreamCall extends OutgoingCall {
     if (this.over) return;
     this.flowing();
     try {
-      this.items.push(decodeBody(body), body.length);
+      const item = decodeBody(body);
+      const { described } = this.args;
+      if (described === undefined || item instanceof Uint8Array) this.items.push(item, body.length);
+      else {
+        described(checkedFile(item));
+        this.exchange?.grant(body.length);
+      }
     } catch {
       this.fail("internal", "a stream item could not be decoded");
     }

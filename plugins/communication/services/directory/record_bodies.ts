@@ -42,11 +42,11 @@ const listBytes = 48;
 
 const whole = cachedForm((service) => service);
 /** Keeps the schemas that gateways publish, and those that a deploy of sessions compares. */
-const withExactSchemas = cachedForm((service) => {
+const withExactSchemas = cachedForm(({ errors: _errors, ...service }) => {
   if (service.session) return service;
   return { ...service, methods: service.methods.map(({ approximate: _, ...exact }) => exact) };
 });
-const withoutSchemas = cachedForm((service) => ({
+const withoutSchemas = cachedForm(({ errors: _errors, ...service }) => ({
   ...service,
   methods: service.methods.map((method) => {
     const { input: _a, output: _b, uploadItem: _c, streamItem: _d, approximate: _e, ...rest } =

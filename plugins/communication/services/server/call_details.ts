@@ -1,6 +1,6 @@
 /** Describes a call to the policy, whose rules name methods as programs do. */
 import { type ActionDetails, callDetailsOf } from "@mycnet/protocols/policy";
-import { controlMethod, isTable } from "../../../../core/mod.ts";
+import { changesMethod, controlMethod, isTable } from "../../../../core/mod.ts";
 import type { ServedMethod } from "./served_method.ts";
 
 /** Any permission to call the type will do. */
@@ -31,7 +31,8 @@ export function callDetails(
   if (name === controlMethod) return anyCall;
   if (!("workflowMethods" in service)) {
     const kind = isTable(service) ? "table" : "session";
-    return callDetailsOf({ kind, method: name, key: key ?? null });
+    const method = name === changesMethod ? "get" : name;
+    return callDetailsOf({ kind, method, key: key ?? null });
   }
   if (compoundRequests.includes(name)) return anyCall;
   const method = workflowRequests.get(name) ?? name;

@@ -3,6 +3,7 @@ import {
   type AnySchema,
   CallError,
   excessOf,
+  type FileDescription,
   isMarker,
   parseValue,
   type Source,
@@ -15,6 +16,7 @@ import {
   type ServedCallOwner,
   type ServerExchange,
 } from "./incoming_call.ts";
+import { checkedFile } from "../file_description.ts";
 import { ItemQueue, ParsedUpload } from "../items.ts";
 import { decodeBody, encodeBody } from "../wire.ts";
 import { Recheck } from "../../../shared/calls/recheck.ts";
@@ -41,6 +43,8 @@ export class CallStreams {
   #room: (() => void) | undefined;
   /** The number of items sent and received. */
   #items = 0;
+  /** The handler's description of its bytes, until the stream has had its first item. */
+  #file: FileDescription | "too late" | undefined;
 
   constructor(call: IncomingCall, owner: ServedCallOwner, exchange: ServerExchange) {
     this.#call = call;
@@ -58,6 +62,12 @@ export class CallStreams {
   /** The uploaded items, for the handler. */
   get upload(): ParsedUpload {
     return this.#upload ??= new ParsedUpload(this.#uploaded!, this.#call.method.definition.upload!);
+  }
+
+  /** See `FileContext.describeFile`. */
+  describeFile(file: FileDescription): void {
+    if (this.#file === "too late") throw new TypeError("call describeFile before the first chunk");
+    this.#file = checkedFile(file);
   }
 
   /** Queues an uploaded item. */
@@ -113,6 +123,7 @@ export class CallStreams {
         quiet?.cancel();
         this.#items++;
         if (this.#call.over) return;
+        if (this.#file !== "too late") this.#sendFileDescription();
         if (done) {
           this.#source = undefined;
           return this.#call.respond(nothing);
@@ -137,6 +148,12 @@ export class CallStreams {
       this.#call.threw(error);
       this.#closeSource();
     }
+  }
+
+  #sendFileDescription(): void {
+    const file = this.#file;
+    this.#file = "too late";
+    if (file && this.#call.terms?.wantsFile) this.#exchange.item(encodeBody(file, "file"));
   }
 
   /** Closes the handler's stream, and then releases the call. */

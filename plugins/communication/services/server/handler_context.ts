@@ -5,6 +5,8 @@ import {
   bindMethods,
   type CallContext,
   clientOf,
+  type FileContext,
+  type FileDescription,
   type Logger,
   type MiddlewareCall,
   type ParentCall,
@@ -15,7 +17,8 @@ import type { ParsedUpload } from "../items.ts";
 import type { ServedMethod } from "./served_method.ts";
 
 /** The fields of a served call that its contexts expose. */
-export interface ContextSource extends ParentCall, Omit<CallContext, "service" | "method"> {
+export interface ContextSource
+  extends ParentCall, FileContext, Omit<CallContext, "service" | "method"> {
   readonly method: ServedMethod;
   readonly metadata: CallContext["metadata"];
   readonly priority: Priority;
@@ -87,6 +90,13 @@ class Context implements CallContext {
 
   deadline(): number {
     return this.#call.deadline();
+  }
+
+  describeFile(file: FileDescription): void {
+    if (!this.#call.method.streaming) {
+      throw new TypeError("describeFile needs a method with `stream`");
+    }
+    this.#call.describeFile(file);
   }
 }
 

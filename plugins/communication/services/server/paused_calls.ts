@@ -3,6 +3,7 @@
  * middleware, which may need that plugin too. The server's call limit bounds them.
  */
 import {
+  changesMethod,
   controlMethod,
   defaultTimeoutMs,
   isSessionType,
@@ -116,7 +117,7 @@ export class PausedCalls {
 
   #runsApplicationCode(call: ServedCall): boolean {
     const { service, name, isSession } = call.method;
-    if (isSession && name === controlMethod) return false;
+    if (isSession && (name === controlMethod || name === changesMethod)) return false;
     return hasOwnHandler(service, name) || this.#chain.wraps(service.name) || isFromGateway(call);
   }
 }

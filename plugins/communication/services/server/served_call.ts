@@ -29,6 +29,7 @@ import {
   excessOf,
   type ExchangeLoss,
   type Failure,
+  type FileDescription,
   handlerLog,
   type IncomingHandlers,
   inputError,
@@ -211,7 +212,7 @@ export class ServedCall implements IncomingHandlers, IncomingCall, IntrusiveSetM
 
   proceed(input: unknown, parsed?: SchemaResult<unknown>): void {
     if (this.sessionCall?.otherKeys !== undefined) this.#readEach();
-    else if (this.#owner.chain.wraps(this.method.service.name)) {
+    else if (this.#owner.chain.wraps(this.method.service.name, this.method.name)) {
       this.#runThroughMiddleware(input, parsed);
     } else if (parsed === undefined) this.#parse(input);
     else this.#invoke(parsed);
@@ -332,6 +333,10 @@ export class ServedCall implements IncomingHandlers, IncomingCall, IntrusiveSetM
 
   get upload(): ParsedUpload {
     return this.#streams!.upload;
+  }
+
+  describeFile(file: FileDescription): void {
+    this.#streams!.describeFile(file);
   }
 
   deadline(): number {

@@ -4,6 +4,7 @@ import {
   CancellableIterator,
   codeOf,
   feedInterrupted,
+  gapBetween,
   isMarker,
   type RecordToCheck,
   type SessionEvent,
@@ -145,7 +146,10 @@ export class Subscription extends OutgoingSessionCall {
     if (this.#unreadBytes > 0) return undefined;
     const call = this.subscribeCall();
     const after = this.#position;
-    return encodeSessionCall(call, after === undefined ? this.args.input : { after });
+    return encodeSessionCall(
+      call,
+      after === undefined ? this.args.input : resumed(this.args, after),
+    );
   }
 
   override item(body: Uint8Array): void {
@@ -165,6 +169,11 @@ export class Subscription extends OutgoingSessionCall {
   }
 
   #accepted({ sequence: position, feed }: SubscriptionMarker): void {
+    const gap = gapBetween(this.#position ?? this.args.session!.position, position);
+    if (gap !== undefined) {
+      const { code, message, remedy, details } = gap;
+      return this.reject({ code, message, remedy, details, mayHaveRun: true });
+    }
     this.established();
     const isFirst = this.#position === undefined;
     this.#position = position;
@@ -185,14 +194,22 @@ export class Subscription extends OutgoingSessionCall {
   }
 }
 
+function resumed({ input }: CallArguments, after: number): object {
+  return { ...Object(input), after };
+}
+
 /** Opens a subscription that continues on the next services layer when this node reloads. */
 export function resumeAfterReload(
+  method: string,
   args: CallArguments,
   subscribe: (args: CallArguments) => unknown,
   takeOver: TakeOver | undefined,
 ): AsyncIterableIterator<unknown> {
-  let { input } = args;
-  const subscribed = (after: number) => void (input = { after });
+  let { input, session } = args;
+  const subscribed = (after: number): void => {
+    input = resumed(args, after);
+    session = { ...args.session!, position: after };
+  };
   let source = sourceOf(subscribe({ ...args, subscribed }) as AsyncIterable<unknown>);
   const next = async (): ReturnType<typeof source.next> => {
     try {
@@ -204,7 +221,7 @@ export function resumeAfterReload(
     } catch (error) {
       const options = input === args.input ? args.options : { ...args.options, timeout: undefined };
       const again = codeOf(error) === "closed" &&
-        takeOver?.("subscribe", [input, options, args.session], 0);
+        takeOver?.(method, [input, options, session], 0);
       if (!again) throw error;
       source = sourceOnDemand(() => again as Promise<AsyncIterable<unknown>>);
       return await source.next();

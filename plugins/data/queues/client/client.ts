@@ -29,6 +29,7 @@ import { Adder } from "./adder.ts";
 import { changeJobs, destroyQueue } from "./bulk.ts";
 import type { Connection } from "../requests/connection.ts";
 import { Results } from "./results.ts";
+import { watchJob } from "./watch.ts";
 import type { Job } from "../state/jobs.ts";
 import { jobLabel, stateOf } from "../state/place.ts";
 import { type JobEnd, jobStates, noSuchJob } from "../requests/wire.ts";
@@ -60,7 +61,7 @@ export function queueClient(
     checkRunnable(name);
     return adder.add(jobs, parseDuration(options?.timeout ?? requestMs), options?.signal);
   };
-  return {
+  const client: QueueClient = {
     async add(input, options) {
       const { job, limits } = splitOptions(options);
       const [added] = await addJobs(
@@ -88,6 +89,14 @@ export function queueClient(
       const job = await connection.ask(name, "get", checked("get", "id", id));
       return job === null ? undefined : infoOf(job, decode);
     },
+    watch(id, options = {}) {
+      validateStrictly("watch", options, { signal: option.signal });
+      return watchJob(
+        { connection, client, queue: name },
+        checked("watch", "id", id),
+        options.signal,
+      );
+    },
     async *list(state) {
       checked("list", "state", state, oneOf(jobStates));
       const readPage = (after: string) =>
@@ -111,6 +120,7 @@ export function queueClient(
     pause: async () => void await connection.ask(name, "pause", true),
     resume: async () => void await connection.ask(name, "pause", false),
   };
+  return client;
 }
 
 /** Separates the options of the job from those of the request. A wrong value goes to the first. */
@@ -161,9 +171,10 @@ export function infoOf(job: Job, read: (bytes: Uint8Array) => unknown): JobInfo 
 }
 
 async function resultOf(
-  { name, queue }: QueueDefinition,
+  definition: QueueDefinition,
   { id, state, result, reason }: JobEnd,
 ): Promise<unknown> {
+  const { name } = definition;
   const job = jobLabel(name, id);
   if (state === undefined) throw noSuchJob(name, id);
   if (state === "failed") throw new MycnetError("job_failed", `${job} has failed ${reason}`);
@@ -172,8 +183,17 @@ async function resultOf(
       remedy: "`retry` runs it again.",
     });
   }
+  return await parseResult(definition, id, result && decode(result));
+}
+
+/** Returns a stored result as its schema parses it. @throws `invalid_argument`. */
+export async function parseResult(
+  { name, queue }: QueueDefinition,
+  id: string,
+  result: unknown,
+): Promise<unknown> {
   if (queue.output === undefined) return undefined;
-  const parsed = await parseValue(queue.output, result && decode(result));
+  const parsed = await parseValue(queue.output, result);
   if (parsed.issues === undefined) return parsed.value;
-  throw inputError(parsed.issues, `the result of ${job}`);
+  throw inputError(parsed.issues, `the result of ${jobLabel(name, id)}`);
 }

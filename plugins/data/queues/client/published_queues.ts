@@ -9,7 +9,6 @@ import {
   currentRequestId,
   defineService,
   inputError,
-  type JobInfo,
   parseValue,
   type QueueClient,
   type QueueDefinition,
@@ -25,7 +24,9 @@ import { Adder } from "./adder.ts";
 import type { Connection } from "../requests/connection.ts";
 import type { AddAnswer } from "../state/adding.ts";
 import { jobLabel } from "../state/place.ts";
-import { arrivalMs, noSuchJob } from "../requests/wire.ts";
+import { arrivalMs, jobStates, noSuchJob } from "../requests/wire.ts";
+import { parseResult } from "./client.ts";
+import { findJob } from "./watch.ts";
 
 /** The longest time for which a request for a result is held, in ms. */
 const longPollMs = 20_000;
@@ -40,6 +41,8 @@ interface PublishedQueue {
 }
 
 function serviceOf({ name, queue }: QueueDefinition) {
+  // Like the input of `add`, since an older version might not know all of a job's result.
+  const job = z.strictObject({ id: z.custom<string>((it) => typeof it === "string") });
   return defineService(name, {
     version: queue.version,
     methods: {
@@ -56,8 +59,7 @@ function serviceOf({ name, queue }: QueueDefinition) {
         timeout: "30s",
       },
       result: {
-        // Likewise, since an older version might not know all of a job's result.
-        input: z.strictObject({ id: z.custom<string>((it) => typeof it === "string") }),
+        input: job,
         output: z.object({
           state: z.enum(["pending", "completed", "failed", "cancelled"]),
           result: z.unknown().optional(),
@@ -65,12 +67,25 @@ function serviceOf({ name, queue }: QueueDefinition) {
         idempotent: true,
         timeout: longPollMs + 5000,
       },
+      watch: {
+        input: job,
+        stream: z.object({
+          state: z.enum(jobStates),
+          progress: z.unknown().optional(),
+          result: z.unknown().optional(),
+        }),
+        idempotent: true,
+        endless: true,
+        // For the first item: a job that is unknown may still be on its way.
+        timeout: arrivalMs + 5000,
+      },
     },
   });
 }
 
 type Methods = ReturnType<typeof serviceOf>["methods"];
 type Outcome = z.input<Methods["result"]["output"]>;
+type Update = z.input<Methods["watch"]["stream"]>;
 
 type Registration = AsyncDisposable & ReadinessProbe;
 
@@ -137,6 +152,7 @@ export class PublishedQueues {
     return this.#services.serve(serviceOf(queue.definition), {
       add: (request, context) => this.#addJob(definition, adder, request, context).catch(toCaller),
       result: ({ id }, context) => outcomeOf(queue.client, id, context, stopping),
+      watch: ({ id }, { signal }) => updatesOf(queue, id, signal),
     }, { authorize: authorizeJobs(queue) });
   }
 
@@ -186,17 +202,33 @@ function authorizeJobs({ definition, client, authorize }: PublishedQueue): Untyp
     const parsed = await parseValue(schema, job.input);
     // A job of an earlier version may not match the schema any more.
     const input = parsed.issues === undefined ? parsed.value : job.input;
-    return await authorize({ ...request, key: job.key, input });
+    // A rule that guards `result` must not let `watch` through.
+    return await authorize({ ...request, method: "result", key: job.key, input });
   };
 }
 
-/** Returns a job, also one that a commit has added and that is still on its way to the queue. */
-async function findJob(client: QueueClient, id: string): Promise<JobInfo | undefined> {
-  const job = await client.get(id);
-  if (job !== undefined) return job;
-  // Only a wait for the result knows whether a job may still arrive.
-  await client.result(id, { timeout: arrivalMs }).catch(() => {});
-  return await client.get(id);
+/** Streams a job's state and progress. As for `result`, the reasons of failures are left out. */
+async function* updatesOf(
+  { definition, client }: PublishedQueue,
+  id: string,
+  signal: AbortSignal,
+): AsyncGenerator<Update> {
+  let firstAddedAt: number | undefined;
+  try {
+    for await (const { state, progress, result, addedAt } of client.watch(id, { signal })) {
+      firstAddedAt ??= addedAt.getTime();
+      // `authorize` has not seen this job, and is asked when the client opens the stream again.
+      if (addedAt.getTime() !== firstAddedAt) {
+        throw new CallError("unavailable", "the job was replaced");
+      }
+      if (state !== "completed") yield { state, progress };
+      else yield { state, progress, result: await parseResult(definition, id, result) };
+    }
+  } catch (error) {
+    // Its node reloads, and the client opens the stream again.
+    if (codeOf(error) === "closed") throw new CallError("unavailable", textOf(error));
+    toCaller(error);
+  }
 }
 
 /** Waits for a job for a while. The reason of a failure is left out: it may be confidential. */

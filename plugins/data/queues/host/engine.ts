@@ -2,6 +2,7 @@
 import type { Principal } from "@mycnet/protocols/identity";
 import {
   CallError,
+  type ChangesInput,
   type Host,
   type Peers,
   type Policy,
@@ -93,6 +94,12 @@ export class QueueEngine implements ShardEngine {
     const mayBeWithdrawn = policy.revision !== revision && heldRequests.includes(method);
     if (mayBeWithdrawn) access.authorize(method, input);
     return result;
+  }
+
+  changes({ id = "" }: ChangesInput, context: SessionCallContext): AsyncIterable<unknown> {
+    const { caller, sessionCall: { key } } = context;
+    this.#accessOf(caller, key).authorize("get", id);
+    return this.#admitQueue(key).notices.open(id);
   }
 
   prefetch(method: string, input: unknown, name: string): Promise<unknown> | undefined {

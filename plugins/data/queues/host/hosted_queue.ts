@@ -15,6 +15,7 @@ import type { Outcome } from "../state/outcome.ts";
 import { noSettings, Queue } from "../state/queue.ts";
 import { Table } from "../../shards/engines/table.ts";
 import type { HeldCalls } from "../../shards/engines/held_calls.ts";
+import { ChangeNotices } from "../../shards/term/change_notices.ts";
 import { arrivalMs } from "../requests/wire.ts";
 import { FailureLog } from "./failure_log.ts";
 import { type JobCounts, totalsOf } from "./job_counts.ts";
@@ -44,6 +45,8 @@ export class HostedQueue {
   readonly workers: Workers;
   readonly waiters: Waiters;
   readonly outcomePolls: OutcomePolls;
+  /** By job id. A read that follows a notice is answered once the change is committed. */
+  readonly notices: ChangeNotices;
   readonly refusedSenders: RefusedSenders;
   /** Why the last step failed, if it did. */
   problem: string | undefined;
@@ -74,6 +77,7 @@ export class HostedQueue {
     this.workers = new Workers(host, held, name, () => this.stepIn(0));
     this.waiters = new Waiters(held);
     this.outcomePolls = new OutcomePolls(held);
+    this.notices = new ChangeNotices(host);
     this.refusedSenders = new RefusedSenders(host);
   }
 
@@ -85,6 +89,7 @@ export class HostedQueue {
     const queue = new Queue(table, noSettings, this.#shard.history, this.name);
     const prefix = `${this.name}/staged/`;
     for (const [key] of this.#shard.scan(prefix, prefix)) this.stage(key);
+    queue.jobs.onChange = (id) => this.notices.notify(id);
     this.workers.adopt(queue);
     this.#mayHaveRestoredAttempts = true;
     this.#queue = queue;
@@ -200,6 +205,7 @@ export class HostedQueue {
     this.#timer[Symbol.dispose]();
     this.workers.close(reason);
     this.waiters.close(reason);
+    this.notices.close(reason);
     this.outcomePolls.wake();
   }
 

@@ -78,6 +78,11 @@ export class Connection implements Disposable {
     return await withoutCallContext(() => this.#client.ask(queue, request, input, options));
   }
 
+  /** Returns the notices of a job's changes. Call it after a request, which starts the shards. */
+  changes(queue: string, id: string, signal: AbortSignal): AsyncIterable<unknown> {
+    return withoutCallContext(() => this.#client.changes(queue, { id }, signal));
+  }
+
   /** @throws `not_finalized` unless the cluster stores long ids and keys; `no_quorum`. */
   async requireLongNames(): Promise<void> {
     if (this.#hasLongNames) return;

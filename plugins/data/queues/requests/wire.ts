@@ -3,6 +3,7 @@ import { z } from "zod";
 import {
   type AddedJob,
   CallError,
+  changesMethod,
   codeOf,
   defineSession,
   type JobState,
@@ -10,6 +11,7 @@ import {
   queueLimits,
   type QueueStatus,
   serviceName,
+  withChangesMethod,
 } from "../../../../core/mod.ts";
 import { maxSentFieldsBytes } from "../../../shared/fields/sent_fields.ts";
 import { queuesTypeName } from "../../../shared/shards/internal_types.ts";
@@ -181,6 +183,7 @@ const operations: Readonly<Record<string, string>> = {
   wait: "result",
   withdraw: "cancel",
   outcomes: "result",
+  [changesMethod]: "watch",
 };
 
 let defined: PlacedType | undefined;
@@ -254,7 +257,7 @@ function define(): PlacedType {
     methods,
   });
   // All rows and transactions of a queue are in its shard.
-  return { ...type, placement: "group", labelCall: labelRequest };
+  return { ...withChangesMethod(type), placement: "group", labelCall: labelRequest };
 }
 
 /** Names a request in an error, by the public method behind it. */

@@ -265,6 +265,8 @@ export function bytesOf(job: Job): number {
 export class Jobs {
   readonly table: Table;
   readonly meta: Meta;
+  /** Called when a job is saved or deleted, before that is committed. */
+  onChange: ((id: string) => void) | undefined;
 
   constructor(table: Table, meta: Meta) {
     this.table = table;
@@ -301,6 +303,7 @@ export class Jobs {
       job.input = undefined;
     }
     this.table.set(`job/${job.id}`, job, bytesOf(job));
+    this.onChange?.(job.id);
   }
 
   /** Saves a job in another index. A new job has the empty string as its place. */
@@ -321,6 +324,7 @@ export class Jobs {
     this.#unlist(place, id);
     this.table.set(`job/${id}`, undefined);
     if (hasInputRow) this.table.set(`input/${id}`, undefined);
+    this.onChange?.(id);
   }
 
   /** Deletes a job in any state. */

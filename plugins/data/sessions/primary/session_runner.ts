@@ -10,6 +10,7 @@ import { ShardExpiry } from "../expiry/shard_expiry.ts";
 import type { SessionMethod, SessionType } from "../handlers/session_type.ts";
 import { cannotMigrate } from "../requests/state_conversion.ts";
 import type { SessionShards } from "../requests/states.ts";
+import { recordNotices } from "../tables/record_notices.ts";
 import { Scheduler, type SchedulerDependencies } from "../timers/scheduler.ts";
 import type { CallRunner, Primary, PrimaryBase, TypeCode } from "../../shards/primary/primary.ts";
 import type { DamagedRows, RepairSteps } from "../../shards/repair/damaged_rows.ts";
@@ -64,6 +65,7 @@ export class SessionRunner implements CallRunner {
   readonly #primary: PrimaryBase<SessionType>;
   readonly #methods: SessionType["methods"];
   readonly #reads: Reads;
+  readonly #noticesOf: (key: string) => AsyncIterable<unknown>;
 
   constructor(primary: PrimaryBase<SessionType>, dependencies: RunnerDependencies) {
     const { type, term, participant } = primary;
@@ -72,6 +74,7 @@ export class SessionRunner implements CallRunner {
     this.open = dependencies.open;
     this.calls = new Calls(primary, term.add(new ShardExpiry(primary, dependencies.hostRules)));
     this.#reads = new Reads(term, this.calls, participant);
+    this.#noticesOf = recordNotices(primary);
     this.scheduler = term.add(new Scheduler({ ...primary, ...dependencies, calls: this.calls }));
   }
 
@@ -79,6 +82,10 @@ export class SessionRunner implements CallRunner {
     const method = this.#methods.get(name)!;
     if (method.readOnly) return this.#reads.call(method, input, context);
     return this.calls.call(method, input, context);
+  }
+
+  changes(_input: unknown, { sessionCall }: SessionCallContext): AsyncIterable<unknown> {
+    return this.#noticesOf(sessionCall.key);
   }
 
   callInTransaction(

@@ -7,6 +7,7 @@
  * The group of each row's key must belong to the engine's shard.
  */
 import type {
+  ChangesInput,
   HostSessionOptions,
   ReadinessProbe,
   SessionCallContext,
@@ -149,6 +150,8 @@ export interface ShardEngine {
   committed(key: string): void;
   /** For a type that gateways can call: see `SessionAdmission`. `call` must honour a `permit`. */
   stateOf?(key: string): Promise<Uint8Array | undefined>;
+  /** For a type with `changesMethod`: returns its notices. */
+  changes?(input: ChangesInput, context: SessionCallContext): AsyncIterable<unknown>;
   /** For a type with `events`: returns the row that a subscriber of a key follows. */
   followedRow?(key: string): FollowedRow;
 }

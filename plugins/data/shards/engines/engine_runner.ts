@@ -13,6 +13,7 @@ import {
 import {
   allocate,
   CallError,
+  type ChangesInput,
   raceTimeout,
   type SessionCallContext,
   sessionLimits,
@@ -218,6 +219,12 @@ export class EngineRunner implements CallRunner, TermPart {
   /** See `ShardEngine.stateOf`. */
   stateOf(key: string): Promise<Uint8Array | undefined> | undefined {
     return this.#running?.engine.stateOf?.(key);
+  }
+
+  /** See `ShardEngine.changes`. */
+  changes(input: ChangesInput, context: SessionCallContext): AsyncIterable<unknown> {
+    if (this.#running === undefined) throw this.#term.notOwner(false);
+    return this.#running.engine.changes!(input, context);
   }
 
   /** See `ShardEngine.followedRow`. */

@@ -5,11 +5,14 @@ import {
   admissionKey,
   CachedClock,
   CallError,
+  type ChangesInput,
+  changesMethod,
   type Databases,
   Deadlines,
   type DirectRead,
   type HostedLog,
   type HostSessionOptions,
+  isTable,
   type LogRoutes,
   MycnetError,
   notOwner,
@@ -21,6 +24,7 @@ import {
   type SessionCall,
   type SessionCallContext,
   type SubscribeInput,
+  withChangesMethod,
 } from "../../../../core/mod.ts";
 import {
   defaultShards,
@@ -111,7 +115,9 @@ export class HostedType implements StoredType, AsyncDisposable {
       for (const feature of node.features) this.#addFeature(feature, node);
       const copies = this.#owned.use(node.store.add(this));
       this.#generations = new ShardGenerations(this.#dependencies, copies);
-      const service = withControlMethod(definition);
+      const service = withControlMethod(
+        isTable(definition) ? withChangesMethod(definition) : definition,
+      );
       const served = node.services.serve(service, this.#handlers() as never, {
         allow,
         rate,
@@ -325,6 +331,8 @@ export class HostedType implements StoredType, AsyncDisposable {
         return permit ? permittedEvents(events, permit, () => this.#stateOf(key)) : events;
       };
     }
+    handlers[changesMethod] = (input: ChangesInput, context: SessionCallContext) =>
+      this.#primaryFor(context.sessionCall).runner.changes!(input, context);
     handlers[controlMethod] = (input: Control, context: SessionCallContext) => {
       const { term, participant } = this.#primaryOf(context.sessionCall.key);
       if (input[0] !== "move") return participant.control(input, context);

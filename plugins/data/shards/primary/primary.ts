@@ -2,6 +2,7 @@
 import type { SessionRecord } from "@mycnet/protocols/sessions";
 import {
   CallError,
+  type ChangesInput,
   type DirectRead,
   MycnetError,
   raceTimeout,
@@ -48,6 +49,8 @@ export interface CallRunner extends TransactionRunner {
   hasResult?(method: string, call: SessionCall): Promise<boolean>;
   /** See `ShardEngine.stateOf`. */
   stateOf?(key: string): Promise<Uint8Array | undefined> | undefined;
+  /** Answers `changesMethod`, for a type that has it. */
+  changes?(input: ChangesInput, context: SessionCallContext): AsyncIterable<unknown>;
   /** Returns the row whose events a subscriber of a key gets. Default: the key's record. */
   followedRow?(key: string): FollowedRow | undefined;
   /** Returns a record of an older `stateVersion` as this host would store it. */

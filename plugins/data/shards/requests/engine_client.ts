@@ -1,9 +1,11 @@
 /** Sends requests to the engines of one type. */
-import type {
-  SessionCallOptions,
-  SessionEvent,
-  Sessions,
-  SubscribeInput,
+import {
+  type ChangesInput,
+  changesMethod,
+  type SessionCallOptions,
+  type SessionEvent,
+  type Sessions,
+  type SubscribeInput,
 } from "../../../../core/mod.ts";
 import { keyInShard, type PlacedType } from "../../../shared/shards/placement.ts";
 import type { RequestAnswer, RequestInput } from "./type_shards.ts";
@@ -51,6 +53,15 @@ export class EngineClient<Requests> {
       options: SessionCallOptions,
     ) => unknown;
     return subscribe({ after }, { signal }) as AsyncIterableIterator<SessionEvent<unknown>>;
+  }
+
+  /** Returns the notices of a watch, for a type that has `changesMethod`. */
+  changes(key: string, input: ChangesInput, signal: AbortSignal): AsyncIterable<unknown> {
+    const open = this.#openSession(this.#narrowType(changesMethod), key)[changesMethod] as (
+      input: ChangesInput,
+      options: SessionCallOptions,
+    ) => unknown;
+    return open(input, { signal }) as AsyncIterable<unknown>;
   }
 
   /**

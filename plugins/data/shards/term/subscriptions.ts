@@ -10,6 +10,7 @@ import {
 import {
   CallError,
   CancellableIterator,
+  eventsMissed,
   type Host,
   sessionLimits,
   type SubscriptionMarker,
@@ -170,19 +171,15 @@ export class Subscriptions {
       const why = position === "dropped"
         ? `the oldest event that it keeps is ${publishedNumber(range, range![1] + 1)}`
         : "the session has no such event, or was deleted since";
-      throw new CallError(
-        "not_found",
-        `${subscriber.session} cannot resume after ${after}: ${why}`,
-        {
-          remedy: "Read the session's state again, and subscribe without `after`.",
-        },
-      );
+      throw eventsMissed(`${subscriber.session} cannot resume after ${after}: ${why}`);
     }
     for (let sequence = position + 1; sequence <= (range?.[2] ?? 0); sequence++) {
       const event = copy.get(eventRow(key, sequence))!;
       subscriber.push(publishedNumber(range, sequence), event.slice());
     }
     this.#subscribers.getOrInsert(key, new Set()).add(subscriber);
-    return publishedNumber(range, position);
+    // Position 0 says that no event is missing: see `gapBetween`.
+    const hasAllEvents = after === 0 && position === range?.[0];
+    return hasAllEvents ? 0 : publishedNumber(range, position);
   }
 }

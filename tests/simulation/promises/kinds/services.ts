@@ -3,12 +3,16 @@ import { z } from "zod";
 import { defineService, type Node } from "../../../../mod.ts";
 import { type Handler, type Kind, schemaOf } from "./adapter.ts";
 
-/** A service with one method for calls and one for streams, which both run the same handler. */
+/** A service with methods for calls, streams and uploads, which all run the same handler. */
 function serviceOf(name: string, version: number) {
   const input = schemaOf(version);
   const service = defineService(name, {
     version,
-    methods: { call: { input, output: z.void() }, open: { input, stream: z.null() } },
+    methods: {
+      call: { input, output: z.void() },
+      open: { input, stream: z.null() },
+      store: { input, upload: z.instanceof(Uint8Array), output: z.void() },
+    },
   });
   return {
     serve: (node: Node, run: Handler) =>
@@ -18,9 +22,15 @@ function serviceOf(name: string, version: number) {
           await run(input);
           yield null;
         },
+        async store(input, { upload }) {
+          await run(input);
+          await Array.fromAsync(upload);
+        },
       }),
     submit: (node, input, options) => node.client(service).call(input, options),
     open: (node, input, options) => Array.fromAsync(node.client(service).open(input, options)),
+    store: (node, input, options) =>
+      node.client(service).store(input, [new Uint8Array(8)], options),
   };
 }
 
@@ -36,6 +46,15 @@ export const stream: Kind = {
   define(name, version) {
     const { serve, open } = serviceOf(name, version);
     return { serve, submit: open };
+  },
+};
+
+export const upload: Kind = {
+  name: "upload",
+  guarantee: "at most once",
+  define(name, version) {
+    const { serve, store } = serviceOf(name, version);
+    return { serve, submit: store };
   },
 };
 

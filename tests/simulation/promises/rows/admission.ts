@@ -130,7 +130,7 @@ export const key: WorkPromise = {
   sentence: "A retry with the same idempotency key or id runs once, also after a crash.",
   exceptions: [
     keyInMemory,
-    { kinds: ["stream", ...messages, "topic", "transfer"], reason: "It takes no key." },
+    { kinds: ["stream", "upload", ...messages, "topic", "transfer"], reason: "It takes no key." },
     noCaller,
     losesRegion,
   ],
@@ -164,7 +164,9 @@ export const permission: WorkPromise = {
     const lanes = lanesOf(kinds);
     const world = await World.start(sim, lanes);
     await world.assertWorks(lanes, "allowed");
-    const lasting = lanes.filter(({ kind }) => kind.name === "stream" || kind.name === "transfer");
+    const lasting = lanes.filter(({ kind }) =>
+      ["stream", "upload", "transfer"].includes(kind.name)
+    );
     const release = await world.startHeld(lasting, "open");
     const policy = { allow: [{ nodes: ["caller"], only: true }] };
     await sim.track("reload", world.server.value.reconfigure({ plugins: { policy } }));

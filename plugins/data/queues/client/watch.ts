@@ -1,0 +1,34 @@
+/** Follows one job. */
+import { type JobInfo, latestValues, type QueueClient } from "../../../../core/mod.ts";
+import type { Connection } from "../requests/connection.ts";
+import { arrivalMs, noSuchJob } from "../requests/wire.ts";
+
+/** Returns a job, also one that a commit has added and that is still on its way to the queue. */
+export async function findJob(
+  client: Pick<QueueClient, "get" | "result">,
+  id: string,
+): Promise<JobInfo | undefined> {
+  const job = await client.get(id);
+  if (job !== undefined) return job;
+  // Only a wait for the result knows whether a job may still arrive.
+  await client.result(id, { timeout: arrivalMs }).catch(() => {});
+  return await client.get(id);
+}
+
+/** Implements `QueueClient.watch`. */
+export function watchJob(
+  { connection, client, queue }: { connection: Connection; client: QueueClient; queue: string },
+  id: string,
+  signal: AbortSignal | undefined,
+): AsyncIterableIterator<JobInfo> {
+  return latestValues({
+    host: connection.host,
+    async read() {
+      const job = await findJob(client, id);
+      if (job === undefined) throw noSuchJob(queue, id);
+      return job;
+    },
+    notices: (signal) => connection.changes(queue, id, signal),
+    isLast: ({ state }) => state === "completed" || state === "failed" || state === "cancelled",
+  }, signal);
+}

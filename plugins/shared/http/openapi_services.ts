@@ -1,0 +1,134 @@
+/** Describes the methods of a service as OpenAPI operations. */
+import {
+  hasByteItems,
+  type JsonSchema,
+  type MethodDescription,
+  publishedService,
+  type ServiceDescription,
+} from "../../../core/mod.ts";
+import {
+  anyProblem,
+  failure,
+  type OpenApiDocument,
+  problemResponseOf,
+} from "./openapi_document.ts";
+
+const file = { "application/octet-stream": { schema: { type: "string", format: "binary" } } };
+const sessionKey = {
+  name: "key",
+  in: "query",
+  required: true,
+  description: "The session's key: 1 to 256 bytes of UTF-8.",
+  schema: { type: "string" },
+};
+/** The HTTP status of a declared error that names none. */
+const defaultErrorStatus = 422;
+
+/** How one gateway offers a service. */
+export interface Offering {
+  /** Returns the HTTP methods by which a method is called. */
+  httpMethodsOf(method: MethodDescription): readonly string[];
+  /** Returns the alternatives of OpenAPI's `security`. */
+  securityOf(method: string): readonly object[];
+}
+
+/** Adds a service's operations: a POST for each method, and a PUT or GET for a file. */
+export function addService(
+  document: OpenApiDocument,
+  service: ServiceDescription,
+  { httpMethodsOf, securityOf }: Offering,
+): void {
+  const published = publishedService(service);
+  const errors = errorResponses(document, published);
+  for (const [at, described] of service.methods.entries()) {
+    const { name, kind, input, output, streamItem, uploadItem } = published.methods[at];
+    const id = `${service.name}.${name}`;
+    const inputSchema = document.addSchema(`${id}.input`, input);
+    const givesFile = hasByteItems(described, "streamItem");
+    const answer = kind === "stream" || kind === "duplex"
+      ? {
+        ...document.content(`${id}.item`, streamItem, "text/event-stream"),
+        ...(givesFile && file),
+      }
+      : document.content(`${id}.output`, output);
+    const operation = (operationId: string, content: object, request: object): object => ({
+      operationId,
+      summary: `Calls ${name} (${kind}) of ${service.name}, version ${service.version}.`,
+      tags: [`service ${service.name}`],
+      security: securityOf(name),
+      ...request,
+      responses: {
+        200: { description: "The method's result.", content },
+        ...errors,
+        default: failure,
+      },
+    });
+    const requestBody = kind === "upload" || kind === "duplex"
+      ? {
+        required: true,
+        content: document.content(`${id}.upload`, uploadItem, "application/x-ndjson"),
+      }
+      : { required: isRequired(input), content: { "application/json": { schema: inputSchema } } };
+    const item: Record<string, object> = {
+      post: operation(id, answer, {
+        ...(service.session && { parameters: [sessionKey] }),
+        requestBody,
+      }),
+    };
+    const parameters = queryParameters(input, inputSchema.$ref);
+    const httpMethods = httpMethodsOf(described);
+    if (httpMethods.includes("PUT")) {
+      const requestBody = { required: true, content: file };
+      item.put = operation(`${id}.put`, answer, { parameters, requestBody });
+    }
+    if (httpMethods.includes("GET") && givesFile) {
+      item.get = operation(`${id}.get`, file, { parameters });
+    }
+    document.paths[`/services/${service.name}/${name}`] = item;
+  }
+}
+
+/** False where a schema may accept a missing input, which JSON Schema does not tell for certain. */
+function isRequired(input: JsonSchema | undefined): boolean {
+  if (input?.type === undefined || "default" in input) return false;
+  return input.type !== "object" || "required" in input;
+}
+
+/** Describes an input that is in the query. @param $ref refers to its schema. */
+function queryParameters(input: JsonSchema | undefined, $ref: string): object[] {
+  if (input === undefined) return [];
+  if (input.properties === undefined) {
+    return [queryParameter("input", input, $ref, isRequired(input))];
+  }
+  const required = Array.isArray(input.required) ? input.required : [];
+  return Object.entries(input.properties as Record<string, JsonSchema>).map(([name, schema]) =>
+    queryParameter(name, schema, $ref, required.includes(name))
+  );
+}
+
+function queryParameter(name: string, own: JsonSchema, $ref: string, required: boolean): object {
+  const schema = JSON.parse(JSON.stringify(own).replaceAll('"$ref":"#', `"$ref":"${$ref}`));
+  const isJson = own.type === "object" || own.type === "array";
+  const form = isJson ? { content: { "application/json": { schema } } } : { schema };
+  return { name, in: "query", required, ...form };
+}
+
+/** Returns a response for each status of the declared errors. The gateway may use that status too. */
+function errorResponses(
+  document: OpenApiDocument,
+  { name: service, errors = {}, httpStatuses = {} }: ServiceDescription,
+): Record<number, object> {
+  const statusOf = (error: string): number => httpStatuses[error] ?? defaultErrorStatus;
+  const responses: Record<number, object> = {};
+  for (const [status, names] of Map.groupBy(Object.keys(errors), statusOf)) {
+    const declared = names.map((name) => {
+      const data = document.addSchema(`${service}.errors.${name}`, errors[name]);
+      const properties = { error: { type: "string", const: name }, data };
+      const required = Object.keys(errors[name]).length > 0 ? ["error", "data"] : ["error"];
+      return { allOf: [anyProblem, { type: "object", required, properties }] };
+    });
+    const description = `A declared error: ${names.join(", ")}.`;
+    responses[status] = problemResponseOf(description, { anyOf: [...declared, anyProblem] });
+  }
+  return responses;
+}
