@@ -26,6 +26,8 @@ export interface BenchNode {
   readonly advertise?: string;
   /** Keep a link to a peer that does not answer pings, so that a bench can stall it. Default false. */
   readonly patient?: boolean;
+  /** Further entries of `plugins`. */
+  readonly plugins?: NodeOptions["plugins"];
 }
 
 const anyPort = "127.0.0.1:0";
@@ -46,6 +48,7 @@ export async function startNode(
     ...(!admin && { "http-gateway": false }),
     ...(!gossip && { swim: false }),
     ...(patient && { peers: { healthCheck: { timeout: "5m" } } }),
+    ...argument.plugins,
   };
   const node = await createNode({
     config: false,

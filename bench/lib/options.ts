@@ -75,6 +75,8 @@ export interface BenchOptions {
   readonly limit: number;
   /** How many sessions, records or jobs are stored. */
   readonly size: number;
+  /** The size of a file, in MiB. */
+  readonly mebibytes: number;
   /** How many articles Conduit has. */
   readonly articles: number;
   /** Measure only tables, with each of these numbers of shards. Default: the whole bench. */
@@ -113,6 +115,7 @@ export const defaultOptions: BenchOptions = {
   fastDetection: false,
   limit: 384,
   size: 1_000_000,
+  mebibytes: 1024,
   articles: 20_000,
   hosts: 3,
   previous: false,
@@ -143,6 +146,7 @@ const flags = {
   "fast-detection": { type: "boolean" },
   limit: { type: "string" },
   size: { type: "string" },
+  mebibytes: { type: "string" },
   articles: { type: "string" },
   shards: { type: "string" },
   hosts: { type: "string" },
@@ -174,7 +178,7 @@ export function parseOptions(
       if (found !== undefined) return found;
       throw new Error(`--${name}: some of ${known.join(",")} expected, not "${it}"`);
     });
-  const { seconds, rounds, inflight, links, starts, json } = values;
+  const { seconds, rounds, inflight, links, starts, mebibytes, json } = values;
   const { members, crashes, slow, runs, live, seeds, busy, articles, shards } = values;
   return {
     ...defaultOptions,
@@ -193,6 +197,7 @@ export function parseOptions(
     ...(busy !== undefined && { busy: number("busy", busy, 0, 100) }),
     ...(values.limit !== undefined && { limit: number("limit", values.limit, 192, 65_536) }),
     ...(values.size !== undefined && { size: number("size", values.size, 1000, 100_000_000) }),
+    ...(mebibytes !== undefined && { mebibytes: number("mebibytes", mebibytes, 1, 65_536) }),
     ...(articles !== undefined && { articles: number("articles", articles, 1000, 10_000_000) }),
     ...(shards !== undefined && { shards: numbers("shards", shards, 1, 1024) }),
     ...(values.hosts !== undefined && { hosts: number("hosts", values.hosts, 3, 32) }),

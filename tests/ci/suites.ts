@@ -49,6 +49,8 @@ export const slowUnitTests: readonly string[] = [
 export const extendedTests: readonly string[] = [
   // websocket_browser_test.ts and authorize_test.ts
   "tests/integration/gateway/live_page_test.ts",
+  // files_test.ts and the simulation of a page's streams
+  "tests/integration/gateway/file_jobs_test.ts",
   // tutorial_test.ts, bundle_test.ts and tests/conformance/templates_test.ts
   "tests/deployment/package/deno_test.ts",
   "tests/deployment/package/npm_clone_test.ts",

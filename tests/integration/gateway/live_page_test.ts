@@ -4,22 +4,13 @@ import { exportJWK, generateKeyPair, SignJWT } from "jose";
 import assert from "node:assert/strict";
 import type { Page } from "playwright-core";
 import { browserTest } from "../../harness/chromium.ts";
-import { TestCluster } from "../../harness/cluster.ts";
 import { mycnetAt } from "../../harness/cluster_cli.ts";
-import { startNginx, withoutNginx } from "../../harness/nginx.ts";
-import { freePort } from "../../harness/ports.ts";
-import {
-  type Child,
-  nodeArguments,
-  rootPath,
-  startDeno,
-  started,
-  startMycnet,
-} from "../../harness/processes.ts";
+import { withoutNginx } from "../../harness/nginx.ts";
+import { rootPath, startDeno } from "../../harness/processes.ts";
 import { patienceMs, waitFor } from "../../harness/wait.ts";
 import type { member, ticket } from "./live_page/app.ts";
+import { allCaughtUp, crash, startSite } from "./site.ts";
 
-const ids = ["a", "b", "c"];
 const sources = `${import.meta.dirname}/live_page`;
 const { publicKey, privateKey } = await generateKeyPair("ES256");
 /** How long the gateway accepts an expired token. */
@@ -29,33 +20,6 @@ function tokenOf(sub: string, seconds: number): Promise<string> {
   const exp = Math.ceil(Date.now() / 1000) + seconds - clockSkewSeconds;
   return new SignJWT({ sub, exp, iss: "id", aud: "desk" }).setProtectedHeader({ alg: "ES256" })
     .sign(privateKey);
-}
-
-async function startSite(stack: AsyncDisposableStack) {
-  const cluster = stack.use(await TestCluster.create(ids.map((id) => ({ id, type: "sclerotia" }))));
-  const port = freePort();
-  const gateways = ids.map(() => `127.0.0.1:${freePort()}`);
-  const gossip = ids.map(() => `127.0.0.1:${freePort()}`);
-  const supervisors: Child[] = [];
-  for (const [at, id] of ids.entries()) {
-    const gateway = {
-      bindAddress: gateways[at],
-      services: ["desk", "ticket", "member"],
-      origins: [`http://127.0.0.1:${port}`],
-      proxies: 1,
-      jwt: { issuer: "id", audience: "desk", keys: [await exportJWK(publicKey)] },
-    };
-    const swim = { bindAddress: gossip[at], join: gossip.slice(0, at) };
-    const plugins = { "static": {}, swim, "public-gateway": gateway };
-    await cluster.declare(id, [], { plugins });
-    const args = [`${sources}/app.ts`, "--supervise", "--config", cluster.configPath(id)];
-    supervisors.push(stack.use(startMycnet([...nodeArguments, ...args])));
-    await started(supervisors[at]);
-  }
-  const edit = (site: string) =>
-    site.replace("location /", `location /site/ { root ${cluster.folder}; } $&`);
-  const { url } = stack.use(await startNginx(cluster.folder, gateways, { port, edit }));
-  return { cluster, supervisors, url };
 }
 
 async function load(page: Page, url: string, folder: string): Promise<void> {
@@ -72,36 +36,14 @@ async function load(page: Page, url: string, folder: string): Promise<void> {
   await page.goto(`${url}/site/`);
 }
 
-async function allCaughtUp(cluster: TestCluster): Promise<void> {
-  const hasCaughtUp = (status: string) =>
-    /^status +healthy/m.test(status) && !status.includes("catching up");
-  for (const id of ids) {
-    await waitFor(`${id} to catch up`, () => mycnetAt(cluster, id, "status"), hasCaughtUp);
-  }
-}
-
-/** Kills a supervisor's node, runs `meanwhile`, and then lets the supervisor replace it. */
-async function crash(supervisor: Child, meanwhile: () => Promise<void>): Promise<void> {
-  const starts = () => supervisor.stdout.filter((it) => it.includes('"event":"started"'));
-  const before = starts();
-  await supervisor.freeze();
-  try {
-    Deno.kill(
-      JSON.parse(supervisor.stdout.findLast((it) => it.startsWith('{"pid":'))!).pid,
-      "SIGKILL",
-    );
-    await meanwhile();
-  } finally {
-    supervisor.thaw();
-  }
-  await waitFor("the node to start again", () => starts().length > before.length);
-}
-
 browserTest(
   "a live list outlasts its token, a deploy and kill -9, but not its user",
   async (browser) => {
     await using stack = new AsyncDisposableStack();
-    const { cluster, supervisors, url } = await startSite(stack);
+    const { cluster, supervisors, url } = await startSite(stack, `${sources}/app.ts`, {
+      services: ["desk", "ticket", "member"],
+      jwt: { issuer: "id", audience: "desk", keys: [await exportJWK(publicKey)] },
+    });
     const asAdmin = { token: await tokenOf("admin", 3600), timeout: patienceMs, attempts: 100 };
     const page = stack.use(await browser.newPage());
     page.setDefaultTimeout(patienceMs);

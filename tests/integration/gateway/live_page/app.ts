@@ -28,7 +28,6 @@ const desk = defineService("desk", {
 export type { desk, member, ticket };
 
 export default function start(node: Node): void {
-  console.log(JSON.stringify({ pid: Deno.pid }));
   node.host(ticket, {
     create: () => ({ owner: "" }),
     assign: (owner, { state }) => void (state.owner = owner),
