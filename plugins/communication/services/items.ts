@@ -245,7 +245,7 @@ export class UploadSender {
         const item = encodeBody(value, "item");
         this.#sending(item);
         if (this.#stopped) return;
-        const room = this.#exchange.item(item);
+        const room = this.#exchange.item(item, true);
         if (!room && !this.#stopped) await new Promise<void>((resolve) => this.#room = resolve);
       }
     } catch (error) {

@@ -112,7 +112,7 @@ Deno.test("a gap keeps the data, and a retry starts the reducer again", async ()
   await page.shows("ada failed >a not_found");
   page.retry();
   await page.opens(2);
-  await page.shows("ada connecting >a");
+  await page.shows("ada live >a");
   page.streams[1].send("item", "b");
   await page.shows("ada live >b");
 });

@@ -1,4 +1,6 @@
 /** An outgoing call that yields a stream of items. */
+import { decodeViews } from "@mycnet/protocols/codec";
+import { isAssembled } from "@mycnet/protocols/frame";
 import type { CallError } from "../../../../core/mod.ts";
 import type { CallArguments, CallDependencies, CallPlan } from "./attempts.ts";
 import { checkedFile } from "../file_description.ts";
@@ -23,8 +25,9 @@ export class StreamCall extends OutgoingCall {
     if (this.over) return;
     this.flowing();
     try {
-      const item = decodeBody(body);
       const { described } = this.args;
+      // A gateway only passes a file's chunks on, so they may be views of a larger buffer.
+      const item = described && isAssembled(body) ? decodeViews(body) : decodeBody(body);
       if (described === undefined || item instanceof Uint8Array) this.items.push(item, body.length);
       else {
         described(checkedFile(item));

@@ -139,7 +139,7 @@ export class CallStreams {
         // The schema of a session's stream drops the feed, which holds only for the handler's items.
         const keepsFeed = this.#call.method.isSession && !this.isWrapped && isMarker(value);
         const item = keepsFeed ? value : parsed.value;
-        if (!this.#exchange.item(encodeBody(item, "item"))) await this.#writable();
+        if (!this.#exchange.item(encodeBody(item, "item"), true)) await this.#writable();
       }
       // The caller may have left before the stream existed, in which case it has not been closed
       // yet.
