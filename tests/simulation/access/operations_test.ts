@@ -320,7 +320,7 @@ const sameRequests = {
 const localMembers = `
   constructor self id addresses adminAddress gatewayAddress gossipAddress membership ready draining
   leaving supervised restarting closed with participant use route members services health metrics
-  events plugins reconfigure fetchAdmin start drain beforeStop restart stop handle messages
+  events plugins reconfigure fetchAdmin start drain beforeStop restart stop handle messages log
   endMessages`.trim().split(/\s+/);
 
 async function succeeds(operation: Operation, trial: Trial): Promise<boolean | string> {

@@ -32,7 +32,7 @@ export const examples: readonly (readonly [RegExp, ...unknown[]])[] = [
   [/policy\.allow$/, [...workerRights, { nodes: ["other"], read: ["sessions"] }]],
   [/policy\.callers$/, {}],
   [/tls\.cipherSuites$/, ["TLS_AES_256_GCM_SHA384"]],
-  [/\.(handshakeTimeout|dormantInterval|directoryInterval)$/, "6s"],
+  [/\.(handshakeTimeout|dormantInterval|directoryInterval|drainTimeout)$/, "6s"],
   [/\.pool\.maxAge$/, "6m"],
   [/\.batch\.delay$|adaptive\.(roundTrip|bandwidth)$/, 1],
   [/databases\.reserve$/, "1Gi", 0],
