@@ -24,7 +24,8 @@ export function places(life: Life): Workload {
           if (running > concurrency) life.sim.fail(`${node.id} runs ${running} calls at once`);
           life.startsWork(node, id);
           fired.push(id);
-          await sleep(Math.random() * 400);
+          // The backlog of a burst must end well within a drain, which its callers may be in.
+          await sleep(Math.random() * 80);
           running--;
         },
       }, { concurrency });
