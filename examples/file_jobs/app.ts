@@ -1,7 +1,8 @@
 /**
- * A page uploads a file, follows the job that compresses it, and downloads the result. Run this in
- * its folder, and open http://127.0.0.1:8080:
+ * A page uploads a file, follows the job that compresses it, and downloads the result. Run these
+ * in its folder, and open http://127.0.0.1:8080:
  *
+ *     deno bundle --platform=browser --output dist/page.js page.ts
  *     deno run -A ../../mod.ts dev --config mycnet.jsonc app.ts
  */
 import type { Node } from "@mycnet/runtime";
@@ -60,20 +61,15 @@ function serveSite(node: Node): void {
     const [, secret] = /(?:^|; )user=([\w-]{36})/.exec(headers.get("cookie") ?? "") ?? [];
     return secret ? { name: hash("sha256", secret) } : undefined;
   });
-  // Any bundler can build the script.
-  const args = ["bundle", "--quiet", "--minify", "--platform=browser", "page.ts"];
-  const bundler = new Deno.Command(Deno.execPath(), { args, cwd: import.meta.dirname! });
-  const html = Deno.readTextFileSync(`${import.meta.dirname}/index.html`);
-  let script: Promise<string> | undefined;
+  const text = (path: string) => Deno.readTextFile(new URL(path, import.meta.url));
   const site = new Hono<{ Bindings: object }>();
   site.get("/", (c) => {
     const secret = getCookie(c, "user") ?? crypto.randomUUID();
     setCookie(c, "user", secret, { httpOnly: true, sameSite: "Lax" });
-    return c.html(html);
+    return c.html(text("index.html"));
   });
-  site.get("/page.js", async (c) => {
-    script ??= bundler.output().then(({ stdout }) => new TextDecoder().decode(stdout));
-    return c.body(await script, 200, { "content-type": "text/javascript" });
+  site.get("/site/page.js", async (c) => {
+    return c.body(await text("dist/page.js"), 200, { "content-type": "text/javascript" });
   });
   site.all("/api/*", (c) => gateway.fetch(c.req.raw, c.env));
   gateway.serve(site.fetch);

@@ -8,13 +8,19 @@ import type { Page } from "playwright-core";
 import { browserTest } from "../../harness/chromium.ts";
 import { mycnetAt } from "../../harness/cluster_cli.ts";
 import { withoutNginx } from "../../harness/nginx.ts";
-import { rootPath } from "../../harness/processes.ts";
+import { rootPath, startDeno } from "../../harness/processes.ts";
 import { patienceMs, waitFor } from "../../harness/wait.ts";
 import { allCaughtUp, crash, startSite } from "./site.ts";
 
 const folder = `${rootPath}examples/file_jobs`;
 /** Above the default limits of nginx and of the gateway. */
 const buffer = randomBytes(3 * 1024 * 1024);
+
+async function bundlePage(output: string): Promise<void> {
+  const args = ["bundle", "--platform=browser", "--output", output, "page.ts"];
+  await using bundler = startDeno(args, { cwd: folder });
+  assert.equal((await bundler.ended()).code, 0, bundler.stderr.join("\n"));
+}
 
 function shows(page: Page, text: RegExp): Promise<unknown> {
   return waitFor(`${text}`, () => page.textContent("p"), (it) => text.test(it));
@@ -49,6 +55,7 @@ browserTest(
     const { plugins } = parseJsonc(Deno.readTextFileSync(`${folder}/mycnet.jsonc`)).mycnet;
     const site = await startSite(stack, `${folder}/app.ts`, plugins["public-gateway"]);
     const { cluster, supervisors, url } = site;
+    await bundlePage(`${cluster.folder}/site/page.js`);
     const [page, other] = [stack.use(await browser.newPage()), stack.use(await browser.newPage())];
     page.setDefaultTimeout(patienceMs);
     let sockets = 0;

@@ -26,8 +26,8 @@ export async function startSite(stack: AsyncDisposableStack, module: string, pub
     supervisors.push(stack.use(startMycnet([...nodeArguments, ...args])));
     await started(supervisors[at]);
   }
-  const edit = (site: string) =>
-    site.replace("location /", `location /site/ { root ${cluster.folder}; } $&`);
+  const files = `root ${cluster.folder}; types { text/html html; text/javascript js; }`;
+  const edit = (site: string) => site.replace("location /", `location /site/ { ${files} } $&`);
   const startProxy = () => startNginx(cluster.folder, gateways, { port, edit });
   let proxy = await startProxy();
   stack.defer(() => proxy[Symbol.asyncDispose]());
