@@ -23,14 +23,16 @@ import { runBenches } from "./lib/run.ts";
 
 const idleMs = 40_000;
 const runtime = "node_modules/@mycnet/runtime";
+/** Of the `mycnet` command, in a project. */
+export const launcherPath = `${runtime}/dist/npm/bin/mycnet.js`;
 const types = ["sclerotia", "rhizomorph"] as const;
 /** Node 20 parses all its root certificates at start if this is set, which triples its start-up time. */
-const env = { NODE_EXTRA_CA_CERTS: "" };
+export const launcherEnv = { NODE_EXTRA_CA_CERTS: "" };
 const emptyProgram = `console.log('{"event":"started"}');
 for await (const _ of globalThis.Deno?.stdin.readable ?? process.stdin);`;
 
 /** Builds the package, and installs it in `project` with zod and this Deno. */
-async function install(project: string): Promise<void> {
+export async function install(project: string): Promise<void> {
   await run([Deno.execPath(), "run", "--allow-all", "packaging/build.ts", "runtime"], {
     cwd: rootPath,
   });
@@ -70,13 +72,14 @@ export async function benchInstalled({ starts }: BenchOptions): Promise<Report> 
   await using cluster = await makeCluster(types.map((type) => ({ id: type, type })));
   const cwd = cluster.stateDir;
   await install(cwd);
-  const launcher = ["node", `${runtime}/dist/npm/bin/mycnet.js`, ...nodeArguments];
+  const launcher = ["node", launcherPath, ...nodeArguments];
   const commands: Record<string, readonly string[]> = {
     "an empty Deno program": [Deno.execPath(), "run", "empty.mjs"],
     "an empty Node program": ["node", "empty.mjs"],
     ...Object.fromEntries(types.map((id) => [`mycnet node, ${id}`, [...launcher, "--id", id]])),
   };
-  const start = ([program, ...args]: readonly string[]) => new Child(program, args, { cwd, env });
+  const start = ([program, ...args]: readonly string[]) =>
+    new Child(program, args, { cwd, env: launcherEnv });
   const timed = (command: readonly string[]) => async () => {
     const beganAt = performance.now();
     await using child = start(command);

@@ -22,16 +22,21 @@ import type { LimitedNode, Step } from "./programs/memory_limit.ts";
 
 type Row = Report["rows"][number];
 
-interface Cluster {
+export interface Cluster {
   readonly hosts: readonly Program[];
   readonly client: Program;
 }
 
-const program = fileURLToPath(new URL("./programs/memory_limit.ts", import.meta.url));
 /** The load runs in steps, so that a slow machine answers each in time. */
 const stepSize = 50_000;
 
-async function startCluster(stack: AsyncDisposableStack, options: BenchOptions): Promise<Cluster> {
+/** Starts three hosts with the memory limit of the options, and a client. */
+export async function startCluster(
+  stack: AsyncDisposableStack,
+  options: BenchOptions,
+  url: URL = new URL("./programs/memory_limit.ts", import.meta.url),
+): Promise<Cluster> {
+  const program = fileURLToPath(url);
   const voters = freePorts(3).map((port, at) => ({
     id: `host-${at}`,
     address: `127.0.0.1:${port}`,

@@ -34,7 +34,8 @@ const texts = Array.from(
   () => crypto.getRandomValues(new Uint8Array(135)).toBase64(),
 );
 
-function startNode(): Promise<Node> {
+/** Starts the node that this program's argument describes. */
+export function startNode(): Promise<Node> {
   const { id, stateDir, voters, memoryLimit } = programArgument<LimitedNode>();
   const address = voters.find((it) => it.id === id)?.address;
   const type = address ? "sclerotia" : "rhizomorph";
