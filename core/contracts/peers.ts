@@ -10,7 +10,7 @@ import { type Topic, topic } from "../kernel/host.ts";
 import type { HealthStatus } from "./telemetry.ts";
 import type { NodeDescription } from "@mycnet/protocols/identity";
 import type { NegotiatedProfile } from "@mycnet/protocols/negotiation";
-import type { MessageFields, ResetCode } from "@mycnet/protocols/frame";
+import type { MessageFields, Priority, ResetCode } from "@mycnet/protocols/frame";
 
 /** A member's state. Without a membership plugin: alive while linked or configured, dead after losing the last link. */
 export type NodeState = "alive" | "suspect" | "dead" | "left" | "joining";
@@ -228,6 +228,30 @@ export interface IncomingExchange extends Exchange {
 /** Callbacks of an incoming exchange. */
 export type IncomingHandlers = Pick<ExchangeHandlers, "item" | "end" | "writable" | "closed">;
 
+/** A call that waits at a {@linkcode CallGate}. One of its functions is called, unless it leaves. */
+export interface GatedCall {
+  /** Higher priorities pass first. */
+  readonly priority: Priority;
+  /** For whom a gateway makes the call. Clients take turns. */
+  readonly client: string | undefined;
+  /** The time until its deadline, in ms. */
+  readonly leftMs: number;
+  /** Its turn has come, or the link has failed. The gate is open until it returns. */
+  resume(): void;
+  /** It has waited too long. */
+  refuse(): void;
+}
+
+/** Holds calls back while a link's peer cannot keep up with reading them. */
+export interface CallGate {
+  /** True if a call may be sent now. */
+  readonly isOpen: boolean;
+  /** Counts a call that has been sent. */
+  sent(): void;
+  /** Queues a call while the gate is not open. Disposing of the result takes the call out. */
+  wait(call: GatedCall): Disposable;
+}
+
 /** A link (a connection between two nodes), as used by the messenger and services. */
 export interface PeerLink {
   /** The link id, unique within this node. */
@@ -244,6 +268,8 @@ export interface PeerLink {
   readonly full: boolean;
   /** True while few critical messages are queued, so more are accepted even if it is full. */
   readonly takesCritical?: boolean;
+  /** Paces calls, so that an overloaded peer gets only as many as it has time for. */
+  readonly gate?: CallGate;
   /** True while the link is at its limit of outgoing streams. Further ones are rejected. */
   readonly crowded: boolean;
   /**

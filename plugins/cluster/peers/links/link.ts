@@ -47,6 +47,7 @@ import { isRuntimeExchange } from "../../../shared/network/runtime_traffic.ts";
 import { InputBudget } from "../../../shared/network/input_budget.ts";
 import type { SpreadingLink } from "../../../shared/network/spreading_link.ts";
 import { isBackground, isGossip } from "./background.ts";
+import { LinkCallGate } from "./call_gate.ts";
 import { type CompressionCounters, compressionOf, type LinkCompressor } from "./compression.ts";
 import { type ExchangeLink, kept, LinkExchange, translate } from "./exchange.ts";
 import { offeredCapabilities, signerOf } from "./features.ts";
@@ -159,6 +160,8 @@ export class Link implements ExchangeLink {
   readonly #intake: Intake;
   readonly #resolveGone: () => void;
   #compression: LinkCompressor | undefined;
+  /** Created by the first call. */
+  #gate: LinkCallGate | undefined;
   #isWan = false;
   readonly #hasCertificate: boolean;
   #policyListener: Disposable | undefined;
@@ -294,6 +297,20 @@ export class Link implements ExchangeLink {
     return this.streams.crowded;
   }
 
+  get gate(): LinkCallGate {
+    this.#gate ??= this.#newGate();
+    return this.#gate;
+  }
+
+  #newGate(): LinkCallGate {
+    const ping = (id: number): void => {
+      this.#machine.pingBehindCalls(id);
+      this.wrote();
+    };
+    const link = { exchanges: () => this.streams.size, heardAtMs: () => this.heardAtMs, ping };
+    return new LinkCallGate(this.#host, link, this.roundTripMs);
+  }
+
   get catchingUp(): PeerLink["catchingUp"] {
     if (!this.#machine.stale) return undefined;
     const { promise: done } = this.#caughtUp ??= Promise.withResolvers();
@@ -422,6 +439,7 @@ export class Link implements ExchangeLink {
       const wasUp = this.#machine.state === "up";
       this.#machine.goodbye(code, message, this.#host.now(), limited);
       if (wasUp) this.#events.draining(this, code, message, "us");
+      this.#liftGate();
       this.#scheduleOutputAndTimer();
     }
     return this.gone;
@@ -577,6 +595,18 @@ export class Link implements ExchangeLink {
 
   healthChanged(): void {
     this.#events.health(this);
+    if (!this.usable) this.#liftGate();
+  }
+
+  /** The peer has read the calls before a ping of the gate. */
+  callsRead(id: number): void {
+    this.#gate?.answered(id);
+  }
+
+  /** The calls resume later, when the other layers know what has become of the link. */
+  #liftGate(): void {
+    const gate = this.#gate;
+    if (gate !== undefined) queueMicrotask(() => gate.lift());
   }
 
   /** See {@linkcode LinkEvents}. */
@@ -584,6 +614,7 @@ export class Link implements ExchangeLink {
     if (tookMs !== undefined) this.#compression?.measured(tookMs);
     if (this.#isWan && tookMs !== undefined) this.#writer.measuredWan(tookMs);
     this.#events.checked(this, tookMs);
+    if (tookMs !== undefined) this.#gate?.review();
   }
 
   /** The peer said goodbye. */
@@ -591,6 +622,7 @@ export class Link implements ExchangeLink {
     if (this.goodbyeSaid !== undefined) return;
     this.goodbyeSaid = { code, by: "peer" };
     this.#events.draining(this, code, message, "peer");
+    this.#liftGate();
   }
 
   /** Handles the closing of the machine. */
@@ -603,6 +635,7 @@ export class Link implements ExchangeLink {
     this.#caughtUp?.resolve();
     this.#writeWaiters.close(`the link closed: ${reason.message}`);
     this.#events.down(this, reason);
+    this.#liftGate();
     // Remaining output (a goodbye or a refusal) is still sent, if the peer reads it in time.
     this.#closeTimer = this.#host.after(closeTimeoutMs, () => this.connection.destroy());
     this.#writer.finish();

@@ -8,6 +8,8 @@ export class CallWaits implements Disposable {
   failoverWait: Deadline | undefined;
   /** The call's entry in the queue for a free place, while it waits there. */
   queued: Disposable | undefined;
+  /** The call's place at a link's gate. */
+  atGate: Disposable | undefined;
   readonly #deps: CallDependencies;
   readonly #call: ParkedCall;
   #isParked = false;
@@ -80,6 +82,7 @@ export class CallWaits implements Disposable {
     this.ignoreNodeStop();
     this.cancelPause();
     this.failoverWait?.cancel();
+    this.atGate?.[Symbol.dispose]();
     this.#related?.[Symbol.dispose]();
     this.queued?.[Symbol.dispose]();
     this.unwatchDirectory();

@@ -36,6 +36,7 @@ import { type MessageFields, messageTypes, type ResetCode } from "@mycnet/protoc
 import { AsyncLocalStorage } from "node:async_hooks";
 import {
   type CallError,
+  type CallGate,
   codeOf,
   type Deadline,
   decodeFailure,
@@ -80,6 +81,7 @@ import { maxQueuedCalls } from "./place_queue.ts";
 import { CallReport } from "./call_report.ts";
 import { CallWaits } from "./call_waits.ts";
 import { Candidates, type FirstAttempt } from "./candidates.ts";
+import { closedGate, gateRefusal, placeAtGate } from "./gated_calls.ts";
 import { type UploadFailure, UploadSender } from "../items.ts";
 import type { Reach } from "../routing/ranking.ts";
 import type { Choice } from "../routing/routing.ts";
@@ -429,6 +431,8 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
     if (this.over) return;
     const link = this.#linkWithRoom(node, nodeLink);
     if (link instanceof Promise) return this.#openLater(node, link);
+    const gate = closedGate(link, this.plan);
+    if (gate !== undefined) return this.#waitAtGate(gate, node, link);
     this.#waits?.ignoreNodeStop();
     if (this.plan.target.uploads && this.#needsPlace(node)) return this.#leaveFullNode();
     const { bound } = this.#candidates;
@@ -461,6 +465,28 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
     return !this.#history.hasPlace && this.deps.routing.isLimited(id, service, method);
   }
 
+  /** The balancer counts a waiting call as in flight, and its refusal is retried like a server's. */
+  #waitAtGate(gate: CallGate, node: ServerNode, link: PeerLink): void {
+    const waits = this.#ensureWaits();
+    waits.failOnNodeStop();
+    const place = new DisposableStack();
+    waits.atGate = place;
+    node.usage.addInFlight(1);
+    place.defer(() => node.usage.addInFlight(-1));
+    place.use(gate.wait({
+      ...placeAtGate(this.plan, this.spentMs),
+      resume: () => {
+        place.dispose();
+        if (link.usable) this.#openIfServed(node, link);
+        else this.#openLater(node, this.deps.routing.connect(node));
+      },
+      refuse: () => {
+        place.dispose();
+        this.#attemptFailed({ ...gateRefusal, sent: true });
+      },
+    }));
+  }
+
   /** Notes the time of a keyed call's first attempt. True if a further one might run it again. */
   #hasOutlivedKey(): boolean {
     if (this.plan.idempotencyKey === undefined || this.plan.target.idempotent) return false;
@@ -476,6 +502,7 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
     const { target, priority } = this.plan;
     const hasItems = target.streaming || target.uploads;
     const link = hasItems ? nodeLink : spreadCall(nodeLink);
+    if (closedGate(link, this.plan) !== undefined) return link;
     const isFull = link.full && !(priority === "critical" && link.takesCritical);
     const mustWait = isFull || (hasItems && link.crowded);
     return mustWait ? this.deps.routing.writableLink(node, link, hasItems) : link;
@@ -507,6 +534,7 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
       this.#attemptFailed({ code, message, mayHaveRun: false, sent: false, cause: error });
       return;
     }
+    link.gate?.sent();
     this.#sentAt = this.deps.clock.now();
     node.asked(target.streaming || target.uploads);
     if (target.streaming || target.uploads) this.deps.openStreams.add(this);
@@ -533,18 +561,19 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
    */
   #openLater(node: ServerNode, ready: Promise<PeerLink>): void {
     this.#ensureWaits().failOnNodeStop();
-    const open = (link: PeerLink) => {
-      if (this.over) return;
-      const { target, balancer } = this.plan;
-      const serves = this.#choose(this.deps.host.now(), { balancer, only: node.id });
-      if (this.over) return;
-      if (serves !== undefined) return this.#open(node, link);
-      const message = `the node no longer serves ${target.service}`;
-      this.#attemptFailed({ code: "unavailable", message, mayHaveRun: false, sent: false });
-    };
-    ready.then(open, (error) => {
+    ready.then((link) => this.#openIfServed(node, link), (error) => {
       if (!this.over) this.#attemptFailed({ ...dialFailure(error), sent: false, cause: error });
     });
+  }
+
+  #openIfServed(node: ServerNode, link: PeerLink): void {
+    if (this.over) return;
+    const { target, balancer } = this.plan;
+    const serves = this.#choose(this.deps.host.now(), { balancer, only: node.id });
+    if (this.over) return;
+    if (serves !== undefined) return this.#open(node, link);
+    const message = `the node no longer serves ${target.service}`;
+    this.#attemptFailed({ code: "unavailable", message, mayHaveRun: false, sent: false });
   }
 
   /** Moves the call from a silent server to another linked one, or else to another relay. */

@@ -15,6 +15,7 @@ import { type MessageFields, messageTypes } from "@mycnet/protocols/frame";
 import {
   backoffMs,
   type CallError,
+  type CallGate,
   codeOf,
   controlMethod,
   type Deadline,
@@ -48,6 +49,7 @@ import {
   failureOfReset,
   wireDeadline,
 } from "../caller/attempts.ts";
+import { closedGate, gateRefusal, placeAtGate } from "../caller/gated_calls.ts";
 import { CallReport } from "../caller/call_report.ts";
 import { callErrorOf } from "../wire.ts";
 import type { Interruptions, Losses } from "./call_losses.ts";
@@ -131,6 +133,8 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
   #interruptions: Interruptions | undefined;
   #turn: Turn | undefined;
   #awaitsRoom = false;
+  /** Set while the call waits at the gate of a link. */
+  #gated: { readonly gate: CallGate; readonly place: Disposable } | undefined;
   #deadline: Deadline | undefined;
   #pause: Deadline | undefined;
   #onAbort: Disposable | undefined;
@@ -254,6 +258,7 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
     if (owner === undefined) {
       // A change of the routes reviews the call.
       this.#problem = "the shard has no owner";
+      this.#leaveGate();
       return;
     }
     // A new owner may need a moment to start its term. The pauses for the old one are too long for that.
@@ -269,6 +274,9 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
     if (host.refusal !== undefined) {
       return this.#wait(`${link.peer.id} is denied by policy: ${host.refusal}`);
     }
+    // A call that may have run is finished before new ones start.
+    const gate = this.#mayHaveRun ? undefined : closedGate(link, this.plan);
+    if (gate !== undefined) return this.#waitAtGate(gate, link);
     const isFull = link.full && !(this.plan.priority === "critical" && link.takesCritical);
     if (isFull) return this.#waitForRoom(link);
     const isolation = isolationOf(losses?.nodes.length);
@@ -314,7 +322,7 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
 
   /** True if a backup has room for this read, and has the caller's code. */
   #takesRead(link: PeerLink): boolean {
-    if (link.full) return false;
+    if (link.full || closedGate(link, this.plan) !== undefined) return false;
     const { target } = this.plan;
     const { sessions, hostFields } = this.deps;
     const { isListed, refusal, offer } = sessions.hostOn(link, target.service);
@@ -408,6 +416,7 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
     const { sessions, parking } = this.deps;
     const { service, session } = this.plan.target;
     if (!link.usable || link.full || parking.closed) return false;
+    if (closedGate(link, this.plan) !== undefined) return false;
     if (isolationOf(this.#losses?.nodes.length) !== undefined) return false;
     const host = this.#host = sessions.hostOn(link, service);
     const isOlder = (host.offer?.version ?? Infinity) < session!.version;
@@ -564,6 +573,7 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
       trace: this.#report?.trace,
     };
     this.#pause?.cancel();
+    this.#leaveGate();
     if (this.#attempts > 0 && this.#node !== link.peer.id) {
       this.#report?.moved(this.#node!, link.peer.id);
     }
@@ -571,6 +581,7 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
     this.#attempts++;
     try {
       this.exchange = link.open(callType, fields, body, false, this);
+      link.gate?.sent();
     } catch (error) {
       if (codeOf(error) === "too_large") this.fail("too_large", textOf(error), error);
       else this.#wait(textOf(error));
@@ -581,6 +592,7 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
     this.#problem = problem;
     this.#askedBackups = undefined;
     this.#pause?.cancel();
+    this.#leaveGate();
     const pauseMs = backoffMs(backoff, this.#pauses, this.deps.host.random());
     // Only a whole pause lengthens the next. In a failover, each new record cuts one short.
     this.#pause = this.deps.deadlines.add(pauseMs, () => {
@@ -597,6 +609,29 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
       this.#awaitsRoom = false;
       this.review();
     }, () => this.#awaitsRoom = false);
+  }
+
+  #waitAtGate(gate: CallGate, link: PeerLink): void {
+    if (this.#gated?.gate === gate) return;
+    this.#pause?.cancel();
+    this.#leaveGate();
+    const place = gate.wait({
+      ...placeAtGate(this.plan, this.deps.clock.now() - this.startedAtMs),
+      resume: () => {
+        this.#gated = undefined;
+        this.review();
+      },
+      refuse: () => {
+        this.#node = link.peer.id;
+        this.reject(gateRefusal);
+      },
+    });
+    this.#gated = { gate, place };
+  }
+
+  #leaveGate(): void {
+    this.#gated?.place[Symbol.dispose]();
+    this.#gated = undefined;
   }
 
   #shardLost(): void {
@@ -830,6 +865,7 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
     exchange?.reset(error?.code === "deadline_exceeded" ? error.code : "cancelled");
     this.#deadline?.cancel();
     this.#pause?.cancel();
+    this.#leaveGate();
     this.#endTurn();
     this.#onAbort?.[Symbol.dispose]();
     this.plan.ambient?.release(this);
