@@ -25,10 +25,18 @@ function compile(schema: object): Shortcut {
   // Another copy of zod may interpret the same definition differently.
   const isOurs = schema instanceof z.core.$ZodType && schema._zod.version === z.core.version;
   if (!isOurs || z.config().jitless) return noShortcut;
+  const wanted = plainClassOf(schema);
+  if (wanted !== undefined) return (value) => value instanceof wanted ? value : INVALID;
   try {
     const compiled = z.core.compileFn(schema);
     return compiled.definite ? compiled : noShortcut;
   } catch {
     return noShortcut; // For example, a recursive or asynchronous schema.
   }
+}
+
+/** Returns the class of a `z.instanceof` without further checks, which zod takes for a refinement. */
+function plainClassOf({ _zod: { bag, def } }: z.core.$ZodType): typeof Object | undefined {
+  const isPlain = def.type === "custom" && (def.checks ?? []).length === 0;
+  return isPlain ? bag.Class as typeof Object | undefined : undefined;
 }

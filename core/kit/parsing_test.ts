@@ -65,3 +65,11 @@ Deno.test("a refinement runs once for each item, and the parts beside it are com
   assert.deepEqual(parseValue(schema, [items[0]]).value, [{ plain: { name: "a" }, n: 1 }]);
   assert.equal(interpreted, 0);
 });
+
+Deno.test("an instance of a class is accepted only with its refinements", () => {
+  const bytes = z.instanceof(Uint8Array);
+  const value = new Uint8Array(2);
+  assert.deepEqual(parseValue(bytes, value), { value });
+  assert.ok("issues" in parseValue(bytes, [0, 0]));
+  assert.ok("issues" in parseValue(bytes.refine((it) => it.length > 2), value));
+});

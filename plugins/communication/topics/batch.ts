@@ -58,10 +58,11 @@ export class Batch {
     readValues(new PartReader(this.#buffer.subarray(0, this.bytes)), this.#traces, visit);
   }
 
-  /** Returns the body of the request. */
+  /** Returns the body of the request, which is valid until the next call for any batch. */
   toBody(header: Omit<BatchHeader, "traces">): Uint8Array {
     const first = encodeShared(this.#traces ? { ...header, traces: this.#traces } : header);
-    const body = new Uint8Array(lengthBytes + first.length + this.bytes);
+    const length = lengthBytes + first.length + this.bytes;
+    const body = length <= sharedBodyBytes ? sharedBody(length) : new Uint8Array(length);
     writePart(body, 0, first);
     body.set(this.#buffer.subarray(0, this.bytes), lengthBytes + first.length);
     return body;
@@ -77,6 +78,15 @@ export class Batch {
     writePart(this.#buffer, this.bytes, part);
     this.bytes = end;
   }
+}
+
+/** A link copies a request's body at once, so the usual ones need no memory of their own. */
+const sharedBodyBytes = 2 * batchBytes;
+let bodyBuffer: ArrayBuffer | undefined;
+
+function sharedBody(length: number): Uint8Array {
+  bodyBuffer ??= new ArrayBuffer(sharedBodyBytes);
+  return new Uint8Array(bodyBuffer, 0, length);
 }
 
 function writePart(into: Uint8Array, offset: number, part: Uint8Array): void {
