@@ -43,10 +43,12 @@ export function readSmallFile(
   try {
     const info = Deno.statSync(path);
     if (!info.isFile || info.size > batchLimits.fileBytes) return undefined;
-    const content = Deno.readFileSync(path);
-    const isSame = content.length === info.size &&
-      versionOf(Deno.statSync(path)) === versionOf(info);
-    return isSame ? { content, info } : undefined;
+    using file = Deno.openSync(path);
+    const content = new Uint8Array(info.size);
+    const isWhole = (file.readSync(content) ?? 0) === info.size;
+    return isWhole && versionOf(file.statSync()) === versionOf(info)
+      ? { content, info }
+      : undefined;
   } catch {
     return undefined;
   }
