@@ -3,12 +3,14 @@ import { rootPath, startDeno, tempFolder } from "../tests/harness/processes.ts";
 import { benchBaseline } from "./baseline.ts";
 import { benchBroadcast } from "./broadcast.ts";
 import { benchBulk } from "./bulk.ts";
+import { benchCommands } from "./commands.ts";
 import { coresOf, onCore, placed } from "./lib/cores.ts";
 import { type BenchOptions, defaultOptions, parseOptions, transports } from "./lib/options.ts";
 import { documentOf, renderDocument, renderReport, renderRow, type Report } from "./lib/report.ts";
 import { alternate, median, orderOfRound, ratioOfMedians } from "./lib/rounds.ts";
 import { benchDiscovery } from "./discovery.ts";
 import { benchMemory } from "./memory.ts";
+import { benchMixedOverload } from "./mixed_overload.ts";
 import { benchOneWay } from "./oneway.ts";
 import { benchOpenPages } from "./open_pages.ts";
 import { benchComparison } from "./comparison.ts";
@@ -265,4 +267,15 @@ Deno.test("the bench of broadcasts sets the gateway beside a bare server", async
 
 Deno.test("the bench of topics counts deliveries, beside NATS if that is installed", async () => {
   assertFigures(await benchTopics({ ...tiny, install: false }, [1]), ["ours"]);
+});
+
+Deno.test("the bench of commands sets each beside its peer", async () => {
+  const report = await benchCommands({ ...tiny, size: 50 });
+  assert.equal(report.rows.length, 4);
+  assertFigures(report, ["ours", "theirs", "ratio"]);
+});
+
+Deno.test("the bench of a mixed overload offers it from a worker and from the hosts", async () => {
+  const { rows } = await benchMixedOverload({ ...tiny, seconds: 1, limit: 512 });
+  assert.deepEqual([...new Set(rows.map((it) => it.from))], ["a worker", "the hosts"]);
 });
