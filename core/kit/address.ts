@@ -5,7 +5,6 @@
  */
 import { isNodeId } from "@mycnet/protocols/identity";
 import { textOf } from "@mycnet/protocols/text";
-import { isIP, isIPv6 } from "node:net";
 import { z } from "zod";
 import type { Settings } from "../contracts/node.ts";
 import type { Connection, Transport } from "../contracts/transport.ts";
@@ -44,6 +43,11 @@ export function parseHostPort(text: string, field: string = "address"): HostPort
 export function formatHostPort(host: string, port: number): string {
   if (host.startsWith("::ffff:") && host.includes(".")) return `${host.slice(7)}:${port}`;
   return host.includes(":") ? `[${host}]:${port}` : `${host}:${port}`;
+}
+
+/** Returns 4 or 6 for an IP address, or else 0. Most commands never need `node:net`, which is slow to load. */
+function isIP(host: string): number {
+  return globalThis.process.getBuiltinModule("node:net").isIP(host);
 }
 
 /** True for a host that means every interface. */
@@ -222,7 +226,7 @@ export function holderOf({ authentication, remoteAddress }: Connection): string 
  */
 export function networkOf(host: string): string {
   const plain = host.replace(/^::ffff:(?=[\d.]+$)/i, "");
-  if (!isIPv6(plain)) return plain;
+  if (isIP(plain) !== 6) return plain;
   const [before, after] = plain.split("::");
   const groups = before === "" ? [] : before!.split(":");
   if (after !== undefined) {
@@ -271,5 +275,6 @@ export const addressField = (): z.ZodString => parsable(parseAddress);
 /** True for `localhost` and the loopback addresses. */
 export function isLoopback(hostname: string): boolean {
   const name = hostname.toLowerCase();
-  return name === "localhost" || name === "::1" || (isIP(name) === 4 && name.startsWith("127."));
+  return name === "localhost" || name === "::1" ||
+    (z.regexes.ipv4.test(name) && name.startsWith("127."));
 }

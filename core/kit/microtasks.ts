@@ -1,5 +1,4 @@
 /** Waits for the promises that are already settling. */
-import { nextTick } from "node:process";
 
 /** The promise that callers share, until it has asked for its tick. */
 let shared: Promise<void> | undefined;
@@ -9,7 +8,7 @@ export function microtasksEnded(): Promise<void> {
   shared ??= new Promise((resolve) => {
     void Promise.resolve().then(() => {
       shared = undefined;
-      nextTick(resolve);
+      globalThis.process.nextTick(resolve);
     });
   });
   return shared;

@@ -5,7 +5,6 @@
  * the kernel and watches the file. A changed file takes the same steps. If it is invalid, the error
  * is reported and the node keeps its configuration.
  */
-import process from "node:process";
 import {
   codeOf,
   createHost,
@@ -47,7 +46,7 @@ const bootGraceMs = 5000;
 
 /** Returns the CPU time of all threads of this process, in ms. */
 function processorTime(): number {
-  const { user, system } = process.cpuUsage();
+  const { user, system } = globalThis.process.cpuUsage();
   return (user + system) / 1000;
 }
 

@@ -1,5 +1,4 @@
 /** The memory of a real process, for `Host.memory`. */
-import process from "node:process";
 import type { ProcessMemory } from "../mod.ts";
 
 type Collector = (options: object) => void;
@@ -23,10 +22,10 @@ export const processMemory: ProcessMemory = {
 function findCollector(): Collector {
   const { gc } = globalThis as { gc?: Collector };
   if (gc !== undefined) return gc;
-  const { setFlagsFromString } = process.getBuiltinModule("node:v8");
+  const { setFlagsFromString } = globalThis.process.getBuiltinModule("node:v8");
   try {
     setFlagsFromString("--expose-gc");
-    const exposed: Collector = process.getBuiltinModule("node:vm").runInNewContext("gc");
+    const exposed: Collector = globalThis.process.getBuiltinModule("node:vm").runInNewContext("gc");
     setFlagsFromString("--no-expose-gc");
     return exposed;
   } catch {

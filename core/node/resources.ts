@@ -7,7 +7,6 @@
 import { descriptionLimits, type NodeCapacity } from "@mycnet/protocols/identity";
 import { hashText } from "@mycnet/protocols/balancing";
 import { dirname, join } from "node:path";
-import process from "node:process";
 import { machineVariable, readEnvIfGranted, readTextSync } from "../mod.ts";
 
 /**
@@ -20,7 +19,12 @@ export function measureResources(folder?: string): NodeCapacity {
   );
   const memoryBytes = ifGranted(
     { name: "sys", kind: "systemMemoryInfo" },
-    () => lowest(Deno.systemMemoryInfo().total, process.constrainedMemory(), limits.memoryBytes),
+    () =>
+      lowest(
+        Deno.systemMemoryInfo().total,
+        globalThis.process.constrainedMemory(),
+        limits.memoryBytes,
+      ),
   );
   const diskBytes = folder && ifGranted({ name: "sys", kind: "statfs" }, () => diskBytesOf(folder));
   const all = { cpus: lowest(navigator.hardwareConcurrency, limits.cpus), memoryBytes, diskBytes };
@@ -103,7 +107,7 @@ function cgroupFolders(mountinfo: string, controller: string, path: string): str
 /** Returns the size of a folder's file system, or its parent's if the folder does not exist yet. */
 function diskBytesOf(path: string): number | undefined {
   return ifGranted({ name: "read", path }, () => {
-    const { existsSync, statfsSync } = process.getBuiltinModule("node:fs");
+    const { existsSync, statfsSync } = globalThis.process.getBuiltinModule("node:fs");
     if (!existsSync(path) && dirname(path) !== path) return diskBytesOf(dirname(path));
     const size: { blocks: number; bsize: number; frsize?: number } = statfsSync(path);
     return size.blocks * (size.frsize || size.bsize);

@@ -1,5 +1,4 @@
 /** The whole client of a table, for programs and plugins. */
-import { hash } from "node:crypto";
 import type { ServiceDefinition } from "../contracts/services.ts";
 import type { Sessions } from "../contracts/session_provider.ts";
 import type { SessionCallOptions } from "../contracts/sessions.ts";
@@ -85,5 +84,6 @@ async function untilUnchanged<T>(
 function keyOfTransaction(table: string, key: string, given?: string): string | undefined {
   // The transaction refuses an invalid one.
   if (typeof given !== "string" || given === "") return given;
+  const { hash } = globalThis.process.getBuiltinModule("node:crypto"); // It is slow to load.
   return hash("sha256", JSON.stringify([table, key, given]), "base64url");
 }

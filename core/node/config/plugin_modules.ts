@@ -5,7 +5,6 @@
  * broken is imported under a new URL. Once its plugin has run, the URL stays: a new module would be
  * another plugin, which each reload would restart.
  */
-import { statSync } from "node:fs";
 import { fileURLToPath } from "node:url";
 import { type Host, importModule, MycnetError, raceTimeout, textOf } from "../../mod.ts";
 
@@ -98,7 +97,9 @@ function versionOf(url: string): string {
     const path = fileURLToPath(url);
     if (Deno.permissions.querySync({ name: "read", path }).state !== "granted") return "unreadable";
     // Not `Deno.statSync`, which would fail a simulation that declares a plugin by its path.
-    const { size, mtimeMs, ctimeMs } = statSync(path);
+    const { size, mtimeMs, ctimeMs } = globalThis.process.getBuiltinModule("node:fs").statSync(
+      path,
+    );
     return `${size} ${mtimeMs} ${ctimeMs}`;
   } catch {
     return "missing";

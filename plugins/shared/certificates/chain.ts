@@ -12,7 +12,8 @@
  */
 import { parseSpiffeId, type Principal } from "@mycnet/protocols/identity";
 import type { CertifiedName } from "@mycnet/protocols/removals";
-import { createHash, type KeyObject, X509Certificate } from "node:crypto";
+import type { KeyObject, X509Certificate } from "node:crypto";
+import { nodeCrypto } from "../node/builtins.ts";
 
 /** The result of checking a chain. */
 export type ChainVerdict =
@@ -69,7 +70,7 @@ export function checkChain(
   }
   let certificates: X509Certificate[];
   try {
-    certificates = chain.map((der) => new X509Certificate(der));
+    certificates = chain.map((der) => new (nodeCrypto().X509Certificate)(der));
   } catch {
     return no("the certificate cannot be parsed");
   }
@@ -145,7 +146,7 @@ export function cachingChainCheck(): (
 
 /** SHA-256, lower-case hexadecimal. */
 export function fingerprint(bytes: Uint8Array): string {
-  return createHash("sha256").update(bytes).digest("hex");
+  return nodeCrypto().createHash("sha256").update(bytes).digest("hex");
 }
 
 /** Formats the subject OU that records how many removals of the node's id the issuer knew of. */

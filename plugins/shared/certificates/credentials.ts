@@ -2,7 +2,7 @@
  * Reads and validates a node's TLS credentials. The key must match the certificate, and the
  * certificate must chain to a CA, be currently valid and name a node.
  */
-import { createHash, createPrivateKey, type KeyObject, X509Certificate } from "node:crypto";
+import type { KeyObject, X509Certificate } from "node:crypto";
 import {
   type Credentials,
   MycnetError,
@@ -15,6 +15,7 @@ import type { Principal } from "@mycnet/protocols/identity";
 import { checkChain, validFrom } from "./chain.ts";
 import { certificatesIn, keyPairIn } from "./pem.ts";
 import { resolve } from "node:path";
+import { nodeCrypto } from "../node/builtins.ts";
 
 /** The absolute paths of the three credential files. */
 export interface CredentialPaths {
@@ -117,7 +118,7 @@ export function checkCredentials(
   const leaf = certificates[0]!;
   let privateKey: KeyObject;
   try {
-    privateKey = createPrivateKey(credentials.privateKey);
+    privateKey = nodeCrypto().createPrivateKey(credentials.privateKey);
   } catch (error) {
     throw invalid(paths.keyPath, "no private key (PKCS#8 PEM) found", error);
   }
@@ -149,7 +150,7 @@ export function checkCredentials(
 export function parsePem(text: string, path: string): X509Certificate[] {
   const blocks = asIdentityError(() => certificatesIn(text, path));
   try {
-    return blocks.map((block) => new X509Certificate(block));
+    return blocks.map((block) => new (nodeCrypto().X509Certificate)(block));
   } catch (error) {
     throw invalid(path, "a certificate cannot be parsed", error);
   }
@@ -172,5 +173,5 @@ function invalid(path: string, message: string, cause?: unknown): MycnetError {
 /** The SHA-256 of a CA's public key, by which tokens identify the CA. */
 export function authorityHash(authority: X509Certificate): string {
   const key = authority.publicKey.export({ type: "spki", format: "der" });
-  return createHash("sha256").update(key).digest("hex");
+  return nodeCrypto().createHash("sha256").update(key).digest("hex");
 }

@@ -5,7 +5,8 @@
  * accepted. The result is canonical PEM, so every TLS library reads the same thing, and a key that
  * shares a file with its certificate is never passed on with it.
  */
-import { createPrivateKey, createPublicKey, type KeyObject, X509Certificate } from "node:crypto";
+import type { KeyObject } from "node:crypto";
+import { nodeCrypto } from "../node/builtins.ts";
 
 interface PemBlock {
   readonly label: string;
@@ -111,14 +112,14 @@ export function keyPairIn(certFile: PemFile, keyFile: PemFile): { cert: string; 
   const blocks = certificateBlocksIn(certFile.text, certFile.source);
   const chain = blocks.map((it) => canonical(it, certFile.source)).map((pem) => ({
     pem,
-    x509: parsed("a certificate", certFile, () => new X509Certificate(pem)),
+    x509: parsed("a certificate", certFile, () => new (nodeCrypto().X509Certificate)(pem)),
   }));
   const key = privateKeyIn(keyFile.text, keyFile.source);
   const spki = (it: KeyObject) => it.export({ type: "spki", format: "pem" });
   const own = parsed(
     "the private key",
     keyFile,
-    () => spki(createPublicKey(createPrivateKey(key))),
+    () => spki(nodeCrypto().createPublicKey(nodeCrypto().createPrivateKey(key))),
   );
   let at = chain.findIndex(({ x509 }) => spki(x509.publicKey) === own);
   if (at < 0) {

@@ -4,8 +4,8 @@
  * Deno sends even a request for a loopback address to the proxy, which then has its credentials, and
  * cannot reach this machine's server. So such requests connect directly, as those of Go do.
  */
-import { BlockList, isIP } from "node:net";
 import { isLoopback, readEnvIfGranted, textOf } from "../../../core/mod.ts";
+import { nodeNet } from "../node/builtins.ts";
 
 /** The statuses with which a proxy says that it has not reached the server. */
 const proxyStatuses: readonly number[] = [407, 502, 503, 504];
@@ -32,6 +32,7 @@ function covers(entry: string, host: string): boolean {
     const domain = entry.replace(/^\./, "");
     return entry === "*" || host === domain || host.endsWith(`.${domain}`);
   }
+  const { BlockList, isIP } = nodeNet();
   if (isIP(host) === 0 || isIP(host) !== isIP(address)) return false;
   const family = isIP(host) === 4 ? "ipv4" : "ipv6";
   const subnet = new BlockList();

@@ -2,9 +2,9 @@
  * Makes HTTPS clients trust the operating system's certificate authorities as well as Mozilla's,
  * which are Deno's default. Links between nodes never use either.
  */
-import { getCACertificates } from "node:tls";
 import { readEnvIfGranted } from "../../../core/mod.ts";
 import { type ClientFactory, clientFor, fetchNamingProxy } from "./forward_proxy.ts";
+import { nodeTls } from "../node/builtins.ts";
 
 /** The system's root certificates as PEM; none if they cannot be read or Deno is told what to trust. */
 function systemRoots(): string[] {
@@ -13,7 +13,7 @@ function systemRoots(): string[] {
     // Deno 2.9 rejects `--allow-sys=ca`, so plugins cannot declare this permission. The query avoids a prompt.
     const permission = { name: "sys", kind: "ca" } as unknown as Deno.PermissionDescriptor;
     if (Deno.permissions.querySync(permission).state !== "granted") return [];
-    return getCACertificates("system");
+    return nodeTls().getCACertificates("system");
   } catch {
     return []; // Minimal container images have no store.
   }

@@ -2,7 +2,6 @@
  * The admin endpoint's two files in the node's state folder: the bearer token, and the address file
  * through which the command line finds a running node. Only their owner can read them.
  */
-import { hash } from "node:crypto";
 import { join } from "node:path";
 import { ignoreFile, ignoreFileOf } from "../storage/git_ignore.ts";
 import {
@@ -15,6 +14,7 @@ import {
   sealed,
 } from "../storage/state_files.ts";
 import { type Host, MycnetError, readText, textOf, unquote } from "../../../core/mod.ts";
+import { nodeCrypto } from "../node/builtins.ts";
 
 /** The address file of a running node's admin endpoint. */
 export interface AdminNote {
@@ -51,7 +51,7 @@ export function makeToken(host: Host): string {
 
 /** The hash by which a configuration names a token without revealing it. */
 export function tokenHashOf(token: string): string {
-  return `sha256:${hash("sha256", token)}`;
+  return `sha256:${nodeCrypto().hash("sha256", token)}`;
 }
 
 /** The files that {@linkcode loadToken} reads and writes for tokens at configured paths. */
@@ -213,5 +213,5 @@ export function bearerToken(headers: Headers): string | undefined {
 
 /** Hashes a token to a fixed length, for a comparison in constant time. */
 export function tokenDigest(token: string): Uint8Array {
-  return hash("sha256", token, "buffer");
+  return nodeCrypto().hash("sha256", token, "buffer");
 }

@@ -2,7 +2,6 @@
  * Helpers for dialling. A connection attempt settles exactly once: by success, failure, timeout or
  * the caller's signal. Unless it succeeded, its work is aborted.
  */
-import { isIP } from "node:net";
 import {
   codeOf,
   formatHostPort,
@@ -14,6 +13,7 @@ import {
 import { SlowHandshakeError } from "./handshake_timeout.ts";
 import { isResourceExhausted } from "./listening.ts";
 import { lookUpName } from "./name_lookup.ts";
+import { nodeNet } from "../node/builtins.ts";
 
 /** The address and limits of an attempt. */
 export interface AttemptOptions {
@@ -124,7 +124,7 @@ export async function resolveHostPort(
   options: Omit<AttemptOptions, "address">,
 ): Promise<readonly string[]> {
   const { host, port } = parseHostPort(target);
-  if (host === "" || isIP(host.replace(/%.*$/, "")) !== 0) return [target];
+  if (host === "" || nodeNet().isIP(host.replace(/%.*$/, "")) !== 0) return [target];
   const found = await attempt<readonly string[]>({ ...options, address: target }, (attempt) => {
     lookUpName(options.host, host, "verbatim").then(attempt.succeed, (error) => {
       attempt.fail(

@@ -1,6 +1,6 @@
 /** The only use of the system's resolver. A simulated host answers in its place. */
-import { lookup } from "node:dns/promises";
 import type { Host } from "../../../core/mod.ts";
+import { nodeDns } from "../node/builtins.ts";
 
 /**
  * Returns the IP addresses of a host name.
@@ -13,6 +13,6 @@ export async function lookUpName(
   order: "verbatim" | "ipv4first",
 ): Promise<readonly string[]> {
   if (host.lookUpName !== undefined) return await host.lookUpName(name);
-  const found = await lookup(name, { all: true, order });
+  const found = await nodeDns().lookup(name, { all: true, order });
   return found.map(({ address }) => address);
 }

@@ -16,7 +16,6 @@
  * reported as such rather than as disk corruption. The data's name is authenticated too, which
  * prevents substitution, but not rollback to an older version of the same data.
  */
-import { createCipheriv, createDecipheriv, hkdfSync } from "node:crypto";
 import { join } from "node:path";
 import {
   type Host,
@@ -27,6 +26,7 @@ import {
   textOf,
 } from "../../../core/mod.ts";
 import { checkFormat, formatVersions } from "./formats.ts";
+import { nodeCrypto } from "../node/builtins.ts";
 
 /** The variable that holds the key. */
 export const keyVariable = "MYCNET_STATE_KEY";
@@ -152,7 +152,9 @@ export function generateKey(host: Pick<Host, "randomBytes">): StateKey {
 
 /** The label is fixed: a key keeps its id in later versions of the format. */
 function derive(secret: Uint8Array, salt: Uint8Array, purpose: string, length: number): Uint8Array {
-  return new Uint8Array(hkdfSync("sha256", secret, salt, `mycnet 1 ${purpose}`, length));
+  return new Uint8Array(
+    nodeCrypto().hkdfSync("sha256", secret, salt, `mycnet 1 ${purpose}`, length),
+  );
 }
 
 /** Caches the parsed keys, which are requested often and rarely change. */
@@ -302,7 +304,9 @@ export class KeyOpener {
     const named = this.#keys.find((it) => it.id === keyIdOf(sealed));
     if (named === undefined) throw keyMissing(place, keyIdOf(sealed));
     const key = this.keyOf(named, salt);
-    const decipher = createDecipheriv(algorithm, key, nonce, { authTagLength: tagBytes });
+    const decipher = nodeCrypto().createDecipheriv(algorithm, key, nonce, {
+      authTagLength: tagBytes,
+    });
     decipher.setAAD(new TextEncoder().encode(what), { plaintextLength: length });
     decipher.setAuthTag(behind.subarray(0, tagBytes));
     const plain = decipher.update(sealed.subarray(0, length));
@@ -356,7 +360,9 @@ export class KeySealer extends KeyOpener implements Sealer {
     if (this.#uses >= this.#usesPerKey) this.#drawKey();
     this.#uses++;
     const nonce = this.#host.randomBytes(nonceBytes);
-    const cipher = createCipheriv(algorithm, this.#key, nonce, { authTagLength: tagBytes });
+    const cipher = nodeCrypto().createCipheriv(algorithm, this.#key, nonce, {
+      authTagLength: tagBytes,
+    });
     cipher.setAAD(new TextEncoder().encode(what), { plaintextLength: plain.length });
     const sealed = new Uint8Array(plain.length + sealBytes);
     sealed.set(cipher.update(plain));

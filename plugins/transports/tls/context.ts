@@ -1,9 +1,10 @@
 /** The TLS configuration shared by dialling and listening. */
 import { joinProtocol } from "@mycnet/protocols/joining/token";
-import { createSecureContext, type SecureContext } from "node:tls";
+import type { SecureContext } from "node:tls";
 import type { X509Certificate } from "node:crypto";
 import { type Credentials, MycnetError, textOf } from "../../../core/mod.ts";
 import { parsePem } from "../../shared/certificates/credentials.ts";
+import { nodeTls } from "../../shared/node/builtins.ts";
 
 /** The name of our protocol in TLS (ALPN, RFC 7301). */
 export const protocolName = "mycnet";
@@ -43,7 +44,7 @@ export function makeContext(credentials: Credentials, policy: TlsPolicy): TlsCon
   };
   const authorities = parsePem(credentials.authorities, "the cluster's CA certificates");
   try {
-    return { options, secure: createSecureContext(options), authorities };
+    return { options, secure: nodeTls().createSecureContext(options), authorities };
   } catch (error) {
     throw new MycnetError(
       "config_invalid",

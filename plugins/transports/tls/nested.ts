@@ -1,11 +1,12 @@
 /** Runs TLS inside another connection, so that a relay can neither read nor forge its data. */
-import { Duplex } from "node:stream";
-import { connect, createServer, type TLSSocket } from "node:tls";
+import type { Duplex } from "node:stream";
+import type { TLSSocket } from "node:tls";
 import type { Connection } from "../../../core/mod.ts";
 import { attempt, type AttemptOptions } from "../../shared/network/dialling.ts";
 import type { Underlay } from "./connection.ts";
 import { protocolName, type TlsContext } from "./context.ts";
 import { plain } from "./reads.ts";
+import { nodeStream, nodeTls } from "../../shared/node/builtins.ts";
 
 interface NestedOptions extends Omit<AttemptOptions, "address"> {
   readonly role: "dialer" | "acceptor";
@@ -43,11 +44,14 @@ export async function handshakeOver(
       stream.on("error", attempt.fail);
       stream.once("close", () => attempt.fail(new Error("the peer closed the connection")));
       if (options.role === "acceptor") {
-        createServer({ ...both, ...context.options, requestCert: true, handshakeTimeout }, secured)
+        nodeTls().createServer(
+          { ...both, ...context.options, requestCert: true, handshakeTimeout },
+          secured,
+        )
           .on("tlsClientError", attempt.fail).emit("connection", stream);
         return;
       }
-      const socket = connect({
+      const socket = nodeTls().connect({
         ...both,
         socket: stream,
         secureContext: context.secure,
@@ -67,7 +71,7 @@ export async function handshakeOver(
  * at the carrier.
  */
 function streamOf(carrier: Connection): Duplex {
-  const stream = new Duplex({
+  const stream = new (nodeStream().Duplex)({
     allowHalfOpen: false,
     read() {},
     write: (bytes, _encoding, written) => carrier.write(bytes, written),
