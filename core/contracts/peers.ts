@@ -206,6 +206,11 @@ export interface Exchange {
   end(): void;
   /** Returns credit for `bytes` of consumed items. An empty item counts as 1, so 0 returns 1. */
   grant(bytes: number): void;
+  /**
+   * Enlarges the receive window by `bytes` for the lifetime of this exchange. It trades memory for
+   * throughput.
+   */
+  widen(bytes: number): void;
   /** Cancels the exchange. The peer's `closed` callback gets this code. */
   reset(code: ResetCode, message?: string): void;
 }
@@ -218,11 +223,6 @@ export interface IncomingExchange extends Exchange {
   fail(body: Uint8Array, fields?: MessageFields): void;
   /** Tells the peer that its request is being served, for responses that may take long. */
   accept(): void;
-  /**
-   * Enlarges the receive window by `bytes` for the lifetime of this exchange. It trades memory for
-   * throughput.
-   */
-  widen(bytes: number): void;
 }
 
 /** Callbacks of an incoming exchange. */

@@ -8,15 +8,22 @@ import { ItemQueue } from "../items.ts";
 import { decodeBody } from "../wire.ts";
 import { OutgoingCall } from "./outgoing_call.ts";
 
+/**
+ * Extra credit for a file, once its reader has consumed as much. With the link's window alone, the
+ * two ends of a large download mostly wait for each other.
+ */
+const widenedBytes = 1280 * 1024;
+
 /** A call that returns a stream. It starts when the first item is requested. */
 export class StreamCall extends OutgoingCall {
   readonly items: ItemQueue<unknown>;
+  #consumedBytes = 0;
 
   constructor(deps: CallDependencies, plan: CallPlan, args: CallArguments, body: Uint8Array) {
     super(deps, plan, args, body);
     this.items = new ItemQueue({
       begin: () => this.begin(),
-      consumed: (bytes) => this.exchange?.grant(bytes),
+      consumed: (bytes) => this.#consumed(bytes),
       abandoned: () => this.abandon(),
     });
   }
@@ -44,5 +51,12 @@ export class StreamCall extends OutgoingCall {
 
   protected override failed(error: CallError): void {
     this.items.fail(error);
+  }
+
+  #consumed(bytes: number): void {
+    this.exchange?.grant(bytes);
+    if (this.args.described === undefined || this.#consumedBytes >= widenedBytes) return;
+    this.#consumedBytes += bytes;
+    if (this.#consumedBytes >= widenedBytes) this.exchange?.widen(widenedBytes);
   }
 }
