@@ -41,7 +41,7 @@ export interface Kind {
   readonly guarantee: "at most once" | "at least once";
   /** Whether work that was accepted outlives its caller. */
   readonly isStored?: boolean;
-  /** The size of a large input, if its limit is low. */
+  /** The size of a large input, if it must be smaller than the others. */
   readonly maxBytes?: number;
   /** The entries of `plugins` that every node needs for the work under these names. */
   plugins?(names: readonly string[]): NodeOptions["plugins"];
