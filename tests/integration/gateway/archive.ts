@@ -63,7 +63,7 @@ export async function openArchive(config: object = {}) {
       if (fault === "throws") throw new Error("the disk broke");
     },
     size: ({ name }) => ({ bytes: find(name).size }),
-  }, { authorize: ({ input }) => input.name !== "secret" }).whenReady();
+  }, { authorize: ({ input }) => (input as { name?: string }).name !== "secret" }).whenReady();
   await front.client(archive).size({ name: "" }).catch(() => {});
   const gateway = front.get(publicGateway);
   return {
