@@ -1,6 +1,10 @@
 /** Changes many jobs or runs: counts them, asks for confirmation, and shows the progress. */
 import { didYouMean, MycnetError, parseDuration } from "../../../core/mod.ts";
-import { isoTime } from "../../../plugins/shared/http/bulk_routes.ts";
+import {
+  type ConfirmedSelection,
+  isoTime,
+  rangeEndOf,
+} from "../../../plugins/shared/http/bulk_routes.ts";
 import type { CommandContext } from "../../command.ts";
 import { confirm } from "../../confirm.ts";
 import { progressBar } from "../backup/display.ts";
@@ -18,7 +22,11 @@ export const bulkOptions = {
     value: "TIME",
     description: "With --state: only from this time on, such as 2h (ago) or 2030-01-31T12:00Z.",
   },
-  until: { type: "string", value: "TIME", description: "With --state: only before this time." },
+  until: {
+    type: "string",
+    value: "TIME",
+    description: "With --state: only before this time, or the end of this day.",
+  },
   yes: { type: "boolean", short: "y", description: "Do not ask for confirmation." },
 } as const;
 
@@ -62,7 +70,7 @@ export async function changeMany(
   const since = timeOf(context, "since");
   const until = timeOf(context, "until");
   const filter: Filter = { state, key, version, since, until };
-  const total = await count(context, noun, filter);
+  const { total, selection } = await count(context, noun, filter);
   const describe = (count: number): string =>
     [
       `${countOf(count, `${state} ${noun}`)} of ${name}`,
@@ -75,9 +83,9 @@ export async function changeMany(
   let skipped = 0;
   if (total > 0) {
     await confirm(context, `${wordings[action].question} ${describe(total)}`);
-    let after: string | undefined;
+    let after = selection?.after;
     changed = await withProgress(context, total, noun, async () => {
-      const query = { action, ...filter, after };
+      const query = { action, ...filter, ...selection, after };
       const page = noun === "jobs"
         ? await ask(context, "POST /api/v1/queues/:queue/bulk", { params: { queue: name }, query })
         : await ask(context, "POST /api/v1/workflows/:workflow/bulk", {
@@ -120,10 +128,15 @@ export async function withProgress(
   }
 }
 
-async function count(context: Context, noun: Noun, filter: Filter): Promise<number> {
+async function count(
+  context: Context,
+  noun: Noun,
+  filter: Filter,
+): Promise<{ total: number; selection: ConfirmedSelection | undefined }> {
   const [, name] = context.positionals;
   using _bar = progressBar(context, "Counting…");
   let total = 0;
+  let selection: ConfirmedSelection | undefined;
   let after: string | undefined;
   do {
     const query: Filter = { ...filter, after };
@@ -134,9 +147,10 @@ async function count(context: Context, noun: Noun, filter: Filter): Promise<numb
         query,
       });
     total += page.matched;
+    selection ??= page.selection;
     after = page.next;
   } while (after !== undefined);
-  return total;
+  return { total, selection };
 }
 
 function checkState(state: string | undefined, action: string, states: readonly string[]): string {
@@ -153,7 +167,9 @@ function timeOf({ options, runtime }: Context, name: "since" | "until"): string 
   const text = options[name];
   if (text === undefined) return undefined;
   try {
-    if (isoTime.test(text)) return new Date(text).toISOString();
+    if (isoTime.test(text)) {
+      return new Date(name === "until" ? rangeEndOf(text) : text).toISOString();
+    }
     return new Date(runtime.host.wallTime() - parseDuration(text)).toISOString();
   } catch {
     const expected = "expected a duration such as 2h, or a time such as 2030-01-31T12:00Z";

@@ -162,7 +162,8 @@ async function destroy(context: Context): Promise<void> {
   const { out, positionals: [, name] } = context;
   const { counts } = await ask(context, "GET /api/v1/queues/:queue", { params: paramsOf(context) });
   const total = Object.values(counts).reduce((sum, it) => sum + it, 0);
-  await confirm(context, `Delete the queue ${name} and its ${countOf(total, "jobs")} for good`);
+  const jobs = `all its jobs (now ${total.toLocaleString("en")})`;
+  await confirm(context, `Delete the queue ${name} and ${jobs} for good`);
   const deleted = await withProgress(context, total, "jobs", async () => {
     const page = await ask(context, "POST /api/v1/queues/:queue/destroy", {
       params: paramsOf(context),

@@ -19,6 +19,9 @@ const numberPattern = /^-?(0|[1-9]\d*)(\.\d+)?([eE][+-]?\d+)?$/;
 const bigintPattern = /^-?(0|[1-9]\d*)n$/;
 const datePattern = /^\d{4}-\d\d-\d\d(T\d\d:\d\d(:\d\d(\.\d{1,3})?)?(Z|[+-]\d\d:\d\d))?$/;
 
+/** A day as a bound counts whole: `lte` includes it, and `gt` leaves it out. */
+const endOfDay = "T23:59:59.999Z";
+
 function refuse(word: string, problem: string): never {
   throw new MycnetError("usage", `sessions query: ${printableJson(word)}: ${problem}`);
 }
@@ -57,7 +60,10 @@ export function parseCondition(word: string): Condition {
   if (field === undefined || /[<>]$/.test(field)) {
     refuse(word, "expected field=value, or a bound such as field:gte=value (gt, gte, lt, lte)");
   }
-  return { field, operator, text, ...parseValue(word, text) };
+  const { kind, json } = parseValue(word, text);
+  const isAtDaysEnd = kind === "date" && !text.includes("T") &&
+    (operator === "lte" || operator === "gt");
+  return { field, operator, text, kind, json: isAtDaysEnd ? { $date: text + endOfDay } : json };
 }
 
 /** Returns the parameter `where` of the admin routes. @throws `usage` for a repeated condition. */

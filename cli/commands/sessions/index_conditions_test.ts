@@ -37,3 +37,14 @@ Deno.test("only a value that may have been misread gets a hint", () => {
   assert.match(hint("a=true")!, /a boolean.*a='"true"'/);
   assert.match(hint("a:gte=2026-01-31T09:30")!, /a:gte was read as a string. A date is/);
 });
+
+Deno.test("a day as a bound counts whole", () => {
+  const [start, end] = ["00:00:00.000", "23:59:59.999"].map((it) => ({
+    $date: `2026-01-31T${it}Z`,
+  }));
+  assert.deepEqual(where("a:gte=2026-01-31", "a:lte=2026-01-31"), { a: { gte: start, lte: end } });
+  assert.deepEqual(where("a:gt=2026-01-31", "b:lt=2026-01-31"), {
+    a: { gt: end },
+    b: { lt: start },
+  });
+});

@@ -216,35 +216,44 @@ async function deleteMany(context: Context, type: string, index?: string): Promi
       },
     );
   }
-  if (!yes && !dryRun) {
-    const { changed } = await deletePages(context, "count", true);
-    await confirm(context, `Delete ${countOf(changed, "sessions")} of ${type}`);
+  const counted = yes || dryRun ? undefined : await deletePages(context, "count", true);
+  if (counted !== undefined) {
+    await confirm(context, `Delete ${countOf(counted.report.changed, "sessions")} of ${type}`);
   }
-  const report = await deletePages(context, startOperation(context), dryRun);
+  const id = startOperation(context);
+  const { report } = await deletePages(context, id, dryRun, counted?.lastChange);
   finish(context, dryRun ? "to delete" : "deleted", report);
+  const left = (counted?.report.changed ?? 0) - report.changed;
+  if (left > 0) {
+    context.out.note(`Left ${countOf(left, "sessions")} alone, which changed after the count.`);
+  }
 }
 
+/** @param confirmed the `lastChange` of a count. A node of release 9 returns none. */
 async function deletePages(
   context: Context,
   id: string,
   dryRun: boolean,
-): Promise<SessionBulkReport> {
+  confirmed?: number,
+): Promise<{ report: SessionBulkReport; lastChange: number | undefined }> {
   const [, type, index, ...conditions] = context.positionals;
   const { prefix = "", "erase-history": eraseHistory } = context.options;
   const where = index && whereOf(conditions.map(parseCondition));
   const steps = new Steps(context);
   const pages = eachPage((after) => {
-    const query = { id, dryRun, prefix, index, where, eraseHistory, after };
+    const query = { id, dryRun, prefix, index, where, eraseHistory, lastChange: confirmed, after };
     return steps.run(() =>
       ask(context, "POST /api/v1/sessions/:type/delete-many", { params: { type }, query })
     );
   });
   const tally = new BulkTally();
+  let lastChange: number | undefined;
   for await (const page of pages) {
     tally.addAll(page);
+    if (page.lastChange !== undefined) lastChange = Math.max(page.lastChange, lastChange ?? 0);
     steps.showProgress(countOf(tally.report(id).changed, "sessions"));
   }
-  return tally.report(id);
+  return { report: tally.report(id), lastChange };
 }
 
 /** Returns a new id, and shows it first, so that an interrupted operation can be undone too. */

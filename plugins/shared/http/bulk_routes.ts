@@ -10,6 +10,13 @@ export const bulkWorkMs = 2000;
 /** A time with its zone, so that it means the same on every machine, or a day in UTC. */
 export const isoTime: RegExp = /^\d{4}-\d\d-\d\d(T[\d:.]+(Z|[+-]\d\d:\d\d))?$/;
 
+const dayMs = 24 * 3600_000;
+
+/** Returns the time before which a range ends. A day as its end is included. */
+export function rangeEndOf(text: string): number {
+  return Date.parse(text) + (text.includes("T") ? 0 : dayMs);
+}
+
 /** Selects the jobs or runs of one state. Times are in ms since 1970. */
 export interface BulkSelection<State extends string> {
   readonly state: State;
@@ -26,6 +33,14 @@ export interface BulkCounts {
   readonly matched: number;
   readonly changed: number;
   readonly next?: string | undefined;
+  /** Of a first page: the cursor that walks through the same selection again. */
+  readonly start?: string | undefined;
+}
+
+/** The query fields with which a change reaches only what a count has found. */
+export interface ConfirmedSelection {
+  readonly after?: string | undefined;
+  readonly until?: string;
 }
 
 /** The queue or workflow that a request names. */
@@ -46,17 +61,24 @@ export interface BulkRouteOptions<
   readonly noun: "jobs" | "runs";
   /** The states to which each action applies. */
   readonly states: Readonly<Record<Action | "count", readonly State[]>>;
+  /** The states that old jobs or runs enter too, so that a cursor does not keep later ones out. */
+  readonly reenteredStates: readonly State[];
   /** Matches each `next` of a page. */
   readonly cursor: RegExp;
   /** The schema of `key`, if there are keys. */
   readonly key?: () => z.ZodType<string>;
-  readonly host: Pick<Host, "now">;
+  readonly host: Pick<Host, "now" | "wallTime">;
   readonly audit: Audit;
   /** @throws `not_found` for an unknown name. */
   open(visit: Visit): Promise<BulkTarget<Action, State>>;
 }
 
-/** Returns `GET <path>/count` and `POST <path>/bulk`. */
+/**
+ * Returns `GET <path>/count` and `POST <path>/bulk`.
+ *
+ * An operator confirms a count, and more may enter the state meanwhile. So the first answer of a
+ * count has `selection`, the query fields that limit a change to what was there then.
+ */
 export function bulkRoutes<Action extends string, State extends string, Path extends string>(
   options: BulkRouteOptions<Action, State, Path>,
 ) {
@@ -75,12 +97,21 @@ export function bulkRoutes<Action extends string, State extends string, Path ext
       scope: "operate",
       query: z.lazy(() => selectionSchema(options)),
       async handler(it) {
-        const { matched, next } = await run(it, "count", it.query);
-        return { matched, next };
+        const { state, until = Infinity } = it.query;
+        const end = Math.min(until, Math.floor(host.wallTime()) + 1);
+        const { matched, next, start } = await run(it, "count", it.query);
+        if (it.query.after !== "") return { matched, next };
+        const isReentered = options.reenteredStates.includes(state);
+        const selection: ConfirmedSelection = {
+          after: start,
+          ...isReentered && { until: new Date(end).toISOString() },
+        };
+        return { matched, next, selection };
       },
     }),
     typedRoute("POST", `${path}/bulk`, {
-      summary: `Changes the selected ${noun}. Repeat it with the answer's next.`,
+      summary: `Changes the selected ${noun}. Repeat it with the answer's next. To change only ` +
+        "those of a count, add its selection to the query.",
       query: z.lazy(() => {
         const actions = Object.keys(states).filter((it) => it !== "count");
         return selectionSchema(options).extend({ action: z.enum(actions) })
@@ -101,16 +132,19 @@ function selectionSchema<State extends string>(
 ) {
   const { noun, states, key, cursor } = options;
   const isTime = (text: string) => isoTime.test(text) && !Number.isNaN(Date.parse(text));
-  const time = z.string().refine(isTime, "must be a time such as 2030-01-31T12:00Z")
-    .transform((it) => Date.parse(it)).optional();
+  const time = z.string().refine(isTime, "must be a time such as 2030-01-31T12:00Z");
   const unsupported = z.never("is not supported here");
   const at = noun === "jobs" ? "at" : "changedAt";
   return z.strictObject({
     state: z.enum(states.count),
     key: (key?.() ?? unsupported).optional(),
     version: (noun === "runs" ? z.coerce.number().int().min(1) : unsupported).optional(),
-    since: time.describe(`Only those whose \`${at}\` is at or after this time.`),
-    until: time.describe(`Only those whose \`${at}\` is before this time.`),
+    since: time.transform((it) => Date.parse(it)).optional().describe(
+      `Only those whose \`${at}\` is at or after this time.`,
+    ),
+    until: time.transform(rangeEndOf).optional().describe(
+      `Only those whose \`${at}\` is before this time, or the end of this day.`,
+    ),
     after: cursorField(cursor),
   });
 }
@@ -125,13 +159,15 @@ export async function workThrough(
   let matched = 0;
   let changed = 0;
   let next: string | undefined = after;
+  let start: string | undefined;
   do {
     const page: BulkCounts = await handlePage(next);
     matched += page.matched;
     changed += page.changed;
+    if (next === "") start = page.start;
     next = page.next;
   } while (next !== undefined && host.now() < endMs);
-  return { matched, changed, next };
+  return { matched, changed, next, ...start && { start } };
 }
 
 /** Leaves out the cursor, so that the audit log merges the requests of one operation. */

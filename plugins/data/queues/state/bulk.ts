@@ -29,6 +29,8 @@ export interface BulkPage {
   readonly matched: number;
   readonly changed: number;
   readonly next?: string | undefined;
+  /** See `BulkCounts.start`. Release 9 gives none. */
+  readonly start?: string | undefined;
 }
 
 /** One page of the deletion of a queue. */
@@ -83,6 +85,7 @@ export function changePage(queue: Queue, request: BulkRequest, time: number): Bu
     matched: tally.matched,
     changed: tally.changed,
     next: place && formatCursor({ after: place, bound }),
+    ...request.after === "" && { start: formatCursor({ after: indexes[0], bound }) },
   });
   for (const [place, entry] of entries) {
     const isLater = state !== "running" && positionOf(place) > bound;

@@ -60,6 +60,8 @@ const deleteQuery = z.lazy(() =>
     index: z.string().optional(),
     where: z.string().optional().describe("The conditions of the index, as JSON."),
     eraseHistory: flag(),
+    lastChange: z.coerce.number().optional()
+      .describe("The highest `lastChange` of a dry run. Sessions that changed later stay."),
     after: after(),
   }).refine(
     (it) => (it.index === undefined) === (it.where === undefined),
@@ -176,8 +178,8 @@ async function deleteSome(
   shards: BulkShards,
   selection: Selection,
   query: z.output<typeof deleteQuery>,
-): Promise<SessionBulkReport & { next?: string | undefined }> {
-  const { id, dryRun, eraseHistory } = query;
+): Promise<SessionBulkReport & { lastChange: number; next?: string | undefined }> {
+  const { id, dryRun, eraseHistory, lastChange: confirmed = Infinity } = query;
   const change: BulkChange = {
     shards,
     selection,
@@ -194,9 +196,11 @@ async function deleteSome(
   };
   const untilMs = host.now() + stepMs;
   const pages = pagesToDelete({ ...change, shards }, change.selection, eraseHistory, query.after);
+  let lastChange = 0;
   for await (const { sessions, next } of pages) {
-    await changePage(change, sessions);
-    if (host.now() >= untilMs) return { ...change.tally.report(id), next };
+    for (const [, , changedAt] of sessions) lastChange = Math.max(lastChange, changedAt);
+    await changePage(change, sessions.filter(([, , changedAt]) => changedAt <= confirmed));
+    if (host.now() >= untilMs) return { ...change.tally.report(id), lastChange, next };
   }
-  return change.tally.report(id);
+  return { ...change.tally.report(id), lastChange };
 }

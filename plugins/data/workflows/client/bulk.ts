@@ -16,7 +16,7 @@ import { wholeShardKeyOf } from "../state/shard_keys.ts";
 const busyMs = 250;
 
 /** Matches the text of the cursors of all shards. */
-export const bulkCursorPattern: RegExp = /^\d+\.\d+\.[0-9a-z]+(_\d+\.\d+\.[0-9a-z]+)*$/;
+export const bulkCursorPattern: RegExp = /^\d+\.\d+\.[0-9a-z]*(_\d+\.\d+\.[0-9a-z]*)*$/;
 
 /** How far the walk through one shard is. */
 interface ShardCursor extends Pick<BulkRequest, "after" | "bound"> {
@@ -65,6 +65,7 @@ export async function changeNextRuns(
     matched: pages.reduce((sum, it) => sum + it.matched, 0),
     changed: pages.reduce((sum, it) => sum + it.changed, 0),
     next: unfinished.length === 0 ? undefined : formatCursors(unfinished),
+    start: formatCursors(cursors),
   };
 }
 
@@ -74,7 +75,7 @@ function formatCursors(cursors: readonly ShardCursor[]): string {
 
 function parseCursors(text: string, shards: number): ShardCursor[] {
   return text.split("_").map((part) => {
-    const [, shard, bound, after] = /^(\d+)\.(\d+)\.(\w+)$/.exec(part) ?? [];
+    const [, shard, bound, after] = /^(\d+)\.(\d+)\.(\w*)$/.exec(part) ?? [];
     if (Number(shard) < shards) return { shard: Number(shard), bound: Number(bound), after };
     throw new CallError("invalid_argument", "after: must be the `next` of the previous answer");
   });
