@@ -254,7 +254,7 @@ export interface StepInfo extends StepProgress {
   readonly name: string;
   /** The method of the run that created it. */
   readonly kind: "step" | "transaction" | "job" | "child" | "sleep" | "signal" | "now" | "random";
-  /** When the body first reached it. */
+  /** When the body first reached it, or a retry had it run again. */
   readonly startedAt: Date;
   /** True for a wait for a signal that has timed out. Its state is `completed`. */
   readonly timedOut?: true;
@@ -264,6 +264,8 @@ export interface StepInfo extends StepProgress {
   readonly target: { readonly name: string; readonly id: string } | undefined;
   /** Its undo, once that has started. */
   readonly undo: StepProgress | undefined;
+  /** Set if it was undone before a retry: when it had started then, and that undo. */
+  readonly earlier?: { readonly startedAt: Date; readonly undo: StepProgress };
 }
 
 /** A run with its timeline. */

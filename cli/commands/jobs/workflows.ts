@@ -116,14 +116,19 @@ function stateCell({ state, timedOut }: AsJson<StepProgress> & Partial<AsJson<St
 
 /** Returns the row of a step or an undo, and one for each of its failed attempts. */
 function timelineRows(step: AsJson<StepProgress> & Partial<AsJson<StepInfo>>): Cell[][] {
-  const { name, kind = "", attempts, endedAt, dueAt, error, target, undo } = step;
+  const { name, kind = "", attempts, endedAt, dueAt, error, target, undo, earlier } = step;
   const outcome = [
     target && `${target.name}/${showKey(target.id)}`,
     dueAt && `until ${dueAt}`,
     error && showKey(error),
     printableJson(step.result),
   ];
+  const earlierRows: Cell[][] = earlier === undefined ? [] : [
+    [`${earlier.startedAt}`, stepLabel(name!), kind, "undone", "", ""],
+    ...timelineRows(earlier.undo),
+  ];
   return [
+    ...earlierRows,
     [
       `${step.startedAt ?? endedAt ?? ""}`,
       name === undefined ? "  undo" : stepLabel(name),

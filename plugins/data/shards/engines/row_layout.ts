@@ -7,7 +7,7 @@ export class RowLayout<T> {
   readonly #names: string[] = [];
   readonly #bits = new Map<string, number>();
 
-  /** @param bits each field's bit, up to 30. They are part of the stored format. */
+  /** @param bits each field's bit, up to 31. They are part of the stored format. */
   constructor(prefix: string, bits: Readonly<Record<keyof T, number>>) {
     this.prefix = prefix;
     for (const [name, bit] of Object.entries<number>(bits)) {

@@ -50,7 +50,10 @@ export function prepareRetry(store: RunStore, run: RunRecord): Partial<RunRecord
   }
   if (run.state === "blocked") return {};
   const undone = steps.filter((it) => it.undo !== undefined);
-  for (const step of undone) reset(step, { ...nextRound(step), undo: undefined });
+  for (const step of undone) {
+    const earlier = { startedAt: step.startedAt, undo: step.undo! };
+    reset(step, { ...nextRound(step), startedAt: store.time, undo: undefined, earlier });
+  }
   // A forced cancellation has left these jobs without further attempts.
   const stopped = steps.filter((it) => it.kind === "job" && it.sent === "cancel" && !it.endedAt);
   for (const step of stopped) reset(step);

@@ -47,6 +47,12 @@ export function infoOf(
       result: step.value && read(step.value),
       target: step.target,
       undo: step.undo && progressOf(run, step.undo),
+      ...step.earlier && {
+        earlier: {
+          startedAt: new Date(step.earlier.startedAt),
+          undo: progressOf(run, step.earlier.undo),
+        },
+      },
     })),
   };
 }

@@ -69,6 +69,7 @@ export const stepLayout: RowLayout<StepRecord> = new RowLayout<StepRecord>("step
   isWaiting: 26,
   isLost: 27,
   change: 28,
+  earlier: 31,
 });
 
 /**

@@ -70,6 +70,8 @@ export interface StepRecord extends Progress {
   change?: "added" | "skipped" | undefined;
   hasUndo?: boolean | undefined;
   undo?: Progress | undefined;
+  /** Its last run that was undone before a retry. Only the timeline needs it. */
+  earlier?: { readonly startedAt: number; readonly undo: Progress } | undefined;
   /** Rises when the step must take effect again, and so needs another idempotency key. */
   round?: number | undefined;
   /** How often an operator has had it run again after a failure. */
