@@ -6,8 +6,8 @@
  *
  * A browser never holds a token. A token's holder requests a single-use code that is valid for ten
  * minutes, and the page exchanges the code for a cookie. The cookie contains its scope and expiry,
- * signed with the token. It therefore needs no server-side state, survives a restart, and is
- * revoked with the token.
+ * signed with the token. It therefore survives a restart, and is revoked with the token. The node
+ * stores only the sessions that were signed out.
  *
  * Browsers send cookies to all ports of a host, and from any page of the same site. A cookie is
  * therefore rejected if a header indicates another origin, and a mutating request must have this
@@ -17,6 +17,7 @@ import { type Rate, RateLimiter } from "@mycnet/protocols/balancing";
 import { createHmac, timingSafeEqual } from "node:crypto";
 import { type AdminScope, type Host, MycnetError } from "../../../core/mod.ts";
 import { bearerToken, makeToken, tokenDigest } from "../../shared/http/token_files.ts";
+import type { EndedSessions } from "./ended_sessions.ts";
 
 /** The name of the node's own token, which has the scope `operate` and no rate limit. */
 export const ownToken = "admin";
@@ -45,15 +46,18 @@ interface Key extends Grant {
 /** Authenticates requests by bearer token or session cookie, and rate-limits them. */
 export class Access {
   readonly #host: Host;
+  readonly ended: EndedSessions;
   readonly #cookie: string;
   readonly #rate: RateLimiter;
   readonly #codes = new Map<string, { readonly cookie: string; readonly untilMs: number }>();
   #keys: readonly Key[] = [];
+  #lastExpiry = 0;
   /** Set until the first request, which must await it: reads the token files and starts polling them. */
   refresh: (() => Promise<void>) | undefined;
 
-  constructor(host: Host, node: string, rate: Rate) {
+  constructor(host: Host, node: string, rate: Rate, ended: EndedSessions) {
     this.#host = host;
+    this.ended = ended;
     this.#cookie = `mycnet-${node}=`;
     this.#rate = new RateLimiter(rate);
   }
@@ -75,17 +79,33 @@ export class Access {
       if (key !== undefined) return key;
       throw lacksToken("the token is not valid for this node");
     }
+    const { name, scope } = this.#sessionOf({ headers, method });
+    return { name, scope };
+  }
+
+  /** Ends the session of a request's cookie, if it has one. @throws as `EndedSessions.add`. */
+  async signOut(request: Request): Promise<void> {
+    if (request.headers.has("authorization") || this.grantOf(request) === undefined) return;
+    const { name, expiry } = this.#sessionOf(request);
+    await this.ended.add(name, expiry);
+  }
+
+  #sessionOf({ headers, method }: Pick<Request, "headers" | "method">): Grant & { expiry: number } {
     const cookie = headers.get("cookie")?.split(/; */).find((it) => it.startsWith(this.#cookie));
     if (cookie === undefined) throw lacksToken("the request has no token");
     checkOrigin({ headers, method });
     const [name, scope, until] = cookie.slice(this.#cookie.length).split(".");
+    const expiry = Number(until);
     const key = this.#keys.find((it) => it.name === name);
     const isOurs = key !== undefined &&
-      timingSafeEqual(tokenDigest(cookie), tokenDigest(this.#signed(key, scope, Number(until))));
-    if (!isOurs || Number(until) <= this.#host.wallTime()) {
+      timingSafeEqual(tokenDigest(cookie), tokenDigest(this.#signed(key, scope, expiry)));
+    if (!isOurs || expiry <= this.#host.wallTime()) {
       throw signedOut("the session cookie has expired or is invalid");
     }
-    return { name, scope: scope === "operate" ? key.scope : "read" };
+    if (this.ended.has(name, expiry - cookieSeconds * 1000, expiry)) {
+      throw signedOut("the session was signed out");
+    }
+    return { name, scope: scope === "operate" ? key.scope : "read", expiry };
   }
 
   /** Like {@linkcode check}, but returns undefined instead of throwing. */
@@ -117,8 +137,9 @@ export class Access {
       throw signedOut("a sign-in code can only be requested with a bearer token");
     }
     const key = this.check(request) as Key;
-    const until = Math.floor(this.#host.wallTime()) + cookieSeconds * 1000;
-    const cookie = this.#signed(key, scope === "read" ? scope : key.scope, until);
+    const expiry = Math.ceil(this.#host.wallTime()) + cookieSeconds * 1000;
+    this.#lastExpiry = Math.max(expiry, this.#lastExpiry + 1);
+    const cookie = this.#signed(key, scope === "read" ? scope : key.scope, this.#lastExpiry);
     const own = [...this.#codes].filter(([, it]) => it.cookie.includes(`=${key.name}.`));
     if (own.length >= maxCodes) this.#codes.delete(own[0][0]);
     const code = makeToken(this.#host).slice(0, 22);

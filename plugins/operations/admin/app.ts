@@ -108,6 +108,7 @@ function build(
   app.use("*", async ({ req }, next) => {
     deps.checkHost(req.raw);
     if (access.refresh !== undefined) await access.refresh();
+    if (req.raw.headers.has("cookie")) await access.ended.load();
     await next();
   });
   for (const route of routes.filter((it) => it.scope === "open")) mountBuiltIn(app, route, deps);

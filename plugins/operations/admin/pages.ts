@@ -72,7 +72,10 @@ export function pageRoutes(
         "Creates a single-use sign-in code. Open /#code=<code> in a browser within ten minutes.",
       scope: "read",
       body: codeBody,
-      handler: ({ request, body }) => ({ code: access.createSignInCode(request, body.scope) }),
+      async handler({ request, body }) {
+        await access.ended.load();
+        return { code: access.createSignInCode(request, body.scope) };
+      },
     }),
     typedRoute("GET", session, {
       summary: "Returns the caller's token name and scope, or an empty object if unauthenticated.",
@@ -88,9 +91,12 @@ export function pageRoutes(
       handler: setCookie,
     }),
     typedRoute("DELETE", session, {
-      summary: "Signs out by clearing the session cookie.",
+      summary: "Ends the session, and clears its cookie.",
       scope: "open",
-      handler: setCookie,
+      async handler(input) {
+        await access.signOut(input.request);
+        return setCookie(input);
+      },
     }),
     typedRoute("GET", "/openapi.json", {
       summary: "Returns this API description as OpenAPI 3.1.",

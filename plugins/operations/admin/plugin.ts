@@ -35,6 +35,7 @@ import { Access, ownToken } from "./access.ts";
 import {
   adminNotePath,
   adminTokenPath,
+  endedSessionsPath,
   loadToken,
   makeToken,
   noteAddress,
@@ -43,6 +44,7 @@ import {
 } from "../../shared/http/token_files.ts";
 import { AdminServer } from "../../shared/http/server.ts";
 import { type AdminConfig, config } from "./config.ts";
+import { EndedSessions } from "./ended_sessions.ts";
 import { needs } from "./needs.ts";
 
 /** Returns the admin token: configured, read from a file, or generated. */
@@ -147,7 +149,10 @@ export const adminPlugin: Plugin<Admin> = definePlugin({
     const { host, needs, config } = scope;
     const { host: named, port } = parseHostPort(config.bindAddress);
     const bind = { host: named === "" ? "0.0.0.0" : named, port };
-    const access = new Access(host, needs.settings.id, config.rate);
+    const { stateDir, id } = needs.settings;
+    const endedPath = endedSessionsPath(stateDir, id);
+    const ended = scope.lasting("ended", () => new EndedSessions(host, endedPath));
+    const access = new Access(host, id, config.rate, ended);
     await keepTokens(scope, needs.settings, access);
     const app = await deferOnClient(
       scope,
@@ -164,7 +169,6 @@ export const adminPlugin: Plugin<Admin> = definePlugin({
     const served = scope.own(new AdminServer(host, bind, fetch, config.drainTimeout));
     scope.contribute(healthSources, () => served.health());
     const address = `http://${reachable(served.bound)}`;
-    const { stateDir, id } = needs.settings;
     scope.own(
       await noteAddress(host, adminNotePath(stateDir, id), {
         address,

@@ -36,6 +36,11 @@ export function adminNotePath(stateDir: string, id: string): string {
   return join(nodePaths(stateDir, id).dir, "admin.json");
 }
 
+/** Returns the path of the file that lists the dashboard's sessions that were signed out. */
+export function endedSessionsPath(stateDir: string, id: string): string {
+  return join(nodePaths(stateDir, id).dir, "admin.ended");
+}
+
 /** The characters of a bearer token (RFC 6750, 2.1), with a minimum length against guessing. */
 const tokenShape = /^[A-Za-z0-9._~+/=-]{16,512}$/;
 
