@@ -136,8 +136,11 @@ export interface DrainOptions {
   readonly timeout?: number | string;
 }
 
-/** Emitted when this node accepts no new work and its in-flight work has finished. */
-export const drained: Topic<void> = topic("node.drained");
+/**
+ * Emitted when this node accepts no new work and its in-flight work has finished. Its value says
+ * whether the node has only drained, or goes on to stop (`restart`) or to leave.
+ */
+export const drained: Topic<"drain" | "restart" | "leave"> = topic("node.drained");
 
 /** The capability token of {@linkcode NodeControl}; core itself provides it. */
 export const nodeControl: Capability<NodeControl> = capability("node");

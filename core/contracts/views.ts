@@ -47,8 +47,8 @@ export interface ClusterNode {
   readonly id: string;
   /** The node type. */
   readonly type: NodeType;
-  /** The membership state, or `draining` if the node reports that. */
-  readonly state: NodeState | "draining";
+  /** The membership state, or `draining` and then `drained` if the node reports that. */
+  readonly state: NodeState | "draining" | "drained";
   /** The worst status in `failing`. */
   readonly health: HealthStatus;
   /** The failing checks, worst first. */
@@ -130,7 +130,7 @@ export interface ClusterView {
   readonly halfConnected: readonly { readonly id: string; readonly apart: readonly string[] }[];
 }
 
-/** A `NodeEvent` of any node, or `node_started`, `config_changed` or `operator_action`. */
+/** A `NodeEvent`, or `node_started`, `node_drained`, `config_changed` or `operator_action`. */
 export interface ClusterEvent {
   /** The event's cursor on the queried node, for use as `after`. */
   readonly id: string;
@@ -232,6 +232,8 @@ export interface Views {
       readonly level?: LogLevel | undefined;
       /** Only the lines of the gateway's request with this id. */
       readonly request?: string | undefined;
+      /** Only the lines that contain all these words, in any case. */
+      readonly search?: string | undefined;
     },
   ): AsyncIterable<LogLine>;
   /**

@@ -52,7 +52,7 @@ export class Drain {
     moved.resolve(runStage(this.#node, "data", this.#moveRequest(timeoutMs)));
     await this.#drainServices(this.#finishWork(), moved.promise, needed);
     await this.#finish();
-    this.#node.host.emit(drained, undefined);
+    this.#node.host.emit(drained, this.#reason);
   }
 
   /** For the stop of a drained node: ends the handlers that its drain has left running. */

@@ -76,6 +76,7 @@ const logsQuery = z.lazy(() =>
       `must be the header ${requestIdHeader} of a response`,
     )
       .optional().describe("Only the lines of the gateway's request with this id."),
+    search: z.string().max(255).optional().describe("Only the lines with all these words."),
   })
 );
 

@@ -118,7 +118,7 @@ function nodeOf(
 ): ClusterNode {
   const { id, type, version, release, datacenter, rack, addresses: [address] } = known;
   const latest = told.silence === undefined ? told.latest : undefined;
-  const state: ClusterNode["state"] = latest?.draining ? "draining" : known.state;
+  const state = drainStateOf(latest) ?? known.state;
   const failing = state === "left"
     ? []
     : [...seenFailing(known, told, apart), ...latest?.failing ?? []]
@@ -127,6 +127,11 @@ function nodeOf(
   const own = latest && ownOf(latest, told.earlier);
   const node = { id, type, state, health, failing, address, datacenter, rack, version, release };
   return told.lacksViews ? { ...node, own, lacksViews: true } : { ...node, own };
+}
+
+function drainStateOf(digest: Digest | undefined): "draining" | "drained" | undefined {
+  if (!digest?.draining) return undefined;
+  return digest.drained ? "drained" : "draining";
 }
 
 /** Summaries show only a node's first check, so an outage comes before other degraded ones. */

@@ -32,6 +32,8 @@ export interface ViewsDependencies extends Providers<typeof needs> {
   readonly missed: Set<string>;
   /** The coordination tables that this node has used recently. */
   readonly tables: Set<string>;
+  /** True once the node has drained. */
+  readonly drain: { readonly isDone: boolean };
   /** Absent on a hyphae, whose views no other node reads. */
   readonly sampler: Sampler | undefined;
 }
@@ -55,6 +57,7 @@ export function digest(deps: ViewsDependencies, after: string | undefined): Dige
     startedAt: control.startedAt,
     processorMs: host.processorTime(),
     draining: control.draining,
+    drained: deps.drain.isDone,
     supervised: control.supervised,
     logLevel: recorder.level ?? "info",
     failing: reports.filter(([, it]) => it.status !== "healthy").slice(0, 100)

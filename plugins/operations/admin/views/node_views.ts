@@ -16,6 +16,7 @@ import {
   type LogLine,
   metricFamilies,
   MycnetError,
+  type NodeAction,
   textOf,
   type Views,
 } from "../../../../core/mod.ts";
@@ -36,6 +37,7 @@ import {
   questionSchema,
 } from "./wire.ts";
 import { currentRelease } from "../../../shared/node/release.ts";
+import { lineTest } from "./log_search.ts";
 import { readerViews } from "./user_data.ts";
 import { maxAnswerBytes } from "./limits.ts";
 
@@ -47,16 +49,19 @@ const timeouts = {
   digest: digestMs,
   clock: maxRoundTripMs,
   lines: 2000,
+  restarting: 1000,
   view: 12_000,
   action: 30_000,
 };
 /** The most nodes that a notice among log lines names. */
 const maxNamedNodes = 20;
+/** The number of other nodes that record an operator's restart. */
+const restartWitnesses = 2;
 
 /** Starts the part. @param noted what the plugin has noted since its start. */
 export function startViews(
   { needs, host, signal, own, lasting, contribute }: ViewsScope,
-  noted: Pick<ViewsDependencies, "missed" | "tables">,
+  noted: Pick<ViewsDependencies, "missed" | "tables" | "drain">,
 ): NodeViews {
   const [recorder] = needs.recorders;
   const sampler = needs.settings.type === "hyphae"
@@ -111,10 +116,6 @@ function withoutMessageName(error: unknown): never {
     error.message = error.message.replace(internal, "the request to node");
   }
   throw error;
-}
-
-function isOfRequest({ fields }: Pick<LogLine, "fields">, request: string | undefined): boolean {
-  return request === undefined || fields.requestId === request;
 }
 
 /** Answers requests about this node, and asks other nodes. */
@@ -181,12 +182,13 @@ export class NodeViews implements Views {
     readerViews(this, this.#deps.recorder.builtInNames);
 
   async *#logs(
-    { node, level = "debug", request, tail = 0, follow }: Parameters<Views["logs"]>[0] = {},
+    { node, level = "debug", request, search, tail = 0, follow }: Parameters<Views["logs"]>[0] = {},
   ): AsyncIterable<LogLine> {
     const { host, signal } = this.#deps;
     const ends = anySignal(follow, signal);
     const places = new Map<string, string>();
     const refusing = new Set<string>();
+    const isSearch = (request ?? search) !== undefined;
     for (let isFirst = true; !ends.aborted; isFirst = false) {
       const known = this.#members().filter((it) =>
         (isFirst || !it.isIndirect) && !refusing.has(it.id)
@@ -195,11 +197,14 @@ export class NodeViews implements Views {
       const ids = node
         ? [node]
         : known.filter(servesViews).slice(0, maxPolledPerRound).map(({ id }) => id);
-      const most = isFirst ? tail : historyLength;
+      // Release 9 ignores `search`, so all its lines are asked for, and searched here.
+      const most = isFirst && search === undefined ? tail : historyLength;
       const answers = await Promise.allSettled(ids.map(async (node): Promise<LogLine[]> => {
-        const question = { ask: "lines", after: places.get(node), most, level, request } as const;
+        const after = places.get(node);
+        const question = { ask: "lines", after, most, level, request, search } as const;
         const { items, last, dropped } = await this.#ask(node, question, linesSchema);
         places.set(node, last);
+        const found = items.filter(lineTest({ search }));
         const at = items[0]?.at ?? host.wallTime();
         const gap = {
           at,
@@ -207,7 +212,7 @@ export class NodeViews implements Views {
           message: "Log lines were dropped",
           fields: { dropped },
         } as const;
-        return [...dropped > 0 ? [gap] : [], ...items].map((it) => ({ node, ...it }));
+        return [...dropped > 0 ? [gap] : [], ...found].map((it) => ({ node, ...it }));
       }));
       // Only the first poll fails. Later the node may be restarting, and following should continue.
       if (isFirst && node && answers[0].status === "rejected") throw answers[0].reason;
@@ -219,13 +224,13 @@ export class NodeViews implements Views {
         };
         if (codeOf(it.reason) !== "permission_denied") {
           // The line that a search is for may be on that node.
-          return isFirst && request !== undefined ? notice("Could not read this node's log") : [];
+          return isFirst && isSearch ? notice("Could not read this node's log") : [];
         }
         if (node) throw it.reason;
         refusing.add(ids[i]);
         return notice("Not permitted to read this node's log");
       }).sort((a, b) => a.at - b.at);
-      if (isFirst && request !== undefined && !node) lines.push(...this.#unaskedNotice(ids));
+      if (isFirst && isSearch && !node) lines.push(...this.#unaskedNotice(ids));
       yield* isFirst ? lines.slice(Math.max(0, lines.length - tail)) : lines;
       if (follow === undefined) return;
       await host.sleep(roundMs, ends).catch(() => {});
@@ -268,7 +273,7 @@ export class NodeViews implements Views {
       }
       const view = question.ask === "lines" ? "logs" : question.ask === "view" ? question.view : "";
       if (privateViews.includes(view)) this.#deps.policy.demand(peer, "read", view);
-      exchange.respond(encode(await this.#answer(question)));
+      exchange.respond(encode(await this.#answer(question, peer.id)));
     } catch (error) {
       exchange.fail(encodeFailure(failureOf(error, "the view request failed")));
     }
@@ -299,14 +304,30 @@ export class NodeViews implements Views {
     const bytes = encode(question);
     const message = question.ask === "clock" ? `${name}/${clockRoute}` : name;
     const answer = node === settings.id
-      ? encode(await this.#answer(decode(bytes, questionSchema, "the view request")))
+      ? encode(await this.#answer(decode(bytes, questionSchema, "the view request"), node))
       : await messenger.request(node, message, bytes, { timeout: timeouts[question.ask], signal })
         .catch(withoutMessageName)
         .catch((error) => explainUnhandled(error, node, "views"));
     return decode(answer, schema, `the response from "${node}"`);
   }
 
-  #answer(question: Question): unknown {
+  /** This node's events end with its process, so others record who has asked for its restart. */
+  async #announceRestart(by: string): Promise<void> {
+    const { peers, control } = this.#deps;
+    if (!control.supervised) return;
+    const linked = peers.list().filter((it) => it.type === "sclerotia" && it.links.length > 0);
+    const question = { ask: "restarting", by } as const;
+    await Promise.allSettled(
+      linked.slice(0, restartWitnesses).map(({ id }) => this.#ask(id, question, z.unknown())),
+    );
+  }
+
+  async #actHere(action: NodeAction, by: string): Promise<void> {
+    if (action.do === "restart") await this.#announceRestart(by);
+    await act(this.#deps, this.#deps.settings.id, action, by);
+  }
+
+  #answer(question: Question, from: string): unknown {
     const deps = this.#deps;
     switch (question.ask) {
       case "digest":
@@ -315,13 +336,18 @@ export class NodeViews implements Views {
         this.clock.noteTimeOfPeer(question.at);
         return this.clock.answer();
       case "action":
-        return act(deps, deps.settings.id, question.action, question.by);
+        return this.#actHere(question.action, question.by);
+      case "restarting":
+        return deps.recorder.note("operator_action", {
+          do: "restart",
+          node: from,
+          by: question.by,
+        });
       case "lines": {
         const all = deps.recorder.lines.after(question.after);
         const lowest = levels.indexOf(question.level);
-        const items = all.items.filter((it) =>
-          levels.indexOf(it.level) >= lowest && isOfRequest(it, question.request)
-        );
+        const isWanted = lineTest(question);
+        const items = all.items.filter((it) => levels.indexOf(it.level) >= lowest && isWanted(it));
         const asked = items.slice(Math.max(0, items.length - question.most));
         const sent = latestThatFit(asked);
         return { ...all, items: sent, dropped: all.dropped + asked.length - sent.length };

@@ -14,6 +14,7 @@ import { messageTypes } from "@mycnet/protocols/frame";
 import {
   definePlugin,
   dialUnanswered,
+  drained,
   emptyConfig,
   encodeFailure,
   failureOf,
@@ -44,11 +45,17 @@ const plugin: Plugin<Views> = definePlugin({
     own(host.on(dialUnanswered, (id) => keepLatest(missed, id, maxListed)));
     own(host.on(linkUp, ({ peer }) => void missed.delete(peer.id)));
     own(host.on(tableUsed, (table) => keepLatest(tables, table.slice(0, 209), maxTables)));
+    const drain = lasting("drain", () => ({ isDone: false }));
+    own(host.on(drained, (reason) => {
+      drain.isDone = reason === "drain";
+      // Other nodes see a drained node leave, as if it had stopped.
+      if (drain.isDone) [...needs.recorders][0]?.note("node_drained");
+    }));
     const part = await deferOnClient(
       scope,
       needs.settings,
       viewsModule,
-      (it) => it.startViews(scope, { missed, tables }),
+      (it) => it.startViews(scope, { missed, tables, drain }),
     );
     own(needs.peers.handle(messageTypes["node.views"], {
       request(exchange, { route }, body) {

@@ -64,9 +64,11 @@ export const questionSchema = z.lazy(() =>
       most: boundedInt(0),
       level,
       request: name.optional(),
+      search: name.optional(),
     }),
     z.object({ ask: z.literal("clock"), at: time }),
     z.object({ ask: z.literal("view"), view: name }),
+    z.object({ ask: z.literal("restarting"), by: name }),
     z.object({ ask: z.literal("action"), action: actionSchema, by: name }),
   ])
 );
@@ -97,6 +99,7 @@ export const digestSchema = z.lazy(() =>
     startedAt: time,
     processorMs: figure,
     draining: z.boolean(),
+    drained: z.boolean().optional(),
     supervised: z.boolean(),
     logLevel: level,
     failing: z.array(
