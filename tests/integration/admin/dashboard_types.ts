@@ -1,5 +1,5 @@
 /** A type test, checked with the dashboard: its requests follow the route declarations. */
-import { expire, read, send, view } from "../../../plugins/operations/admin/dashboard/state.js";
+import { read, reload, send, view } from "../../../plugins/operations/admin/dashboard/state.js";
 
 export async function requests(): Promise<void> {
   const params = { queue: "mail" };
@@ -15,5 +15,5 @@ export async function requests(): Promise<void> {
   // @ts-expect-error: the view has no such field.
   view("spores").value?.peers;
   // @ts-expect-error: no path starts like this.
-  expire("/api/v1/queue");
+  await reload("/api/v1/queue");
 }

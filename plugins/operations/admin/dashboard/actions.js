@@ -62,7 +62,7 @@ const actions = {
     effect: "The node finishes its in-flight work and accepts no new work until it is restarted.",
     confirm: "Drain node",
     isDestructive: true,
-    hindrance: (node) => node.state === "draining" && "The node is already draining.",
+    hindrance: (node) => node.state.startsWith("drain") && `The node is already ${node.state}.`,
   },
   restart: {
     label: "Restart",

@@ -4,6 +4,7 @@
 import { confirmation } from "./actions.js";
 import { api } from "./api.js";
 import { coordination } from "./coordination.js";
+import { drawWithFocus } from "./focus.js";
 import { logs } from "./logs.js";
 import { map } from "./map.js";
 import { node } from "./node.js";
@@ -13,7 +14,7 @@ import { queues } from "./queues.js";
 import { services } from "./services.js";
 import { sessions } from "./sessions.js";
 import { spores } from "./spores.js";
-import { messageOf, signOut, start, state, update } from "./state.js";
+import { forgetHidden, messageOf, signOut, start, state, update } from "./state.js";
 import { stores } from "./stores.js";
 import { timeline } from "./timeline.js";
 import { badge, empty, h, place, render, time } from "./ui.js";
@@ -121,6 +122,23 @@ function drawn(draw, id) {
   }
 }
 
+function titleOfTab() {
+  const { cluster, isLive } = state;
+  if (cluster === undefined) return "mycnet";
+  const unwell = cluster.nodes.filter(({ health }) => health !== "healthy").length;
+  const mark = isLive ? unwell : "offline";
+  return `${mark ? `(${mark}) ` : ""}${cluster.cluster} · mycnet`;
+}
+
+function readOnlyNote() {
+  return h(
+    "p.note.info",
+    "This session is read-only. For users' data and for actions, run ",
+    h("code", "mycnet dashboard"),
+    " without --read-only, with a token of the scope operate.",
+  );
+}
+
 function app() {
   const { session, cluster, isLive, notice } = state;
   if (session === undefined) return null;
@@ -140,7 +158,7 @@ function app() {
     ".frame",
     side(page, session),
     h(
-      "main",
+      isLive ? "main" : "main.outdated",
       { key: path, tabIndex: -1 },
       !isLive && cluster &&
         h(
@@ -148,7 +166,9 @@ function app() {
           { role: "alert" },
           `${cluster.seenFrom} is not responding. Showing the cluster as of ${time(cluster.at)}.`,
         ),
+      session.scope !== "operate" && readOnlyNote(),
       cluster === undefined ? empty("Loading…") : drawn(draw, id),
+      h("p.quiet.zone", "All times are in UTC."),
     ),
     confirmation(),
     h(".notice", { role: "status" }, notice && h("p", notice)),
@@ -157,15 +177,18 @@ function app() {
 
 root.dataset.theme = localStorage.theme ?? "";
 const container = /** @type {HTMLElement} */ (document.getElementById("app"));
-addEventListener("draw", () => render(app(), container));
+let isNewPage = false;
+addEventListener("draw", () => {
+  drawWithFocus(() => render(app(), container), isNewPage);
+  isNewPage = false;
+  forgetHidden();
+  document.title = titleOfTab();
+});
 addEventListener("hashchange", () => {
   if (location.hash.startsWith("#code=")) return location.reload();
   state.call?.stop?.();
+  isNewPage = true;
   update({ call: undefined, asking: undefined });
-  requestAnimationFrame(() => {
-    document.querySelector("main")?.focus({ preventScroll: true });
-    scrollTo(0, 0);
-  });
 });
 addEventListener("keydown", (event) => {
   const { key, target, ctrlKey, metaKey, altKey } = event;

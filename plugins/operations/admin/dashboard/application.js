@@ -2,7 +2,7 @@
 // @ts-check
 /** @import { ApplicationStatus, Child } from "./types.ts" */
 import { clusterNow, read } from "./state.js";
-import { badge, card, h, loaded, plural, since } from "./ui.js";
+import { badge, card, h, loaded, plural, since, time } from "./ui.js";
 
 const refreshMs = 5000;
 /** The most queues or workflows that get a row of one kind. */
@@ -86,9 +86,9 @@ function backupRow({ lastBackup }) {
     return h("p", badge("idle", titles.backups), h("b", "None recorded"), remedy);
   }
   const finding = `Last backup ${since(lastBackup.takenAt)} ago`;
-  const time = new Date(lastBackup.takenAt).toLocaleString();
-  if (lastBackup.isScheduled) return row("backups", "info", finding, `${time}, scheduled`);
-  return h("p", badge("info", titles.backups), h("b", finding), h("span", `${time}, manual`));
+  const taken = time(lastBackup.takenAt);
+  if (lastBackup.isScheduled) return row("backups", "info", finding, `${taken}, scheduled`);
+  return h("p", badge("info", titles.backups), h("b", finding), h("span", `${taken}, manual`));
 }
 
 /** @param {ApplicationStatus} status */

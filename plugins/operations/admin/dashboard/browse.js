@@ -1,7 +1,7 @@
-/** The common parts of the pages of queues and workflows. */
+/** The common parts of the pages that browse and change data. */
 // @ts-check
-/** @import { PathPrefix } from "./types.ts" */
-import { expire, messageOf, notify, state } from "./state.js";
+/** @import { Child, PathPrefix, Props } from "./types.ts" */
+import { messageOf, notify, reload, state, update } from "./state.js";
 import { displayName } from "./stores.js";
 import { choose, h } from "./ui.js";
 
@@ -12,27 +12,105 @@ export const auditedRefreshMs = 10_000;
 export const mayOperate = () => state.session?.scope === "operate";
 
 /**
- * Returns a function that makes a button. A click sends its request, and reloads all under `root`.
- * @param {PathPrefix} root
- * @returns {(label: string, request: () => Promise<{ changed: boolean } | undefined>, question?: string, onChanged?: () => void) => ReturnType<typeof h>}
+ * @typedef {object} Change
+ * @property {PathPrefix} root What is under this path is loaded again afterwards.
+ * @property {string} subject Names what it changes, which has one change at a time.
+ * @property {string} label
+ * @property {() => Promise<{ changed?: boolean } | object | undefined>} request
+ * @property {string} [done] Says that it has succeeded.
+ * @property {string} [question] Asked first.
+ * @property {() => void} [onChanged]
  */
-export const actionsUnder = (root) => (label, request, question, onChanged) => {
-  const onClick = async () => {
-    if (question !== undefined && !confirm(question)) return;
-    try {
-      const answer = await request();
-      if (answer?.changed === false) notify(`${label} has no effect in the current state.`);
-      else onChanged?.();
-    } catch (error) {
-      notify(messageOf(error));
-    }
-    expire(root);
-  };
-  return h(question ? "button.danger" : "button", { onClick }, label);
-};
 
-/** A button that selects a job, or a run with its first steps. @param {{ id: string }} row */
+/** The label of the change in flight, by its subject. @type {Map<string, string>} */
+const pending = new Map();
+
+/** Sends a change and shows its answer, unless its subject is busy. @param {Change} change */
+export async function perform(change) {
+  const { root, subject, label, request, done = `${label}: done.`, question, onChanged } = change;
+  if (pending.has(subject) || (question !== undefined && !confirm(question))) return;
+  pending.set(subject, label);
+  update();
+  let notice = done;
+  try {
+    if (Object(await request()).changed === false) {
+      notice = `${label} has no effect in the current state.`;
+    } else onChanged?.();
+  } catch (error) {
+    notice = messageOf(error);
+  }
+  await reload(root);
+  pending.delete(subject);
+  notify(notice);
+}
+
+/**
+ * Returns the properties of a button that sends a request. A disabled one would lose the focus.
+ * @param {boolean} isBusy
+ * @param {() => unknown} [send] Without it, the button submits its form.
+ * @returns {Props}
+ */
+export function requestProps(isBusy, send) {
+  return {
+    "aria-disabled": isBusy,
+    "aria-busy": isBusy,
+    onClick(event) {
+      // The second click of a double click may come after a quick answer.
+      if (isBusy || event.detail > 1) event.preventDefault();
+      else send?.();
+    },
+  };
+}
+
+/** @param {string} subject */
+export const isPending = (subject) => pending.has(subject);
+
+/** A button that makes a change. @param {Change} change */
+export function changeButton(change) {
+  const props = requestProps(isPending(change.subject), () => perform(change));
+  return h(change.question ? "button.danger" : "button", props, change.label);
+}
+
+/** Selects a job, or a run with its first steps. @param {string} id */
+function selectId(id) {
+  choose("from", "");
+  choose("id", id);
+}
+
+/** @param {{ id: string }} row */
 export function idButton({ id }) {
-  const onClick = () => (choose("from", ""), choose("id", id));
-  return h("button.link.mono.wrap", { onClick }, displayName(id));
+  return h("button.link.mono.wrap", { onClick: () => selectId(id) }, displayName(id));
+}
+
+/**
+ * A form that opens a job or a run, whatever its state.
+ * @param {"queue" | "workflow"} kind
+ * @param {readonly { name: string }[]} all The queues or workflows.
+ * @returns {Child}
+ */
+export function idFinder(kind, all) {
+  if (!mayOperate() || all.length === 0) return undefined;
+  const label = kind === "queue" ? "Find a job by id" : "Find a run by id";
+  /** @type {Props["onSubmit"]} */
+  const onSubmit = (event) => {
+    event.preventDefault();
+    const data = new FormData(event.currentTarget);
+    for (const name of ["state", "after"]) choose(name, "");
+    choose(kind, `${data.get(kind)}`);
+    selectId(`${data.get("id")}`);
+  };
+  const options = all.map(({ name }) => h("option", { key: name }, name));
+  return h(
+    "form.tools.finder",
+    { onSubmit },
+    h("select", { name: kind, "aria-label": `The ${kind} to search` }, options),
+    h("input", {
+      type: "search",
+      name: "id",
+      required: true,
+      "aria-label": label,
+      placeholder: label,
+    }),
+    h("button", "Find"),
+  );
 }

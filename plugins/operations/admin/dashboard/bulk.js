@@ -1,10 +1,11 @@
 /** The dialog that changes many jobs or runs: it counts them, asks, and shows the progress. */
 // @ts-check
 /** @import { Child, PathPrefix, QueryOf } from "./types.ts" */
-import { expire, messageOf, notify, send, update } from "./state.js";
+import { messageOf, notify, reload, send, update } from "./state.js";
 import { h } from "./ui.js";
 
-/** @typedef {Record<string, string>} Filter The dialog's filled fields, as a query. */
+/** @typedef {Record<string, string | undefined>} Filter The dialog's filled fields, as a query. */
+/** @typedef {{ matched: number, selection?: object | undefined }} Count */
 
 /**
  * @typedef {object} Operation
@@ -14,16 +15,17 @@ import { h } from "./ui.js";
  * @property {string} noun In the plural.
  * @property {string} effect
  * @property {boolean} isDestructive
- * @property {boolean} [appliesToNone] It has an effect even if the count is 0.
+ * @property {string} [confirm] Labels the button of an operation that applies whatever the count.
  * @property {() => Child} fields Those with a name are the filter.
- * @property {(filter: Filter) => Iterable<number> | AsyncIterable<number>} count Yields parts.
- * @property {(filter: Filter) => AsyncIterable<number>} run Yields how many each request changed.
+ * @property {(filter: Filter) => Iterable<Count> | AsyncIterable<Count>} count Yields parts.
+ * @property {(query: Filter) => AsyncIterable<{ changed: number }>} run Yields each answer.
  */
 
 /**
  * @typedef {object} Progress A change of the filter starts a new one.
  * @property {Operation} operation
  * @property {Filter} filter
+ * @property {object | undefined} [selection] Limits the change to what was counted.
  * @property {"edited" | "counting" | "counted" | "running"} phase
  * @property {number} total
  * @property {number} changed
@@ -51,7 +53,8 @@ async function count(progress) {
   try {
     for await (const part of progress.operation.count(progress.filter)) {
       if (current !== progress) return;
-      progress.total += part;
+      progress.total += part.matched;
+      progress.selection = part.selection ?? progress.selection;
       update();
     }
     progress.phase = "counted";
@@ -63,13 +66,13 @@ async function count(progress) {
 
 /** @param {Progress} progress */
 async function run(progress) {
-  const { operation, filter } = progress;
+  const { operation, filter, selection } = progress;
   const changed = () => countOf(progress.changed, operation.noun);
   progress.phase = "running";
   update();
   try {
-    for await (const part of operation.run(filter)) {
-      progress.changed += part;
+    for await (const part of operation.run({ ...filter, ...selection })) {
+      progress.changed += part.changed;
       if (current !== progress) break;
       update();
     }
@@ -82,7 +85,7 @@ async function run(progress) {
     progress.phase = "edited";
     progress.error = `Stopped after at least ${changed()}: ${messageOf(error)}`;
   }
-  expire(operation.root);
+  reload(operation.root);
   update();
 }
 
@@ -91,7 +94,7 @@ function filterIn(form) {
   const filled = [...form.querySelectorAll("input")].filter((it) => it.name && it.value !== "");
   return Object.fromEntries(filled.map(({ name, type, value }) => [
     name,
-    type === "datetime-local" ? new Date(value).toISOString() : value,
+    type === "datetime-local" ? `${value}Z` : value,
   ]));
 }
 
@@ -108,8 +111,8 @@ function mainButton({ operation, phase, total }) {
   if (phase === "edited" || phase === "counting") {
     return h("button.primary", { disabled: phase === "counting" }, "Count");
   }
-  const disabled = phase === "running" || (total === 0 && !operation.appliesToNone);
-  const label = `${operation.verb} ${countOf(total, operation.noun)}`;
+  const disabled = phase === "running" || (total === 0 && !operation.confirm);
+  const label = operation.confirm ?? `${operation.verb} ${countOf(total, operation.noun)}`;
   // Neither the Enter key in a field nor a double click on Count confirms.
   /** @param {{ currentTarget: HTMLElement, detail: number }} event */
   const onClick = ({ currentTarget, detail }) => {
@@ -172,17 +175,18 @@ export function operationButton(label, operation) {
 }
 
 /**
- * Follows a route's cursor, and yields one field of each answer.
- * @template {string} Field
- * @param {Field} field
- * @param {(after: string) => Promise<Record<NoInfer<Field>, number> & { next?: string }>} request
+ * Follows a route's cursor, and yields each answer.
+ * @template {{ next?: string | undefined }} Answer
+ * @param {string} start
+ * @param {(after: string) => Promise<Answer>} request
  */
-async function* eachAnswer(field, request) {
+async function* eachAnswer(start, request) {
   /** @type {string | undefined} */
-  let after = "";
+  let after = start;
   while (after !== undefined) {
+    /** @type {Answer} */
     const answer = await request(after);
-    yield answer[field];
+    yield answer;
     after = answer.next;
   }
 }
@@ -218,10 +222,11 @@ export function bulkButton(verb, { root, name, state, noun, hasKeys }) {
       hasKeys && h("label", "Key", h("input", { name: "key", autocomplete: "off" })),
       noun === "runs" &&
       h("label", "Version", h("input", { name: "version", type: "number", min: 1 })),
-      h("label", "Since (local time)", h("input", { name: "since", ...time })),
-      h("label", "Until (local time)", h("input", { name: "until", ...time })),
+      h("label", "Since (UTC)", h("input", { name: "since", ...time })),
+      h("label", "Until (UTC)", h("input", { name: "until", ...time })),
     ],
-    count: (filter) => eachAnswer("matched", (after) => count({ ...filter, state, after })),
-    run: (filter) => eachAnswer("changed", (after) => change({ ...filter, state, action, after })),
+    count: (filter) => eachAnswer("", (after) => count({ ...filter, state, after })),
+    run: (query) =>
+      eachAnswer(query.after ?? "", (after) => change({ ...query, state, action, after })),
   });
 }

@@ -3,7 +3,7 @@
 /** @import { Props } from "./types.ts" */
 import { addRecorded, latestOf, stepMs, stepOf, steps, valueAt, valuesOf } from "./series.js";
 import { clusterNow, read, update } from "./state.js";
-import { bytes, count, h, ms, percent, plural, time } from "./ui.js";
+import { bytes, clock, count, h, ms, percent, plural } from "./ui.js";
 
 /**
  * @typedef {object} Unit
@@ -154,7 +154,7 @@ function timeAxis(first) {
     ".time-axis",
     { "aria-hidden": true },
     ticks.map((it) =>
-      h("span", { style: { left: `${xOf(it - first)}%` } }, time(it * stepMs).slice(0, 5))
+      h("span", { style: { left: `${xOf(it - first)}%` } }, clock(it * stepMs).slice(0, 5))
     ),
   );
 }
@@ -174,7 +174,7 @@ export function chart(label, key, unit, tone = "info") {
   const index = Math.min(steps - 1, pointed ?? steps);
   const [value, latest] = [values[index], latestOf(key)];
   const nodes = key.includes(" ") ? undefined : valueAt("nodes", first + index);
-  const reading = `${time((first + index) * stepMs).slice(0, 8)} · ` +
+  const reading = `${clock((first + index) * stepMs).slice(0, 8)} · ` +
     (value === undefined ? "no data" : unit.format(value)) +
     (value !== undefined && nodes ? ` · ${plural(Math.round(nodes), "node")}` : "");
   const left = `${xOf(index)}%`;

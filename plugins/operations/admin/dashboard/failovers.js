@@ -2,7 +2,19 @@
 // @ts-check
 /** @import { FailoverStatus } from "./types.ts" */
 import { view } from "./state.js";
-import { badge, card, chosen, h, loaded, ms, nodeLink, since, table, time } from "./ui.js";
+import {
+  badge,
+  card,
+  chosen,
+  h,
+  loaded,
+  ms,
+  nodeLink,
+  selectedCard,
+  since,
+  table,
+  time,
+} from "./ui.js";
 
 const refreshMs = 3000;
 /** The number of records above the events. */
@@ -61,7 +73,8 @@ export function failovers() {
     const record = failovers.find((it) => `${it.id}` === id);
     if (record === undefined) return h("p.note.degraded", `Failover ${id} is no longer retained.`);
     return [
-      card(
+      selectedCard(
+        id,
         `Failover of ${record.node}`,
         recordTable([record]),
         h("a", { href: "#/timeline" }, "Close"),

@@ -9,9 +9,11 @@ import app from "./app.js" with { type: "text" };
 import application from "./application.js" with { type: "text" };
 import browse from "./browse.js" with { type: "text" };
 import bulk from "./bulk.js" with { type: "text" };
+import call from "./call.js" with { type: "text" };
 import chart from "./chart.js" with { type: "text" };
 import coordination from "./coordination.js" with { type: "text" };
 import failovers from "./failovers.js" with { type: "text" };
+import focus from "./focus.js" with { type: "text" };
 import icon from "./icon.svg" with { type: "text" };
 import index from "./index.html" with { type: "text" };
 import logs from "./logs.js" with { type: "text" };
@@ -43,9 +45,11 @@ export const files: ReadonlyMap<string, string> = new Map(Object.entries({
   "application.js": application,
   "browse.js": browse,
   "bulk.js": bulk,
+  "call.js": call,
   "chart.js": chart,
   "coordination.js": coordination,
   "failovers.js": failovers,
+  "focus.js": focus,
   "icon.svg": icon,
   "index.html": index,
   "logs.js": logs,

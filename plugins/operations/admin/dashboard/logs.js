@@ -9,24 +9,24 @@ import {
   choose,
   chosen,
   empty,
-  found,
   h,
   heading,
   loaded,
   nodeLink,
   pairs,
   search,
+  searchByNode,
   switches,
   table,
   time,
 } from "./ui.js";
 
 const refreshMs = 2000;
+const nodeRefreshMs = 700;
+const maxLines = 500;
 const levelTones = { debug: "idle", info: "info", warn: "degraded", error: "unhealthy" };
 
-/** @typedef {Omit<LogLine, "node"> & { node?: string }} Line */
-
-/** @param {Line} line */
+/** @param {LogLine} line */
 function messageCell({ message, fields }) {
   const { stack, requestId, ...others } = fields;
   const href = `#/logs?${new URLSearchParams({ request: `${requestId}` })}`;
@@ -38,20 +38,26 @@ function messageCell({ message, fields }) {
 }
 
 /**
- * The lines that match the search, newest first.
- * @param {readonly Line[]} lines
- * @param {boolean} namesNodes
+ * The latest lines that match the search, newest first. The nodes search all that they keep.
+ * @param {{ node?: string, level?: string | undefined, request?: string | undefined }} filter
  */
-export function logTable(lines, namesNodes) {
-  /** @param {Line} line */
-  const textOf = ({ node = "", level, message, fields }) =>
-    `${node} ${level} ${message} ${pairs(fields)}`;
-  return table(found(lines, textOf).reverse(), {
-    Time: (it) => h("span.mono", time(it.at)),
-    ...namesNodes && { Node: (it) => nodeLink(it.node) },
-    Level: (it) => badge(levelTones[it.level], it.level),
-    Message: messageCell,
-  }, "No matching lines. Nodes keep only their latest lines.");
+export function logTable(filter) {
+  const { node, words } = filter.node ? { ...filter, words: [chosen("q")] } : searchByNode();
+  const query = { ...filter, node, search: words.join(" ").trim() || undefined, tail: maxLines };
+  const answer = read(
+    "GET /api/v1/cluster/logs",
+    { query },
+    filter.node ? nodeRefreshMs : refreshMs,
+  );
+  return loaded(answer, ({ lines }) => [
+    table(lines.toReversed(), {
+      Time: (it) => h("span.mono", time(it.at)),
+      ...!filter.node && { Node: (it) => nodeLink(it.node) },
+      Level: (it) => badge(levelTones[it.level], it.level),
+      Message: messageCell,
+    }, "No matching lines. Nodes keep only their latest lines."),
+    lines.length >= maxLines && empty(`These are the last ${maxLines}. Search for earlier lines.`),
+  ]);
 }
 
 function requestInput() {
@@ -70,12 +76,7 @@ function matchingLines() {
   }
   const level = chosen("level") || undefined;
   const request = chosen("request") || undefined;
-  const answer = read(
-    "GET /api/v1/cluster/logs",
-    { query: { tail: 500, level, request } },
-    refreshMs,
-  );
-  return loaded(answer, ({ lines }) => logTable(lines, true));
+  return logTable({ level, request });
 }
 
 export function logs() {
@@ -84,7 +85,7 @@ export function logs() {
       "Logs",
       "The latest lines of all nodes.",
       switches("level", { "": "all", warn: "warnings and errors", error: "errors" }),
-      search("Filter lines"),
+      search("Filter by node or text"),
       requestInput(),
     ),
     card("Log (newest first)", matchingLines()),

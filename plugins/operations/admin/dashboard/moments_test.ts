@@ -64,3 +64,26 @@ Deno.test("a node joins once, even if other nodes meet it later", () => {
   ).filter((it) => it.includes("joined"));
   assert.deepEqual(joins, ["b node_joined (a)", "c node_joined (a)", "b node_joined (a)"]);
 });
+
+Deno.test("a death is one moment, whichever of its reports comes first", () => {
+  const back = ["40 a node_recovered c", "40 b node_recovered c"];
+  const expected = ["c node_failed (a,b)", "c node_recovered (a,b)"];
+  assert.deepEqual(story("16 b failover c f1", "17 a node_failed c", ...back), expected);
+  assert.deepEqual(story("17 a node_failed c", back[0], "40 b node_failed c", back[1]), expected);
+});
+
+Deno.test("a failover that is announced after the recovery belongs to the death", () => {
+  const events = [
+    { at: 17_000, type: "node_failed" },
+    { at: 40_000, type: "node_recovered" },
+    { at: 45_000, type: "failover", record: "f1", detectedAt: 12_000 },
+  ].map((it) => ({ id: it.type, seenBy: "a", node: "c", ...it }));
+  assert.deepEqual(momentsOf(events, () => "").map(({ type, record }) => [type, record]), [
+    ["node_recovered", undefined],
+    ["node_failed", "f1"],
+  ]);
+});
+
+Deno.test("a node that leaves because it has drained is one moment", () => {
+  assert.deepEqual(story("1 a node_left c", "2 c node_drained c"), ["c node_drained (a,c)"]);
+});

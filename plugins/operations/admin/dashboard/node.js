@@ -144,7 +144,7 @@ function logs({ id }) {
   if (!mayOperate()) return card("Log", empty("Logs need the scope operate."));
   return card(
     "Log (newest first)",
-    loaded(view("logs", id, 700), ({ lines }) => logTable(lines, false)),
+    logTable({ node: id }),
     search("Filter lines"),
   );
 }

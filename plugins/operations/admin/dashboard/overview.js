@@ -4,8 +4,8 @@
 import { application } from "./application.js";
 import { chart, loadHistory, spark, units } from "./chart.js";
 import { methodsOf, valuesOf } from "./series.js";
-import { figureColumns } from "./services.js";
-import { clusterNow } from "./state.js";
+import { figureColumns, isFailing } from "./services.js";
+import { clusterNow, state } from "./state.js";
 import { latest } from "./timeline.js";
 import {
   badge,
@@ -36,6 +36,7 @@ const maxProblems = 5;
 
 /** @param {readonly ClusterNode[]} nodes */
 function verdict(nodes) {
+  if (!state.isLive) return h("section.verdict.idle", h("h2", "The cluster's health is unknown"));
   const unwell = nodes.filter(({ health }) => health !== "healthy").sort(worstFirst);
   if (unwell.length === 0) {
     return h(
@@ -56,6 +57,7 @@ function verdict(nodes) {
       "→",
     )
   );
+  if (unwell.length > maxProblems) rows.push(h("p", `${unwell.length - maxProblems} more`));
   if (unwell.some(({ failing }) => failing.some((it) => it.refusesWrites))) {
     const title = `The cluster refuses writes: ${counts.join(", ")}`;
     return h("section.verdict.unhealthy", h("h2", title), rows);
@@ -102,14 +104,15 @@ function mosaic(nodes) {
   );
 }
 
-/** The top methods by error rate, then by call rate. @param {readonly ClusterNode[]} nodes */
+/** The failing methods first, then by error rate and call rate. @param {readonly ClusterNode[]} nodes */
 function busiest(nodes) {
   /** @typedef {{ all: ReturnType<typeof methodsOf> }} Row */
   const methods = Map.groupBy(nodes.flatMap(methodsOf), (it) => `${it.service}/${it.method}`);
   /** @type {(a: Row, b: Row, rate: "errorRate" | "callRate") => number} */
   const more = (a, b, rate) => sum(b.all, (it) => it[rate]) - sum(a.all, (it) => it[rate]);
   const rows = [...methods].map(([name, all]) => ({ name, all })).sort((a, b) =>
-    more(a, b, "errorRate") || more(a, b, "callRate")
+    Number(isFailing(b.all)) - Number(isFailing(a.all)) || more(a, b, "errorRate") ||
+    more(a, b, "callRate")
   );
   return table(rows.slice(0, 5), {
     Method: ({ name }) => h("a", { href: `#/services/${name.replace("/", "?method=")}` }, name),
@@ -126,6 +129,7 @@ export function overview() {
   const shown = found(
     chosen("state") ? nodes.filter((it) => it.state === chosen("state")) : present,
     (it) => `${it.id} ${it.type} ${where(it)} ${it.health} ${releaseOf(it)}`,
+    (it) => it.id,
   );
   const isLarge = shown.length > maxTiles;
   const tiles = (isLarge ? shown.toSorted(worstFirst).slice(0, maxTiles) : shown).map(tile);

@@ -1,7 +1,15 @@
 /** Job queues: their counts, the jobs of one state, and one job. */
 // @ts-check
+/** @import { Change } from "./browse.js" */
 /** @import { JobInfo, QueueStatus } from "./types.ts" */
-import { actionsUnder, auditedRefreshMs, idButton, mayOperate, refreshMs } from "./browse.js";
+import {
+  auditedRefreshMs,
+  changeButton,
+  idButton,
+  idFinder,
+  mayOperate,
+  refreshMs,
+} from "./browse.js";
 import { bulkButton, bulkDialog, operationButton } from "./bulk.js";
 import { read, send } from "./state.js";
 import { displayName, jsonBlock, pager } from "./stores.js";
@@ -16,11 +24,13 @@ import {
   heading,
   loaded,
   nodeLink,
+  readAt,
+  selectedCard,
   table,
+  time,
 } from "./ui.js";
 
 const root = "/api/v1/queues";
-const action = actionsUnder(root);
 
 /** @param {JobInfo["state"]} state @returns {(queue: QueueStatus) => ReturnType<typeof h>} */
 const countLink = (state) => ({ name, counts }) =>
@@ -40,9 +50,7 @@ const bulkActions = {
 function stateBadge({ paused, heldUntil, unreadable }) {
   if (paused) return badge("degraded", "paused");
   if (heldUntil !== undefined) {
-    const end = new Date(heldUntil);
-    const time = end.toLocaleTimeString([], { timeStyle: "short" });
-    return h("span", { title: end.toLocaleString() }, badge("degraded", `held until ${time}`));
+    return badge("degraded", `held until ${time(new Date(heldUntil).getTime())}`);
   }
   if (unreadable > 0) return badge("degraded", `${unreadable} unreadable`);
   return badge("healthy", "active");
@@ -50,16 +58,15 @@ function stateBadge({ paused, heldUntil, unreadable }) {
 
 /** Resuming also ends a handler's hold. @param {QueueStatus} queue */
 function pauseButton({ name, paused, heldUntil }) {
-  if (paused || heldUntil !== undefined) {
-    return action(
-      "Resume",
-      () => send("POST /api/v1/queues/:queue/resume", { params: { queue: name } }),
-    );
-  }
-  return action(
-    "Pause",
-    () => send("POST /api/v1/queues/:queue/pause", { params: { queue: name } }),
-  );
+  const isHeld = paused || heldUntil !== undefined;
+  const verb = isHeld ? "resume" : "pause";
+  return changeButton({
+    root,
+    subject: `queue ${name}`,
+    label: isHeld ? "Resume" : "Pause",
+    request: () => send(`POST /api/v1/queues/:queue/${verb}`, { params: { queue: name } }),
+    done: `${isHeld ? "Resumed" : "Paused"} the queue ${name}.`,
+  });
 }
 
 /** @param {JobInfo["failures"][number]} failure */
@@ -82,20 +89,20 @@ function destroyButton({ name, counts }) {
     noun: "jobs",
     effect: "This deletes its settings and all its jobs for good. Running jobs are cancelled.",
     isDestructive: true,
-    appliesToNone: true,
+    confirm: "Delete the queue and all its jobs",
     fields: () =>
       h(
         "label",
         `Type ${name} to confirm`,
         h("input", { required: true, autocomplete: "off", pattern }),
       ),
-    count: () => [Object.values(counts).reduce((sum, it) => sum + it, 0)],
+    count: () => [{ matched: Object.values(counts).reduce((sum, it) => sum + it, 0) }],
     async *run() {
       for (let isDone = false; !isDone;) {
         const page = await send("POST /api/v1/queues/:queue/destroy", { params: { queue: name } });
         isDone = page.isDone;
         if (isDone && chosen("queue") === name) choose("queue", "");
-        yield page.deleted;
+        yield { changed: page.deleted };
       }
     },
   });
@@ -104,13 +111,14 @@ function destroyButton({ name, counts }) {
 /** @param {readonly QueueStatus[]} queues */
 function queueTable(queues) {
   return table(queues, {
-    Name: (it) => it.name,
+    Name: (it) => h("span.wrap.name", it.name),
+    // Before the others, so that a phone shows it.
+    "#Failed": countLink("failed"),
     State: stateBadge,
     "#Waiting": countLink("waiting"),
     "#Delayed": countLink("delayed"),
     "#Running": countLink("running"),
     "#Completed": countLink("completed"),
-    "#Failed": countLink("failed"),
     "#Cancelled": countLink("cancelled"),
     "#Oldest wait": (it) => `${count(it.oldestWaitingMs / 1000)} s`,
     "#Workers": (it) => it.workers.length,
@@ -118,13 +126,10 @@ function queueTable(queues) {
   }, "No queues. Create one with node.queue() or node.work().");
 }
 
-/** @param {string} queue @param {string} id */
-function jobCard(queue, id) {
-  const params = { queue };
-  /** @param {"retry" | "cancel" | "delete"} verb */
-  const post = (verb) => () =>
-    send(`POST /api/v1/queues/:queue/${verb}`, { params, query: { id } });
-  const job = read("GET /api/v1/queues/:queue/job", { params, query: { id } }, auditedRefreshMs);
+/** @param {string} queue @param {string} id @param {string} version See `read`. */
+function jobCard(queue, id, version) {
+  const input = { params: { queue }, query: { id } };
+  const job = read("GET /api/v1/queues/:queue/job", input, auditedRefreshMs, version);
   const body = loaded(
     job,
     ({ state, input, progress, result, unreadable, failures }) => [
@@ -136,33 +141,37 @@ function jobCard(queue, id) {
   /** @param {string[]} states */
   const isIn = (...states) => states.includes(job.value?.state ?? "");
   const close = () => choose("id", "");
-  return card(
+  /** @type {(verb: "retry" | "cancel" | "delete") => Omit<Change, "label">} */
+  const change = (verb) => ({
+    root,
+    subject: `job ${queue} ${id}`,
+    request: () => send(`POST /api/v1/queues/:queue/${verb}`, input),
+  });
+  const name = displayName(id);
+  return selectedCard(
+    `${queue} ${id}`,
     "Job",
-    [h("p.mono.wrap.key", displayName(id)), body],
-    isIn("failed", "cancelled", "delayed") &&
-      action("Retry", post("retry")),
+    [h("p.mono.wrap.key", name), body],
+    readAt(job),
+    isIn("failed", "cancelled", "delayed") && changeButton({ ...change("retry"), label: "Retry" }),
     isIn("waiting", "running", "delayed") &&
-      action("Cancel", post("cancel"), `Cancel the job ${displayName(id)}?`),
+      changeButton({ ...change("cancel"), label: "Cancel", question: `Cancel the job ${name}?` }),
     isIn("waiting", "delayed", "completed", "failed", "cancelled") &&
-      action(
-        "Delete",
-        post("delete"),
-        `Delete the job ${displayName(id)} for good?`,
-        close,
-      ),
+      changeButton({
+        ...change("delete"),
+        label: "Delete",
+        question: `Delete the job ${name} for good?`,
+        onChanged: close,
+      }),
     h("button", { onClick: close }, "Close"),
   );
 }
 
-function jobList() {
-  const [queue, state, after, selected] = ["queue", "state", "after", "id"].map(chosen);
-  const title = `The ${state} jobs of ${queue}`;
-  if (!mayOperate()) return card(title, empty("They need the scope operate."));
+/** @param {string} queue @param {string} state @param {string} version See `read`. */
+function jobList(queue, state, version) {
   const listing = JSON.stringify([root, queue, state]);
-  const page = read("GET /api/v1/queues/:queue/jobs", {
-    params: { queue },
-    query: { state, limit: 50, after },
-  }, auditedRefreshMs);
+  const input = { params: { queue }, query: { state, limit: 50, after: chosen("after") } };
+  const page = read("GET /api/v1/queues/:queue/jobs", input, auditedRefreshMs, version);
   const jobs = loaded(page, ({ jobs }) =>
     table(jobs, {
       Id: idButton,
@@ -175,23 +184,33 @@ function jobList() {
     /** @type {const} */ ({ root, name: queue, state, noun: "jobs", hasKeys: true });
   const verbs = Object.hasOwn(bulkActions, state) ? bulkActions[state] : [];
   const buttons = verbs.map((verb) => bulkButton(verb, selection));
-  return h(selected ? ".split.record" : ".stack", [
-    card(title, jobs, buttons, pager(listing, page.value?.next)),
-    selected !== "" && jobCard(queue, selected),
+  const title = `The ${state} jobs of ${queue}`;
+  return selectedCard("", title, jobs, buttons, pager(listing, page.value?.next));
+}
+
+/** The jobs are read again whenever their queue's counts change. @param {QueueStatus} [status] */
+function selection(status) {
+  const [queue, state, id] = ["queue", "state", "id"].map(chosen);
+  if (!mayOperate()) return card(`The jobs of ${queue}`, empty("They need the scope operate."));
+  const version = JSON.stringify(status?.counts ?? {});
+  return h(id && state ? ".split.record" : ".stack", [
+    state !== "" && jobList(queue, state, version),
+    id !== "" && jobCard(queue, id, version),
   ]);
 }
 
 export function queues() {
   const all = read("GET /api/v1/queues", {}, refreshMs);
-  const selected = all.value?.queues.find((it) => it.name === chosen("queue"));
+  const known = all.value?.queues ?? [];
+  const selected = known.find((it) => it.name === chosen("queue"));
   return [
-    heading("Queues", "Select a count to browse those jobs."),
+    heading("Queues", "Select a count to browse those jobs.", idFinder("queue", known)),
     card(
       "Job queues",
       loaded(all, ({ queues }) => queueTable(queues)),
       selected && mayOperate() && destroyButton(selected),
     ),
-    chosen("queue") !== "" && jobList(),
+    chosen("queue") !== "" && selection(selected),
     bulkDialog(),
   ];
 }

@@ -22,6 +22,10 @@ let current = new Map();
 let firstReports = new Map();
 /** @type {WeakSet<ClusterHistory>} */
 const merged = new WeakSet();
+/** How long a method stays marked after an error, in ms. */
+const markedMs = 60_000;
+/** When each method was last seen to fail on each node. @type {Map<string, number>} */
+const lastErrors = new Map();
 
 /** The step that contains a time. @param {number} at */
 export const stepOf = (at) => Math.floor(at / stepMs);
@@ -30,13 +34,19 @@ export const stepOf = (at) => Math.floor(at / stepMs);
 export const isInternal = (service) => service.startsWith("mycnet.");
 
 /** The statistics of a node's application methods. @param {ClusterNode} node */
-export const methodsOf = (node) => node.own?.methods.filter((it) => !isInternal(it.service)) ?? [];
+export function methodsOf({ id, own }) {
+  const methods = own?.methods.filter((it) => !isInternal(it.service)) ?? [];
+  return methods.map((it) => ({ ...it, id }));
+}
 
 /** Adds one update of the live stream. @param {ClusterView} cluster */
 export function addLive({ at, nodes, links }) {
   const before = firstReports;
   firstReports = new Map();
   current = new Map();
+  for (const [method, failedAt] of lastErrors) {
+    if (at - failedAt > markedMs) lastErrors.delete(method);
+  }
   /** @type {(key: string, value: number) => unknown} */
   const add = (key, value) => current.set(key, (current.get(key) ?? 0) + value);
   for (const node of nodes) {
@@ -51,6 +61,7 @@ export function addLive({ at, nodes, links }) {
     for (const key of ["calls", "errors", `calls ${id}`]) add(key, 0);
     for (const { service, method, callRate, errorRate, p99Ms } of own.methods) {
       add(`method ${service}/${method}`, callRate);
+      if (errorRate > 0) lastErrors.set(`${id} ${service}/${method}`, at);
       if (isInternal(service)) continue;
       for (const key of ["calls", `calls ${id}`]) add(key, callRate);
       add("errors", errorRate);
@@ -111,3 +122,8 @@ export function valueAt(key, step) {
 /** The values of the 15 minutes up to a time, oldest first. @param {string} key @param {number} at */
 export const valuesOf = (key, at) =>
   Array.from({ length: steps }, (_, i) => valueAt(key, stepOf(at) - steps + 1 + i));
+
+/** @param {{ id: string, service: string, method: string }} figures Of a method on a node. */
+export function hasFailedLately({ id, service, method }) {
+  return lastErrors.has(`${id} ${service}/${method}`);
+}

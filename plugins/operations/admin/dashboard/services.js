@@ -1,9 +1,11 @@
 /** Services: calls, errors and latency by method and by node, and a form that calls one. */
 // @ts-check
-/** @import { Child, FormCall, FormSchema, MethodDescription, MethodView, ServiceListing } from "./types.ts" */
+/** @import { Child, FormSchema, MethodDescription, MethodView, ServiceListing } from "./types.ts" */
+import { requestProps } from "./browse.js";
+import { call, uploads } from "./call.js";
 import { chart, loadHistory, spark, units } from "./chart.js";
-import { isInternal } from "./series.js";
-import { clusterNow, messageOf, state, update, urlOf, view } from "./state.js";
+import { hasFailedLately, isInternal } from "./series.js";
+import { clusterNow, messageOf, state, view } from "./state.js";
 import {
   badge,
   card,
@@ -25,13 +27,12 @@ import {
   table,
 } from "./ui.js";
 
-/** The most characters of a response that are shown. Earlier characters are dropped. */
-const maxShown = 20_000;
+/** @typedef {MethodView & { id: string }} Figures Of a method on the node `id`. */
 
 /**
  * Columns that sum the statistics in a row's `all`. Percentiles cannot be summed, so the highest is
  * shown.
- * @type {Record<string, (row: { all: readonly MethodView[] }) => Child>}
+ * @type {Record<string, (row: { all: readonly Figures[] }) => Child>}
  */
 export const figureColumns = {
   "#Calls/s": ({ all }) => count(sum(all, (it) => it.callRate)),
@@ -42,8 +43,16 @@ export const figureColumns = {
   "#p50": ({ all }) => ms(worst(all, "p50Ms")),
   "#p99": ({ all }) => ms(worst(all, "p99Ms")),
   "#Calls": ({ all }) => count(sum(all, (it) => it.calls)),
-  "#Errors": ({ all }) => count(sum(all, (it) => it.errors)),
+  "#Errors": ({ all }) => {
+    const errors = count(sum(all, (it) => it.errors));
+    return isFailing(all) ? badge("unhealthy", errors) : errors;
+  },
 };
+
+/** The rate of a seldom called method is 0 most of the time. @param {readonly Figures[]} all */
+export function isFailing(all) {
+  return all.some((it) => hasFailedLately(it) || (it.calls > 0 && it.errors === it.calls));
+}
 
 /** @type {(all: readonly MethodView[], key: "p50Ms" | "p99Ms") => number | undefined} */
 const worst = (all, key) => all.flatMap((it) => it[key] ?? []).sort((a, b) => b - a)[0];
@@ -119,77 +128,30 @@ function fieldOf(schema, name, required) {
   }];
 }
 
-/** @param {MethodDescription} method */
-const uploads = ({ kind }) => kind === "upload" || kind === "duplex";
-
 /**
- * @param {string} service
- * @param {MethodDescription} method
- * @param {(data: FormData) => unknown} read
- * @param {FormData} data
- */
-async function call(service, method, read, data) {
-  state.call?.stop?.();
-  const stop = new AbortController();
-  /** @type {FormCall} */
-  const shown = { tone: "info", status: "calling", text: "", stop: () => stop.abort() };
-  update({ call: shown });
-  const streams = method.kind === "stream" || method.kind === "duplex";
-  try {
-    const input = JSON.stringify(read(data));
-    const url = urlOf("POST /services/:service/:method", {
-      params: { service, method: method.name },
-    });
-    const response = await fetch(url, {
-      method: "POST",
-      signal: stop.signal,
-      headers: {
-        "content-type": uploads(method) ? "application/x-ndjson" : "application/json",
-        accept: streams ? "text/event-stream" : "application/json",
-      },
-      body: uploads(method) ? `${input ?? null}\n${data.get("items")}` : input,
-    });
-    shown.tone = response.ok ? "healthy" : "unhealthy";
-    shown.status = `${response.status} ${response.statusText}`;
-    const reader = response.body?.pipeThrough(new TextDecoderStream()).getReader();
-    for (let next; reader && !(next = await reader.read()).done; update()) {
-      shown.text = (shown.text + next.value).replace(/^event: item\ndata: (.*)\n\n/gm, "$1\n")
-        .slice(-maxShown);
-    }
-    const isWhole = shown.text.length > 0 && shown.text.length < maxShown;
-    if (isWhole && !(streams && response.ok)) {
-      shown.text = JSON.stringify(JSON.parse(shown.text), null, 2);
-    }
-  } catch (error) {
-    if (stop.signal.aborted) shown.status = "stopped";
-    else Object.assign(shown, { tone: "unhealthy", status: "failed", text: messageOf(error) });
-  }
-  shown.stop = undefined;
-  update();
-}
-
-/**
- * @param {string} service
+ * @param {ServiceListing["service"]} service
  * @param {MethodDescription} method
  */
-function form(service, method) {
+function form({ name, session }, method) {
   if (state.session?.scope !== "operate") return empty("Calling a method needs the scope operate.");
   const [controls, read] = fieldOf(method.input ?? {}, "input", true);
   /** @param {SubmitEvent & { currentTarget: HTMLFormElement }} event */
   const onSubmit = (event) => {
     event.preventDefault();
-    call(service, method, read, new FormData(event.currentTarget));
+    const data = new FormData(event.currentTarget);
+    if (state.call?.stop === undefined) call(name, method, data, () => read(data));
   };
   const { tone = "info", status, text, stop } = state.call ?? {};
   return h(
     "form",
     { onSubmit },
+    session && h("label", "Session key", h("input", { name: "key", required: true })),
     controls,
     uploads(method) &&
       h("label", "Items (one JSON value per line)", h("textarea", { name: "items" })),
     h(
       ".tools",
-      h("button.primary", "Call"),
+      h("button.primary", requestProps(stop !== undefined), "Call"),
       stop && h("button", { type: "button", onClick: stop }, "Stop"),
       h("span", { role: "status" }, status && badge(tone, status)),
     ),
@@ -220,7 +182,7 @@ function one({ service, nodes, older }) {
           ...figureColumns,
         }),
       ),
-      card(`Call ${method.name}`, form(service.name, method)),
+      card(`Call ${method.name}`, form(service, method)),
     ),
   ];
 }
@@ -235,7 +197,10 @@ export function services(name) {
         ? [one(named), historyNote]
         : heading(name, "No node currently serves this service.");
     }
-    const shown = found(services, (it) => it.service.name).filter((it) =>
+    /** @param {ServiceListing} listing */
+    const textOf = ({ service }) =>
+      service.methods.map((it) => `${service.name}/${it.name}`).join(" ");
+    const shown = found(services, textOf).filter((it) =>
       isInternal(it.service.name) === (chosen("whose") !== "")
     );
     return [
@@ -243,10 +208,13 @@ export function services(name) {
         "Services",
         "Measured on the serving nodes. Latency is the slowest node's, over the last minute.",
         switches("whose", { "": "application", runtime: "runtime" }),
-        search("Find a service"),
+        search("Find a service or method"),
       ),
       shown.length === 0 &&
-      h(".card", empty("No services. Create one with node.serve().")),
+      h(
+        ".card",
+        empty(chosen("q") ? "No matching services." : "No services. Create one with node.serve()."),
+      ),
       shown.map(({ service, nodes }) =>
         card(
           service.name,

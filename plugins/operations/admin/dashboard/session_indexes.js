@@ -2,9 +2,9 @@
 // @ts-check
 /** @import { ClusterLog, IndexView, Props } from "./types.ts" */
 import { brief, sessionCard } from "./session_keys.js";
-import { expire, read, state } from "./state.js";
+import { read, reload, state } from "./state.js";
 import { displayName, pager } from "./stores.js";
-import { badge, card, choose, chosen, count, empty, h, loaded, table } from "./ui.js";
+import { badge, card, choose, chosen, count, empty, h, loaded, selectedCard, table } from "./ui.js";
 
 const pageKeys = "50";
 const statusRefreshMs = 3000;
@@ -41,7 +41,9 @@ function whereOf({ on, orderBy }, typed) {
   const members = on.map((field) => member(field, jsonOf(typed.get(`on.${field}`) ?? "")));
   const bounds = ["gte", "lte"].flatMap((operator) => {
     const text = typed.get(operator);
-    return text ? [member(operator, jsonOf(text))] : [];
+    if (!text) return [];
+    const endsWithDay = operator === "lte" && /^\d{4}-\d\d-\d\d$/.test(text);
+    return [member(operator, jsonOf(endsWithDay ? `${text}T23:59:59.999Z` : text))];
   });
   if (orderBy !== undefined && bounds.length > 0) members.push(member(orderBy, `{${bounds}}`));
   return `{${members}}`;
@@ -106,7 +108,7 @@ function queryForm(type, index, typed) {
   const onSubmit = (event) => {
     event.preventDefault();
     const fields = [...new FormData(event.currentTarget)].map(([name, it]) => [name, `${it}`]);
-    expire("/api/v1/sessions/:type/indexes/", { type });
+    reload("/api/v1/sessions/:type/indexes/", { type });
     select(idOf(index));
     choose("query", `${new URLSearchParams([["sent", "1"], ...fields])}`);
   };
@@ -158,7 +160,8 @@ function queryCards(type, index) {
   const found = typed.has("sent") ? results(type, index, typed) : undefined;
   const selected = chosen("found");
   return h(selected ? ".split.record" : ".stack", [
-    card(
+    selectedCard(
+      type,
       `Query of ${index.name}`,
       [queryForm(type, index, typed), found?.rows],
       found?.pages,

@@ -1,17 +1,21 @@
 /** The sessions of one type: its keys by prefix, its due and failing timers, and one session. */
 // @ts-check
-import { expire, messageOf, notify, read, send, state } from "./state.js";
+import { changeButton } from "./browse.js";
+import { read, send, state } from "./state.js";
 import { displayName, jsonBlock, pager, prefixSearch } from "./stores.js";
 import {
   bytes,
   card,
   choose,
   chosen,
+  cut,
   empty,
   h,
   loaded,
   nodeLink,
   plural,
+  readAt,
+  selectedCard,
   switches,
   table,
 } from "./ui.js";
@@ -23,7 +27,7 @@ const shownFields = 5;
 const refreshMs = 30_000;
 
 /** @param {unknown} value */
-export const brief = (value) => h("span.mono.wrap", JSON.stringify(value)?.slice(0, 500));
+export const brief = (value) => h("span.mono.wrap", cut(JSON.stringify(value) ?? "", 500));
 
 /** The latest changes of a session, if its type keeps any. @param {string} type @param {string} key */
 function historyTable(type, key) {
@@ -37,7 +41,7 @@ function historyTable(type, key) {
   );
   /** @param {unknown} value */
   const shown = (value) => value === undefined ? "none" : brief(value);
-  return loaded(page, ({ entries }) =>
+  return loaded(page, ({ entries, next }) => [
     table(entries, {
       // One column, since the card is narrow.
       History: ({ time, position, cause: { kind, name, by, id }, erases, fields }) =>
@@ -49,7 +53,9 @@ function historyTable(type, key) {
           ),
           erases && "The earlier history was erased.",
         ]),
-    }, "No change is recorded."));
+    }, "No change is recorded."),
+    next !== undefined && empty("mycnet sessions history shows the earlier changes."),
+  ]);
 }
 
 /** A column for each of the first fields of some states. @param {readonly { state?: unknown }[]} sessions */
@@ -63,10 +69,14 @@ function stateColumns(sessions) {
   /** @param {string} name @returns {(session: { state?: unknown }) => ReturnType<typeof h>} */
   const cellOf = (name) => (session) => {
     const value = fieldsOf(session).get(name);
-    return h("span.mono.wrap", JSON.stringify(Object(value).$date ?? value)?.slice(0, 60));
+    return h("span.mono.wrap", cut(JSON.stringify(Object(value).$date ?? value) ?? "", 60));
   };
   const names = new Set(sessions.flatMap((it) => [...fieldsOf(it).keys()]));
-  return Object.fromEntries([...names].slice(0, shownFields).map((it) => [it, cellOf(it)]));
+  const columns = Object.fromEntries(
+    [...names].slice(0, shownFields).map((it) => [it, cellOf(it)]),
+  );
+  const hidden = names.size - shownFields;
+  return hidden > 0 ? { ...columns, [plural(hidden, "more field")]: () => "…" } : columns;
 }
 
 /** @param {string} type @param {string} key @param {string} selection Its name in the URL. */
@@ -86,22 +96,24 @@ export function sessionCard(type, key, selection = "key") {
       "#Event": (it) => it.sequence,
       Value: (it) => brief(it.value),
     }, "No events."),
+    it.events.length > shownEvents &&
+    empty(`The last ${shownEvents} of ${it.events.length} events.`),
   ]);
-  const remove = async () => {
-    if (!confirm(`Delete the session ${displayName(key)} with its timers and events?`)) return;
-    try {
-      await send("DELETE /api/v1/sessions/:type/session", input);
-      expire("/api/v1/sessions/:type/", { type });
-      choose(selection, "");
-      notify("Deleted the session.");
-    } catch (error) {
-      notify(messageOf(error));
-    }
-  };
-  return card(
+  const remove = changeButton({
+    root: "/api/v1/sessions",
+    subject: `session ${type} ${key}`,
+    label: "Delete",
+    question: `Delete the session ${displayName(key)} with its timers and events?`,
+    request: () => send("DELETE /api/v1/sessions/:type/session", input),
+    done: "Deleted the session.",
+    onChanged: () => choose(selection, ""),
+  });
+  return selectedCard(
+    `${type} ${key}`,
     "Session",
     [h("p.mono.wrap.key", displayName(key)), body, historyTable(type, key)],
-    h("button.danger", { onClick: remove }, "Delete"),
+    readAt(session),
+    remove,
     h("button", { onClick: () => choose(selection, "") }, "Close"),
   );
 }
@@ -129,9 +141,11 @@ export function sessionKeys(type) {
       "#Failing": (it) => it.timers.filter(({ failures, parked }) => parked || failures > 0).length,
     }, "No sessions were found."));
   return h(selected ? ".split.record" : ".stack", [
-    card(
+    selectedCard(
+      "",
       title,
       [keys, size && empty(`${plural(size.count, noun)} in all, ${bytes(size.bytes)}.`)],
+      readAt(page),
       prefixSearch(),
       switches("timers", { "": "All", late: "Due or failing timers" }),
       pager(listing, page.value?.next),

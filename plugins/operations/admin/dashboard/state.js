@@ -127,41 +127,77 @@ export async function send(name, input, headers) {
 /** @type {() => Promise<Session>} */
 const getSession = () => send("GET /api/v1/session", {});
 
-/** @type {Map<string, Loaded<unknown> & { dueMs: number }>} */
+/**
+ * @typedef {object} Answer
+ * @property {Loaded<unknown>} loaded
+ * @property {number} dueMs
+ * @property {string} version See `read`.
+ * @property {boolean} isShown True if the page that is being drawn has read it.
+ * @property {() => Promise<unknown>} request
+ * @property {Promise<unknown>} [latest] The last request. The answer to an earlier one is outdated.
+ * @property {number} everyMs
+ */
+
+/** Those that the page shows, by their paths. @type {Map<string, Answer>} */
 const answers = new Map();
 
-/**
- * Returns the cached `{ value, error }` of a request, and refreshes it after `everyMs`.
- * @template {Extract<JsonRoute, `GET ${string}`>} Name
- * @param {Name} name
- * @param {InputOf<Name>} input
- * @returns {Loaded<ResultOf<Name>>}
- */
-export function read(name, input, everyMs = 1500) {
-  const path = urlOf(name, input);
-  const known = answers.get(path) ?? { dueMs: 0 };
-  answers.delete(path);
-  if (answers.set(path, known).size > 32) answers.delete([...answers.keys()][0]);
-  if (state.isLive && performance.now() >= known.dueMs) {
-    known.dueMs = Infinity;
-    /** @type {(value: unknown, error?: string) => void} */
-    const settle = (value, error) => {
-      Object.assign(known, { value, error, dueMs: performance.now() + everyMs });
-      update();
-    };
-    send(name, input).then(settle, (error) => settle(undefined, error.message));
-  }
-  return /** @type {Loaded<ResultOf<Name>>} */ (known);
+/** @param {Answer} answer */
+async function load(answer) {
+  answer.dueMs = Infinity;
+  const request = answer.request();
+  answer.latest = request;
+  const loaded = await request.then(
+    (value) => ({ value, at: Date.now() }),
+    (error) => ({ error: messageOf(error) }),
+  );
+  if (answer.latest !== request) return;
+  answer.loaded = loaded;
+  answer.dueMs = performance.now() + answer.everyMs;
+  update();
 }
 
 /**
- * Has the paths that start with a prefix read again.
+ * Returns the latest `{ value, error }` of a request, and refreshes it after `everyMs`.
+ * @template {Extract<JsonRoute, `GET ${string}`>} Name
+ * @param {Name} name
+ * @param {InputOf<Name>} input
+ * @param {string} version Something on the page that must agree with it. A change refreshes it.
+ * @returns {Loaded<ResultOf<Name>>}
+ */
+export function read(name, input, everyMs = 1500, version = "") {
+  const path = urlOf(name, input);
+  const request = () => send(name, input);
+  const answer = answers.get(path) ??
+    { loaded: {}, dueMs: 0, version, isShown: true, request, everyMs };
+  answers.set(path, Object.assign(answer, { isShown: true, everyMs }));
+  const isOutdated = answer.version !== version && answer.dueMs !== Infinity;
+  if (state.isLive && (isOutdated || performance.now() >= answer.dueMs)) {
+    answer.version = version;
+    load(answer);
+  }
+  return /** @type {Loaded<ResultOf<Name>>} */ (answer.loaded);
+}
+
+/** Call this after each drawing. What is opened again later must not show its old value. */
+export function forgetHidden() {
+  for (const [path, answer] of answers) {
+    if (!answer.isShown) answers.delete(path);
+    answer.isShown = false;
+  }
+}
+
+/**
+ * Reads the shown paths that start with a prefix again, and resolves once they have their answers.
  * @param {PathPrefix} pattern
  * @param {Record<string, string>} [params]
  */
-export function expire(pattern, params) {
+export async function reload(pattern, params) {
+  // The next drawing shows which are still wanted.
+  update();
+  await new Promise(requestAnimationFrame);
   const prefix = pathOf(pattern, { params });
-  for (const path of answers.keys()) if (path.startsWith(prefix)) answers.delete(path);
+  const shown = [...answers].filter(([path]) => path.startsWith(prefix));
+  await Promise.all(shown.map(([, answer]) => load(answer)));
 }
 
 /**
@@ -207,8 +243,6 @@ function take({ text, events }) {
     }
     state.events = state.events.filter((it) => !gone.has(it));
   }
-  const unwell = cluster.nodes.filter(({ health }) => health !== "healthy").length;
-  document.title = `${unwell > 0 ? `(${unwell}) ` : ""}${cluster.cluster} · mycnet`;
   update({ cluster, isLive: true });
 }
 
@@ -244,7 +278,10 @@ async function lead() {
     });
     source.close();
     await new Promise((resume) => setTimeout(resume, 1000));
-    const session = await getSession().catch(() => state.session);
+    const session = await getSession().catch(() => {
+      update({ isLive: false });
+      return state.session;
+    });
     if (session?.name === undefined) return update({ session });
   }
 }
@@ -272,7 +309,11 @@ export async function start() {
 
 /** Signs all tabs out. */
 export async function signOut() {
-  await send("DELETE /api/v1/session", {});
+  try {
+    await send("DELETE /api/v1/session", {});
+  } catch (error) {
+    return notify(`Signing out has failed: ${messageOf(error)}`);
+  }
   tabs.postMessage("goodbye");
   location.reload();
 }

@@ -1,7 +1,19 @@
 /** Stores of both tiers: their keys by prefix and in pages, and their values. */
 // @ts-check
 import { read, state, view } from "./state.js";
-import { bytes, card, choose, chosen, empty, h, heading, loaded, plural, table } from "./ui.js";
+import {
+  bytes,
+  card,
+  choose,
+  chosen,
+  empty,
+  h,
+  heading,
+  loaded,
+  plural,
+  selectedCard,
+  table,
+} from "./ui.js";
 
 const pageKeys = 50;
 /** The most characters of a value that are shown. */
@@ -120,7 +132,7 @@ function valueCard(tier, store, key) {
   const record = read(`GET /api/v1/stores/${tier}/record`, { query: { store, key } }, refreshMs);
   const body = loaded(record, ({ value }) => jsonBlock(value, "mycnet store get"));
   const close = h("button", { onClick: () => choose("key", "") }, "Close");
-  return card("Value", [h("p.mono.wrap.key", displayName(key)), body], close);
+  return selectedCard(key, "Value", [h("p.mono.wrap.key", displayName(key)), body], close);
 }
 
 /** @param {string} store */

@@ -28,8 +28,8 @@ import {
 
 /** @param {Moment} moment */
 function toneOf({ type }) {
-  if (/failed|unhealthy|detected|contested/.test(type)) return "unhealthy";
-  if (/suspected|degraded|refused|down|retried|alone|failover|lagged/.test(type)) return "degraded";
+  if (/failed|failover|unhealthy|detected|contested/.test(type)) return "unhealthy";
+  if (/suspected|degraded|refused|down|retried|alone|lagged/.test(type)) return "degraded";
   return /joined|recovered|healthy|healed|started|backed/.test(type) ? "healthy" : "info";
 }
 
@@ -88,13 +88,13 @@ export function timeline() {
   const all = found(
     moments().filter(kinds[chosen("kind")] ?? Boolean),
     (it) => `${titleOf(it)} ${it.node} ${it.detail} ${it.record ? "failover" : ""}`,
+    (it) => it.node,
   );
   const index = all.findIndex((it) => it.at <= at);
   const rows = table(all.slice(Math.max(0, index - 5)), {
     Time: (it) =>
       h("a.mono", {
         href: addressOf(it),
-        title: new Date(it.at).toString(),
         "aria-current": it.at === all[index]?.at ? "time" : undefined,
       }, time(it.at)),
     "#Age": (it) => since(it.at),
@@ -109,7 +109,7 @@ export function timeline() {
       "Timeline",
       "Events from all nodes. Each time comes from the clock of the reporting node.",
       switches("kind", { "": "all", ...labels, trouble: "problems" }),
-      search("Filter events"),
+      search("Filter by node or text"),
     ),
     failovers(),
     at > 0 && index < 0 && h("p.note.degraded", "Events from that time are no longer retained."),

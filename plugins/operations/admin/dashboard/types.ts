@@ -61,6 +61,8 @@ type Prefixes<Rest extends string, Start extends string> = Rest extends
 export interface Loaded<T> {
   value?: T | undefined;
   error?: string | undefined;
+  /** When the value arrived. */
+  at?: number;
   /** The node does not have this view. */
   isAbsent?: boolean;
 }

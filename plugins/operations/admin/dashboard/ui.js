@@ -82,15 +82,26 @@ export function search(label) {
   });
 }
 
+/** Splits the search into the first word that is a node's id, and the other words. */
+export function searchByNode() {
+  const words = chosen("q").split(" ").filter(Boolean);
+  const node = words.find((word) => clusterNow().nodes.some((it) => it.id === word));
+  return { node, words: words.filter((it) => it !== node) };
+}
+
 /**
  * Returns the items whose text contains all search words.
  * @template T
  * @param {readonly T[]} items
  * @param {(item: T) => string} textOf
+ * @param {(item: T) => string} [nodeOf] With this, a node's id finds only the items of that node.
  */
-export function found(items, textOf) {
-  const words = chosen("q").toLowerCase().split(" ").filter(Boolean);
-  return items.filter((it) => words.every((word) => textOf(it).toLowerCase().includes(word)));
+export function found(items, textOf, nodeOf) {
+  const { node, words } = nodeOf ? searchByNode() : { words: chosen("q").split(" ") };
+  return items.filter((it) =>
+    (node === undefined || nodeOf?.(it) === node) &&
+    words.every((word) => textOf(it).toLowerCase().includes(word.toLowerCase()))
+  );
 }
 
 /**
@@ -113,7 +124,6 @@ export function switches(name, options) {
 }
 
 const compact = new Intl.NumberFormat("en", { notation: "compact", maximumSignificantDigits: 3 });
-const clock = new Intl.DateTimeFormat("en-GB", { timeStyle: "medium" });
 const none = "–";
 
 /** @type {<T>(items: readonly T[], of: (item: T) => number) => number} */
@@ -128,8 +138,18 @@ export const ms = (it) =>
 export const percent = (it) => it === undefined ? none : `${Math.round(it * 100)}%`;
 /** @type {(n: number, word: string) => string} */
 export const plural = (n, word) => `${n} ${word}${n === 1 ? "" : "s"}`;
+/** The time of day, in UTC like the times in users' data. @param {number} at */
+export const clock = (at) => new Date(at).toJSON()?.slice(-13, -1) ?? none;
 /** @param {number} at */
-export const time = (at) => `${clock.format(at)}.${`${Math.floor(at % 1000)}`.padStart(3, "0")}`;
+const day = (at) => new Date(at).toJSON()?.slice(0, -14);
+/** Names the day too, unless it is today. @param {number} at */
+export const time = (at) =>
+  day(at) === day(clusterNow().at) ? clock(at) : `${day(at)} ${clock(at)}`;
+/** Shortens a text, and marks that. @type {(text: string, length: number) => string} */
+export const cut = (text, length) => text.length > length ? `${text.slice(0, length)}…` : text;
+/** Says when something that is seldom refreshed was read. @param {Loaded<unknown>} loaded */
+export const readAt = ({ at }) =>
+  at !== undefined && h("span.quiet", `as of ${clock(at).slice(0, 8)}`);
 /** @param {ClusterNode} node */
 export const where = ({ datacenter, rack }) => [datacenter, rack].filter(Boolean).join(" / ");
 /** @param {unknown} value */
@@ -188,8 +208,23 @@ export const worstFirst = (a, b) => ranks[a.health] - ranks[b.health];
  * @param {...Child} tools
  */
 export function card(title, body, ...tools) {
-  return h("section.card", { key: title }, h("header", h("h2", title), h(".tools", tools)), body);
+  return h("section.card", { key: title, tabIndex: -1 }, cardHeader(title, tools), body);
 }
+
+/**
+ * A card for what the operator has selected. It comes into view whenever that changes.
+ * @param {string} selection
+ * @param {string} title
+ * @param {Child} body
+ * @param {...Child} tools
+ */
+export function selectedCard(selection, title, body, ...tools) {
+  const props = { key: title, tabIndex: -1, "data-selected": `${title} ${selection}` };
+  return h("section.card", props, cardHeader(title, tools), body);
+}
+
+/** @type {(title: string, tools: Child[]) => Child} */
+const cardHeader = (title, tools) => h("header", h("h2", title), h(".tools", tools));
 
 /**
  * Renders the result of `read` or `view`, or its loading or error state.

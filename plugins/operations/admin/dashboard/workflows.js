@@ -1,10 +1,20 @@
 /** Workflows: their counts, the runs of one state, and one run's timeline. */
 // @ts-check
-/** @import { RunPage, RunSummary, StepInfo, StepProgress } from "./types.ts" */
+/** @import { RunPage, RunSummary, StepInfo } from "./types.ts" */
 /** @import { WorkflowListing } from "./types.ts" */
-import { actionsUnder, auditedRefreshMs, idButton, mayOperate, refreshMs } from "./browse.js";
+import {
+  auditedRefreshMs,
+  changeButton,
+  idButton,
+  idFinder,
+  isPending,
+  mayOperate,
+  perform,
+  refreshMs,
+  requestProps,
+} from "./browse.js";
 import { bulkButton, bulkDialog } from "./bulk.js";
-import { expire, messageOf, notify, read, send } from "./state.js";
+import { read, send } from "./state.js";
 import { displayName, jsonBlock, pager } from "./stores.js";
 import {
   badge,
@@ -17,11 +27,12 @@ import {
   heading,
   loaded,
   nodeLinks,
+  readAt,
+  selectedCard,
   table,
 } from "./ui.js";
 
 const root = "/api/v1/workflows";
-const action = actionsUnder(root);
 const command = "mycnet workflows show --json";
 /** Longer results are folded. */
 const maxInline = 80;
@@ -34,6 +45,7 @@ const tones = {
   failed: "unhealthy",
   cancelled: "idle",
   abandoned: "idle",
+  undone: "idle",
 };
 
 /** The bulk actions that apply to the runs of each state. @type {Record<string, string[]>} */
@@ -64,13 +76,16 @@ const countLink = (state) => (/** @type {WorkflowListing} */ { name, counts }) =
 /** @param {readonly WorkflowListing[]} workflows */
 function workflowTable(workflows) {
   return table(workflows, {
-    Name: ({ name, problem }) => [name, problem && h("p.note.unhealthy.wrap", problem)],
+    Name: (
+      { name, problem },
+    ) => [h("span.wrap.name", name), problem && h("p.note.unhealthy.wrap", problem)],
+    // Before the others, so that a phone shows them.
+    "#Failed": countLink("failed"),
+    "#Stuck": countLink("stuck"),
+    "#Blocked": countLink("blocked"),
     "#Running": countLink("running"),
     "#Waiting": countLink("waiting"),
-    "#Blocked": countLink("blocked"),
-    "#Stuck": countLink("stuck"),
     "#Completed": countLink("completed"),
-    "#Failed": countLink("failed"),
     "#Cancelled": countLink("cancelled"),
     Unfinished: ({ versions = {} }) =>
       Object.entries(versions).map(([version, runs]) => `v${version}: ${count(runs)}`).join(", "),
@@ -78,8 +93,10 @@ function workflowTable(workflows) {
   }, "No workflows. Host one with node.host().");
 }
 
-/** @param {StepProgress & Partial<StepInfo>} step */
-function outcome({ kind, target, dueAt, error, result, failures }) {
+/** @typedef {Partial<Omit<StepInfo, "state">> & { name: string, state: keyof typeof tones }} Row */
+
+/** @param {Row} step */
+function outcome({ kind, target, dueAt, error, result, failures = [] }) {
   const text = JSON.stringify(result) ?? "";
   return [
     target && h(".wrap", kind === "child" ? runLink(target) : `${target.name}/${target.id}`),
@@ -100,11 +117,24 @@ function stepLabel(name) {
   return signal === undefined ? displayName(name) : `wait for ${displayName(signal)}`;
 }
 
+/** Returns the rows of a step and its undos, in their order. @param {StepInfo} step */
+function rowsOf(step) {
+  const { name, kind, undo, earlier } = step;
+  /** @type {Row[]} */
+  const rows = [];
+  if (earlier !== undefined) {
+    const { startedAt } = earlier;
+    rows.push({ name, kind, startedAt, state: "undone" });
+    rows.push({ ...earlier.undo, name });
+  }
+  rows.push(step);
+  if (undo) rows.push({ ...undo, name });
+  return rows;
+}
+
 /** @param {RunPage} run */
 function timeline({ steps, next }) {
-  /** @type {(StepProgress & Partial<StepInfo> & { name: string })[]} */
-  const rows = steps.flatMap((it) => it.undo ? [it, { ...it.undo, name: it.name }] : [it]);
-  const body = table(rows, {
+  const body = table(steps.flatMap(rowsOf), {
     Time: (it) => `${it.startedAt ?? it.endedAt ?? ""}`,
     Step: (it) => h("span.mono.wrap", stepLabel(it.name)),
     Kind: (it) => it.kind ?? "undo",
@@ -122,28 +152,25 @@ function timeline({ steps, next }) {
 
 /** @param {string} workflow @param {string} id */
 function signalForm(workflow, id) {
+  const subject = `run ${workflow} ${id}`;
   /** @param {SubmitEvent & { currentTarget: HTMLFormElement }} event */
-  const onSubmit = async (event) => {
+  const onSubmit = (event) => {
     event.preventDefault();
     const { signal, value } = Object.fromEntries(new FormData(event.currentTarget));
-    try {
-      await send("POST /api/v1/workflows/:workflow/signal", {
+    const request = () =>
+      send("POST /api/v1/workflows/:workflow/signal", {
         params: { workflow },
         query: { id, name: `${signal}` },
         body: value === "" ? undefined : JSON.parse(`${value}`),
       });
-      expire(root);
-      notify("Sent the signal.");
-    } catch (error) {
-      notify(messageOf(error));
-    }
+    perform({ root, subject, label: "Send", request, done: "Sent the signal." });
   };
   return h(
     "form",
     { onSubmit },
     h("label", "Signal name", h("input", { name: "signal", required: true })),
     h("label", "Value (JSON)", h("input", { name: "value" })),
-    h(".tools", h("button.primary", "Send")),
+    h(".tools", h("button.primary", requestProps(isPending(subject)), "Send")),
   );
 }
 
@@ -164,53 +191,61 @@ function runSummary(run) {
   ];
 }
 
-/** @param {string} workflow @param {string} id */
-function runCards(workflow, id) {
+/** @param {string} workflow @param {string} id @param {string} version See `read`. */
+function runCards(workflow, id, version) {
   const name = displayName(id);
   const params = { workflow };
-  /** @param {"retry" | "skip" | "cancel" | "delete"} verb */
-  const post = (verb) => () =>
-    send(`POST /api/v1/workflows/:workflow/${verb}`, { params, query: { id } });
-  const forceCancel = () =>
-    send("POST /api/v1/workflows/:workflow/cancel", { params, query: { id, force: true } });
-  const run = read("GET /api/v1/workflows/:workflow/run", {
-    params,
-    query: { id, from: Number(chosen("from")) },
-  }, auditedRefreshMs);
+  const input = { params, query: { id, from: Number(chosen("from")) } };
+  const run = read("GET /api/v1/workflows/:workflow/run", input, auditedRefreshMs, version);
+  /**
+   * @param {string} label
+   * @param {"retry" | "skip" | "cancel" | "delete"} verb
+   * @param {string} [question]
+   * @param {{ force?: true }} [options]
+   */
+  const button = (label, verb, question, options) => {
+    const query = { id, ...options };
+    const request = () => send(`POST /api/v1/workflows/:workflow/${verb}`, { params, query });
+    return changeButton({ root, subject: `run ${workflow} ${id}`, label, request, question });
+  };
   /** @param {string[]} states */
   const isIn = (...states) => states.includes(run.value?.state ?? "");
   const isUnfinished = isIn("running", "waiting", "blocked", "stuck");
-  const summary = card(
+  const summary = selectedCard(
+    `${workflow} ${id}`,
     "Run",
     loaded(run, runSummary),
-    isIn("failed", "cancelled", "stuck", "blocked") && action("Retry", post("retry")),
-    isIn("stuck") &&
-      action("Skip", post("skip"), "Skip the stuck step? Reverse its effect first."),
+    readAt(run),
+    isIn("failed", "cancelled", "stuck", "blocked") && button("Retry", "retry"),
+    isIn("stuck") && button("Skip", "skip", "Skip the stuck step? Reverse its effect first."),
     isUnfinished && [
-      action("Cancel", post("cancel"), `Cancel ${name}, and undo its steps?`),
-      action("Force cancel", forceCancel, `End ${name} and undo nothing?`),
+      button("Cancel", "cancel", `Cancel ${name}, and undo its steps?`),
+      button("Force cancel", "cancel", `End ${name} and undo nothing?`, { force: true }),
     ],
     isIn("completed", "failed", "cancelled") &&
-      action("Delete", post("delete"), `Delete ${name} for good?`),
+      button("Delete", "delete", `Delete ${name} for good?`),
     h("button", { onClick: () => choose("id", "") }, "Close"),
   );
   return [
-    isUnfinished ? h(".split", summary, card("Signal", signalForm(workflow, id))) : summary,
+    h(isUnfinished ? ".split" : ".stack", [
+      summary,
+      isUnfinished && card("Signal", signalForm(workflow, id)),
+    ]),
     run.value && timeline(run.value),
   ];
 }
 
-function selection() {
+/** The runs are read again whenever their counts change. @param {WorkflowListing} [status] */
+function selection(status) {
+  const version = JSON.stringify(status?.counts ?? {});
   const [workflow, state, after, id] = ["workflow", "state", "after", "id"].map(chosen);
   const title = `The ${state} runs of ${workflow}`;
   if (!mayOperate()) return card(title, empty("They need the scope operate."));
-  if (id !== "") return runCards(workflow, id);
+  if (id !== "") return runCards(workflow, id, version);
   if (state === "") return undefined;
   const listing = JSON.stringify([root, workflow, state]);
-  const page = read("GET /api/v1/workflows/:workflow/runs", {
-    params: { workflow },
-    query: { state, limit: 50, after },
-  }, auditedRefreshMs);
+  const input = { params: { workflow }, query: { state, limit: 50, after } };
+  const page = read("GET /api/v1/workflows/:workflow/runs", input, auditedRefreshMs, version);
   const runs = loaded(page, ({ runs }) =>
     table(runs, {
       Id: idButton,
@@ -223,15 +258,16 @@ function selection() {
     /** @type {const} */ ({ root, name: workflow, state, noun: "runs", hasKeys: false });
   const verbs = Object.hasOwn(bulkActions, state) ? bulkActions[state] : [];
   const buttons = verbs.map((verb) => bulkButton(verb, selected));
-  return card(title, runs, buttons, pager(listing, page.value?.next));
+  return selectedCard("", title, runs, buttons, pager(listing, page.value?.next));
 }
 
 export function workflows() {
   const all = read("GET /api/v1/workflows", {}, refreshMs);
+  const known = all.value?.workflows ?? [];
   return [
-    heading("Workflows", "Select a count to browse those runs."),
+    heading("Workflows", "Select a count to browse those runs.", idFinder("workflow", known)),
     card("Hosted workflows", loaded(all, ({ workflows }) => workflowTable(workflows))),
-    chosen("workflow") !== "" && selection(),
+    chosen("workflow") !== "" && selection(known.find((it) => it.name === chosen("workflow"))),
     bulkDialog(),
   ];
 }
