@@ -104,7 +104,7 @@ clusterTest("a bulk change counts first, and needs a confirmation", async () => 
   await it.queue.add("hello", { id: "x" });
   assert.match(await it.run("delete", "mails", "x"), /confirmation required/);
   assert.match(await it.run("delete", "mails", "x", "--yes"), /^0 Deleted the job/);
-  assert.match(await it.run("destroy", "mails"), /its 600 jobs for good\? To proceed/);
+  assert.match(await it.run("destroy", "mails"), /all its jobs \(now 600\) for good\? To proceed/);
   assert.match(await it.type("yes", "destroy", "mails"), /Deleted the queue mails and its 600/);
   assert.match(await it.run(), /There are no queues/);
   assert.match(
@@ -187,7 +187,7 @@ browserTest(
 
     await press(page, "Delete the queue mails");
     await page.getByLabel("Type mails to confirm").fill("mails");
-    await page.getByRole("button", { name: /^Delete \d+ jobs$/ }).click();
+    await press(page, "Delete the queue and all its jobs");
     await shows(page, "No queues.");
     assert.deepEqual(complaints, []);
   },
