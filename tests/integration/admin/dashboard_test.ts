@@ -173,6 +173,8 @@ browserTest(
     await act("Restart", "Restart node");
     await moss.closed;
     assert.equal(moss.restarting, true);
+    await go(page, "timeline?q=moss restart");
+    await shows(page, "operator action", "tr");
   },
 );
 

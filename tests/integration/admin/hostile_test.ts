@@ -173,12 +173,12 @@ Deno.test("JSON reaches a terminal without the controls that JSON allows", () =>
 
 browserTest("a node that lies neither styles the dashboard nor stops it", async (browser) => {
   await using it = await lab(2);
-  const line = (message: unknown) => ({ at: 1, level: "info", message, fields: { said: "it" } });
+  const line = (said: unknown) => ({ at: 1, level: "info", message: "A line", fields: { said } });
   const forged = { id: "forged", style: "position:fixed;inset:0" };
   lieTo(it.cluster.nodes[0], {
     digest: () => events({ at: Date.now(), type: "oddity", reason: { toString: 1 } }),
-    logs: () => ({
-      lines: [forged, { constructor: null, type: "a", props: forged, __v: 1 }].map(line),
+    lines: () => ({
+      items: [forged, { constructor: null, type: "a", props: forged, __v: 1 }].map(line),
     }),
     peers: () => ({ peers: 5 }),
   });
@@ -189,7 +189,7 @@ browserTest("a node that lies neither styles the dashboard nor stops it", async 
   await page.locator("nav").waitFor();
   for (
     const [path, text] of [
-      ["node/node-2?tab=logs", "said=it"],
+      ["node/node-2?tab=logs", "A line"],
       ["node/node-2?tab=logs", '{"id":"forged"'],
       ["node/node-2", "Could not display"],
       ["timeline", "oddity"],
