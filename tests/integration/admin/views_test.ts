@@ -132,7 +132,7 @@ clusterTest("the log of another node is followed, from the level that was set th
     break;
   }
   assert.equal(written.filter((it) => it === told).length, 1);
-  await seen(a, ({ nodes }) => nodes[1].state === "draining");
+  await seen(a, ({ nodes }) => nodes[1].state === "drained");
 });
 
 clusterTest("without gossip a node shows those too of which it has only heard", async () => {

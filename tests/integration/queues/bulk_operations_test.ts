@@ -185,6 +185,8 @@ browserTest(
     await shows(page, "done with 600 jobs", "body");
     assert.equal((await it.counts()).waiting, waiting - 600);
 
+    // An open list of jobs could be read again after the deletion, which answers 404.
+    await go(page, "queues?queue=mails");
     await press(page, "Delete the queue mails");
     await page.getByLabel("Type mails to confirm").fill("mails");
     await press(page, "Delete the queue and all its jobs");
