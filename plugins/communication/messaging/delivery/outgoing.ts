@@ -264,10 +264,8 @@ export class OutgoingPeer implements Disposable {
     const link = this.#link;
     if (link?.usable) return link;
     const other = this.#setup.peers.link(this.#setup.node) ?? dialled;
-    if (other === undefined || !other.usable) {
-      this.#unlink();
-      return undefined;
-    }
+    // A slow link may miss pings and recover. It still carries what was sent, so nothing is resent.
+    if (other === undefined || !other.usable) return undefined;
     const { generation } = other.peer;
     const restarted = this.#generation !== undefined && this.#generation !== generation;
     this.#generation = generation;
@@ -415,6 +413,7 @@ export class OutgoingPeer implements Disposable {
       this.sendSoon();
       return;
     }
+    this.#unlink();
     const failure = codeOf(error) === undefined
       ? new MycnetError("unreachable", `node "${node}" cannot be reached`, { cause: error })
       : error as MycnetError;

@@ -52,8 +52,6 @@ export const stream: Kind = {
 export const upload: Kind = {
   name: "upload",
   guarantee: "at most once",
-  // All kinds share the slow link. With a longer backlog, a high message runs out of resends.
-  maxBytes: 4000,
   define(name, version) {
     const { serve, store } = serviceOf(name, version);
     return { serve, submit: store };
