@@ -9,3 +9,11 @@ export const stock = defineService("stock", {
   errors: { tooFew: z.object({ left: z.int() }) },
 });
 export declare function shopHandlers(part: Partial<Handlers<typeof shop>>): void;
+
+const task = { input: z.string(), output: z.string() };
+export const studio = defineService("studio", {
+  version: 1,
+  methods: { render: task, encode: task },
+});
+export declare const studioHandlers: Handlers<typeof studio>;
+export declare const gpu: { readonly isBusy: boolean };
