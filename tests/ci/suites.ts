@@ -93,7 +93,6 @@ export const extendedTests: readonly string[] = [
   // tests/simulation/poison/, and the kill tests of queues and sessions
   "tests/integration/poison/out_of_memory_test.ts",
   // doc_examples_test.ts
-  "tests/docs/contributing_test.ts",
   // demo_test.ts
   "tests/integration/cli/demo_drills_test.ts",
   "tests/integration/cli/demo_interrupt_test.ts",

@@ -1,4 +1,4 @@
-/** `deno task mutate`: measures the tests by mutation. CONTRIBUTING.md describes the arguments. */
+/** `deno task mutate`: measures the tests by mutation. README.md describes the arguments. */
 import { dirname } from "node:path/posix";
 import { parseArgs } from "node:util";
 import { Random } from "../../simulator/random.ts";

@@ -1,6 +1,6 @@
 /**
  * Simulates the whole life of a cluster: workloads run while an operator changes it and faults
- * strike. CONTRIBUTING.md describes the arguments, and how to add a workload or an event.
+ * strike. README.md describes the arguments, and how to add a workload or an event.
  */
 import assert from "node:assert/strict";
 import { allMarks, unreachedMarks } from "./marks.ts";
