@@ -1,5 +1,5 @@
 /**
- * Renews the figures of the README: `deno task bench`, or `deno task bench calls mixed` for some.
+ * Renews the figures of the README: `deno task bench`, or `deno task bench queues mixed` for some.
  *
  * Each benchmark runs as a process of its own, with its default options.
  */
@@ -7,18 +7,11 @@ import { fileURLToPath } from "node:url";
 
 /** The benchmarks that the README quotes, by their files in bench/. */
 const quoted: readonly string[] = [
-  "calls",
-  "gateway",
   "coordination",
-  "spores",
-  "replication",
   "session_keys",
-  "sessions",
   "mixed",
-  "conduit",
   "work_rates",
   "queues",
-  "start",
 ];
 
 /** Returns true if the benchmark has succeeded. */
@@ -36,7 +29,6 @@ if (import.meta.main) {
     console.error(`The README has no figure of "${unknown}". Choose from ${quoted.join(", ")}.`);
     Deno.exit(2);
   }
-  if (Deno.args.length === 0) console.log("This takes about 30 minutes on two cores.");
   console.log("Keep the machine idle meanwhile.");
   for (const name of Deno.args.length === 0 ? quoted : Deno.args) {
     if (!await execute(name)) Deno.exitCode = 1;

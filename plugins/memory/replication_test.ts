@@ -159,7 +159,7 @@ Deno.test("the metrics are those of the guide, and they and an event tell of a l
   const scrape = node.get(scraping);
   await (await node.memory("orders", { bytes, requireBackup: true })).commit();
   const page = await Deno.readTextFile(
-    new URL("../../docs/reference/data-api.md", import.meta.url),
+    new URL("../../docs/operations/metrics.md", import.meta.url),
   );
   const names = (text: string) => new Set(text.match(/mycnet_memory_\w+/g));
   assert.deepEqual(names(JSON.stringify(scrape())), names(page));

@@ -44,12 +44,12 @@ export function hasSafeguards(release: Release): boolean {
   return release >= 8;
 }
 
-/** Looks up a release's commit in the table of docs/operations/upgrading.md. */
+/** Looks up a release's commit in the changelog. */
 function commitOf(release: Release): string {
-  const page = Deno.readTextFileSync(`${rootPath}docs/operations/upgrading.md`);
-  const commit = new RegExp(`^\\| \\[?${release}\\b\\S* +\\| \`([0-9a-f]+)\``, "m").exec(page)?.[1];
+  const page = Deno.readTextFileSync(`${rootPath}CHANGELOG.md`);
+  const commit = new RegExp(`^## Release ${release}\\s+Commit \`(\\w+)`, "m").exec(page)?.[1];
   if (commit === undefined) {
-    throw new Error(`docs/operations/upgrading.md has no commit for release ${release}`);
+    throw new Error(`CHANGELOG.md has no commit for release ${release}`);
   }
   return commit;
 }
