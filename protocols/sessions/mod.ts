@@ -12,6 +12,7 @@ export {
   type Row,
 } from "./change.ts";
 export * from "./change_buffer.ts";
+export * from "./events.ts";
 export * from "./hot_keys.ts";
 export * from "./receipts.ts";
 export * from "./record.ts";

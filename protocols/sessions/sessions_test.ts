@@ -1,5 +1,5 @@
 import assert from "node:assert/strict";
-import { encode } from "../codec/mod.ts";
+import { decode, encode } from "../codec/mod.ts";
 import { seeded } from "../testing.ts";
 import {
   appendEvents,
@@ -139,15 +139,15 @@ Deno.test("events are numbered without gaps or reuse, and retention is bounded",
       const rows: Row[] = [];
       const events = Array.from({ length: 1 + below(7) }, () => new Uint8Array(below(30)));
       const range = appendEvents(key, before, events, retention, read, rows);
-      const first = range[2] - events.length + 1;
-      assert(before ? first === before[2] + 1 : first > (highest.get(key) ?? 0));
-      highest.set(key, range[2]);
+      const first = range.last - events.length + 1;
+      assert(before ? first === before.last + 1 : first > (highest.get(key) ?? 0));
+      highest.set(key, range.last);
       const isDeleted = below(6) === 0;
       if (isDeleted) deleteSession(key, range, read, rows);
       ranges.set(key, isDeleted ? undefined : range);
       for (const { key, value } of rows) value ? table.set(key, value) : table.delete(key);
       let count = 0;
-      for (const [key, [, dropped, last, bytes] = [0, 0, 0, 0]] of ranges) {
+      for (const [key, { dropped = 0, last = 0, bytes = 0 } = {}] of ranges) {
         let size = 0;
         for (let at = dropped + 1; at <= last; at++) size += read(eventRow(key, at))!.length;
         assert(size === bytes && bytes <= retention.bytes && last - dropped <= retention.count);
@@ -159,7 +159,7 @@ Deno.test("events are numbered without gaps or reuse, and retention is bounded",
 
 Deno.test("a subscription resumes only where no event is missing", () => {
   const positions = [undefined, 0, 9, 10, 11, 12, 15, 16]
-    .map((after) => resumePosition([10, 12, 15, 0], after));
+    .map((after) => resumePosition({ start: 10, dropped: 12, last: 15, bytes: 0 }, after));
   assert.deepEqual(positions, [15, 12, "deleted", "dropped", "dropped", 12, 15, "deleted"]);
   assert.deepEqual([undefined, 0, 1].map((it) => resumePosition(undefined, it)), [0, 0, "deleted"]);
 });
@@ -167,7 +167,9 @@ Deno.test("a subscription resumes only where no event is missing", () => {
 Deno.test("a record round-trips and is due at its first timer or its expiry", () => {
   const state = encode({});
   const plain = { stateVersion: 2, state, usedAt: 0, timers: [], events: undefined };
-  const full = { ...plain, timers: [["t", 50, "m", state, 0]], events: [0, 0, 1, 1] } as const;
+  const events = { start: 3, dropped: 4, last: 9, bytes: 1, restored: { last: 7, shift: 2 } };
+  const full = { ...plain, timers: [["t", 50, "m", state, 0]], events } as const;
+  assert.deepEqual(decode(writeRecord("a", full, 0).value!)[4], [3, 4, 9, 1, [7, 2]]);
   for (
     const [record, expires, due] of [[plain, Infinity, 0], [full, 99, 50], [full, 9, 9]] as const
   ) {

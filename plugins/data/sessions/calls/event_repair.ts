@@ -37,7 +37,7 @@ export function* repairEvents(
     const [key] = namesIn(row);
     const record = rows.read(recordRow(key));
     if (record === undefined) rows.report(sessionLabel(key));
-    const [, dropped = 0, last = 0] = (record && viewRecord(record).events) ?? [];
+    const { dropped = 0, last = 0 } = (record && viewRecord(record).events) ?? {};
     const sequence = Number(row.slice(row.lastIndexOf('"') + 1));
     if (sequence <= dropped || sequence > last) rows.write(deletionOf(row));
     yield;
@@ -60,13 +60,13 @@ function trimEvents(row: Row, read: ReadRow, rows: DamagedRows): Row | undefined
   const key = sessionOfRow(row.key)!;
   const record = viewRecord(row.value!);
   if (record.events === undefined) return undefined;
-  const [start, dropped, last, , ...rest] = record.events;
+  const { dropped, last } = record.events;
   let bytes = 0;
   for (let sequence = last; sequence > dropped; sequence--) {
     const event = read(eventRow(key, sequence));
     if (event === undefined) {
       rows.report(`the events up to number ${sequence} of ${sessionLabel(key)}`);
-      const events = [start, sequence, last, bytes, ...rest] as const;
+      const events = { ...record.events, dropped: sequence, bytes };
       return { ...writeRecord(key, { ...record, events }, Infinity), due: row.due };
     }
     bytes += event.length;

@@ -311,7 +311,7 @@ export class SessionType implements ShardType {
     read: ReadRow,
     floor: number,
   ): Row[] {
-    if (record?.events === undefined || record.events[2] >= floor) return [];
+    if (record?.events === undefined || record.events.last >= floor) return [];
     const rows: Row[] = [];
     const events = appendEvents(key, record.events, [], retention, read, rows, floor);
     return [...rows, this.write(key, { ...record, events })];

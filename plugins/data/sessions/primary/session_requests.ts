@@ -43,7 +43,7 @@ export const sessionRequests: ShardHandlers<SessionPrimary, SessionRequests> = {
       checkServing(primary);
       const rows: Row[] = [];
       deleteSession(key, record?.events, term.read, rows);
-      if (image) restoreSession(primary, image, record?.events?.[2], rows);
+      if (image) restoreSession(primary, image, record?.events?.last, rows);
       const time = type.host.wallTime();
       const expires = time + receiptMs;
       const result = encode(existed);

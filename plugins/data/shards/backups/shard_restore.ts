@@ -115,7 +115,7 @@ export const shardRestore: ShardHandlers<Primary, RestoreRequests> = {
 /** Like `Term.deleteSome` for records, but keeps their event numbers from being used again. */
 function deleteRecords({ term }: Primary): boolean {
   const records = readStep(term.copy, recordRows, deletionLimits).rows;
-  const lastEvent = Math.max(0, ...records.map((it) => viewRecord(it.value).events?.[2] ?? 0));
+  const lastEvent = Math.max(0, ...records.map((it) => viewRecord(it.value).events?.last ?? 0));
   const rows = records.map((it) => deletionOf(it.key));
   if (lastEvent > eventFloor(term.read) && term.read(unservedRow) === undefined) {
     rows.push({ key: eventFloorRow, value: encode(lastEvent), due: 0 });

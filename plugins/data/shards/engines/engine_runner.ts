@@ -354,7 +354,7 @@ export class EngineRunner implements CallRunner, TermPart {
       return () => this.#subscriptions.end(key);
     }
     const range = appendEvents(key, stored, events, retention, read, rows, lostEventFloor);
-    const [, , last] = range;
+    const { last } = range;
     rows.push(this.#rowOf(key, state, range));
     return () => this.#subscriptions.publish(key, last, events);
   }

@@ -31,7 +31,7 @@ export function imageOf(row: LiveRow, source: RowSource): SessionImage {
       ? [key, stateVersion, state, changedAt]
       : [key, stateVersion, state, changedAt, usedAt, timers];
   }
-  const [start, dropped, last] = events;
+  const { start, dropped, last } = events;
   const prefix = `e${recordRow(key)}`;
   const found = new Map(source.scan([prefix, `${prefix}:`]).map((it) => [it.key, it.value]));
   const values = Array.from(
@@ -70,8 +70,13 @@ export function addSession(
     const shift = Math.max(usedEvents, floor, lastInFile) + 1 - start;
     let last = dropped + shift;
     for (const value of values) rows.push({ key: eventRow(key, ++last), value, due: 0 });
-    const moved = [start + shift, dropped + shift, last, eventBytesOf(image)] as const;
-    events = usedEvents > lastInFile ? moved : [...moved, [last, shift]];
+    const moved = {
+      start: start + shift,
+      dropped: dropped + shift,
+      last,
+      bytes: eventBytesOf(image),
+    };
+    events = usedEvents > lastInFile ? moved : { ...moved, restored: { last, shift } };
   }
   // The backup may have caught a suspect while it ran, which was no loss.
   const timers = storedTimers.map((it) => isParked(it) ? it : withLosses(it, undefined));

@@ -169,17 +169,17 @@ export class Subscriptions {
     const position = resumePosition(range, after);
     if (typeof position !== "number") {
       const why = position === "dropped"
-        ? `the oldest event that it keeps is ${publishedNumber(range, range![1] + 1)}`
+        ? `the oldest event that it keeps is ${publishedNumber(range, range!.dropped + 1)}`
         : "the session has no such event, or was deleted since";
       throw eventsMissed(`${subscriber.session} cannot resume after ${after}: ${why}`);
     }
-    for (let sequence = position + 1; sequence <= (range?.[2] ?? 0); sequence++) {
+    for (let sequence = position + 1; sequence <= (range?.last ?? 0); sequence++) {
       const event = copy.get(eventRow(key, sequence))!;
       subscriber.push(publishedNumber(range, sequence), event.slice());
     }
     this.#subscribers.getOrInsert(key, new Set()).add(subscriber);
     // Position 0 says that no event is missing: see `gapBetween`.
-    const hasAllEvents = after === 0 && position === range?.[0];
+    const hasAllEvents = after === 0 && position === range?.start;
     return hasAllEvents ? 0 : publishedNumber(range, position);
   }
 }

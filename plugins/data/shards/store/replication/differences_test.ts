@@ -41,7 +41,13 @@ Deno.test("one changed field of 100 KiB takes under 1 KiB, also with events and 
   const items = Array.from({ length: 2600 }, (_, id) => ({ id, name: "an item", isSold: false }));
   const recordOf = (at: number) => {
     const state = encode({ items, padding: "x".repeat(20_000) });
-    const record = { stateVersion: 1, state, usedAt: at, timers: [], events: [0, 0, at, at] };
+    const record = {
+      stateVersion: 1,
+      state,
+      usedAt: at,
+      timers: [],
+      events: { start: 0, dropped: 0, last: at, bytes: at },
+    };
     return writeRecord("k", record, Infinity).value;
   };
   const edits = [0, 700, 1300, 2599].flatMap((at) => [
