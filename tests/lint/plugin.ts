@@ -150,6 +150,13 @@ const hostOnly: Deno.lint.Rule = {
   },
 };
 
+/** True for `Date.prototype` and `new Date(time)`, with which the codec handles dates as values. */
+function readsNoClock(use: Deno.lint.Node): boolean {
+  if (use.type === "NewExpression") return use.arguments.length === 1;
+  return use.type === "MemberExpression" && "name" in use.property &&
+    use.property.name === "prototype";
+}
+
 const pureProtocols: Deno.lint.Rule = {
   create(context) {
     const path = pathOf(context.filename);
@@ -167,7 +174,8 @@ const pureProtocols: Deno.lint.Rule = {
         }
       },
       Identifier(node) {
-        if (impureNames.has(node.name) && isReference(node)) report(node, node.name);
+        if (!impureNames.has(node.name) || !isReference(node)) return;
+        if (node.name !== "Date" || !readsNoClock(node.parent)) report(node, node.name);
       },
       ImportDeclaration(node) {
         if (node.source.value.startsWith("node:")) report(node, node.source.value);

@@ -349,7 +349,7 @@ Deno.test("protocols/ names nothing that its types would refuse", () => {
     "new WeakRef(x)",
     "(globalThis as X).fetch",
     "performance",
-    "new Date(3)",
+    "Date.parse(text)",
     'import "node:fs"',
     'await import("./x.ts")',
     '/// <reference lib="dom" />\nconst x = 1',
