@@ -2,7 +2,8 @@
 import { Buffer } from "node:buffer";
 import { resolve } from "node:path";
 import { MycnetError, type SessionBulkReport, type TextLine, textOf } from "../../../core/mod.ts";
-import { BulkTally, type WriteOutcome } from "../../../plugins/data/sessions/bulk/requests.ts";
+import type { WriteOutcome } from "../../../plugins/data/sessions/bulk/requests.ts";
+import { BulkTally } from "../../../plugins/data/sessions/bulk/tally.ts";
 import { eachPage } from "../../../plugins/shared/shards/paging.ts";
 import type { CommandContext } from "../../command.ts";
 import { confirm } from "../../confirm.ts";

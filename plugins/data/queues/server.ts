@@ -26,7 +26,7 @@ import type { Connection } from "./requests/connection.ts";
 import { JobStarts } from "./worker/job_starts.ts";
 import { Worker } from "./worker/worker.ts";
 import { healthOf } from "../../shared/node/health.ts";
-import { HeldCalls } from "../shards/engines/held_calls.ts";
+import { LongPolls } from "../shards/engines/long_polls.ts";
 import type { QueuesScope } from "./needs.ts";
 
 /** What the rest of the plugin uses of this part. */
@@ -54,11 +54,11 @@ export function startServer(
   draining: AbortSignal,
 ): QueueServer {
   const { id: node, type } = needs.identity.self;
-  const held = own(new HeldCalls(host));
+  const longPolls = own(new LongPolls(host));
   const hosting = new QueueHost({
     ...needs,
     host: withAgreedTime(host, new ClusterClock(host, needs.clocks)),
-    held,
+    longPolls,
     counts: new JobCounts(),
   });
   const starts = new JobStarts(host);
@@ -95,7 +95,7 @@ export function startServer(
     hasWorker: (queue) => workers.values().some((it) => it.queue === queue),
     hasRunningJobs: (queue) => workers.values().some((it) => it.runsJobOf(queue)),
     async drain(limitMs) {
-      held.drain();
+      longPolls.drain();
       await Promise.all(workers.values().map((it) => it.drain(limitMs)));
       workers.clear();
     },

@@ -11,7 +11,7 @@ import {
 import { ChurnSet } from "../../shared/collections/churn_set.ts";
 import { decodePeriods, restoreComparisons, undonePeriods } from "../shared/partial_restores.ts";
 import { followKey } from "../../shared/coordination/follow_key.ts";
-import { HeldCalls } from "../shards/engines/held_calls.ts";
+import { LongPolls } from "../shards/engines/long_polls.ts";
 import { Tracing } from "../../shared/calls/tracing.ts";
 import type { WorkflowsScope } from "./needs.ts";
 import { Connection } from "./requests/connection.ts";
@@ -52,7 +52,7 @@ export function startServer(
     gate: new ReloadGates(host, "background").create(),
     isDraining: false,
   };
-  const hosting = new WorkflowHost({ ...needs, parts, held: own(new HeldCalls(host)) });
+  const hosting = new WorkflowHost({ ...needs, parts, longPolls: own(new LongPolls(host)) });
   contribute(holders, {
     holdings: () => [],
     handOver: ({ operation, workMs }) => operation === "leave" ? undefined : hosting.drain(workMs),

@@ -1,11 +1,18 @@
-/** Identifies a state's schema, so that a host can tell whether a deploy has changed it. */
+/**
+ * Identifies a state's schema, so that a host can tell whether a deploy has changed it.
+ *
+ * A schema is a graph of objects, which may have cycles and cannot be serialized. So it is walked
+ * breadth-first, and each object is numbered when it is first met. The hash takes each property of
+ * each object, with that number in place of a nested object. Zod's own definitions are walked, since
+ * they have the refinements. For other libraries, their JSON Schema is.
+ */
 import { createHash } from "node:crypto";
 import type { z } from "zod";
 import { type AnySchema, describeSchema } from "../../../core/mod.ts";
 
 /** Ends the walk of a recursive schema that creates new parts for ever. */
 const maxParts = 20_000;
-/** The settings of a zod schema that reject no state. A default may differ with each reading. */
+/** The settings of a zod schema that reject no state. A default, such as the time, may also vary. */
 const ignoredSettings: readonly string[] = ["defaultValue", "error", "when"];
 
 /** What is known of a schema without running it. */
@@ -41,7 +48,10 @@ export function fingerprintOf(schema: AnySchema): Fingerprint {
 function entriesOf(part: object): [string, unknown][] {
   if (!("_zod" in part)) {
     const isSchema = "type" in part && typeof part.type === "string";
-    return Object.entries(part).map(([name, it]) => [name, isSchema && name === "default" || it]);
+    // Only the presence of a default counts.
+    return Object.entries(part).map((
+      [name, it],
+    ) => [name, isSchema && name === "default" ? true : it]);
   }
   const { def } = (part as z.core.$ZodType)._zod;
   if (def.type === "lazy") return [["lazy", (part as z.core.$ZodLazy)._zod.innerType]];

@@ -1,9 +1,13 @@
 /**
  * Decides whether a host of an older version of a session type can answer a call.
  *
- * It can if it has the method, understands the whole input, and returns what the caller's version
- * promises. The two versions' JSON Schemas are compared. A difference that this code does not
- * understand counts as a change, which costs a move of the shard but never loses an input.
+ * In a rolling deploy, a new caller may reach a shard whose owner still runs the old version. The old
+ * schema would silently strip a field that it does not know. Moving the shard to a new host prevents
+ * that, but most calls do not need it.
+ *
+ * The old host can answer if it has the method, understands the whole input, and returns what the
+ * caller's version promises. The two versions' JSON Schemas are compared. A difference that this code
+ * does not understand counts as a change, which costs a move of the shard but never loses an input.
  */
 import type { JsonSchema, MethodDescription } from "../../../../core/mod.ts";
 
@@ -28,14 +32,32 @@ export type MethodSchemas = Pick<
 /** Returns true if the `older` method can answer a call of the `newer` one with this input. */
 export function canAnswer(older: MethodSchemas, newer: MethodSchemas, input: unknown): boolean {
   if (older.stateVersion !== newer.stateVersion) return false;
-  const [oldInput, newInput] = [older, newer].map((it) => it.input ?? it.approximate?.input);
-  const [oldOutput, newOutput] = [older, newer].map((it) =>
-    it.output ?? it.streamItem ?? it.approximate?.output ?? it.approximate?.streamItem
-  );
-  const takesInput = oldInput === undefined || newInput === undefined
-    ? input === undefined || (!older.input && !newer.input && !isContainer(input))
-    : textOf(oldInput) === textOf(newInput) || understands(oldInput, newInput, input);
-  if (!takesInput || newOutput === undefined) return takesInput;
+  return takesInput(older, newer, input) && givesOutput(older, newer);
+}
+
+function inputOf(method: MethodSchemas): JsonSchema | undefined {
+  return method.input ?? method.approximate?.input;
+}
+
+function outputOf({ output, streamItem, approximate }: MethodSchemas): JsonSchema | undefined {
+  return output ?? streamItem ?? approximate?.output ?? approximate?.streamItem;
+}
+
+function takesInput(older: MethodSchemas, newer: MethodSchemas, input: unknown): boolean {
+  const oldInput = inputOf(older);
+  const newInput = inputOf(newer);
+  if (oldInput !== undefined && newInput !== undefined) {
+    return textOf(oldInput) === textOf(newInput) || understands(oldInput, newInput, input);
+  }
+  if (input === undefined) return true;
+  // Without schemas to compare, only a value that has no fields is sure to lose none.
+  return !older.input && !newer.input && !isContainer(input);
+}
+
+function givesOutput(older: MethodSchemas, newer: MethodSchemas): boolean {
+  const oldOutput = outputOf(older);
+  const newOutput = outputOf(newer);
+  if (newOutput === undefined) return true;
   if (oldOutput === undefined) return false;
   return textOf(oldOutput) === textOf(newOutput) || satisfies(oldOutput, newOutput);
 }
@@ -50,7 +72,6 @@ export function canStore(
   input: unknown,
   allowsNewFields: boolean,
 ): boolean {
-  const inputOf = (it: MethodSchemas): JsonSchema | undefined => it.input ?? it.approximate?.input;
   const taken = { stateVersion: newer.stateVersion, input: inputOf(newer) };
   if (!allowsNewFields || taken.input === undefined) return canAnswer(older, taken, input);
   return canAnswer(older, { ...taken, input: commonPart(taken.input, inputOf(older)) }, input);
@@ -85,11 +106,11 @@ function commonPart(newer: Schema, older: Schema | undefined): JsonSchema {
 /** True if the older schema accepts a value without dropping a field that the newer one knows. */
 function understands(older: Schema, newer: Schema, value: unknown): boolean {
   if (value === undefined || isSame(older, newer)) return true;
-  const [oldVariants, newVariants] = [variantsOf(older), variantsOf(newer)];
+  const oldVariants = variantsOf(older);
+  const newVariants = variantsOf(newer);
   if (oldVariants.length > 1 || newVariants.length > 1) {
-    const [wanted, offered] = [newVariants, oldVariants].map((all) =>
-      all.filter((it) => mayMatch(it, value))
-    );
+    const wanted = newVariants.filter((it) => mayMatch(it, value));
+    const offered = oldVariants.filter((it) => mayMatch(it, value));
     return offered.length > 0 &&
       wanted.every((it) => offered.some((old) => understands(old, it, value)));
   }
@@ -123,7 +144,8 @@ function mayMatch(schema: Schema & { readonly const?: unknown }, value: unknown)
 /** True if every value of the older schema has what the newer one promises. */
 function satisfies(older: Schema, newer: Schema): boolean {
   if (isSame(older, newer)) return true;
-  const [oldVariants, newVariants] = [variantsOf(older), variantsOf(newer)];
+  const oldVariants = variantsOf(older);
+  const newVariants = variantsOf(newer);
   if (oldVariants.length > 1 || newVariants.length > 1) {
     return oldVariants.every((old) => newVariants.some((it) => satisfies(old, it)));
   }
@@ -132,7 +154,8 @@ function satisfies(older: Schema, newer: Schema): boolean {
     return older.type === newer.type && satisfies(older.items, newer.items);
   }
   if (older.type !== "object" || newer.type !== "object") return false;
-  const [oldRest, newRest] = [older.additionalProperties, newer.additionalProperties];
+  const oldRest = older.additionalProperties;
+  const newRest = newer.additionalProperties;
   if (typeof oldRest === "object" && typeof newRest === "object" && !satisfies(oldRest, newRest)) {
     return false;
   }

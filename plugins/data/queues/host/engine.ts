@@ -20,7 +20,7 @@ import {
   type ShardEngine,
   type StagedContext,
 } from "../../shards/engines/engine.ts";
-import type { HeldCalls } from "../../shards/engines/held_calls.ts";
+import type { LongPolls } from "../../shards/engines/long_polls.ts";
 import type { JobBatch } from "../../shared/jobs.ts";
 import { QueueAccess } from "./access.ts";
 import { HostedQueue } from "./hosted_queue.ts";
@@ -39,7 +39,7 @@ const addingRequests: readonly string[] = ["add", "submit", "stage"];
 /** The dependencies of {@linkcode QueueEngine}. */
 export interface EngineDependencies {
   readonly host: Host;
-  readonly held: HeldCalls;
+  readonly longPolls: LongPolls;
   readonly counts: JobCounts;
   readonly policy: Policy;
   readonly peers: Peers;

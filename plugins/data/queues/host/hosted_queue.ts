@@ -14,7 +14,7 @@ import { jobLayout } from "../state/jobs.ts";
 import type { Outcome } from "../state/outcome.ts";
 import { noSettings, Queue } from "../state/queue.ts";
 import { Table } from "../../shards/engines/table.ts";
-import type { HeldCalls } from "../../shards/engines/held_calls.ts";
+import type { LongPolls } from "../../shards/engines/long_polls.ts";
 import { ChangeNotices } from "../../shards/term/change_notices.ts";
 import { arrivalMs } from "../requests/wire.ts";
 import { FailureLog } from "./failure_log.ts";
@@ -63,7 +63,7 @@ export class HostedQueue {
   #mayHaveRestoredAttempts = false;
 
   constructor(
-    { host, held, counts }: { host: Host; held: HeldCalls; counts: JobCounts },
+    { host, longPolls, counts }: { host: Host; longPolls: LongPolls; counts: JobCounts },
     shard: EngineShard,
     name: string,
   ) {
@@ -74,9 +74,9 @@ export class HostedQueue {
     this.#failures = new FailureLog(host, name);
     this.#counts = counts;
     this.#openedMs = host.now();
-    this.workers = new Workers(host, held, name, () => this.stepIn(0));
-    this.waiters = new Waiters(held);
-    this.outcomePolls = new OutcomePolls(held);
+    this.workers = new Workers(host, longPolls, name, () => this.stepIn(0));
+    this.waiters = new Waiters(longPolls);
+    this.outcomePolls = new OutcomePolls(longPolls);
     this.notices = new ChangeNotices(host);
     this.refusedSenders = new RefusedSenders(host);
   }

@@ -5,7 +5,7 @@ import { failureReasonOf } from "../state/outcome.ts";
 import { stateOf } from "../state/place.ts";
 import type { Queue } from "../state/queue.ts";
 import { type JobEnd, longPollMs, messageBytes } from "../requests/wire.ts";
-import type { HeldCalls } from "../../shards/engines/held_calls.ts";
+import type { LongPolls } from "../../shards/engines/long_polls.ts";
 
 /** How long a request is held if one of its jobs may still be on its way, in ms. */
 const absentMs = 1000;
@@ -17,13 +17,13 @@ interface Waiter extends PromiseWithResolvers<JobEnd[]> {
 
 /** The held `wait` requests. */
 export class Waiters {
-  readonly #held: HeldCalls;
+  readonly #longPolls: LongPolls;
   readonly #waiters = new Set<Waiter>();
   /** Jobs that were found unfinished, so that each later request need not read them again. */
   readonly #unfinished = new Set<string>();
 
-  constructor(held: HeldCalls) {
-    this.#held = held;
+  constructor(longPolls: LongPolls) {
+    this.#longPolls = longPolls;
   }
 
   get isEmpty(): boolean {
@@ -49,7 +49,7 @@ export class Waiters {
     if (ends.length > 0) return ends;
     const waiter: Waiter = { ids: new Set(ids), ...Promise.withResolvers() };
     const ms = found.length > 0 ? absentMs : longPollMs;
-    using _held = this.#held.hold(context, ms, () => waiter.resolve([]));
+    using _hold = this.#longPolls.hold(context, ms, () => waiter.resolve([]));
     this.#waiters.add(waiter);
     return await waiter.promise.finally(() => this.#waiters.delete(waiter));
   }

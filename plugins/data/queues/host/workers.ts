@@ -18,7 +18,7 @@ import {
   type SyncRequest,
   type SyncResponse,
 } from "../requests/wire.ts";
-import type { HeldCalls } from "../../shards/engines/held_calls.ts";
+import type { LongPolls } from "../../shards/engines/long_polls.ts";
 import { LostAttempts } from "./lost_attempts.ts";
 import type { Step } from "./step.ts";
 import { WorkerSettings } from "./worker_settings.ts";
@@ -38,7 +38,7 @@ interface Poll extends PromiseWithResolvers<SyncResponse> {
   readonly jobs: Assignment[];
   bytes: number;
   nextSuspect: Isolation | undefined;
-  held?: Disposable;
+  hold?: Disposable;
 }
 
 interface Worker {
@@ -53,7 +53,7 @@ interface Worker {
 /** The workers of one queue. */
 export class Workers {
   readonly #host: Host;
-  readonly #held: HeldCalls;
+  readonly #longPolls: LongPolls;
   readonly #changed: () => void;
   /** The one that has waited longest for a job is first. */
   readonly #workers = new Map<string, Worker>();
@@ -64,10 +64,10 @@ export class Workers {
   #ticks: Disposable | undefined;
 
   /** @param changed asks for a step. */
-  constructor(host: Host, held: HeldCalls, name: string, changed: () => void) {
+  constructor(host: Host, longPolls: LongPolls, name: string, changed: () => void) {
     this.#settings = new WorkerSettings(host, name);
     this.#host = host;
-    this.#held = held;
+    this.#longPolls = longPolls;
     this.#changed = changed;
     this.#tokenPrefix = host.id().slice(0, 10);
   }
@@ -148,7 +148,7 @@ export class Workers {
 
   /** Gives jobs to the workers that have room, one each in turn. Returns true if more may start. */
   assign({ queue, time, checkpoint }: Step): boolean {
-    if (queue.meta.counts.waiting === 0 || this.#held.isDraining) return false;
+    if (queue.meta.counts.waiting === 0 || this.#longPolls.isDraining) return false;
     let starts = 0;
     // A worker that gets a job moves to the end of the line, where this loop meets it again.
     const line = [...this.#workers.values()];
@@ -191,7 +191,7 @@ export class Workers {
         : nextSuspects.getOrInsertComputed(reader, () => nextSuspect(queue, reader, time));
       const hasNews = poll.jobs.length > 0 || poll.nextSuspect !== suspects.expected;
       if (hasNews || !waits) this.#answerPoll(worker);
-      else poll.held ??= this.#held.hold(poll.context, ms, () => this.#answerPoll(worker));
+      else poll.hold ??= this.#longPolls.hold(poll.context, ms, () => this.#answerPoll(worker));
       if (concurrency === 0 && !isBusy && !waits) this.#workers.delete(id);
     }
   }
@@ -281,7 +281,7 @@ export class Workers {
 
   #takePoll(worker: Worker): Poll | undefined {
     const { poll } = worker;
-    poll?.held?.[Symbol.dispose]();
+    poll?.hold?.[Symbol.dispose]();
     worker.poll = undefined;
     this.#watchSilence();
     return poll;

@@ -2,7 +2,8 @@
 import { forEachConcurrently, textOf } from "../../../../core/mod.ts";
 import { concurrentShards } from "../../shards/requests/client.ts";
 import type { ListedSession } from "../../shards/requests/requests.ts";
-import type { BulkShards, BulkTally } from "./requests.ts";
+import type { BulkShards } from "./requests.ts";
+import type { BulkTally } from "./tally.ts";
 import { type DecodeStates, deletedVersion, isSelected, type Selection } from "./selection.ts";
 import type { BulkWriter, PlannedWrite } from "./writer.ts";
 

@@ -25,7 +25,8 @@ import type { ListedSession } from "../../shards/requests/requests.ts";
 import type { OpenShards } from "../../shards/requests/type_shards.ts";
 import { type BulkChange, changePage } from "./changes.ts";
 import { DryImport } from "./dry_import.ts";
-import { type BulkOperation, type BulkShards, BulkTally, type SessionWrite } from "./requests.ts";
+import type { BulkOperation, BulkShards, SessionWrite } from "./requests.ts";
+import { BulkTally } from "./tally.ts";
 import {
   type IndexFilter,
   noIndexes,

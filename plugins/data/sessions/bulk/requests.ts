@@ -1,12 +1,14 @@
-/** The request with which bulk operations change sessions, and the sum of its outcomes. */
+/**
+ * The requests with which bulk operations change sessions.
+ *
+ * An operator's function runs in the caller, while calls go on changing the sessions. So a bulk
+ * update is optimistic: each write names the state that the caller has read, and the shard answers
+ * `conflict` if the session has changed since. The caller then reads it again.
+ */
 import type { StoredTimer } from "@mycnet/protocols/sessions";
-import type { SessionBulkReport } from "../../../../core/mod.ts";
 import type { FieldMask } from "../../../shared/records/field_mask.ts";
 import type { SessionShards, VersionedState } from "../requests/states.ts";
 import type { ShardAsker } from "../../shards/requests/type_shards.ts";
-
-const maxNamedFailures = 1000;
-const maxUnknownFields = 100;
 
 /** A conditional change of one session. */
 export interface SessionWrite {
@@ -26,7 +28,7 @@ export interface SessionWrite {
 /** `conflict` means that the session was not as expected. */
 export type WriteOutcome = "changed" | "unchanged" | "conflict" | { readonly reason: string };
 
-/** A shard's answer to a write. The second form needs `unknownFields: "report"`. */
+/** A shard's answer to a write. With `unknownFields: "report"`, it may name such fields. */
 export type WriteResult = WriteOutcome | {
   readonly outcome: "changed" | "unchanged";
   readonly unknownFields: readonly string[];
@@ -52,38 +54,6 @@ export interface WriteBatch extends BulkOperation {
   readonly sequence: number;
   /** How long the batch may be retried, in ms. */
   readonly retryMs: number;
-}
-
-/** Counts the outcomes of an operation. */
-export class BulkTally {
-  readonly #counts = { changed: 0, unchanged: 0, failed: 0 };
-  readonly #failures: { key: string; reason: string }[] = [];
-  readonly #unknownFields = new Map<string, number>();
-
-  add(key: string, outcome: Exclude<WriteOutcome, "conflict">): void {
-    if (typeof outcome === "string") return void this.#counts[outcome]++;
-    this.#counts.failed++;
-    if (this.#failures.length < maxNamedFailures) this.#failures.push({ key, ...outcome });
-  }
-
-  addUnknownField(name: string, sessions = 1): void {
-    const count = this.#unknownFields.get(name);
-    if (count === undefined && this.#unknownFields.size >= maxUnknownFields) return;
-    this.#unknownFields.set(name, (count ?? 0) + sessions);
-  }
-
-  addAll(report: SessionBulkReport): void {
-    for (const count of ["changed", "unchanged", "failed"] as const) {
-      this.#counts[count] += report[count];
-    }
-    this.#failures.push(...report.failures.slice(0, maxNamedFailures - this.#failures.length));
-  }
-
-  report(id: string): SessionBulkReport {
-    const report = { id, ...this.#counts, failures: [...this.#failures] };
-    if (this.#unknownFields.size === 0) return report;
-    return { ...report, unknownFields: Object.fromEntries(this.#unknownFields) };
-  }
 }
 
 /** The requests, by name. */

@@ -15,7 +15,8 @@ import type { ListedSession } from "../../shards/requests/requests.ts";
 import { type BulkChange, changePage } from "./changes.ts";
 import type { BulkDependencies } from "./client.ts";
 import { lineOf, writeOfLine } from "./lines.ts";
-import { type BulkRequests, type BulkShards, BulkTally } from "./requests.ts";
+import type { BulkRequests, BulkShards } from "./requests.ts";
+import { BulkTally } from "./tally.ts";
 import {
   type IndexFilter,
   noIndexes,

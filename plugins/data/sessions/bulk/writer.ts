@@ -10,11 +10,11 @@ import { concurrentShards } from "../../shards/requests/client.ts";
 import type {
   BulkOperation,
   BulkShards,
-  BulkTally,
   SessionWrite,
   WriteOutcome,
   WriteResult,
 } from "./requests.ts";
+import type { BulkTally } from "./tally.ts";
 
 /** A request has at most so many writes, and ends with the one that passes this size. */
 const batchWrites = 128;

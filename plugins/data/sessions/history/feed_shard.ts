@@ -1,4 +1,11 @@
-/** What a running consumer knows of one shard: its progress, and the page that waits. */
+/**
+ * A running consumer's position in one shard of a change feed, and the page that it works through.
+ *
+ * A key's changes must reach the handler in order, but one key that keeps failing must not stop the
+ * shard. So such a key is _set aside_, as in a dead letter queue: the cursor passes over its changes,
+ * and a later retry delivers its current state instead. That state may include changes which the
+ * cursor has not reached yet. Those are _superseded_, and are passed over too.
+ */
 import type { Host } from "../../../../core/mod.ts";
 import type { ConsumerProgress, FeedCursor } from "./requests.ts";
 import type { FeedItem } from "./feed_items.ts";
@@ -12,13 +19,13 @@ export class FeedShard {
   readonly losses: FeedLosses = new FeedLosses();
   /** Undefined until the shard has answered its claim. */
   cursor: FeedCursor | undefined;
-  /** See `ConsumerProgress.handled`. */
+  /** The number of sessions and changes that the handler has completed in this listing. */
   handled = 0;
-  /** See `ConsumerProgress.redelivered`. */
+  /** The id of the last redelivery that the handler has completed. */
   redelivered: string | undefined;
-  /** See `ConsumerProgress.suspectKey`. */
+  /** The key that was being handled when a process of this consumer last died. */
   suspectKey: string | undefined;
-  /** See `ConsumerProgress.unparked`. */
+  /** The id of the operator's last request to unpark that it has followed. */
   unparked: string | undefined;
   /** Set while its next change fails alone. The shard waits there, and the others go on. */
   blocked: { readonly sinceMs: number; failures: number } | undefined;

@@ -8,7 +8,7 @@ import {
   type SessionCallContext,
   type WorkflowDefinition,
 } from "../../../../core/mod.ts";
-import type { HeldCalls } from "../../shards/engines/held_calls.ts";
+import type { LongPolls } from "../../shards/engines/long_polls.ts";
 import type { RunMessage } from "../../shared/run_messages.ts";
 import { runLabel, type RunRecord } from "../state/records.ts";
 import { noSuchRun } from "../requests/wire.ts";
@@ -30,7 +30,7 @@ interface Sender {
 /** A request that a shard's primary is answering. */
 export interface Call extends RunRef {
   readonly policy: Policy;
-  readonly held: HeldCalls;
+  readonly longPolls: LongPolls;
   readonly context: SessionCallContext;
 }
 

@@ -122,7 +122,7 @@ export class Deliveries {
   }
 
   async #catchUp(
-    { id, held, context }: Call,
+    { id, longPolls, context }: Call,
     earlierWork: Promise<unknown> | undefined,
     needsRun: boolean,
   ): Promise<void> {
@@ -134,7 +134,7 @@ export class Deliveries {
     if (!needsRun || runs.find(id) !== undefined) return;
     const expired = new AbortController();
     const waitMs = runs.store.meta.hasSenders ? arrivalMs : firstArrivalMs;
-    using _held = held.hold(context, waitMs, () => expired.abort());
+    using _hold = longPolls.hold(context, waitMs, () => expired.abort());
     await runs.changes.next(id, expired.signal);
   }
 

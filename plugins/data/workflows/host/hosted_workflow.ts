@@ -42,7 +42,7 @@ const reportMs = 25_000;
 const reopenMs = 1000;
 
 /** The dependencies of {@linkcode HostedWorkflow}. */
-export interface HostDependencies extends Pick<Call, "policy" | "held"> {
+export interface HostDependencies extends Pick<Call, "policy" | "longPolls"> {
   readonly shards: Shards | undefined;
   readonly parts: NodeParts;
 }
@@ -283,13 +283,13 @@ export class HostedWorkflow implements WorkflowContext {
     input: unknown,
     context: SessionCallContext,
   ): Promise<unknown> {
-    const { policy, held } = this.#dependencies;
+    const { policy, longPolls } = this.#dependencies;
     if (!Object.hasOwn(requests, method)) {
       throw new CallError("invalid_argument", `${method} needs a transaction`);
     }
     const { key: id, permit } = context.sessionCall;
     if (shardRequests.includes(method)) checkWholeShardKey(this.name, id, this.shardCount);
-    const call = { runs, deliveries, policy, held, context, receipt: context, id };
+    const call = { runs, deliveries, policy, longPolls, context, receipt: context, id };
     const answer = (): unknown => {
       if (runs.store.refusal !== undefined) throw runs.store.refusal;
       if (context.sessionCall.isKeyMarked && !runs.find(call.id)) throw markedKeyError();

@@ -18,12 +18,14 @@ export async function awaitOutcome(
 }
 
 /** Returns the run once it has finished or is stuck, or undefined after `longPollMs`. */
-async function untilStopped({ runs, held, context, id }: Call): Promise<RunRecord | undefined> {
+async function untilStopped(
+  { runs, longPolls, context, id }: Call,
+): Promise<RunRecord | undefined> {
   const { promise, resolve } = Promise.withResolvers<RunRecord | undefined>();
   const waiters = runs.waiters.get(id) ?? new Set();
   waiters.add(resolve);
   runs.waiters.set(id, waiters);
-  using _held = held.hold(context, longPollMs, () => resolve(undefined));
+  using _hold = longPolls.hold(context, longPollMs, () => resolve(undefined));
   const run = await promise;
   waiters.delete(resolve);
   if (waiters.size === 0) runs.waiters.delete(id);

@@ -124,11 +124,11 @@ export function checkOpen(
 
 /** Answers when a signal has its reply or will get none, or after `longPollMs`. */
 export async function awaitReply(call: Call, ticket: string): Promise<ReplyAnswer> {
-  const { runs, held, context, id } = call;
+  const { runs, longPolls, context, id } = call;
   let answer = replyOf(call, ticket);
   if (answer.state !== "pending") return answer;
   const expired = new AbortController();
-  using _held = held.hold(context, longPollMs, () => expired.abort());
+  using _hold = longPolls.hold(context, longPollMs, () => expired.abort());
   while (answer.state === "pending" && !expired.signal.aborted) {
     await runs.changes.next(id, expired.signal);
     runs.shard.signal.throwIfAborted();

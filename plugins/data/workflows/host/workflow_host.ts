@@ -81,9 +81,9 @@ export class WorkflowHost {
 
   /** Starts no more attempts, and waits for those that run. */
   async drain(limitMs: number): Promise<void> {
-    const { parts, held } = this.#dependencies;
+    const { parts, longPolls } = this.#dependencies;
     parts.isDraining = true;
-    held.drain();
+    longPolls.drain();
     if (this.#workflows.size === 0) return;
     for (const workflow of this.#workflows.values()) workflow.noteStop();
     this.#isFinishing = parts.attempts.size > 0;

@@ -1,4 +1,10 @@
-/** The requests that a host holds until it has news. */
+/**
+ * The time limits of long polls: requests that a host answers only when it has news, such as a job
+ * for a worker or the result of a run.
+ *
+ * A poll must be answered before its caller's deadline, or the caller takes the silence for a
+ * failure. It must also end early in a drain, which waits for all calls in flight.
+ */
 import {
   type Deadline,
   Deadlines,
@@ -14,7 +20,7 @@ const answerMs = 2000;
 /** The longest time for which a draining node holds a request, in ms. */
 const drainingMs = 400;
 
-/** One held request. Its call cancels it like a nested call, since a signal is slow to create. */
+/** One long poll. Its call cancels it like a nested call, since a signal is slow to create. */
 class Hold implements NestedCall, Disposable {
   readonly cancel: () => void;
   readonly #all: ChurnSet<Hold>;
@@ -36,8 +42,8 @@ class Hold implements NestedCall, Disposable {
   }
 }
 
-/** The time limits of one node's held requests. */
-export class HeldCalls implements Disposable {
+/** The time limits of one node's long polls. */
+export class LongPolls implements Disposable {
   readonly #deadlines: Deadlines;
   readonly #holds = new ChurnSet<Hold>();
   #maxMs = Infinity;
