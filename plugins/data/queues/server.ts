@@ -14,7 +14,7 @@ import {
 import { followKey } from "../../shared/coordination/follow_key.ts";
 import { ClusterClock, withAgreedTime } from "../../shared/node/cluster_clock.ts";
 import type { ReloadGate } from "../../shared/node/reload_gate.ts";
-import { QuiesceState } from "../../shared/node/running_work.ts";
+import { QuiescingWorkers } from "./worker/quiescing_workers.ts";
 import { queuesEnabled } from "../../shared/shards/internal_types.ts";
 import { applicationSources } from "../../shared/views/application_status.ts";
 import { queuesSource } from "./admin/application.ts";
@@ -69,12 +69,12 @@ export function startServer(
     const start = () => hosted ??= needs.shards.each((it) => hosting.host(it.hostEngine));
     needs.engines.each((it) => followKey(host, it, queuesEnabled, (marker) => marker && start()));
   }
-  const quiescing = new QuiesceState();
+  const quiescing = new QuiescingWorkers(connection, node);
   contribute(holders, {
     holdings: () => [],
     isBusy: () => hosting.attempts.hasAny(),
     quiesce(signal) {
-      quiescing.add(signal);
+      quiescing.begin(Array.from(workers, (it) => it.queue), signal);
       for (const worker of workers) worker.reconsider();
       return () => Array.from(workers, (it) => it.runningWork);
     },
@@ -102,7 +102,8 @@ export function startServer(
     work(definition, handler, options, gate) {
       const { generation } = needs.identity.self;
       const { suspects } = needs;
-      const mustWait = (): boolean => isShortOfMemory() || gate.isHolding || quiescing.isActive;
+      const mustWait = (): boolean =>
+        isShortOfMemory() || gate.isHolding || quiescing.holdsBack(definition.name);
       const dependencies = { connection, suspects, starts, generation, mustWait };
       const worker = new Worker(dependencies, definition, handler, options);
       if (draining.aborted) void worker.drain(0);

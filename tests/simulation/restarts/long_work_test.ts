@@ -182,3 +182,24 @@ scenario("a drain counts the work that it aborts", once, async (sim) => {
   assert.deepEqual(abortedWork(sim), ['2 calls of "oven/bake"']);
   assert.equal(worker.value.metrics().failover.work_aborted, 2);
 });
+
+scenario("a sole worker runs the jobs that its own calls wait for", once, async (sim) => {
+  const hub = (await startSupervised(sim, "hub", "sclerotia")).value;
+  await startSupervised(sim, "worker", "rhizomorph", (node) => {
+    node.work(builds, (ms) => sim.run(ms));
+    const queue = node.queue(builds);
+    node.serve(oven, {
+      bake: async (ms, { signal }) => await queue.result((await queue.add(ms)).id, { signal }),
+      watch: () => [],
+    });
+  });
+  await sim.run(5000);
+  const bake = () => hub.client(oven).bake(100).catch(() => {});
+  const timer = setInterval(bake, 250);
+  await sim.run(2000);
+  await hub.queue(builds).add(3000);
+  const sinceMs = sim.now;
+  await hub.cluster.rollingRestart({ only: ["worker"] });
+  clearInterval(timer);
+  assert.ok(sim.now - sinceMs < 60_000, "the calls have waited for jobs that nobody ran");
+});

@@ -49,6 +49,7 @@ export class Results {
       ? undefined
       : host.after(timeoutMs, () => waiter.reject(timeoutError(id, timeoutMs)));
     this.#waiters.add(waiter);
+    this.#connection.countResultWait(this.#queue, 1);
     void this.#send();
     try {
       return await waiter.promise;
@@ -60,6 +61,7 @@ export class Results {
   /** Also aborts its request, if no other waiter needs that. */
   #removeWaiter(waiter: Waiter): void {
     this.#waiters.delete(waiter);
+    this.#connection.countResultWait(this.#queue, -1);
     const { request } = waiter;
     if (request === undefined) return;
     request.waiters--;

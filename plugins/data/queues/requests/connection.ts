@@ -45,6 +45,8 @@ export class Connection implements Disposable {
   readonly #providers: Providers;
   /** The work that a drain waits for. */
   readonly #unfinished = new Set<Promise<void>>();
+  /** How many calls of `result` wait, by queue. */
+  readonly #resultWaits = new Map<string, number>();
   #isDraining = false;
   /** True once the full nodes are known to host the queues. */
   #isEnabled = false;
@@ -63,6 +65,18 @@ export class Connection implements Disposable {
   get trace(): string | undefined {
     const context = this.tracing.outgoing();
     return context && formatTraceparent(context);
+  }
+
+  /** Counts a call of `result` that begins (1) or ends (-1). */
+  countResultWait(queue: string, change: 1 | -1): void {
+    const count = (this.#resultWaits.get(queue) ?? 0) + change;
+    if (count === 0) this.#resultWaits.delete(queue);
+    else this.#resultWaits.set(queue, count);
+  }
+
+  /** True while code on this node waits for the result of a job of that queue. */
+  awaitsResultOf(queue: string): boolean {
+    return this.#resultWaits.has(queue);
   }
 
   /** Sends a request, again after each failover. It may serve many callers, so it inherits nothing. */
