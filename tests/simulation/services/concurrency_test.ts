@@ -191,3 +191,28 @@ scenario("the refusal of a nested call does not move the outer one", once, async
   assert.ok(outcomes.has("overloaded"));
   assert.ok(runs <= 12, `${runs} runs`);
 });
+
+scenario(
+  "a stream that its caller has left keeps its place until it returns",
+  once,
+  async (sim) => {
+    const reel = defineService("reel", {
+      version: 1,
+      methods: { play: { input: z.void(), stream: z.int() } },
+    });
+    const node = (await sim.node("front", simulatedNode())).value;
+    let started = 0;
+    node.serve(reel, {
+      async *play() {
+        started++;
+        await sim.run(60_000);
+        yield started;
+      },
+    }, { concurrency: 1 });
+    const play = (timeout: string) =>
+      Array.fromAsync(node.client(reel).play(undefined, { timeout }));
+    for (let i = 0; i < 3; i++) await assert.rejects(play("2s"));
+    assert.equal(started, 1);
+    assert.deepEqual(await play("5m"), [2]);
+  },
+);

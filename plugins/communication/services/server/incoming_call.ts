@@ -60,6 +60,8 @@ export interface ServedCallOwner<Call = never> {
   hidesRecord(call: Call, key: string): boolean;
   /** Called when the handler has finished. `code` is set if the call failed. */
   released(call: Call, code: string | undefined): void;
+  /** The handler of a stream that was released has now returned. */
+  returnedLate(call: Call): void;
 }
 
 /** The state and the steps of a `ServedCall`. */

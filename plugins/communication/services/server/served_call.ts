@@ -515,6 +515,7 @@ export class ServedCall implements IncomingHandlers, IncomingCall, IntrusiveSetM
 
   /** Releases the call after its handler has finished. */
   finish(): void {
+    if (this.hasFreedSlot && !this.finished) this.#owner.returnedLate(this);
     this.finished = true;
     const { sending } = this.#exchange;
     if (sending === undefined) this.freeSlot();

@@ -719,9 +719,13 @@ export class ServiceServer implements ServedCallOwner<ServedCall>, MessageHandle
       else this.counts.served++;
     }
     owner.calls.delete(call);
-    places?.give();
+    if (call.finished) places?.give();
     owner.paused.released(call);
     if (this.#draining.size > 0) { for (const wake of this.#draining) wake(); }
+  }
+
+  returnedLate(call: ServedCall): void {
+    (call.method as Route).places?.give();
   }
 
   /**
