@@ -233,8 +233,10 @@ export {
   settings,
 } from "./core/contracts/node.ts";
 export {
+  type CallGate,
   type Exchange,
   type ExchangeHandlers,
+  type GatedCall,
   type HealthStatistics,
   type IncomingExchange,
   type IncomingHandlers,
