@@ -83,9 +83,11 @@ export async function changeMany(
   let skipped = 0;
   if (total > 0) {
     await confirm(context, `${wordings[action].question} ${describe(total)}`);
-    let after = selection?.after;
+    // With --yes nobody has seen the count, so runs that wake meanwhile need not be left out.
+    const confirmed = context.options.yes ? undefined : selection;
+    let after = confirmed?.after;
     changed = await withProgress(context, total, noun, async () => {
-      const query = { action, ...filter, ...selection, after };
+      const query = { action, ...filter, ...confirmed, after };
       const page = noun === "jobs"
         ? await ask(context, "POST /api/v1/queues/:queue/bulk", { params: { queue: name }, query })
         : await ask(context, "POST /api/v1/workflows/:workflow/bulk", {
@@ -99,6 +101,12 @@ export async function changeMany(
   }
   if (out.json) return out.value({ matched: total, changed });
   out.note(`${wordings[action].done} ${describe(changed)}.`);
+  const gone = total - changed - skipped;
+  if (gone > 0) {
+    const cause =
+      "Their state has changed since the count. With --yes, only the present state counts.";
+    out.note(`Left ${countOf(gone, noun)} alone. ${cause}`);
+  }
   if (action !== "retry" || skipped === 0) return;
   const rule = "A job or child that belongs to a run is retried through that run.";
   out.note(`Left ${countOf(skipped, noun)} alone. ${rule}`);

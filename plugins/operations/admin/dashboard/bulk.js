@@ -78,7 +78,9 @@ async function run(progress) {
     }
     const isDone = current === progress;
     const left = isDone ? progress.total - progress.changed : 0;
-    const rest = left > 0 ? ` Left ${countOf(left, operation.noun)} alone.` : "";
+    const rest = left > 0
+      ? ` Left ${countOf(left, operation.noun)} alone, which changed after the count or refused.`
+      : "";
     notify(`${operation.verb}: ${isDone ? "done with" : "stopped after"} ${changed()}.${rest}`);
     if (current === progress) current = undefined;
   } catch (error) {
