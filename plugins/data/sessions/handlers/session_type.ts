@@ -294,7 +294,7 @@ export class SessionType implements ShardType {
     const events = effects.events === undefined
       ? record?.events
       : appendEvents(key, record?.events, effects.events, retention, read, rows, eventFloor);
-    effects.lastEvent = events?.[2] ?? 0;
+    effects.lastEvent = events?.last ?? 0;
     if (effects.deleted) deleteSession(key, events, read, rows);
     else {
       const { timers } = effects;
