@@ -77,6 +77,11 @@ export interface TopicSubscriber extends TopicSubscribeOptions {
   readonly definition: TopicDefinition;
   readonly filter: TopicFilter;
   readonly handler: (value: unknown, context: TopicContext) => unknown;
+  /**
+   * True if its handler only waits until a gateway's client takes the value. That is no work of this
+   * node, so it counts neither for health, nor for a reload or a stop.
+   */
+  readonly waitsForClient?: boolean;
 }
 
 /** Publishes and subscribes, for both programs and plugins. */

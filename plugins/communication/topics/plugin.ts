@@ -24,7 +24,8 @@ const plugin: Plugin<Topics> = definePlugin({
     return {
       publish,
       subscribe,
-      serve: (topic, options) => serveTopic({ services, subscribe }, topic, options as never),
+      serve: (topic, options) =>
+        serveTopic({ services, subscribe: typed.add }, topic, options as never),
     };
   },
 });

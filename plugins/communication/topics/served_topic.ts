@@ -12,14 +12,16 @@ import {
   type TopicDefinition,
   topicFilter,
   type TopicItem,
-  type Topics,
   topicService,
+  type TopicSubscriber,
   type UntypedAuthorize,
   validateStrictly,
 } from "../../../core/mod.ts";
 
 /** The most values that wait for one client. A page that is further behind gets a gap. */
 const backlog = 1000;
+
+type Subscribe = (subscriber: TopicSubscriber) => Promise<AsyncDisposable>;
 
 const rules: OptionRules<ServeTopicOptions> = {
   authorize: option.function,
@@ -29,7 +31,7 @@ const rules: OptionRules<ServeTopicOptions> = {
 
 /** Implements `Topics.serve`. */
 export function serveTopic(
-  { services, subscribe }: { services: Services; subscribe: Topics["subscribe"] },
+  { services, subscribe }: { services: Services; subscribe: Subscribe },
   topic: TopicDefinition,
   options: ServeTopicOptions,
 ): AsyncDisposable & ReadinessProbe {
@@ -50,7 +52,7 @@ export function serveTopic(
 }
 
 function itemsOf(
-  subscribe: Topics["subscribe"],
+  subscribe: Subscribe,
   topic: TopicDefinition,
   params: object,
 ): AsyncIterable<TopicItem> {
@@ -67,7 +69,7 @@ function itemsOf(
 
 async function* subscribeUntil(
   closed: AbortSignal,
-  subscribe: Topics["subscribe"],
+  subscribe: Subscribe,
   topic: TopicDefinition,
   params: object,
 ): AsyncGenerator<TopicItem, undefined> {
@@ -80,12 +82,14 @@ async function* subscribeUntil(
     changed.changed();
     return until(() => offered === undefined);
   };
-  await using _subscription = await subscribe(
-    topic,
-    params,
-    (value, { params }) => offer({ type: "value", params, value }),
-    { backlog, onGap: () => offer({ type: "gap" }) },
-  );
+  await using _subscription = await subscribe({
+    definition: topic,
+    filter: topicFilter(topic, params),
+    handler: (value, { params }) => offer({ type: "value", params, value }),
+    onGap: () => offer({ type: "gap" }),
+    backlog,
+    waitsForClient: true,
+  });
   yield { type: "start" };
   while (true) {
     await until(() => offered !== undefined);

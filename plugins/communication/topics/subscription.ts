@@ -72,12 +72,13 @@ export class Subscription {
 
   /** True while its handler runs, or values wait for it. */
   get isBusy(): boolean {
+    if (this.subscriber.waitsForClient) return false;
     return this.#phase === "busy" || this.#phase === "finishing";
   }
 
   /** True if its handler has been at one value for too long. */
   get isHung(): boolean {
-    return this.#handlingSinceMs !== undefined &&
+    return !this.subscriber.waitsForClient && this.#handlingSinceMs !== undefined &&
       this.#dependencies.host.now() - this.#handlingSinceMs >= hungAfterMs;
   }
 
@@ -129,7 +130,7 @@ export class Subscription {
 
   /** Takes no more values, and resolves when those that have arrived are handled. */
   async finish(): Promise<void> {
-    if (this.#phase === "idle") return this.end();
+    if (!this.isBusy) return this.end();
     if (this.#phase === "busy") this.#phase = "finishing";
     await this.#drained;
   }
@@ -234,7 +235,8 @@ export class Subscription {
 
   #run(call: () => unknown, span?: Span): Running {
     try {
-      return asPromise(this.gate.run(call))?.catch((error) => this.#fail(error, span));
+      const result = this.subscriber.waitsForClient ? call() : this.gate.run(call);
+      return asPromise(result)?.catch((error) => this.#fail(error, span));
     } catch (error) {
       this.#fail(error, span);
       return undefined;

@@ -99,8 +99,13 @@ export class TypedTopics {
       throw invalidOption("node.subscribe", "the handler must be a function");
     }
     validateOptions("node.subscribe", options, subscribeRules);
+    return await this.add({ ...options, definition, filter, handler, waitsForClient: false });
+  }
+
+  /** Starts the subscription of a subscriber that needs no checks. */
+  async add(subscriber: TopicSubscriber): Promise<AsyncDisposable> {
     const node = this.#part?.current ?? await this.#load();
-    const subscription = await node.subscribe({ ...options, definition, filter, handler });
+    const subscription = await node.subscribe(subscriber);
     const registration = { [Symbol.asyncDispose]: () => Promise.try(subscription[Symbol.dispose]) };
     return guardOwner(registration, undefined, subscription.gate.addOwner);
   }
