@@ -12,6 +12,7 @@ import {
   type OpenApiDocument,
   problemResponseOf,
 } from "./openapi_document.ts";
+import { fieldsOf, requiredOf, schemasOfField, variantsOf } from "./schema_variants.ts";
 
 const file = { "application/octet-stream": { schema: { type: "string", format: "binary" } } };
 const sessionKey = {
@@ -97,20 +98,20 @@ function isRequired(input: JsonSchema | undefined): boolean {
 /** Describes an input that is in the query. @param $ref refers to its schema. */
 function queryParameters(input: JsonSchema | undefined, $ref: string): object[] {
   if (input === undefined) return [];
-  if (input.properties === undefined) {
-    return [queryParameter("input", input, $ref, isRequired(input))];
-  }
-  const required = Array.isArray(input.required) ? input.required : [];
-  return Object.entries(input.properties as Record<string, JsonSchema>).map(([name, schema]) =>
-    queryParameter(name, schema, $ref, required.includes(name))
-  );
-}
-
-function queryParameter(name: string, own: JsonSchema, $ref: string, required: boolean): object {
-  const schema = JSON.parse(JSON.stringify(own).replaceAll('"$ref":"#', `"$ref":"${$ref}`));
-  const isJson = own.type === "object" || own.type === "array";
-  const form = isJson ? { content: { "application/json": { schema } } } : { schema };
-  return { name, in: "query", required, ...form };
+  const describe = (name: string, own: JsonSchema, required: boolean): object => {
+    const schema = JSON.parse(JSON.stringify(own).replaceAll('"$ref":"#', `"$ref":"${$ref}`));
+    const isJson = variantsOf(own, input).some(({ type }) => type === "object" || type === "array");
+    const form = isJson ? { content: { "application/json": { schema } } } : { schema };
+    return { name, in: "query", required, ...form };
+  };
+  const objects = variantsOf(input, input).filter(fieldsOf);
+  if (objects.length === 0) return [describe("input", input, isRequired(input))];
+  const names = new Set(objects.flatMap((it) => Object.keys(fieldsOf(it)!)));
+  return Array.from(names, (name) => {
+    const schemas = schemasOfField(objects, name);
+    const isAlwaysRequired = objects.every((it) => requiredOf(it).includes(name));
+    return describe(name, schemas.length > 1 ? { anyOf: schemas } : schemas[0], isAlwaysRequired);
+  });
 }
 
 /** Returns a response for each status of the declared errors. The gateway may use that status too. */

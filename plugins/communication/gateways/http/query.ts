@@ -1,7 +1,13 @@
 /** Reads a request's query: a session's key, and the input of a call whose body cannot hold it. */
-import { type JsonSchema, type MethodDescription, textOf } from "../../../../core/mod.ts";
+import {
+  type JsonSchema,
+  type MethodDescription,
+  parseJsonUnbounded,
+  textOf,
+} from "../../../../core/mod.ts";
 import { invalidFields } from "../../../shared/http/body.ts";
 import { type Encoding, fromJsonValue, parseJson } from "../../../shared/http/json_values.ts";
+import { fieldsOf, schemasOfField, variantsOf } from "../../../shared/http/schema_variants.ts";
 
 /** Holds the whole input as JSON, for a client that does not know its schema. */
 const jsonParameter = "mycnet-input";
@@ -51,22 +57,64 @@ export function queryInput(url: string, method: MethodDescription, encoding: Enc
     if (texts.size > 1) throw invalidFields([{ field: jsonParameter, message: "must be alone" }]);
     return jsonOf(jsonParameter, json, encoding);
   }
-  const schema = method.input ?? method.approximate?.input;
-  const readField = (name: string, own: JsonSchema | undefined): unknown =>
-    isText(own) ? texts.get(name) : jsonOf(name, texts.get(name)!, encoding);
-  const fields = schema?.properties as Readonly<Record<string, JsonSchema>> | undefined;
-  if (fields === undefined) return texts.has("input") ? readField("input", schema) : undefined;
-  // An unknown parameter, such as one that keeps a cache from answering, is left to the schema.
-  const entries = texts.keys().map((name) =>
-    [name, Object.hasOwn(fields, name) ? readField(name, fields[name]) : texts.get(name)] as const
-  );
+  const root = method.input ?? method.approximate?.input ?? {};
+  const read = (name: string, schemas: readonly JsonSchema[]): unknown => {
+    const text = texts.get(name)!;
+    const variants = schemas.flatMap((it) => variantsOf(it, root));
+    return isString(text, variants) ? text : jsonOf(name, text, encoding);
+  };
+  const variants = variantsOf(root, root);
+  const objects = variants.filter(fieldsOf);
+  const isWhole = texts.has("input") && objects.length < variants.length &&
+    schemasOfField(objects, "input").length === 0;
+  if (isWhole) return read("input", variants);
+  if (objects.length === 0) return undefined;
+  const matching = objects.filter((it) => matchesConstants(it, texts));
+  const entries = texts.keys().map((name) => {
+    const schemas = schemasOfField(matching.length > 0 ? matching : objects, name);
+    // An unknown parameter, such as one that keeps a cache from answering, is left to the schema.
+    return [name, schemas.length > 0 ? read(name, schemas) : texts.get(name)] as const;
+  });
   return Object.fromEntries(entries);
 }
 
-/** True if a schema takes strings. */
-function isText(schema: JsonSchema | undefined): boolean {
-  const variants = Array.isArray(schema?.anyOf) ? schema.anyOf : [schema];
-  return variants.some((it) => [it?.type].flat().includes("string"));
+/** True unless a parameter rules out this variant of a discriminated union. */
+function matchesConstants(variant: JsonSchema, texts: ReadonlyMap<string, string>): boolean {
+  return Object.entries(fieldsOf(variant)!).every(([name, field]) =>
+    !texts.has(name) || allowsConstant(field, texts.get(name)!)
+  );
+}
+
+/** True if a schema lists no values, or one that is written as `text`. */
+function allowsConstant(schema: JsonSchema, text: string): boolean {
+  const values = schema.const === undefined ? schema.enum : [schema.const];
+  return !Array.isArray(values) || values.some((it) => String(it) === text);
+}
+
+/** True if a parameter is a string as it is written, rather than JSON. */
+function isString(text: string, variants: readonly JsonSchema[]): boolean {
+  const typesOf = (variant: JsonSchema): unknown[] => [variant.type].flat();
+  const strings = variants.filter((it) => typesOf(it).includes("string"));
+  const surelyTakesText = (it: JsonSchema): boolean =>
+    it.pattern === undefined && it.format === undefined && allowsConstant(it, text);
+  if (strings.some(surelyTakesText)) return true;
+  const types = variants.flatMap(typesOf).map((it) => it === "integer" ? "number" : it);
+  const written = jsonTypeOf(text);
+  // A variant without a type takes any value, or one that JSON lacks.
+  if (types.includes(undefined) && written !== undefined) return false;
+  if (strings.length > 0) return written === "string" || !written || !types.includes(written);
+  return variants.some((it) => it.type === undefined && it.title === undefined);
+}
+
+/** Returns the type of a JSON text as JSON Schema names it, or undefined for other text. */
+function jsonTypeOf(text: string): string | undefined {
+  try {
+    const value = parseJsonUnbounded(text);
+    if (value === null) return "null";
+    return Array.isArray(value) ? "array" : typeof value;
+  } catch {
+    return undefined;
+  }
 }
 
 function jsonOf(field: string, text: string, encoding: Encoding): unknown {
