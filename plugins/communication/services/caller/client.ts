@@ -415,7 +415,11 @@ export class Caller {
     const givenMs = timeout !== undefined
       ? parseDuration(timeout, "timeout")
       : defaults.timeoutMs ?? target.timeoutMs;
-    const ownMs = givenMs ?? defaultTimeoutMs;
+    const idleMs = target.uploads && (timeout ?? defaults.timeoutMs) === undefined
+      ? target.timeoutMs ?? (target.streaming ? undefined : uploadIdleMs)
+      : undefined;
+    // An upload waits for a place as long as for any other progress.
+    const ownMs = givenMs ?? idleMs ?? defaultTimeoutMs;
     if (target.uploads && typeof items !== "object") {
       throw invalid("the items to upload must be an iterable or an async iterable");
     }
@@ -425,9 +429,7 @@ export class Caller {
       target,
       timeoutMs: ambient === undefined ? ownMs : Math.min(ownMs, ambient.deadline()),
       timeoutEndsOnAccept: givenMs === undefined && target.streaming,
-      idleMs: target.uploads && (timeout ?? defaults.timeoutMs) === undefined
-        ? target.timeoutMs ?? (target.streaming ? undefined : uploadIdleMs)
-        : undefined,
+      idleMs,
       needsAuthorize: terms?.isRequired === true,
       signal: options.signal,
       priority,
