@@ -2,6 +2,7 @@
 import { CallError } from "./error.ts";
 import type { FirstUser } from "./first_user.ts";
 import { type Gateways, neverConnected, sentOnce } from "./gateways.ts";
+import { keepLease } from "./lease.ts";
 import { fetchDirectly } from "./loopback.ts";
 import { durationMs, optionsProblem } from "./options.ts";
 import type { StreamEvent } from "./socket.ts";
@@ -301,10 +302,10 @@ export class Call {
     if (this.#upload === "file" && this.#inputText) {
       url += `?mycnet-input=${encodeURIComponent(this.#inputText.trim())}`;
     }
-    const headers = await this.#headers({
+    const fields = {
       ...more,
       "mycnet-encoding": "2",
-      "mycnet-resume": "1",
+      "mycnet-resume": "2",
       "mycnet-version": version?.toString(),
       "idempotency-key": idempotencyKey,
       // A browser may send a request again by itself. The gateway then refuses the copy.
@@ -312,7 +313,8 @@ export class Call {
       "mycnet-affinity": affinity && encodeURIComponent(affinity),
       "mycnet-metadata": `${new URLSearchParams(metadata)}`,
       "mycnet-timeout": timeout === undefined ? undefined : `${this.#leftMs()}`,
-    }, this.firstUser);
+    };
+    const headers = await this.#headers(fields, this.firstUser);
     if (Date.now() >= this.sendBefore) throw new Error("it is too late to repeat the call");
     const overHttp = () =>
       this.#request(url, headers, {
@@ -339,12 +341,33 @@ export class Call {
     this.#requestId = requestIdOf(response);
     if (this.#options.as) return this.#file(response);
     if (hasType(response, "text/event-stream")) {
+      const lease = response.headers.get("mycnet-lease");
+      const renew = (id: string) => this.#renew(url, body, { ...fields, "mycnet-lease": id });
+      // The stream itself reports why it has ended.
+      if (lease) keepLease(lease, { renew, pause: (ms) => this.#pause(ms) }).catch(() => {});
       return new StreamAnswer(this.#untilEnd(this.#events(response)));
     }
     const answer = decode(await response.text());
     if (this.#isReopening) throw new Error("the response is not a stream");
     this.#options.signal?.removeEventListener("abort", this.cancel);
     return answer;
+  }
+
+  /** Repeats a stream's request to renew its lease. See `Lease.renew`. */
+  async #renew(url: string, body: BodyInit | null, fields: object): Promise<boolean> {
+    // With this `accept`, a gateway that knows no leases opens no second stream.
+    const more = { ...fields, "accept": contentTypes.input, "mycnet-timeout": undefined };
+    const send = async () =>
+      (await this.#request(url, await this.#headers(more), { method: "POST", body })).text();
+    try {
+      await this.#withValidToken(send);
+      return true;
+    } catch (error) {
+      const { problem } = this.#failure(error);
+      const isOtherGateway = problem.code === "not_found" || problem.code === "not_acceptable";
+      if (isOtherGateway || isTransient(problem)) return false;
+      throw error;
+    }
   }
 
   /** Fetches the method's description from the gateway. */

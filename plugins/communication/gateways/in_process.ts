@@ -1,5 +1,11 @@
 /** A gateway without a port or authentication, through which a test calls as one client. */
-import { clientMetadata, type GatewayClient, type Host, type Services } from "../../../core/mod.ts";
+import {
+  clientMetadata,
+  type GatewayClient,
+  type Host,
+  requestIdHeader,
+  type Services,
+} from "../../../core/mod.ts";
 import { usualDrainMs } from "../../../core/node/drain.ts";
 import { callOptions } from "./http/call_options.ts";
 import { type Caller, HttpCalls } from "./http/calls.ts";
@@ -38,6 +44,9 @@ export function inProcessGateway(
   };
   return async (url, init) => {
     const calls = gateways.getOrInsertComputed(current(), open);
-    return await calls.answer(new Request(url, init), caller, host.id());
+    const requestId = host.id();
+    const response = await calls.answer(new Request(url, init), caller, requestId);
+    response.headers.set(requestIdHeader, requestId);
+    return response;
   };
 }

@@ -19,6 +19,7 @@
 import { timingSafeEqual } from "node:crypto";
 import { isIP } from "node:net";
 import {
+  errorFields,
   formatHostPort,
   type HealthReport,
   type Host,
@@ -27,11 +28,13 @@ import {
   isLoopback,
   MycnetError,
   raceTimeout,
+  RateLimitedLogger,
   textOf,
   topic,
 } from "../../../core/mod.ts";
 import { AcceptBackoff, resourcesExhausted } from "../network/listening.ts";
-import { problem, problemResponse } from "./problem.ts";
+import { isBrokenResponse } from "./broken_response.ts";
+import { problem, problemOf, problemResponse } from "./problem.ts";
 import { bearerToken, tokenDigest } from "./token_files.ts";
 
 /** The interval between attempts to listen while the old server releases the port, in ms. */
@@ -89,6 +92,7 @@ export interface KeyPair {
 /** A server that runs until disposed. */
 export class AdminServer implements AsyncDisposable {
   readonly #host: Host;
+  readonly #log: RateLimitedLogger;
   readonly #answer: Answer;
   readonly #drainMs: number;
   readonly #acceptBackoff: AcceptBackoff;
@@ -133,6 +137,7 @@ export class AdminServer implements AsyncDisposable {
   ) {
     this.#tls = tls;
     this.#host = host;
+    this.#log = new RateLimitedLogger(host);
     this.#answer = answer;
     this.#drainMs = drainMs;
     this.#bound = bind;
@@ -226,6 +231,7 @@ export class AdminServer implements AsyncDisposable {
       port: this.#bound.port,
       signal: cut.signal,
       onListen() {},
+      onError: (error) => this.#failed(error),
       ...this.#tls,
     }, (request, info) => {
       if (this.#drained !== undefined) {
@@ -250,6 +256,14 @@ export class AdminServer implements AsyncDisposable {
       await server.shutdown().catch(() => {}); // Only this releases a server that has failed.
     };
     return server;
+  }
+
+  /** Deno also calls this when a response's body fails, and would print the error itself. */
+  #failed(error: unknown): Response {
+    if (!isBrokenResponse(error)) {
+      this.#log.say("error", "An HTTP response failed", errorFields(error));
+    }
+    return problemResponse(problemOf(undefined));
   }
 
   async #cutAll(): Promise<void> {

@@ -82,13 +82,15 @@ Deno.test("a recheck that has lost its header makes no call", async () => {
   assert.equal(it.site.opened, 1);
 });
 
-Deno.test("without the handler, an endless stream must reconnect, and another goes on", async () => {
+Deno.test("without the handler, an endless stream needs renewals, and another goes on", async () => {
   await using it = await openSite();
   it.gateway.use(it.authenticate);
   await using server = Deno.serve({ hostname: "127.0.0.1", port: 0, onListen() {} }, it.app);
   const address = `http://127.0.0.1:${server.addr.port}`;
   const download = await it.open(address, "download");
   const endless = await it.open(address, "follow");
+  await waitFor("a renewal", () => it.site.passes > 2);
+  it.site.isSignedIn = false;
   await assert.rejects(endless.next(), { code: "closed" });
   await waitFor("rechecks", () => it.site.authentications > 8);
   it.publish(1);

@@ -27,7 +27,7 @@ export class PageNetwork {
     this.#connections = new AbortController();
   }
 
-  /** Without a handler, a mounted gateway would end its streams at each recheck. */
+  /** With a handler, the gateway rechecks its streams by itself. */
   #gateway(): PublicGateway {
     const node = this.#node();
     const gateway = node.get(publicGateway);

@@ -35,6 +35,10 @@ export class CallHeaders {
   tracestate: string | undefined;
   /** True if the client wants to be told whether it may reopen a stream. */
   resumes = false;
+  /** True if the client renews a stream's lease (leases.ts). */
+  takesLease = false;
+  /** The id of the lease that the request renews, instead of making a call. */
+  leaseId: string | undefined;
   /** The id that all attempts of one `add` share. */
   callId: string | undefined;
   #contentLength = NaN;
@@ -47,7 +51,10 @@ export class CallHeaders {
       else if (name === "traceparent") this.traceparent = value;
       else if (name === "tracestate") this.tracestate = value;
       else if (name === "mycnet-encoding") this.encoding = value === "2" ? 2 : 1;
-      else if (name === "mycnet-resume") this.resumes = true;
+      else if (name === "mycnet-resume") {
+        this.resumes = true;
+        this.takesLease = value === "2";
+      } else if (name === "mycnet-lease") this.leaseId = value;
       else if (name === "mycnet-call-id") this.callId = value;
       else if (name.startsWith("mycnet-") || name === "idempotency-key") {
         (this.options ??= new Map()).set(name, value);

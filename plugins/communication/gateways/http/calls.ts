@@ -34,6 +34,8 @@ import {
   didYouMean,
   errorCodes,
   errorFields,
+  type GatewayClient,
+  hasByteItems,
   type Host,
   type MethodDescription,
   MycnetError,
@@ -60,7 +62,8 @@ import { CallHeaders, type MutableOptions, type OptionHeaders } from "./call_opt
 import { type MethodRoute, Routes } from "./routes.ts";
 import { Catalog, type PublishedMethod } from "./catalog.ts";
 import { readInput, shortBytes } from "./call_input.ts";
-import { download } from "./download.ts";
+import { download, minUnreadLimitMs } from "./download.ts";
+import { leaseHeader, Leases, type LeaseTerms, leaseTerms } from "./leases.ts";
 import { isRecordWatch, openRecordWatch, withRecordWatch } from "./record_watch.ts";
 import { checkTransport, httpMethodsOf, wantsFile } from "./transport_check.ts";
 import { keepAuthenticated } from "./reauthentication.ts";
@@ -85,6 +88,10 @@ interface AuthorizeSettings extends Publication {
 export interface Caller {
   /** The name that scopes its quota of calls and its idempotency keys. */
   readonly name: string;
+  /** Set by the public gateway. */
+  readonly client?: GatewayClient;
+  /** True if only a new request from it can pass the application's middleware. */
+  readonly needsLease?: boolean | undefined;
   /** Absent for an operator, whose calls `authorize` does not check. */
   readonly settings?: AuthorizeSettings;
   /** True if it may open a stream with GET, as a link or a browser's `EventSource` does. */
@@ -155,6 +162,7 @@ export class HttpCalls implements AsyncDisposable {
   readonly #isStarting: HttpCallsDependencies["isStarting"];
   readonly #catalog: Catalog;
   readonly #feeds: Feeds;
+  readonly #leases: Leases;
   readonly #routes = new Routes();
   readonly #resent = new ResentRequests();
   #maxBodyBytes: number;
@@ -169,6 +177,7 @@ export class HttpCalls implements AsyncDisposable {
     this.#inFlight = new InFlightCalls(host, limits);
     this.#catalog = new Catalog(services);
     this.#feeds = new Feeds(host, services);
+    this.#leases = new Leases(host);
     this.#namesNodes = namesNodes;
     this.#maxBodyBytes = limits.maxBodyBytes;
   }
@@ -400,7 +409,7 @@ export class HttpCalls implements AsyncDisposable {
         call.finish();
         return notAllowed(httpMethodsOf(method, isSession).join(", "));
       }
-      checkTransport(request, call.isOverSocket, subject, method);
+      if (!headers.leaseId) checkTransport(request, call.isOverSocket, subject, method);
       // A session's client sends a key with each call. A stream has no result to come back for.
       if (key !== undefined && isSession && streaming) call.follow(request.signal);
       const target = { method, isSession, maxBytes: this.#maxBodyBytes, signal: call.signal };
@@ -409,6 +418,7 @@ export class HttpCalls implements AsyncDisposable {
         `${subject}: timed out reading the request body`,
         readInput(request, headers, target),
       );
+      if (headers.leaseId) return this.#renewLease(request, headers, caller, input, call);
       all.signal = call.signal;
       all.headers = request.headers;
       if (caller.settings) all.authorization = authorizationOf(caller, description, name);
@@ -418,10 +428,10 @@ export class HttpCalls implements AsyncDisposable {
       if (isSession) all.key = sessionKey(request, service);
       if (key !== undefined) all.idempotencyKey = clientKey(caller.name, key);
       const sent = isSession && streaming ? subscribeInput(request, input) : input;
-      call.isEndless = method.endless === true;
-      call.uploads = upload !== undefined;
+      describeCall(call, method);
       if (isLightStream(method, headers, input)) this.#inFlight.countAsStream(call);
-      if (method.kind !== "unary") this.#keepWhileAllowed(call, caller, description, name);
+      const terms = offeredLease(request, headers, caller, method, input);
+      if (method.kind !== "unary") this.#keepWhileAllowed(call, caller, description, name, terms);
       isSent = true;
       const runsOnce = key === undefined && !method.idempotent;
       if (runsOnce && isRequestId(headers.callId)) this.#resent.admit(headers.callId, subject);
@@ -429,7 +439,7 @@ export class HttpCalls implements AsyncDisposable {
         const isResumable = headers.resumes && call.isEndless && method.idempotent && !upload;
         const stream = { service, method: name, input: sent, options: all, encoding, isResumable };
         if (wantsFile(request, method)) return await this.#download(request, stream, call, format);
-        return this.#stream(await this.#open(method, stream), call, format, caller.takeStream);
+        return this.#stream(await this.#open(method, stream), call, format, caller, terms);
       }
       const value = toJsonValue(await this.#services.call(service, name, input, all), encoding);
       return call.deliver(`${JSON.stringify(value)}\n`);
@@ -441,11 +451,24 @@ export class HttpCalls implements AsyncDisposable {
     }
   }
 
+  #renewLease(
+    request: Request,
+    headers: CallHeaders,
+    { client }: Caller,
+    input: unknown,
+    call: InFlightCall,
+  ): Response {
+    this.#leases.renew(headers.leaseId!, leaseTerms(client, request, headers, input));
+    return call.deliver("null\n");
+  }
+
+  /** @param lease is set if the client's renewals take the place of its authenticator's runs. */
   #keepWhileAllowed(
     call: InFlightCall,
     caller: Caller,
     service: ServiceDescription,
     method: string,
+    lease: LeaseTerms | undefined,
   ): void {
     const isStrict = (): boolean => authorizationOf(caller, service, method)?.isStrict === true;
     const wasStrict = isStrict();
@@ -455,6 +478,7 @@ export class HttpCalls implements AsyncDisposable {
       // Its server has no rule to ask again, so a change of the configuration has to end it.
       if (!wasStrict && !service.authorizes && isStrict()) throw closedNameError(service.name);
     });
+    if (lease !== undefined) return;
     const { reauthenticate: check, settings } = caller;
     const limitMs = settings?.recheckInterval;
     if (check && limitMs) keepAuthenticated(this.#host, this.#log, call, { check, limitMs });
@@ -490,13 +514,21 @@ export class HttpCalls implements AsyncDisposable {
     items: StreamItems,
     call: InFlightCall,
     format: AnswerFormat,
-    takeStream: Caller["takeStream"],
+    { takeStream, settings }: Caller,
+    terms: LeaseTerms | undefined,
   ): Response {
     const problem = (error: unknown) => this.#problem(error, format);
     const stream = new ResponseStream(this.#host, call, items, format.encoding, problem);
-    if (takeStream === undefined) return stream.asServerSentEvents();
-    takeStream(stream);
-    return new Response();
+    if (takeStream !== undefined) {
+      takeStream(stream);
+      return new Response();
+    }
+    const response = stream.asServerSentEvents();
+    const limitMs = settings?.recheckInterval;
+    if (terms && limitMs) {
+      response.headers.set(leaseHeader, this.#leases.grant(call, terms, limitMs));
+    }
+    return response;
   }
 
   /** Converts a failure to a problem document with JSON-encodable data. */
@@ -532,6 +564,29 @@ function authorizationOf(
   };
 }
 
+/** Tells a call what its method's declaration means for it. */
+function describeCall(call: InFlightCall, method: MethodDescription): void {
+  call.isEndless = method.endless === true;
+  call.uploads = method.kind === "upload" || method.kind === "duplex";
+  // A slow reader of small items may take hours to empty the buffers, so only bytes have a limit.
+  if (hasByteItems(method, "streamItem")) {
+    call.unreadLimitMs = Math.max(minUnreadLimitMs, method.timeoutMs ?? 0);
+  }
+}
+
+/** Returns the terms of a lease, for an endless stream of events whose client needs and takes one. */
+function offeredLease(
+  request: Request,
+  headers: CallHeaders,
+  caller: Caller,
+  method: MethodDescription,
+  input: unknown,
+): LeaseTerms | undefined {
+  if (!caller.needsLease || !headers.takesLease || caller.takeStream) return undefined;
+  if (method.kind !== "stream" || !method.endless || wantsFile(request, method)) return undefined;
+  return leaseTerms(caller.client, request, headers, input);
+}
+
 /** True for a response stream with a short input. A stream keeps its input while it is open. */
 function isLightStream({ kind }: MethodDescription, headers: CallHeaders, input: unknown): boolean {
   return kind === "stream" && (input === undefined || headers.isBodyWithin(shortBytes));
@@ -557,7 +612,8 @@ function withoutNodes(error: unknown): Problem {
   if (found.status === 500 || (ofCall && found.status >= 429)) {
     const isRetryFutile = isCommitUnknown(found.code) || found.code === "answer_gone";
     const remedy = isRetryFutile ? errorCodes[found.code] : "Try again later.";
-    return { ...found, detail: `the call failed: ${found.code}`, remedy };
+    const why = found.code === "overloaded" ? "; the service has no capacity for it now" : "";
+    return { ...found, detail: `the call failed: ${found.code}${why}`, remedy };
   }
   return ofCall ? { ...found, detail: found.detail.replace(` on ${node}:`, ":") } : found;
 }

@@ -2,14 +2,22 @@
  * Sends a stream of bytes as a file.
  *
  * A raw body has no place for an error. So the response waits for the first chunk, and a later
- * failure breaks the connection, which no client takes for the file's end.
+ * failure breaks the connection. Only over HTTP/1.0, and without a length, does that look like the
+ * file's end.
  */
 import { CallError, type FileDescription, onAbort, type Services } from "../../../../core/mod.ts";
+import { brokenResponse } from "../../../shared/http/broken_response.ts";
 import type { InFlightCall } from "./in_flight.ts";
 import type { StreamRequest } from "./response_stream.ts";
 
 /** The media type by which a client asks for a file. */
 export const bytesType = "application/octet-stream";
+
+/**
+ * How long a download may go unread, in ms, unless its method has a longer `timeout`. That is more
+ * than an upload gets, because socket buffers hide the progress of a slow client.
+ */
+export const minUnreadLimitMs = 60_000;
 
 /** The chunks of a file, which must add up to its length if that is known. */
 class FileChunks {
@@ -28,12 +36,14 @@ class FileChunks {
 
   /** Returns the next chunk, or undefined at the end. Rejects if the stream fails. */
   async next(): Promise<Uint8Array | undefined> {
+    this.#call.noteRead();
     const chunk = await this.#read();
     // A client that has all the declared bytes would not notice a failure after them.
     if (chunk !== undefined && this.#bytes === this.file.length) await this.#read();
     const paused = this.#call.recheck?.paused;
     if (paused !== undefined) await paused;
     this.#call.signal.throwIfAborted();
+    this.#call.awaitRead();
     return chunk;
   }
 
@@ -81,7 +91,9 @@ export async function download(
   const headers = fileHeaders(chunks.file);
   if (first === undefined || omitsBody) {
     chunks.close();
-    return new Response(null, { headers });
+    // For a body that is no stream, Deno would declare a length of 0.
+    const body = first === undefined ? new Uint8Array() : ReadableStream.from([]);
+    return new Response(body, { headers });
   }
   let aborts: Disposable | undefined;
   let isOver = false;
@@ -93,7 +105,7 @@ export async function download(
   const fail = (controller: ReadableStreamDefaultController, error: unknown): void => {
     if (isOver) return;
     failed(error);
-    controller.error(error);
+    controller.error(brokenResponse(error));
     finish();
   };
   const body = new ReadableStream<Uint8Array>({

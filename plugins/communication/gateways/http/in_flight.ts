@@ -9,6 +9,7 @@
  * ended at its next pause, and its reader can reconnect elsewhere.
  */
 import type { Recheck } from "../../../shared/calls/recheck.ts";
+import { brokenResponse } from "../../../shared/http/broken_response.ts";
 import { jsonTextResponse } from "../../../shared/http/problem.ts";
 import {
   IntrusiveSet,
@@ -83,6 +84,11 @@ export class InFlightCall implements IntrusiveSetMember {
   countsAsStream = false;
   /** The repeated runs of its authenticator, which end with it. */
   recheck: Recheck | undefined;
+  /** What its client renews in place of those runs. It ends with the call too. */
+  lease: Disposable | undefined;
+  /** For a download: how long its client may go without reading, in ms. */
+  unreadLimitMs: number | undefined;
+  #unread: Deadline | undefined;
   readonly #deadlines: Deadlines;
   #step: Step | undefined;
   readonly #abort = new AbortController();
@@ -185,7 +191,23 @@ export class InFlightCall implements IntrusiveSetMember {
     });
   }
 
-  /** Aborts the call with an error, because its client has lost access. */
+  /** Notes that an item waits for the client. A download ends unless it is read in time. */
+  awaitRead(): void {
+    const limitMs = this.unreadLimitMs;
+    if (limitMs === undefined || this.#isFinished) return;
+    this.#unread = this.#deadlines.add(limitMs, () => {
+      const message = `the client has not read the response for ${limitMs} ms`;
+      this.refuse(new MycnetError("deadline_exceeded", message));
+    });
+  }
+
+  /** Notes that the client wants the next item. */
+  noteRead(): void {
+    this.#unread?.cancel();
+    this.#unread = undefined;
+  }
+
+  /** Aborts the call with an error, because its client has lost access or does not read. */
   refuse(error: unknown): void {
     this.#abort.abort(error);
     this.finish(); // Its client may not be reading.
@@ -236,7 +258,8 @@ export class InFlightCall implements IntrusiveSetMember {
         }
         patience = this.#host.after(readTimeoutMs, () => {
           finish();
-          controller.error(new MycnetError("timeout", "the client is not reading the response"));
+          const error = new MycnetError("timeout", "the client is not reading the response");
+          controller.error(brokenResponse(error));
         });
       },
       cancel: finish,
@@ -258,6 +281,8 @@ export class InFlightCall implements IntrusiveSetMember {
     this.#checking?.[Symbol.dispose]();
     this.#checking = undefined;
     this.recheck?.[Symbol.dispose]();
+    this.lease?.[Symbol.dispose]();
+    this.#unread?.cancel();
   }
 }
 

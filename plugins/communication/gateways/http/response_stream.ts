@@ -81,6 +81,7 @@ export class ResponseStream {
 
   /** Returns the next item, or undefined at the end. Rejects if the stream fails. */
   async next(): Promise<StreamItem | undefined> {
+    this.#call.noteRead();
     this.#call.quietSinceMs = this.#host.now();
     const item = await this.#items.next();
     const paused = this.#call.recheck?.paused;
@@ -89,6 +90,7 @@ export class ResponseStream {
       this.signal.throwIfAborted();
     }
     this.#call.quietSinceMs = undefined;
+    this.#call.awaitRead();
     return item;
   }
 

@@ -13,7 +13,8 @@
  * A streaming client is checked again every second, which is cheap for a token. A JWT is verified
  * again only if the issuer's configuration has changed. A function may read a database, so it runs
  * again only once in each `recheckInterval`, and never for credentials that it calls single-use.
- * For a mounted gateway, the application's middleware runs with it.
+ * For a mounted gateway, the application's middleware runs with it, or else for a renewal
+ * (../http/leases.ts).
  *
  * Handlers trust metadata, so a client may set only the listed keys, and the gateway sets the
  * client's identity. Clients cannot choose the node, priority or attempts.
@@ -173,6 +174,8 @@ export class Access {
       covers(this.#config.services, service, method);
     return {
       name,
+      client,
+      needsLease: peer.isMounted && client.recheck !== false && !this.#application().hasHandler,
       settings: this.#config,
       streamsByGet: true,
       hasJustArrived,

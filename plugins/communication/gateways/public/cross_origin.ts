@@ -1,5 +1,6 @@
 /** CORS for the listed origins, and protection against cross-site request forgery (CSRF). */
 import { requestIdHeader } from "../../../../core/mod.ts";
+import { leaseHeader } from "../http/leases.ts";
 
 /**
  * True if a browser sent a request without `Origin` for a page that is not known to be the
@@ -52,7 +53,7 @@ export function withCorsHeaders(
   if (credentials) headers.set("access-control-allow-credentials", "true");
   headers.set(
     "access-control-expose-headers",
-    `allow, content-disposition, retry-after, www-authenticate, ${requestIdHeader}`,
+    `allow, content-disposition, retry-after, www-authenticate, ${leaseHeader}, ${requestIdHeader}`,
   );
   return response;
 }
