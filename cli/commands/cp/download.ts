@@ -10,7 +10,11 @@ import { basename, dirname, join, resolve, sep } from "node:path";
 import { codeOf, MycnetError, textOf } from "../../../core/mod.ts";
 import { megabytes } from "../../../plugins/shared/storage/disk_reserve.ts";
 import { measureDisk } from "../../../plugins/shared/storage/disk_size.ts";
-import { partialPath, setModifiedAt } from "../../../plugins/shared/storage/partial_files.ts";
+import {
+  partialPath,
+  setModifiedAt,
+  updateAttributes,
+} from "../../../plugins/shared/storage/partial_files.ts";
 import { ignoreNotFound } from "../../../plugins/shared/storage/state_files.ts";
 import {
   type CopiedTree,
@@ -70,7 +74,8 @@ async function downloadTo(
     const equal = copying.skipEqual ? await equalDigest(copying, from, stat, place) : undefined;
     if (equal !== undefined) {
       await removePartial(partial);
-      if (copying.preserve) await setModifiedAt(place, stat.modifiedAt);
+      const modifiedAt = copying.preserve ? stat.modifiedAt : undefined;
+      await updateAttributes(place, { mode: stat.mode, modifiedAt });
       return { bytes: stat.size, sha256: equal, isUnchanged: true as const };
     }
     const sha256 = await fillPartial(copying, from, stat, partial, (it) => resumedAt ??= it);

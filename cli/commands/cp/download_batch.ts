@@ -9,7 +9,7 @@ import {
 } from "../../../plugins/communication/bulk/files/protocol.ts";
 import {
   partialPath,
-  setModifiedAt,
+  updateAttributes,
   writeThroughPartial,
 } from "../../../plugins/shared/storage/partial_files.ts";
 import { type CopyContext, type CopyResult, idOf } from "./copying.ts";
@@ -56,7 +56,7 @@ export async function downloadBatch(
     await leftovers.removeOthers(partial);
     if (sha256 === localSha256) {
       await leftovers.remove(partial);
-      await setModifiedAt(place, modifiedAt);
+      await updateAttributes(place, { mode, modifiedAt });
       copied.set(name, { ...result, isUnchanged: true });
     } else if (content !== undefined && hash("sha256", content, "hex") === sha256) {
       await writeThroughPartial(partial, place, { content, mode, modifiedAt });

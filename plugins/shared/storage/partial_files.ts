@@ -33,6 +33,18 @@ export async function setModifiedAt(path: string, modifiedAt: number | undefined
   await Deno.utime(path, time, time);
 }
 
+/** Gives a file whose content is already right the attributes of its source. */
+export async function updateAttributes(
+  path: string,
+  { mode, modifiedAt }: Omit<WholeFile, "content">,
+): Promise<void> {
+  const current = (await Deno.stat(path)).mode;
+  // Only its owner may change a mode, even to the same one.
+  const differs = Deno.build.os !== "windows" && ((current! ^ mode) & 0o777) !== 0;
+  if (differs) await Deno.chmod(path, mode & 0o777);
+  await setModifiedAt(path, modifiedAt);
+}
+
 /** A file that fits into memory. */
 export interface WholeFile {
   readonly content: Uint8Array;

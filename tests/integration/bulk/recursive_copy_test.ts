@@ -255,6 +255,21 @@ clusterTest("more files than fit a page are copied, and again without being sent
   assert.deepEqual(contents(`${nodes.shared}/all`), contents(`${nodes.desk}/all`));
 });
 
+clusterTest("a file that differs only in its mode gets that mode, up and down", async () => {
+  await using nodes = await FileNodes.start();
+  plant(`${nodes.desk}/dir`, { "small": "a", "large": "a".repeat(300_000) });
+  await nodes.copied("-r", "dir", "bob:");
+  const changes = [
+    { from: nodes.desk, to: nodes.shared, args: ["dir", "bob:"], bits: 0o755 },
+    { from: nodes.shared, to: nodes.desk, args: ["bob:dir", "."], bits: 0o600 },
+  ];
+  for (const { from, to, args, bits } of changes) {
+    for (const name of ["small", "large"]) await Deno.chmod(`${from}/dir/${name}`, bits);
+    assert.equal((await nodes.copied("-r", ...args)).unchanged, 2);
+    for (const name of ["small", "large"]) assert.equal(await mode(`${to}/dir/${name}`), bits);
+  }
+});
+
 clusterTest("a link that is cut in the middle costs nothing, up and down", async () => {
   await using nodes = await FileNodes.start();
   for (let i = 0; i < 12; i++) {

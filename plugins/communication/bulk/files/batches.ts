@@ -9,7 +9,7 @@ import { hash } from "node:crypto";
 import { join } from "node:path";
 import { type Databases, forEachConcurrently } from "../../../../core/mod.ts";
 import { diskOf, WriteAllowance } from "../../../shared/storage/disk_reserve.ts";
-import { setModifiedAt, writeThroughPartial } from "../../../shared/storage/partial_files.ts";
+import { updateAttributes, writeThroughPartial } from "../../../shared/storage/partial_files.ts";
 import { syncFolder } from "../../../shared/storage/state_files.ts";
 import { diskError, type Folder, type KnownFolders, type OpenFile } from "./folder.ts";
 import { type Answer, batchLimits, maxPath, type Question } from "./protocol.ts";
@@ -88,7 +88,7 @@ export class Batches {
     if (info !== undefined && !info.isFile) return "skipped";
     if (content === undefined) {
       if (info?.size !== file.bytes || !await this.#isEqual(file, path, state)) return "needed";
-      await setModifiedAt(join(dir, name), modifiedAt);
+      await updateAttributes(join(dir, name), { mode, modifiedAt });
       return "unchanged";
     }
     if (content.length !== file.bytes || hash("sha256", content, "hex") !== file.sha256) {

@@ -29,7 +29,11 @@ import {
   WriteAllowance,
 } from "../../../shared/storage/disk_reserve.ts";
 import { measureDisk } from "../../../shared/storage/disk_size.ts";
-import { partialPath, setModifiedAt } from "../../../shared/storage/partial_files.ts";
+import {
+  partialPath,
+  setModifiedAt,
+  updateAttributes,
+} from "../../../shared/storage/partial_files.ts";
 import { diskError, type Folder, hashFile, ignoreCode, pieceBytes, same } from "./folder.ts";
 import { LruCache } from "../../../shared/collections/lru_cache.ts";
 import { PartSweeper } from "./part_sweeper.ts";
@@ -166,7 +170,7 @@ export class Receiver implements Disposable {
         if (!await this.#committed(path, bytes, sha256)) {
           throw new MycnetError("not_found", `no data was received for ${JSON.stringify(path)}`);
         }
-        await setModifiedAt(join(dir, name), modifiedAt);
+        await updateAttributes(join(dir, name), { mode, modifiedAt });
         return { modifiedAt };
       }
       const { hash } = await this.#hashOf(part);
