@@ -194,3 +194,11 @@ test("a handler's and a transaction's jobs exist only if they commit", {}, async
   await sim.run(10_000);
   assert.deepEqual(ran.sort(), ["last", "tx", "tx1", "tx2"]);
 });
+
+test("the watch of a job ends as soon as the job is deleted", {}, async ({ sim, queue }) => {
+  const watch = queue.watch((await queue.add("doomed")).id);
+  await queue.delete((await watch.next()).value.id);
+  const sinceMs = sim.now;
+  await assert.rejects(watch.next(), { code: "not_found" });
+  assert.ok(sim.now - sinceMs < 2000);
+});

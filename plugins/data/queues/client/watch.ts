@@ -21,11 +21,13 @@ export function watchJob(
   id: string,
   signal: AbortSignal | undefined,
 ): AsyncIterableIterator<JobInfo> {
+  let hasSeenJob = false;
   return latestValues({
     host: connection.host,
     async read() {
-      const job = await findJob(client, id);
+      const job = hasSeenJob ? await client.get(id) : await findJob(client, id);
       if (job === undefined) throw noSuchJob(queue, id);
+      hasSeenJob = true;
       return job;
     },
     notices: (signal) => connection.changes(queue, id, signal),
