@@ -1,7 +1,7 @@
 /** Restarts, leaves and stops of nodes whose work takes minutes. */
 import assert from "node:assert/strict";
 import { z } from "zod";
-import { bulk, maintenance } from "../../../core/mod.ts";
+import { bulk, maintenance, views } from "../../../core/mod.ts";
 import { defineQueue, defineService, type Node } from "../../../mod.ts";
 import type { NodeMaintenance } from "../../../plugins/operations/admin/maintenance/node_maintenance.ts";
 import { simulatedNode, type Simulation } from "../../../simulation.ts";
@@ -202,4 +202,15 @@ scenario("a sole worker runs the jobs that its own calls wait for", once, async 
   await hub.cluster.rollingRestart({ only: ["worker"] });
   clearInterval(timer);
   assert.ok(sim.now - sinceMs < 60_000, "the calls have waited for jobs that nobody ran");
+});
+
+scenario("a restart from the dashboard waits for running work too", once, async (sim) => {
+  const { hub, worker, events, client } = await start(sim);
+  const call = client.bake(100_000);
+  await sim.until(() => events.includes("call began"));
+  const before = worker.value;
+  await hub.get(views).act("worker", { do: "restart" }, "test");
+  await call;
+  await before.closed;
+  assert.deepEqual([before.restarting, abortedWork(sim)], [true, []]);
 });

@@ -59,7 +59,8 @@ const actions = {
   drain: {
     label: "Drain",
     question: "Drain",
-    effect: "The node finishes its in-flight work and accepts no new work until it is restarted.",
+    effect: "The node accepts no new work until it is restarted. " +
+      "Work that outlasts its drain timeout is aborted.",
     confirm: "Drain node",
     isDestructive: true,
     hindrance: (node) => node.state.startsWith("drain") && `The node is already ${node.state}.`,
@@ -67,7 +68,8 @@ const actions = {
   restart: {
     label: "Restart",
     question: "Restart",
-    effect: "The node drains and exits, and its supervisor starts it again. " +
+    effect: "The node finishes its running work, for up to 15 minutes. " +
+      "Then it drains and exits, and its supervisor starts it again. " +
       "Settings changed at runtime, its log buffer and its chart history are lost.",
     confirm: "Restart node",
     isDestructive: true,

@@ -16,6 +16,7 @@ import {
 } from "../../../../core/mod.ts";
 import { isEncrypting, isSecretsOnly } from "../../../shared/storage/sealing.ts";
 import type { OwnEvent, Recorder } from "../../../../core/node/recorder.ts";
+import { restartWhenIdle } from "../maintenance/single_restart.ts";
 import type { needs } from "./needs.ts";
 import type { Counters, Sampler } from "./sampler.ts";
 import { servesViews } from "./survey.ts";
@@ -308,6 +309,7 @@ export async function act(
     const { service, balancer } = action;
     services.setRoute(service, balancer === undefined ? {} : { balancer });
   } else if (action.do === "remove") await removal.remove(node);
+  else if (action.do === "restart" && deps.control.supervised) await restartWhenIdle(deps, node);
   else await maintenance[action.do](node);
   recorder.note("operator_action", { ...action, node, by });
 }
