@@ -19,6 +19,10 @@ browserTest("a selected job comes into view on a phone, and keeps the focus", as
   const { y } = (await card.boundingBox())!;
   assert.ok(y > -1 && y < 350, `the card is at ${y}`);
 
+  const hiddenWidths = await page.locator(".scroll")
+    .evaluateAll((all) => all.map((it) => it.scrollWidth - it.clientWidth));
+  assert.equal(Math.max(...hiddenWidths), 0);
+
   await page.keyboard.press("Tab");
   assert.equal(await page.evaluate("document.activeElement.textContent"), "Retry");
   await page.keyboard.press("Enter");

@@ -22,6 +22,7 @@ import {
   nodeLinks,
   plural,
   search,
+  selectedCard,
   sum,
   switches,
   table,
@@ -182,7 +183,9 @@ function one({ service, nodes, older }) {
           ...figureColumns,
         }),
       ),
-      card(`Call ${method.name}`, form(service, method)),
+      chosen("method") === ""
+        ? card(`Call ${method.name}`, form(service, method))
+        : selectedCard(service.name, `Call ${method.name}`, form(service, method)),
     ),
   ];
 }

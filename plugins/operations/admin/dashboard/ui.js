@@ -261,7 +261,12 @@ export function table(rows, columns, nothing = "None.") {
   }));
   const head = h("tr", all.map(({ title, kind }) => h(`th${kind}`, title)));
   const body = rows.slice(0, most).map((row) =>
-    h("tr", all.map(({ kind, cell }) => h(`td${kind}`, {}, cell(row) ?? none)))
+    h(
+      "tr",
+      all.map(({ title, kind, cell }) =>
+        h(`td${kind}`, { "data-title": title }, cell(row) ?? none)
+      ),
+    )
   );
   const onClick = () => choose("rows", `${most + pageRows}`);
   return [
