@@ -65,6 +65,13 @@ function weightsOf(pairs: readonly string[]): Readonly<Record<string, number>> {
   }));
 }
 
+function costText(cost: number | undefined): string {
+  if (cost === undefined) return "-";
+  // Until a server has answered once, the balancer gives it a cost that no real one reaches.
+  if (cost >= 1e30) return "unknown";
+  return cost < 0.001 ? "0" : cost.toPrecision(3);
+}
+
 function row(it: RouteCandidate, chosen: string | undefined, predicts: boolean): readonly Cell[] {
   const number = (value: number | undefined, digits = 0) => value?.toFixed(digits) ?? "-";
   return [
@@ -73,7 +80,7 @@ function row(it: RouteCandidate, chosen: string | undefined, predicts: boolean):
     it.health === undefined ? "-" : [healthStyle(it.health), it.health],
     number(it.quality, 2),
     number(it.calls),
-    predicts ? number(it.predictedMs, 2) : it.cost === undefined ? "-" : it.cost.toPrecision(3),
+    predicts ? number(it.predictedMs, 2) : costText(it.cost),
     number(it.inFlight),
     it.latencyMs === 0 ? "-" : number(it.latencyMs, 2),
     number(it.load, 2),

@@ -17,6 +17,7 @@ import type { ActionDetails, AllowedCaller } from "@mycnet/protocols/policy";
 import {
   admissionKey,
   type CachedClock,
+  changesMethod,
   controlMethod,
   type Deadlines,
   describeService,
@@ -353,7 +354,8 @@ export class ServiceServer implements ServedCallOwner<ServedCall>, MessageHandle
   /** Returns the statistics of each method. */
   statistics(): MethodStatistics[] {
     const nowMs = this.host.now();
-    return Array.from(this.#routes.values(), ({ service, name, meter }) => ({
+    const routes = this.#routes.values().filter((it) => it.name !== changesMethod);
+    return Array.from(routes, ({ service, name, meter }) => ({
       service: service.name,
       method: name,
       ...meter.read(nowMs),
