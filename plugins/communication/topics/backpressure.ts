@@ -5,6 +5,9 @@
  * slow node hold up all others. So it waits for a full queue only while that moves, and is not
  * several times slower than another of the topic. A feed that it gives up on _lags_: it drops its
  * oldest values, and reports a gap.
+ *
+ * Publishers wait in groups, each only for the values before its own. If they waited for the whole
+ * queue, none would resume as long as new ones, such as the handlers of requests, kept it full.
  */
 import type { Host } from "../../../core/mod.ts";
 import type { Feed } from "./feed.ts";
@@ -25,7 +28,9 @@ export class Backpressure {
   readonly #clock: Pick<Host, "now">;
   readonly #topic: string;
   readonly #feeds: ReadonlySet<Feed>;
-  #waiting: Promise<void> | undefined;
+  /** The publishers that have begun to wait since the current group did. */
+  #nextGroup: PromiseWithResolvers<void> | undefined;
+  #isWaiting = false;
   #waitingSinceMs = 0;
 
   /** @param feeds the feeds that carry the topic. The set may change. */
@@ -38,20 +43,36 @@ export class Backpressure {
   /** Call this when a value has gone into a full queue. Returns what its publisher should await. */
   waitFor(feed: Feed): Promise<void> | undefined {
     if (feed.laggingTopics.has(this.#topic)) return undefined;
-    if (this.#waiting !== undefined) return this.#waiting;
-    this.#waitingSinceMs = this.#clock.now();
-    if (this.#isAwaited(feed)) this.#waiting = this.#wait(feed);
-    return this.#waiting;
+    if (!this.#isWaiting) {
+      this.#waitingSinceMs = this.#clock.now();
+      if (!this.#isAwaited(feed)) return undefined;
+    }
+    this.#nextGroup ??= Promise.withResolvers();
+    const { promise } = this.#nextGroup;
+    if (!this.#isWaiting) void this.#releaseGroups();
+    return promise;
   }
 
-  async #wait(first: Feed): Promise<void> {
-    let next: Feed | undefined = first;
-    while (next !== undefined) {
-      const feed = next;
-      await feed.waitFor(() => this.#hasRoom(feed), checkMs);
-      next = [...this.#feeds].filter((it) => this.#isAwaited(it)).at(0);
+  async #releaseGroups(): Promise<void> {
+    this.#isWaiting = true;
+    while (this.#nextGroup !== undefined) {
+      const group = this.#nextGroup;
+      this.#nextGroup = undefined;
+      await this.#waitForQueued();
+      group.resolve();
     }
-    this.#waiting = undefined;
+    this.#isWaiting = false;
+  }
+
+  /** Waits until the values that are queued now would no longer fill a queue. */
+  async #waitForQueued(): Promise<void> {
+    const marks = Array.from(this.#feeds, (feed) => ({ feed, end: feed.queue.endOf(this.#topic) }));
+    for (const { feed, end } of marks) {
+      const hasRoom = () => feed.queue.fillOf(this.#topic, end) < resumeFill;
+      while (this.#feeds.has(feed) && !hasRoom() && this.#isAwaited(feed)) {
+        await feed.waitFor(hasRoom, checkMs);
+      }
+    }
   }
 
   #hasRoom({ queue }: Feed): boolean {

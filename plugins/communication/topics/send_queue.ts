@@ -21,6 +21,15 @@ const shared = "";
 interface Lane {
   readonly batches: Batch[];
   bytes: number;
+  /** The bytes that have been sent or dropped. */
+  removedBytes: number;
+}
+
+/** A place in a topic's lane. */
+export interface LaneMark {
+  readonly lane: Lane | undefined;
+  /** The bytes that had been added to the lane before it. */
+  readonly offset: number;
 }
 
 /** A queue that remembers the topics of the values that it drops. */
@@ -49,13 +58,25 @@ export class SendQueue {
     return this.#lanes.size > 0;
   }
 
-  /** Returns how much of its share a topic's lane uses. It is full at 1. */
-  fillOf(topic: string): number {
+  /** Marks the present end of a topic's lane. */
+  endOf(topic: string): LaneMark {
+    const lane = this.#lanes.get(topic);
+    return { lane, offset: lane === undefined ? 0 : lane.removedBytes + lane.bytes };
+  }
+
+  /**
+   * Returns how much of its share a topic's lane uses. It is full at 1.
+   * @param end leaves out the values behind it.
+   */
+  fillOf(topic: string, end?: LaneMark): number {
+    const lane = this.#lanes.get(topic);
+    if (lane === undefined || (end !== undefined && end.lane !== lane)) return 0;
     const lanes = this.#lanes.size;
     const shareBytes = this.#budget.isHalfUsed
       ? minFullBytes / lanes
       : Math.max(minFullBytes, fullBytes / lanes);
-    return (this.#lanes.get(topic)?.bytes ?? 0) / shareBytes;
+    const bytes = end === undefined ? lane.bytes : Math.max(0, end.offset - lane.removedBytes);
+    return bytes / shareBytes;
   }
 
   /** Adds a value. Returns true if its topic's lane is full. */
@@ -138,6 +159,7 @@ export class SendQueue {
   #shift(topic: string, lane: Lane): Batch {
     const batch = lane.batches.shift()!;
     this.#resize(lane, -batch.bytes);
+    lane.removedBytes += batch.bytes;
     if (lane.batches.length === 0) this.#lanes.delete(topic);
     if (topic === shared) this.#releaseLosses();
     return batch;
@@ -151,5 +173,5 @@ export class SendQueue {
 }
 
 function newLane(): Lane {
-  return { batches: [], bytes: 0 };
+  return { batches: [], bytes: 0, removedBytes: 0 };
 }

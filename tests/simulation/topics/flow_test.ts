@@ -34,6 +34,21 @@ scenario("publishes that are not awaited all arrive, and none is refused", once,
   assert.deepEqual(seen, { values: 20, gaps: 0 });
 });
 
+scenario("a publish resolves although later ones keep the queue full", once, async (sim) => {
+  const hub = await start(sim, "hub");
+  const seen = await count(await start(sim, "a"));
+  sim.link("hub", "a", linkOf(16, 2));
+  const value = noise(100_000);
+  const resolved = new Set<number>();
+  // The link carries two thirds of these. The queue is full after about 130.
+  for (let n = 0; n < 300; n++) {
+    void hub.publish(blob, any, value).then(() => resolved.add(n));
+    await sim.run(33);
+  }
+  assert.ok(resolved.size >= seen.values, `${resolved.size} resolved, ${seen.values} arrived`);
+  assert.ok(!resolved.has(299));
+});
+
 scenario(
   "only a subscriber that is several times slower than another gets gaps",
   once,
