@@ -24,8 +24,15 @@ const maxPingId = 2 ** 30;
 const maxPings = 8;
 /** After this long, another ping makes up for a dropped pong, in ms. */
 const repeatPingMs = 1000;
-/** A delay that lasts this long at the smallest window is not caused by these calls, in ms. */
+/**
+ * A steady delay that lasts this long at the smallest window is the path's own, in ms. One that varies
+ * comes from a busy process, which must not be sent more.
+ */
 const rebaseMs = 500;
+/** It must also last for this many round trips. */
+const rebaseTrips = 2.5;
+/** The most by which a steady delay varies, in ms. */
+const steadyMs = targetDelayMs / 2;
 /** The limit ends when it has held back no call for this long, in ms. */
 const liftMs = 2000;
 
@@ -49,8 +56,8 @@ export class CallWindow {
   #pingedMs = -Infinity;
   /** The round trip without a queue. */
   #baseMs: number;
-  /** The current run of late pongs at the smallest window, with the shortest of their round trips. */
-  #lateRun: { readonly sinceMs: number; leastMs: number } | undefined;
+  /** The current run of late pongs at the smallest window, with the first one's round trip. */
+  #lateRun: { readonly sinceMs: number; readonly tookMs: number } | undefined;
   #shrunkMs = -Infinity;
   #fullMs = -Infinity;
 
@@ -148,11 +155,14 @@ export class CallWindow {
     // A smaller window shows only in later pings.
     if (ping.sentMs < this.#shrunkMs) return;
     if (this.#limit > minWindow) return this.#shrink(ping, nowMs);
-    this.#lateRun ??= { sinceMs: nowMs, leastMs: Infinity };
-    this.#lateRun.leastMs = Math.min(this.#lateRun.leastMs, nowMs - ping.sentMs);
-    if (nowMs - this.#lateRun.sinceMs < rebaseMs) return;
-    this.#baseMs = this.#lateRun.leastMs;
-    this.#lateRun = undefined;
+    const tookMs = nowMs - ping.sentMs;
+    const run = this.#lateRun;
+    if (run === undefined || Math.abs(tookMs - run.tookMs) > steadyMs) {
+      this.#lateRun = { sinceMs: nowMs, tookMs };
+    } else if (nowMs - run.sinceMs >= Math.max(rebaseMs, rebaseTrips * tookMs)) {
+      this.#baseMs = Math.min(tookMs, run.tookMs);
+      this.#lateRun = undefined;
+    }
   }
 
   /** Scales the window by how late a ping is. */

@@ -75,6 +75,16 @@ Deno.test("a delay that the calls do not cause limits them only for a moment", (
   assert.equal(path.run(1000, 1), 1);
 });
 
+Deno.test("a long delay that varies is a busy peer's, and does not widen the window", () => {
+  const path = new Path();
+  path.run(1000, 3);
+  for (let period = 0; period < 40; period++) {
+    path.roundTripMs = 400 + 100 * (period % 4);
+    path.run(path.roundTripMs, 3);
+  }
+  assert.equal(path.window.limit, 8);
+});
+
 Deno.test("a silent peer gets no limit, and a dropped pong is made up for", () => {
   const window = new CallWindow(1);
   for (let at = 0; at < 100; at++) window.send();
