@@ -13,6 +13,9 @@
  * and Shenker, "Analysis and simulation of a fair queueing algorithm", 1989). Heavy peers are never
  * disconnected.
  *
+ * If other work makes the pause between two rounds long, the next round is longer too. Otherwise a
+ * busy program would leave little time for the responses, replication and Raft that it depends on.
+ *
  * While input uses at most half of the process's time, no round is ended by force, and light
  * traffic pays one clock read per chunk. A message is never interrupted, so message handlers must
  * bound the cost of a single message.
@@ -25,14 +28,19 @@ import type { Host } from "../../../core/mod.ts";
 const peerMs = 5;
 /** The budget of all peers per round, in ms. */
 const roundMs = 20;
+/** Both budgets are multiplied by the length of the previous pause in this unit, in ms. */
+const pauseUnitMs = 2 * peerMs;
+const maxStretch = 5;
 /**
  * The number of event loop turns that guarantees a poll of the sockets. While it has other work,
  * the runtime (tokio, under Deno 2.9) polls them in only one turn of 61: a chain of single barriers
  * of 4 ms each left a connection 8 of 10,000 round trips. 61 empty turns take 0.1 ms.
  */
 export const socketTurns = 61;
-/** The maximum pause between rounds if other work fills those turns, in ms. */
-const maxYieldMs = 20;
+/** A turn of this length is filled with other work, in ms. */
+const longTurnMs = 1;
+/** The longest chain of barriers, in ms. */
+const maxBarriersMs = 5;
 /**
  * The most messages between two clock reads, which cost 100 ns or more. The stride grows only while
  * it takes less than `shortMs`.
@@ -49,25 +57,46 @@ export interface InputReader {
   readOn(): void;
 }
 
-/** Yields to the event loop long enough for due timers and ready sockets to be served. */
-export async function yieldToEventLoop(host: Pick<Host, "now" | "barrier">): Promise<void> {
+/** What it takes to yield to the event loop. */
+export type YieldingHost = Pick<Host, "now" | "barrier" | "after">;
+
+/**
+ * Yields to the event loop long enough for due timers and ready sockets to be served.
+ *
+ * A pending barrier is itself work that keeps the runtime from polling. In a busy process, a chain of
+ * them would leave the sockets unread for 61 long turns, which can be seconds. So such a process waits
+ * for a timer instead, which lets the runtime poll after every turn.
+ */
+export async function yieldToEventLoop(host: YieldingHost): Promise<void> {
   const sinceMs = host.now();
-  for (let turn = 0; turn < socketTurns && host.now() - sinceMs < maxYieldMs; turn++) {
+  // Set in advance, the timer is already due after a long turn, so that no time is spent idle.
+  const early = Promise.withResolvers<void>();
+  let hasFired = false;
+  using _timer = host.after(longTurnMs, () => {
+    hasFired = true;
+    early.resolve();
+  });
+  for (let turn = 0; turn < socketTurns; turn++) {
     await host.barrier();
+    const passedMs = host.now() - sinceMs;
+    if (!hasFired && passedMs >= longTurnMs) return await early.promise;
+    if (passedMs >= maxBarriersMs) return new Promise((resolve) => host.after(0, resolve));
   }
 }
 
 /** Limits how much processing time one peer's input may use before other peers get a turn. */
 export class InputBudget {
-  readonly #host: Pick<Host, "now" | "barrier">;
+  readonly #host: YieldingHost;
   readonly #peers = new Map<string, PeerInput>();
   readonly #waiting = new Set<PeerInput>();
   #round = 0;
   #spentMs = 0;
   #endedMs = 0;
   #isServing = false;
+  /** The factor on the budgets of this round. */
+  #stretch = 1;
 
-  constructor(host: Pick<Host, "now" | "barrier">) {
+  constructor(host: YieldingHost) {
     this.#host = host;
   }
 
@@ -85,6 +114,7 @@ export class InputBudget {
     if (input === undefined) {
       input = new PeerInput(this.#host, {
         round: () => this.#round,
+        peerMs: () => this.#stretch * peerMs,
         admits: (nowMs) => this.#admits(nowMs),
         spent: (ms, nowMs) => {
           this.#spentMs += ms;
@@ -101,14 +131,19 @@ export class InputBudget {
 
   /** False once the round's total budget is spent. Time spent on other work since is credited. */
   #admits(nowMs: number): boolean {
-    if (this.#isServing) return this.#spentMs < roundMs;
+    if (this.#isServing) return this.#hasTime;
     this.#spentMs -= nowMs - this.#endedMs;
     this.#endedMs = nowMs;
-    if (this.#spentMs <= 0) this.#next();
-    return this.#spentMs < roundMs;
+    if (this.#spentMs <= 0) this.#next(0);
+    return this.#hasTime;
   }
 
-  #next(): void {
+  get #hasTime(): boolean {
+    return this.#spentMs < this.#stretch * roundMs;
+  }
+
+  #next(pauseMs: number): void {
+    this.#stretch = Math.min(maxStretch, Math.max(1, pauseMs / pauseUnitMs));
     this.#round++;
     this.#spentMs = 0;
   }
@@ -121,10 +156,11 @@ export class InputBudget {
   async #serve(): Promise<void> {
     this.#isServing = true;
     while (this.#waiting.size > 0) {
+      const sinceMs = this.#host.now();
       await yieldToEventLoop(this.#host);
-      this.#next();
+      this.#next(this.#host.now() - sinceMs);
       for (const input of [...this.#waiting].sort((a, b) => a.recentMs - b.recentMs)) {
-        if (this.#spentMs >= roundMs) break;
+        if (!this.#hasTime) break;
         this.#waiting.delete(input);
         input.readOn();
       }
@@ -137,6 +173,8 @@ export class InputBudget {
 /** The operations of {@linkcode InputBudget} that a peer's budget uses. */
 interface Rounds {
   round(): number;
+  /** The budget of one peer in this round. */
+  peerMs(): number;
   admits(nowMs: number): boolean;
   spent(ms: number, nowMs: number): void;
   wait(input: PeerInput): void;
@@ -176,7 +214,7 @@ export class PeerInput {
   begin(nowMs: number): boolean {
     const admitted = this.#rounds.admits(nowMs);
     this.#decay();
-    if (!admitted || this.#spentMs >= peerMs) return false;
+    if (!admitted || this.#spentMs >= this.#rounds.peerMs()) return false;
     this.#start(nowMs);
     return true;
   }
@@ -190,7 +228,7 @@ export class PeerInput {
     const short = nowMs - this.#clockReadMs < shortMs;
     this.#clockReadMs = nowMs;
     this.#untilClockRead = this.#stride = short ? Math.min(maxStride, 2 * this.#stride) : 1;
-    return this.#spentMs + nowMs - this.#beganMs >= peerMs;
+    return this.#spentMs + nowMs - this.#beganMs >= this.#rounds.peerMs();
   }
 
   /** Marks the current message as expensive, so that the clock is read after it. */
@@ -216,7 +254,7 @@ export class PeerInput {
   readOn(): void {
     this.#decay();
     for (const reader of this.#readers) {
-      if (this.#spentMs >= peerMs) return this.#rounds.wait(this);
+      if (this.#spentMs >= this.#rounds.peerMs()) return this.#rounds.wait(this);
       this.#readers.delete(reader);
       this.#start(this.#host.now());
       reader.readOn();

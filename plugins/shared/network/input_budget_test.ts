@@ -1,17 +1,36 @@
 import assert from "node:assert/strict";
-import { InputBudget, type PeerInput } from "./input_budget.ts";
+import { InputBudget, type PeerInput, yieldToEventLoop } from "./input_budget.ts";
 
 /** A process whose time a test spends: `turns` counts what the event loop did in between. */
 function process() {
   const it = {
     nowMs: 0,
     turns: 0,
+    /** How long other work takes in each turn. */
+    turnMs: 0,
     now: () => it.nowMs,
     barrier: () => {
       it.turns++;
+      it.nowMs += it.turnMs;
+      void fireDueTimers();
       return Promise.resolve();
     },
+    after: (ms: number, run: () => void) => {
+      timers.set(run, it.nowMs + ms);
+      void fireDueTimers();
+      return { [Symbol.dispose]: () => void timers.delete(run) };
+    },
   };
+  const timers = new Map<() => void, number>();
+  /** Timers come after the barriers of a turn. */
+  async function fireDueTimers(): Promise<void> {
+    for (let step = 0; step < 3; step++) await undefined;
+    for (const [run, dueMs] of timers) {
+      if (dueMs > it.nowMs) continue;
+      timers.delete(run);
+      run();
+    }
+  }
   return it;
 }
 
@@ -125,4 +144,23 @@ Deno.test("a peer that left is forgotten, and what it had to say with it", async
   input.leave(reader);
   await settled(budget);
   assert.notEqual(budget.join("gone"), input);
+});
+
+Deno.test("a busy process yields on a timer, since barriers keep its sockets from being polled", async () => {
+  const host = process();
+  host.turnMs = 8;
+  await yieldToEventLoop(host);
+  assert.equal(host.turns, 1);
+});
+
+Deno.test("input gets longer rounds, up to a limit, while other work makes long turns", async () => {
+  for (const [pauseMs, roundMs] of [[5, 5], [30, 15], [1000, 25]]) {
+    const host = process();
+    const link = new Link(new InputBudget(host), host, "peer", 1);
+    link.arrives(1000);
+    host.nowMs += pauseMs;
+    const before = link.handled;
+    while (link.handled === before) await undefined;
+    assert.equal(link.handled - before, roundMs);
+  }
 });

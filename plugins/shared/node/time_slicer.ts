@@ -7,7 +7,7 @@
 import { WorkQueue } from "@mycnet/protocols/balancing";
 import type { Priority } from "@mycnet/protocols/frame";
 import { type Host, withoutCallContext } from "../../../core/mod.ts";
-import { socketTurns } from "../network/input_budget.ts";
+import { yieldToEventLoop } from "../network/input_budget.ts";
 
 /** A slice is as long as the other work before it took, within these bounds, in ms. */
 const minSliceMs = 4;
@@ -71,8 +71,7 @@ export class TimeSlicer {
     this.#isWorking = true;
     while (this.#waiting.size > 0) {
       if (this.#leftMs <= 0) {
-        // With a time limit, a busy process would run many slices between two polls of its sockets.
-        for (let turn = 0; turn < socketTurns; turn++) await this.#host.barrier();
+        await yieldToEventLoop(this.#host);
         this.#leftMs = minSliceMs;
       }
       const next = this.#waiting.next()!;

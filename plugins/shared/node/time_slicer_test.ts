@@ -5,7 +5,8 @@ import { TimeSlicer } from "./time_slicer.ts";
 function recorded() {
   const seen = { nowMs: 0, order: "" };
   const barrier = () => Promise.resolve(void (seen.order += " "));
-  const slicer = new TimeSlicer({ now: () => seen.nowMs, barrier });
+  const after = () => new DisposableStack();
+  const slicer = new TimeSlicer({ now: () => seen.nowMs, barrier, after });
   const work = (caller: string) =>
     slicer.run({ caller }, () => {
       seen.nowMs++;

@@ -11,7 +11,7 @@
  *
  * A process that is short of CPU always has a timer due, and the runtime then rarely polls its
  * sockets. It would be deaf for seconds while its timers look almost punctual. So a late timer also
- * starts enough empty event loop turns for a poll.
+ * yields to the event loop for a poll.
  */
 import { SerfError } from "@mycnet/protocols/serf";
 import type { SwimStream } from "@mycnet/protocols/swim";
@@ -27,7 +27,7 @@ import {
   textOf,
   type Timer,
 } from "../../../../core/mod.ts";
-import { socketTurns } from "../../../shared/network/input_budget.ts";
+import { yieldToEventLoop } from "../../../shared/network/input_budget.ts";
 import { PendingHandshakes, resourcesExhausted } from "../../../shared/network/listening.ts";
 import { LoopStalls } from "../../../shared/node/loop_stalls.ts";
 import type { GossipPort } from "./failover_port.ts";
@@ -177,7 +177,7 @@ export class GossipDriver implements Disposable {
 
   async #pollSockets(): Promise<void> {
     this.#isPolling = true;
-    for (let turn = 0; turn < socketTurns && !this.#ended; turn++) await this.#host.barrier();
+    await yieldToEventLoop(this.#host);
     this.#isPolling = false;
   }
 

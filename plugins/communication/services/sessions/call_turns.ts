@@ -7,8 +7,8 @@
  * also has at most one call in the queue of a key's lock, and cannot crowd out other callers.
  */
 import { ChurnMap } from "@mycnet/protocols/churn-map";
-import type { Host, SessionCall } from "../../../../core/mod.ts";
-import { yieldToEventLoop } from "../../../shared/network/input_budget.ts";
+import type { SessionCall } from "../../../../core/mod.ts";
+import { type YieldingHost, yieldToEventLoop } from "../../../shared/network/input_budget.ts";
 
 /** Calls that start each other yield to the event loop after this long, in ms. */
 const sliceMs = 4;
@@ -28,11 +28,11 @@ interface TimeSlice {
 
 /** The turns of a server's session calls. The server's limit on calls bounds their number. */
 export class CallTurns {
-  readonly #host: Pick<Host, "now" | "barrier">;
+  readonly #host: YieldingHost;
   readonly #turns = new ChurnMap<string, CallTurn>();
   #slice: TimeSlice | undefined;
 
-  constructor(host: Pick<Host, "now" | "barrier">) {
+  constructor(host: YieldingHost) {
     this.#host = host;
   }
 
