@@ -106,7 +106,7 @@ scenario("of a worker's mixed overload, what does not fit is refused", once, asy
 scenario("hosts that overload each other keep their leader and copies", once, async (sim) => {
   const world = await start(sim);
   // The links also carry the copies of the puts, so they have less room than this.
-  await checkOverload(world, world.hosts, { calls: linkRate, puts: 5 }, 0.4);
+  await checkOverload(world, world.hosts, { calls: linkRate, puts: 5 }, 0.7);
 });
 
 scenario(
