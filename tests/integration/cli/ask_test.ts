@@ -138,9 +138,9 @@ Deno.test("route tells where calls go and why, and changes how they are shared o
     assert.equal(
       (await line("greeter", "--explain")).out,
       [
-        "NODE  STATUS       HEALTH    QUALITY  CALLS  COST  IN FLIGHT  LATENCY MS  LOAD  DISTANCE  WEIGHT  REASON",
-        "b     chosen       degraded  0.42     7      12.5  2          1.50        0.25  1         1.00    answers take 140 ms",
-        "c     unreachable  -         -        -      -     -          -           -     -         -",
+        "NODE  STATUS       HEALTH    QUALITY  CALLS  COST  IN FLIGHT  LATENCY MS  LOAD  DISTANCE  WEIGHT  CAPACITY  REASON",
+        "b     chosen       degraded  0.42     7      12.5  2          1.50        0.25  1         1.00    -         answers take 140 ms",
+        "c     unreachable  -         -        -      -     -          -           -     -         -       -",
         "",
       ].join("\n"),
     );
