@@ -61,7 +61,7 @@ export class CallWindow {
   #shrunkMs = -Infinity;
   #fullMs = -Infinity;
 
-  /** @param roundTripMs of the path, as far as it is known. */
+  /** Starts without a limit. `roundTripMs` is that of the path, as far as it is known. */
   constructor(roundTripMs: number = Infinity) {
     this.#baseMs = roundTripMs;
   }
