@@ -41,6 +41,7 @@ export interface EventRange {
   readonly start: number;
   /** The last event that is no longer retained, or `start`. */
   readonly dropped: number;
+  /** The latest event. */
   readonly last: number;
   /** The size of the retained events. */
   readonly bytes: number;
