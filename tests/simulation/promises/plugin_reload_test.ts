@@ -63,13 +63,15 @@ scenario("work for a plugin's own handlers waits for its next instance", options
   const lanes = lanesOf(pluginKinds.filter((it) => !hosted.test(it.name)));
   const world = await World.start(sim, lanes);
   const restarted = restartPlugin(world.server.value, 2000);
-  world.submit(lanes, "before");
+  // The old instance refuses what it has not started. An upload's items cannot be sent again.
+  const repeatable = lanes.filter((it) => it.kind.name !== "upload");
+  world.submit(repeatable, "before");
   await sim.run(500);
   world.submit(lanes, "meanwhile");
   await sim.track("reload", restarted);
   await sim.run(15_000);
   checkEach(lanes, (lane) => {
-    lane.assertRanOnce("before");
+    if (repeatable.includes(lane)) lane.assertRanOnce("before");
     lane.assertRanOnce("meanwhile");
   });
 });
