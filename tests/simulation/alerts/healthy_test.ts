@@ -71,7 +71,7 @@ siteTest("a rolling restart and a crash under all kinds of work fire no alert", 
   const results = startLoad(site, caller);
   await site.wait(2);
   const supervisors = [..."abc"].map((it) => supervise(site, it));
-  await site.nodes.a.value.cluster.rollingRestart({ only: [..."abc"], delay: "30s" });
+  await site.nodes.a.value.cluster.rollingRestart({ only: [..."abc"], delay: "30s", wait: 0 });
   await Promise.all(supervisors);
   assert.equal(abortedRuns, 1);
   await site.wait(7);
