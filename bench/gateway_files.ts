@@ -141,7 +141,8 @@ async function measure(
     ours: () => ours.move(length),
     bare: () => bare.move(length),
   });
-  const [rates, bareRates] = [results.ours, results.bare].map((all) => all.map((it) => it.rate));
+  const rates = results.ours.map((it) => it.rate);
+  const bareRates = results.bare.map((it) => it.rate);
   return {
     direction,
     transport,

@@ -190,7 +190,9 @@ function jobList(queue, state, version) {
 
 /** The jobs are read again whenever their queue's counts change. @param {QueueStatus} [status] */
 function selection(status) {
-  const [queue, state, id] = ["queue", "state", "id"].map(chosen);
+  const queue = chosen("queue");
+  const state = chosen("state");
+  const id = chosen("id");
   if (!mayOperate()) return card(`The jobs of ${queue}`, empty("They need the scope operate."));
   const version = JSON.stringify(status?.counts ?? {});
   return h(id && state ? ".split.record" : ".stack", [
