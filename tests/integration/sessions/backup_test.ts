@@ -214,6 +214,9 @@ browserTest("the dashboard finds, shows and deletes a session, all as text", asy
   await press(page, JSON.stringify(hostile));
   await shows(page, "wrote <img src=x>");
   await inspect(page, "session");
+  // An update of the cluster may come between the answer and the drawing that closes the card.
+  await page.evaluate(`import(new URL("state.js", document.querySelector("[src$='app.js']").src))
+    .then(({ update }) => setInterval(update))`);
   page.once("dialog", (dialog) => dialog.accept());
   await press(page, "Delete");
   await shows(page, "No sessions were found.");

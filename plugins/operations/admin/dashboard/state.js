@@ -194,7 +194,7 @@ export function forgetHidden() {
 export async function reload(pattern, params) {
   // The next drawing shows which are still wanted.
   update();
-  await new Promise(requestAnimationFrame);
+  await new Promise((resolve) => addEventListener("draw", resolve, { once: true }));
   const prefix = pathOf(pattern, { params });
   const shown = [...answers].filter(([path]) => path.startsWith(prefix));
   await Promise.all(shown.map(([, answer]) => load(answer)));
