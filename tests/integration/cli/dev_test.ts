@@ -68,6 +68,8 @@ clusterTest("dev starts workers beside the full nodes", async () => {
   await using dev = startMycnet(["dev", "--workers", "1", "app.ts"], { cwd });
   await printed(dev, /^w1 \| w1 is a rhizomorph$/);
   await printed(dev, /^a +\| .*Member joined.*node=w1/);
+  dev.signal("SIGINT");
+  await dev.ended();
 });
 
 clusterTest("dev runs three nodes with merged logs, and Ctrl-C stops them all", async (t) => {

@@ -139,7 +139,7 @@ clusterTest(
       };
       const held = ask(a, "/services/greeter/hold", { method: "POST", body, headers });
       await logged(b, "holding");
-      const restart = rolling.restart("a", "--only", "b");
+      const restart = rolling.restart("a", "--only", "b", "--wait", "0s");
       await told(b);
       await rolling.kill("b");
       const answer = await held;
