@@ -5,6 +5,8 @@
  *     entry   = version time count row* receipt*
  *     row     = key (0 | 1 due value)
  *     receipt = client sequence acknowledged expires result
+ *
+ * A row has 0 if it is deleted. fields.ts encodes the fields, and receipts.ts explains receipts.
  */
 import { FieldReader, FieldWriter } from "./fields.ts";
 

@@ -23,6 +23,7 @@ const initialBytes = 2048;
 export class ChangeBuffer {
   readonly #capacity: number;
   #bytes: Uint8Array | undefined;
+  /** The offset in `#bytes` at which each entry ends. */
   #ends: number[] = [];
 
   /** Creates a buffer that grows up to so many bytes. */
@@ -62,23 +63,31 @@ export class ChangeBuffer {
     const ends = this.#ends;
     this.#bytes = undefined;
     this.#ends = [];
+    // The first pass only notes where each row's last write and each receipt starts.
     const valueStarts = new Map<string, number>();
     const acknowledged = new Map<string, number>();
     const calls: { client: string; sequence: number; start: number }[] = [];
     let time = 0;
     for (let at = 0; at < ends.length; at++) {
-      reader.seek(at === 0 ? 0 : ends[at - 1]).count();
+      reader.seek(at === 0 ? 0 : ends[at - 1]);
+      reader.count(); // The version, which `add` has checked.
       time = reader.number();
       for (let left = reader.count(); left > 0; left--) {
         const key = reader.string();
         valueStarts.set(key, reader.position);
-        if (reader.count() !== 0) reader.seek(reader.position + 8).skipBytes();
+        const hasValue = reader.count() !== 0;
+        if (hasValue) {
+          reader.skipNumber(); // due
+          reader.skipBytes(); // value
+        }
       }
-      for (let start; (start = reader.position) < ends[at];) {
+      while (reader.position < ends[at]) {
+        const start = reader.position;
         const client = reader.repeatedString();
         calls.push({ client, sequence: reader.integer(), start });
         acknowledged.set(client, Math.max(reader.integer(), acknowledged.get(client) ?? 0));
-        reader.seek(reader.position + 8).skipBytes();
+        reader.skipNumber(); // expires
+        reader.skipBytes(); // result
       }
     }
     const rows: Row[] = [];

@@ -4,10 +4,13 @@
  * A subscriber resumes after the number of the last event that it has seen. If a key used a number
  * twice, the subscriber would skip the second event without noticing. So numbers only rise:
  *
- * - A new session starts above the highest number of its shard's deleted sessions, the _floor_.
- * - After a restore, a recovery or a loss, the lost cluster may have published events that are gone.
- *   So the retained events move to numbers above all that it may have used, and new ones follow.
- * - Subscribers still see the moved events under their old numbers, so for them the numbers jump.
+ * - Each shard keeps a high-water mark, the _floor_: the highest number of its deleted sessions. A
+ *   new session starts above it.
+ * - After a restore, a recovery or a loss, subscribers may have seen events that no longer exist.
+ *   So the retained events move to _stored_ numbers above all that may have been used, and new
+ *   events follow them.
+ * - The moved events keep their old _published_ numbers, which subscribers see. So for a subscriber
+ *   the numbers jump between the last moved event and the first new one.
  */
 import { decode, encode } from "../codec/mod.ts";
 import type { Row } from "./change.ts";
@@ -82,7 +85,7 @@ function takeEvents(key: string, range: EventRange, read: ReadRow, rows: Row[]):
   return events;
 }
 
-/** Returns the range to which the retained events are appended to keep their published numbers. */
+/** Returns an empty range above `floor`, which records how far the retained events move. */
 function emptyRangeAbove(range: EventRange, floor: number): EventRange {
   const distance = floor + 1 - range.start;
   const dropped = range.dropped + distance;

@@ -11,7 +11,9 @@ import { decodeUtf8, utf8Length, writeUtf8 } from "../utf8.ts";
 const initialBytes = 16 * 1024;
 /** V8 keeps arrays up to this size on its heap, without a buffer. */
 const smallBytes = 64;
+const maxVarintBytes = 5;
 const scratch = new DataView(new ArrayBuffer(8));
+/** The latest result of `repeatedString`. Consecutive receipts mostly have the same client id. */
 let lastRepeated: { readonly bytes: Uint8Array; readonly text: string } | undefined;
 
 /** Copies a range of an array, which may be a `Buffer`. */
@@ -33,7 +35,7 @@ export class FieldWriter {
   }
 
   count(value: number): this {
-    this.#reserve(5);
+    this.#reserve(maxVarintBytes);
     for (; value >= 0x80; value >>>= 7) this.#bytes[this.#at++] = value | 0x80;
     this.#bytes[this.#at++] = value;
     return this;
@@ -47,7 +49,8 @@ export class FieldWriter {
   }
 
   bytes(value: Uint8Array): this {
-    this.count(value.length).#reserve(value.length);
+    this.count(value.length);
+    this.#reserve(value.length);
     this.#bytes.set(value, this.#at);
     this.#at += value.length;
     return this;
@@ -55,7 +58,8 @@ export class FieldWriter {
 
   string(value: string): this {
     const length = utf8Length(value);
-    this.count(length).#reserve(length);
+    this.count(length);
+    this.#reserve(length);
     writeUtf8(this.#bytes, this.#at, value);
     this.#at += length;
     return this;
@@ -96,6 +100,10 @@ export class FieldReader {
   seek(position: number): this {
     this.#at = position;
     return this;
+  }
+
+  skipNumber(): void {
+    this.#at += 8;
   }
 
   skipBytes(): void {

@@ -27,6 +27,7 @@ export class HotKeys {
       current.set(key, (count ?? 0) + 1);
       return;
     }
+    // All counters are taken: decrement each, and drop those that reach zero.
     this.#current = new Map();
     for (const [other, calls] of current) if (calls > 1) this.#current.set(other, calls - 1);
   }
@@ -41,6 +42,7 @@ export class HotKeys {
       .map(([key, count]) => ({ key, callsPerSecond: count / seconds }));
   }
 
+  /** Starts a new window if the current one is over, or if the clock has gone back. */
   #advance(now: number): void {
     const age = now - this.#windowStart;
     if (age >= 0 && age < windowMs) return;

@@ -1,5 +1,7 @@
 /**
- * The results of a shard's recent calls, by client and call number (RIFL, SOSP 2015).
+ * Makes a retried call take effect once, by keeping the results of a shard's recent calls by client
+ * and call number (RIFL, SOSP 2015). A _receipt_ is one such result, replicated with the call's
+ * change.
  *
  * A result is dropped when its client acknowledges it or its deadline has passed. The call's number
  * is still recognized then, so a wrong clock can make a retry fail but cannot make it run again.
@@ -21,12 +23,15 @@ export const receiptLimits = {
 
 /** The estimated memory use of a result besides its bytes. */
 const overheadBytes = 128;
+/** The largest size of an encoded number. */
+const numberBytes = 9;
 const sweepPeriodMs = 1000;
 const chunkBytes = 512 * 1024;
 
 interface Client {
   /** Calls with a lower number are refused, unless their result is still here. */
   floor: number;
+  /** The client will not retry a call with a lower number. */
   acknowledged: number;
   readonly results: ChurnMap<number, Receipt>;
   /** The numbers of calls whose results expired before they were acknowledged. */
@@ -84,8 +89,8 @@ export class ReceiptTable {
         if (receipt.sequence >= client.floor) client.expired.push(receipt.sequence);
       }
       if (client.expired.length > 0) compact(client);
-      const isSpare = client.results.size === 0 && this.#clients.size > receiptLimits.idleClients;
-      if (isSpare) this.#clients.delete(id);
+      const mayForget = client.results.size === 0 && this.#clients.size > receiptLimits.idleClients;
+      if (mayForget) this.#clients.delete(id);
     }
   }
 
@@ -94,7 +99,7 @@ export class ReceiptTable {
     const chunks: Uint8Array[] = [];
     let clients: SavedClient[] = [];
     let bytes = 0;
-    const cut = (): void => {
+    const endChunk = (): void => {
       chunks.push(encode(clients));
       clients = [];
       bytes = 0;
@@ -102,18 +107,19 @@ export class ReceiptTable {
     for (const [id, { floor, expired, results }] of this.#clients) {
       let saved: SavedResult[] = [];
       clients.push([id, floor, expired, saved]);
-      bytes += overheadBytes + 9 * expired.length;
+      bytes += overheadBytes + numberBytes * expired.length;
       for (const { sequence, expires, result } of results.values()) {
         if (bytes >= chunkBytes) {
-          cut();
-          clients.push([id, floor, [], saved = []]);
+          endChunk();
+          saved = [];
+          clients.push([id, floor, [], saved]);
         }
         saved.push([sequence, expires, result]);
         bytes += result.length + overheadBytes;
       }
-      if (bytes >= chunkBytes) cut();
+      if (bytes >= chunkBytes) endChunk();
     }
-    if (clients.length > 0) cut();
+    if (clients.length > 0) endChunk();
     return chunks;
   }
 
@@ -142,7 +148,10 @@ export class ReceiptTable {
     return client;
   }
 
-  /** Results are nearly in order of their numbers. `expire` drops those that this misses. */
+  /**
+   * Drops acknowledged results from the front of the map. The map is only nearly in the order of
+   * the numbers, so `expire` drops the acknowledged results further back.
+   */
   #acknowledge(client: Client, acknowledged: number): void {
     client.acknowledged = acknowledged;
     client.floor = Math.max(client.floor, acknowledged);
@@ -162,7 +171,10 @@ export class ReceiptTable {
 function compact(client: Client): void {
   const expired = client.expired.filter((it) => it >= client.floor).sort((a, b) => a - b);
   const excess = expired.length - receiptLimits.expiredCalls;
-  if (excess > 0) client.floor = expired.splice(0, excess).at(-1)! + 1;
+  if (excess > 0) {
+    const oldest = expired.splice(0, excess);
+    client.floor = oldest.at(-1)! + 1;
+  }
   client.expired = expired;
 }
 

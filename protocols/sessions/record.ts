@@ -1,34 +1,43 @@
 /**
- * The row that stores a session: its state, timers and times.
+ * Encodes the _record_ of a session: the row with its state, its timers and the range of its
+ * events.
  *
- * Most sessions have only a state, and each call reads their row. So such a row has a short form,
- * which needs no decoding. The parts of a row are, in this order:
+ * Every call reads this row, and most sessions have only a state. So such a record has a short
+ * form, from which the state is taken without decoding. A row's value has these parts, in this
+ * order:
  *
  * ```text
- * 0xc2, 7 bytes   optional: the position of the last change in the shard's history
- * 0xc1, 6 bytes   optional: the time of the last change
- * short form      one byte of state version below 0x80, and then the state
- * or long form    a MessagePack array, whose first byte is higher: see `LongForm`
+ *   0xc2, 7 bytes   optional: the position of the last change in the shard's history
+ *   0xc1, 6 bytes   optional: the time of the last change
+ *   short form      the state version as one byte below 0x80, and then the state
+ *   or long form    a MessagePack array, whose first byte is 0x80 or higher: see `LongForm`
  * ```
+ *
+ * The first byte of each part tells which part it is. The integers are big-endian.
  */
 import { decode, decodeViews, encodeShared } from "../codec/mod.ts";
 import type { Row } from "./change.ts";
 import { copyRange } from "./fields.ts";
 
-/** A durable timer. */
+/** A durable timer, in the form in which the record stores it. */
 export type StoredTimer = readonly [
   name: string,
+  /** The wall-clock time at which it fires. */
   due: number,
   method: string,
   input: Uint8Array,
+  /** The number of its failed attempts. */
   failures: number,
   policy?: TimerPolicy,
   /**
-   * The type's `version` that set it, how many fields of the input that version strips, and which it
-   * declares. Release 9 neither writes nor reads the last.
+   * The code that set the timer: the type's `version`, how many fields of the input that version
+   * strips, and which fields it declares. Release 9 neither writes nor reads `sentFields`.
    */
   origin?: readonly [version: number, strippedFields: number, sentFields?: string],
-  /** How often in a row its host was lost while it ran. It holds only while `due` is the timer's. */
+  /**
+   * How many times in a row its host crashed while it ran. This is valid only while its `due` equals
+   * the timer's.
+   */
   losses?: readonly [count: number, due: number, state: "running" | "waiting" | "parked"],
 ];
 
@@ -82,6 +91,7 @@ type StoredRange = readonly [
 ];
 
 const noTimers: readonly StoredTimer[] = Object.freeze([]);
+/** State versions below this fit the short form. */
 const shortFormVersions = 0x80;
 const timeMarker = 0xc1;
 /** The size of the marker and the time, a big-endian integer. */
@@ -89,12 +99,14 @@ const timeBytes = 7;
 const positionMarker = 0xc2;
 /** The size of the marker and the position, a big-endian integer. */
 const positionBytes = 8;
+// The latest argument and result of `recordRow`.
 let lastKey = "";
 let lastRow = '""';
 
 /** Returns the key of a session's row. JSON escapes the characters that SQLite and UTF-8 lose. */
 export function recordRow(key: string): string {
-  // A call asks several times, and each new string would have to be hashed again.
+  // A call needs its row's key several times. Maps hash a string once, so the same string is
+  // reused.
   if (key !== lastKey) {
     lastKey = key;
     lastRow = JSON.stringify(key);
@@ -149,33 +161,42 @@ function readInteger(bytes: Uint8Array, start: number, end: number): number {
 }
 
 function writeInteger(bytes: Uint8Array, start: number, end: number, integer: number): void {
-  for (let at = end - 1, rest = integer; at >= start; at--, rest /= 256) bytes[at] = rest;
+  let rest = integer;
+  for (let at = end - 1; at >= start; at--) {
+    bytes[at] = rest; // The array keeps only the lowest byte of the integer part.
+    rest /= 256;
+  }
 }
 
 function readRecord(value: Uint8Array, isView: boolean): SessionRecord {
   const timeStart = value[0] === positionMarker ? positionBytes : 0;
-  const start = value[timeStart] === timeMarker ? timeStart + timeBytes : timeStart;
-  const changedAt = readInteger(value, timeStart + 1, start);
-  let stateVersion = value[start]!;
+  const hasTime = value[timeStart] === timeMarker;
+  const formStart = hasTime ? timeStart + timeBytes : timeStart;
+  let stateVersion = value[formStart]!;
   let usedAt = 0;
   let timers = noTimers;
   let state: Uint8Array;
   let events: EventRange | undefined;
   if (stateVersion < shortFormVersions) {
-    state = isView ? value.subarray(start + 1) : copyRange(value, start + 1, value.length);
+    const stateStart = formStart + 1;
+    state = isView ? value.subarray(stateStart) : copyRange(value, stateStart, value.length);
   } else {
-    const fields = (isView ? decodeViews : decode)(value.subarray(start)) as LongForm;
-    [stateVersion, state, usedAt, timers] = fields;
-    events = fields[4] && readRange(fields[4]);
+    const decodeForm = isView ? decodeViews : decode;
+    let range: StoredRange | undefined;
+    [stateVersion, state, usedAt, timers, range] = decodeForm(
+      value.subarray(formStart),
+    ) as LongForm;
+    events = range && readRange(range);
   }
-  return start === timeStart
-    ? { stateVersion, state, usedAt, timers, events }
-    : { stateVersion, state, usedAt, timers, events, changedAt };
+  if (!hasTime) return { stateVersion, state, usedAt, timers, events };
+  const changedAt = readInteger(value, timeStart + 1, formStart);
+  return { stateVersion, state, usedAt, timers, events, changedAt };
 }
 
 function readRange([start, dropped, last, bytes, restored]: StoredRange): EventRange {
   if (restored === undefined) return { start, dropped, last, bytes };
-  return { start, dropped, last, bytes, restored: { last: restored[0], shift: restored[1] } };
+  const [lastRestored, shift] = restored;
+  return { start, dropped, last, bytes, restored: { last: lastRestored, shift } };
 }
 
 function storedRangeOf({ start, dropped, last, bytes, restored }: EventRange): StoredRange {
@@ -197,6 +218,7 @@ export function writeRecord(
   let due = expires;
   for (const [, timerDue] of record.timers) due = Math.min(due, timerDue);
   const value = encodeRecord(record, allocate);
+  // A row's due time of 0 means never.
   return { key: recordRow(key), value, due: due === Infinity ? 0 : Math.max(1, due) };
 }
 
@@ -205,12 +227,15 @@ function encodeRecord(record: SessionRecord, allocate?: (bytes: number) => Uint8
   const isLong = stateVersion >= shortFormVersions || usedAt !== 0 || timers.length > 0 || events;
   const range = events && storedRangeOf(events);
   const body = isLong ? encodeShared([stateVersion, state, usedAt, timers, range]) : state;
-  const start = changedAt > 0 ? timeBytes : 0;
-  const bytes = start + (isLong ? 0 : 1) + body.length;
+  const hasTime = changedAt > 0;
+  const formStart = hasTime ? timeBytes : 0;
+  const bytes = formStart + (isLong ? 0 : 1) + body.length;
   const value = allocate?.(bytes) ?? new Uint8Array(bytes);
-  if (start > 0) value[0] = timeMarker;
-  writeInteger(value, 1, start, changedAt);
-  if (!isLong) value[start] = stateVersion;
+  if (hasTime) {
+    value[0] = timeMarker;
+    writeInteger(value, 1, timeBytes, changedAt);
+  }
+  if (!isLong) value[formStart] = stateVersion;
   value.set(body, value.length - body.length);
   return value;
 }

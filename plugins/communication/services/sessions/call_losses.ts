@@ -1,9 +1,12 @@
 /**
- * Counts the processes that ended while they ran a session call (plugins/shared/calls/suspects.ts).
+ * Finds out whether an interrupted session call has crashed its owner.
  *
- * A caller sees only that an attempt was interrupted. What becomes of the process tells it why:
- * - It says goodbye, or is linked again: that was a planned stop or a network failure, not a loss.
- * - Its node comes back as a later generation: that is a confirmed loss.
+ * A _loss_ is a process that ended while it ran the call. A call with many losses is given up
+ * (suspect_call.ts), so a network failure must not count as one. The caller sees only that an
+ * attempt was interrupted, and learns the cause from what the process does next:
+ *
+ * - If it leaves gracefully, or is linked again, there was a planned stop or a network failure.
+ * - If its node comes back as a later generation, the loss is confirmed.
  * - Until either happens, the loss is unconfirmed.
  */
 import type { NodeRef } from "@mycnet/protocols/frame";
@@ -28,9 +31,12 @@ export interface Losses {
 export class LossTracker implements Disposable {
   readonly #host: Host;
   readonly #peers: Peers;
-  /** When each process was last linked, or `Infinity` once it has said goodbye. */
+  /** When each process was last linked, or `Infinity` once it has left gracefully. */
   readonly #aliveAtMs = new LruCache<number>(maxEntries);
-  /** Undefined until a transaction is interrupted, so that calls need not look until then. */
+  /**
+   * The interruptions by transaction. Created on first use, so that calls skip the lookup until
+   * then.
+   */
   #transactions: LruCache<Interruptions> | undefined;
   readonly #subscriptions = new DisposableStack();
 
@@ -46,7 +52,7 @@ export class LossTracker implements Disposable {
     }));
   }
 
-  /** Returns the interruptions of a transaction's earlier calls, in whichever of its attempts. */
+  /** Returns the interruptions of a transaction's earlier calls, in any of its attempts. */
   ofTransaction(header: string): Interruptions | undefined {
     return this.#transactions?.get(transactionKey(header));
   }
@@ -91,7 +97,7 @@ export function processKey({ id, generation }: NodeRef): string {
   return `${id}@${generation}`;
 }
 
-/** A header starts with the transaction's id, which ends with the number of the attempt. */
+/** Returns the transaction's id from a call's header, without the attempt number that ends it. */
 function transactionKey(header: string): string {
   return header.replace(/-\d+ .*/, "");
 }

@@ -1,16 +1,20 @@
 /**
  * Numbers the calls of one session type, so that owners recognise retries and can drop old results.
  *
- * A call acknowledges only the results below its client's oldest unfinished call. If that call waits,
- * the owners keep every later result, and soon refuse changes. So a node acts as several clients, and
- * new calls avoid one that is held back.
+ * Each call carries a cumulative acknowledgement: the number of its client's oldest unfinished
+ * call. An owner keeps every result from that number on, and refuses changes once it holds too
+ * many. So one slow call would block all others (head-of-line blocking).
+ *
+ * To avoid that, a node acts as several clients, each with its own _series_ of numbers. New calls
+ * avoid a series that is blocked by a slow call.
  */
 import { ChurnMap } from "@mycnet/protocols/churn-map";
 
-/** A client is held back once so many calls have finished behind one that is this old, in ms. */
-const maxOvertaking = 16;
-const maxWaitMs = 100;
-/** Each client has an entry in the shards that it has changed. */
+/** A series is blocked if so many calls have finished after its oldest unfinished call, ... */
+const blockedResults = 16;
+/** ... and that call is at least this old, in ms. */
+const blockedAfterMs = 100;
+/** The most series of one kind. Each takes an entry in every shard that it has changed. */
 const maxClients = 16;
 
 /** One series of call numbers. */
@@ -18,7 +22,7 @@ export class CallSeries {
   /** See `SessionCall.client`. */
   readonly client: string;
   /** When each unfinished call began. */
-  readonly #open = new ChurnMap<number, number>();
+  readonly #unfinished = new ChurnMap<number, number>();
   #last = 0;
   #acknowledged = 1;
 
@@ -32,32 +36,32 @@ export class CallSeries {
   }
 
   /** The number of finished calls that cannot be acknowledged yet. */
-  get overtaking(): number {
-    return this.#last + 1 - this.#acknowledged - this.#open.size;
+  get unacknowledgedResults(): number {
+    return this.#last + 1 - this.#acknowledged - this.#unfinished.size;
   }
 
-  isHeldBack(nowMs: number): boolean {
-    if (this.overtaking < maxOvertaking) return false;
-    return nowMs - this.#open.get(this.#acknowledged)! >= maxWaitMs;
+  isBlocked(nowMs: number): boolean {
+    if (this.unacknowledgedResults < blockedResults) return false;
+    return nowMs - this.#unfinished.get(this.#acknowledged)! >= blockedAfterMs;
   }
 
   /** Returns the next number, which is unfinished until {@linkcode finish}. */
   begin(nowMs: number): number {
     this.#last++;
-    this.#open.set(this.#last, nowMs);
+    this.#unfinished.set(this.#last, nowMs);
     return this.#last;
   }
 
   /** Records that a call will not be retried. */
   finish(sequence: number): void {
-    this.#open.delete(sequence);
-    while (this.#acknowledged <= this.#last && !this.#open.has(this.#acknowledged)) {
+    this.#unfinished.delete(sequence);
+    while (this.#acknowledged <= this.#last && !this.#unfinished.has(this.#acknowledged)) {
       this.#acknowledged++;
     }
   }
 }
 
-/** The series of one kind of call. */
+/** The series of a session type's reads, or those of its changes. */
 export class CallNumbers {
   readonly #newClient: () => string;
   readonly #all: CallSeries[] = [];
@@ -69,15 +73,19 @@ export class CallNumbers {
 
   /** Returns the series for a new call. */
   seriesAt(nowMs: number): CallSeries {
-    if (this.#current === undefined || this.#current.isHeldBack(nowMs)) {
-      this.#current = this.#all.find((it) => !it.isHeldBack(nowMs)) ?? this.#spareSeries();
+    if (this.#current === undefined || this.#current.isBlocked(nowMs)) {
+      this.#current = this.#all.find((it) => !it.isBlocked(nowMs)) ?? this.#leastBlockedSeries();
     }
     return this.#current;
   }
 
-  /** At the limit, the series that holds the fewest results takes the call. */
-  #spareSeries(): CallSeries {
+  /**
+   * Adds a series if the limit allows, and returns the one with the fewest unacknowledged results.
+   */
+  #leastBlockedSeries(): CallSeries {
     if (this.#all.length < maxClients) this.#all.push(new CallSeries(this.#newClient()));
-    return this.#all.reduce((best, it) => it.overtaking < best.overtaking ? it : best);
+    return this.#all.reduce((best, it) =>
+      it.unacknowledgedResults < best.unacknowledgedResults ? it : best
+    );
   }
 }

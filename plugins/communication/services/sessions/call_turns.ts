@@ -1,16 +1,20 @@
 /**
- * Keeps session calls that were sent ahead of their turn waiting on the owner, in order.
+ * Makes a session's owner run pipelined calls in the order in which their caller sent them.
  *
- * A call has its turn from its start until its outcome is in the log, or until it ends without one.
- * The caller's next call to the key waits here for that, before middleware and validation. So
- * middleware never runs for an attempt that is then refused, and cannot reorder handlers. A caller
- * also has at most one call in the queue of a key's lock, and cannot crowd out other callers.
+ * A caller may send its next call to a key before the previous one is answered (session_lane.ts).
+ * Middleware and validation are asynchronous, and could reorder those calls. So each call waits
+ * here, before both, for the _turn_ of its predecessor to end. A turn lasts from a call's start
+ * until its outcome is in the log, or until the call ends without one.
+ *
+ * It follows that middleware never runs for an attempt that is then refused as out of turn. A
+ * caller also has at most one call in the queue of a key's lock, and cannot crowd out other
+ * callers.
  */
 import { ChurnMap } from "@mycnet/protocols/churn-map";
 import type { SessionCall } from "../../../../core/mod.ts";
 import { type YieldingHost, yieldToEventLoop } from "../../../shared/network/input_budget.ts";
 
-/** Calls that start each other yield to the event loop after this long, in ms. */
+/** A chain of waiting calls yields to the event loop after running for this long, in ms. */
 const sliceMs = 4;
 
 /** The turn of a call that is in progress. */

@@ -1,20 +1,23 @@
 /**
- * Answers a table's `get` from this node's own copy, as a function call: with no message and no
- * encoding.
+ * The fast path of a table's `get`: a plain function call on this node's own copy, with no message
+ * and no encoding.
  *
- * It does so only when nothing could tell the difference. A call with middleware, a trace, a rate limit
- * or a gateway's user takes the usual path, and so does one that waits for the disk.
+ * It is taken only if the program cannot observe the difference. A call takes the usual path if it
+ * has middleware, a trace, a rate limit or a gateway's user, or if it has to read from disk.
  */
 import { type DirectRead, isCancelled, type PeerLink, storedKeyOf } from "../../../../core/mod.ts";
 import type { CallArguments, CallPlan } from "../caller/attempts.ts";
 import type { MiddlewareChain } from "../middleware.ts";
-import type { SessionCallDependencies } from "./outgoing_session_call.ts";
+import type { SessionCallDependencies } from "./session_router.ts";
 import type { SessionTarget } from "./session_target.ts";
 
-/** A copy catches up or declines within a second. A call with less time needs its timer, in ms. */
+/**
+ * The least timeout with which a direct read may wait for a lagging copy, in ms. A direct read has
+ * no timer, and relies on the copy to catch up or decline within a second.
+ */
 const minWaitingTimeoutMs = 2000;
 
-/** The code that a caller has of a table. */
+/** The versions of the caller's definition of a table. */
 export type CallerVersions = Pick<SessionTarget, "version" | "stateVersion">;
 
 /** The dependencies of {@linkcode getDirectly}. */

@@ -1,12 +1,13 @@
-/** Keeps the body of a transaction from reading one of its own keys past the transaction. */
+/**
+ * Refuses a plain call, made inside a transaction's body, to a key that the transaction has locked.
+ *
+ * The owner would refuse a plain change of such a key. But a plain read takes no lock and any copy
+ * may answer it, so it would return the state from before the transaction's changes.
+ */
 import { CallError } from "../../../../core/mod.ts";
 import type { CallArguments, CallPlan } from "../caller/attempts.ts";
 
-/**
- * The owner refuses a plain change of such a key. But a plain read takes no lock, and any copy may
- * answer it, so it would return the state from before the transaction's changes.
- * @throws `too_deep`.
- */
+/** @throws `too_deep` if the call bypasses a transaction that holds its key. */
 export function checkNotHeld({ target, ambient }: CallPlan, args: CallArguments): void {
   const { key, transaction } = args.session!;
   const session = `${target.service}/${key}`;

@@ -1,19 +1,23 @@
 /**
- * One outgoing session call: attempts on the key's owner until it answers or the deadline passes.
+ * Routes one session call to the owner of its key, and retries until an answer or the deadline.
  *
- * Every attempt has the same client id and sequence number, by which the owner recognises a retry.
- * So a call is retried whether or not it may have run, and without a retry budget or a circuit
- * breaker. It moves as soon as the shard has another owner, even if the old one has not answered.
+ * The _owner_ is the primary of the key's shard, and changes in a failover. Every attempt has the same
+ * client id and sequence number, by which any owner recognises a retry. So a call is retried whether
+ * or not it may have run, and without a retry budget or a circuit breaker. It moves as soon as the
+ * shard has another owner, even if the old one has not answered.
  *
- * A read that any copy can answer goes to the nearest one first, and to the owner if that fails.
- * While the owner cannot be reached, it tries the other copies.
+ * `review` makes every routing decision. It runs when the call's turn comes, when the routes change,
+ * and after each wait (call_waits.ts). These cases depart from one attempt on the owner:
  *
- * The handler itself may be what kills the owners. So a call counts its losses (call_losses.ts), is
- * kept apart from other suspects after the second (suspect_turns.ts), and fails after the fourth.
+ * - A node's changes to one key queue in a _lane_. Only the first is _active_ and is reviewed. The
+ *   others may be pipelined behind it (session_lane.ts).
+ * - A read that any copy can answer goes to the nearest copy first, and to the owner if that fails.
+ *   While the owner cannot be reached, it tries the other copies.
+ * - An owner whose code is too old for the call is asked to move the shard (host_checks.ts).
+ * - A call whose handler may be crashing the owners is isolated, then given up (suspect_call.ts).
  */
 import { type MessageFields, messageTypes } from "@mycnet/protocols/frame";
 import {
-  backoffMs,
   type CallError,
   type CallGate,
   codeOf,
@@ -26,7 +30,6 @@ import {
   type ExchangeHandlers,
   type Failure,
   isNotOwner,
-  type MethodDescription,
   type NestedCall,
   onAbort,
   type PeerLink,
@@ -37,13 +40,11 @@ import {
   storedKeyOf,
   textOf,
 } from "../../../../core/mod.ts";
-import { type Isolation, isolationOf, lossLimits } from "../../../shared/calls/suspects.ts";
+import { type Isolation, isolationOf } from "../../../shared/calls/suspects.ts";
 import { readableCopies } from "../../../shared/shards/local_reads.ts";
 import { placementKey } from "../../../shared/shards/placement.ts";
-import type { AuthorizingServers } from "../authorization/authorizing_servers.ts";
 import {
   type CallArguments,
-  type CallDependencies,
   type CallPlan,
   type ExchangeEnd,
   failureOfReset,
@@ -51,24 +52,38 @@ import {
 } from "../caller/attempts.ts";
 import { closedGate, gateRefusal, placeAtGate } from "../caller/gated_calls.ts";
 import { CallReport } from "../caller/call_report.ts";
+import type { Offer } from "../directory/offers.ts";
 import { callErrorOf } from "../wire.ts";
-import type { Interruptions, Losses } from "./call_losses.ts";
+import type { Losses } from "./call_losses.ts";
 import type { CallSeries } from "./call_numbers.ts";
+import { CallWaits } from "./call_waits.ts";
+import {
+  backupTakesRead,
+  isGatewayCall,
+  keepsWholeRecords,
+  mayBeOlderThanListed,
+  mayLackAuthorize,
+  olderMethodCanAnswer,
+  ownerTakesPipelinedCall,
+  requestShardMove,
+} from "./host_checks.ts";
 import type { RoutedCall } from "./session_lane.ts";
-import type { KnownHost, SessionRouter, SessionType } from "./session_router.ts";
-import { canAnswer, canStore } from "./session_versions.ts";
+import type { KnownHost, SessionCallDependencies, SessionType } from "./session_router.ts";
 import { decodeSessionCall, encodeSessionCall, noChain, withPredecessor } from "./session_wire.ts";
-import { Turn } from "./suspect_turns.ts";
+import {
+  givenUpFailure,
+  hasTooManyConfirmedLosses,
+  hasTooManyLosses,
+  processLost,
+  SuspectCall,
+} from "./suspect_call.ts";
 import { recordToCheckIn } from "./update_check.ts";
 
 const callType = messageTypes["service.call"];
-const backoff = { initial: 10, cap: 200, least: 0.5 };
 /** How long a call waits for a lost shard to start again empty, in ms. */
 const restartEmptyMs = 2000;
-/** The deadline of a request to move a shard, in ms. */
-const moveRequestMs = 1000;
-/** The details of the error of a call that is given up after too many losses. */
-const processLost = Object.freeze({ reason: "process_lost" });
+/** A call is near its deadline once this share of its timeout has passed. */
+const nearDeadlineShare = 0.75;
 /** A backup that refuses a read for one of these reasons leaves it to the owner. */
 const backupFailures: readonly ErrorCode[] = [
   "unavailable",
@@ -76,70 +91,60 @@ const backupFailures: readonly ErrorCode[] = [
   "rate_limited",
   "not_found",
 ];
-/** A request to move a shard has no result: the call that waits watches the placement. */
-const ignoreAnswer: ExchangeHandlers = {
-  response() {},
-  failure() {},
-  closed() {},
-  item() {},
-  end() {},
-  writable() {},
-};
 
-/** The dependencies of session calls. */
-export interface SessionCallDependencies extends CallDependencies {
-  readonly sessions: SessionRouter;
-  readonly authorizing: AuthorizingServers;
-}
+/**
+ * Where a call's current attempt goes.
+ * - `unrouted`: nowhere yet. Only in this phase does a read prefer a nearer backup to the owner.
+ * - `backup`: to a backup of the shard.
+ * - `pipelined`: to the owner, while an earlier call of the lane is still unanswered.
+ * - `owner`: to the owner, in the call's turn.
+ */
+type Phase = "unrouted" | "backup" | "pipelined" | "owner";
 
 /** The routing and retries that unary calls and subscriptions share. */
 export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCall, RoutedCall {
+  /** The call's index in `SessionType.active`, or -1 while it is queued in its lane. */
   setIndex = -1;
   protected readonly deps: SessionCallDependencies;
   protected readonly plan: CallPlan;
   protected readonly args: CallArguments;
+  /** The attempt that is in flight. */
   protected exchange: Exchange | undefined;
+  /** True once the call has its outcome. */
   protected over = false;
-  protected startedAtMs = 0;
   /** See `SessionCall.sequence`. A subscription has another in each attempt, and 0 here. */
   protected sequence = 0;
   /** The series that `sequence` belongs to. */
   protected series: CallSeries | undefined;
+
+  // Set by `begin`. A stream may be abandoned before that.
+  protected startedAtMs = 0;
   #type!: SessionType;
-  #lane: string | undefined;
+  #laneName: string | undefined;
+  #deadline: Deadline | undefined;
+  #onAbort: Disposable | undefined;
+  #report: CallReport | undefined;
+
+  // The route. These fields are not an object of their own, since every call would allocate it.
+  #phase: Phase = "unrouted";
   #shard: number | undefined;
-  /** The node of the latest attempt. */
-  #node: string | undefined;
-  /** The directory's information on that node at the time. */
-  #host: KnownHost | undefined;
   /** The shard's owner at the latest review. */
   #owner: string | undefined;
-  /** Whether the latest attempt went to a backup. Only the first prefers one to the owner. */
-  #backup: "untried" | "asked" | "passed" = "untried";
+  /** The node of the latest attempt. */
+  #node: string | undefined;
+  /** What the directory said about that node at the time. */
+  #host: KnownHost | undefined;
   /** The backups that were asked since the call last paused. */
   #askedBackups: string[] | undefined;
   #attempts = 0;
-  #pauses = 0;
+  /** True if any attempt may have run the handler. */
   #mayHaveRun = false;
-  /** True if the latest attempt was sent ahead of the call's turn. */
-  #isAhead = false;
-  /** Why the latest attempt failed or could not be made. */
-  #problem: string | undefined;
-  /** True if the owner has said that the shard moves. A timeout passes that on. */
-  #awaitsNewerHost = false;
-  /** Set once the call has waited behind others to its key, and has got its turn. */
+  /** When the call got its turn, if it shares its lane with other calls. */
   #turnAtMs: number | undefined;
-  #lostSinceMs: number | undefined;
-  #interruptions: Interruptions | undefined;
-  #turn: Turn | undefined;
-  #awaitsRoom = false;
-  /** Set while the call waits at the gate of a link. */
-  #gated: { readonly gate: CallGate; readonly place: Disposable } | undefined;
-  #deadline: Deadline | undefined;
-  #pause: Deadline | undefined;
-  #onAbort: Disposable | undefined;
-  /** Undefined until the call begins. A stream may be abandoned before that. */
-  #report: CallReport | undefined;
+
+  // Created only for a call that needs them.
+  #waits: CallWaits | undefined;
+  #suspect: SuspectCall | undefined;
 
   constructor(deps: SessionCallDependencies, plan: CallPlan, args: CallArguments) {
     this.deps = deps;
@@ -153,7 +158,10 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
   protected abstract answered(body: Uint8Array): void;
   /** The call has failed. */
   protected abstract failed(error: CallError): void;
-  /** The owner has another schema of the table, and asks for the caller's, or for its check. */
+  /**
+   * The owner has another schema of the table. It asks for the caller's fields, or for the caller's
+   * check of the record that it shows.
+   */
   protected describeFields(_shown: RecordToCheck | undefined): void {}
   /** The call is over and will not be retried. */
   protected finished(): void {}
@@ -211,36 +219,54 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
     this.expireIn(timeoutMs);
     ambient?.adopt(this);
     if (this.over) return;
-    const { transaction } = this.args.session!;
-    if (transaction !== undefined && this.#mayKill) {
-      this.#interruptions = sessions.losses.ofTransaction(transaction);
-    }
-    this.#lane = this.#laneOf();
-    if (this.#type.enter(this.#lane, this)) return;
+    this.#inheritInterruptions();
+    this.#laneName = this.#chooseLane();
+    if (this.#type.enter(this.#laneName, this)) return;
     const limit = sessionLimits.queuedCalls;
     this.fail("overloaded", `${limit} calls from this node are already waiting for this key`);
   }
 
-  /** The queue that orders this call. A call must not wait behind one that is waiting for it. */
-  #laneOf(): string | undefined {
+  /** Returns the name of the lane that orders this call, or undefined if it needs no order. */
+  #chooseLane(): string | undefined {
     const { key, transaction } = this.args.session!;
     const { ambient, target } = this.plan;
-    if (target.streaming || ambient?.sessions?.includes(`${target.service}/${key}`)) return;
+    if (target.streaming) return undefined;
+    // A call that the session makes to itself must not wait behind the call that waits for it.
+    if (ambient?.sessions?.includes(`${target.service}/${key}`)) return undefined;
     // A transaction orders its own calls.
-    if (target.session!.readOnly || transaction !== undefined) return;
-    // A gateway's call may wait for the calls that `authorize` makes. No key has a lone surrogate.
-    return this.#isOfGateway ? `\ud800${key}` : key;
+    if (target.session!.readOnly || transaction !== undefined) return undefined;
+    // A gateway's call may wait for the calls that `authorize` makes, so it needs another lane than
+    // those. The prefix is a lone surrogate, which no key contains.
+    return isGatewayCall(this.plan) ? `\ud800${key}` : key;
   }
+
+  get #isActive(): boolean {
+    return this.setIndex >= 0;
+  }
+
+  get isNearDeadline(): boolean {
+    return this.deps.clock.now() - this.startedAtMs >= nearDeadlineShare * this.plan.timeoutMs;
+  }
+
+  /** True if a call that is queued behind this one is near its deadline. */
+  get #delaysUrgentCall(): boolean {
+    const later = this.#type.lane(this.#laneName)?.calls.slice(1) ?? [];
+    return later.some((it) => it.isNearDeadline);
+  }
+
+  // Routing.
 
   #findShard(): number | undefined {
     const key = storedKeyOf(this.args.session!.key);
     return this.#type.routes?.shardOf(placementKey(this.plan.target.session!.placement, key));
   }
 
+  /** Starts an attempt, keeps the one in flight, or makes the call wait. */
   review(): void {
-    if (this.over || this.setIndex < 0) return;
+    if (this.over || !this.#isActive) return;
     const { routes } = this.#type;
-    const shard = this.#shard = this.#findShard();
+    const shard = this.#findShard();
+    this.#shard = shard;
     const owner = shard === undefined ? undefined : routes!.owner(shard);
     const isLost = shard !== undefined && routes!.isLost(shard);
     if (this.exchange !== undefined) {
@@ -250,313 +276,256 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
     }
     if (this.deps.parking.closed) return this.nodeStopped();
     if (isLost) return this.#shardLost();
-    this.#lostSinceMs = undefined;
-    const losses = this.#losses;
-    if (losses !== undefined && losses.nodes.length >= lossLimits.setAside) {
-      return this.#giveUpOnceConfirmed(losses);
-    }
-    if (owner === undefined) {
-      // A change of the routes reviews the call.
-      this.#problem = "the shard has no owner";
-      this.#leaveGate();
-      return;
-    }
-    // A new owner may need a moment to start its term. The pauses for the old one are too long for that.
-    if (owner !== this.#owner) this.#pauses = 0;
+    if (this.#waits !== undefined) this.#waits.shardLostAtMs = undefined;
+    const losses = this.#suspect?.losses;
+    if (hasTooManyLosses(losses)) return this.#giveUpOnceConfirmed(losses!);
+    if (owner === undefined) return this.#waitForOwner();
+    // A new owner may need a moment to start its term. The old owner's backoff is too long for that.
+    if (owner !== this.#owner) this.#waits?.resetBackoff();
     this.#owner = owner;
-    if (this.#backup === "untried" && this.#askNearerBackup(shard!)) return;
-    this.#backup = "passed";
-    const { sessions } = this.deps;
-    const { service, streaming } = this.plan.target;
-    const link = sessions.link(owner, streaming);
-    if (typeof link === "string") return this.#askOtherCopyOrWait(link);
-    const host = this.#host = sessions.hostOn(link, service);
-    if (host.refusal !== undefined) {
-      return this.#wait(`${link.peer.id} is denied by policy: ${host.refusal}`);
-    }
-    // A call that may have run is finished before new ones start.
-    const gate = this.#mayHaveRun ? undefined : closedGate(link, this.plan);
-    if (gate !== undefined) return this.#waitAtGate(gate, link);
-    const isFull = link.full && !(this.plan.priority === "critical" && link.takesCritical);
-    if (isFull) return this.#waitForRoom(link);
-    const isolation = isolationOf(losses?.nodes.length);
-    if (isolation === undefined || this.#takeTurn(link, isolation)) this.#attempt(link, host);
-    else this.#wait("it waits for other calls that were interrupted by the same crashes");
+    if (this.#phase === "unrouted" && this.#tryNearerBackup(shard!)) return;
+    this.#phase = "owner";
+    this.#routeToOwner(owner, isolationOf(losses?.nodes.length));
   }
 
   #isOnRightNode(shard: number): boolean {
     const routes = this.#type.routes!;
-    if (this.#backup === "asked") return readableCopies(routes, shard).includes(this.#node!);
+    if (this.#phase === "backup") return readableCopies(routes, shard).includes(this.#node!);
     return routes.owner(shard) === this.#node;
   }
+
+  /** Makes an attempt on the owner, or waits until the link to it takes the call. */
+  #routeToOwner(owner: string, isolation: Isolation | undefined): void {
+    const { sessions } = this.deps;
+    const { service, streaming } = this.plan.target;
+    const link = sessions.linkOrProblem(owner, streaming);
+    if (typeof link === "string") return this.#tryOtherBackupOrPause(link);
+    const host = sessions.hostOn(link, service);
+    this.#host = host;
+    if (host.refusal !== undefined) {
+      return this.#pause(`${link.peer.id} is denied by policy: ${host.refusal}`);
+    }
+    // A call that may have run skips the gate, so that it finishes before new calls start.
+    const gate = this.#mayHaveRun ? undefined : closedGate(link, this.plan);
+    if (gate !== undefined) return this.#waitAtGate(gate, link);
+    const isFull = link.full && !(this.plan.priority === "critical" && link.takesCritical);
+    if (isFull) return this.#waitForRoom(link);
+    if (isolation === undefined) this.#attempt(link, host.offer);
+    else this.#attemptAsSuspect(link, host.offer, isolation);
+  }
+
+  // Reads from backups.
 
   get #mayReadBackup(): boolean {
     return this.plan.target.session!.anyCopy && this.args.session!.transaction === undefined;
   }
 
-  /** Sends a read to a backup that is nearer than the owner, if there is one. */
-  #askNearerBackup(shard: number): boolean {
+  /** Sends a read to a backup that is nearer than the owner. Returns false if there is none. */
+  #tryNearerBackup(shard: number): boolean {
     if (!this.#mayReadBackup || this.plan.needsPrimary) return false;
     const link = this.deps.sessions.nearerBackup(this.#type, shard);
-    return link !== undefined && this.#takesRead(link) && this.#askBackup(link);
+    if (link === undefined || !backupTakesRead(this.deps, this.plan, link)) return false;
+    return this.#trySendToBackup(link);
   }
 
-  #askOtherCopyOrWait(problem: string): void {
-    const link = this.#findOtherCopy();
-    this.#problem = problem;
-    if (link === undefined || !this.#askBackup(link)) this.#wait(problem);
+  /** Handles an owner that cannot be reached. */
+  #tryOtherBackupOrPause(problem: string): void {
+    const link = this.#findOtherBackup();
+    this.#ensureWaits().problem = problem;
+    const wasSent = link !== undefined && this.#trySendToBackup(link);
+    if (!wasSent) this.#pause(problem);
   }
 
-  /** Returns the link to a backup that may stand in for an unreachable owner. It dials the others. */
-  #findOtherCopy(): PeerLink | undefined {
+  /** Returns the link to a backup that may stand in for the owner. Dials those without a link. */
+  #findOtherBackup(): PeerLink | undefined {
     const { routes } = this.#type;
     if (!this.#mayReadBackup || routes === undefined || this.#shard === undefined) return undefined;
-    if (isolationOf(this.#losses?.nodes.length) !== undefined) return undefined;
+    if (this.#needsIsolation) return undefined;
     for (const node of readableCopies(routes, this.#shard)) {
       if (node === this.#owner || this.#askedBackups?.includes(node)) continue;
-      const link = this.deps.sessions.link(node, false);
-      if (typeof link !== "string" && this.#takesRead(link)) return link;
+      const link = this.deps.sessions.linkOrProblem(node, false);
+      if (typeof link !== "string" && backupTakesRead(this.deps, this.plan, link)) return link;
     }
     return undefined;
   }
 
-  /** True if a backup has room for this read, and has the caller's code. */
-  #takesRead(link: PeerLink): boolean {
-    if (link.full || closedGate(link, this.plan) !== undefined) return false;
-    const { target } = this.plan;
-    const { sessions, hostFields } = this.deps;
-    const { isListed, refusal, offer } = sessions.hostOn(link, target.service);
-    if (!isListed || refusal !== undefined || offer!.version < target.session!.version) {
-      return false;
-    }
-    if (this.#wouldGoUnchecked(link, offer)) return false;
-    return hostFields.differences(link, target) === undefined;
-  }
-
-  #askBackup(link: PeerLink): boolean {
+  #trySendToBackup(link: PeerLink): boolean {
     const body = this.body();
     if (body === undefined) return false;
     this.#host = this.deps.sessions.hostOn(link, this.plan.target.service);
-    this.#backup = "asked";
+    this.#phase = "backup";
     this.#askedBackups ??= [];
     this.#askedBackups.push(link.peer.id);
     this.#send(link, body);
     return true;
   }
 
-  /** True if the call runs a handler that could end its process. */
-  get #mayKill(): boolean {
+  // Calls that may have crashed an owner.
+
+  get #mayCrashOwner(): boolean {
     return !this.streaming && this.plan.target.session!.runsUserCode;
   }
 
-  /** Undefined while they are too few to matter, as for most calls during a failover. */
-  get #losses(): Losses | undefined {
-    const interruptions = this.#interruptions;
-    if (interruptions === undefined || interruptions.size < lossLimits.suspect) return undefined;
-    return this.deps.sessions.losses.lossesOf(interruptions);
+  get #needsIsolation(): boolean {
+    return isolationOf(this.#suspect?.losses?.nodes.length) !== undefined;
   }
 
-  /** Notes that an attempt has ended without an answer, perhaps because its process has. */
-  #interrupted({ link }: Exchange): void {
-    if (!this.#mayKill) return;
+  /** The calls of a transaction share one count of losses, across the transaction's attempts. */
+  #inheritInterruptions(): void {
     const { transaction } = this.args.session!;
-    this.#interruptions = this.deps.sessions.losses.add(
-      this.#interruptions,
-      link.peer,
-      transaction,
-    );
+    if (transaction === undefined || !this.#mayCrashOwner) return;
+    const { sessions } = this.deps;
+    const interruptions = sessions.losses.ofTransaction(transaction);
+    if (interruptions !== undefined) this.#suspect = new SuspectCall(sessions, interruptions);
   }
 
-  /** Asks for a turn. Returns true once the call has it, or cannot wait for it any longer. */
-  #takeTurn(link: PeerLink, isolation: Isolation): boolean {
-    if (!this.#turn?.isFor(link, isolation)) {
-      this.#endTurn();
-      this.#turn = new Turn(link, this.deps.sessions.selfLink, isolation, () => this.review());
-    }
-    return this.#turn!.isGranted || this.isNearDeadline;
+  /** Records that an attempt has ended without an answer, perhaps because the owner has crashed. */
+  #recordInterruption({ link }: Exchange): void {
+    if (!this.#mayCrashOwner) return;
+    this.#suspect ??= new SuspectCall(this.deps.sessions);
+    this.#suspect.addInterruption(link, this.args.session!.transaction);
   }
 
-  #endTurn(): void {
-    this.#turn?.[Symbol.dispose]();
-    this.#turn = undefined;
+  /** Makes an attempt once the call has a suspect's turn, or cannot wait for one any longer. */
+  #attemptAsSuspect(link: PeerLink, offer: Offer | undefined, isolation: Isolation): void {
+    const isGranted = this.#suspect!.requestTurn(link, isolation, () => this.review());
+    if (isGranted || this.isNearDeadline) this.#attempt(link, offer);
+    else this.#pause("it waits for other calls that were interrupted by the same crashes");
   }
 
-  /** An owner that was only cut off takes its loss back, so the call waits to hear from it. */
+  /** An owner that was only cut off is no loss, so the call waits to hear from such owners. */
   #giveUpOnceConfirmed(losses: Losses): void {
-    const { nodes, unconfirmed } = losses;
-    const isConfirmed = nodes.length - unconfirmed.length >= lossLimits.setAside;
-    if (isConfirmed || this.#holdsUpLaterCalls) return this.#giveUp(losses);
-    for (const node of unconfirmed) this.deps.sessions.link(node, false);
-    this.#wait(`${unconfirmed.join(", ")} may have crashed while running it`);
+    if (hasTooManyConfirmedLosses(losses) || this.#delaysUrgentCall) return this.#giveUp(losses);
+    const { unconfirmed } = losses;
+    // Dialling a node shows whether its process is still running.
+    for (const node of unconfirmed) this.deps.sessions.linkOrProblem(node, false);
+    this.#pause(`${unconfirmed.join(", ")} may have crashed while running it`);
   }
 
-  #giveUp({ nodes }: Losses): void {
+  #giveUp(losses: Losses): void {
     const { service, method } = this.plan.target;
     const { key } = this.args.session!;
-    const remedy = "Find out why the handler ends its process on this input, such as by running " +
-      "out of memory. Do not repeat the call until that is fixed.";
-    const fields = { service, method, key, crashed: nodes.join(", "), remedy };
+    const failure = givenUpFailure(losses);
+    const crashed = losses.nodes.join(", ");
+    const fields = { service, method, key, crashed, remedy: failure.remedy };
     this.deps.host.log.error("Gave up a session call that keeps ending its process", fields);
-    const message = `its process was lost ${nodes.length} times while it ran, so it is not retried`;
-    // Outer calls would retry `unavailable` and `link_lost`.
-    this.reject({ code: "internal", message, mayHaveRun: true, details: processLost, remedy });
+    this.reject(failure);
   }
 
-  /** True if calls to the same key wait behind this one, and cannot do so much longer. */
-  get #holdsUpLaterCalls(): boolean {
-    const later = this.#type.lane(this.#lane)?.calls.slice(1) ?? [];
-    return later.some((it) => it.isNearDeadline);
-  }
+  // Attempts on the owner.
 
+  /** See `RoutedCall.sendAfter`. */
   sendAfter(previous: this): boolean {
     const link = previous.exchange?.link;
     // The owner looks for the predecessor among the calls of the same client.
     if (link === undefined || previous.series !== this.series) return false;
     if (this.exchange !== undefined) return this.exchange.link === link;
-    const { sessions, parking } = this.deps;
-    const { service, session } = this.plan.target;
-    if (!link.usable || link.full || parking.closed) return false;
-    if (closedGate(link, this.plan) !== undefined) return false;
-    if (isolationOf(this.#losses?.nodes.length) !== undefined) return false;
-    const host = this.#host = sessions.hostOn(link, service);
-    const isOlder = (host.offer?.version ?? Infinity) < session!.version;
-    if (this.#wouldGoUnchecked(link, host.offer)) return false;
-    if (host.refusal !== undefined || isOlder) return false;
-    if (this.deps.hostFields.differences(link, this.plan.target) !== undefined) return false;
-    // Only the first call of a lane checks that its host honours a condition.
+    const { deps, plan } = this;
+    if (!link.usable || link.full || deps.parking.closed) return false;
+    if (closedGate(link, plan) !== undefined || this.#needsIsolation) return false;
+    this.#host = deps.sessions.hostOn(link, plan.target.service);
+    if (!ownerTakesPipelinedCall(deps, plan, link, this.#host)) return false;
+    // Only the first call of a lane checks that its host honours a conditional update.
     if (editOf(this.args.options)?.expected !== undefined) return false;
     const body = this.body();
     if (body === undefined) return false;
-    this.#isAhead = true;
+    this.#phase = "pipelined";
     this.#send(link, withPredecessor(body, previous.sequence));
     return this.exchange !== undefined;
   }
 
-  #attempt(link: PeerLink, { offer }: KnownHost): void {
-    this.#isAhead = false;
-    if (this.#attempts === 0 && this.plan.target.session!.runsUserCode) this.#checkTimeLeft();
+  /** Sends the call in its turn, if the owner has the code for it. */
+  #attempt(link: PeerLink, offer: Offer | undefined): void {
+    const { method, session } = this.plan.target;
+    if (this.#attempts === 0 && session!.runsUserCode) this.#checkTimeLeft();
     if (this.over) return;
     const body = this.body();
     if (body === undefined) return;
-    if (this.#wouldGoUnchecked(link, offer)) return this.#awaitAuthorize(link, offer, body);
+    if (mayLackAuthorize(this.deps, this.plan, link, offer)) {
+      return this.#waitForAuthorizingHost(link, offer, body);
+    }
+    if (offer !== undefined && offer.version < session!.version && method !== controlMethod) {
+      return this.#attemptOnOlderHost(link, offer, body);
+    }
+    if (!this.#checkFields(link, offer, body)) return;
+    const startsPipeline = this.#type.lane(this.#laneName)?.isOpen;
+    this.#send(link, startsPipeline ? withPredecessor(body, 0) : body);
+  }
+
+  /** Sends the call to an older owner if that can answer it, and else has the shard moved. */
+  #attemptOnOlderHost(link: PeerLink, offer: Offer, body: Uint8Array): void {
     const { method, session } = this.plan.target;
     const { version, minVersion } = session!;
-    if (offer === undefined || offer.version >= version || method === controlMethod) {
-      if (!this.#checkFields(link, offer, body)) return;
-      const isFollowed = this.#type.lane(this.#lane)?.isOpen;
-      return this.#send(link, isFollowed ? withPredecessor(body, 0) : body);
-    }
     // The body has the input as it was when the call was made.
     const { call, input } = decodeSessionCall(body)!;
     const older = offer.described?.find((it) => it.name === method);
-    const needed = Math.max(minVersion, offer.version + 1);
-    const canMove = this.deps.sessions.isOffered(this.#type.name, needed);
-    if (older && offer.version >= minVersion && this.#canAnswer(older, input, canMove)) {
+    const neededVersion = Math.max(minVersion, offer.version + 1);
+    const hasNewerHost = this.deps.sessions.isOffered(this.#type.name, neededVersion);
+    const canAnswer = older !== undefined && offer.version >= minVersion &&
+      olderMethodCanAnswer(this.plan, older, input, hasNewerHost);
+    if (canAnswer) {
       if (!this.#checkFields(link, offer, body)) return;
       return this.#send(link, encodeSessionCall({ ...call, version: offer.version }, input));
     }
-    if (canMove) this.#askToMove(link, call, needed);
+    if (hasNewerHost) this.#askToMove(link, call, neededVersion);
     const problem =
       `${link.peer.id} hosts version ${offer.version}, but the caller needs version ${version}`;
     // Later calls may not overtake this one, and the older host may be able to answer them.
-    if (!this.#holdsUpLaterCalls) return this.#wait(problem);
+    if (!this.#delaysUrgentCall) return this.#pause(problem);
     this.#failOnShard("unavailable", `${problem}, and later calls to this key cannot wait longer`);
   }
 
-  /** A newer host is preferred for a table's new fields, since it may have an index on them. */
-  #canAnswer(older: MethodDescription, input: unknown, canMove: boolean): boolean {
-    const { schemas } = this.plan.target.session!;
-    if (!this.#keepsWholeRecords(older)) return canAnswer(older, schemas(), input);
-    return canStore(older, schemas(), input, !canMove);
-  }
-
-  /** True if the host stores and returns the fields that only this caller declares. */
-  #keepsWholeRecords(method: MethodDescription | undefined): boolean {
-    const isOwnSchema = this.plan.target.session!.table !== undefined && !this.#isOfGateway;
-    return isOwnSchema && method?.wholeRecords === true;
-  }
-
-  get #isOfGateway(): boolean {
-    return this.plan.ambient === undefined && this.plan.plainMetadata?.client !== undefined;
-  }
-
   /**
-   * Returns true if no field would be lost on the owner. Otherwise the call waits or fails. A shard
-   * never moves to an older host for a call, because newer callers would move it back.
+   * Returns true if the owner's schema keeps every field of the input. Otherwise the call waits or
+   * fails. A shard never moves to an older host for a call, because newer callers would move it back.
    */
-  #checkFields(link: PeerLink, offer: KnownHost["offer"], body: Uint8Array): boolean {
+  #checkFields(link: PeerLink, offer: Offer | undefined, body: Uint8Array): boolean {
     const differences = this.deps.hostFields.differences(link, this.plan.target);
     if (differences instanceof Promise) {
-      this.#wait(`${link.peer.id} has not described its method`);
+      this.#pause(`${link.peer.id} has not described its method`);
       return false;
     }
-    if (this.#keepsWholeRecords(differences?.method)) return true;
+    if (keepsWholeRecords(this.plan, differences?.method)) return true;
     const refusal = differences?.refusal(decodeSessionCall(body)!.input);
     if (refusal === undefined) return true;
-    // An unlisted owner is about to hand the shard over, or to be listed and asked to move it.
-    if (offer === undefined) this.#wait(refusal.message);
-    else {
+    if (offer === undefined) {
+      // An unlisted owner is about to hand the shard over, or to be listed and asked to move it.
+      this.#pause(refusal.message);
+    } else {
       this.#node = link.peer.id;
       this.reject(refusal);
     }
     return false;
   }
 
-  /** Fails a call that has waited so long in its lane that its handler would be given up. */
+  /** Fails a call that has waited so long in its lane that its handler could not finish in time. */
   #checkTimeLeft(): void {
-    const lane = this.#type.lane(this.#lane);
+    const lane = this.#type.lane(this.#laneName);
     if (lane === undefined) return;
     const { target, timeoutMs } = this.plan;
     const nowMs = this.deps.clock.now();
     this.#turnAtMs = nowMs;
-    const refusal = lane.durations.refusal(
-      target.method,
-      this.startedAtMs + timeoutMs - nowMs,
-      nowMs,
-      nowMs - this.startedAtMs,
-    );
+    const leftMs = this.startedAtMs + timeoutMs - nowMs;
+    const waitedMs = nowMs - this.startedAtMs;
+    const refusal = lane.durations.refusal(target.method, leftMs, nowMs, waitedMs);
     if (refusal === undefined) return;
     const { code, message, remedy } = refusal;
     this.reject({ code, message, remedy, mayHaveRun: false });
   }
 
-  /** True if the call needs an `authorize` function that the owner may not have. */
-  #wouldGoUnchecked({ peer }: PeerLink, offer: KnownHost["offer"]): boolean {
-    if (!this.plan.needsAuthorize) return false;
-    if (offer !== undefined) return !offer.authorizes;
-    return !this.deps.routing.upholdsAuthorize(peer, this.#type.name);
-  }
-
   /** Has the shard moved. Among hosts of one version, those with `authorize` count as newer. */
-  #awaitAuthorize(link: PeerLink, offer: KnownHost["offer"], body: Uint8Array): void {
+  #waitForAuthorizingHost(link: PeerLink, offer: Offer | undefined, body: Uint8Array): void {
     const version = offer?.version ?? Infinity;
     const offers = this.deps.routing.versions(this.#type.name);
     if (offers.some((it) => it.authorizes && it.version >= version)) {
       this.#askToMove(link, decodeSessionCall(body)!.call, version + 1);
     }
-    this.#wait(`${link.peer.id} hosts it without an \`authorize\` function`);
-  }
-
-  get isNearDeadline(): boolean {
-    return this.deps.clock.now() - this.startedAtMs >= 0.75 * this.plan.timeoutMs;
+    this.#pause(`${link.peer.id} hosts it without an \`authorize\` function`);
   }
 
   #askToMove(link: PeerLink, call: SessionCall, version: number): void {
-    if (!this.#type.mayAskToMove(this.#shard!, this.deps.clock.now())) return;
-    const { metadata, priority } = this.plan;
-    const route = `${this.#type.name}/${controlMethod}`;
-    const body = encodeSessionCall({ ...call, otherKeys: undefined }, ["move", `${version}`]);
-    try {
-      link.open(
-        callType,
-        { route, deadlineMs: moveRequestMs, priority, metadata },
-        body,
-        false,
-        ignoreAnswer,
-      );
-    } catch {
-      // The call asks again.
-    }
+    const isDue = this.#type.tryStartMoveRequest(this.#shard!, this.deps.clock.now());
+    if (isDue) requestShardMove(this.plan, link, call, version);
   }
 
   #send(link: PeerLink, body: Uint8Array): void {
@@ -572,8 +541,7 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
       metadata,
       trace: this.#report?.trace,
     };
-    this.#pause?.cancel();
-    this.#leaveGate();
+    this.#waits?.cancel();
     if (this.#attempts > 0 && this.#node !== link.peer.id) {
       this.#report?.moved(this.#node!, link.peer.id);
     }
@@ -584,41 +552,42 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
       link.gate?.sent();
     } catch (error) {
       if (codeOf(error) === "too_large") this.fail("too_large", textOf(error), error);
-      else this.#wait(textOf(error));
+      else this.#pause(textOf(error));
     }
   }
 
-  #wait(problem: string | undefined, then: () => void = () => this.review()): void {
-    this.#problem = problem;
+  // Waits and retries.
+
+  #ensureWaits(): CallWaits {
+    this.#waits ??= new CallWaits(this.deps);
+    return this.#waits;
+  }
+
+  #pause(problem: string | undefined, resume: () => void = () => this.review()): void {
     this.#askedBackups = undefined;
-    this.#pause?.cancel();
-    this.#leaveGate();
-    const pauseMs = backoffMs(backoff, this.#pauses, this.deps.host.random());
-    // Only a whole pause lengthens the next. In a failover, each new record cuts one short.
-    this.#pause = this.deps.deadlines.add(pauseMs, () => {
-      this.#pauses++;
-      then();
-    });
+    this.#ensureWaits().pause(problem, resume);
+  }
+
+  /** Needs no timer, because a change of the routes reviews the call. */
+  #waitForOwner(): void {
+    const waits = this.#ensureWaits();
+    waits.problem = "the shard has no owner";
+    waits.leaveGate();
   }
 
   #waitForRoom(link: PeerLink): void {
-    this.#wait(`the link to ${link.peer.id} is congested`);
-    if (this.#awaitsRoom) return;
-    this.#awaitsRoom = true;
-    link.writable().then(() => {
-      this.#awaitsRoom = false;
-      this.review();
-    }, () => this.#awaitsRoom = false);
+    this.#pause(`the link to ${link.peer.id} is congested`);
+    this.#ensureWaits().awaitRoom(link, () => this.review());
   }
 
   #waitAtGate(gate: CallGate, link: PeerLink): void {
-    if (this.#gated?.gate === gate) return;
-    this.#pause?.cancel();
-    this.#leaveGate();
+    const waits = this.#ensureWaits();
+    if (waits.isAtGate(gate)) return;
+    waits.cancel();
     const place = gate.wait({
       ...placeAtGate(this.plan, this.deps.clock.now() - this.startedAtMs),
       resume: () => {
-        this.#gated = undefined;
+        waits.passedGate();
         this.review();
       },
       refuse: () => {
@@ -626,18 +595,16 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
         this.reject(gateRefusal);
       },
     });
-    this.#gated = { gate, place };
-  }
-
-  #leaveGate(): void {
-    this.#gated?.place[Symbol.dispose]();
-    this.#gated = undefined;
+    waits.enteredGate(gate, place);
   }
 
   #shardLost(): void {
     const nowMs = this.deps.host.now();
-    const waitedMs = nowMs - (this.#lostSinceMs ??= nowMs);
-    if (this.plan.target.session!.mayStartEmpty && waitedMs < restartEmptyMs) this.#wait(undefined);
+    const waits = this.#ensureWaits();
+    waits.shardLostAtMs ??= nowMs;
+    const mayRestart = this.plan.target.session!.mayStartEmpty &&
+      nowMs - waits.shardLostAtMs < restartEmptyMs;
+    if (mayRestart) this.#pause(undefined);
     else this.#failOnShard("state_lost", "all in-sync copies of the shard are gone");
   }
 
@@ -645,27 +612,37 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
     const exchange = this.exchange!;
     this.exchange = undefined;
     exchange.reset("cancelled");
-    this.#interrupted(exchange);
-    this.#retrying({ code: "unavailable", message: problem, mayHaveRun: true });
+    this.#recordInterruption(exchange);
+    this.#prepareRetry({ code: "unavailable", message: problem, mayHaveRun: true });
   }
 
-  #retrying(failure: Failure): void {
+  #prepareRetry(failure: Failure): void {
     const { code, message, mayHaveRun } = failure;
-    this.#type.lane(this.#lane)?.backOff();
-    this.#endTurn();
+    this.#type.lane(this.#laneName)?.backOff();
+    this.#suspect?.endTurn();
     this.#mayHaveRun ||= mayHaveRun;
-    this.#problem = message;
-    this.#awaitsNewerHost = statedReason(failure) === "awaits_newer_host";
+    const waits = this.#ensureWaits();
+    waits.problem = message;
+    waits.awaitsNewerHost = statedReason(failure) === "awaits_newer_host";
     this.#report?.retried(this.#node!, code, this.#attempts);
   }
 
-  #attemptFailed(failure: Failure, retry: boolean): void {
+  #attemptFailed(failure: Failure, isRetryable: boolean): void {
     this.exchange = undefined;
-    if (!retry) return this.reject(failure);
-    this.#retrying(failure);
-    if (this.setIndex < 0) return;
+    if (!isRetryable) return this.reject(failure);
+    this.#prepareRetry(failure);
+    // A pipelined call is retried when its turn comes.
+    if (!this.#isActive) return;
     if (this.deps.parking.closed) this.nodeStopped();
-    else if (!this.over) this.#wait(failure.message);
+    else if (!this.over) this.#pause(failure.message);
+  }
+
+  /** Sends the call again: in its turn, with its fields, or to the owner. That counts as no retry. */
+  #resend(): void {
+    this.exchange = undefined;
+    this.#attempts--;
+    this.#type.lane(this.#laneName)?.backOff();
+    this.review();
   }
 
   // Events of the exchange.
@@ -680,17 +657,20 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
     return this.plan.target.streaming;
   }
 
-  /** The owner may only be busy, so the attempt stays unless another link or copy responds. */
+  /**
+   * The link has gone silent. The owner may only be busy, so the attempt is kept unless another
+   * link or another copy is available.
+   */
   silent(): void {
     const { exchange } = this;
     if (this.over || exchange === undefined) return;
-    if (this.#backup === "asked" || this.#findOtherCopy() !== undefined) {
+    if (this.#phase === "backup" || this.#findOtherBackup() !== undefined) {
       this.#abandonAttempt(`${this.#node} is not responding`);
       return this.review();
     }
-    this.#wait(`${this.#node} is not responding`, () => {
+    this.#pause(`${this.#node} is not responding`, () => {
       if (this.exchange !== exchange || exchange.link.usable) return;
-      const other = this.deps.sessions.link(this.#node!, this.streaming);
+      const other = this.deps.sessions.linkOrProblem(this.#node!, this.streaming);
       if (typeof other === "string") return this.silent();
       this.#abandonAttempt(`a link to ${this.#node} is not responding`);
       this.review();
@@ -702,7 +682,7 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
     this.#mayHaveRun = true;
     this.exchange = undefined;
     if (this.#turnAtMs !== undefined && this.#attempts === 1) {
-      const lane = this.#type.lane(this.#lane);
+      const lane = this.#type.lane(this.#laneName);
       lane?.durations.record(this.plan.target.method, this.#turnAtMs, this.deps.clock.now());
     }
     this.answered(body);
@@ -714,41 +694,32 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
     const failure = decodeFailure(body);
     const { code, mayHaveRun, details, hadTurn } = failure;
     const shown = this.plan.target.session!.table && recordToCheckIn(details);
-    const isAsked = shown !== undefined || (!mayHaveRun && Object(details).needsFields === true);
-    if (isAsked) this.describeFields(shown);
-    if (isAsked || (this.#isAhead && !mayHaveRun && !hadTurn)) return this.#awaitTurn();
+    const needsFields = shown !== undefined ||
+      (!mayHaveRun && Object(details).needsFields === true);
+    if (needsFields) {
+      this.describeFields(shown);
+      return this.#resend();
+    }
+    const wasOutOfTurn = this.#phase === "pipelined" && !mayHaveRun && !hadTurn;
+    if (wasOutOfTurn) return this.#resend();
     const isDeclined = isNotOwner(details) || (!mayHaveRun && backupFailures.includes(code));
-    if (isDeclined && this.#backup === "asked") {
+    if (isDeclined && this.#phase === "backup") {
       this.#type.isRateLimited ||= code === "rate_limited";
-      return this.#awaitTurn();
+      return this.#resend();
     }
     // A node that wakes from a pause sheds its backlog, and is probably not the owner any more.
     const wasShed = code === "overloaded" && !mayHaveRun && this.streaming;
     const hasMoved = code === "unavailable" && (!mayHaveRun || isNotOwner(details));
-    const lacksMethod = code === "not_found" && !mayHaveRun && this.#mayBeOlderThanKnown;
+    const lacksMethod = code === "not_found" && !mayHaveRun &&
+      mayBeOlderThanListed(this.plan, this.#host!);
     this.#attemptFailed(failure, hasMoved || wasShed || lacksMethod);
-  }
-
-  /** The call is sent again: in its turn, with its fields, or to the owner. That counts as no retry. */
-  #awaitTurn(): void {
-    this.exchange = undefined;
-    this.#attempts--;
-    this.#type.lane(this.#lane)?.backOff();
-    this.review();
-  }
-
-  /** True if a host without the method may have been rolled back, or is not in the directory yet. */
-  get #mayBeOlderThanKnown(): boolean {
-    const { method, session } = this.plan.target;
-    const { offer, isListed } = this.#host!;
-    return session!.version > 1 && (!isListed || offer!.methods.has(method));
   }
 
   closed(reason: ExchangeEnd): void {
     if (this.over) return;
     const failure = failureOfReset(reason);
     if (failure.code === "link_lost" && failure.sent && this.exchange !== undefined) {
-      this.#interrupted(this.exchange);
+      this.#recordInterruption(this.exchange);
     }
     this.#attemptFailed(failure, failure.code === "link_lost" || failure.code === "unavailable");
   }
@@ -766,7 +737,7 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
 
   /** The owner is serving a subscription, so the next failure starts a new backoff. */
   protected established(): void {
-    this.#pauses = 0;
+    this.#waits?.resetBackoff();
   }
 
   /** Replaces the deadline. The parent call may have an earlier one. */
@@ -780,7 +751,7 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
 
   /** Fails the call from this side. */
   protected fail(code: ErrorCode, message: string, cause?: unknown): void {
-    const details = this.#awaitsNewerHost ? { reason: "awaits_newer_host" } : undefined;
+    const details = this.#waits?.awaitsNewerHost ? { reason: "awaits_newer_host" } : undefined;
     this.reject({ code, message, mayHaveRun: this.exchange !== undefined, details }, cause);
   }
 
@@ -793,14 +764,14 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
     this.fail("aborted", "aborted by the caller's signal", this.plan.signal!.reason);
   }
 
+  /** Fails the call at its deadline, with an error that says what the call was waiting for. */
   #expired(): void {
-    const losses = this.#losses;
-    if (losses !== undefined && losses.nodes.length >= lossLimits.setAside) {
-      return this.#giveUp(losses);
-    }
+    const losses = this.#suspect?.losses;
+    if (hasTooManyLosses(losses)) return this.#giveUp(losses!);
     const { name, routes } = this.#type;
     const time = `${Math.round(this.plan.timeoutMs)} ms`;
-    const problem = this.#problem === undefined ? "" : `; last problem: ${this.#problem}`;
+    const lastProblem = this.#waits?.problem;
+    const problem = lastProblem === undefined ? "" : `; last problem: ${lastProblem}`;
     this.#shard = this.#findShard();
     if (this.exchange !== undefined && this.#isOwnerResponding) {
       const message = `no answer within ${time}, although the owner is up; the handler is slow, ` +
@@ -814,13 +785,11 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
         "calling a session needs the replication-log plugin on this node",
       );
     } else if (this.#shard === undefined) {
-      const message = `no node is known to host ${name} after ${time}: ${
-        routes.describe(undefined)
-      }`;
-      this.fail("unavailable", message);
+      const hosts = routes.describe(undefined);
+      this.fail("unavailable", `no node is known to host ${name} after ${time}: ${hosts}`);
     } else if (routes.isLost(this.#shard)) {
       this.#failOnShard("state_lost", "all in-sync copies of the shard are gone");
-    } else if (this.setIndex < 0) {
+    } else if (!this.#isActive) {
       this.fail("deadline_exceeded", `waited ${time} behind earlier calls to this key`);
     } else this.#failOnShard("unavailable", `no owner answered within ${time}${problem}`);
   }
@@ -852,7 +821,7 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
     if (failure.details === processLost) Object.assign(error, { nonRetryable: true });
     this.#report?.failed(error.code);
     this.over = true;
-    // Before the next call of the key starts, so that a reload takes them over in order.
+    // This comes before the key's next call starts, so that a reload takes the calls over in order.
     this.failed(error);
     this.#finish(error);
   }
@@ -864,13 +833,12 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
     this.exchange = undefined;
     exchange?.reset(error?.code === "deadline_exceeded" ? error.code : "cancelled");
     this.#deadline?.cancel();
-    this.#pause?.cancel();
-    this.#leaveGate();
-    this.#endTurn();
+    this.#waits?.cancel();
+    this.#suspect?.endTurn();
     this.#onAbort?.[Symbol.dispose]();
     this.plan.ambient?.release(this);
     this.#report?.endSpan(this.#node, this.#attempts, error);
     this.finished();
-    this.#type.leave(this.#lane, this);
+    this.#type.leave(this.#laneName, this);
   }
 }

@@ -1,16 +1,19 @@
 /**
- * Sends the reads of a table's `getMany` as one call for each host. The first round asks as few hosts
- * as it can, since any in-sync copy answers, and later rounds ask the primaries.
+ * Sends the reads of a table's `getMany` as one call for each host, instead of one for each key.
  *
- * The host answers only the keys that it can read at once. One of the others is then read by a call of
- * its own, so redirects, refusals and errors need nothing new. That call waits for a failover or for
- * the routes, and the rest follow it in batches again.
+ * Reads are sent in rounds. The first round asks as few hosts as it can, since any in-sync copy may
+ * answer. A host answers only the keys that it can read at once, and later rounds ask the primaries
+ * for the rest.
+ *
+ * Between two rounds, one unanswered key is read by an ordinary call. That call handles redirects,
+ * refusals and failovers, so batches need no code for them. Once it succeeds, the routes are known,
+ * and the remaining keys are batched again.
  */
 import { codeOf, storedKeyOf } from "../../../../core/mod.ts";
 import { readableCopies } from "../../../shared/shards/local_reads.ts";
 import type { CallArguments, CallPlan } from "../caller/attempts.ts";
-import type { SessionCallDependencies } from "./outgoing_session_call.ts";
 import { UnarySessionCall } from "./session_calls.ts";
+import type { SessionCallDependencies } from "./session_router.ts";
 import { type BatchResult, maxBatchKeys } from "./session_wire.ts";
 
 /** After so many rounds of batches, each remaining key is read by a call of its own. */
@@ -35,7 +38,7 @@ export function readInBatch(
   const reads = waiting.getOrInsertComputed(batch, () => {
     queueMicrotask(() => {
       waiting.delete(batch);
-      sendAll(deps, reads, 1);
+      sendRound(deps, reads, 1);
     });
     return [];
   });
@@ -44,17 +47,18 @@ export function readInBatch(
   return read.promise;
 }
 
-function sendAll(deps: SessionCallDependencies, reads: readonly Read[], round: number): void {
+/** Groups the reads by host, and sends each group. */
+function sendRound(deps: SessionCallDependencies, reads: readonly Read[], round: number): void {
   const type = deps.sessions.type(reads[0].plan.target.service);
   const { routes } = type;
-  const asked: string[] = [];
-  // The call of a group goes where its first key leads it.
+  const chosenHosts: string[] = [];
+  // A batch is routed by its first key, so a new host is chosen as a single call would choose it.
   const hostOf = (shard: number, { needsPrimary }: CallPlan): string | undefined => {
     if (needsPrimary) return routes!.owner(shard);
-    const shared = readableCopies(routes!, shard).find((it) => asked.includes(it));
-    if (shared !== undefined) return shared;
+    const chosen = readableCopies(routes!, shard).find((it) => chosenHosts.includes(it));
+    if (chosen !== undefined) return chosen;
     const node = deps.sessions.nearerBackup(type, shard)?.peer.id ?? routes!.owner(shard);
-    if (node !== undefined && !asked.includes(node)) asked.push(node);
+    if (node !== undefined && !chosenHosts.includes(node)) chosenHosts.push(node);
     return node;
   };
   const groupOf = ({ plan, args }: Read): string | undefined => {
@@ -65,13 +69,13 @@ function sendAll(deps: SessionCallDependencies, reads: readonly Read[], round: n
     const { plainMetadata } = plan;
     return owner && plainMetadata ? `${owner} ${JSON.stringify(plainMetadata)}` : owner;
   };
-  for (const [group, own] of Map.groupBy(reads, groupOf)) {
-    if (group === undefined || own.length === 1) {
-      void sendAfterFirst(deps, own, round);
+  for (const [group, groupReads] of Map.groupBy(reads, groupOf)) {
+    if (group === undefined || groupReads.length === 1) {
+      void sendAfterFirst(deps, groupReads, round);
       continue;
     }
-    for (let at = 0; at < own.length; at += maxBatchKeys) {
-      void sendTogether(deps, own.slice(at, at + maxBatchKeys), round);
+    for (let at = 0; at < groupReads.length; at += maxBatchKeys) {
+      void sendTogether(deps, groupReads.slice(at, at + maxBatchKeys), round);
     }
   }
 }
@@ -89,9 +93,9 @@ async function sendTogether(
   try {
     results = await new UnarySessionCall(deps, plan, args).result as BatchResult[];
   } catch (error) {
-    // The host takes no batch, or this node reloads, which single calls outlast.
-    const goesOnAlone = codeOf(error) === "invalid_argument" || codeOf(error) === "closed";
-    if (!goesOnAlone) return reads.forEach((it) => it.reject(error));
+    // Single calls still work if the host refuses batches, and they survive this node's reload.
+    const mayRetrySingly = codeOf(error) === "invalid_argument" || codeOf(error) === "closed";
+    if (!mayRetrySingly) return reads.forEach((it) => it.reject(error));
     return withTimeLeft(deps, reads, sinceMs).forEach((it) => sendAlone(deps, it));
   }
   const unanswered: Read[] = [];
@@ -115,11 +119,11 @@ async function sendAfterFirst(
   if (others.length === 0) return;
   const hasSucceeded = await first.promise.then(() => true, () => false);
   const later = withTimeLeft(deps, others, sinceMs);
-  if (hasSucceeded && round < maxRounds) sendAll(deps, later, round + 1);
+  if (hasSucceeded && round < maxRounds) sendRound(deps, later, round + 1);
   else later.forEach((it) => sendAlone(deps, it));
 }
 
-/** Takes the time that has passed from the reads' timeouts. */
+/** Subtracts the time that has passed from the reads' timeouts. */
 function withTimeLeft(
   deps: SessionCallDependencies,
   reads: readonly Read[],

@@ -1,4 +1,9 @@
-/** Answers a call that reads several keys of a table. See read_batch.ts. */
+/**
+ * Answers a call that reads several keys of a table. read_batch.ts is the caller's side.
+ *
+ * A key that cannot be read at once, or whose read fails, gets the result `null`. The caller then
+ * reads that key again, and so learns the error.
+ */
 import {
   type AnySchema,
   type DirectRecord,
@@ -10,7 +15,7 @@ import type { MiddlewareChain } from "../middleware.ts";
 import { contextOf, type ContextSource, middlewareCallOf } from "../server/handler_context.ts";
 import type { BatchResult } from "./session_wire.ts";
 
-/** The states of one answer. The keys beyond that are read by calls of their own. */
+/** The most bytes of records in one answer. The remaining keys get the result `null`. */
 const maxAnswerBytes = 2 * 1024 * 1024;
 
 /** Reads each key as a call of its own would, with the server's middleware. */
@@ -53,7 +58,10 @@ export function readEach(
   return Promise.all([first.key, ...otherKeys!.map(storedKeyOf)].map(read));
 }
 
-/** True if the caller has this host's layout, and picks the fields of its own schema. */
+/**
+ * True if stored records may be sent unparsed: the caller has this host's state version, and picks
+ * the fields of its own schema.
+ */
 function takesStoredRecords({ method, sessionCall }: ContextSource): boolean {
   const { version = 1, stateVersion, tableCaller, isKeyMarked } = sessionCall!;
   const hasSameCode = version <= method.service.version &&
@@ -61,7 +69,7 @@ function takesStoredRecords({ method, sessionCall }: ContextSource): boolean {
   return hasSameCode && tableCaller?.digest !== undefined && !isKeyMarked;
 }
 
-/** Returns undefined if the handler has to answer, as direct_get.ts does for this node's calls. */
+/** Reads a key without running the handler. Returns undefined if the handler is needed. */
 function readDirectly({ method }: ContextSource, key: string): DirectRecord | undefined {
   try {
     return method.admission?.getAtOnce?.(key, false) as DirectRecord | undefined;

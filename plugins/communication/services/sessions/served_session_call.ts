@@ -1,4 +1,9 @@
-/** The steps that only an incoming call of a session has. */
+/**
+ * The owner's first steps for an incoming session call, before middleware and the handler.
+ *
+ * It decodes the call, and compares the schema of a table's caller with the host's (table_call.ts).
+ * A pipelined call then waits for the _turn_ of the caller's previous call to end (call_turns.ts).
+ */
 import {
   type AnyTable,
   type Failure,
@@ -14,7 +19,7 @@ import type { IncomingCall, ServedCallOwner } from "../server/incoming_call.ts";
 import type { CallTurn } from "./call_turns.ts";
 import { decodeSessionCall, isSessionCall } from "./session_wire.ts";
 
-/** See table_call.ts. */
+/** Asks a table's caller to repeat the call with a description of its fields. */
 const fieldsRequest: Failure = {
   code: "unavailable",
   message: "the host has another schema, and needs the caller's fields",
@@ -22,7 +27,7 @@ const fieldsRequest: Failure = {
   details: { needsFields: true },
 };
 
-/** Keeps a call that was sent ahead behind the one before it. */
+/** The session's part of one incoming call. */
 export class ServedSessionCall {
   readonly #call: IncomingCall;
   readonly #owner: ServedCallOwner;
@@ -33,7 +38,7 @@ export class ServedSessionCall {
   /** The turn of a session call, while the caller's next call may wait for it. */
   #turn: CallTurn | undefined;
   #hasTurnEnded = false;
-  /** True once a session call that was sent ahead of its turn has been let through. */
+  /** True once a pipelined call has been allowed to run. */
   hasRunAhead = false;
   /** True if the caller's records have another schema, so that the handler parses the input. */
   hasOtherSchema = false;
@@ -57,39 +62,43 @@ export class ServedSessionCall {
     const call = isFromGateway(this.#call) ? withHostsSchema(decoded.call) : decoded.call;
     this.#call.sessionCall = call;
     if (call.stateVersion !== undefined || call.otherKeys !== undefined) {
-      const message = this.#tableProblem(call);
+      const message = this.#checkTableCall(call);
       if (message) return this.#call.fail({ code: "invalid_argument", message, mayHaveRun: false });
       if (this.#lacksFields(call)) return this.#call.fail(fieldsRequest);
     }
     const predecessor = this.#owner.callTurns.predecessorOf(call);
-    if (predecessor === undefined) this.#takeTurn(call, input);
-    else if (!this.#owner.mayWaitForTurn(this.#call.caller)) this.#call.threw(outOfTurn());
-    else predecessor.then(() => serveOnStack(this.#call, () => this.#takeTurn(call, input)));
-    if (
-      !this.#hasTurnEnded && this.#call.method.admission?.isPipelined(this.#call.method.name, call)
-    ) {
-      this.#turn = this.#owner.callTurns.begin(call);
+    if (predecessor === undefined) {
+      this.#takeTurn(call, input);
+    } else if (this.#owner.mayWaitForTurn(this.#call.caller)) {
+      predecessor.then(() => serveOnStack(this.#call, () => this.#takeTurn(call, input)));
+    } else {
+      this.#call.threw(outOfTurn());
     }
+    if (this.#hasTurnEnded) return;
+    const { admission, name } = this.#call.method;
+    if (admission?.isPipelined(name, call)) this.#turn = this.#owner.callTurns.begin(call);
   }
 
-  /** Notes the layout of a table's caller. Returns why the call cannot be served, if it cannot. */
-  #tableProblem(
+  /** Sets `hasOtherSchema` for a table's call. Returns why the call cannot be served, if so. */
+  #checkTableCall(
     { stateVersion, otherKeys, transaction, tableCaller }: SessionCall,
   ): string | undefined {
     const { name, definition } = this.#call.method;
-    const own = stateVersionOf(definition);
-    const hasOtherLayout = own !== undefined && (stateVersion ?? own) !== own;
-    this.hasOtherSchema = hasOtherLayout || (own !== undefined && tableCaller?.mask !== undefined);
+    const hostVersion = stateVersionOf(definition);
+    const hasOtherLayout = hostVersion !== undefined &&
+      (stateVersion ?? hostVersion) !== hostVersion;
+    this.hasOtherSchema = hasOtherLayout ||
+      (hostVersion !== undefined && tableCaller?.mask !== undefined);
     // `authorize` takes one key, and an input that this host's schema has parsed.
-    const isAuthorized = isFromGateway(this.#call);
-    if (hasOtherLayout && isAuthorized) {
-      return `the caller has state version ${stateVersion}, but the host has version ${own}`;
+    const needsAuthorize = isFromGateway(this.#call);
+    if (hasOtherLayout && needsAuthorize) {
+      return `the caller has state version ${stateVersion}, but the host has version ${hostVersion}`;
     }
-    const takesBatch = own !== undefined && name === "get" && transaction === undefined;
-    if (otherKeys !== undefined && (!takesBatch || isAuthorized)) return "the call takes one key";
+    const takesBatch = hostVersion !== undefined && name === "get" && transaction === undefined;
+    if (otherKeys !== undefined && (!takesBatch || needsAuthorize)) return "the call takes one key";
   }
 
-  /** True if a table's write comes from another schema, and does not describe that. */
+  /** True if the caller of a table's write has another schema, and has not described its fields. */
   #lacksFields({ tableCaller }: SessionCall): boolean {
     const { name, service, definition } = this.#call.method;
     if (tableCaller?.digest === undefined || tableCaller.mask !== undefined) return false;
@@ -110,7 +119,8 @@ export class ServedSessionCall {
     }
     if (call.idempotencyKey !== undefined) {
       try {
-        // The repeat of a conditional update has computed its changes from a later record.
+        // The input identifies a repeated call. A conditional update's input is left out, because
+        // its repeat computes other changes from a later record.
         this.sentInput = inputBytes(call.tableCaller?.expected === undefined ? input : null);
       } catch {
         // An input that cannot be encoded again is compared only in its parsed form.
@@ -129,7 +139,10 @@ export class ServedSessionCall {
   }
 }
 
-/** `authorize` sees what the host's schema has parsed, so nothing else may be stored or returned. */
+/**
+ * Drops the caller's schema from a gateway's call. `authorize` sees only what the host's schema has
+ * parsed, so no other field may be stored or returned.
+ */
 function withHostsSchema(call: SessionCall): SessionCall {
   if (call.tableCaller === undefined) return call;
   return { ...call, tableCaller: { expected: call.tableCaller.expected } };

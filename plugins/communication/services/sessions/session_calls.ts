@@ -1,4 +1,7 @@
-/** The two kinds of outgoing session calls: unary calls and subscriptions. */
+/**
+ * The two kinds of outgoing session calls: unary calls and subscriptions. Each supplies the body of
+ * an attempt and handles the outcome. Their base class does the routing and the retries.
+ */
 import {
   type CallError,
   CancellableIterator,
@@ -17,7 +20,8 @@ import {
 import type { TakeOver } from "../../../../core/node/program.ts";
 import { type CallArguments, type CallPlan, takenOver } from "../caller/attempts.ts";
 import { ItemQueue } from "../items.ts";
-import { OutgoingSessionCall, type SessionCallDependencies } from "./outgoing_session_call.ts";
+import { OutgoingSessionCall } from "./outgoing_session_call.ts";
+import type { SessionCallDependencies } from "./session_router.ts";
 import { decodeSessionCall, encodeSessionCall } from "./session_wire.ts";
 import { decodeBody, encodeInput } from "../wire.ts";
 
@@ -29,7 +33,7 @@ export class UnarySessionCall extends OutgoingSessionCall {
   /** Whether the body has the fields of a table's caller. See table_call.ts. */
   #fields: "absent" | "wanted" | "parsing" | "sent" = "absent";
   /** The record that the owner of a table has last shown for a check. */
-  #shown: RecordToCheck | undefined;
+  #recordToCheck: RecordToCheck | undefined;
   #resolve!: (value: unknown) => void;
   #reject!: (error: CallError) => void;
 
@@ -59,11 +63,14 @@ export class UnarySessionCall extends OutgoingSessionCall {
 
   protected override describeFields(shown: RecordToCheck | undefined): void {
     this.plan.target.session!.table!.describesFields = true;
-    this.#shown = shown ?? this.#shown;
+    this.#recordToCheck = shown ?? this.#recordToCheck;
     if (this.#fields === "absent" || shown !== undefined) this.#fields = "wanted";
   }
 
-  /** The call keeps its place among those to its key while an asynchronous schema runs. */
+  /**
+   * Adds the description of the caller's fields to the body. If the schema is asynchronous, the
+   * call keeps its place in its lane meanwhile.
+   */
   #addFields(): void {
     this.#fields = "parsing";
     const { call, input } = decodeSessionCall(this.#body)!;
@@ -71,7 +78,7 @@ export class UnarySessionCall extends OutgoingSessionCall {
       this.#body = encodeSessionCall({ ...call, tableCaller }, input);
       this.#fields = "sent";
     };
-    // Not at once: the call's lane may be in the middle of sending.
+    // Deferred, because the call's lane may be in the middle of sending.
     const refuse = (error: unknown): void =>
       queueMicrotask(() =>
         this.reject({
@@ -82,7 +89,11 @@ export class UnarySessionCall extends OutgoingSessionCall {
         })
       );
     try {
-      const described = this.plan.target.session!.table!.describe(this.args, input, this.#shown);
+      const described = this.plan.target.session!.table!.describe(
+        this.args,
+        input,
+        this.#recordToCheck,
+      );
       if (described instanceof Promise) described.then(add).then(() => this.review(), refuse);
       else add(described);
     } catch (error) {
@@ -118,7 +129,10 @@ export class Subscription extends OutgoingSessionCall {
   #position: number | undefined;
   /** The size of the events that the consumer has not read yet. */
   #unreadBytes = 0;
-  /** True if its events may reach other readers than the one whose metadata it has. */
+  /**
+   * True if a gateway shares the events among its clients. Such a subscription does not move to
+   * another owner.
+   */
   #isShareable = false;
 
   /** @throws if the input cannot be sent. */
@@ -130,7 +144,8 @@ export class Subscription extends OutgoingSessionCall {
       consumed: (bytes) => {
         this.#unreadBytes -= bytes;
         if (this.exchange !== undefined) this.exchange.grant(bytes);
-        // Not at once: the queue is in the middle of a read, and would miss a failure.
+        // Resume the subscription. That is deferred, because the queue is in the middle of a read,
+        // and would miss a failure.
         else if (this.#unreadBytes === 0) queueMicrotask(() => this.review());
       },
       abandoned: () => this.abandon(),
@@ -142,13 +157,14 @@ export class Subscription extends OutgoingSessionCall {
       this.reject({ ...feedInterrupted, message: "the owner has changed", mayHaveRun: true });
       return undefined;
     }
-    // Each attempt has its own flow control window, so the queue is bounded only if it is empty now.
+    // Each attempt gets a new flow control window. Waiting for an empty queue keeps the queue
+    // bounded.
     if (this.#unreadBytes > 0) return undefined;
     const call = this.subscribeCall();
     const after = this.#position;
     return encodeSessionCall(
       call,
-      after === undefined ? this.args.input : resumed(this.args, after),
+      after === undefined ? this.args.input : inputToResumeAfter(this.args, after),
     );
   }
 
@@ -168,6 +184,7 @@ export class Subscription extends OutgoingSessionCall {
     this.items.push(item, body.length);
   }
 
+  /** Handles the marker with which an owner accepts the subscription and says where it starts. */
   #accepted({ sequence: position, feed }: SubscriptionMarker): void {
     const gap = gapBetween(this.#position ?? this.args.session!.position, position);
     if (gap !== undefined) {
@@ -194,7 +211,7 @@ export class Subscription extends OutgoingSessionCall {
   }
 }
 
-function resumed({ input }: CallArguments, after: number): object {
+function inputToResumeAfter({ input }: CallArguments, after: number): object {
   return { ...Object(input), after };
 }
 
@@ -207,7 +224,7 @@ export function resumeAfterReload(
 ): AsyncIterableIterator<unknown> {
   let { input, session } = args;
   const subscribed = (after: number): void => {
-    input = resumed(args, after);
+    input = inputToResumeAfter(args, after);
     session = { ...args.session!, position: after };
   };
   let source = sourceOf(subscribe({ ...args, subscribed }) as AsyncIterable<unknown>);
@@ -219,9 +236,10 @@ export function resumeAfterReload(
       if (sequence !== undefined) subscribed(sequence);
       return item;
     } catch (error) {
+      // The timeout applies only until the subscription is first accepted.
       const options = input === args.input ? args.options : { ...args.options, timeout: undefined };
-      const again = codeOf(error) === "closed" &&
-        takeOver?.(method, [input, options, session], 0);
+      if (codeOf(error) !== "closed") throw error;
+      const again = takeOver?.(method, [input, options, session], 0);
       if (!again) throw error;
       source = sourceOnDemand(() => again as Promise<AsyncIterable<unknown>>);
       return await source.next();

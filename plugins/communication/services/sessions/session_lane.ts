@@ -1,11 +1,13 @@
 /**
- * The unfinished calls of this node to one key, in order, and how many of them may be in flight.
+ * Keeps this node's calls to one key in order, without a round trip for each (pipelining).
  *
- * Only the first call is retried. The others may be sent ahead of their turn, each naming the call
- * before it (`SessionCall.after`). If the owner refuses one, it waits here again.
+ * A _lane_ is the queue of those calls. It is the first call's _turn_, and only that call is
+ * retried. The others may be sent ahead of their turn, each naming the call before it
+ * (`SessionCall.after`). If the owner refuses one, it waits here again.
  *
- * The window grows by one with each finished call, and closes at a refusal. So the wasted attempts
- * exceed the finished calls by no more than the initial window, even if the owner refuses often.
+ * A window limits the calls in flight. It grows by one with each finished call, and closes at a
+ * refusal. So the wasted attempts exceed the finished calls by no more than the initial window,
+ * even if the owner refuses often.
  */
 import { RecentDurations } from "../../../shared/calls/recent_durations.ts";
 import type { IntrusiveSetMember } from "../../../shared/collections/intrusive_set.ts";
@@ -63,6 +65,7 @@ export class Lane {
 
   /** An attempt has failed, so the owner will refuse those that were sent after it. */
   backOff(): void {
+    // A negative window needs that many finished calls before it opens again.
     this.#window = -pauseCalls;
     this.#next = 1;
   }

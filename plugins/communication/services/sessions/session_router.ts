@@ -1,6 +1,12 @@
 /**
- * The state that a node's session calls share: the owners of keys, the calls' sequence numbers, and
- * the order of calls to one key.
+ * The state that a node's outgoing session calls share (outgoing_session_call.ts).
+ *
+ * `SessionType` has the routes of one session type, its call numbers, and its _lanes_: the queues
+ * that keep this node's changes to one key in order. A call is _active_ when it is first in its
+ * lane, or has no lane. To _review_ a call is to let it decide again where to go.
+ *
+ * `SessionRouter` finds the links to the owners, and caches what the directory says about each
+ * host.
  */
 import { ChurnMap } from "@mycnet/protocols/churn-map";
 import {
@@ -16,6 +22,8 @@ import {
 } from "../../../../core/mod.ts";
 import { IntrusiveSet } from "../../../shared/collections/intrusive_set.ts";
 import { nearestHost, readableCopies } from "../../../shared/shards/local_reads.ts";
+import type { AuthorizingServers } from "../authorization/authorizing_servers.ts";
+import type { CallDependencies } from "../caller/attempts.ts";
 import { LossTracker } from "./call_losses.ts";
 import { CallNumbers } from "./call_numbers.ts";
 import type { Offer, Offers } from "../directory/offers.ts";
@@ -30,7 +38,13 @@ const redialMs = 100;
 /** The minimum time between two requests to move one shard, in ms. */
 const askAgainMs = 500;
 
-/** A node as the host of one type. */
+/** The dependencies of session calls. */
+export interface SessionCallDependencies extends CallDependencies {
+  readonly sessions: SessionRouter;
+  readonly authorizing: AuthorizingServers;
+}
+
+/** What is known about a node as the host of one session type. */
 export interface KnownHost {
   /** The revision of the policy and the directory that this is based on. */
   readonly revision: number;
@@ -56,7 +70,7 @@ export class SessionType {
   readonly changes: CallNumbers;
   /** The lanes that have an active call. A lane with one call so far is stored as that call. */
   readonly #lanes = new ChurnMap<string, Lane | RoutedCall>();
-  /** Calls whose turn has just come. */
+  /** The calls that `#startQueued` still has to review. */
   readonly #starting: RoutedCall[] = [];
   /** When each shard was last asked to move to a newer host. */
   readonly #movesAsked = new Map<number, number>();
@@ -82,14 +96,14 @@ export class SessionType {
     for (const call of [...this.active]) call.review();
   }
 
-  /** Returns true if it is time to ask a shard, again, to move to a newer host. */
-  mayAskToMove(shard: number, nowMs: number): boolean {
+  /** Limits the rate of requests to move a shard. Returns true if one may be sent now. */
+  tryStartMoveRequest(shard: number, nowMs: number): boolean {
     if (nowMs - (this.#movesAsked.get(shard) ?? -Infinity) < askAgainMs) return false;
     this.#movesAsked.set(shard, nowMs);
     return true;
   }
 
-  /** Starts a call, or queues it behind the others of its lane. Returns false if that is full. */
+  /** Starts a call, or queues it in the lane with this name. Returns false if the lane is full. */
   enter(name: string | undefined, call: RoutedCall): boolean {
     let lane = name === undefined ? undefined : this.#lanes.get(name);
     if (lane === undefined) {
@@ -98,7 +112,10 @@ export class SessionType {
       call.review();
       return true;
     }
-    if (!(lane instanceof Lane)) this.#lanes.set(name!, lane = new Lane(lane));
+    if (!(lane instanceof Lane)) {
+      lane = new Lane(lane);
+      this.#lanes.set(name!, lane);
+    }
     if (lane.calls.length > sessionLimits.queuedCalls) return false;
     lane.calls.push(call);
     lane.fill();
@@ -119,22 +136,30 @@ export class SessionType {
     const lane = this.lane(name);
     lane?.remove(call);
     if (!wasActive) return;
-    if (lane === undefined || lane.calls.length === 0) return void this.#lanes.delete(name);
+    if (lane === undefined || lane.calls.length === 0) {
+      this.#lanes.delete(name);
+      return;
+    }
     this.#startQueued(lane.calls[0]);
     lane.fill();
   }
 
-  /** A loop, not recursion: each of a lane's calls may fail at once and so start the next. */
+  /**
+   * Activates a lane's next call. That call may fail at once and so start another. A nested
+   * invocation only adds to the list, so that a long lane cannot overflow the stack.
+   */
   #startQueued(call: RoutedCall): void {
     this.active.add(call);
-    if (this.#starting.push(call) > 1) return;
+    this.#starting.push(call);
+    if (this.#starting.length > 1) return;
     for (const next of this.#starting) next.review();
     this.#starting.length = 0;
   }
 
   /**
-   * Tells the calls that the node stops, each lane's in order. Those of a pipelined lane find out
-   * at their turn, so that none is handed to a reloaded node before an earlier one that is refused.
+   * Tells the calls that the node stops, in the order of each lane. The queued calls of a pipelined
+   * lane learn of it only at their turn. Otherwise a reload could take one over before an earlier
+   * call that is still in flight and will be refused.
    */
   stop(): void {
     const queued = this.#lanes.values()
@@ -178,11 +203,6 @@ export class SessionRouter implements Disposable {
     this.losses = new LossTracker(deps.host, deps.peers);
   }
 
-  /** The link from this node to itself. */
-  get selfLink(): PeerLink {
-    return this.#deps.peers.link(this.#deps.self)!;
-  }
-
   /** True if no more calls may be made for now. */
   get isFull(): boolean {
     return this.openCalls >= maxOpenCalls;
@@ -191,7 +211,11 @@ export class SessionRouter implements Disposable {
   /** Routes by this log until disposed. */
   use(log: ReplicationLog): Disposable {
     this.#follow(log);
-    return { [Symbol.dispose]: () => void (this.#log === log && this.#follow(undefined)) };
+    return {
+      [Symbol.dispose]: () => {
+        if (this.#log === log) this.#follow(undefined);
+      },
+    };
   }
 
   /** Returns the calls and routes of a session type. */
@@ -210,8 +234,8 @@ export class SessionRouter implements Disposable {
     return type;
   }
 
-  /** Returns a link to an owner, or else why there is none yet. It dials in the background. */
-  link(owner: string, streaming: boolean): PeerLink | string {
+  /** Returns a usable link to a node. If there is none, starts a dial and returns the reason. */
+  linkOrProblem(owner: string, streaming: boolean): PeerLink | string {
     const { peers, host } = this.#deps;
     const use = streaming ? "stream" : "spread";
     const link = peers.link(owner, use);
@@ -241,8 +265,8 @@ export class SessionRouter implements Disposable {
   }
 
   /**
-   * Returns the link to a shard's nearest in-sync copy, unless that is the primary. A rate limit is for
-   * each host, so the reads of a type that has one stay spread over the owners.
+   * Returns the link to a shard's nearest in-sync copy, unless that is the primary. Each host has a
+   * rate limit of its own, so the reads of a rate-limited type stay spread over the primaries.
    */
   nearerBackup({ name, routes, isRateLimited }: SessionType, shard: number): PeerLink | undefined {
     const { peers, self, server } = this.#deps;
@@ -256,7 +280,10 @@ export class SessionRouter implements Disposable {
     const { policy, directory, self } = this.#deps;
     const revision = policy.revision + directory.revision;
     let hosts = this.#hosts.get(link);
-    if (hosts === undefined) this.#hosts.set(link, hosts = new Map());
+    if (hosts === undefined) {
+      hosts = new Map();
+      this.#hosts.set(link, hosts);
+    }
     const known = hosts.get(name);
     if (known?.revision === revision) return known;
     const { id, generation } = link.peer;

@@ -16,15 +16,19 @@ import {
 import type { MethodSchemas } from "./session_versions.ts";
 import { TableMethod } from "./table_call.ts";
 
-/** A session's method as it is called. */
+/** The methods of a workflow that run its body or its schemas. */
+const userWorkflowMethods = ["start", "execute", "signal", "request", "signalOrStart"];
+
+/** What a caller has to know about a session's method to route a call. */
 export interface SessionTarget {
   readonly placement: Placement;
   readonly labelCall?: CallLabel | undefined;
+  /** True if a lost shard may start again empty, so that a call waits for that. */
   readonly mayStartEmpty: boolean;
   readonly readOnly: boolean;
   /** True if a backup may answer. */
   readonly anyCopy: boolean;
-  /** False for the runtime's own requests, such as long polls, which only witness crashes. */
+  /** False for the runtime's own requests, such as long polls, which cannot have caused a crash. */
   readonly runsUserCode: boolean;
   /** The version that the call is written for. An older host gets it only if it can answer. */
   readonly version: number;
@@ -49,9 +53,7 @@ export function sessionTarget(definition: ServiceDefinition, name: string): Sess
     mayStartEmpty: session?.ifLost === "empty",
     readOnly: methods[name].readOnly === true,
     anyCopy: methods[name].anyCopy === true,
-    runsUserCode: "workflowMethods" in definition
-      ? ["start", "execute", "signal", "request", "signalOrStart"].includes(name)
-      : name !== controlMethod && !definition.name.startsWith("mycnet."),
+    runsUserCode: runsUserCode(definition, name),
     version,
     stateVersion,
     table: stateVersion === undefined
@@ -60,6 +62,11 @@ export function sessionTarget(definition: ServiceDefinition, name: string): Sess
     minVersion: 1,
     schemas: () => schemas ??= describeMethod(name, methods[name], true),
   };
+}
+
+function runsUserCode(definition: ServiceDefinition, method: string): boolean {
+  if ("workflowMethods" in definition) return userWorkflowMethods.includes(method);
+  return method !== controlMethod && !definition.name.startsWith("mycnet.");
 }
 
 /**

@@ -1,13 +1,18 @@
 /**
- * Decides whether a host of an older version of a session type can answer a call.
+ * Decides whether a host with an older version of a session type can answer a call.
  *
- * In a rolling deploy, a new caller may reach a shard whose owner still runs the old version. The old
- * schema would silently strip a field that it does not know. Moving the shard to a new host prevents
- * that, but most calls do not need it.
+ * In a rolling deploy, a new caller may reach a shard whose owner still runs the old version. The
+ * old schema would silently strip a field that it does not know. Moving the shard to a new host
+ * prevents that, but most calls do not need it.
  *
- * The old host can answer if it has the method, understands the whole input, and returns what the
- * caller's version promises. The two versions' JSON Schemas are compared. A difference that this code
- * does not understand counts as a change, which costs a move of the shard but never loses an input.
+ * So the JSON Schemas of the two versions of the method are compared:
+ *
+ * - The input is checked by value. The old schema must accept this call's input, and keep its
+ *   fields.
+ * - The output is checked by type. The old schema must be a subtype of the new one.
+ *
+ * A difference that this code does not understand counts as incompatible. That costs a move of the
+ * shard, but never loses an input.
  */
 import type { JsonSchema, MethodDescription } from "../../../../core/mod.ts";
 
@@ -32,7 +37,7 @@ export type MethodSchemas = Pick<
 /** Returns true if the `older` method can answer a call of the `newer` one with this input. */
 export function canAnswer(older: MethodSchemas, newer: MethodSchemas, input: unknown): boolean {
   if (older.stateVersion !== newer.stateVersion) return false;
-  return takesInput(older, newer, input) && givesOutput(older, newer);
+  return isInputCompatible(older, newer, input) && isOutputCompatible(older, newer);
 }
 
 function inputOf(method: MethodSchemas): JsonSchema | undefined {
@@ -43,23 +48,24 @@ function outputOf({ output, streamItem, approximate }: MethodSchemas): JsonSchem
   return output ?? streamItem ?? approximate?.output ?? approximate?.streamItem;
 }
 
-function takesInput(older: MethodSchemas, newer: MethodSchemas, input: unknown): boolean {
+function isInputCompatible(older: MethodSchemas, newer: MethodSchemas, input: unknown): boolean {
   const oldInput = inputOf(older);
   const newInput = inputOf(newer);
   if (oldInput !== undefined && newInput !== undefined) {
-    return textOf(oldInput) === textOf(newInput) || understands(oldInput, newInput, input);
+    return comparableJson(oldInput) === comparableJson(newInput) ||
+      keepsValue(oldInput, newInput, input);
   }
   if (input === undefined) return true;
   // Without schemas to compare, only a value that has no fields is sure to lose none.
   return !older.input && !newer.input && !isContainer(input);
 }
 
-function givesOutput(older: MethodSchemas, newer: MethodSchemas): boolean {
+function isOutputCompatible(older: MethodSchemas, newer: MethodSchemas): boolean {
   const oldOutput = outputOf(older);
   const newOutput = outputOf(newer);
   if (newOutput === undefined) return true;
   if (oldOutput === undefined) return false;
-  return textOf(oldOutput) === textOf(newOutput) || satisfies(oldOutput, newOutput);
+  return comparableJson(oldOutput) === comparableJson(newOutput) || isSubtype(oldOutput, newOutput);
 }
 
 /**
@@ -72,22 +78,24 @@ export function canStore(
   input: unknown,
   allowsNewFields: boolean,
 ): boolean {
-  const taken = { stateVersion: newer.stateVersion, input: inputOf(newer) };
-  if (!allowsNewFields || taken.input === undefined) return canAnswer(older, taken, input);
-  return canAnswer(older, { ...taken, input: commonPart(taken.input, inputOf(older)) }, input);
+  // The host returns whole records, so the output needs no check.
+  const inputOnly = { stateVersion: newer.stateVersion, input: inputOf(newer) };
+  if (!allowsNewFields || inputOnly.input === undefined) return canAnswer(older, inputOnly, input);
+  const sharedInput = withoutNewFields(inputOnly.input, inputOf(older));
+  return canAnswer(older, { ...inputOnly, input: sharedInput }, input);
 }
 
 /** Returns a schema without the fields that an older one lacks. */
-function commonPart(newer: Schema, older: Schema | undefined): JsonSchema {
+function withoutNewFields(newer: Schema, older: Schema | undefined): JsonSchema {
   if (older === undefined) return { ...newer };
   const common: Record<string, unknown> = { ...newer };
   for (const keyword of ["anyOf", "oneOf"] as const) {
-    const variants = newer[keyword]?.map((it, at) => commonPart(it, older[keyword]?.[at]));
+    const variants = newer[keyword]?.map((it, at) => withoutNewFields(it, older[keyword]?.[at]));
     if (variants !== undefined) common[keyword] = variants;
   }
-  if (newer.items) common.items = commonPart(newer.items, older.items);
+  if (newer.items) common.items = withoutNewFields(newer.items, older.items);
   if (typeof newer.additionalProperties === "object") {
-    common.additionalProperties = commonPart(
+    common.additionalProperties = withoutNewFields(
       newer.additionalProperties,
       Object(older.additionalProperties),
     );
@@ -97,73 +105,75 @@ function commonPart(newer: Schema, older: Schema | undefined): JsonSchema {
   }
   if (newer.properties && older.properties) {
     const shared = Object.entries(newer.properties).filter(([name]) => propertyOf(older, name));
-    const parts = shared.map(([name, it]) => [name, commonPart(it, propertyOf(older, name))]);
+    const parts = shared.map(([name, it]) => [name, withoutNewFields(it, propertyOf(older, name))]);
     common.properties = Object.fromEntries(parts);
   }
   return common;
 }
 
 /** True if the older schema accepts a value without dropping a field that the newer one knows. */
-function understands(older: Schema, newer: Schema, value: unknown): boolean {
+function keepsValue(older: Schema, newer: Schema, value: unknown): boolean {
   if (value === undefined || isSame(older, newer)) return true;
   const oldVariants = variantsOf(older);
   const newVariants = variantsOf(newer);
   if (oldVariants.length > 1 || newVariants.length > 1) {
-    const wanted = newVariants.filter((it) => mayMatch(it, value));
-    const offered = oldVariants.filter((it) => mayMatch(it, value));
-    return offered.length > 0 &&
-      wanted.every((it) => offered.some((old) => understands(old, it, value)));
+    const newMatches = newVariants.filter((it) => mayMatch(it, value));
+    const oldMatches = oldVariants.filter((it) => mayMatch(it, value));
+    return oldMatches.length > 0 &&
+      newMatches.every((it) => oldMatches.some((old) => keepsValue(old, it, value)));
   }
   if (older.enum && newer.enum) return older.enum.includes(value);
   const isList = Array.isArray(value) || value instanceof Set || value instanceof Map;
   if (older.items && newer.items && isList) {
-    return isSameBut(older, newer, "items") &&
-      [...value].every((it) => understands(older.items!, newer.items!, it));
+    return isSameExcept(older, newer, "items") &&
+      [...value].every((it) => keepsValue(older.items!, newer.items!, it));
   }
   if (!older.properties || !newer.properties || !isContainer(value)) return false;
   const fields = value as Record<string, unknown>;
-  return isSameBut(older, newer, "properties", "required") &&
-    (older.required ?? []).every((name) => fields[name] !== undefined) &&
-    Object.entries(newer.properties).every(([name, schema]) => {
-      const old = propertyOf(older, name);
-      return fields[name] === undefined || (old && understands(old, schema, fields[name]));
-    });
+  if (!isSameExcept(older, newer, "properties", "required")) return false;
+  if (older.required?.some((name) => fields[name] === undefined)) return false;
+  return Object.entries(newer.properties).every(([name, schema]) => {
+    if (fields[name] === undefined) return true;
+    const old = propertyOf(older, name);
+    return old !== undefined && keepsValue(old, schema, fields[name]);
+  });
 }
 
-/** False if a value certainly belongs to another variant of a union. */
+/** True if a value may belong to this variant of a union. */
 function mayMatch(schema: Schema & { readonly const?: unknown }, value: unknown): boolean {
   if ("const" in schema) return schema.const === value;
   if ((schema.type === "null") !== (value === null)) return false;
   if (!schema.properties) return true;
-  return isContainer(value) &&
-    Object.entries(schema.properties).every(([name, it]) =>
-      !("const" in it) || it.const === (value as Record<string, unknown>)[name]
-    );
+  if (!isContainer(value)) return false;
+  // The constant fields are the union's discriminators.
+  const fields = value as Record<string, unknown>;
+  return Object.entries(schema.properties)
+    .every(([name, field]) => !("const" in field) || field.const === fields[name]);
 }
 
 /** True if every value of the older schema has what the newer one promises. */
-function satisfies(older: Schema, newer: Schema): boolean {
+function isSubtype(older: Schema, newer: Schema): boolean {
   if (isSame(older, newer)) return true;
   const oldVariants = variantsOf(older);
   const newVariants = variantsOf(newer);
   if (oldVariants.length > 1 || newVariants.length > 1) {
-    return oldVariants.every((old) => newVariants.some((it) => satisfies(old, it)));
+    return oldVariants.every((old) => newVariants.some((it) => isSubtype(old, it)));
   }
   if (older.enum && newer.enum) return older.enum.every((it) => newer.enum!.includes(it));
   if (older.items && newer.items) {
-    return older.type === newer.type && satisfies(older.items, newer.items);
+    return older.type === newer.type && isSubtype(older.items, newer.items);
   }
   if (older.type !== "object" || newer.type !== "object") return false;
   const oldRest = older.additionalProperties;
   const newRest = newer.additionalProperties;
-  if (typeof oldRest === "object" && typeof newRest === "object" && !satisfies(oldRest, newRest)) {
+  if (typeof oldRest === "object" && typeof newRest === "object" && !isSubtype(oldRest, newRest)) {
     return false;
   }
-  return (newer.required ?? []).every((name) => older.required?.includes(name)) &&
-    Object.entries(newer.properties ?? {}).every(([name, schema]) => {
-      const old = propertyOf(older, name);
-      return old === undefined || satisfies(old, schema);
-    });
+  if (newer.required?.some((name) => !older.required?.includes(name))) return false;
+  return Object.entries(newer.properties ?? {}).every(([name, schema]) => {
+    const old = propertyOf(older, name);
+    return old === undefined || isSubtype(old, schema);
+  });
 }
 
 function variantsOf(schema: Schema): readonly Schema[] {
@@ -174,19 +184,19 @@ function propertyOf({ properties = {} }: Schema, name: string): Schema | undefin
   return Object.hasOwn(properties, name) ? properties[name] : undefined;
 }
 
-/** Equal references may still point to different definitions. */
+/** A schema with a `$ref` never counts as the same, since the definitions may differ. */
 function isSame(a: Schema, b: Schema): boolean {
-  const text = textOf(a);
-  return text === textOf(b) && !text.includes('"$ref"');
+  const text = comparableJson(a);
+  return text === comparableJson(b) && !text.includes('"$ref"');
 }
 
-function isSameBut(a: Schema, b: Schema, ...keywords: (keyof Schema)[]): boolean {
+function isSameExcept(a: Schema, b: Schema, ...keywords: (keyof Schema)[]): boolean {
   const blanks = Object.fromEntries(keywords.map((it) => [it, undefined]));
   return isSame({ ...a, ...blanks }, { ...b, ...blanks });
 }
 
-/** A schema without its documentation and dialect. */
-function textOf(schema: Schema | JsonSchema): string {
+/** Returns a schema as JSON, without its documentation and dialect. */
+function comparableJson(schema: Schema | JsonSchema): string {
   const isNote = (key: string) => key === "description" || key === "title" || key === "$schema";
   return JSON.stringify(
     schema,

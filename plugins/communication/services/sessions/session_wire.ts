@@ -1,13 +1,14 @@
 /**
- * Session calls on the wire.
+ * The encoding of session calls. A body has these parts:
  *
- * The body is the byte 0xc1 and then the MessagePack array
- * `[key, client, sequence, acknowledged, extras, input]`. `extras` is nil or
- * `[chain, idempotencyKey, transaction, version?, stateVersion?, tableCaller?]`, and an undefined input is left
- * out. A read of several keys has their list in place of the key. MessagePack
- * never uses 0xc1, so no input of an ordinary call can be mistaken for a session call. A call that
- * is sent ahead of its turn has `after` as a MessagePack float 64 between the marker and the array.
- * The first call of a pipeline has 0 there.
+ * ```text
+ *   0xc1       a marker that MessagePack never uses, so no ordinary call's input starts with it
+ *   float 64   only in a pipeline: the number of the previous call, or 0 for the first call
+ *   array      [key, client, sequence, acknowledged, extras, input]
+ * ```
+ *
+ * The last two parts are MessagePack. A read of several keys has their list in place of the key.
+ * `extras` is nil or an {@linkcode Extras}, and an undefined input is left out.
  */
 import { z } from "zod";
 import {
@@ -23,6 +24,8 @@ import { encodeBody, encodeInput } from "../wire.ts";
 
 const marker = 0xc1;
 const float64 = 0xcb;
+/** The size of a MessagePack float 64, with its type byte. */
+const predecessorBytes = 9;
 const scratch = new DataView(new ArrayBuffer(8));
 const maxIdLength = 256;
 const maxChainLength = 1000;
@@ -41,10 +44,22 @@ const tableCallerSchema = z.lazy(() =>
   })
 );
 
+/** The fields that most calls lack. */
+type Extras = [
+  chain: string[],
+  idempotencyKey: string | null,
+  transaction: string | null,
+  version?: number,
+  stateVersion?: number,
+  tableCaller?: unknown,
+];
+
 /** The most keys that one call reads. */
 export const maxBatchKeys = 1000;
 
-/** For one key of a batch: its result in a list, which is empty for undefined, or null if it has none. */
+/**
+ * The result for one key of a batch: `[record]`, `[]` if there is none, or null if it was not read.
+ */
 export type BatchResult = [] | [unknown] | null;
 
 /** The chain of a call that no session made. */
@@ -60,11 +75,12 @@ export interface DecodedSessionCall {
 export function encodeSessionCall(call: SessionCall, input: unknown): Uint8Array {
   const { key, client, sequence, acknowledged, chain, idempotencyKey, transaction, otherKeys } =
     call;
-  const version = versionsOf(call);
-  const extras =
-    chain.length + version.length === 0 && (idempotencyKey ?? transaction) === undefined
-      ? null
-      : [chain, idempotencyKey ?? null, transaction ?? null, ...version];
+  const versions = versionsOf(call);
+  const hasExtras = chain.length > 0 || versions.length > 0 ||
+    (idempotencyKey ?? transaction) !== undefined;
+  const extras = hasExtras
+    ? [chain, idempotencyKey ?? null, transaction ?? null, ...versions]
+    : null;
   const sentKey = call.isKeyMarked ? `\ufeff${key}` : key;
   const fields: unknown[] = [
     otherKeys ? [sentKey, ...otherKeys] : sentKey,
@@ -85,16 +101,18 @@ export function encodeSessionCall(call: SessionCall, input: unknown): Uint8Array
   }
 }
 
+/** Returns the end of `Extras`, without trailing defaults. */
 function versionsOf({ version = 1, stateVersion, tableCaller }: SessionCall): unknown[] {
   if (tableCaller !== undefined) return [version, stateVersion, tableCaller];
   if (stateVersion !== undefined) return [version, stateVersion];
   return version > 1 ? [version] : [];
 }
 
-/** Returns a copy of an encoded call with `SessionCall.isPipelined`, and `after` unless 0. */
+/** Returns a pipelined copy of an encoded call. @param after the previous call's number, or 0. */
 export function withPredecessor(body: Uint8Array, after: number): Uint8Array {
-  const longer = new Uint8Array(9 + body.length);
-  longer.set(body, 9);
+  const longer = new Uint8Array(predecessorBytes + body.length);
+  // The float overwrites the copy of the body's marker.
+  longer.set(body, predecessorBytes);
   longer[0] = marker;
   longer[1] = float64;
   scratch.setFloat64(0, after);
@@ -115,7 +133,7 @@ export function isSessionCall(body: Uint8Array): boolean {
 
 /** Returns the part of a session call that is MessagePack. */
 export function fieldsOfSessionCall(body: Uint8Array): Uint8Array {
-  return body.subarray(predecessorOf(body) === undefined ? 1 : 10);
+  return body.subarray(predecessorOf(body) === undefined ? 1 : 1 + predecessorBytes);
 }
 
 /** Decodes and validates a session call. Returns undefined if it is malformed. */
@@ -132,6 +150,9 @@ export function decodeSessionCall(body: Uint8Array): DecodedSessionCall | undefi
   if (sequence < 1 || acknowledged < 0 || acknowledged > sequence) return undefined;
   if (after !== undefined && !(Number.isSafeInteger(after) && after < sequence)) return undefined;
   if (extras !== null && !areExtras(extras)) return undefined;
+  const version = extras?.[3];
+  const stateVersion = extras?.[4];
+  const tableCaller = extras?.[5];
   const call: SessionCall = {
     key: storedKeyOf(key),
     client,
@@ -140,11 +161,13 @@ export function decodeSessionCall(body: Uint8Array): DecodedSessionCall | undefi
     chain: extras?.[0] ?? noChain,
     idempotencyKey: extras?.[1] ?? undefined,
     transaction: extras?.[2] ?? undefined,
-    ...(Number.isSafeInteger(extras?.[3]) && { version: extras![3] }),
+    ...(Number.isSafeInteger(version) && { version }),
   };
-  if (Number.isSafeInteger(extras?.[4])) Object.assign(call, { stateVersion: extras![4] });
-  if (extras?.[5] !== undefined) {
-    const parsed = parseValue(tableCallerSchema._zod.innerType, extras[5]) as SchemaResult<unknown>;
+  if (Number.isSafeInteger(stateVersion)) Object.assign(call, { stateVersion });
+  if (tableCaller !== undefined) {
+    const parsed = parseValue(tableCallerSchema._zod.innerType, tableCaller) as SchemaResult<
+      unknown
+    >;
     if (parsed.issues !== undefined) return undefined;
     Object.assign(call, { tableCaller: parsed.value });
   }
@@ -162,9 +185,7 @@ function isId(value: unknown): value is string {
   return typeof value === "string" && value !== "" && value.length <= maxIdLength;
 }
 
-function areExtras(
-  value: unknown,
-): value is [string[], string | null, string | null, number?, number?, unknown?] {
+function areExtras(value: unknown): value is Extras {
   if (!Array.isArray(value)) return false;
   const [chain, idempotencyKey, transaction] = value;
   return Array.isArray(chain) && chain.length <= maxChainLength &&

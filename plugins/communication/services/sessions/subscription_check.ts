@@ -1,12 +1,18 @@
-/** Asks a session's owner whether the client of a gateway's subscription is still allowed. */
+/**
+ * Asks a session's owner whether the client of a gateway's subscription is still allowed to read.
+ *
+ * A subscription can outlast the permission that let it start. So the gateway repeats the
+ * `subscribe` call from time to time, in a form that runs only the type's `authorize` function.
+ */
 import { type CallError, partsOf } from "../../../../core/mod.ts";
 import { recheckTimeoutMs } from "../../../shared/calls/recheck.ts";
 import type { CallArguments, CallPlan } from "../caller/attempts.ts";
 import { encodeMetadata } from "../wire.ts";
-import { OutgoingSessionCall, type SessionCallDependencies } from "./outgoing_session_call.ts";
+import { OutgoingSessionCall } from "./outgoing_session_call.ts";
+import type { SessionCallDependencies } from "./session_router.ts";
 import { encodeSessionCall } from "./session_wire.ts";
 
-const terms = { isRequired: true, isRecheck: true };
+const recheckTerms = { isRequired: true, isRecheck: true };
 
 /**
  * Returns the function that `Services.stream` gives to `recheckable`. The subscription's plan has
@@ -23,16 +29,18 @@ export function subscriptionCheck(
     signal: undefined,
     timeoutMs: recheckTimeoutMs,
     needsAuthorize: true,
-    metadata: encodeMetadata(subscription.plainMetadata, 0, undefined, terms),
+    metadata: encodeMetadata(subscription.plainMetadata, 0, undefined, recheckTerms),
   };
-  // Once a function has applied to a subscription, a rollback pauses it.
+  // Once `authorize` has applied to a subscription, the checks go on. A rollback to code without
+  // that function then pauses the subscription, instead of leaving it unchecked.
   let wasAuthorized = subscription.needsAuthorize;
   return (after) => {
     wasAuthorized ||= deps.authorizing.existFor(service);
     if (!wasAuthorized) return undefined;
     const refusal = deps.authorizing.refusal(service);
     if (refusal !== undefined) return Promise.reject(refusal);
-    // A rule may allow new events and refuse the history.
+    // `authorize` may allow new events and refuse old ones, so it sees a position only if the
+    // client asked for one.
     const input = partsOf(requested, "after").after === undefined ? requested : { after };
     return new SubscriptionCheck(deps, plan, { input, session }).outcome.promise;
   };

@@ -1,9 +1,12 @@
 /**
- * Keeps session calls apart that may have killed a process, whichever nodes make them.
+ * A readers-writer lock on each owner, for session calls that may have crashed a process.
  *
- * Before it retries such a call, the caller asks the owner for a turn, and holds that exchange open
- * until the attempt ends. The call itself is not in flight while it waits, so a crash then is not
- * its loss. `limited` turns run together, and an `alone` turn runs beside no other.
+ * A crash interrupts all calls on an owner, so each becomes a _suspect_ (suspect_call.ts). To find
+ * the culprit, suspects are retried apart from each other, whichever nodes make them. `limited`
+ * turns run together, and an `alone` turn runs beside no other.
+ *
+ * A caller asks the owner for a turn, and keeps that exchange open until its attempt ends. The call
+ * itself is not in flight while it waits, so a crash during the wait does not count against it.
  *
  * Calls have deadlines, so they do not share the node's slots for suspects with long jobs.
  */
@@ -67,46 +70,46 @@ export class TurnServer implements Disposable {
 }
 
 /** A caller's request for a turn. Disposing of it gives the turn up. */
-export class Turn implements ExchangeHandlers, Disposable {
+export class SuspectTurn implements ExchangeHandlers, Disposable {
   isGranted = false;
   readonly #process: string;
   readonly #isolation: Isolation;
-  readonly #granted: () => void;
-  /** The links that have not been asked yet. */
+  readonly #onGranted: () => void;
+  /** The links on which the turn has not been requested yet. If all refuse, the call just runs. */
   readonly #links: PeerLink[];
   #exchange: Exchange | undefined;
-  #isBroken = false;
+  #isLinkLost = false;
   #isGivenUp = false;
 
-  /** @param self the link to this node. It orders its own calls if the owner refuses. */
-  constructor(owner: PeerLink, self: PeerLink, isolation: Isolation, granted: () => void) {
+  /** @param self the link to this node, which grants the turn if the owner refuses the request. */
+  constructor(owner: PeerLink, self: PeerLink, isolation: Isolation, onGranted: () => void) {
     this.#process = processKey(owner.peer);
     this.#isolation = isolation;
-    this.#granted = granted;
+    this.#onGranted = onGranted;
     this.#links = [owner, self];
-    this.#askNext();
+    this.#requestOnNextLink();
   }
 
   /** True if this is still the turn to wait for. */
   isFor(owner: PeerLink, isolation: Isolation): boolean {
-    return !this.#isBroken && isolation === this.#isolation &&
+    return !this.#isLinkLost && isolation === this.#isolation &&
       processKey(owner.peer) === this.#process;
   }
 
   accepted(): void {
     this.isGranted = true;
-    // A call whose attempt has failed meanwhile is pausing. Waking it would repeat that without end.
+    // If the attempt has failed meanwhile, the call is pausing. Waking it would start a busy loop.
     queueMicrotask(() => {
-      if (!this.#isGivenUp) this.#granted();
+      if (!this.#isGivenUp) this.#onGranted();
     });
   }
 
   failure(): void {
-    if (!this.isGranted) this.#askNext();
+    if (!this.isGranted) this.#requestOnNextLink();
   }
 
   closed({ code }: ExchangeEnd): void {
-    if (code === "link_lost") this.#isBroken = true;
+    if (code === "link_lost") this.#isLinkLost = true;
     else this.failure();
   }
 
@@ -124,14 +127,14 @@ export class Turn implements ExchangeHandlers, Disposable {
     this.#exchange?.reset("cancelled");
   }
 
-  #askNext(): void {
+  #requestOnNextLink(): void {
     const link = this.#links.shift();
     if (link === undefined) return this.accepted();
     const fields = { route: routes[this.#isolation] };
     try {
       this.#exchange = link.open(messageTypes["service.call"], fields, noBody, false, this);
     } catch {
-      this.#askNext();
+      this.#requestOnNextLink();
     }
   }
 }

@@ -1,10 +1,16 @@
 /**
- * The caller's part in the methods that every table has.
+ * The caller's side of a table's built-in methods, for a caller whose schema may differ from the
+ * host's.
  *
- * A host returns whole records, and the caller's schema picks what the program sees. A write names
- * that schema by its digest. A host with another schema asks for more: the caller then repeats the
- * call with the fields that it declares, and with the input as its own schema parses it. If that
- * schema has rules for the whole record, the host also shows the record, for the caller to check.
+ * Neither side may drop the fields that only the other declares. So a host returns whole records,
+ * and the caller's schema picks what the program sees. A write takes up to three steps:
+ *
+ * - The call names the caller's schema by its digest. That is enough for a host with the same
+ *   schema.
+ * - A host with another schema refuses. The caller repeats the call with the fields that it
+ *   declares (its _mask_), and with the input as its own schema parses it.
+ * - If the caller's schema has rules for the whole record, the host refuses an update once more and
+ *   shows the record. The caller checks the update against that record (update_check.ts).
  */
 import { isDeepStrictEqual } from "node:util";
 import { z } from "zod";
@@ -35,7 +41,7 @@ interface TableCall {
   readonly options?: unknown;
 }
 
-/** One such method of a typed client. */
+/** One built-in method of a table's typed client. */
 export class TableMethod {
   readonly #schema: AnySchema;
   readonly #name: string;
@@ -66,7 +72,7 @@ export class TableMethod {
     };
   }
 
-  /** Returns what a host with another schema needs too. @throws `invalid_argument`. */
+  /** Like `callerOf`, with the mask and the parsed input. @throws `invalid_argument`. */
   describe(args: TableCall, input: unknown, shown?: RecordToCheck): Eventual<TableCaller> {
     const caller = { ...this.callerOf(args), mask: maskOf(this.#schema, "input") };
     if (this.#name === "update") {
@@ -83,7 +89,8 @@ export class TableMethod {
   /** Returns a host's result as the program sees it. */
   resultOf({ options }: TableCall, record: unknown): unknown {
     if (record === undefined) return undefined;
-    // A host answers so if it hides the record. Defaults would pass for its values.
+    // A host that hides the record answers `{}`. Defaults must not be added: they would look
+    // stored.
     if (this.#name === "update" && isDeepStrictEqual(record, {})) return record;
     const edit = this.#name === "get" ? editOf(options) : undefined;
     if (edit?.isOptimistic) edit.expected = recordDigest(record);
@@ -106,7 +113,10 @@ export class TableMethod {
   }
 }
 
-/** Returns the schema of some fields, if it is the same for any record that may have them. */
+/**
+ * Returns the schema of the changed fields. Returns undefined if it depends on the stored record,
+ * as when the variants of a union declare a field differently.
+ */
 function schemaOfChanges(state: AnySchema, changes: object): AnySchema | undefined {
   if (!isZodSchema(state)) return undefined;
   const definition = definitionOf(state);
@@ -122,6 +132,7 @@ function schemaOfChanges(state: AnySchema, changes: object): AnySchema | undefin
   return first && names.every(isShared) ? schemaOfFields(first, changes) : undefined;
 }
 
+/** Adds the parsed input, or an empty list if parsing has changed nothing. */
 function withParsed(
   caller: TableCaller,
   input: unknown,

@@ -1,4 +1,10 @@
-/** Checks a table's update against the caller's whole schema, with the record that a host shows. */
+/**
+ * Checks a table's update against the caller's rules for the whole record, such as a refinement.
+ *
+ * An update has only some fields, and a host with another schema lacks the caller's rules. So the
+ * host shows the stored record. The caller merges its changes into it, validates the result, and
+ * repeats the call with the digest of the record that it has checked.
+ */
 import {
   type AnySchema,
   givenFields,
@@ -22,7 +28,7 @@ export function recordToCheckIn(details: unknown): RecordToCheck | undefined {
   return isShown ? { recordToCheck, digest } : undefined;
 }
 
-/** Returns what the update says about its caller once it has passed. @throws `invalid_argument`. */
+/** Returns the `TableCaller` with which to repeat a valid update. @throws `invalid_argument`. */
 export function* checkUpdate(
   schema: AnySchema,
   caller: TableCaller,
@@ -35,12 +41,12 @@ export function* checkUpdate(
   const changes = withRemovals(schema, givenFields(input), stored);
   for (const name of caller.removed ?? []) changes[name] = undefined;
   const removed = Object.keys(changes).filter((name) => changes[name] === undefined);
-  const whole = { ...stored, ...changes };
-  for (const name of removed) delete whole[name];
-  const result = yield* settled(parseKnown(schema, whole));
+  const updated = { ...stored, ...changes };
+  for (const name of removed) delete updated[name];
+  const result = yield* settled(parseKnown(schema, updated));
   const checked = { ...caller, defaults, checked: shown.digest };
   if (result.issues !== undefined) {
-    const issues = yield* issuesOfChange(schema, result.issues, stored, whole);
+    const issues = yield* issuesOfChange(schema, result.issues, stored, updated);
     if (issues.length > 0) throw inputError(issues, "the record");
     return checked;
   }
