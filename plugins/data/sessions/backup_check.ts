@@ -1,4 +1,7 @@
-/** Tries new definitions and their `migrate` on the sessions of a backup, by the rules of a host. */
+/**
+ * Tests new code against a backup before a deploy. Each stored state is migrated and parsed as a
+ * host would do it, and the failures, lost fields and repeated unique values are reported.
+ */
 import {
   type BackupSource,
   type Host,
@@ -17,7 +20,7 @@ import type { KeyedState } from "./requests/states.ts";
 import { LostFields } from "./schema/lost_fields.ts";
 import { upToDateState } from "./schema/validation.ts";
 
-/** The unique values that one pass over the file keeps in memory. */
+/** The most unique values that one pass over the file keeps in memory. More take further passes. */
 const passValues = 500_000;
 
 /** Looks at all sessions during one pass over the file. */
@@ -56,10 +59,10 @@ export async function* checkStates(
   }
 }
 
-function lostFieldsOf(own: SessionType): StateCheck {
-  const fields = new LostFields(own);
+function lostFieldsOf(checkedType: SessionType): StateCheck {
+  const fields = new LostFields(checkedType);
   return {
-    add: (type, stored, upToDate) => type === own && fields.add(stored, upToDate),
+    add: (type, stored, upToDate) => type === checkedType && fields.add(stored, upToDate),
     findings: () => fields.findings(),
   };
 }

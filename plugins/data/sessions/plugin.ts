@@ -58,6 +58,7 @@ const plugin: Plugin<Sessions> = definePlugin({
     const bulk: BulkDependencies = { host, open, filterOf: declaredFilter };
     const history = startHistoryClient(scope, open);
     const noteQuery = guardOnceUsed(scope, "session queries");
+    /** Notes that a program has used a query, which a restart of the plugin would interrupt. */
     const queried = <T>(result: T): T => {
       noteQuery();
       return result;

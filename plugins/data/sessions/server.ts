@@ -38,13 +38,13 @@ import { outboxReceivers } from "../shards/outbox/receiver.ts";
 import type { ShardType } from "../shards/term/shard_type.ts";
 import type { SessionsScope } from "./needs.ts";
 
-/** What the rest of the plugin uses of this part. */
+/** The functions that the plugin's public API delegates to this part. */
 export interface SessionServer {
   host(definition: SessionDefinition, handlers: AnyHandlers, options?: HostSessionOptions): Hosting;
   reshard(type: string, options: ReshardOptions): Promise<ReshardReport>;
 }
 
-/** Starts the part. */
+/** Registers the features of sessions with the shard runtime, and their routes and health checks. */
 export function startServer(scope: SessionsScope, hosting: ShardHost): SessionServer {
   const { needs, host, signal, own, contribute } = scope;
   const { shards: { open }, log, identity, engines, receivers, suspects } = needs;
@@ -55,7 +55,7 @@ export function startServer(scope: SessionsScope, hosting: ShardHost): SessionSe
   const schemas = new SchemaChecks({ log, engines, openShards: open, self });
   const clock = new ClusterClock(host, needs.clocks);
   const typeDependencies = {
-    // One wrong clock must neither fire timers nor end lives.
+    // With the cluster's time, a host whose clock is wrong neither fires timers nor expires sessions.
     host: withAgreedTime(host, clock),
     isTimeKnown: () => clock.confirm(),
     receivers,
@@ -70,8 +70,8 @@ export function startServer(scope: SessionsScope, hosting: ShardHost): SessionSe
   own(features.register(startHistory(scope, open)));
   own(features.register(reshardFeature({ log, engines })));
   const resharding = { host, identity, log, engines, open, signal };
-  const isOwn = (type: ShardType): boolean => type instanceof SessionType;
-  own({ [Symbol.asyncDispose]: () => hosting.stop(isOwn) });
+  const isSessions = (type: ShardType): boolean => type instanceof SessionType;
+  own({ [Symbol.asyncDispose]: () => hosting.stop(isSessions) });
 
   contribute(adminRoutes, dataRoutes(open, () => host.id()));
   contribute(adminRoutes, indexRoutes({ host, log, open }));
@@ -79,7 +79,7 @@ export function startServer(scope: SessionsScope, hosting: ShardHost): SessionSe
   contribute(adminRoutes, sessionBulkRoutes({ host, open }, findFilter));
   contribute(adminRoutes, reshardRoutes(resharding));
   contribute(reloadGuards, {
-    holds: () => hosting.types.some(isOwn) ? "hosted sessions" : undefined,
+    holds: () => hosting.types.some(isSessions) ? "hosted sessions" : undefined,
     uses: [outboxReceivers],
   });
   contribute(holders, { holdings: (absence) => absence === "short" ? schemas.holdings : [] });

@@ -1,10 +1,19 @@
-/** Changes selected sessions by compare-and-set, and starts again on those that a call has changed. */
+/**
+ * Updates or deletes a page of sessions by compare-and-set. If a call has changed a session since it
+ * was read, the session is read again and the change is repeated on its new state.
+ */
 import { forEachConcurrently, textOf } from "../../../../core/mod.ts";
 import { concurrentShards } from "../../shards/requests/client.ts";
 import type { ListedSession } from "../../shards/requests/requests.ts";
 import type { BulkShards } from "./requests.ts";
 import type { BulkTally } from "./tally.ts";
-import { type DecodeStates, deletedVersion, isSelected, type Selection } from "./selection.ts";
+import {
+  type DecodeStates,
+  deletedVersion,
+  isSelected,
+  listedState,
+  type Selection,
+} from "./selection.ts";
 import type { BulkWriter, PlannedWrite } from "./writer.ts";
 
 const maxAttempts = 50;
@@ -21,7 +30,7 @@ export interface BulkChange {
   plan(key: string, state: unknown): PlannedWrite | undefined | Promise<PlannedWrite | undefined>;
 }
 
-/** Applies a change to a page. A live session without its state is written in any case. */
+/** Applies a change to a page. A session that is listed without its state is written unconditionally. */
 export async function changePage(
   change: BulkChange,
   page: readonly ListedSession[],
@@ -31,7 +40,8 @@ export async function changePage(
   for (let attempt = 1; sessions.length > 0; attempt++) {
     const writes = await planWrites(change, sessions, attempt > 1);
     const conflicts: string[] = [];
-    for (const [at, outcome] of (await writer.write(writes)).entries()) {
+    const outcomes = await writer.write(writes);
+    for (const [at, outcome] of outcomes.entries()) {
       const { key } = writes[at];
       if (outcome !== "conflict") tally.add(key, outcome);
       else if (attempt < maxAttempts) conflicts.push(key);
@@ -46,11 +56,11 @@ async function planWrites(
   sessions: readonly ListedSession[],
   isRetry: boolean,
 ): Promise<PlannedWrite[]> {
-  const states = await change.decode(sessions);
+  const stateReaders = await change.decode(sessions);
   const writes: PlannedWrite[] = [];
   for (const [at, [key, , , , stateVersion, stored]] of sessions.entries()) {
     try {
-      const state = states[at]();
+      const state = stateReaders[at]();
       if (isRetry && !isSelected(change.selection, key, state)) continue;
       const write = await change.plan(key, state);
       if (write === undefined) change.tally.add(key, "unchanged");
@@ -70,7 +80,7 @@ async function readAgain(shards: BulkShards, keys: readonly string[]): Promise<L
     const image = await shards.ask(shards.shardOf(key), "get", { key });
     if (image === null) return;
     const [, stateVersion, state] = image;
-    sessions.push([key, state.length, 0, [], stateVersion, state]);
+    sessions.push(listedState(key, stateVersion, state));
   });
   return sessions;
 }

@@ -1,4 +1,9 @@
-/** A program's bulk operations: `updateMany`, `deleteMany` and `importMany`. */
+/**
+ * A program's bulk operations: `updateMany`, `deleteMany` and `importMany`.
+ *
+ * Each one reads or takes a page of sessions, computes the new states in this process, and has a
+ * `BulkWriter` send them to their shards. A session that fails does not stop the others.
+ */
 import {
   type Host,
   invalidOption,
@@ -37,7 +42,7 @@ import {
 import { checkedWrite, planUpdate } from "./update.ts";
 import { BulkWriter, type PlannedWrite } from "./writer.ts";
 
-/** An import holds at most about so much in memory. */
+/** An import is sent in rounds, each of which ends at either limit. That bounds its memory. */
 const roundSessions = 4096;
 const roundBytes = 4 * 1024 * 1024;
 
@@ -126,12 +131,11 @@ function selectionOf(
   const { prefix, index, where } = given ?? {};
   if (index !== undefined) {
     if (filterOf === undefined) throw noIndexes();
-    // A query ignores such a condition. Here, an unset variable would select too much.
-    const unset = Object.entries(where ?? {}).find(([, it]) =>
-      it === undefined || Object.values(Object(it)).includes(undefined)
-    );
-    if (unset !== undefined) {
-      throw invalidOption(method, `the condition "${unset[0]}" has an undefined value`);
+    // A query ignores an undefined condition. Here, an unset variable would select too many sessions.
+    for (const [name, condition] of Object.entries(where ?? {})) {
+      if (condition === undefined || Object.values(Object(condition)).includes(undefined)) {
+        throw invalidOption(method, `the condition "${name}" has an undefined value`);
+      }
     }
     return { prefix: prefix ?? "", index: filterOf(definition, index, where ?? {}) };
   }
@@ -187,6 +191,7 @@ async function runOperation(
 }
 
 async function updateAll(run: Run, selection: Selection, plan: BulkChange["plan"]): Promise<void> {
+  // An update may move a session to a later page of an ordered index. It must not be updated twice.
   const seen = selection.index?.isOrdered ? new Set<string>() : undefined;
   for await (const page of selectedPages(run.shards, selection, "stored")) {
     const sessions = page.sessions.filter(([key]) => !seen?.has(key));
@@ -213,7 +218,7 @@ async function importAll(
   }
 }
 
-/** A state that cannot be migrated fails alone. */
+/** Implements `DecodeStates`. A state that cannot be migrated throws only when it is read. */
 async function decodeEach(
   hosts: SessionShards,
   definition: SessionDefinition,
@@ -228,7 +233,8 @@ async function decodeEach(
     (key, error) => errors.set(key, error),
   );
   return converted.map((session) => () => {
-    if (errors.has(session[0])) throw errors.get(session[0]);
+    const [key] = session;
+    if (errors.has(key)) throw errors.get(key);
     return wholeEntryOf(definition, session).state;
   });
 }

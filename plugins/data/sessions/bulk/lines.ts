@@ -48,18 +48,21 @@ export function lineOf(
   if (timers.length === 0) return line;
   return {
     ...line,
-    timers: timers.map(([name, due, method, input, , policy]) => ({
-      name,
-      method,
-      dueAt: new Date(Math.min(due, lastTime)).toISOString(),
-      input: valueJson(input),
-      everyMs: policy?.[0] || undefined,
-      attempts: policy?.[2] || undefined,
-    })),
+    timers: timers.map(([name, due, method, input, , policy]) => {
+      const [everyMs, , attempts] = policy ?? [];
+      return {
+        name,
+        method,
+        dueAt: new Date(Math.min(due, lastTime)).toISOString(),
+        input: valueJson(input),
+        everyMs: everyMs || undefined,
+        attempts: attempts || undefined,
+      };
+    }),
   };
 }
 
-/** Reads a line. The reason of a bad one names its field. */
+/** Parses a line into a write. For a bad line, it returns a reason that names the field. */
 export function writeOfLine(text: string): PlannedWrite {
   try {
     const { key, stateVersion, stored, state, timers } = checked(parseJson(text), lineSchema);
@@ -80,10 +83,11 @@ function storedTimer(timer: z.output<typeof timerSchema>, at: number): StoredTim
   const due = Date.parse(timer.dueAt);
   const input = valueBytes(timer.input, `timers.${at}.input`);
   checkLimit(`timers.${at}`, name.length + input.length, sessionLimits.timerBytes, "bytes");
-  return [name, due, method, input, 0, [everyMs, due, attempts]];
+  const failures = 0;
+  return [name, due, method, input, failures, [everyMs, due, attempts]];
 }
 
-/** A value that JSON cannot hold keeps its bytes. */
+/** Returns an encoded value as JSON. One that JSON cannot hold becomes `{ $msgpack: base64 }`. */
 function valueJson(bytes: Uint8Array): unknown {
   try {
     const value = decodeState(bytes);

@@ -1,4 +1,7 @@
-/** Recognizes a repeated import, although a default such as the time differs on each run. */
+/**
+ * Recognizes a repeated import, so that it reports `unchanged` instead of a conflict. Comparing states
+ * is not enough: a default such as the current time differs on each run.
+ */
 import { encode } from "@mycnet/protocols/codec";
 import { isPlain } from "../../../../core/mod.ts";
 import { decodeState } from "../../../shared/encoding/stored_state.ts";
@@ -6,8 +9,9 @@ import type { VersionedState } from "../requests/states.ts";
 import { itemsOf } from "../../../shared/records/state_defaults.ts";
 
 /**
- * Returns the given state with the stored value of each field that the type has added to it. If the
- * type turns that into the stored state, the import has nothing new.
+ * Returns `given` with the stored value for each field that parsing has added to it. If parsing turns
+ * that into the stored state, the import is a repeat.
+ * @param accepted `given` after parsing.
  */
 export function withStoredDefaults(
   given: VersionedState,

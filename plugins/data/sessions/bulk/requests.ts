@@ -15,17 +15,20 @@ export interface SessionWrite {
   readonly key: string;
   /** The new state. Undefined deletes the session. */
   readonly state?: Uint8Array | undefined;
-  /** Default: the host's. */
+  /** The version of `state`. Default: the host's. */
   readonly stateVersion?: number | undefined;
-  /** True if it was exported from a host of release 9 whose schema converts values. */
+  /**
+   * True if `state` has been parsed before, and so is no input of the schema. An export from release 9
+   * marks its states so if the schema has transforms.
+   */
   readonly isStored?: boolean | undefined;
-  /** Default: those that the session has. */
+  /** The new timers. Default: the session keeps its timers. */
   readonly timers?: readonly StoredTimer[] | undefined;
   /** The state that the session must have, or null if it must not exist. Default: any. */
   readonly expected?: VersionedState | null | undefined;
 }
 
-/** `conflict` means that the session was not as expected. */
+/** `conflict` means that the session did not match `expected`. A `reason` says why a write failed. */
 export type WriteOutcome = "changed" | "unchanged" | "conflict" | { readonly reason: string };
 
 /** A shard's answer to a write. With `unknownFields: "report"`, it may name such fields. */
@@ -46,9 +49,13 @@ export interface BulkOperation {
   readonly mask?: FieldMask | undefined;
 }
 
-/** Writes to one shard. They are numbered like a client's calls, so that a retry repeats none. */
+/**
+ * Writes to one shard. Each write has a sequence number, under which the shard keeps a receipt, so a
+ * batch that is retried after a failover repeats no write.
+ */
 export interface WriteBatch extends BulkOperation {
   readonly writes: readonly SessionWrite[];
+  /** The id of the writer, which together with a sequence number identifies a write. */
   readonly client: string;
   /** The number of the first write. All lower ones have been answered. */
   readonly sequence: number;
@@ -60,11 +67,11 @@ export interface WriteBatch extends BulkOperation {
 export interface BulkRequests {
   /** Changes sessions without a handler. */
   writeSessions(input: WriteBatch): WriteResult[];
-  /** Returns what `describeState` does, as JSON. Only release 9 may have transforms. */
+  /** Returns the state's JSON Schema as text. Only a host of release 9 sets `hasTransforms`. */
   stateSchema(input: null): { stateVersion: number; schema: string; hasTransforms?: boolean };
 }
 
-/** The request by which an erasure finds deleted sessions. A history answers it. */
+/** Lets `deleteMany` with `eraseHistory` find the deleted sessions that a history still holds. */
 export interface ErasureRequests {
   /** Returns the next deleted sessions that the history still has, each with its last state. */
   deletedKeys(

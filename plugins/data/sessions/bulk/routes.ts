@@ -1,4 +1,7 @@
-/** The admin routes that export, import and delete many sessions. Each request does one part. */
+/**
+ * The admin routes that export, import and delete many sessions. Each request does a bounded part of
+ * the work. An export or a deletion returns the cursor `next`, from which the client continues.
+ */
 import { z } from "zod";
 import {
   forEachConcurrently,
@@ -30,7 +33,7 @@ import { BulkWriter } from "./writer.ts";
 const shardMs = 20_000;
 /** A deletion starts no page after this time, in ms. */
 const stepMs = 3000;
-/** An export starts no page beyond these. */
+/** An export starts no further page once it has reached either limit. */
 const exportLines = 8192;
 const exportBytes = 4 * 1024 * 1024;
 /** Fits the largest state with every character escaped. */
@@ -128,7 +131,7 @@ export function sessionBulkRoutes({ host, open }: BulkDependencies, findFilter?:
   ]);
 }
 
-/** During a deploy, every host can store the states of the oldest version. */
+/** Returns the schema of the oldest version, because during a deploy every host accepts its states. */
 async function oldestSchema(
   shards: BulkShards,
 ): Promise<{ stateVersion: number; schema: JsonSchema; hasTransforms?: boolean | undefined }> {
@@ -146,7 +149,7 @@ async function exportSome(
 ): Promise<{ lines: object[]; next?: string | undefined }> {
   const lines: object[] = [];
   let bytes = 0;
-  // An import takes the values of an unmarked line for input.
+  // The mark tells an import that the values have been through the schema's transforms already.
   const { hasTransforms } = await shards.ask(0, "stateSchema", null);
   const mark = hasTransforms ? { stored: true } : undefined;
   for await (const { sessions, next } of selectedPages(shards, { prefix }, "stored", after)) {
@@ -159,11 +162,10 @@ async function exportSome(
 
 /** A listing lacks the inputs of timers, so a session that has any is read again. */
 async function linesOf(shards: BulkShards, sessions: readonly ListedSession[]): Promise<object[]> {
-  const lines = new Map(
-    sessions.map((
-      [key, , , , stateVersion, state],
-    ) => [key, lineOf(key, { stateVersion, state: state! }, [])]),
-  );
+  const lines = new Map<string, object>();
+  for (const [key, , , , stateVersion, state] of sessions) {
+    lines.set(key, lineOf(key, { stateVersion, state: state! }, []));
+  }
   const withTimers = sessions.filter(([, , , timers]) => timers.length > 0);
   await forEachConcurrently(withTimers, concurrentShards, async ([key]) => {
     const image = await shards.ask(shards.shardOf(key), "get", { key });
@@ -192,7 +194,7 @@ async function deleteSome(
       shardMs,
     ),
     decode: (sessions) =>
-      Promise.resolve(sessions.map(({ 5: state }) => () => state && decodeState(state))),
+      Promise.resolve(sessions.map(([, , , , , state]) => () => state && decodeState(state))),
     plan: (key) => ({ key }),
   };
   const untilMs = host.now() + stepMs;

@@ -10,10 +10,17 @@ import type { BulkShards } from "./requests.ts";
 /** The state version with which a page lists a deleted session. */
 export const deletedVersion = 0;
 
-/** Returns a function for each session that returns its state, or throws. */
+/** Returns a session as a page lists it, given only its key and state. */
+export function listedState(key: string, stateVersion: number, state?: Uint8Array): ListedSession {
+  const bytes = state?.length ?? 0;
+  const changedAt = 0;
+  return [key, bytes, changedAt, [], stateVersion, state];
+}
+
+/** Returns one function per session, which returns its state, or throws if it cannot be converted. */
 export type DecodeStates = (sessions: readonly ListedSession[]) => Promise<(() => unknown)[]>;
 
-/** Some entries of an index. */
+/** Selects sessions by conditions on an index. */
 export interface IndexFilter {
   /** True if a change can move a session into a later page. */
   readonly isOrdered: boolean;
@@ -38,13 +45,16 @@ export async function* selectedPages(
   if (index !== undefined) return yield* index.pages(shards, prefix, start);
   const query = { prefix, after: start, states, hasLateTimer: false };
   for await (const sessions of listSessions(shards, query)) {
-    if (sessions.length > 0) yield { sessions, next: sessions.at(-1)![0] };
+    if (sessions.length === 0) continue;
+    const [lastKey] = sessions.at(-1)!;
+    yield { sessions, next: lastKey };
   }
 }
 
 /**
- * Like `selectedPages`, for a deletion. An erasure goes on with the sessions that were
- * deleted before, one shard after the other.
+ * Like `selectedPages`, for a deletion. With `eraseHistory`, the live sessions are followed by the
+ * deleted ones that the history of each shard still holds. The cursor is then `live/<key>` at first,
+ * and `<shard>/<key>` afterwards.
  */
 export async function* pagesToDelete(
   { shards, decode }: { readonly shards: BulkShards; readonly decode: DecodeStates },
@@ -57,11 +67,11 @@ export async function* pagesToDelete(
     return yield* selectedPages(shards, selection, "none", start);
   }
   const cursor = /^(live|\d+)\/(.*)$/s.exec(start || "live/");
+  const [, phase, lastKey] = cursor ?? [];
   // The cursor after the last page names the shard after the last.
-  if (cursor === null || Number(cursor[1]) > shards.all.length) {
+  if (cursor === null || Number(phase) > shards.all.length) {
     throw new MycnetError("invalid_argument", "after: expected the `next` of an earlier answer");
   }
-  const [, phase, lastKey] = cursor;
   if (phase === "live") {
     for await (const { sessions, next } of selectedPages(shards, selection, "none", lastKey)) {
       yield { sessions, next: next === undefined ? "0/" : `live/${next}` };
@@ -75,7 +85,7 @@ export async function* pagesToDelete(
     for await (const { sessions, next } of pages) {
       const keys = await selectedKeys(decode, selection, sessions);
       yield {
-        sessions: keys.map((key) => [key, 0, 0, [], deletedVersion]),
+        sessions: keys.map((key) => listedState(key, deletedVersion)),
         next: next === undefined ? `${shard + 1}/` : `${shard}/${next}`,
       };
     }
@@ -89,11 +99,11 @@ async function selectedKeys(
   deleted: readonly KeyedState[],
 ): Promise<string[]> {
   if (selection.index === undefined) return deleted.map((it) => it.key);
-  const listed = deleted.map((it): ListedSession => [it.key, 0, 0, [], it.stateVersion, it.state]);
-  const states = await decode(listed);
+  const listed = deleted.map((it) => listedState(it.key, it.stateVersion, it.state));
+  const stateReaders = await decode(listed);
   return deleted.filter(({ key, state }, at) => {
     try {
-      return isSelected(selection, key, states[at]());
+      return isSelected(selection, key, stateReaders[at]());
     } catch {
       // A state that cannot be migrated is judged as it is stored.
       return isSelected(selection, key, decodeState(state));
@@ -101,7 +111,7 @@ async function selectedKeys(
   }).map((it) => it.key);
 }
 
-/** True if a session that was selected still is, with this state. */
+/** True if a session of the selection still belongs to it with this state. */
 export function isSelected({ index }: Selection, key: string, state: unknown): boolean {
   return index?.matches(key, state) ?? true;
 }

@@ -1,4 +1,9 @@
-/** Applies the writes of a bulk operation on a shard's primary, in line with each session's calls. */
+/**
+ * Applies the writes of a bulk operation on a shard's primary.
+ *
+ * Each write takes its key's lock, so it is ordered among the session's calls. It is checked against
+ * the expected state and the schema, and stored with a receipt, by which a retry is recognized.
+ */
 import { decode } from "@mycnet/protocols/codec";
 import { codeOf, formatIssues, isTable, MycnetError, parseValue } from "../../../../core/mod.ts";
 import { holdsKeys } from "../../../shared/shards/internal_types.ts";
@@ -29,9 +34,10 @@ const handlers: ShardHandlers<SessionPrimary, BulkRequests> = {
 
   async writeSessions(primary, batch, { by }) {
     const { type, term } = primary;
+    // The runtime's own types are closed to bulk writes, except for deleting their idempotency keys.
     const freesKeys = holdsKeys(type.name) && batch.writes.every((it) => it.state === undefined);
     if (type.name.startsWith("mycnet.") && !freesKeys) throw holdsOwnRows(type.name);
-    const outcomes = batch.writes.map((_, at) => apply(primary, batch, at, by));
+    const outcomes = batch.writes.map((_, at) => applyWrite(primary, batch, at, by));
     return await term.answer(await Promise.all(outcomes));
   },
 };
@@ -50,7 +56,7 @@ function unknownFieldProblem(name: string, state: unknown): string {
   return `${problem} within another field; declare it, or for rows of JSON use --skip PARENT.${name}`;
 }
 
-async function apply(
+async function applyWrite(
   primary: SessionPrimary,
   batch: WriteBatch,
   at: number,
@@ -79,8 +85,8 @@ async function apply(
     }
     const resultOf = (outcome: "changed" | "unchanged"): WriteResult =>
       batch.unknownFields && unknownFields.length > 0 ? { outcome, unknownFields } : outcome;
-    const overwrites = name === "import" && expected !== null && isTable(type.definition);
-    const after = overwrites && given && accepted && record
+    const overwritesRecord = name === "import" && expected !== null && isTable(type.definition);
+    const after = overwritesRecord && given && accepted && record
       ? await overwrittenRecord(type, { key, given, accepted, stored: record, mask: batch.mask })
       : accepted;
     const replacesTimers = timers !== undefined && expected !== null;
@@ -88,28 +94,26 @@ async function apply(
       return resultOf("unchanged");
     }
     if (expected === null && record !== undefined) {
+      // The session should not exist. That is no conflict if an earlier run of this import made it.
       const repeat = given && after && withStoredDefaults(given, after, record);
-      return repeat && await leadsTo(primary, key, repeat, record)
-        ? resultOf("unchanged")
-        : "conflict";
+      const isRepeat = repeat && await parsesTo(primary, key, repeat, record);
+      return isRepeat ? resultOf("unchanged") : "conflict";
     }
     if (timers !== undefined) await checkTimers(primary, timers);
     if (batch.dryRun) return resultOf("changed");
     const expires = Math.ceil(type.host.wallTime() + batch.retryMs + graceMs);
     const receipt = { client, sequence, acknowledged, expires, result: noResult };
     const erased = batch.eraseHistory ? [key] : undefined;
-    await writeState(primary, key, after?.state, { kind: "operator", name, id, by, erased }, {
-      receipt,
-      timers,
-    });
+    const cause = { kind: "operator", name, id, by, erased } as const;
+    await writeState(primary, key, after?.state, cause, { receipt, timers });
     return resultOf("changed");
   } catch (error) {
     return { reason: refusalOf(error) };
   }
 }
 
-/** True if the type would store a given state as the session has it. */
-async function leadsTo(
+/** True if migrating and parsing `given` results in `stored`. */
+async function parsesTo(
   primary: SessionPrimary,
   key: string,
   given: VersionedState,

@@ -1,4 +1,7 @@
-/** Lets the caller's schema decide what a bulk write to a table stores, as it does for `put`. */
+/**
+ * An import that overwrites a table's record works like `put`: it keeps the stored fields that the
+ * importer's schema does not declare.
+ */
 import { encode } from "@mycnet/protocols/codec";
 import { sessionLimits } from "../../../../core/mod.ts";
 import { decodeState } from "../../../shared/encoding/stored_state.ts";

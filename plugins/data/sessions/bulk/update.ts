@@ -23,8 +23,8 @@ export function encodeState(state: unknown): Uint8Array {
 }
 
 /**
- * Returns the write of a state, or why the caller's schema refuses it. A host's may be another.
- * @param before the stored state that it was made from.
+ * Returns the write of a state, or why the caller's schema refuses it. The host checks it again.
+ * @param before the stored state that it was made from. Issues that this had already are ignored.
  */
 export function* checkedWrite(
   definition: SessionDefinition,
@@ -53,20 +53,21 @@ export async function planUpdate(
   const session = { key, state };
   const result = await update(state, session);
   const isRetired = retiredIn("update", definition.retiredFields);
-  const after = encodeState(
-    isTable(definition)
-      ? await withUnretiredFields(schema, session.state, decode(before), isRetired)
-      : session.state,
-  );
+  const updated = isTable(definition)
+    ? await withUnretiredFields(schema, session.state, decode(before), isRetired)
+    : session.state;
+  const after = encodeState(updated);
   if (sameBytes(before, after)) {
     if (!isCopyOf(session.state, result)) return undefined;
     return { key, reason: "update returned a copy; change the state in place instead" };
   }
-  const unknown = await unknownFieldsOf(schema, session.state);
-  // Fields of another version stay. Of an invalid state, nobody can tell which those are.
-  const stored = unknown?.size ? await unknownFieldsOf(schema, decode(before)) : undefined;
-  const [added] = unknown && stored ? unknown.difference(stored) : [];
-  if (added !== undefined) return { key, reason: `the schema has no field "${added}"` };
+  // Only newly added unknown fields are mistakes. For an invalid state, `unknownFieldsOf` cannot tell.
+  const unknownAfter = await unknownFieldsOf(schema, session.state);
+  if (unknownAfter?.size) {
+    const unknownBefore = await unknownFieldsOf(schema, decode(before));
+    const [added] = unknownBefore ? unknownAfter.difference(unknownBefore) : [];
+    if (added !== undefined) return { key, reason: `the schema has no field "${added}"` };
+  }
   return await Promise.try(runSteps, checkedWrite(definition, key, decode(after), before))
     .catch((error) => ({ key, reason: textOf(error) }));
 }

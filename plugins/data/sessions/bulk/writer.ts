@@ -16,7 +16,7 @@ import type {
 } from "./requests.ts";
 import type { BulkTally } from "./tally.ts";
 
-/** A request has at most so many writes, and ends with the one that passes this size. */
+/** A batch ends with the write that reaches either limit. */
 const batchWrites = 128;
 const batchBytes = 256 * 1024;
 
@@ -29,7 +29,10 @@ export class BulkWriter {
   readonly #operation: BulkOperation & { readonly client: string; readonly retryMs: number };
   #sequence = 1;
 
-  /** @param client is unique to this writer. @param retryMs the timeout of `shards`. */
+  /**
+   * @param client an id that is unique to this writer.
+   * @param retryMs the timeout of the requests to `shards`.
+   */
   constructor(shards: BulkShards, operation: BulkOperation, client: string, retryMs: number) {
     this.#shards = shards;
     this.#operation = { ...operation, client, retryMs };
@@ -47,8 +50,8 @@ export class BulkWriter {
       if (reason !== undefined) outcomes[at] = { reason };
       else byShard.getOrInsert(this.#shards.shardOf(write.key), []).push(at);
     }
-    await forEachConcurrently(byShard, concurrentShards, async ([shard, places]) => {
-      for (const batch of batchesOf(places, planned)) {
+    await forEachConcurrently(byShard, concurrentShards, async ([shard, positions]) => {
+      for (const batch of batchesOf(positions, planned)) {
         const input = {
           ...this.#operation,
           sequence: this.#sequence,
@@ -56,7 +59,7 @@ export class BulkWriter {
         };
         this.#sequence += batch.length;
         const results = await this.#shards.ask(shard, "writeSessions", input);
-        batch.forEach((place, at) => outcomes[place] = outcomeOf(results[at], tally));
+        batch.forEach((position, at) => outcomes[position] = outcomeOf(results[at], tally));
       }
     });
     return outcomes;
@@ -90,21 +93,24 @@ function problemOf({ key, state }: SessionWrite): string | undefined {
   return keyProblem(key) ?? (storedKeyOf(key) === key ? undefined : markedKeyError().message);
 }
 
-/** A batch has each key once, since the retry of a failed write must not pass a later one. */
+/**
+ * Splits the writes at `positions` into batches. A batch has each key only once, because the retry of
+ * a failed write must not overtake a later write to the same key.
+ */
 function* batchesOf(
-  places: readonly number[],
+  positions: readonly number[],
   writes: readonly SessionWrite[],
 ): Generator<number[]> {
   let batch = new Map<string, number>();
   let bytes = 0;
-  for (const place of places) {
-    const { key, state, expected, timers = [] } = writes[place];
+  for (const position of positions) {
+    const { key, state, expected, timers = [] } = writes[position];
     if (batch.size >= batchWrites || bytes >= batchBytes || batch.has(key)) {
       yield [...batch.values()];
       batch = new Map();
       bytes = 0;
     }
-    batch.set(key, place);
+    batch.set(key, position);
     bytes += (state?.length ?? 0) + (expected?.state.length ?? 0) +
       timers.length * sessionLimits.timerBytes;
   }

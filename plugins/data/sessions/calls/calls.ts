@@ -1,4 +1,14 @@
-/** Runs calls on a shard's primary: in order, at most once, and answered only when committed. */
+/**
+ * Runs calls on a shard's primary: in order, at most once, and answered only when committed.
+ *
+ * A call takes its key's lock, runs its handler on a draft, and appends the changes with a receipt.
+ * The receipt holds the result, so a retry gets that result without running the handler again. The
+ * lock is released before the commit, and `term.answer` then waits for the commit.
+ *
+ * - A pipelined call is sent before the caller's previous call has been answered. It may run ahead
+ *   only if that call has a receipt, so even a pipelined call that changes nothing stores one.
+ * - A permit is a gateway's authorization of a call for one state of the session. See permits.ts.
+ */
 import { createHash } from "node:crypto";
 import { sameBytes } from "@mycnet/protocols/bytes";
 import { decode, encode } from "@mycnet/protocols/codec";
@@ -55,7 +65,7 @@ import { decodeOutcome, encodeError, encodeResult } from "./stored_outcomes.ts";
 
 /** How long an idempotency key is remembered, in ms. */
 export const idempotencyMs: number = 10 * 60_000;
-/** With this much uncommitted, no call runs ahead of its turn, so that none overloads the shard. */
+/** Pipelined calls do not run ahead while this many bytes are uncommitted, to prevent overload. */
 const maxAheadBytes = 1024 * 1024;
 const largeStateBytes = 16 * 1024;
 
@@ -75,7 +85,7 @@ export class Calls {
   readonly #subscriptions: Subscriptions;
   readonly #counters: Counters;
   readonly #credit: GrowthCredit;
-  /** Of the calls that have waited for their keys. */
+  /** The running times of calls that had to wait for their keys, for load shedding. */
   readonly #durations = new RecentDurations();
 
   constructor(primary: PrimaryBase<SessionType>, expiry: ShardExpiry) {
@@ -97,14 +107,14 @@ export class Calls {
     // A handler that may call others must not tell them about changes that could still be lost.
     const mustWait = (hasOutsideEffects(method) && term.isChanging(key)) ||
       (!method.isSynchronous && term.handlers.isMoving);
-    const isLater = turn !== undefined || mustWait || term.prefetch(key) !== undefined ||
+    const cannotStartNow = turn !== undefined || mustWait || term.prefetch(key) !== undefined ||
       permit?.covers(term.recordOf(key)?.state) === false ||
       (this.#type.expires && this.expiry.isOver(term.recordOf(key)));
-    if (isLater) return this.#runLater(turn, method, input, context);
+    if (cannotStartNow) return this.#runLater(turn, method, input, context);
     return this.#runAndRelease(method, input, context);
   }
 
-  /** Returns a committed record that a read may use, after its permit has become outdated. */
+  /** Renews the outdated permit of a read, and returns the committed record that it now covers. */
   async permittedRecord(context: SessionCallContext): Promise<SessionRecord | undefined> {
     const term = this.#term;
     const { key, permit } = context.sessionCall;
@@ -119,7 +129,7 @@ export class Calls {
     }
   }
 
-  /** Keeps a call that is ahead of the scheduler from reviving a session. It needs the key's lock. */
+  /** Deletes an expired session, so that a call does not revive it. It needs the key's lock. */
   #deleteIfOver(key: string): void {
     const term = this.#term;
     const record = term.recordOf(key);
@@ -149,7 +159,7 @@ export class Calls {
   ): Promise<unknown> {
     const term = this.#term;
     const { key, permit } = context.sessionCall;
-    // A permit was given for the state as it is.
+    // A permit covers the stored state, so that state must not be deleted under it.
     if (this.#type.expires && permit === undefined && !staging.hasChanged(recordRow(key))) {
       staging.checkLive();
       this.#deleteIfOver(key);
@@ -189,8 +199,8 @@ export class Calls {
   }
 
   /**
-   * Renumbers a session's events after a recovery, ahead of a transaction that holds its key. As a
-   * part of it, those of a few sessions would exceed its size limit. Returns true if that was due.
+   * Renumbers a session's events after a recovery, in a log entry of its own: inside a transaction,
+   * the events of a few sessions would exceed its size limit. Returns true if it has written anything.
    */
   #moveEvents(key: string, staging: Staging): boolean {
     const term = this.#term;
@@ -254,7 +264,7 @@ export class Calls {
       : outcome;
     if (!(admitted instanceof Promise)) return admitted;
     const limited = term.handlers.limit(key, method, run, admitted);
-    // A run that was given up stores nothing.
+    // A run that has timed out stores nothing, so its claims are released when they arrive.
     if (admitted !== outcome) limited.catch(() => admitted.then(disposeClaims, () => {}));
     return limited.finally(() => effects.closed = true);
   }
@@ -268,7 +278,7 @@ export class Calls {
     return claiming?.then((claims) => ({ ...outcome, claims })) ?? outcome;
   }
 
-  /** Defers the expiry of a session that was read without its lock. Returns true if that was due. */
+  /** Defers the expiry of a session that was read without its lock. Returns true if that takes a write. */
   touch(key: string): boolean {
     const term = this.#term;
     if (!this.#type.expires || !term.isOpen || term.locks.isHeld(key)) return false;
@@ -299,7 +309,7 @@ export class Calls {
     const rows = this.#type.writesOf(invocation, outcome, time, read, lostEventFloor);
     const isKeyed = context?.sessionCall.idempotencyKey !== undefined;
     if (outcome.state === undefined) {
-      // Its repeat might find another state, and change that.
+      // The result is stored anyway: a repeat with this key might find another state, and change it.
       if (isKeyed && !invocation.method.readOnly) {
         rows.push(keyedRow(invocation, context, encode(outcome.result, "result"), time));
       }
@@ -317,6 +327,7 @@ export class Calls {
     return rows;
   }
 
+  /** Waits for the key's lock and for all else that kept `call` from starting, and runs the call. */
   async #runLater(
     turn: Promise<void> | undefined,
     method: SessionMethod,
@@ -333,10 +344,10 @@ export class Calls {
     try {
       const reading = term.prefetch(key);
       if (reading !== undefined) await reading;
-      // A nested call is not held, because the move may be waiting for its parent.
+      // Handlers pause while the shard moves, but not nested ones: the move may await their parent.
       const isNested = context.sessionCall.chain.length > 0;
-      const held = isNested ? undefined : term.handlers.hold(method, context.deadline());
-      if (held !== undefined) await held;
+      const pause = isNested ? undefined : term.handlers.hold(method, context.deadline());
+      if (pause !== undefined) await pause;
       if (term.isOpen && hasOutsideEffects(method) && term.isChanging(key)) await term.answer(null);
       if (!term.isOpen) throw term.notOwner(false);
       if (context.deadline() <= 0) {
@@ -421,6 +432,7 @@ export class Calls {
     context.endTurn();
   }
 
+  /** Runs the handler and stores its outcome, unless the call is a duplicate. */
   #runOnce(method: SessionMethod, input: unknown, context: SessionCallContext): unknown {
     const earlier = this.#earlierResult(method, input, context);
     if (earlier !== undefined) {
@@ -441,7 +453,7 @@ export class Calls {
     try {
       outcome = this.run(invocation, context);
     } catch (error) {
-      if (keepsOutcome) this.#keep(encodeError(this.#type.name, error), context);
+      if (keepsOutcome) this.#storeReceipt(encodeError(this.#type.name, error), context);
       throw error;
     }
     if (!(outcome instanceof Promise)) {
@@ -453,7 +465,7 @@ export class Calls {
       (error) => {
         // The error of an aborted attempt is not the call's outcome: its retry runs the handler.
         if (keepsLateOutcome && !context.signal.aborted) {
-          this.#keep(encodeError(this.#type.name, error), context);
+          this.#storeReceipt(encodeError(this.#type.name, error), context);
         }
         throw error;
       },
@@ -469,13 +481,16 @@ export class Calls {
   ): unknown {
     const rows = this.store(invocation, outcome, context);
     if (keepsOutcome && outcome.state === undefined) {
-      this.#keep(encodeResult(outcome.result), context);
+      this.#storeReceipt(encodeResult(outcome.result), context);
     }
     if (invocation.effects.sent === undefined) return outcome.result;
     return new AfterDelivery(outcome.result, messageRowsIn(rows));
   }
 
-  /** Saving many large states can fill the log. Before the handler has run, a call can be retried. */
+  /**
+   * Has a running backup save a large state before the handler changes it. Many such saves can fill
+   * the log, and only a call whose handler has not run yet can be refused safely.
+   */
   #saveForBackup(key: string): void {
     const { hooks, pendingBytes } = this.#term;
     if (hooks.saveForCut !== undefined && pendingBytes > logLimits.pendingBytes / 2) {
@@ -485,7 +500,7 @@ export class Calls {
   }
 
   /** Stores the outcome of a call that changed nothing, so that the next one may run ahead. */
-  #keep(outcome: Uint8Array | undefined, context: SessionCallContext): void {
+  #storeReceipt(outcome: Uint8Array | undefined, context: SessionCallContext): void {
     const time = this.#type.host.wallTime();
     if (outcome !== undefined) {
       this.#tryAppend({ time, rows: [], receipt: receiptOf(context, outcome, time) });
@@ -508,13 +523,15 @@ export class Calls {
     if (found !== undefined || idempotencyKey === undefined) return found;
     const stored = this.#term.read(idempotencyRow(key, idempotencyKey));
     if (stored === undefined) return undefined;
-    const [fingerprint, result, , sent, claims, user] = decode(stored) as KeyedResult;
+    const [fingerprint, result, , sentFingerprint, claims, user] = decode(stored) as KeyedResult;
     const { metadata, ambient: { depth } } = context;
     if (claims !== undefined && claims !== claimsDigest(metadata, depth)) {
       throw differentClaims(`${this.#type.name}/${key}`);
     }
     checkSameClient(`${this.#type.name}/${key}`, user, nestedClientDigest(metadata, depth));
-    if (sent && sentInput && sameBytes(sent, fingerprintOf(method, sentInput))) return result;
+    const isSentAlike = sentFingerprint && sentInput &&
+      sameBytes(sentFingerprint, fingerprintOf(method, sentInput));
+    if (isSentAlike) return result;
     if (sameBytes(fingerprint, fingerprintOf(method, input))) return result;
     const message = `idempotencyKey: "${idempotencyKey}" was already used for ` +
       `${this.#type.name}/${key} with another method or input`;
@@ -526,7 +543,7 @@ export class Calls {
     try {
       this.#term.append(change);
     } catch {
-      // The next call defers the expiry, or waits for its turn.
+      // Nothing is lost: the next call touches the session, or waits instead of running ahead.
     }
   }
 

@@ -1,9 +1,10 @@
 /**
  * Runs a table's `get`, and the methods that are declared `anyCopy`, on any in-sync copy.
  *
- * Besides what `CopyReader` declines, the primary gets each read that needs its clock or other code:
- * one that ends or defers a record's life, one under other expiry options than the primary's, and one
- * of a record with another state version.
+ * A backup passes a read to the primary if `CopyReader` declines it, and also if:
+ * - the read would find the record expired, or has to defer its expiry;
+ * - the backup has other expiry options than the primary;
+ * - the record has another state version than the backup's code.
  */
 import { recordRow, type SessionRecord, viewRecord } from "@mycnet/protocols/sessions";
 import {
@@ -33,7 +34,9 @@ export function getAtOnce(
   const row = recordRow(key);
   const { id } = reader;
   const isCurrent = reader.isCurrent(row);
-  if (!(isCurrent || mayWait) || reader.copy.prefetch(row) !== undefined) return undefined;
+  if (!isCurrent && !mayWait) return undefined;
+  const isOnDisk = reader.copy.prefetch(row) !== undefined;
+  if (isOnDisk) return undefined;
   if (isCurrent) return directRecord(type, reader, id, key);
   return Promise.resolve(reader.confirmRow(row))
     .then((isConfirmed) => isConfirmed ? directRecord(type, reader, id, key) : undefined)

@@ -1,4 +1,9 @@
-/** Makes sessions' records and events agree after an accepted loss. */
+/**
+ * Makes sessions' records and events agree after an operator has accepted the loss of damaged rows.
+ *
+ * A record says that it retains the events numbered `dropped + 1` to `last`, each in a row of its
+ * own. A loss may leave a gap in those, or events without a record.
+ */
 import {
   eventRow,
   type ReadRow,

@@ -1,8 +1,9 @@
 /**
  * Decides what handlers may store while a shard's hosts are short of disk space.
  *
- * Changes may add what others have freed since the shortage began. A handler with outside effects is
- * never refused after it has run, or a payment could go unrecorded. Its method is refused from then on.
+ * A shortage has a credit of bytes. A change that frees space adds to it, and one that grows the data
+ * spends it, or is refused. But a handler with outside effects is never refused after it has run, or
+ * a payment could go unrecorded. It overdraws the credit, and later calls of its method are refused.
  */
 import { type ReadRow, recordRow, type Row } from "@mycnet/protocols/sessions";
 import {
@@ -54,7 +55,7 @@ export class GrowthCredit {
     account.creditBytes = Math.min(maxCreditBytes, account.creditBytes - bytes);
   }
 
-  /** Returns how much a handler's writes add, or free if negative. A history keeps what they replace. */
+  /** Returns the net bytes that a handler's writes add. With a history, replaced rows stay on disk. */
   #addedBytes({ key, effects }: Invocation, rows: readonly Row[], read: ReadRow): number {
     const storedBytes = (row: string): number => sizeOf(row, read(row));
     const isKept = this.#term.keepsHistory && !effects.erasesHistory;

@@ -1,18 +1,18 @@
 /**
  * Keeps a gateway's call from running on a state that its `authorize` function has not seen.
  *
- * A rule may allow a `put` because the key is free, and another user may take the key before the
- * `put` runs. So if the state has changed, the rule runs again. It does so under the key's lock,
- * which lets a call to a busy key succeed at the second try.
+ * `authorize` may allow a `put` because the key is free, and another user may take the key before the
+ * `put` runs. So the call carries a permit for the state that was seen. If the state has changed,
+ * `authorize` runs again, now under the key's lock, so that even a call to a busy key succeeds.
  *
- * A rule may need that lock itself, for a transaction or a method that is not read-only. One that
- * takes too long therefore goes on without the lock, and is repeated until the state has stayed.
+ * `authorize` may need that lock itself, for a transaction or a method that is not read-only. So if it
+ * takes too long, the lock is released, and it is repeated until the state is the same afterwards.
  */
 import { type Host, raceTimeout, type SessionCall } from "../../../../core/mod.ts";
 import type { Term } from "../../shards/term/term.ts";
 
-/** A rule keeps the lock for this many times as long as its first run took, within these limits. */
-const hold = { factor: 4, minMs: 50, maxMs: 1000 };
+/** `authorize` keeps the lock for `factor` times as long as its first run took, within these limits. */
+const lockTime = { factor: 4, minMs: 50, maxMs: 1000 };
 
 type Permit = NonNullable<SessionCall["permit"]>;
 
@@ -28,7 +28,10 @@ export interface LockedKey {
 /** Resolves when the permit covers the key's state. Releases the lock if it rejects. */
 export async function renewPermit(locked: LockedKey, permit: Permit): Promise<void> {
   const { host, term, key } = locked;
-  const holdMs = Math.min(Math.max(hold.factor * permit.tookMs, hold.minMs), hold.maxMs);
+  const holdMs = Math.min(
+    Math.max(lockTime.factor * permit.tookMs, lockTime.minMs),
+    lockTime.maxMs,
+  );
   let isHeld = true;
   try {
     for (let runs = 1; !await isCovered(locked, permit); runs++) {
@@ -46,7 +49,7 @@ export async function renewPermit(locked: LockedKey, permit: Permit): Promise<vo
   }
 }
 
-/** If this is false, the key's state is committed, so that the rule's reads see it. */
+/** Returns false only once the key's state is committed, so that the reads of `authorize` see it. */
 async function isCovered({ term, key }: LockedKey, permit: Permit): Promise<boolean> {
   await term.prefetch(key);
   if (!term.isOpen) throw term.notOwner(false);

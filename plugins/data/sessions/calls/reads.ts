@@ -34,9 +34,9 @@ export class Reads {
       await reading;
       if (!term.isOpen) throw term.notOwner(false);
     }
-    const outcome = this.#participant.outcomes.of(key);
-    if (outcome !== undefined) {
-      await term.beforeDeadline(outcome, context.deadline(), (waitMs) => {
+    const undecided = this.#participant.outcomes.of(key);
+    if (undecided !== undefined) {
+      await term.beforeDeadline(undecided, context.deadline(), (waitMs) => {
         const message = `the read waited ${waitMs} ms for the outcome of a prepared transaction`;
         const remedy = "Check `mycnet transactions` for transactions in doubt.";
         return new CallError("deadline_exceeded", message, { remedy });

@@ -1,5 +1,6 @@
 /**
- * The outcomes of calls that changed nothing, as the results of receipts.
+ * Encodes the result or error of a pipelined call that changed nothing, for its receipt. With that
+ * receipt, the caller's next call may run without waiting for this one's answer.
  *
  * A result is MessagePack. An error is the byte 0xc1, which MessagePack never uses, and then the
  * failure as it is sent between nodes.
@@ -27,7 +28,7 @@ export function encodeResult(result: unknown): Uint8Array | undefined {
   }
 }
 
-/** Returns an error as it is stored, if a handler of `type` has made it for its caller. */
+/** Returns an error as it is stored. Only a `CallError` that `type`'s own handler has made is stored. */
 export function encodeError(type: string, error: unknown): Uint8Array | undefined {
   if (partsOf(error, "name").name !== "CallError") return undefined;
   const { code, message, details, errorName, data, remedy, method, service } = error as CallError;

@@ -1,4 +1,9 @@
-/** Finds out which expiry rules the hosts of a type declare. */
+/**
+ * Finds out which expiry rules the hosts of a type declare.
+ *
+ * A shard may shorten its rule only when no host has a longer one (see shard_expiry.ts). A host that
+ * is down may come back with a longer rule, so it is awaited until it has left for good.
+ */
 import {
   codeOf,
   type Coordination,
@@ -17,14 +22,14 @@ import type { SessionType } from "../handlers/session_type.ts";
 const recordedRulesFormat = 10;
 /** For how long the shards of one node share an answer, in ms. */
 const freshMs = 1000;
-/** How often a shard asks whether all hosts have this one's rule, in ms. */
+/** How often a shard checks whether all hosts declare the same rule as its primary, in ms. */
 export const pollMs = 10_000;
 /**
- * How long a host still counts once it seems to be gone for good, in ms. One that is only stopping
- * or starting looks the same for a moment: it answers without the type.
+ * How long a host is still awaited after it seems to have left for good, in ms. A host that is only
+ * stopping or starting looks the same for a moment, because it answers without the type.
  */
-const farewellMs = 60_000;
-/** A former host no longer knows that a worker is a host, and refuses it. */
+const departureGraceMs = 60_000;
+/** The errors of a node that does not host the type. It refuses a worker, as it would any client. */
 const absentCodes: readonly unknown[] = ["unavailable", "permission_denied"];
 
 /** The dependencies of {@linkcode HostRules}. */
@@ -56,9 +61,9 @@ export class HostRules {
   #answer: Promise<DeclaredRules | undefined> | undefined;
   /** Infinite while the hosts are being asked. */
   #staleAtMs = 0;
-  /** The hosts that the latest answer lacked. A shard that waits for them asks again in time. */
+  /** The hosts that the latest survey has missed. It lapses unless a shard asks again by `untilMs`. */
   #wait: { readonly nodes: readonly string[]; readonly untilMs: number } | undefined;
-  /** When each host that may lack this node's rule last had another, or was expected back. */
+  /** For each host that may have another rule, the last time that it showed one or was expected back. */
   readonly #doubtedMs = new Map<string, number>();
 
   constructor(type: SessionType, node: HostRulesDependencies) {
@@ -71,7 +76,9 @@ export class HostRules {
   read(): Promise<DeclaredRules | undefined> {
     if (this.#answer === undefined || this.#host.now() >= this.#staleAtMs) {
       this.#staleAtMs = Infinity;
-      this.#answer = this.#ask().finally(() => this.#staleAtMs = this.#host.now() + freshMs);
+      this.#answer = this.#surveyHosts().finally(() =>
+        this.#staleAtMs = this.#host.now() + freshMs
+      );
     }
     return this.#answer;
   }
@@ -88,7 +95,7 @@ export class HostRules {
     return { status: "degraded", reason, allowsDeploy: true };
   }
 
-  async #ask(): Promise<DeclaredRules | undefined> {
+  async #surveyHosts(): Promise<DeclaredRules | undefined> {
     const { log, engines: [engine], open } = this.#node;
     const { name, rule } = this.#type;
     if (engine === undefined) throw new MycnetError("unavailable", "no coordination plugin runs");
@@ -112,19 +119,19 @@ export class HostRules {
       } catch (error) {
         if (!absentCodes.includes(codeOf(error))) throw error;
         // A host that stops or fails is soon dropped from the copies, although it will return.
-        const counts = holders.has(node) || await (log as SurveyedLog).expectsBack(name, node);
-        if (counts || !this.#doubtedMs.has(node)) this.#doubtedMs.set(node, this.#host.now());
+        const mayReturn = holders.has(node) || await (log as SurveyedLog).expectsBack(name, node);
+        if (mayReturn || !this.#doubtedMs.has(node)) this.#doubtedMs.set(node, this.#host.now());
       }
     }));
     const nowMs = this.#host.now();
     const awaited = [...this.#doubtedMs]
-      .filter(([node, ms]) => !answered.has(node) && nowMs - ms < farewellMs)
+      .filter(([node, ms]) => !answered.has(node) && nowMs - ms < departureGraceMs)
       .map(([node]) => node).sort();
     this.#wait = { nodes: awaited, untilMs: nowMs + 2 * pollMs };
     return { longest, awaited };
   }
 
-  /** While no shard has asked, the hosts may have come and gone. */
+  /** Forgets the doubts after a time without surveys, in which hosts may have come and gone. */
   #forgetAfterPause(): void {
     if (this.#host.now() >= (this.#wait?.untilMs ?? Infinity)) this.#doubtedMs.clear();
   }

@@ -31,6 +31,7 @@ export const ruleRow = "rule";
 /** The delay after a failure, in ms. */
 const retryMs = 1000;
 const stepLimits: StepLimits = { rows: 256, bytes: 256 * 1024 };
+const [recordsStart, recordsEnd] = recordRows;
 
 /** The value of {@linkcode ruleRow}. */
 interface RecordedRule {
@@ -48,7 +49,8 @@ export class ShardExpiry implements TermPart {
   readonly #hosts: HostRules;
   readonly #task: BackgroundTask;
   #recorded: RecordedRule | undefined;
-  #isFormatOff = false;
+  /** True if the upgrade is not finalized, so no rule may be recorded. */
+  #isUpgradePending = false;
 
   constructor(primary: PrimaryBase<SessionType>, hosts: HostRules) {
     const { type, term } = primary;
@@ -60,10 +62,10 @@ export class ShardExpiry implements TermPart {
     this.#adopt(stored && decode(stored) as RecordedRule);
   }
 
-  /** False until it is known that no other host has a longer rule, and what the time is. */
+  /** True once the shard's rule is settled and this host's clock has been compared with others. */
   get mayDelete(): boolean {
     const { type, term } = this.#primary;
-    const hasRule = this.#recorded !== undefined || this.#isFormatOff;
+    const hasRule = this.#recorded !== undefined || this.#isUpgradePending;
     return hasRule && term.isActive && type.isTimeKnown();
   }
 
@@ -71,14 +73,14 @@ export class ShardExpiry implements TermPart {
     if (this.#primary.type.expires || this.#recorded !== undefined) this.#task.wake();
   }
 
-  /** The sessions of a backup may be from before the rule, so they need another pass. */
+  /** Forgets the rule at a restore. The restored sessions may predate it, and need another pass. */
   clear(): void {
     if (this.#recorded === undefined) return;
     this.#primary.term.write([deletionOf(ruleRow)]);
     this.#adopt(undefined);
   }
 
-  /** True if a session only waits for its deletion. No call may see it, or extend its life. */
+  /** True if a session has expired and awaits its deletion. No call may see it, or extend its life. */
   isOver(record: SessionRecord | undefined): boolean {
     const { type } = this.#primary;
     if (record === undefined || !type.expires) return false;
@@ -112,7 +114,7 @@ export class ShardExpiry implements TermPart {
     this.lifetime = new Lifetime(rule, earlier);
   }
 
-  #record(recorded: RecordedRule, rows: readonly Row[] = []): void {
+  #storeRule(recorded: RecordedRule, rows: readonly Row[] = []): void {
     this.#primary.term.write([...rows, { key: ruleRow, value: encode(recorded), due: 0 }]);
     this.#adopt(recorded);
   }
@@ -122,7 +124,7 @@ export class ShardExpiry implements TermPart {
     try {
       if (term.isActive) this.#recordLongerRule();
       if (term.isActive && !this.#hasOwnRule) await this.#followHosts();
-      while (term.isActive && this.#recorded?.position !== undefined) await this.#passSome();
+      while (term.isActive && this.#recorded?.position !== undefined) await this.#rescheduleBatch();
       if (term.isActive && !this.#hasOwnRule) this.#task.wake(pollMs);
     } catch (error) {
       const fields = { type: type.name, ...errorFields(error) };
@@ -131,6 +133,7 @@ export class ShardExpiry implements TermPart {
     }
   }
 
+  /** True if the recorded rule is the one that this host's code declares. */
   get #hasOwnRule(): boolean {
     const { type } = this.#primary;
     return this.#recorded === undefined
@@ -142,48 +145,51 @@ export class ShardExpiry implements TermPart {
   #recordLongerRule(): void {
     const { rule } = this.lifetime;
     if (this.#recorded === undefined || isSameRule(rule, this.#recorded.rule)) return;
-    this.#record({ rule, earlier: undefined, position: this.#recorded.position });
+    this.#storeRule({ rule, earlier: undefined, position: this.#recorded.position });
   }
 
   async #followHosts(): Promise<void> {
     const { type, term } = this.#primary;
     const isTimeKnown = type.isTimeKnown();
     const declared = await this.#hosts.read();
-    this.#isFormatOff = declared === undefined;
+    this.#isUpgradePending = declared === undefined;
     if (declared === undefined || !term.isActive) return;
     if (isTimeKnown || type.isTimeKnown()) this.#recordDeclared(declared);
     else this.#task.wake(retryMs);
   }
 
   #recordDeclared({ longest, awaited }: DeclaredRules): void {
-    // A first rule waits too: a shard has none if its last primary declared no expiry.
+    // Even a first rule waits for all hosts: the previous primary may have declared no expiry.
     if (awaited.length > 0) return;
     const { type, term } = this.#primary;
     const rule = { ...longest, since: Math.ceil(type.host.wallTime()) };
-    const position = rule.afterMs === Infinity || term.isEmpty(recordRows)
-      ? undefined
-      : recordRows[0];
+    const needsPass = rule.afterMs !== Infinity && !term.isEmpty(recordRows);
+    const position = needsPass ? recordsStart : undefined;
     if (this.#recorded === undefined) {
       // Sessions that have a time keep their life, as after a restore or a resharding.
-      this.#record({ rule, earlier: { ...longest, since: 0 }, position });
+      this.#storeRule({ rule, earlier: { ...longest, since: 0 }, position });
     } else if (isSameRule(longest, type.rule)) {
-      this.#record({ rule, earlier: this.#recorded.rule, position });
+      this.#storeRule({ rule, earlier: this.#recorded.rule, position });
     }
   }
 
-  async #passSome(): Promise<void> {
+  /** Applies the rule to the next batch of sessions, and records the position of the pass. */
+  async #rescheduleBatch(): Promise<void> {
     const { term } = this.#primary;
     const recorded = this.#recorded!;
     await term.copy.prefetchRange(recorded.position!, stepLimits.rows);
     await term.whenLogHasRoom(() => {
       if (!term.isActive || this.#recorded !== recorded) return;
-      const { rows, next } = readStep(term, [recorded.position!, recordRows[1]], stepLimits);
-      this.#record({ ...recorded, position: next }, rows.flatMap((it) => this.#broughtForward(it)));
+      const { rows, next } = readStep(term, [recorded.position!, recordsEnd], stepLimits);
+      this.#storeRule(
+        { ...recorded, position: next },
+        rows.flatMap((it) => this.#broughtForward(it)),
+      );
     });
     await term.pause();
   }
 
-  /** Returns the write for a session that would come due later than the rule says, if it would. */
+  /** Returns the write that brings a session's due time forward to its expiry, if it is later. */
   #broughtForward({ key, value, due }: LiveRow): Row[] {
     const { lifetime } = this;
     const record = decodeRecord(value);

@@ -1,4 +1,4 @@
-/** Says what has made a change. */
+/** Describes the call, timer or transaction that has made a change, for the history. */
 import { requestIdOf } from "../../../../core/mod.ts";
 import type { Cause } from "../../shards/term/term_part.ts";
 import type { Invocation } from "./session_type.ts";

@@ -27,7 +27,10 @@ export function checkHandlers(definition: SessionDefinition, handlers: unknown):
   }
 }
 
-/** Such a handler is left over from a session type, and may hold a rule that callers rely on. */
+/**
+ * Refuses a handler for a method that tables have built in. It may be left over from a session type,
+ * and enforce a rule that would silently stop applying.
+ */
 function checkNoStandardHandler(definition: SessionDefinition, handlers: unknown): void {
   for (const [name, method] of Object.entries(definition.methods)) {
     if (stateVersionOf(method) === undefined || Object(handlers)[name] === undefined) continue;

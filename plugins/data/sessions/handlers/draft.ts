@@ -1,4 +1,7 @@
-/** The context of a running handler, which collects its changes without applying them. */
+/**
+ * The context of a running handler. A handler may fail halfway, so it works on a draft: its own copy
+ * of the state, and a list of its other effects. They are stored together after it has returned.
+ */
 import { encode } from "@mycnet/protocols/codec";
 import type { Priority } from "@mycnet/protocols/frame";
 import type { Principal } from "@mycnet/protocols/identity";
@@ -37,7 +40,7 @@ import { checkLimit } from "../../shards/rows/limits.ts";
 import { addJobInHandler } from "../../shared/jobs.ts";
 import { runInHandler, type RunSender } from "../../shared/run_messages.ts";
 import type { Lifetime } from "./lifetime.ts";
-import { scheduleOf, timerRules } from "./timer_rules.ts";
+import { repeats, scheduleOf, timerRules } from "./timer_rules.ts";
 
 /** A handler's changes besides those to the state. */
 export class Effects {
@@ -47,6 +50,7 @@ export class Effects {
   events: Uint8Array[] | undefined;
   /** The number of the last of those events, once their writes have been prepared. */
   lastEvent = 0;
+  /** The jobs and workflow messages for the outbox. */
   sent: SentMessages | undefined;
   /** True if the handler has assigned the state of a session that is not stored yet. */
   creates = false;
@@ -70,7 +74,7 @@ export interface DraftOwner {
 /** The call and the session that a draft is for. */
 export interface DraftSubject {
   readonly key: string;
-  /** That of a timer has no `sessionCall`. */
+  /** A timer's call has no `sessionCall`. */
   readonly call: CallFacts & Partial<Pick<SessionCallContext, "sessionCall">>;
   /** The session before the call, or undefined if it does not exist. */
   readonly record: SessionRecord | undefined;
@@ -101,7 +105,7 @@ export class Draft implements SessionContext<unknown, SessionMethods, unknown> {
     this.#subject = subject;
   }
 
-  /** Returns what only the runtime's own handlers see of a call. */
+  /** Returns the internals of a call, for the built-in handlers of tables. */
   static subjectOf(draft: Draft): DraftSubject {
     return draft.#subject;
   }
@@ -156,7 +160,7 @@ export class Draft implements SessionContext<unknown, SessionMethods, unknown> {
   }
 
   publish(event: unknown): void {
-    const effects = this.#open("publish");
+    const effects = this.#writableEffects("publish");
     if (this.#owner.definition.session.events === undefined) {
       throw new TypeError(`${this.service} cannot publish: declare \`events\` in defineSession`);
     }
@@ -174,20 +178,21 @@ export class Draft implements SessionContext<unknown, SessionMethods, unknown> {
     timer: SessionTimer<SessionMethods> | RepeatingSessionTimer<SessionMethods>,
   ): void {
     const { method, input } = timer;
-    const effects = this.#open("setTimer");
+    const effects = this.#writableEffects("setTimer");
     if (typeof name !== "string") throw new TypeError("setTimer: the name must be a string");
     validateOptions("setTimer", timer, timerRules);
     if (method === "subscribe" || !Object.hasOwn(this.#owner.definition.methods, method)) {
       throw new TypeError(`setTimer: ${this.service} has no method "${method}"`);
     }
     const { due, policy } = scheduleOf(timer, this.#owner.host.wallTime());
-    const isTooLate = !policy?.[0] && due > this.#endOfFixedLife;
-    if (isTooLate) return this.#refuseLateTimer(name);
+    const isOneShot = policy === undefined || !repeats(policy);
+    if (isOneShot && due > this.#endOfFixedLife) return this.#refuseLateTimer(name);
     const bytes = encode(input, "input");
     checkLimit("the timer", name.length + bytes.length, sessionLimits.timerBytes, "bytes");
-    const others = effects.timers.filter((it) => it[0] !== name);
+    const others = effects.timers.filter(([otherName]) => otherName !== name);
     checkLimit("the session", others.length + 1, sessionLimits.timers, "timers");
-    const stored = [name, due, method, bytes, 0] as const;
+    const failures = 0;
+    const stored = [name, due, method, bytes, failures] as const;
     effects.timers = [...others, policy === undefined ? stored : [...stored, policy]];
   }
 
@@ -198,7 +203,10 @@ export class Draft implements SessionContext<unknown, SessionMethods, unknown> {
     return lifetime.endOf({ usedAt: record?.usedAt || this.#owner.host.wallTime() });
   }
 
-  /** A timer has no caller to tell, and would be retried for ever. So its chain just ends. */
+  /**
+   * Throws for a timer that would be due after its session has expired. If a timer's handler sets it,
+   * this only warns: that handler has no caller to see the error, and would be retried for ever.
+   */
   #refuseLateTimer(name: string): void {
     if (this.#subject.call.sessionCall === undefined) {
       this.log.warn("A timer was not set, because the session's fixed life ends first", { name });
@@ -211,8 +219,8 @@ export class Draft implements SessionContext<unknown, SessionMethods, unknown> {
   }
 
   clearTimer(name: string): void {
-    const effects = this.#open("clearTimer");
-    const others = effects.timers.filter((it) => it[0] !== name);
+    const effects = this.#writableEffects("clearTimer");
+    const others = effects.timers.filter(([otherName]) => otherName !== name);
     if (others.length < effects.timers.length) effects.timers = others;
   }
 
@@ -228,13 +236,13 @@ export class Draft implements SessionContext<unknown, SessionMethods, unknown> {
 
   /** See `outboxOf`. */
   [openOutbox](operation: string): OutboxWriter {
-    this.#open(operation);
+    this.#writableEffects(operation);
     const { receivers } = this.#owner;
     return {
       sender: this.service,
       receivers,
       send: (destination, message) => {
-        const effects = this.#open(operation);
+        const effects = this.#writableEffects(operation);
         const receiver = receiverOf(receivers, destination);
         effects.sent ??= new SentMessages();
         effects.sent.add(receiver, destination, message);
@@ -244,12 +252,13 @@ export class Draft implements SessionContext<unknown, SessionMethods, unknown> {
 
   delete(options?: DeleteSessionOptions): void {
     validateOptions("delete", options, { eraseHistory: option.boolean });
-    const effects = this.#open("delete");
+    const effects = this.#writableEffects("delete");
     effects.deleted = true;
     if (options?.eraseHistory) effects.erasesHistory = true;
   }
 
-  #open(what: string): Effects {
+  /** Returns the effects to add to. Throws if the method is read-only or its handler has ended. */
+  #writableEffects(what: string): Effects {
     if (this.#owner.definition.methods[this.method]?.readOnly) {
       throw readOnlyError(this, `called ${what}`);
     }

@@ -16,11 +16,13 @@ import {
 /**
  * The context of a call or timer while its handler runs.
  *
- * A served call outlives the handler until the change is committed, and ends before it if the
- * handler is given up. A run ends with the handler, so it behaves as a service's call does.
+ * The call itself does not last as long as the handler: it ends later, at the commit, or earlier, if
+ * the handler times out. This object ends exactly with the handler. So nested calls inherit their
+ * deadline and cancellation just as they do in the handler of a service.
  */
 export class HandlerRun implements CallFacts, ParentCall, NestedCall {
   finished = false;
+  /** Holds this run as the ambient call of the handler's asynchronous context, until it ends. */
   readonly box: CallBox = { call: this };
   readonly sessions: readonly string[];
   readonly #host: Pick<Host, "log">;
@@ -30,7 +32,7 @@ export class HandlerRun implements CallFacts, ParentCall, NestedCall {
   #nested: Set<NestedCall> | undefined;
   #aborted: { readonly reason: unknown } | undefined;
 
-  /** @param sessions the sessions that wait for the handler's calls, as `type/key`. */
+  /** @param sessions the sessions, as `type/key`, that are locked while the handler's calls run. */
   constructor(
     host: Pick<Host, "log">,
     call: CallFacts,
@@ -98,7 +100,8 @@ export class HandlerRun implements CallFacts, ParentCall, NestedCall {
 
   adopt(nested: NestedCall): void {
     if (this.#aborted !== undefined) return nested.cancel();
-    (this.#nested ??= new Set()).add(nested);
+    this.#nested ??= new Set();
+    this.#nested.add(nested);
     this.#followParent();
   }
 
@@ -131,6 +134,7 @@ export class HandlerRun implements CallFacts, ParentCall, NestedCall {
     this.#parent.release(this);
   }
 
+  /** Subscribes to the caller's cancellation. This is lazy, because most handlers never need it. */
   #followParent(): void {
     if (!this.finished) this.#parent.adopt(this);
   }

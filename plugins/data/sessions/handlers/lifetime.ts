@@ -1,9 +1,14 @@
-/** The rules by which sessions expire, as pure functions of a record. */
+/**
+ * The rules by which sessions expire, as pure functions of a record.
+ *
+ * A session's life ends `afterMs` after the `usedAt` of its record. `from` says which event sets
+ * `usedAt`. A touch is the write by which a read advances it.
+ */
 import type { SessionRecord } from "@mycnet/protocols/sessions";
 import { parseDuration, type SessionDefinition } from "../../../../core/mod.ts";
 import { isRepeating } from "./timer_rules.ts";
 
-/** A read records its time only once in this fraction of `expireAfter`, to save writes. */
+/** A read touches a session only once in this fraction of `expireAfter`, to save writes. */
 export const touchFraction = 0.1;
 
 /** A type's `expireAfter` and `expireFrom`. */
@@ -13,7 +18,7 @@ export interface ExpiryRule {
   readonly from: NonNullable<SessionDefinition["session"]["expireFrom"]>;
 }
 
-/** A rule, and the time from which it counts for the sessions that are older. */
+/** A rule with the time at which it took effect. Older sessions count as last used at that time. */
 export interface DatedRule extends ExpiryRule {
   /** Wall-clock time. If it is 0, a session that was stored without a rule never expires. */
   readonly since: number;
@@ -35,8 +40,8 @@ export function isSameRule(a: ExpiryRule, b: ExpiryRule): boolean {
 }
 
 /**
- * Returns a rule that ends no life before either of two rules would. Records have only one time, so
- * rules that count from different events cannot be compared, and suspend expiry.
+ * Returns a rule under which no session expires earlier than under either of two rules. Rules that
+ * count from different events cannot be compared, so the result is then no expiry.
  */
 export function longerRule(a: ExpiryRule, b: ExpiryRule): ExpiryRule {
   if (a.from !== b.from) return noExpiry;
@@ -67,7 +72,9 @@ export class Lifetime {
     return record.timers.every(isRepeating) ? this.endOf(record) : Infinity;
   }
 
-  /** True if a life that reads do not extend has ended. The session may not be deleted yet. */
+  /**
+   * True if a session has expired under a rule that does not count reads. It may still be stored.
+   */
   hasEnded(record: SessionRecord, time: number): boolean {
     const { from } = this.rule;
     if (from === "lastCall") return false;
@@ -77,6 +84,7 @@ export class Lifetime {
 
 function endUnder({ afterMs, from, since }: DatedRule, usedAt: number): number {
   const start = Math.max(usedAt, since);
+  // `usedAt` may lag behind the last read by this fraction.
   const slack = from === "lastCall" ? touchFraction : 0;
   return start === 0 ? Infinity : start + afterMs * (1 + slack);
 }

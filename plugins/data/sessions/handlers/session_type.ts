@@ -1,5 +1,8 @@
 /**
  * Runs the handlers of a session type on drafts, and turns their changes into row writes.
+ *
+ * Most steps return an `Eventual`: a plain value, or a promise if a handler or schema is asynchronous.
+ * So a synchronous call costs no promise.
  * It neither locks a key nor appends to the log.
  */
 import { hash } from "node:crypto";
@@ -147,17 +150,17 @@ export class SessionType implements ShardType {
   readonly methods: ReadonlyMap<string, SessionMethod>;
   readonly receivers: Iterable<OutboxReceiver>;
   readonly indexing: StateIndexing | undefined;
-  /** Tells hosts apart whose `migrate` has another source text. */
+  /** A hash of the source text of `migrate`, which shows whether two hosts convert alike. */
   readonly migrateHash: string;
-  /** The expiry options as text, by which a backup tells whether it would judge as the owner does. */
+  /** The expiry options as text. A backup serves reads only if its text equals the primary's. */
   readonly readOptions: string;
   /** The expiry rule of this host's code. A shard's may be longer during a deploy. */
   readonly rule: ExpiryRule;
   readonly lifetime: Lifetime;
   readonly isTimeKnown: () => boolean;
   /**
-   * The top-level fields in which stored states are known not to match the schema, until all have
-   * passed its check. `""` stands for the state as a whole.
+   * The top-level fields in which some stored state does not match the schema. It is cleared once all
+   * states have passed the schema check. `""` stands for the state as a whole.
    */
   readonly mismatchedFields: Set<string> = new Set();
   readonly #handlers: AnyHandlers;
@@ -247,7 +250,7 @@ export class SessionType implements ShardType {
   }
 
   /**
-   * Validates a state that no handler has made, and returns it as stored. Unknown fields are kept.
+   * Validates an operator's state, and returns it in the form to store. Unknown fields are kept.
    * @param isEdited true if it was made from a stored state. A table then keeps the unknown fields
    * that a strict schema would refuse.
    */
@@ -304,7 +307,7 @@ export class SessionType implements ShardType {
     return rows;
   }
 
-  /** Returns the writes that move a session's events above a floor, if they are below it. */
+  /** Returns the writes that renumber a session's events to above `floor`, if they are below it. */
   moveOfEvents(
     key: string,
     record: SessionRecord | undefined,
@@ -339,8 +342,8 @@ export class SessionType implements ShardType {
   }
 
   /**
-   * True if only the owner can tell whether a read finds a session, or defers its expiry. A backup's
-   * clock may be ahead of the owner's, or so far behind that it would never find a touch due.
+   * True if a backup must pass a read to the primary, because the answer depends on expiry. A backup's
+   * clock may be ahead of the primary's, or so far behind that it would never find a touch due.
    * @param ownerOptions the owner's `readOptions`, if they are known. A deploy may have changed them.
    */
   needsOwner(record: SessionRecord, ownerOptions: string | undefined): boolean {
@@ -359,7 +362,7 @@ export class SessionType implements ShardType {
     return time - usedAt >= this.rule.afterMs * touchFraction;
   }
 
-  /** Returns the write that stores a record. A memtable copies its value, so a slab will do. */
+  /** Returns the write that stores a record. Its bytes may share a slab: the memtable copies them. */
   write(
     key: string,
     record: SessionRecord,
@@ -379,7 +382,7 @@ export class SessionType implements ShardType {
     return writeRecord(key, record, Math.min(expiresAt, checkAt), allocate);
   }
 
-  /** A new or migrated state is stored only if the handler changes the session. */
+  /** Returns the initial state. It is stored only if the handler then changes the session. */
   #created({ key, method }: Invocation): Eventual<Uint8Array> {
     const created = this.#handlers.create!(key);
     const later = asPromise(created);
@@ -407,6 +410,7 @@ export class SessionType implements ShardType {
     }
   }
 
+  /** Runs the handler on a draft of `before`, with the schema's new defaults filled in. */
   #runOn(
     before: Uint8Array | Unreadable,
     invocation: Invocation,
@@ -437,7 +441,10 @@ export class SessionType implements ShardType {
     return later.then((result) => this.#finish(before, hasNewDefaults, draft, result, invocation));
   }
 
-  /** @param hasNewDefaults true if `stored` has defaults that the session's record lacks. */
+  /**
+   * Compares the draft with the state that it started from, and validates what has changed.
+   * @param hasNewDefaults true if `stored` has defaults that the session's record lacks.
+   */
   #finish(
     stored: Uint8Array | Unreadable,
     hasNewDefaults: boolean,
@@ -451,16 +458,14 @@ export class SessionType implements ShardType {
     const state = effects.deleted ? undefined : draft.state;
     const before = stored instanceof Uint8Array ? stored : record!.state;
     const timers = record?.timers;
-    const hasEffects = (effects.events ?? effects.sent) !== undefined ||
-      (effects.deleted ? record !== undefined : effects.creates) || effects.erasesHistory ||
-      (timers === undefined ? effects.timers.length > 0 : effects.timers !== timers);
+    const hasEffects = changesMoreThanState(effects, record);
     const isSame = effects.deleted || sameBytes(encodeShared(state, "state"), before);
-    // Storing them keeps a computed default, such as a random id, as the handler has seen it.
+    // A computed default, such as a random id, must be stored once a handler has seen it.
     const storesDefaults = hasNewDefaults && record !== undefined && !method.readOnly;
     if (isSame && !hasEffects && !storesDefaults) return { result, state: undefined };
     if (isSame && storesDefaults && !effects.deleted) checkStateSize(before);
     if (method.readOnly && !isSame) {
-      // Decoding alone changes some states of earlier releases.
+      // A state of an earlier release may encode differently although nothing has changed it.
       if (!sameBytes(encode(decodeState(before)), encodeShared(state, "state"))) {
         throw readOnlyError(draft, "changed the state");
       }
@@ -469,11 +474,10 @@ export class SessionType implements ShardType {
     // The services layer checks the result too, but only after the change has been committed.
     let checked = validated(method.output, result, "the result");
     if (hasEffects) checked = andThen(checked, () => this.#checkEffects(effects, timers));
-    const encoded = andThen(
-      checked,
-      () =>
-        isSame ? before : this.#encodeState(state, "the state", { kind: "handled", state: before }),
-    );
+    const encoded = andThen(checked, () => {
+      if (isSame) return before;
+      return this.#encodeState(state, "the state", { kind: "handled", state: before });
+    });
     return andThen(encoded, (state) => ({ result, state }));
   }
 
@@ -504,6 +508,10 @@ export class SessionType implements ShardType {
     return andThen(encoded, (state) => ({ result, state }));
   }
 
+  /**
+   * Validates the new events and timers. It also stamps each new timer with its origin, by which a
+   * host with other code notices that it would lose fields of the input.
+   */
   #checkEffects(effects: Effects, old: readonly StoredTimer[] = []): Eventual<unknown> {
     const { events, timers } = effects;
     const { version } = this.definition;
@@ -536,6 +544,15 @@ export class SessionType implements ShardType {
       (it) => andThen(parseState(this.definition, it, what, origin), encodeState),
     );
   }
+}
+
+/** True if a handler has published, sent, created or deleted anything, or changed the timers. */
+function changesMoreThanState(effects: Effects, record: SessionRecord | undefined): boolean {
+  if (effects.events !== undefined || effects.sent !== undefined) return true;
+  if (effects.erasesHistory) return true;
+  const changesExistence = effects.deleted ? record !== undefined : effects.creates;
+  if (changesExistence) return true;
+  return record === undefined ? effects.timers.length > 0 : effects.timers !== record.timers;
 }
 
 /** Makes every use of a draft's state throw. Its handler can then only delete the session. */

@@ -63,12 +63,24 @@ function delayMs(delay: number | string): number {
 
 /** Returns the timer that is due first. */
 export function firstTimer(record: SessionRecord | undefined): StoredTimer | undefined {
-  return record?.timers.toSorted((a, b) => a[1] - b[1])[0];
+  return record?.timers.toSorted(([, dueA], [, dueB]) => dueA - dueB)[0];
+}
+
+/** True if a timer is due at a wall-clock time. */
+export function isDue([, due]: StoredTimer, time: number): boolean {
+  return due <= time;
 }
 
 /** True for a timer that was set with `every`. */
 export function isRepeating(timer: StoredTimer | undefined): boolean {
-  return (timer?.[5]?.[0] ?? 0) > 0;
+  if (timer === undefined) return false;
+  const [, , , , , policy] = timer;
+  return policy ? repeats(policy) : false;
+}
+
+/** True if a policy has an interval, and not only a limit on attempts. */
+export function repeats([everyMs]: TimerPolicy): boolean {
+  return everyMs > 0;
 }
 
 /** True for a due timer that has killed its host so often that it must not run. */
@@ -105,11 +117,12 @@ export function afterFailure(
   const [name, , method, input, failures, ...rest] = timer;
   const [policy] = rest;
   if (policy === undefined) return [[name, time + delayMs, method, input, failures + 1, ...rest]];
-  const attempts = policy[2];
-  const failed = counts || attempts === 0 ? failures + 1 : failures;
-  if (attempts > 0 && failed >= attempts) return [];
+  const [, , maxAttempts] = policy; // 0 means no limit.
+  const failed = counts || maxAttempts === 0 ? failures + 1 : failures;
+  if (maxAttempts > 0 && failed >= maxAttempts) return [];
   if (failed === failures) delayMs = Math.max(delayMs, uncountedRetryMs);
-  const next = isRepeating(timer) ? nextDue(policy, time) : Infinity;
-  const due = Math.min(time + delayMs, counts ? next : Math.max(next, time + uncountedRetryMs));
-  return [[name, due, method, input, failed, ...rest]];
+  // The backoff does not postpone the next regular run of a repeating timer.
+  const nextRun = isRepeating(timer) ? nextDue(policy, time) : Infinity;
+  const latest = counts ? nextRun : Math.max(nextRun, time + uncountedRetryMs);
+  return [[name, Math.min(time + delayMs, latest), method, input, failed, ...rest]];
 }

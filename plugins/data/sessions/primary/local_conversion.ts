@@ -7,10 +7,10 @@ import { checkHere } from "./local_check.ts";
 /** How long `migrate` has for one state, in ms. */
 const migrateMs = 10_000;
 
-/** The same while queries wait, for a state that it has failed for. */
+/** The shorter limit for a state whose last conversion has failed, because queries are waiting. */
 const retryMs = 100;
 
-/** Converts states with this host's code. Returns null if that is not the wanted one. */
+/** Converts states with this host's code. Returns null if `input` asks for other code. */
 export async function convertHere(
   type: SessionType,
   input: ConvertInput,

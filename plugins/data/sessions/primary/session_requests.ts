@@ -24,20 +24,22 @@ const receiptMs = 10 * 60_000;
 
 /** The handlers. */
 export const sessionRequests: ShardHandlers<SessionPrimary, SessionRequests> = {
+  /** Replaces a session with an image from a backup, or deletes it. Returns true if it existed. */
   async replace(
     primary,
     { id, key, image: given, results, overwrite, eraseHistory },
     { by },
   ) {
     const { type, term, subscriptions } = primary;
-    const image = given && await indexable(primary, given);
+    const image = given && await migrateForIndexes(primary, given);
     using _lock = await lockKey(primary, key);
     checkServing(primary);
     const earlier = term.resultOf(id, 1);
     if (earlier instanceof Uint8Array) return await term.answer(decode(earlier) as boolean);
     const record = term.recordOf(key);
     const existed = record !== undefined;
-    if (existed ? overwrite : image !== undefined || eraseHistory) {
+    const mustWrite = existed ? overwrite : image !== undefined || eraseHistory;
+    if (mustWrite) {
       if (image === undefined && !eraseHistory) term.growth.checkDeletion();
       using _claims = image && await admitImage(primary, image, record);
       checkServing(primary);
@@ -48,10 +50,11 @@ export const sessionRequests: ShardHandlers<SessionPrimary, SessionRequests> = {
       const expires = time + receiptMs;
       const result = encode(existed);
       const receipt = { client: id, sequence: 1, acknowledged: 0, expires, result };
-      const last = [...new Map(rows.map((it) => [it.key, it])).values()];
+      const lastWritePerRow = [...new Map(rows.map((it) => [it.key, it])).values()];
       const name = image ? "restore" : "delete";
       const cause = { kind: "operator", name, id, by, erased: eraseHistory ? [key] : [] } as const;
-      term.append({ time, rows: last, receipt, onCommit: () => subscriptions.end(key) }, cause);
+      const onCommit = () => subscriptions.end(key);
+      term.append({ time, rows: lastWritePerRow, receipt, onCommit }, cause);
       if (results !== undefined) await replaceResults(primary, key, results);
     }
     return await term.answer(existed);
@@ -64,8 +67,8 @@ export const sessionRequests: ShardHandlers<SessionPrimary, SessionRequests> = {
   },
 };
 
-/** Migrates an older session for a type with indexes, which must check the values that it will have. */
-async function indexable(
+/** Migrates an older image if the type has indexes, because they check the migrated values. */
+async function migrateForIndexes(
   { type, runner }: SessionPrimary,
   image: SessionImage,
 ): Promise<SessionImage> {
@@ -86,7 +89,7 @@ function admitImage(
   return runner.calls.admission.admit({ key, before, after: { state, stateVersion }, call });
 }
 
-/** Takes a session's idempotency keys back too, or a call that was undone would count as done. */
+/** Restores a session's idempotency keys too. Otherwise a call that was undone would count as done. */
 async function replaceResults(
   { term }: SessionPrimary,
   key: string,
@@ -104,7 +107,7 @@ async function replaceResults(
   }
 }
 
-/** Adds the writes that restore one session. Its next event follows all that it may have had. */
+/** Adds the writes that restore one session. Its next event gets a number that was never used. */
 function restoreSession(
   { type, term }: SessionPrimary,
   image: SessionImage,
@@ -114,5 +117,6 @@ function restoreSession(
   const used = lastEvent ?? eventFloor(term.read);
   const floor = Math.max(restoreEventFloor(type.host.wallTime()), used, eventFloor(term.read));
   addSession(type, image, used, rows, floor);
-  if (image[6] === undefined) rows.push({ key: eventFloorRow, value: encode(floor), due: 0 });
+  const [, , , , , , events] = image;
+  if (events === undefined) rows.push({ key: eventFloorRow, value: encode(floor), due: 0 });
 }

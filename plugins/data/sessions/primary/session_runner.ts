@@ -1,4 +1,7 @@
-/** Runs the calls and timers of a session type on the primaries of its shards. */
+/**
+ * The code of a session type as the shard runtime sees it. For each term, in which this node is a
+ * shard's primary, a `SessionRunner` joins the calls, reads, timers and expiry of that shard.
+ */
 import { idempotencyRow, type SessionRecord } from "@mycnet/protocols/sessions";
 import { inCleanContext, type SessionCall, type SessionCallContext } from "../../../../core/mod.ts";
 import { Calls } from "../calls/calls.ts";
@@ -37,11 +40,14 @@ export function sessionCode(
   return {
     type,
     version: () => type.deployVersion,
-    // Behind a handler that waits for a commit, calls had better wait at their caller.
+    // A handler with outside effects waits for the previous commit, so sending its calls early would
+    // only queue them here.
     isPipelined(name, call) {
       const method = orderedMethod(type, name, call);
-      // Until a handler has run, it may turn out to be synchronous.
-      return method !== undefined && !(method.outsideEffects ?? method.isSynchronous === false);
+      if (method === undefined) return false;
+      // A handler that has never run is assumed to be synchronous.
+      const hasOutsideEffects = method.outsideEffects ?? method.isSynchronous === false;
+      return !hasOutsideEffects;
     },
     // Steps of a commit and subscriptions are not among the type's methods.
     addsWork(name, { transaction }) {
@@ -128,7 +134,7 @@ export class SessionRunner implements CallRunner {
   }
 }
 
-/** Returns the method of a call that runs in its caller's order, unlike reads and transactions. */
+/** Returns a call's method, or undefined for a read or a transaction, which keep no order. */
 function orderedMethod(
   type: SessionType,
   name: string,

@@ -17,8 +17,8 @@ export interface CheckOptions {
 }
 
 /**
- * Checks a state for a session. If that takes newer code, the shard moves to a host that has it.
- * A dry run asks such a host instead, since the calls after a move would store its states.
+ * Checks a state for a session. If that needs newer code, the shard moves to a host that has it.
+ * A dry run must not move the shard, since calls would then store newer states, so it asks that host.
  * @throws `invalid_argument` if the type refuses the state.
  */
 export async function checkState(
@@ -29,11 +29,13 @@ export async function checkState(
 ): Promise<AcceptedState> {
   const { type, term } = primary;
   const neededVersion = Math.max(given.stateVersion, term.recordOf(key)?.stateVersion ?? 0);
-  if (neededVersion > type.stateVersion) {
-    if (dryRun) {
-      const accepted = await checkOnNewerHost(primary, key, given, neededVersion, isEdited);
-      if (accepted !== undefined) return accepted;
-    } else if (term.primary.requestNewerHost()) throw term.notOwner(false);
+  const needsNewerCode = neededVersion > type.stateVersion;
+  if (needsNewerCode && dryRun) {
+    const accepted = await checkOnNewerHost(primary, key, given, neededVersion, isEdited);
+    if (accepted !== undefined) return accepted;
+  } else if (needsNewerCode) {
+    const isMoving = term.primary.requestNewerHost();
+    if (isMoving) throw term.notOwner(false);
   }
   return await checkHere(type, key, given, namesUnknownFields, isEdited);
 }

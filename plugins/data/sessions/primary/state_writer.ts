@@ -1,4 +1,4 @@
-/** Stores a state that an operator supplies. No handler runs, so nothing else happens. */
+/** Stores an operator's state, for bulk operations and undo. No handler runs. */
 import {
   deleteSession,
   type Receipt,
@@ -15,13 +15,16 @@ import { checkState } from "./state_acceptance.ts";
 const maxReasonLength = 500;
 const refusalCodes: readonly unknown[] = ["invalid_argument", "unique_violation", "too_large"];
 
-/** Returns why the type has refused one state. @throws any other error, which concerns all. */
+/** Returns the text of an error that concerns only one state. Any other error is thrown again. */
 export function refusalOf(error: unknown): string {
   if (!refusalCodes.includes(codeOf(error))) throw error;
   return textOf(error).slice(0, maxReasonLength).toWellFormed();
 }
 
-/** Returns a state that was stored before as this host stores it. @throws `invalid_argument` if the type refuses it. */
+/**
+ * Validates a state that was stored earlier, and returns it as this host would store it.
+ * @throws `invalid_argument` if the type refuses it.
+ */
 export async function acceptState(
   primary: SessionPrimary,
   key: string,
@@ -32,7 +35,7 @@ export async function acceptState(
 }
 
 /**
- * Appends an accepted state, or a deletion for none. The caller holds the key's lock.
+ * Appends an accepted state, or a deletion if `state` is undefined. The caller holds the key's lock.
  * @throws `unique_violation`, or as `Term.append`.
  */
 export async function writeState(
@@ -49,7 +52,7 @@ export async function writeState(
   const call = { deadline: () => lockWaitMs };
   const claiming = after &&
     runner.calls.admission.admit({ key, before: term.recordOf(key), after, call });
-  // Without a wait in between, the append reuses the index entries that the check has derived.
+  // Awaiting only if needed lets the append reuse the index entries that the check has derived.
   using _claims = claiming && await claiming;
   await term.whenLogHasRoom(() => {
     checkServing(primary);

@@ -1,4 +1,7 @@
-/** A program's listings and totals of a session type. */
+/**
+ * Implements `list`, `count` and `bytes` of a session type for programs. Each request to the shards
+ * first passes the node's admission control, which limits its concurrent queries.
+ */
 import {
   forEachConcurrently,
   invalidOption,
@@ -53,13 +56,14 @@ export function collectionOf(
     const timeoutMs = admitted?.leftMs ?? query.timeoutMs;
     return open(name, { signal: query.signal, timeoutMs, query, admitted });
   };
-  const run = <T>(query: QueryRequest, ask: (shards: TypeShards) => Promise<T>): Promise<T> =>
-    admission.run(query, async (admitted) => await ask(await shardsFor(query, admitted)));
-  const total =
-    (method: string, ask: (shards: TypeShards) => Promise<number>) => async (options = {}) => {
+  const run = <T>(query: QueryRequest, read: (shards: TypeShards) => Promise<T>): Promise<T> =>
+    admission.run(query, async (admitted) => await read(await shardsFor(query, admitted)));
+  function totalMethod(method: string, read: (shards: TypeShards) => Promise<number>) {
+    return async (options = {}) => {
       validateStrictly(method, options, queryRules);
-      return await run(requestFor("totals", options), ask);
+      return await run(requestFor("totals", options), read);
     };
+  }
   async function* list(options: SessionListOptions = {}) {
     checkKeyCursor(options?.after);
     validateStrictly("list", options, listRules);
@@ -71,21 +75,20 @@ export function collectionOf(
       request = requestFor("listings", options, true);
     };
     const { stateVersion = 1 } = definition.session;
-    for await (
-      const batch of listSessions(shards, { ...queryOf(options), prefix, stateVersion }, admit)
-    ) {
+    const query = { ...queryOf(options), prefix, stateVersion };
+    for await (const batch of listSessions(shards, query, admit)) {
       const sessions = await inVersion(shards, stateVersion, batch);
       for (const session of sessions) yield entryOf(definition, session);
     }
   }
   return {
     list: list as SessionCollection["list"],
-    count: total(
+    count: totalMethod(
       "count",
       (shards) =>
         partition === undefined ? totalOf(shards, "sessions") : countPartition(shards, partition),
     ),
-    bytes: total("bytes", (shards) => totalOf(shards, "bytes")),
+    bytes: totalMethod("bytes", (shards) => totalOf(shards, "bytes")),
   };
 }
 

@@ -1,4 +1,9 @@
-/** Lists the sessions of a type in key order, by merging the pages of its shards. */
+/**
+ * Lists the sessions of a type in key order.
+ *
+ * Keys are hashed to shards, so a listing is a k-way merge. Each round fetches a page from the shards
+ * whose buffers run low, and yields the sessions up to the lowest key that every shard has reached.
+ */
 import {
   codeOf,
   forEachConcurrently,
@@ -49,7 +54,10 @@ interface Cursor {
 /** Runs one round of requests of a listing, on the shards that it passes to it. */
 export type AdmitRound = (round: (shards: TypeShards) => Promise<void>) => Promise<void>;
 
-/** Yields sessions in batches. If `admit` passes the shards of a new layout, it continues in those. */
+/**
+ * Yields sessions in batches. If the type is resharded meanwhile, `admit` passes the new shards, and
+ * the listing continues in those after the last key that it has yielded.
+ */
 export async function* listSessions(
   shards: TypeShards,
   query: ListQuery,
@@ -69,8 +77,9 @@ export async function* listSessions(
   };
   let latest = shards;
   let lastKey = after;
-  for (let open = cursors; open.length > 0;) {
-    const low = open.filter((it) => it.unread.length <= it.refillAt);
+  let unfinished = cursors;
+  while (unfinished.length > 0) {
+    const low = unfinished.filter((it) => it.unread.length <= it.refillAt);
     await admit(async (from) => {
       latest = from;
       if (from.layout !== shards.layout) return;
@@ -80,20 +89,21 @@ export async function* listSessions(
     if (latest.layout !== shards.layout) {
       return yield* listSessions(latest, { ...query, after: lastKey }, admit);
     }
-    open = open.filter((it) => it.after !== undefined);
+    unfinished = unfinished.filter((it) => it.after !== undefined);
     // Every shard has been read up to here.
-    const bound = open.map((it) => keyOrder(it.after!)).sort().at(0);
+    const bound = unfinished.map((it) => keyOrder(it.after!)).sort().at(0);
     const ready = cursors.map(({ unread }) => {
       const count = unread.findLastIndex((it) => bound === undefined || it.order <= bound) + 1;
       return unread.splice(0, count);
     });
     const batch = ready[0].concat(...ready.slice(1)).sort(byOrder).map((it) => it.session);
-    lastKey = batch.at(-1)?.[0] ?? lastKey;
+    const last = batch.at(-1);
+    if (last !== undefined) [lastKey] = last;
     yield batch;
   }
 }
 
-/** Asks each host once for its shards, and then each shard that has been left out. */
+/** Reads a page of each shard: with one request per host, and singly for the shards that this misses. */
 async function readPages(
   shards: TypeShards,
   queries: ReadonlyMap<number, PageQuery>,
@@ -118,10 +128,13 @@ async function readPages(
 }
 
 function addPage(cursor: Cursor, { sessions, next }: Page): void {
-  for (const session of sessions) cursor.unread.push({ order: keyOrder(session[0]), session });
+  for (const session of sessions) {
+    const [key] = session;
+    cursor.unread.push({ order: keyOrder(key), session });
+  }
   cursor.pages++;
   cursor.after = next;
-  cursor.refillAt = sessions.length >> 1;
+  cursor.refillAt = Math.floor(sessions.length / 2);
 }
 
 /** Adds up the totals of all shards. */

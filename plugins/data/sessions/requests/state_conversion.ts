@@ -1,12 +1,15 @@
 /**
- * Converts stored states in memory, on any host that has the wanted code. So a canary serves the
- * queries of its version without taking over shards, whose calls would store its states.
+ * Converts stored states to a newer `stateVersion` in memory, on any host that runs that version.
+ *
+ * During a deploy, a reader with the new code may query shards whose primaries run the old code.
+ * Moving those shards to a new host would have calls store new states, which the old code could not
+ * read after a rollback. So only the results of the query are converted.
  */
 import { MycnetError, textOf } from "../../../../core/mod.ts";
 import type { ListedSession } from "../../shards/requests/requests.ts";
 import type { ConvertedState, ConvertInput, KeyedState, SessionShards } from "./states.ts";
 
-/** One request has at most so many states, and ends with the one that passes this size. */
+/** A batch ends with the state that reaches either limit. */
 const batchStates = 256;
 const batchBytes = 512 * 1024;
 
@@ -71,7 +74,7 @@ function* batchesOf(sessions: readonly ListedSession[], below: number): Generato
   if (batch.length > 0) yield batch;
 }
 
-/** Returns the error of a read that would return a state which `migrate` fails for. */
+/** Returns the error of a read for which `migrate` has failed. */
 export function cannotMigrate(type: string, key: string, cause: unknown): MycnetError {
   const message = `the state of ${type}/${key} cannot be migrated: ${textOf(cause)}`;
   return new MycnetError("internal", message, {

@@ -11,27 +11,27 @@ export interface VersionedState {
 /** A stored state. */
 export interface KeyedState extends VersionedState {
   readonly key: string;
-  /** True if its last conversion has failed, so queries do not wait long for this one. */
+  /** True if its last conversion has failed. The next attempt then gets a short timeout. */
   readonly hasFailed?: boolean;
-  /** Set for a supplied state that was made from a stored one. See `SessionType.accept`. */
+  /** The stored state from which an operator has made this one. See `SessionType.accept`. */
   readonly basis?: VersionedState | undefined;
 }
 
-/** States for the code of a version to convert. */
+/** A request to convert states, for a host whose code has `stateVersion`. */
 export interface ConvertInput {
   readonly stateVersion: number;
-  /** Set if that code must also have an index with these defaults. */
+  /** If set, the host must also declare this index, with defaults for the fields in `defaulted`. */
   readonly index?:
     | { readonly signature: string; readonly defaulted: readonly string[] }
     | undefined;
-  /** Set if only a host with this `SessionType.migrateHash` will do. */
+  /** If set, the host must have this `SessionType.migrateHash`. */
   readonly code?: string | undefined;
   /** True for the states of a dry run, which are checked like those of a write. */
   readonly isSupplied?: boolean | undefined;
   readonly states: readonly KeyedState[];
 }
 
-/** A converted state, or why there is none. */
+/** A converted state, or the reason why the conversion has failed. */
 export type ConvertedState = string | {
   readonly state: Uint8Array;
   /** Of a supplied state, the fields that the schema does not know. */

@@ -28,7 +28,8 @@ export async function pageOf(
       if (sessions.length >= limit || size >= pageBytes) {
         return { sessions, next: sessions.at(-1)!.key };
       }
-      size += session[5]?.length ?? 0;
+      const [, , , , , state] = session;
+      size += state?.length ?? 0;
       sessions.push(listedJson(session, true));
     }
   }
@@ -58,8 +59,8 @@ export async function detailsOf(shards: TypeShards, key: string): Promise<Sessio
   const image = await shards.ask(shard, "get", { key });
   if (image === null) throw noSession(shards, key);
   const { type } = shards;
-  const bytes = image[2].length;
-  return { type, ...sessionJson(image), bytes, shard, owner: shards.ownerOf(shard) };
+  const [, , state] = image;
+  return { type, ...sessionJson(image), bytes: state.length, shard, owner: shards.ownerOf(shard) };
 }
 
 /** Deletes one session, as `context.delete()` would. @throws `not_found`. */
@@ -83,6 +84,7 @@ export async function retryTimers(shards: TypeShards, key: string): Promise<stri
   return await shards.ask(await findShard(shards, key), "retryTimers", { key });
 }
 
+/** Returns the shard of a key. An engine places a row by the key's group, not by the whole key. */
 async function findShard(shards: TypeShards, key: string): Promise<number> {
   const problem = keyProblem(key);
   if (problem !== undefined) throw new MycnetError("invalid_argument", `key: ${problem}`);

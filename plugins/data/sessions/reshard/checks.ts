@@ -12,9 +12,9 @@ import { megabytes } from "../../../shared/storage/disk_reserve.ts";
 import { totalOf } from "../requests/listing.ts";
 import type { ReshardShards } from "./requests.ts";
 
-/** The estimate's parts, measured with `bench/reshard.ts`: for any type, a shard, a session and a byte. */
+/** The terms of the pause's estimate, measured with `bench/reshard.ts`. */
 const pauseCosts = { baseMs: 300, shardMs: 12, sessionMs: 0.02, byteMs: 0.00003 };
-/** The most that the journal and the write-ahead log hold of a load at a time, in bytes. */
+/** The most bytes that the journal and the write-ahead log hold at a time while shards are loaded. */
 const transientBytes = 24_000_000;
 
 /** Returns the report of the phase `checked` or `unchanged`. @throws `conflict`, `too_large`. */
@@ -50,7 +50,10 @@ export async function checkReshard(
   return { ...report, phase: "checked", estimatedPauseMs: Math.round(pauseMs) };
 }
 
-/** An owner with another definition does not open its shards, so a request would only time out. */
+/**
+ * Refuses early if a host declares another layout than the stored one. That host does not open its
+ * shards, so later requests would only time out.
+ */
 async function checkDefinitions(shards: ReshardShards, stored: SessionLayout): Promise<void> {
   if (shards.layout !== 0) return; // The hosts of a resharded type follow the stored layout.
   const owners = new Set(shards.all.flatMap((it) => shards.ownerOf(it) ?? []));
@@ -81,7 +84,10 @@ export function checkHistory(
   });
 }
 
-/** Each new shard gets all results, and needs room for those of new calls. @throws `overloaded`. */
+/**
+ * Each new shard gets the receipts of all old shards, and must still have room for those of new calls.
+ * @throws `overloaded`.
+ */
 export function checkReceipts(type: string, bytes: number): void {
   if (bytes <= receiptLimits.bytes / 4) return;
   const message = `"${type}" holds ${megabytes(bytes)} of results that callers may still ask for`;
@@ -90,7 +96,7 @@ export function checkReceipts(type: string, bytes: number): void {
   });
 }
 
-/** Each host stores its share of the new shards beside the old ones. */
+/** @throws `too_large` unless each host can store its share of the new shards beside the old ones. */
 async function checkRoom(
   shards: ReshardShards,
   routes: LayoutRoutes,

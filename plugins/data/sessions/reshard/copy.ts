@@ -1,10 +1,14 @@
-/** Freezes the old shards, and copies what they hold into the new ones. */
+/**
+ * Freezes the old shards of a resharding, and copies their data into the new ones.
+ *
+ * A closed shard starts no calls or timers, but finishes its running work. Once that has ended, it is
+ * frozen: its rows no longer change, so they can be copied page by page.
+ */
 import { encode } from "@mycnet/protocols/codec";
 import { ReceiptTable, sessionOfRow } from "@mycnet/protocols/sessions";
 import { backOff, forEachConcurrently, type Host, MycnetError } from "../../../../core/mod.ts";
 import { eachPage } from "../../../shared/shards/paging.ts";
 import { concurrentShards } from "../../shards/requests/client.ts";
-import { recordRows } from "../../shards/rows/row_order.ts";
 import { checkReceipts } from "./checks.ts";
 import type { FrozenShard, MergedShards, ReshardShards } from "./requests.ts";
 
@@ -14,9 +18,10 @@ const drainPauses = { initial: 10, cap: 200, least: 0.5 };
 /** The pages in flight, which bound the memory of the node that copies. */
 const concurrentPages = 4;
 
-/** The two generations of a resharding. */
+/** The old and the new shards of a resharding. */
 export interface Generations {
   readonly host: Host;
+  /** The generation number of the new shards, which identifies this resharding. */
   readonly plan: number;
   readonly old: ReshardShards;
   readonly next: ReshardShards;
@@ -27,6 +32,7 @@ export interface Generations {
 export async function freezeAll({ host, plan, old, signal }: Generations): Promise<FrozenShard[]> {
   await old.askAll("closeForPlan", { plan });
   const untilMs = host.now() + drainMs;
+  /** Polls each shard until it no longer names anything that it waits for. */
   const untilAll = (waitsOf: (shard: number) => Promise<string | undefined>) =>
     forEachConcurrently(old.all, concurrentShards, async (shard) => {
       for (let waits = 0;; waits++) {
@@ -40,7 +46,7 @@ export async function freezeAll({ host, plan, old, signal }: Generations): Promi
         await backOff(host, drainPauses, waits, signal);
       }
     });
-  // A handler may call any shard, so none is frozen while one runs.
+  // A handler may call any shard, so all shards are drained before the first is frozen.
   await untilAll(async (shard) => (await old.ask(shard, "drain", { plan })).waitsFor);
   const frozen: FrozenShard[] = [];
   await untilAll(async (shard) => {
@@ -51,7 +57,10 @@ export async function freezeAll({ host, plan, old, signal }: Generations): Promi
   return frozen;
 }
 
-/** A receipt names no key, so each new shard gets all. Otherwise a retry would run twice. */
+/**
+ * Merges what the old shards pass on besides their rows. Each new shard gets every receipt, because a
+ * receipt does not name its key, and a retried call without its receipt would run twice.
+ */
 export function mergeShards(type: string, frozen: readonly FrozenShard[]): MergedShards {
   const receipts = new ReceiptTable();
   for (const chunk of frozen.flatMap((it) => it.receipts)) receipts.load(chunk);
@@ -71,16 +80,17 @@ export async function copyRows(
   onCopied: (sessions: number) => void,
 ): Promise<void> {
   await forEachConcurrently(old.all, concurrentPages, async (source) => {
-    for await (
-      const { rows } of eachPage((after) => old.ask(source, "readRows", { plan, after }))
-    ) {
+    const pages = eachPage((after) => old.ask(source, "readRows", { plan, after }));
+    for await (const { rows } of pages) {
       const byShard = Map.groupBy(rows, ([row]) => next.shardOf(keyOf(row)));
       await forEachConcurrently(
         byShard,
         concurrentShards,
         ([shard, rows]) => next.ask(shard, "loadRows", { plan, rows }),
       );
-      if (rows[0]?.[0].startsWith(recordRows[0])) onCopied(rows.length);
+      // All rows of a page are of one kind.
+      const [firstRow] = rows.at(0) ?? [];
+      if (firstRow !== undefined && sessionOfRow(firstRow) !== undefined) onCopied(rows.length);
     }
   });
 }

@@ -1,4 +1,4 @@
-/** A cluster as a resharding sees it: routes, layouts and shards whose answers a test can replace. */
+/** Test doubles for resharding: routes, layouts, and shards whose answers a test can replace. */
 import { type Host, orAborted } from "../../../../core/mod.ts";
 import type {
   LayoutChanges,

@@ -1,6 +1,9 @@
 /**
- * Opens the shards of a hosted type once their plan has ended, and cancels a plan whose node has
- * lost its lock. So no crash leaves a type closed.
+ * Keeps a crash during a resharding from leaving a type closed.
+ *
+ * A resharding stores a plan, and closes the old and the new shards for it. The node that runs it may
+ * crash at any step, so it never opens them itself. Each host opens its shards once the plan has been
+ * switched to or cancelled, and cancels a plan whose node has lost its lock.
  */
 import {
   type Coordination,
@@ -28,12 +31,12 @@ export interface ReopenerDependencies {
   readonly engines: LiveList<Coordination>;
 }
 
-/** It has no timer while the type has no plan and no closed shard. */
+/** Watches one hosted type. It polls only while the type has a plan or a closed shard. */
 export class Reopener implements HostedFeature<Primary> {
   readonly #dependencies: ReopenerDependencies;
   readonly #context: TypeContext<Primary>;
   #timer: Disposable | undefined;
-  #state: "idle" | "checking" | "stopped" = "idle";
+  #phase: "idle" | "checking" | "stopped" = "idle";
 
   constructor(dependencies: ReopenerDependencies, context: TypeContext<Primary>) {
     this.#dependencies = dependencies;
@@ -45,23 +48,23 @@ export class Reopener implements HostedFeature<Primary> {
     term.add(eventFloorPart(term));
     term.add({
       resume: () => {
-        if (term.restore.resharding !== undefined) this.#checkIn(0);
+        if (term.restore.resharding !== undefined) this.#scheduleCheck(0);
       },
     });
     return primary;
   }
 
   review(): void {
-    // A switch is final, so it needs no confirmation.
-    for (const primary of this.#closed) {
+    // The new shards of a plan that has become the layout open at once, because a switch is final.
+    for (const primary of this.#closedShards) {
       if (primary.term.restore.resharding === layoutId(primary.term.layout)) open(primary);
     }
-    if (this.#closed.some((it) => !this.#isInPlan(it))) this.#checkIn(0);
-    else if (this.#plan !== undefined && this.#timer === undefined) this.#checkIn(checkMs);
+    if (this.#closedShards.some((it) => !this.#isInPlan(it))) this.#scheduleCheck(0);
+    else if (this.#plan !== undefined && this.#timer === undefined) this.#scheduleCheck(checkMs);
   }
 
   [Symbol.dispose](): void {
-    this.#state = "stopped";
+    this.#phase = "stopped";
     this.#timer?.[Symbol.dispose]();
   }
 
@@ -70,7 +73,7 @@ export class Reopener implements HostedFeature<Primary> {
   }
 
   /** The closed shards of the generation that serves. */
-  get #closed(): Primary[] {
+  get #closedShards(): Primary[] {
     return this.#context.primaries().filter((it) => it.term.restore.resharding !== undefined);
   }
 
@@ -78,8 +81,8 @@ export class Reopener implements HostedFeature<Primary> {
     return term.restore.resharding === this.#plan?.generation;
   }
 
-  #checkIn(delayMs: number): void {
-    if (this.#state !== "idle") return;
+  #scheduleCheck(delayMs: number): void {
+    if (this.#phase !== "idle") return;
     const { host } = this.#context.type;
     this.#timer?.[Symbol.dispose]();
     this.#timer = withoutCallContext(() => host.after(delayMs, () => void this.#run()));
@@ -88,7 +91,7 @@ export class Reopener implements HostedFeature<Primary> {
   async #run(): Promise<void> {
     const { host, name } = this.#context.type;
     this.#timer = undefined;
-    this.#state = "checking";
+    this.#phase = "checking";
     try {
       this.review();
       await this.#cancelOrphan();
@@ -98,17 +101,19 @@ export class Reopener implements HostedFeature<Primary> {
       const fields = { type: name, ...errorFields(error) };
       host.log.debug("Could not check a resharding; retrying.", fields);
     }
-    if (this.#state !== "checking") return;
-    this.#state = "idle";
-    if (this.#plan !== undefined || this.#closed.length > 0) this.#checkIn(checkMs);
+    if (this.#phase !== "checking") return;
+    this.#phase = "idle";
+    if (this.#plan !== undefined || this.#closedShards.length > 0) this.#scheduleCheck(checkMs);
   }
 
+  /** Cancels a plan whose node no longer holds its lock. */
   async #cancelOrphan(): Promise<void> {
     const { log, engines: [engine] } = this.#dependencies;
     const { host, name } = this.#context.type;
     const plan = this.#plan;
     if (plan === undefined || await isRunning(engine, plan.run)) return;
-    if (await log.layouts!.settle(name, plan.generation, "cancel")) return;
+    const hasSwitched = await log.layouts!.settle(name, plan.generation, "cancel");
+    if (hasSwitched) return;
     host.log.warn("Cancelled a resharding whose node has stopped.", {
       type: name,
       node: plan.node,
@@ -116,9 +121,12 @@ export class Reopener implements HostedFeature<Primary> {
     });
   }
 
-  /** This node's view may be older than the plan, so only a read that follows the closing counts. */
+  /**
+   * Opens the old shards of a cancelled plan. This node's cached view may be older than the plan, so
+   * the record is read from the coordination store after the shards were seen closed.
+   */
   async #openCancelled(): Promise<void> {
-    const closed = this.#closed.filter((it) => !this.#isInPlan(it))
+    const closed = this.#closedShards.filter((it) => !this.#isInPlan(it))
       .map((primary) => ({ primary, plan: primary.term.restore.resharding }));
     if (closed.length === 0) return;
     const stored = await this.#dependencies.log.layouts!.read(this.#context.type.name);

@@ -1,4 +1,10 @@
-/** One resharding, on the node that was asked. The folder's README explains its steps. */
+/**
+ * Coordinates one resharding: it copies a type's sessions into a new set of shards while calls pause,
+ * and then switches to those with one compare-and-set.
+ *
+ * The plan is the stored description of the new shards. Until the switch, any failure cancels the plan,
+ * and the old shards serve again. The folder's README lists the steps.
+ */
 import {
   anySignal,
   backOff,
@@ -77,21 +83,22 @@ export async function reshard(
   const { host, identity: { self }, log, engines: [engine], open } = dependencies;
   validateStrictly("reshard", options, optionRules);
   const layouts = layoutChangesOf(dependencies);
-  const wanted = anySignal(options.signal, dependencies.signal);
-  await open(type, { signal: wanted }); // A mistyped name must not start a watch.
+  const requested = anySignal(options.signal, dependencies.signal);
+  await open(type, { signal: requested }); // A mistyped name must not start a watch.
   // The routes of the built-in log, which has `layouts`.
   const routes = log.routes(type) as LayoutRoutes;
-  await untilRoutes(host, [routes], () => routes.shards !== undefined, routesMs, wanted);
+  await untilRoutes(host, [routes], () => routes.shards !== undefined, routesMs, requested);
   const check = async (signal: AbortSignal) =>
     await checkReshard(await open(type, { signal, by }), routes, options);
-  if (options.dryRun) return await check(wanted);
+  if (options.dryRun) return await check(requested);
 
-  const waiting = { wait: lockWaitMs, signal: wanted };
-  const lock = await takeLock({ host, engine, owner: self.id }, backupLock, waiting).catch(busy);
-  const signal = anySignal(wanted, lock.signal);
+  const waiting = { wait: lockWaitMs, signal: requested };
+  const lock = await takeLock({ host, engine, owner: self.id }, backupLock, waiting)
+    .catch(explainHeldLock);
+  const signal = anySignal(requested, lock.signal);
   let report: ReshardReport;
   try {
-    // Under the lock, a plan is that of a node that has stopped.
+    // This node holds the lock, so any existing plan was left by a node that has stopped.
     const { plan: orphan } = await layouts.read(type);
     if (orphan !== undefined) await layouts.settle(type, orphan.generation, "cancel");
     await untilRoutes(host, [routes], () => routes.plan === undefined, orphanMs, signal);
@@ -147,9 +154,10 @@ class Resharding {
     try {
       await this.#fill(plan);
       host.mark?.("reshard.filled");
-      if (!await layouts.settle(type, plan.generation, "switch")) throw cancelled(type);
+      const isSwitched = await layouts.settle(type, plan.generation, "switch");
+      if (!isSwitched) throw cancelled(type);
     } catch (error) {
-      // The hosts cancel it if this fails too. The switch may have had an unknown outcome.
+      // A switch with an unknown outcome may have succeeded. If this fails too, the hosts cancel.
       const isSwitched = await layouts.settle(type, plan.generation, "cancel").catch(() => false);
       if (!isSwitched) throw error;
     }
@@ -161,6 +169,7 @@ class Resharding {
     return this.#report;
   }
 
+  /** Creates the new shards, freezes the old ones, and copies their data. */
   async #fill(plan: ReshardPlan): Promise<void> {
     const { host, layouts, open, type, options, by } = this.#parts;
     using stack = new DisposableStack();
@@ -191,8 +200,10 @@ class Resharding {
 
     this.#update({ phase: "switching" });
     await this.#untilCopies(old, planned, plan, signal);
+    // An old shard that has lost its data is no longer frozen, and a new one has another lineage.
     await old.askAll("lineageInPlan", ofPlan);
-    if ((await next.askAll("lineageInPlan", ofPlan)).join() !== lineages.join()) {
+    const latestLineages = await next.askAll("lineageInPlan", ofPlan);
+    if (latestLineages.join() !== lineages.join()) {
       throw new MycnetError("state_lost", `a new shard of "${type}" has lost its copies`, {
         remedy: "Nothing has changed. Run the command again.",
       });
@@ -221,7 +232,7 @@ class Resharding {
     throw new MycnetError("timeout", message, { remedy: "Check `mycnet status`, and try again." });
   }
 
-  /** The switch is final, so a shard that is down now is an ordinary outage. */
+  /** Waits for the new shards to answer. It never throws, because the switch is final. */
   async #untilServing(plan: ReshardPlan): Promise<void> {
     const { host, routes, open, type, signal } = this.#parts;
     try {
@@ -239,7 +250,7 @@ class Resharding {
   }
 }
 
-/** The hosts build the indexes whether this waits or not, so a failure only ends the wait. */
+/** Waits until the new shards have built their indexes. A failure ends only the wait, not the build. */
 async function awaitIndexes(
   { host, open, signal: stopped }: ReshardDependencies,
   type: string,
@@ -249,7 +260,9 @@ async function awaitIndexes(
   const signal = anySignal(options.signal, stopped);
   try {
     const shards = await open(type, { signal });
-    for (let waits = 0; !(await shards.askAll("isRebuilt", null)).every(Boolean); waits++) {
+    for (let waits = 0;; waits++) {
+      const areRebuilt = await shards.askAll("isRebuilt", null);
+      if (areRebuilt.every(Boolean)) break;
       await backOff(host, indexPauses, waits, signal);
     }
   } catch {
@@ -285,7 +298,7 @@ function cancelled(type: string): MycnetError {
   });
 }
 
-function busy(cause: unknown): never {
+function explainHeldLock(cause: unknown): never {
   if (codeOf(cause) !== "lock_held") throw cause;
   const message = `a backup, a restore or a resharding is running: ${textOf(cause)}`;
   throw new MycnetError("conflict", message, { cause, remedy: "Wait until it has ended." });

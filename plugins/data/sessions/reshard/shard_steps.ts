@@ -1,4 +1,7 @@
-/** A primary's part in a resharding. */
+/**
+ * A primary's part in a resharding. An old shard goes from `closed`, in which it finishes its running
+ * work, to `frozen`, in which its rows are read. A new shard is `loading` until the switch.
+ */
 import { encode } from "@mycnet/protocols/codec";
 import { eventFloor, eventFloorRow } from "@mycnet/protocols/sessions";
 import { MycnetError, raceTimeout } from "../../../../core/mod.ts";
@@ -14,19 +17,19 @@ import type { Term } from "../../shards/term/term.ts";
 import type { TermPart } from "../../shards/term/term_part.ts";
 import type { ReshardRequests, SentRow } from "./requests.ts";
 
-/** The rows that belong to a key, in their order. */
+/** The ranges of the rows that belong to a session, in key order. */
 const copiedRows: readonly RowRange[] = [recordRows, eventRows, resultRows];
 const pageLimits: StepLimits = { rows: 8192, bytes: 1024 * 1024 };
 const entryBytes = 1024 * 1024;
-/** How much a shard loads while it flushes. Rows must not arrive faster than the database takes them. */
+/** A shard with more unflushed bytes delays its answer to `loadRows`, as backpressure. */
 const loadedAheadBytes = 2 * entryBytes;
 /** How long one request waits for running handlers, in ms. */
 const handlersMs = 250;
-/** More results of calls do not fit an answer. They expire soon after their deadlines. */
+/** More receipts would not fit into an answer. They expire soon after their calls' deadlines. */
 const maxReceiptBytes = 2 * 1024 * 1024;
 const eventFloors = "event floor";
 
-/** Passes on the number below which no new session starts its events. */
+/** Passes the event floor on to the new shards. A new session numbers its events above that floor. */
 export function eventFloorPart(term: Term): TermPart {
   return {
     leave: () => ({ [eventFloors]: eventFloor(term.read) }),
@@ -85,14 +88,15 @@ export const shardSteps: ShardHandlers<Primary, ReshardRequests> = {
     const { term } = primary;
     const at = copiedRows.findIndex(([, before]) => after < before);
     const [start, before] = copiedRows[at];
-    const range: RowRange = [after > start ? after : start, before];
-    await term.copy.prefetchRange(range[0], pageLimits.rows);
+    const from = after > start ? after : start;
+    await term.copy.prefetchRange(from, pageLimits.rows);
     await term.answer(null);
     checkPhase(primary, plan, "frozen");
-    const { rows, next } = readStep(term.copy, range, pageLimits);
+    const { rows, next } = readStep(term.copy, [from, before], pageLimits);
+    const [nextRangeStart] = copiedRows.at(at + 1) ?? [];
     return {
       rows: rows.map(({ key, value, due }): SentRow => [key, value, due]),
-      next: next ?? copiedRows[at + 1]?.[0],
+      next: next ?? nextRangeStart,
     };
   },
 
@@ -138,7 +142,7 @@ function checkCanClose(primary: Primary): void {
   });
 }
 
-/** Names what must end in this shard, because it cannot move to another. */
+/** Names the work that has to end before the shard freezes, because it cannot move to a new shard. */
 function unfinishedWork({ type, term, participant, outbox }: Primary): string | undefined {
   const { prepared, decided } = participant.transactionIds();
   if (prepared.length + decided.length > 0) return "a transaction (see `mycnet transactions`)";

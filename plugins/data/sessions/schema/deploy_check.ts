@@ -1,9 +1,14 @@
 /**
  * Notices a schema that has changed without its `stateVersion`, by validating the stored states.
  *
- * Every host with such a schema reads a sample from the primaries of all shards, and a rolling restart
- * waits for that. The first host of a deploy then reads the rest. So does the last one, because older
- * code has stored states until then. Only the last one accepts the schema, which ends its checks.
+ * No `migrate` runs for such a change, so handlers would get states that their schema refuses. The
+ * check stops the deploy at the first mismatch, by reporting it in health.
+ *
+ * 1. Each host that starts with the changed schema checks a sample from every shard. A rolling restart
+ *    waits for that.
+ * 2. The first host of the deploy then checks all other states.
+ * 3. So does the last host, because the older code has stored states until then. It then records the
+ *    schema as accepted (history.ts), and no host checks it again.
  */
 import {
   type Coordination,
@@ -36,14 +41,15 @@ const pageQuery = {
   isSchemaCheck: true,
 } as const;
 const concurrentSamples = 8;
-/** How long a restart waits for the sample, in ms. It may be the cure for a shard that is down. */
+/** How long a restart waits for the sample, in ms. A shard that is down may need that very restart. */
 const sampleMs = 60_000;
-/** The pause between two pages, and before a page with a mismatch is read again, in ms. */
+/** The pause between two pages, in ms. */
 const pauseMs = 10;
+/** The pause before a page with a mismatch is read again, in ms. */
 const recheckMs = 5000;
 /** How often a host asks whether others still have another schema, in ms. */
 const othersMs = 30_000;
-/** A former host no longer knows that a worker is a host, and refuses it. */
+/** The errors of a node that does not host the type. It refuses a worker, as it would any client. */
 const absentCodes = ["unavailable", "permission_denied"];
 const retries = { initial: 200, cap: 10_000, least: 0.5 };
 
@@ -55,7 +61,7 @@ export interface DeployCheckDependencies {
   readonly self: () => { readonly id: string };
 }
 
-/** A session whose state does not match the schema. Health has only the problem. */
+/** A session whose state does not match the schema. Health shows `problem`, but never the key. */
 interface Mismatch {
   readonly key: string;
   readonly problem: string;
@@ -74,6 +80,7 @@ export class DeployCheck implements Disposable {
   readonly #mismatches = new Map<number, Mismatch>();
   /** True from the first mismatch until all states have passed. */
   #hasFailed = false;
+  /** A rolling restart waits for the sample until this time. */
   #holdsUntilMs: number;
 
   constructor(type: SessionType, node: DeployCheckDependencies) {
@@ -124,18 +131,22 @@ export class DeployCheck implements Disposable {
     const own = schemaOf(this.#type);
     const { schemas } = await this.#retry(() => readHistory(this.#engine, name, signal));
     if (schemas.some((it) => isSameSchema(it, own))) return;
-    // The first schema of a version is trusted, also if its states are older than the record.
+    // The first schema of a `stateVersion` is accepted without a check.
     const isChanged = schemas.some((it) => it.stateVersion === own.stateVersion);
-    while (isChanged && !await this.#checkAllStates()) {
-      if (!await this.#untilLast()) return;
+    while (isChanged) {
+      const isLast = await this.#checkAllStates();
+      if (isLast) break;
+      const mustCheckAgain = await this.#untilLast();
+      if (!mustCheckAgain) return;
     }
     this.#endHolding();
     await this.#retry(() => acceptSchema(this.#engine, name, own, signal));
   }
 
   /**
-   * Waits until no host has another schema, since the last such host may stop instead of restarting.
-   * Returns false once another host has accepted this one.
+   * Waits until no host has another schema, because the last old host may stop instead of restarting.
+   * Then it returns true on the host with the lowest id, which checks again. It returns false once
+   * another host has accepted the schema.
    */
   async #untilLast(): Promise<boolean> {
     const { log, openShards, self } = this.#node;
@@ -174,7 +185,7 @@ export class DeployCheck implements Disposable {
     const deployed = others.filter((it) => isSameSchema(it, schemaOf(this.#type)));
     const isFirst = deployed.length === 0;
     const isLast = deployed.length === others.length;
-    // A rolling restart watches only its current node, so that one has to report a late finding.
+    // A rolling restart watches only its current node, so this node repeats the others' findings.
     this.#hasFailed = deployed.some((it) => it.hasMismatch);
     await forEachConcurrently(shards.all, concurrentSamples, (shard) => {
       this.#cursors.set(shard, "");
@@ -187,7 +198,7 @@ export class DeployCheck implements Disposable {
     return isLast;
   }
 
-  /** It stays at a mismatch until that is corrected, since one is enough to stop the deploy. */
+  /** Checks the pages after the sample. At a mismatch, it waits until that has been corrected. */
   async #checkRest(shards: TypeShards): Promise<void> {
     while (this.#cursors.size > 0) {
       const [shard] = (this.#mismatches.size > 0 ? this.#mismatches : this.#cursors).keys();
@@ -221,7 +232,7 @@ export class DeployCheck implements Disposable {
     this.#holdsUntilMs = -Infinity;
   }
 
-  /** A type without shards has no states, and must leave no record behind. */
+  /** Waits until the type has shards. Before that it has no states, and must get no schema record. */
   async #untilPlaced(): Promise<void> {
     const routes = this.#node.log.routes(this.#type.name);
     while (routes.shards === undefined) {
@@ -237,7 +248,7 @@ export class DeployCheck implements Disposable {
     return engine;
   }
 
-  /** Health reports a lost quorum or shard by itself, so the check only waits for them. */
+  /** Retries until the type is resharded. Health already reports a lost quorum or shard. */
   async #retry<T>(request: () => Promise<T>): Promise<T> {
     const { host, name: type } = this.#type;
     const { signal } = this.#stopped;
@@ -257,13 +268,12 @@ async function firstMismatch(
   const schema = type.definition.session.state;
   for (const [key, , , , stateVersion, bytes] of sessions) {
     if (stateVersion < type.stateVersion) {
-      const outcome = await upToDateState(type, { key, stateVersion, state: bytes! }).catch((it) =>
-        it
-      );
-      // The schema throws this. Other errors are those of `migrate`, and may quote a value.
+      const stored = { key, stateVersion, state: bytes! };
+      const outcome = await upToDateState(type, stored).catch((error) => error);
+      // A mismatch is a TypeError. Other errors come from `migrate`, and may quote a stored value.
       if (outcome instanceof TypeError) return { key, problem: outcome.message, fields: [] };
     }
-    // Newer versions have their own code, and no schema is to blame for an undecodable state.
+    // A state of another version, or one that cannot be decoded, says nothing about this schema.
     const state = stateVersion === type.stateVersion ? tryDecode(bytes!) : undefined;
     if (state === undefined) continue;
     fillDefaults(schema, state);

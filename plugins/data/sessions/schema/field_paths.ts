@@ -1,10 +1,15 @@
-/** Reads and varies the fields of a decoded state. In a path, `*` stands for all items of a list. */
+/**
+ * Reads and varies the fields of a decoded state, for lost_fields.ts. To vary a field is to give it
+ * another value of its type. In a path, `*` stands for all items of a list.
+ */
 import { isPlain } from "../../../../core/mod.ts";
 
 /** The names that lead to a field. */
 export type FieldPath = readonly string[];
 
 const dayMs = 86_400_000;
+/** A date moves by fewer days than this, so that it stays valid. */
+const maxDays = 997;
 
 /** Returns the named parts of a value, or undefined for a scalar. */
 export function childrenOf(value: unknown): [name: string, value: unknown][] | undefined {
@@ -22,10 +27,11 @@ export function fieldsOf(values: readonly unknown[]): Map<string, unknown[]> {
   return fields;
 }
 
-/** False for null, and for lists and objects that have nothing else. */
+/** True if a value is or contains a scalar other than null and undefined. */
 export function hasData(value: unknown): boolean {
-  return childrenOf(value)?.some(([, it]) => hasData(it)) ??
-    (value !== null && value !== undefined);
+  const children = childrenOf(value);
+  if (children === undefined) return value !== null && value !== undefined;
+  return children.some(([, child]) => hasData(child));
 }
 
 /** Returns a copy in which each scalar at or below a path is changed by `distance`. */
@@ -43,9 +49,10 @@ function variedScalar(value: unknown, distance: number): unknown {
   if (typeof value === "boolean") return !value;
   if (typeof value === "number") return value + distance;
   if (typeof value === "bigint") return value + BigInt(distance);
-  if (value instanceof Date) return new Date(value.getTime() + (distance % 997) * dayMs);
+  if (value instanceof Date) return new Date(value.getTime() + (distance % maxDays) * dayMs);
   if (value instanceof Uint8Array) return value.map((it) => it + distance);
   if (typeof value !== "string") return value;
+  // Each distance gives another string: the empty one, or one with a prefix or a suffix.
   if (distance < 0) return "";
   return distance === 1 ? `1${value}` : `${value}1`;
 }

@@ -1,9 +1,8 @@
 /**
  * Finds the stored fields that new code no longer sees.
- *
- * Comparing two states cannot tell a field that `migrate` has renamed and converted from one that it
- * has lost. So the field is varied, and the state migrated again. A field is lost if that changes the
- * result in none of the sessions.
+ * Comparing the old state with the new cannot tell a field that `migrate` has renamed and converted
+ * from one that it has lost. So this uses mutation testing: it gives the field another value, and
+ * migrates the state again. The field is lost if that changes the result in no session.
  */
 import { isDeepStrictEqual } from "node:util";
 import { encode } from "@mycnet/protocols/codec";
@@ -14,14 +13,15 @@ import type { KeyedState } from "../requests/states.ts";
 import { childrenOf, type FieldPath, fieldsOf, hasData, varied } from "./field_paths.ts";
 import { upToDateState } from "./validation.ts";
 
-/** The keys of a record count as fields, and may differ in every session. */
+/** The most fields that are tracked. The keys of a dictionary count as fields, and may be countless. */
 const maxFields = 10_000;
-/** The small one stays within a schema's bounds, and the large ones survive rounding. */
+/** How far values are varied. The small step stays within a schema's bounds; large ones survive rounding. */
 const distances = [1, 1e11, -1e11];
 
 /** A field that some sessions do not keep as it is. */
 interface ChangedField extends Pick<KeyedState, "key" | "stateVersion"> {
   readonly path: FieldPath;
+  /** True once varying the field has changed a result. */
   isUsed: boolean;
   sessions: number;
 }
@@ -104,23 +104,30 @@ export class LostFields {
         refusals++;
       }
     }
-    // Code that takes no other value reads the field, as for an enum.
+    // Code that refuses every other value does read the field, as the schema of an enum does.
     return refusals === distances.length;
   }
 
-  /** An unknown field stays in the stored state, but is of no use to the new code. */
+  /** Returns a state without its unknown fields, which stay stored but are hidden from the new code. */
   async #declaredPart(state: Uint8Array): Promise<unknown> {
     const parsed = await parseValue(this.#type.definition.session.state, decodeState(state));
     return parsed.issues === undefined ? parsed.value : decodeState(state);
   }
 }
 
-/** Ignores the parts in which two runs on the same state differ, such as a random id or the time. */
+/**
+ * True if `other` differs from `first`. Parts in which `repeated`, a second run on the same input,
+ * differs too are ignored, such as a random id or the time.
+ */
 function differsWhereStable(first: unknown, repeated: unknown, other: unknown): boolean {
   if (isDeepStrictEqual(first, repeated)) return !isDeepStrictEqual(first, other);
   const firsts = childrenOf(first) ?? [];
   const repeats = childrenOf(repeated) ?? [];
   const others = childrenOf(other) ?? [];
   return firsts.length !== others.length ||
-    firsts.some(([, it], at) => differsWhereStable(it, repeats[at]?.[1], others[at][1]));
+    firsts.some(([, child], at) => {
+      const [, repeatedChild] = repeats[at] ?? [];
+      const [, otherChild] = others[at];
+      return differsWhereStable(child, repeatedChild, otherChild);
+    });
 }

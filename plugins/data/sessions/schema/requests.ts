@@ -4,7 +4,7 @@ import type { ShardAsker, TypeShards } from "../../shards/requests/type_shards.t
 
 /** The requests, by name. */
 export interface MigrationRequests {
-  /** Stores the next sessions in this schema, which the primary must have. */
+  /** Converts and stores the page of sessions after a key. The primary must have `schema`. */
   migrate(
     input: { schema: { stateVersion: number; digest: string }; after: string; dryRun: boolean },
   ): MigrationCounts & { next?: string | undefined };

@@ -1,4 +1,7 @@
-/** The admin route that migrates a type. Its cursor is its only state, so any full node can go on. */
+/**
+ * The admin route behind `mycnet sessions migrate`. Each request migrates for a few seconds and
+ * returns a cursor. The cursor is the only state, so any full node can continue the migration.
+ */
 import { z } from "zod";
 import { type Host, jsonOr, MycnetError, type ReplicationLog } from "../../../../core/mod.ts";
 import { typedGroup, typedRoute } from "../../../shared/http/router.ts";
@@ -14,7 +17,7 @@ import type { MigrationShards } from "./requests.ts";
 
 /** A request starts no page after this time, in ms. */
 const stepMs = 3000;
-/** How long it waits for a shard, in ms. */
+/** How long a request waits for a shard, in ms. */
 const shardMs = 20_000;
 /** Each page is followed by a pause as long as it took, up to this many ms. */
 const maxPauseMs = 50;

@@ -1,4 +1,7 @@
-/** Stores a page of a shard's sessions as this host's code sees them. */
+/**
+ * A primary's part in `mycnet sessions migrate`. States are normally converted only when a call
+ * changes them. This converts and stores a page of them, so that old layouts can be retired.
+ */
 import { decodeRecord, recordRow, sessionOfRow, viewRecord } from "@mycnet/protocols/sessions";
 import { MycnetError, textOf } from "../../../../core/mod.ts";
 import { emptyCounts } from "../../../shared/views/migration_views.ts";
@@ -22,12 +25,12 @@ import { upToDateState } from "./validation.ts";
 const page = { prefix: "", limit: 128, maxBytes: 512 * 1024 };
 const maxReasonLength = 500;
 
-/** What has become of a session. */
+/** The result of migrating one session. */
 interface Outcome {
   readonly key: string;
   /** The version in which it is stored now. */
   readonly stateVersion: number;
-  /** The state that was stored, or is to be. */
+  /** The converted state, or undefined if the stored one is up to date. */
   readonly state?: Uint8Array | undefined;
   readonly failure?: string;
 }
@@ -101,7 +104,7 @@ async function store(primary: SessionPrimary, key: string): Promise<Outcome | un
   }
   return await term.whenLogHasRoom(() => {
     checkServing(primary);
-    // The lock covers the state, but not the bookkeeping of timers and expiry.
+    // Timers and expiry may have changed the record despite the lock, so it is read again.
     const latest = term.peek(recordRow(key));
     if (latest === undefined) return undefined;
     const { stateVersion } = type;

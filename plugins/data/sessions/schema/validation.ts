@@ -1,4 +1,4 @@
-/** Checks a stored state against the code that would read it. */
+/** Checks a stored state against the current schema, and converts it as a call would. */
 import { encode } from "@mycnet/protocols/codec";
 import {
   type AnySchema,

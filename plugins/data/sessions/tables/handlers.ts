@@ -1,8 +1,14 @@
 /**
- * The handlers of the methods that every table has.
+ * The handlers of the methods that every table has: `get`, `insert`, `put`, `update` and `delete`.
  *
- * A caller with an older `stateVersion` sends records in its own layout, and `migrate` converts them.
- * Nothing converts the other way, so it can read and update only the records that are still stored so.
+ * During a deploy, the caller and the host may have different schemas. The host stores and returns
+ * whole records, and the call's `TableCaller` says which fields the caller knows.
+ *
+ * They may also differ in `stateVersion`, which numbers a record's layout. An older caller sends
+ * records in its own layout, and `migrate` converts them. Nothing converts the other way, so that
+ * caller can read and update only the records that are still stored in its layout.
+ *
+ * The generators are `Steps`: async functions that stay synchronous unless a schema is asynchronous.
  */
 import { isDeepStrictEqual } from "node:util";
 import { encode } from "@mycnet/protocols/codec";
@@ -48,12 +54,16 @@ export const tableHandlers: Record<TableMethodName, StandardHandler> = {
     const record = liveRecord(type, draft);
     const stateVersion = layoutOfCaller(type, draft);
     if (record === undefined) return undefined;
+    // The reads of one batch share a budget of bytes.
     const room = call.sessionCall?.room;
     if (room !== undefined) {
       room.bytes -= record.state.length;
       if (room.bytes < 0) throw new CallError("too_large", "the answer is full");
     }
-    return andThen(read(type, draft.key, record, stateVersion), (it) => resultOf(type, draft, it));
+    return andThen(
+      readRecord(type, draft.key, record, stateVersion),
+      (it) => resultOf(type, draft, it),
+    );
   },
 
   insert(type, state, draft) {
@@ -84,6 +94,7 @@ function callerOf(draft: Draft): TableCaller {
 
 function writeOf(type: SessionType, draft: Draft, sent: unknown): Write {
   const { mask, parsed } = callerOf(draft);
+  // An empty `parsed` says that the caller's parsing has left the input as it is.
   const parsedByCaller = parsed && (parsed.length === 0 ? sent : parsed[0]);
   return {
     schema: type.definition.session.state,
@@ -93,7 +104,10 @@ function writeOf(type: SessionType, draft: Draft, sent: unknown): Write {
   };
 }
 
-/** A caller with a schema of its own gets the whole record. For others, the host's stands in. */
+/**
+ * Returns the result for the caller. One that has sent its schema's digest gets the whole record and
+ * filters it itself. Any other gets the fields that the host's schema declares.
+ */
 function resultOf(type: SessionType, draft: Draft, record: unknown): unknown {
   const { sessionCall } = Draft.subjectOf(draft).call;
   if (sessionCall?.hidesRecord) return {};
@@ -108,7 +122,7 @@ function* update(type: SessionType, changes: unknown, draft: Draft): Steps<unkno
   const record = liveRecord(type, draft);
   const stateVersion = layoutOfCaller(type, draft);
   if (record === undefined) throw noRecord(type.name, draft.key);
-  const before = yield* settled(read(type, draft.key, record, stateVersion));
+  const before = yield* settled(readRecord(type, draft.key, record, stateVersion));
   if (!isPlain(before)) throw hasNoFields(type, draft.key);
   checkExpected(type, draft, before);
   requireCallersCheck(type, draft, record, before);
@@ -159,7 +173,11 @@ function checkExpected(type: SessionType, draft: Draft, before: Fields): void {
   throw new CallError("conflict", message, { remedy, details: recordChanged });
 }
 
-/** Has a caller with other rules for the whole record check its update against this very record. */
+/**
+ * A caller's schema may have rules across fields that the host cannot run. Unless the caller has
+ * checked its update against this version of the record, this throws a `conflict` with the record,
+ * so that the caller can check it and retry.
+ */
 function requireCallersCheck(
   type: SessionType,
   draft: Draft,
@@ -175,13 +193,13 @@ function requireCallersCheck(
     "this update against the whole record";
   if (Draft.subjectOf(draft).call.sessionCall?.hidesRecord) {
     const remedy = "Finish the deploy, or use put.";
-    throw new CallError("unavailable", `${message}, which it may not read`, { remedy });
+    throw new CallError("unavailable", `${message}, which it may not readRecord`, { remedy });
   }
   const details: RecordToCheck = { recordToCheck: encode(before, "state"), digest };
   throw new CallError("conflict", message, { details });
 }
 
-/** @throws `unavailable` if the caller's code is newer than this host's. */
+/** Returns the caller's `stateVersion`. @throws `unavailable` if it is newer than this host's. */
 function layoutOfCaller(type: SessionType, draft: Draft): number {
   const stateVersion = Draft.subjectOf(draft).call.sessionCall?.stateVersion ?? type.stateVersion;
   if (stateVersion <= type.stateVersion) return stateVersion;
@@ -190,8 +208,8 @@ function layoutOfCaller(type: SessionType, draft: Draft): number {
   throw new CallError("unavailable", message, { remedy: "Deploy the newer code on a host." });
 }
 
-/** Returns a record's state in a layout. @throws `unavailable` if it has been converted beyond that. */
-function read(
+/** Returns a record in the layout of `stateVersion`. @throws `unavailable` if it has another. */
+function readRecord(
   type: SessionType,
   key: string,
   record: SessionRecord,
@@ -199,7 +217,7 @@ function read(
 ): Eventual<unknown> {
   const isCurrent = stateVersion === type.stateVersion;
   if (isCurrent && type.isOlder(record)) {
-    return type.migrate(key, record).then((it) => read(type, key, it, stateVersion));
+    return type.migrate(key, record).then((it) => readRecord(type, key, it, stateVersion));
   }
   if (record.stateVersion !== stateVersion) {
     const message = `the record ${JSON.stringify(key)} of "${type.name}" has state version ` +
@@ -228,6 +246,7 @@ function isFromGateway(draft: Draft): boolean {
   return call.ambient?.depth === 0 && call.metadata?.client !== undefined;
 }
 
+/** Like `store`, for a caller with an older layout. */
 function* storeOlder(type: SessionType, given: unknown, draft: Draft): Steps<void> {
   const record = liveRecord(type, draft);
   const { schema, declared, parsedByCaller = given } = writeOf(type, draft, given);
@@ -285,7 +304,10 @@ function* replacedState(type: SessionType, draft: Draft): Steps<unknown> {
   return state;
 }
 
-/** Where fields cannot be parsed alone, `authorize` has seen a gateway's changes as they were sent. */
+/**
+ * Refuses a gateway's update if parsing has changed a value that `authorize` saw unparsed. That
+ * happens with a schema that cannot parse single fields.
+ */
 function checkAuthorized(type: SessionType, draft: Draft, given: object, after: unknown): void {
   if (!isFromGateway(draft) || schemaOfFields(type.definition.session.state, given)) return;
   for (const [name, sent] of Object.entries(given)) {
@@ -296,7 +318,7 @@ function checkAuthorized(type: SessionType, draft: Draft, given: object, after: 
   }
 }
 
-/** A schema that coerces would turn an attempt to remove a field into 0, or the year 1970. */
+/** Refuses a null that a coercing schema has turned into a value, such as 0 or the year 1970. */
 function checkNullsKept(type: SessionType, changes: object, after: Record<string, unknown>): void {
   for (const [name, value] of Object.entries(changes)) {
     if (value !== null || after[name] === null) continue;
@@ -307,7 +329,7 @@ function checkNullsKept(type: SessionType, changes: object, after: Record<string
   }
 }
 
-/** Only the caller's schema shows whether a null is a value or removes its field. */
+/** Refuses a new null: only the caller's schema shows whether it is a value or removes its field. */
 function checkNoNewNull(type: SessionType, before: Record<string, unknown>, given: object): void {
   for (const [name, value] of Object.entries(given)) {
     if (value !== null || before[name] === null) continue;

@@ -3,7 +3,7 @@ import { recordRow } from "@mycnet/protocols/sessions";
 import type { PrimaryBase } from "../../shards/primary/primary.ts";
 import { ChangeNotices } from "../../shards/term/change_notices.ts";
 
-/** Returns the function that opens the notices of a key. A term without watchers has no cost. */
+/** Returns the function that watches a key. Commits are observed only from its first call on. */
 export function recordNotices(
   { type, term }: PrimaryBase,
 ): (key: string) => AsyncIterable<unknown> {
@@ -14,7 +14,7 @@ export function recordNotices(
       committed(rows) {
         for (const row of rows) started.notify(row.key);
       },
-      // A restore replaces rows without such commits.
+      // A restore replaces rows without calling `committed`.
       resume: () => started.notifyAll(),
     });
     const close = (): void => started.close(term.notOwner(true));

@@ -1,8 +1,12 @@
 /**
  * Computes what a table stores for a write.
  *
- * The host's schema parses and validates the input. The caller's schema decides which stored fields
- * the write replaces, and supplies the values of those that the host does not declare.
+ * During a deploy, the caller and the host may declare different fields, and a write must not erase
+ * those that its caller does not know. So the host's schema parses and validates the input, while the
+ * caller's schema decides which stored fields the write replaces. The caller also supplies the values
+ * of the fields that only it declares.
+ *
+ * The known part of a record is what the host's schema keeps of it. The rest are its unknown fields.
  */
 import { isDeepStrictEqual } from "node:util";
 import { decode, encode } from "@mycnet/protocols/codec";
@@ -34,7 +38,7 @@ type Fields = Record<string, unknown>;
 
 /** A write, as the host's schema and the caller's see it. */
 export interface Write {
-  /** The host's. */
+  /** The host's schema. */
   readonly schema: AnySchema;
   /** The record or the changes before parsing. A change to undefined removes its field. */
   readonly sent: unknown;
@@ -51,18 +55,14 @@ export interface Write {
  */
 export function* replacedRecord(write: Write, parsed: unknown, stored: unknown): Steps<unknown> {
   const { schema, sent, declared } = write;
-  const own = withCallersValues(write, parsed);
-  if (stored === undefined) return own;
+  const incoming = withCallersValues(write, parsed);
+  if (stored === undefined) return incoming;
   const known = yield* settled(knownPart(schema, stored));
-  if (declared === undefined) return withUnknownFields(own, stored, known);
-  const taken = declaredBy(schema, "input");
-  const replaced = withDerivedFields(declared.pick(stored), known, taken);
-  const after = withUnknownFields(
-    withoutHostsDefaults(own, sent, declared, taken),
-    stored,
-    replaced,
-  );
-  const filled = copyOf(after);
+  if (declared === undefined) return withUnknownFields(incoming, stored, known);
+  const hostInputs = declaredBy(schema, "input");
+  const replaced = withDerivedFields(declared.pick(stored), known, hostInputs);
+  const written = withoutHostsDefaults(incoming, sent, declared, hostInputs);
+  const filled = mutableCopy(withUnknownFields(written, stored, replaced));
   fillDefaults(schema, filled);
   return filled;
 }
@@ -77,14 +77,15 @@ export function* changedRecord(write: Write, stored: Fields): Steps<unknown> {
   if (!isPlain(parsed)) return parsed;
   const known = yield* settled(knownPart(schema, stored));
   const after = { ...withUnknownFields(parsed, stored, known) as Fields };
-  // A schema of another library may derive one field from another.
+  // The untouched fields keep their stored values, unless a schema other than zod's has derived them.
   const mayDerive = !isZodSchema(schema);
   for (const name of Object.keys(stored)) {
     if (Object.hasOwn(changes, name) || !Object.hasOwn(after, name)) continue;
     const isSame = !mayDerive || isDeepStrictEqual(parsed[name], Object(known)[name]);
     if (isSame) after[name] = stored[name];
   }
-  // The function of an update carries unknown fields along when it copies an item of a list.
+  // The changed fields are replaced as by a `put`. If the function of an update has copied an item of
+  // a list, the copy keeps its unknown fields.
   const callersKnown = write.declared?.pick(stored) ?? known;
   const carry = (value: unknown, known: unknown): unknown =>
     hasStrippedFields(whole, value) ? withCopiedFields(whole, value, stored, known) : value;
@@ -134,7 +135,7 @@ function* parseChanged(write: Write, stored: Fields): Steps<unknown> {
   const changes = write.sent as Fields;
   const result = yield* settled(parseKnown(schema, withChanges(stored, changes)));
   if (result.issues === undefined || hasRecordRules(schema)) return yield* recordOf(result);
-  // A field that was invalid before must not keep the others from changing.
+  // If the stored record was invalid already, only the changed fields have to be valid.
   const before = yield* settled(parseValue(schema, stored));
   if (before.issues === undefined) return yield* recordOf(result);
   const schemaOfChanges = schemaOfFields(schema, changes)!;
@@ -143,7 +144,10 @@ function* parseChanged(write: Write, stored: Fields): Steps<unknown> {
   return { ...Object.fromEntries(kept), ...parsed as Fields };
 }
 
-/** Adds what only the caller's schema gives. A field that the host's has consumed stays out. */
+/**
+ * Merges the caller's parsed values into the host's: its defaults, its normalized values and the
+ * fields that only it declares. A field that the host's schema takes in but does not output stays out.
+ */
 function withCallersValues(
   { schema, sent, parsedByCaller }: Write,
   parsed: unknown,
@@ -180,7 +184,7 @@ function isInPlace(parsed: unknown, sent: readonly unknown[]): boolean {
   return outputsOf(sent, items) === items;
 }
 
-/** A default of a field that the caller does not know must not replace the stored value. */
+/** Removes the host's defaults of fields unknown to the caller, which would replace stored values. */
 function withoutHostsDefaults(
   value: unknown,
   sent: unknown,
@@ -208,15 +212,15 @@ function withoutHostsDefaults(
   return kept;
 }
 
-/** Any write replaces the top-level fields that the host's schema derives. */
-function withDerivedFields(replaced: unknown, known: unknown, taken: Declared): unknown {
+/** Adds the top-level fields that the host's schema derives to those that a write replaces. */
+function withDerivedFields(replaced: unknown, known: unknown, hostInputs: Declared): unknown {
   if (!isPlain(replaced) || !isPlain(known)) return replaced;
-  const field = taken.fieldsOf(known);
-  const derived = Object.entries(known).filter(([name]) => field(name) === undefined);
+  const inputField = hostInputs.fieldsOf(known);
+  const derived = Object.entries(known).filter(([name]) => inputField(name) === undefined);
   return { ...replaced, ...Object.fromEntries(derived) };
 }
 
-/** A schema may freeze its output. */
-function copyOf(value: unknown): unknown {
+/** Copies a parsed value, which its schema may have frozen. */
+function mutableCopy(value: unknown): unknown {
   return decode(encode(value, "state"));
 }

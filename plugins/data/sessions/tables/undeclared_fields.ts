@@ -1,9 +1,12 @@
 /**
  * Refuses a write with a field that the table does not declare, such as a misspelled one.
  *
- * Four kinds of undeclared field pass: a retired one, one that the caller's schema declares, one that
- * the schema keeps or derives, and one that the record already has with that value, because a caller
- * may write back what it has read.
+ * Parsing would silently drop such a field. These undeclared fields are allowed:
+ * - a retired field;
+ * - a field that the caller's schema declares;
+ * - a field that the schema keeps or derives;
+ * - a field that the record already has with that value, since a caller may write back what it read.
+ *
  * A timer's input is not checked, since no caller could correct it.
  */
 import { encode } from "@mycnet/protocols/codec";
@@ -27,13 +30,13 @@ export function checkRecord(type: SessionType, draft: Draft, parsed: unknown): E
   if (!hasStrippedFields(sent, parsed)) return;
   checkVariants(type, sent, parsed);
   const { record } = Draft.subjectOf(draft);
-  return check(type, draft, sent, record && decodeState(record.state));
+  return refuseUndeclared(type, draft, sent, record && decodeState(record.state));
 }
 
 /** Checks the input of `update`. @throws `invalid_argument`. */
 export function checkChanges(type: SessionType, draft: Draft, stored: object): Eventual<void> {
   const sent = callOf(draft).unparsedInput as object | undefined;
-  return sent && check(type, draft, { ...stored, ...sent }, stored);
+  return sent && refuseUndeclared(type, draft, { ...stored, ...sent }, stored);
 }
 
 /** Checks the result of `update`. @throws `invalid_argument`. */
@@ -58,21 +61,27 @@ function checkVariants(type: SessionType, whole: unknown, parsed: unknown): void
   throw new CallError("invalid_argument", message, { remedy });
 }
 
-/** @param whole the new record before parsing. */
-function check(type: SessionType, draft: Draft, whole: unknown, stored: unknown): Eventual<void> {
+/** Throws for the first field that parsing would lose. @param whole the new record before parsing. */
+function refuseUndeclared(
+  type: SessionType,
+  draft: Draft,
+  whole: unknown,
+  stored: unknown,
+): Eventual<void> {
   const { session: { state: schema }, retiredFields } = type.definition;
   const { method, unparsedInput, sessionCall } = callOf(draft);
   const mask = sessionCall?.tableCaller?.mask;
   const isRetired = retiredIn(method!, retiredFields);
   let callersNames: ReadonlySet<string> | undefined;
   let storedFields: ReadonlySet<string> | undefined;
-  // A huge input may have many such fields. Only as many are looked at as it takes to refuse it.
+  // The iterator is lazy, so a huge input is refused at its first such field.
   const added = undeclaredFields(schema, unparsedInput, whole).filter((it) => {
     callersNames ??= new Set(
       undeclaredFields(schema, mask && new Declared(mask).pick(whole), whole).map(nameOf),
     );
-    storedFields ??= new Set(undeclaredFields(schema, stored, whole).map(identify));
-    return !isRetired(it.path) && !callersNames.has(nameOf(it)) && !storedFields.has(identify(it));
+    storedFields ??= new Set(undeclaredFields(schema, stored, whole).map(pathAndValueOf));
+    return !isRetired(it.path) && !callersNames.has(nameOf(it)) &&
+      !storedFields.has(pathAndValueOf(it));
   });
   const first = added.next().value;
   if (first === undefined) return;
@@ -93,7 +102,7 @@ function nameOf({ path }: UndeclaredField): string {
   return JSON.stringify(path);
 }
 
-function identify({ path, value }: UndeclaredField): string {
+function pathAndValueOf({ path, value }: UndeclaredField): string {
   return encode([path, value], "state").toBase64();
 }
 

@@ -1,4 +1,7 @@
-/** The part of session timers in a stop. A timer that loses its shard midway would run again. */
+/**
+ * Lets running session timers finish when the node stops or a plugin restarts. A timer whose shard
+ * moved away midway would run a second time on the next primary.
+ */
 import { type Holder, type Host, raceTimeout } from "../../../../core/mod.ts";
 import { type ReloadGate, ReloadGates } from "../../../shared/node/reload_gate.ts";
 import { reportAborted } from "../../../shared/node/running_work.ts";
@@ -12,7 +15,10 @@ export class RunningTimers {
   #isStopping = false;
   #onIdle: (() => void) | undefined;
 
-  /** Neither `data` nor `output` is told `stop` in a leave: timers go on while shards move. */
+  /**
+   * One holder for each stage of a shutdown: `data` starts no more timers, `work` waits for the
+   * running ones, and `output` reports those that are cut off. During a leave, timers go on.
+   */
   readonly holders: readonly Holder[] = [{
     holdings: () => [],
     handOver: ({ operation }) => {
@@ -47,7 +53,7 @@ export class RunningTimers {
     return this.#gate.isHolding;
   }
 
-  /** True once due timers are left to their shard's next primary. */
+  /** True once no more timers start here. Their shards' next primaries run them. */
   get isStopping(): boolean {
     return this.#isStopping;
   }

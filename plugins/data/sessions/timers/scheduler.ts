@@ -1,4 +1,12 @@
-/** Acts on a shard's due rows: fires timers, and deletes expired sessions and idempotency keys. */
+/**
+ * Acts on a shard's due rows: fires timers, and deletes expired sessions and idempotency keys.
+ *
+ * Each row is stored with a due time. The scheduler sleeps until the earliest, and then handles up to
+ * `maxActive` rows concurrently. A row that has to wait for long waits aside, outside that limit.
+ *
+ * A timer needs its key's lock and one of the type's timer slots. A suspect, which may have crashed
+ * an earlier primary, also needs a slot that isolates it from other work. See timer_losses.ts.
+ */
 import { decode, encode } from "@mycnet/protocols/codec";
 import type { Principal } from "@mycnet/protocols/identity";
 import {
@@ -38,6 +46,7 @@ import {
   afterFailure,
   afterSuccess,
   firstTimer,
+  isDue,
   isRepeating,
   mustPark,
   timerBackoff,
@@ -53,7 +62,7 @@ import { TimerLosses } from "./timer_losses.ts";
 
 /** The number of a shard's rows that are handled at a time. */
 const maxActive = 128;
-/** The most rows that wait without holding up others. Each scan has to skip them. */
+/** The most rows that wait aside for their deletion. Each scan has to skip them. */
 const maxWaiting = 10_000;
 /** The shortest time between two scans, in ms. */
 const scanGapMs = 10;
@@ -65,6 +74,8 @@ const retryMs = 1000;
 const jumpMs = 5000;
 /** How long a timer keeps its slot while its key is busy, so that a hot key gets a turn, in ms. */
 const slotGraceMs = 100;
+/** A due time in the past, which makes `scanAt` scan as soon as it may. */
+const overdue = 1;
 /** A timer has no caller who could cancel it. */
 const neverAborted = new AbortController().signal;
 
@@ -85,7 +96,7 @@ export interface SchedulerDependencies {
 
 /** What remains to do for a session after its lock is released. */
 interface FollowUp {
-  /** Its timer is a suspect, and needs such a slot. */
+  /** Its timer is a suspect, and has to run again in a slot with this isolation. */
   readonly isolation?: Isolation;
   /** Settles once a handler that has timed out is no longer blamed for a crash. */
   readonly overrun?: Promise<void>;
@@ -103,7 +114,7 @@ export class Scheduler implements TermPart {
   /** The number of active rows that are in `#waitAside`. They hold up no other row. */
   #waiting = 0;
   #deletionPoll: Promise<void> | undefined;
-  /** The wall clock minus the monotonic one, and since when it has been about that. */
+  /** The wall clock minus the monotonic one, and the monotonic time of its last jump. */
   #clock = { offsetMs: Infinity, sinceMs: 0 };
 
   constructor(dependencies: SchedulerDependencies) {
@@ -118,7 +129,7 @@ export class Scheduler implements TermPart {
   resume(): void {
     // This starts the comparison of clocks, so that the first calls store the right times.
     this.#dependencies.type.isTimeKnown();
-    this.scanAt(1);
+    this.scanAt(overdue);
   }
 
   committed(rows: readonly Row[]): void {
@@ -134,7 +145,8 @@ export class Scheduler implements TermPart {
 
   /** Reads the wall clock, and notes a jump. */
   #wallTime(): number {
-    const [time, nowMs] = [this.#host.wallTime(), this.#host.now()];
+    const time = this.#host.wallTime();
+    const nowMs = this.#host.now();
     const offsetMs = time - nowMs;
     if (Math.abs(offsetMs - this.#clock.offsetMs) > jumpMs) {
       this.#clock = { offsetMs, sinceMs: nowMs };
@@ -145,11 +157,11 @@ export class Scheduler implements TermPart {
   #scan(): void {
     const { type, term, runningTimers } = this.#dependencies;
     if (!this.#mayStart) return;
-    if (runningTimers.isPaused) return this.scanAt(1);
+    if (runningTimers.isPaused) return this.scanAt(overdue);
     const time = this.#host.wallTime();
     try {
       const { keys, next } = term.copy.due(time, this.#room, this.#active);
-      if (keys.length > 0 && !type.isTimeKnown()) return this.scanAt(1);
+      if (keys.length > 0 && !type.isTimeKnown()) return this.scanAt(overdue);
       for (const row of keys) void this.#handle(row);
       // At the limit, the next row to finish asks for a scan.
       if (this.#room > 0) this.scanAt(next);
@@ -189,7 +201,7 @@ export class Scheduler implements TermPart {
       await this.#host.sleep(retryMs, term.primary.signal).catch(() => {});
     }
     this.#active.delete(row);
-    this.scanAt(1);
+    this.scanAt(overdue);
   }
 
   /** False while the shard's rule is unknown, or the disk has no room for the history's entries. */
@@ -213,7 +225,7 @@ export class Scheduler implements TermPart {
   /** Waits without holding up other rows. */
   async #waitAside<T>(promise: Promise<T>): Promise<T> {
     this.#waiting++;
-    this.scanAt(1);
+    this.scanAt(overdue);
     try {
       return await promise;
     } finally {
@@ -221,6 +233,7 @@ export class Scheduler implements TermPart {
     }
   }
 
+  /** Deletes the stored result of an idempotency key, once it has expired. */
   #expireResult(key: string): void {
     const { term } = this.#dependencies;
     const time = this.#wallTime();
@@ -228,7 +241,8 @@ export class Scheduler implements TermPart {
     if (stored === undefined) return;
     const [fingerprint, result, expires, ...rest] = decode(stored) as KeyedResult;
     if (expires > time) return;
-    // Its expiry may come from another clock: an earlier primary's, or this one's before a jump.
+    // `expires` may come from another clock: an earlier primary's, or this one's before a jump. So the
+    // result stays until this clock has run steadily for a whole retention period.
     const due = time + Math.ceil(this.#clock.sinceMs + idempotencyMs - this.#host.now());
     const row = due > time
       ? { key, value: encode([fingerprint, result, due, ...rest] satisfies KeyedResult), due }
@@ -245,8 +259,11 @@ export class Scheduler implements TermPart {
       using slot = new DisposableStack();
       slot.use(await timerSlots.acquire());
       const first = term.isOpen ? firstTimer(term.recordOf(key)) : undefined;
-      const method = first && type.methods.get(first[2]);
-      if (method !== undefined) await term.handlers.hold(method, Infinity);
+      if (first !== undefined) {
+        const [, , methodName] = first;
+        const method = type.methods.get(methodName);
+        if (method !== undefined) await term.handlers.hold(method, Infinity);
+      }
       const turn = term.locks.acquire(key);
       if (turn === undefined) return slot.move();
       const busy = () => new CallError("deadline_exceeded", "the key is busy");
@@ -259,11 +276,12 @@ export class Scheduler implements TermPart {
     }
   }
 
+  /** Fires a session's first timer, deletes the session, or corrects its due time. */
   async #handleSession(key: string, slot?: SuspectSlot): Promise<FollowUp | undefined> {
     const { term, calls: { expiry }, runningTimers } = this.#dependencies;
     using _slot = await this.#lockWithSlot(key);
     try {
-      // This also keeps a former primary that was paused from running handlers.
+      // The commit proves that this node is still the primary, even if its process was paused.
       await term.answer(null);
       const record = this.#mayStart ? term.recordOf(key) : undefined;
       if (record === undefined) return;
@@ -271,7 +289,7 @@ export class Scheduler implements TermPart {
       const timer = firstTimer(record);
       this.losses.noteParked(key, record.timers);
       const isExpired = expiry.lifetime.deletionOf(record) <= time;
-      if (timer !== undefined && timer[1] <= time && !isExpired) {
+      if (timer !== undefined && isDue(timer, time) && !isExpired) {
         if (mustPark(timer)) return void this.losses.park(key, timer);
         const isolation = isolationOf(lossesOf(timer)?.count);
         if (isolation !== undefined && isolation !== slot?.isolation) return { isolation };
@@ -281,16 +299,19 @@ export class Scheduler implements TermPart {
           return await runningTimers.track(fire, committed);
         }
         await runningTimers.track(() => this.#fire(key, record, timer), committed);
-      } else if (isExpired && !this.#mayDelete) return { awaitsDeletion: true };
-      else if (isExpired) expiry.delete(key, record);
-      // The due time is out of date, for example because `expireAfter` has been raised.
-      else term.append({ time, rows: [expiry.reschedule(key, record)] });
+      } else if (isExpired) {
+        if (!this.#mayDelete) return { awaitsDeletion: true };
+        expiry.delete(key, record);
+      } else {
+        // The due time is out of date, for example because `expireAfter` has been raised.
+        term.append({ time, rows: [expiry.reschedule(key, record)] });
+      }
     } finally {
       term.locks.release(key);
     }
   }
 
-  /** Fires a timer that may have killed an earlier primary. */
+  /** Fires a timer that may have crashed an earlier primary, after recording its start in the log. */
   async #fireRecorded(
     key: string,
     record: SessionRecord,
@@ -328,18 +349,19 @@ export class Scheduler implements TermPart {
   ): Promise<boolean> {
     const { type, term, calls, counters, log } = this.#dependencies;
     const timer = withLosses(stored, undefined);
-    const method = type.methods.get(timer[2]);
-    let isTooOld = method === undefined || type.isNewer(record);
+    const [name, , methodName, encodedInput, , , origin] = timer;
+    const method = type.methods.get(methodName);
+    let needsNewerHost = method === undefined || type.isNewer(record);
     const others = record.timers.filter((it) => it !== stored);
     try {
-      if (method === undefined) throw new TypeError(`${type.name} has no method "${timer[2]}"`);
-      const sent = decode(timer[3]);
-      const [version, stripped, fields] = timer[6] ?? [0, 0];
+      if (method === undefined) throw new TypeError(`${type.name} has no method "${methodName}"`);
+      const sent = decode(encodedInput);
+      const [version, strippedCount, fields] = origin ?? [0, 0];
       const { retiredFields } = type.definition;
       const reader = { schema: method.input, method: method.name, retiredFields };
       const lostField = lostFieldReason(reader, sent, fields);
       if (lostField !== undefined) {
-        isTooOld = true;
+        needsNewerHost = true;
         throw new TypeError(`the input cannot be read: ${lostField}`);
       }
       const parsing = Promise.resolve(parseValue(method.input, sent));
@@ -349,20 +371,18 @@ export class Scheduler implements TermPart {
       if (!term.isOpen) return false;
       const isFromNewer = version > type.definition.version;
       if (parsed.issues !== undefined) {
-        isTooOld ||= isFromNewer;
+        needsNewerHost ||= isFromNewer;
         throw new TypeError(`the input does not match its schema: ${formatIssues(parsed.issues)}`);
       }
       const input = parsed.value;
-      // A timer of release 9 has only the count.
-      if (
-        isFromNewer && fields === undefined &&
-        strippedFields(decode(timer[3]), input).length !== stripped
-      ) {
-        isTooOld = true;
+      // A timer of release 9 does not list its fields. It only counts those that its schema stripped.
+      const hasOnlyCount = isFromNewer && fields === undefined;
+      if (hasOnlyCount && strippedFields(decode(encodedInput), input).length !== strippedCount) {
+        needsNewerHost = true;
         throw new TypeError(`the input has fields that need version ${version} of ${type.name}`);
       }
       const subject = `${type.name}/${method.name}`;
-      const where = { type: type.name, key, timer: timer[0] };
+      const where = { type: type.name, key, timer: name };
       logDroppedFields(
         log,
         { kind: "timer", subject, stored: sent, parsed: input, retiredFields },
@@ -378,11 +398,11 @@ export class Scheduler implements TermPart {
     } catch (error) {
       // A handler that was given up for a move has not failed.
       if (!term.isOpen) return false;
-      if (isTooOld && term.primary.requestNewerHost()) {
-        throw new TypeError(`timer "${timer[0]}" waits for its shard to move to a newer host`);
+      if (needsNewerHost && term.primary.requestNewerHost()) {
+        throw new TypeError(`timer "${name}" waits for its shard to move to a newer host`);
       }
       const time = this.#host.wallTime();
-      const counts = !isTooOld && !term.isRefusal(error) && !isShortage(error);
+      const counts = !needsNewerHost && !term.isRefusal(error) && !isShortage(error);
       const retry = this.#afterFailure(key, timer, error, counts);
       term.append({ time, rows: [type.write(key, { ...record, timers: [...others, ...retry] })] });
     }
@@ -404,7 +424,8 @@ export class Scheduler implements TermPart {
       const line = "A session timer has used up its attempts and is stopped";
       this.#host.log.error(line, { ...fields, method, ...errorFields(error) });
     } else {
-      const all = { ...fields, delayMs: retry[0][1] - time, ...errorFields(error) };
+      const [[, retryDue]] = retry;
+      const all = { ...fields, delayMs: retryDue - time, ...errorFields(error) };
       log.say("error", "A session timer failed and will be retried", all, `${type.name}/${method}`);
     }
     return retry;

@@ -1,8 +1,12 @@
 /**
  * Finds and parks timers that kill their process (plugins/shared/calls/suspects.ts).
  *
- * A timer leaves no record before it runs. But one that was running in a crash is still due on the
- * next primary, or has timed out before it. So only those record their start.
+ * Such a timer is still due on the next primary, and would crash every host in turn. So a suspect
+ * records a loss in the log before it runs, and its outcome erases that loss. A timer with too many
+ * losses in a row is parked: it does not run until an operator retries it.
+ *
+ * Recording costs a commit, so only the timers that may have run during a crash do it: those that
+ * were due when the term began, or had failed shortly before.
  */
 import type { StoredTimer } from "@mycnet/protocols/sessions";
 import { raceTimeout } from "../../../../core/mod.ts";
@@ -21,7 +25,7 @@ const maxRemembered = 1000;
 export class TimerLosses {
   readonly #type: SessionType;
   readonly #term: Term;
-  /** When the term began, if it may follow a crash. */
+  /** The wall-clock time at which the term began, or -Infinity if it does not follow a crash. */
   readonly #crashTime: number;
   /** The keys that had a parked timer when they were last due. */
   readonly #parkedKeys = new Set<string>();
@@ -41,7 +45,7 @@ export class TimerLosses {
     return false;
   }
 
-  /** Has health report the parked timers of a due session. */
+  /** Remembers a due session with parked timers, for the health report. */
   noteParked(key: string, timers: readonly StoredTimer[]): void {
     if (timers.some(isParked) && this.#parkedKeys.size < maxRemembered) this.#parkedKeys.add(key);
   }
@@ -53,7 +57,7 @@ export class TimerLosses {
     return lossesOf(timer) !== undefined || due <= latestDue;
   }
 
-  /** Durably stores the loss that a crash would mean. The run's outcome overwrites it. */
+  /** Commits one more loss before a run, which stays if the run crashes. Its outcome overwrites it. */
   async recordStart(key: string, timer: StoredTimer, state: Losses["state"]): Promise<void> {
     this.#store(key, timer, { count: lossesIfLost(lossesOf(timer)?.count), state });
     await this.#term.answer(null);
@@ -94,6 +98,7 @@ export class TimerLosses {
 
   /** Stops a timer that keeps killing its host. It is never due again. */
   park(key: string, timer: StoredTimer): void {
+    const [name] = timer;
     const { host, name: type } = this.#type;
     const { count } = lossesOf(timer)!;
     this.#store(key, timer, { count, state: "parked" }, latestMs);
@@ -101,7 +106,7 @@ export class TimerLosses {
     host.log.error("A session timer keeps killing its host, and is parked", {
       type,
       key,
-      timer: timer[0],
+      timer: name,
       losses: count,
       remedy: "Fix its handler, and run `mycnet sessions retry <type> <key>`.",
     });
@@ -122,7 +127,10 @@ export class TimerLosses {
   #store(key: string, [name]: StoredTimer, losses: Losses | undefined, due?: number): void {
     const record = this.#term.recordOf(key);
     if (record === undefined) return;
-    const timers = record.timers.map((it) => it[0] === name ? withLosses(it, losses, due) : it);
+    const timers = record.timers.map((timer) => {
+      const [timerName] = timer;
+      return timerName === name ? withLosses(timer, losses, due) : timer;
+    });
     this.#term.write([this.#type.write(key, { ...record, timers })]);
   }
 
