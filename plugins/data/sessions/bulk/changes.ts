@@ -3,17 +3,12 @@
  * was read, the session is read again and the change is repeated on its new state.
  */
 import { forEachConcurrently, textOf } from "../../../../core/mod.ts";
+import { listedState } from "../requests/listing.ts";
 import { concurrentShards } from "../../shards/requests/client.ts";
 import type { ListedSession } from "../../shards/requests/requests.ts";
 import type { BulkShards } from "./requests.ts";
 import type { BulkTally } from "./tally.ts";
-import {
-  type DecodeStates,
-  deletedVersion,
-  isSelected,
-  listedState,
-  type Selection,
-} from "./selection.ts";
+import { type DecodeStates, deletedVersion, isSelected, type Selection } from "./selection.ts";
 import type { BulkWriter, PlannedWrite } from "./writer.ts";
 
 const maxAttempts = 50;

@@ -2,20 +2,13 @@
 import { MycnetError } from "../../../../core/mod.ts";
 import { decodeState } from "../../../shared/encoding/stored_state.ts";
 import { eachPage } from "../../../shared/shards/paging.ts";
-import { listSessions } from "../requests/listing.ts";
+import { listedState, listSessions } from "../requests/listing.ts";
 import type { KeyedState } from "../requests/states.ts";
 import type { ListedSession, Page } from "../../shards/requests/requests.ts";
 import type { BulkShards } from "./requests.ts";
 
 /** The state version with which a page lists a deleted session. */
 export const deletedVersion = 0;
-
-/** Returns a session as a page lists it, given only its key and state. */
-export function listedState(key: string, stateVersion: number, state?: Uint8Array): ListedSession {
-  const bytes = state?.length ?? 0;
-  const changedAt = 0;
-  return [key, bytes, changedAt, [], stateVersion, state];
-}
 
 /** Returns one function per session, which returns its state, or throws if it cannot be converted. */
 export type DecodeStates = (sessions: readonly ListedSession[]) => Promise<(() => unknown)[]>;

@@ -1,13 +1,19 @@
-/** Measures the age of changes in elapsed time, so that a wrong wall clock cannot expire them. */
+/**
+ * Measures the age of changes in elapsed time, so that a wrong wall clock cannot expire them.
+ *
+ * The primary regularly takes a mark: the last position, with the time on its monotonic clock. A
+ * change is at least as old as the first mark that covers it. Monotonic clocks differ between nodes,
+ * so the marks are stored as ages, and the next primary continues counting from those.
+ */
 import { decode, encode } from "@mycnet/protocols/codec";
 import type { RecordedChange } from "./requests.ts";
 import type { ShardHistory } from "./shard_history.ts";
 
 const marksRow = "h-";
 const marksPerRetention = 64;
-/** The longest time between two writes of the marks, in ms. The next term does not count it. */
+/** The longest time between two writes of the marks, in ms. A failover loses that time from the ages. */
 const maxUnstoredMs = 10 * 60_000;
-/** In a short term, that time is at most this share of the term. */
+/** A new primary writes them sooner: after this fraction of its time as the primary. */
 const maxUnstoredShare = 0.2;
 
 /** The changes up to a position existed at a time of this node's monotonic clock. */
@@ -18,7 +24,7 @@ interface Mark {
 
 type StoredMark = [position: number, ageMs: number];
 
-/** The ages that one term knows. Time without a primary does not count. */
+/** The ages of a shard's changes, on its primary. Time without a primary does not count. */
 export class ChangeAges {
   readonly #history: ShardHistory;
   readonly #startMs: number;
@@ -35,6 +41,7 @@ export class ChangeAges {
     this.#marks = stored.map(([position, ageMs]) => ({ position, atMs: this.#startMs - ageMs }));
   }
 
+  /** The least time between two marks. */
   get #gapMs(): number {
     return this.#history.settings.retentionMs / marksPerRetention;
   }
@@ -50,7 +57,10 @@ export class ChangeAges {
     }
   }
 
-  /** The wall clock decides only within one gap, which spreads out the deletions of a mark. */
+  /**
+   * True if a change was dropped, or has outlived the retention. In the last gap before its mark
+   * expires, the wall clock decides, so that a mark's changes are not all deleted at once.
+   */
   hasExpired({ position, time }: Pick<RecordedChange, "position" | "time">): boolean {
     const { type: { host }, settings: { retentionMs, dropped = 0 } } = this.#history;
     if (position <= dropped) return true;

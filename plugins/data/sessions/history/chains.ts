@@ -1,4 +1,10 @@
-/** Finds the changes of one session. The folder's README explains their chains. */
+/**
+ * Finds the changes of one session.
+ *
+ * They form a linked list, called a chain: the session's record has the position of its last change,
+ * and each change has that of the previous one. When the record is deleted or replaced by a restore,
+ * a head row keeps the start of its chain. So a key may have several chains.
+ */
 import { lastChangeOf, recordRow } from "@mycnet/protocols/sessions";
 import type { HistoryRow } from "./requests.ts";
 import { endPosition, headRows, positionOf, previousOf, viewChange } from "./rows.ts";
@@ -6,7 +12,7 @@ import type { ShardHistory } from "./shard_history.ts";
 
 /**
  * Yields a session's changes, committed or not, the newest first.
- * @param below the position of one of them, to get only the earlier ones.
+ * @param below the position of one of its changes. Only earlier changes are then yielded.
  */
 export function* changesOf(
   history: ShardHistory,
@@ -16,15 +22,18 @@ export function* changesOf(
   let lowest = below;
   for (const head of headsOf(history, key, below)) {
     let row = history.changeAt(head);
-    // A loss can bring back a record whose changes are in a deleted session's chain too.
-    while (row !== undefined && row[0] < lowest) {
+    while (row !== undefined) {
+      const [position] = row;
+      // After a loss of data, two chains may share changes. Each is yielded only once.
+      if (position >= lowest) break;
       yield row;
-      lowest = row[0];
+      lowest = position;
       row = history.changeAt(previousOf(row));
     }
   }
 }
 
+/** Yields the position at which each of a session's chains starts, the newest chain first. */
 function* headsOf(history: ShardHistory, key: string, below: number): Generator<number> {
   const { term } = history;
   if (below === endPosition) yield lastChangeOf(term.peek(recordRow(key)));

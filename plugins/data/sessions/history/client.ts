@@ -1,4 +1,4 @@
-/** A program's use of histories. */
+/** Implements the history API of programs: `history`, `undo`, `revert` and `follow`. */
 import {
   type ChangeHandler,
   type Host,
@@ -59,7 +59,8 @@ function historyOf(
       validateStrictly<SessionQueryOptions>("history", options, queryRules);
       const shards = await shardsFor({ ...options, signal: withCallSignal(options.signal) });
       const shard = shardOfValidKey(shards, key);
-      for (let below = endPosition; below > 0;) {
+      let below = endPosition;
+      while (below > 0) {
         const page = await shards.ask(shard, "history", { key, below, limit: pageChanges });
         for (const change of page.changes.map(decodeChange)) {
           yield await historyEntryOf(shards, definition, change);

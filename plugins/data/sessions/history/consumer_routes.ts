@@ -1,4 +1,7 @@
-/** The admin routes for what a consumer has set aside or parked. */
+/**
+ * The admin routes for a consumer's failing keys. A key is set aside if its handler keeps throwing. A
+ * change is parked if it keeps crashing the process, and its shard then waits for an operator.
+ */
 import { z } from "zod";
 import { type AdminRouteInput, typedGroup, typedRoute } from "../../../shared/http/router.ts";
 import type { OpenShards } from "../../shards/requests/type_shards.ts";

@@ -1,4 +1,7 @@
-/** A consumer's registration: its election, and its part in stops and reloads. */
+/**
+ * Registers a consumer of the change feed. Many nodes may register the same one, so they hold an
+ * election, and only the winner runs it. A stop or a plugin's restart waits for its running handler.
+ */
 import {
   type Candidacy,
   type ChangeHandler,
@@ -41,7 +44,8 @@ export function registerConsumer(
   const owner = needs.identity.self.id;
   const drains = (): boolean => needs.control?.draining ?? false;
   let candidacy: Candidacy | undefined;
-  const standing = needs.engines.each((engine) => {
+  // The node runs for election again whenever the coordination plugin restarts.
+  const elections = needs.engines.each((engine) => {
     const contender = { engine, owner, drains };
     candidacy = locks.elect(contender, election, (it) => follower.follow(definition, consumer, it));
     return candidacy;
@@ -55,7 +59,7 @@ export function registerConsumer(
         handlers[Symbol.dispose]();
         await Promise.all([
           withdrawn,
-          standing[Symbol.asyncDispose](),
+          elections[Symbol.asyncDispose](),
           holder[Symbol.asyncDispose](),
         ]);
       },

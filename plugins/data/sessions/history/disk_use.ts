@@ -1,9 +1,9 @@
 /**
- * What histories mean for a node's disk.
+ * Warns of large histories on a filling disk, and keeps room for shortening them.
  *
  * Shortening a history is itself a write, which a full disk refuses. So a node with large histories
- * keeps a ballast file, and deletes it for the operator's command. If it went as soon as the disk
- * filled, whatever fills the disk would take its room too.
+ * keeps a ballast file, which only reserves space. The operator's command to shorten a history deletes
+ * it. If it were deleted as soon as the disk filled, the ongoing writes would take that space too.
  */
 import { errorFields, type Host, type Store, type Timer } from "../../../../core/mod.ts";
 import {
@@ -15,7 +15,7 @@ import {
 import type { TypeHistory } from "./type_history.ts";
 
 const ballastFile = "history.ballast";
-/** Holds a journal segment, and the rows that have waited in memory. */
+/** Enough for a journal segment, and for the rows that wait in memory. */
 const ballastBytes = 32 * 1024 * 1024;
 const checkEveryMs = 15_000;
 /** A smaller history is not worth naming in health. */
@@ -79,8 +79,10 @@ export class HistoryDiskUse implements AsyncDisposable {
     const { stores: [store], disk, histories } = this.#dependencies;
     if (this.#hasBallast || store === undefined) return;
     const spare = spareBytes(disk);
-    if (spare === Infinity || spare < ballastBytes || !disk.reserveBytes?.()) return;
-    if (histories().reduce((sum, it) => sum + it.diskBytes, 0) < ballastBytes) return;
+    const hasRoom = spare !== Infinity && spare >= ballastBytes;
+    if (!hasRoom || !disk.reserveBytes?.()) return;
+    const historyBytes = histories().reduce((sum, it) => sum + it.diskBytes, 0);
+    if (historyBytes < ballastBytes) return;
     await using _file = await store.reserve(ballastFile, ballastBytes);
     this.#hasBallast = true;
   }

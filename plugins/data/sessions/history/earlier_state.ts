@@ -1,8 +1,8 @@
 /**
- * Checks a state from a history before it is stored again.
+ * Checks an old state from a history before an undo or a revert stores it again.
  *
- * Its branch of `migrate` may be gone. Such a `migrate` need not throw: it may pass the state on,
- * and a schema with defaults then takes it for an empty one.
+ * The state may have a version that `migrate` no longer handles. `migrate` need not throw then. It may
+ * return the state unconverted, and a schema with defaults would accept that and lose its data.
  */
 import { isDeepStrictEqual } from "node:util";
 import { isPlain, MycnetError } from "../../../../core/mod.ts";

@@ -1,10 +1,9 @@
 /** Turns recorded changes into the entries that a program reads. */
 import type { HistoryEntry, SessionDefinition } from "../../../../core/mod.ts";
 import { decodeState } from "../../../shared/encoding/stored_state.ts";
-import { entryOf } from "../requests/listing.ts";
+import { entryOf, listedState } from "../requests/listing.ts";
 import { inVersion } from "../requests/state_conversion.ts";
 import type { SessionShards, VersionedState } from "../requests/states.ts";
-import type { ListedSession } from "../../shards/requests/requests.ts";
 import type { RecordedChange } from "./requests.ts";
 
 /** A decoded state, with its version if that is still an older one. */
@@ -13,7 +12,7 @@ interface ReadState {
   readonly unconverted?: number;
 }
 
-/** Returns an entry. A state that `migrate` fails for stays as it was stored. @throws as `inVersion`. */
+/** Returns an entry with migrated states. If `migrate` fails, the entry has the stored state instead. */
 export async function historyEntryOf(
   hosts: SessionShards,
   definition: SessionDefinition,
@@ -34,7 +33,7 @@ async function readState(
   stored: VersionedState | undefined,
 ): Promise<ReadState> {
   if (stored === undefined) return { state: undefined };
-  const listed: ListedSession = [key, 0, 0, [], stored.stateVersion, stored.state];
+  const listed = listedState(key, stored.stateVersion, stored.state);
   const failures: Error[] = [];
   const version = definition.session.stateVersion ?? 1;
   const [converted] = await inVersion(hosts, version, [listed], (_, it) => failures.push(it));

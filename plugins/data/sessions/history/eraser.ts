@@ -1,4 +1,10 @@
-/** Removes what is left of sessions whose history was erased. */
+/**
+ * Erases the past of sessions that were deleted with `eraseHistory`.
+ *
+ * A session may have more changes than fit one log entry. So the deletion only stores an erasure row,
+ * and this works it off in steps: it deletes the session's earlier changes, blanks the stored results
+ * of its calls, and then deletes the erasure row.
+ */
 import { decodeViews, encode } from "@mycnet/protocols/codec";
 import { recordRow, type Row } from "@mycnet/protocols/sessions";
 import { CallError } from "../../../../core/mod.ts";
@@ -20,16 +26,16 @@ import {
 } from "./rows.ts";
 import type { ShardHistory } from "./shard_history.ts";
 
-/** One step of deleting from a history. */
+/** The limits of one step of deleting from a history. */
 export const trimLimits: StepLimits = { rows: 512, bytes: 1024 * 1024 };
 
-/** The last idempotency key that an erasure has handled, as the keys of both rows. */
+/** Where an erasure continues: the key of its row, and of the last result row that it has handled. */
 interface Cursor {
   readonly erasure: string;
   readonly result: string;
 }
 
-/** The work for one row. */
+/** The writes that erase one row, and the bytes that were read for them. */
 interface Removal {
   readonly writes: readonly Row[];
   readonly readBytes?: number;
@@ -63,7 +69,7 @@ export class Eraser {
     }
   }
 
-  /** Each removal leaves a head row for the rest of the chain, since it may be the step's last. */
+  /** A step may end at any removal, so each leaves a head row that points to the rest of the chain. */
   *#changeRemovals(key: string, erasure: Row): Generator<Removal> {
     for (const row of changesOf(this.#history, key, positionOf(erasure))) {
       const [position, value] = row;
@@ -79,7 +85,10 @@ export class Eraser {
     }
   }
 
-  /** The idempotency keys stay, or a repeated call would bring the erased data back. */
+  /**
+   * Replaces the results of earlier calls with an error. Their idempotency keys stay, because a repeated
+   * call would otherwise run again and bring the erased data back.
+   */
   *#resultRemovals(key: string, erasure: Row): Generator<Removal> {
     const { type, term } = this.#history;
     const change = this.#history.changeAt(positionOf(erasure));

@@ -1,9 +1,17 @@
 /**
- * Reads all shards for one listing of a consumer, and hands their changes over one batch at a time.
+ * The running part of a consumer: reads the change feed of every shard, and calls the handler with one
+ * batch at a time.
  *
- * A failed batch is halved until a part succeeds, or one change fails alone. Only that change's shard
- * waits then, until the change succeeds or its key is set aside. A change that keeps killing the
- * process stops its shard too (feed_losses.ts).
+ * A feed lasts for one listing, which is a snapshot of all sessions followed by their changes. It runs
+ * three kinds of loop:
+ * - one reader per shard long-polls for a page, and waits until the handler has completed it;
+ * - the deliverer forms batches from the waiting pages, and runs the handler;
+ * - the announcer calls `onListed` or `onResumed` once the snapshot of every shard is complete. That
+ *   call is the announcement. It runs between two batches.
+ *
+ * A failed batch is bisected until a part succeeds, or one change fails alone. Only that change's shard
+ * waits then, until the change succeeds or its key is set aside (feed_shard.ts). A change that keeps
+ * crashing the process is parked, which stops its shard too (feed_losses.ts).
  */
 import {
   backOff,
@@ -47,7 +55,7 @@ import {
 export const retries = { initial: 100, cap: 15_000, least: 0.5 };
 /** After so many retries, which take about a minute, a node lets another run the consumer. */
 export const maxRetries = 12;
-/** The same for a change that fails alone, in ms. */
+/** A node also lets another run the consumer once a single change has failed for this long, in ms. */
 const maxBlockedMs = 60_000;
 /** The pauses after a failed batch. They are short, because all shards wait for them. */
 const batchRetries = { ...retries, cap: 1000 };
@@ -69,6 +77,7 @@ export interface FeedDependencies {
   readonly suspects: Suspects;
   /** Ends the feed and its requests. */
   readonly signal: AbortSignal;
+  /** True if this feed has begun the listing, and false if it continues stored progress. */
   readonly isFromStart: boolean;
   /** See `FeedLosses.resume`. */
   readonly knownLosses: LossCounts;
@@ -81,7 +90,7 @@ export interface FeedDependencies {
   onSetAside(key: string, cause: unknown): void;
 }
 
-/** A shard that cannot be read, one whose next change fails alone, the handler, or `onListed`. */
+/** What a failure is about: reading a shard (its number), a shard's next change, or a callback. */
 type Subject = number | FeedShard | "handler" | "announcement";
 
 /** True if a request has failed for this node's rights or code, so that another node may succeed. */
@@ -97,23 +106,29 @@ export class Feed {
   readonly #dependencies: FeedDependencies;
   /** The shards whose pages wait for the handler, the oldest first. */
   readonly #pending = new Set<FeedShard>();
+  /** Signals new work to the deliverer and the announcer. */
   readonly #arrivals = new Condition();
+  /** Signals that the deliverer has finished a batch or the announcement. */
   readonly #releases = new Condition();
-  /** The shards whose last page was full. They share a round's bytes without the quiet ones. */
+  /** The shards whose last page was full. They share `roundBytes`, since the others need little. */
   readonly #backlogged = new Set<FeedShard>();
   readonly #failures = new Map<Subject, Failure>();
+  /** The size of the next batch. */
   #batchChanges = maxBatchChanges;
   /** The number of batches that have failed in a row. */
   #failedBatches = 0;
+  /** True once `onListed` has succeeded for this listing, on any node. */
   #isListed = false;
-  /** True if deletions were missed, and the consumer has no `onListed` to make up for them. */
-  #keepsDeleted = false;
-  /** True if the listing waits for that to be put right. Its copy would otherwise look complete. */
-  #isStopped = false;
-  /** The state of this node's call of `onListed` or `onResumed`. `offered`: it is the next to run. */
+  /**
+   * A consumer that has missed deletions and has no `onListed` cannot remove those sessions from its
+   * copy. That is `reported` in health. It is `stopped` if its listing is unfinished, because its copy
+   * would look complete afterwards.
+   */
+  #missedDeletions: "none" | "reported" | "stopped" = "none";
+  /** The phase of this node's announcement. While it is `offered`, the deliverer runs it next. */
   #announcement: "wanted" | "offered" | "done" = "wanted";
   readonly #announcementLosses = new FeedLosses();
-  /** Tells this feed's reports from those of an earlier feed of the same claim. */
+  /** With `#reportCount`, orders this feed's reports of progress. See `ConsumerProgress.report`. */
   #firstReportMs: number | undefined;
   #reportCount = 0;
 
@@ -122,15 +137,18 @@ export class Feed {
     this.shards = dependencies.shards.all.map((it) => new FeedShard(dependencies.host, it));
   }
 
-  /** Why it is held up or incomplete at the moment. */
+  /** Why the consumer is held up or incomplete at the moment. */
   get failure(): string | undefined {
     const [first] = this.#failures.values();
     if (first !== undefined) return textOfFailure(first);
     const count = this.shards.reduce((sum, it) => sum + it.setAside.size, 0);
     const { definition, consumer } = this.#dependencies;
-    if (this.#isStopped) return stoppedFor(keepsDeleted(definition.name, consumer.name));
+    if (this.#missedDeletions === "stopped") {
+      return stoppedFor(keepsDeleted(definition.name, consumer.name));
+    }
     if (count === 0) {
-      return this.#keepsDeleted ? keepsDeleted(definition.name, consumer.name) : undefined;
+      if (this.#missedDeletions === "none") return undefined;
+      return keepsDeleted(definition.name, consumer.name);
     }
     return `${count === 1 ? "1 key is" : `${count} keys are`} set aside; ` +
       `see ${listCommand(definition.name, consumer.name)}`;
@@ -150,9 +168,12 @@ export class Feed {
   /** Runs until the signal has aborted and the handler has returned or timed out. It never rejects. */
   async run(): Promise<void> {
     const readers = this.shards.map((it) =>
-      this.#repeat(it.number, () => it.cursor === undefined ? this.#claim(it) : this.#read(it))
+      this.#repeatUntilEnd(
+        it.number,
+        () => it.cursor === undefined ? this.#claim(it) : this.#readPage(it),
+      )
     );
-    const handler = this.#repeat("handler", () => this.#deliver());
+    const handler = this.#repeatUntilEnd("handler", () => this.#deliver());
     await Promise.allSettled([handler, this.#offerAnnouncement(), ...readers]);
   }
 
@@ -166,7 +187,7 @@ export class Feed {
     return counts;
   }
 
-  /** Returns what a claimed shard should store. The first also holds the failure, for operators. */
+  /** Returns the progress that a claimed shard should store. Shard 0 also stores the feed's failure. */
   progressOf(shard: FeedShard): ConsumerClaim & ConsumerProgress {
     this.#firstReportMs ??= this.#dependencies.host.now();
     this.#reportCount++;
@@ -188,6 +209,7 @@ export class Feed {
     };
   }
 
+  /** Continues from the progress that a shard has stored. */
   async #claim(shard: FeedShard): Promise<void> {
     const { claims, consumer, isFromStart, knownLosses, restart } = this.#dependencies;
     const progress = await claims.progressIn(shard.number);
@@ -203,18 +225,18 @@ export class Feed {
     this.#batchChanges = Math.min(this.#batchChanges, progress.batchChanges ?? Infinity);
     this.#isListed ||= progress.isListed;
     if (progress.mayKeepDeleted && consumer.onListed === undefined) {
-      this.#keepsDeleted = true;
-      this.#isStopped ||= !progress.isListed;
+      if (!progress.isListed) this.#missedDeletions = "stopped";
+      else if (this.#missedDeletions === "none") this.#missedDeletions = "reported";
     }
     this.#clearFailure(shard.number);
     this.#arrivals.changed();
   }
 
   /** Reads a page, and waits until it is handled or has to be read again. */
-  async #read(shard: FeedShard): Promise<void> {
+  async #readPage(shard: FeedShard): Promise<void> {
     const { host, shards, signal, restart } = this.#dependencies;
     if (shard.blocked !== undefined) await backOff(host, retries, shard.blocked.failures, signal);
-    if (shard.mustStore) await this.#store(shard);
+    if (shard.mustStore) await this.#storeProgress(shard);
     const shareOf = (readers: number): number => Math.ceil(roundBytes / Math.max(8, readers));
     const evenShare = shareOf(shards.all.length);
     const maxBytes = this.#backlogged.has(shard) ? shareOf(this.#backlogged.size) : evenShare;
@@ -223,8 +245,8 @@ export class Feed {
     const input = { ...this.progressOf(shard), maxBytes, retry, retriesFirst, waitMs };
     const page = await shards.ask(shard.number, "readChanges", input);
     if (page === null) return restart();
-    // It goes on asking, because the answer tells when an operator has dropped the consumer.
-    if (this.#isStopped) {
+    // A stopped consumer keeps polling, because the answer says when an operator has dropped it.
+    if (this.#missedDeletions === "stopped") {
       this.#clearFailure(shard.number);
       this.#report();
       return await backOff(host, retries, maxRetries, signal);
@@ -251,7 +273,7 @@ export class Feed {
       if (toSetAside === shard.suspectKey) shard.losses.unpark();
     }
     if (toUnpark === undefined) return;
-    // The shard learns this with the start of the attempt at the latest, so no crash repeats it.
+    // The shard stores this before the attempt starts, so a crash does not repeat the operator's retry.
     shard.unparked = toUnpark;
     shard.losses.unpark();
     if (shard.number === 0) this.#announcementLosses.unpark();
@@ -268,8 +290,8 @@ export class Feed {
   }
 
   /**
-   * Runs `offer` so that a crash meanwhile counts as a loss.
-   * @param shard stores the count.
+   * Runs `offer`, which hands work to the deliverer, so that a crash meanwhile counts as a loss.
+   * @param shard the shard that stores the count.
    */
   async #countLosses(
     losses: FeedLosses,
@@ -282,7 +304,7 @@ export class Feed {
     try {
       if (losses.isWatched) {
         losses.start();
-        await this.#store(shard);
+        await this.#storeProgress(shard);
       }
       const label = `the consumer "${consumer.name}" of "${definition.name}"`;
       await (slot === undefined ? offer() : slot.run({ label }, offer));
@@ -292,7 +314,7 @@ export class Feed {
     if (slot === undefined) return;
     signal.throwIfAborted();
     losses.survived();
-    await this.#store(shard);
+    await this.#storeProgress(shard);
   }
 
   /** Reports the change that keeps killing the process, and waits before the next read. */
@@ -306,17 +328,18 @@ export class Feed {
   }
 
   /** Returns once a shard has stored its progress. */
-  async #store(shard: FeedShard): Promise<void> {
+  async #storeProgress(shard: FeedShard): Promise<void> {
     const { shards, signal, restart } = this.#dependencies;
-    if (!await shards.ask(shard.number, "acknowledge", this.progressOf(shard))) restart();
+    const canContinue = await shards.ask(shard.number, "acknowledge", this.progressOf(shard));
+    if (!canContinue) restart();
     signal.throwIfAborted();
     shard.mustStore = false;
   }
 
   /**
-   * Offers the announcement once every shard is listed, and again after each failure. Changes go on
-   * meanwhile. The wait for a suspect's slot is here, because a shard may hold that slot until
-   * `#deliver` has handled its change.
+   * The announcer's loop. It offers the announcement once every shard is listed, and again after each
+   * failure, while changes go on. The deliverer must not wait for the slot that isolates a suspect,
+   * since a shard may hold that slot until its change is delivered. So this loop waits for it.
    */
   async #offerAnnouncement(): Promise<void> {
     const { host, definition, consumer, signal, resign } = this.#dependencies;
@@ -355,7 +378,7 @@ export class Feed {
     return this.#isListed ? "onResumed" : "onListed";
   }
 
-  /** Tells the consumer that every shard is listed. */
+  /** Runs the announcement, which tells the consumer that every shard is listed. */
   async #announce(): Promise<void> {
     const { consumer, signal } = this.#dependencies;
     const callback = consumer[this.#callbackName];
@@ -365,8 +388,10 @@ export class Feed {
         () => callback?.(this.#contextOf(undefined, refusals)),
         (error) => this.#noteFailure("announcement", error),
       ).finally(() => this.#setAsideUnlisted(refusals));
-      // Nothing names these keys again once the listing counts as complete.
-      await Promise.all(this.shards.filter((it) => it.mustStore).map((it) => this.#store(it)));
+      // The keys that it has set aside must be stored first: after the listing, nothing brings them up.
+      await Promise.all(
+        this.shards.filter((it) => it.mustStore).map((it) => this.#storeProgress(it)),
+      );
       this.#isListed = true;
       this.#announcement = "done";
     } catch (error) {
@@ -376,6 +401,7 @@ export class Feed {
     this.#releases.changed();
   }
 
+  /** Sets aside the keys that the announcement has refused. */
   #setAsideUnlisted(refusals: ReadonlyMap<string, unknown>): void {
     for (const [key, cause] of refusals) {
       const shard = this.shards[this.#dependencies.shards.shardOf(key)];
@@ -386,7 +412,7 @@ export class Feed {
     }
   }
 
-  /** Hands the next batch over. */
+  /** One turn of the deliverer: runs the announcement, or the handler on the next batch. */
   async #deliver(): Promise<void> {
     const { host, signal } = this.#dependencies;
     const isOffered = () => this.#announcement === "offered";
@@ -400,8 +426,10 @@ export class Feed {
     } catch (error) {
       if (signal.aborted) return;
       this.#noteFailedBatch(batch, error);
-      await backOff(host, batchRetries, this.#failedBatches++, signal);
+      const earlierFailures = this.#failedBatches++;
+      await backOff(host, batchRetries, earlierFailures, signal);
     }
+    // A reader resumes when its page is done, or after each change that runs in isolation.
     for (const shard of this.#pending) {
       const wasSuspect = shard.losses.isolation !== undefined &&
         shard.number === batch[0].change.shard;
@@ -416,8 +444,10 @@ export class Feed {
     let bytes = 0;
     for (const shard of this.#pending) {
       for (const item of shard.items) {
-        if (shard.goesAlone(item) && batch.length === 0) return [item];
-        if (shard.goesAlone(item)) break;
+        if (shard.needsOwnBatch(item)) {
+          if (batch.length === 0) return [item];
+          break;
+        }
         batch.push(item);
         bytes += item.bytes;
         if (batch.length >= this.#batchChanges || bytes >= roundBytes) return batch;
@@ -444,7 +474,7 @@ export class Feed {
     for (const [shard, items] of this.#byShard(batch)) {
       for (const key of new Set(items.map((it) => it.change.key))) {
         if (refusals.has(key)) this.#setAside(shard, key, refusals.get(key));
-        else if (shard.setAside.has(key)) this.#takeBack(shard, key, aheadTo);
+        else if (shard.setAside.has(key)) this.#reinstate(shard, key, aheadTo);
       }
       if (problem === undefined) shard.handled += items.length;
       shard.complete(items.length);
@@ -459,7 +489,8 @@ export class Feed {
   }
 
   /**
-   * @param batch is undefined for `onListed`, which may set any key aside.
+   * Returns the context that a callback gets.
+   * @param batch undefined for the announcement, which may set any key aside.
    * @param refusals collects the keys that the callback sets aside, with their causes.
    */
   #contextOf(
@@ -490,6 +521,7 @@ export class Feed {
     return { listing, isFromStart, epoch, signal, restart, clusterId, handled, setAside };
   }
 
+  /** Halves the next batch, or if one change has failed alone, delays its key or blocks its shard. */
   #noteFailedBatch(batch: readonly FeedItem[], error: unknown): void {
     const { host, resign } = this.#dependencies;
     const { key, shard: number } = batch[0].change;
@@ -500,7 +532,7 @@ export class Feed {
     } else if (shard.setAside.has(key)) {
       this.#setAside(shard, key, error);
       shard.complete(1);
-      // The change that the shard waits at must get its turn after the retries.
+      // If the shard is blocked, its page is kept, so that the blocking change follows the retries.
       if (shard.blocked !== undefined) return;
     } else {
       shard.blocked ??= { sinceMs: host.now(), failures: 0 };
@@ -531,8 +563,8 @@ export class Feed {
     if (isNew) this.#report();
   }
 
-  #takeBack(shard: FeedShard, key: string, aheadTo: number | undefined): void {
-    shard.takeBack(key, aheadTo);
+  #reinstate(shard: FeedShard, key: string, aheadTo: number | undefined): void {
+    shard.reinstate(key, aheadTo);
     this.#report();
   }
 
@@ -545,7 +577,7 @@ export class Feed {
       const message = `the consumer has not returned within its timeout of ${timeoutMs} ms`;
       const remedy = "Give its own requests a timeout, or raise `timeout` of node.follow.";
       onTimeout(new MycnetError("timeout", message, { remedy }));
-      // It may still write, so its retry needs a higher epoch.
+      // The callback may still write, so its retry needs a higher epoch to fence it off.
       resign();
     });
     // A callback that has seen the signal may have returned before its work was done.
@@ -553,9 +585,10 @@ export class Feed {
   }
 
   /** Repeats a step until the feed has ended, with a pause after each failure. */
-  async #repeat(subject: Subject, step: () => Promise<void>): Promise<void> {
+  async #repeatUntilEnd(subject: Subject, step: () => Promise<void>): Promise<void> {
     const { host, signal, resign } = this.#dependencies;
-    for (let retried = 0; !signal.aborted;) {
+    let retried = 0;
+    while (!signal.aborted) {
       try {
         await step();
       } catch (error) {
@@ -578,7 +611,7 @@ export class Feed {
     if (this.#failures.delete(subject)) this.#report();
   }
 
-  /** Tells the first shard the state at once. If that fails, its next read does. */
+  /** Sends the progress and the failure to shard 0 at once. If that fails, its next read sends them. */
   #report(): void {
     const { shards, restart } = this.#dependencies;
     const [first] = this.shards;

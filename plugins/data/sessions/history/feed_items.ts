@@ -1,10 +1,12 @@
-/** Decodes a shard's page into items, so that a consumer can complete any first part of it. */
+/**
+ * Decodes a shard's page of the change feed into items, in the order of their delivery. Each item has
+ * the cursor that follows it, so that a consumer's progress can stop anywhere within a page.
+ */
 import { viewRecord } from "@mycnet/protocols/sessions";
 import type { Host, SessionChange, SessionDefinition } from "../../../../core/mod.ts";
-import { entryOf } from "../requests/listing.ts";
+import { entryOf, listedState } from "../requests/listing.ts";
 import { inVersion } from "../requests/state_conversion.ts";
 import type { SessionShards, VersionedState } from "../requests/states.ts";
-import type { ListedSession } from "../../shards/requests/requests.ts";
 import type { FeedCursor, FeedPage } from "./requests.ts";
 import { viewChange } from "./rows.ts";
 
@@ -14,16 +16,17 @@ export interface FeedItem {
   /** The shard's cursor once this item is complete. */
   readonly cursor: FeedCursor;
   readonly bytes: number;
-  /** True if it is delivered again. */
+  /** True for the current state of a key that is retried or redelivered. */
   readonly isCurrent: boolean;
   /** See `CurrentSession.redelivery`. */
   readonly redelivery?: string | undefined;
-  /** Set for a retry that passes a waiting change: the position that its state includes. */
+  /** For a retry that overtakes the change at which its shard is blocked: the position of its state. */
   readonly aheadTo?: number | undefined;
   /** Why its state cannot be migrated. No handler gets such a change. */
   readonly problem: Error | undefined;
 }
 
+/** An item whose state is still encoded. */
 interface StoredItem extends Omit<FeedItem, "change" | "problem"> {
   readonly change: Omit<SessionChange<unknown>, "state" | "shard">;
   readonly after: VersionedState | undefined;
@@ -44,8 +47,8 @@ export async function itemsOf(
   page: FeedPage,
 ): Promise<FeedItem[]> {
   const stored = storedItemsOf(host, from, page);
-  const sessions = stored.map(({ change: { key }, after }): ListedSession =>
-    after === undefined ? [key, 0, 0, [], 0] : [key, 0, 0, [], after.stateVersion, after.state]
+  const sessions = stored.map(({ change: { key }, after }) =>
+    listedState(key, after?.stateVersion ?? 0, after?.state)
   );
   const version = definition.session.stateVersion ?? 1;
   const problems = new Map<string, Error>();
@@ -63,7 +66,8 @@ function storedItemsOf(host: Host, from: FeedCursor, page: FeedPage): StoredItem
   const changes = page.changes.map((row): StoredItem => {
     const { key, time, cause, position, after } = viewChange(row);
     const change = { key, time: new Date(time), cause, position };
-    return { change, after, cursor: { ...from, position }, bytes: row[1].length, isCurrent: false };
+    const [, { length: bytes }] = row;
+    return { change, after, cursor: { ...from, position }, bytes, isCurrent: false };
   });
   const { position } = page.cursor;
   const sessionItem = (key: string, record: Uint8Array | undefined, cursor: FeedCursor) => {

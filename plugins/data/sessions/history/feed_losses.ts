@@ -1,10 +1,13 @@
 /**
- * Counts the processes that a shard's next changes may have killed (shared/calls/suspects.ts).
+ * Detects a poison change, whose handler crashes the process (shared/calls/suspects.ts).
  *
- * A consumer that flows records nothing. One that takes over may follow a crash, so it stores the
- * start of each page until it has caught up. After a second loss, it hands the page's changes over
- * one at a time, and stores the start of each. After the fourth, the shard is parked until an
- * operator retries it.
+ * Each node that takes the consumer over would get that change first, and crash too. So a shard stores
+ * a count of losses, which are processes that died at its next changes. The count is raised before the
+ * handler runs, and lowered if the process survives.
+ *
+ * That costs a commit, so a consumer does it only after a takeover, until it has caught up. After a
+ * second loss, it delivers the page's changes one at a time. After the fourth, the shard is parked: it
+ * delivers nothing until an operator retries it.
  *
  * The call of `onListed` or `onResumed` has a count of its own, which follows the same rule.
  */
@@ -44,7 +47,7 @@ export class FeedLosses {
     return this.isolation === undefined ? undefined : this.#count;
   }
 
-  /** True if a start must be stored before the handler runs. */
+  /** True if the raised count must be stored before the handler runs. */
   get isWatched(): boolean {
     return this.#count !== undefined;
   }
@@ -57,11 +60,12 @@ export class FeedLosses {
     return this.count >= lossLimits.setAside;
   }
 
+  /** Notes that the handler is about to run. */
   start(): void {
     this.#isRunning = true;
   }
 
-  /** Notes that the handler does not run, whether or not it has. */
+  /** Notes that the handler has ended, or will not start after all. */
   stop(): void {
     this.#isRunning = false;
   }

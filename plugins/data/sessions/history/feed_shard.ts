@@ -23,18 +23,18 @@ export class FeedShard {
   handled = 0;
   /** The id of the last redelivery that the handler has completed. */
   redelivered: string | undefined;
-  /** The key that was being handled when a process of this consumer last died. */
+  /** The key of the next change, which is blamed if the process dies. It is stored with the losses. */
   suspectKey: string | undefined;
-  /** The id of the operator's last request to unpark that it has followed. */
+  /** The id of the last `FeedPage.toUnpark`, an operator's retry, that the consumer has applied. */
   unparked: string | undefined;
   /** Set while its next change fails alone. The shard waits there, and the others go on. */
   blocked: { readonly sinceMs: number; failures: number } | undefined;
-  /** The keys that the handler was given since the shard has last confirmed this node's epoch. */
+  /** The keys handled since the last poll. They are redelivered if this node has been replaced. */
   readonly unconfirmed: Set<string> = new Set();
-  /** True while it has a key set aside that a crash must not lose. */
+  /** True if the progress must be stored before the next read, because a key was set aside. */
   mustStore = false;
-  /** For keys that were taken back ahead of the cursor, the position of their delivered state. */
-  readonly #deliveredTo = new Map<string, number>();
+  /** For each reinstated key, the position up to which its changes are superseded. */
+  readonly #supersededTo = new Map<string, number>();
   #items: FeedItem[] = [];
   #pageEnd: FeedCursor | undefined;
 
@@ -43,12 +43,12 @@ export class FeedShard {
     this.setAside = new SetAsideKeys(host);
   }
 
-  /** What is left of its page. */
+  /** The items of the current page that are not complete yet. */
   get items(): readonly FeedItem[] {
     return this.#items;
   }
 
-  /** True once its page is handled to the end, and not merely dropped. */
+  /** True if the whole page is complete. False if its rest was dropped. */
   get hasEndedPage(): boolean {
     return this.#items.length === 0 && this.cursor === this.#pageEnd;
   }
@@ -61,10 +61,10 @@ export class FeedShard {
     this.setAside.load(setAside);
   }
 
-  /** Takes the next page, and passes over what needs no handler. */
+  /** Starts a page, and skips the first items that need no handler. */
   startPage(items: FeedItem[], end: FeedCursor): void {
-    for (const [key, position] of this.#deliveredTo) {
-      if (position <= this.cursor!.position) this.#deliveredTo.delete(key);
+    for (const [key, position] of this.#supersededTo) {
+      if (position <= this.cursor!.position) this.#supersededTo.delete(key);
     }
     this.#items = items;
     this.#pageEnd = end;
@@ -72,30 +72,32 @@ export class FeedShard {
   }
 
   /** True if an item must be in a batch of its own, because it is likely to fail. */
-  goesAlone(item: FeedItem): boolean {
+  needsOwnBatch(item: FeedItem): boolean {
     return this.blocked !== undefined || item.problem !== undefined ||
       this.losses.isolation !== undefined ||
       this.setAside.has(item.change.key) || this.#isSuperseded(item);
   }
 
-  /** Delivers a key's changes again. @param aheadTo see `FeedItem.aheadTo`. */
-  takeBack(key: string, aheadTo: number | undefined): void {
+  /** Resumes delivering a key's changes after its retry has succeeded. See `FeedItem.aheadTo`. */
+  reinstate(key: string, aheadTo: number | undefined): void {
     this.setAside.delete(key);
-    if (aheadTo !== undefined) this.#deliveredTo.set(key, aheadTo);
+    if (aheadTo !== undefined) this.#supersededTo.set(key, aheadTo);
   }
 
   /** True if the handler has had a later state of an item's key. */
   #isSuperseded({ change: { key, position }, isCurrent }: FeedItem): boolean {
-    return !isCurrent && position <= (this.#deliveredTo.get(key) ?? -1);
+    return !isCurrent && position <= (this.#supersededTo.get(key) ?? -1);
   }
 
-  /** Moves past the first items, and past the next changes of keys that are set aside. */
+  /** Moves the cursor past the first `count` items, and past the following ones that need no handler. */
   complete(count: number): void {
     let end = count;
     for (; end < this.#items.length; end++) {
       const item = this.#items[end];
       if (this.#isSuperseded(item)) continue;
-      if (item.isCurrent || !this.setAside.has(item.change.key)) break;
+      const isSetAside = !item.isCurrent && this.setAside.has(item.change.key);
+      if (!isSetAside) break;
+      // The key has changed, so its retry may succeed now.
       this.setAside.makeDue(item.change.key);
     }
     const completed = this.#items.splice(0, end);
@@ -104,20 +106,24 @@ export class FeedShard {
       this.redelivered = redelivery ?? this.redelivered;
     }
     if (this.#items.length === 0) this.cursor = this.#pageEnd;
+    // A retry that has only overtaken the blocking change does not unblock the shard.
     const hasAdvanced = completed.some((it) => it.aheadTo === undefined);
     if (hasAdvanced || this.#items.length === 0) this.blocked = undefined;
   }
 
   /**
-   * Holds back what follows a change that no handler has seen. After a crash, that change would
-   * come behind later ones, and look like a repeat.
+   * Stores the progress before anything else is delivered. This follows a change that was set aside
+   * without the handler: after a crash, it would arrive behind later changes, and look like a repeat.
    */
   storeBeforeNextItem(): void {
     this.mustStore = true;
     this.dropPage();
   }
 
-  /** Drops the rest of the page: a handler may have changed its states, or an operator erased them. */
+  /**
+   * Drops the rest of the page, so that it is read again. A failed handler may have modified its
+   * decoded states, or an operator may erase them before the retry.
+   */
   dropPage(): void {
     this.#items = [];
   }

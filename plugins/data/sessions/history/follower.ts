@@ -1,4 +1,10 @@
-/** Runs a consumer on the node that was elected for it, and starts again when it has missed changes. */
+/**
+ * Runs consumers of the change feed on the node that was elected for them.
+ *
+ * A consumer continues from the progress that the shards have stored. If it has none, or has missed
+ * changes, it starts with a listing, which delivers all sessions. A `Feed` does the reading. This file
+ * starts one again whenever it ends, hands the progress over at a stop, and reports health.
+ */
 import {
   abortSafely,
   anySignal,
@@ -40,12 +46,12 @@ interface Running {
   readonly definition: SessionDefinition;
   readonly consumer: Consumer;
   readonly claim: ConsumerClaim;
-  /** Ends this node's term. */
+  /** Gives up the election, so that another node runs the consumer. */
   readonly resign: () => void;
   failures: number;
-  /** True if its stored positions are not to be used. */
+  /** True if it needs a new listing instead of its stored progress. */
   mustRestart: boolean;
-  /** The losses with which its previous listing in this term has ended. */
+  /** The counts of crashes with which its previous feed on this node has ended. */
   knownLosses: LossCounts;
   /** Its feed, or why that cannot start. */
   state: Partial<Pick<Feed, "failure" | "isFlowing" | "remedy">>;
@@ -74,7 +80,7 @@ export class Follower {
     });
   }
 
-  /** See `Sessions.follow`. */
+  /** Runs a consumer until this node's leadership ends. See `Sessions.follow`. */
   async follow(
     definition: SessionDefinition,
     consumer: Consumer,
@@ -165,7 +171,7 @@ export class Follower {
     });
     running.knownLosses = feed.lossCounts;
     if (running.mustRestart) return;
-    // With these positions, the next node repeats nothing.
+    // Storing the last positions keeps the next node from repeating changes.
     const last = await this.#open(type, { timeoutMs: handoverMs });
     const stores = feed.shards.filter((it) => it.cursor !== undefined)
       .map((it) => last.ask(it.number, "acknowledge", feed.progressOf(it)));
@@ -177,19 +183,20 @@ export class Follower {
     );
   }
 
-  /** Has an ended feed's last keys delivered again, since it may have overwritten its successor. */
+  /**
+   * Has the last keys of an ended feed delivered again. Its callback may have written them late, over
+   * the newer states that its successor has written.
+   */
   async #redeliver({ definition, claim: { name, epoch } }: Running, feed: Feed): Promise<void> {
     await feed.lastCallback;
     const written = feed.shards.flatMap((it) => [...it.unconfirmed]);
     if (written.length === 0) return;
     const { signal } = this.#scope;
     const shards = await this.#open(definition.name, { signal, timeoutMs: redeliveryMs });
+    // The keys are grouped again, because the type may have been resharded since.
+    const byShard = Map.groupBy(written, (it) => shards.shardOf(it));
     await Promise.all(
-      // The type may have been resharded since.
-      Array.from(
-        Map.groupBy(written, (it) => shards.shardOf(it)),
-        ([shard, keys]) => shards.ask(shard, "redeliver", { name, epoch, keys }),
-      ),
+      Array.from(byShard, ([shard, keys]) => shards.ask(shard, "redeliver", { name, epoch, keys })),
     );
   }
 
@@ -240,7 +247,7 @@ export class Follower {
   }
 }
 
-/** It has no error and no key, which may be private: applications publish their health. */
+/** Describes a problem without its error or key. Those may be private, and health is often public. */
 function problemOf({ definition, consumer, state }: Running): string {
   const subject = `the consumer "${consumer.name}" of "${definition.name}"`;
   if (state.isFlowing) return `${subject} is incomplete: ${state.failure}`;

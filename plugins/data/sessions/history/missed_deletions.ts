@@ -1,8 +1,9 @@
 /**
  * Carries the deletions that consumers have not handled into the shards of a resharding.
  *
- * A consumer lists the new shards, and a listing names no deleted session. So each new shard
- * delivers those keys again, which the consumer then sees as absent.
+ * After a resharding, a consumer of the change feed lists all sessions of the new shards. That cannot
+ * show a deletion that it had not handled yet, so its copy would keep the session. So the old shards
+ * pass those keys on, and the new shards deliver them to the consumer as absent.
  */
 import { shardIn } from "../../../shared/shards/placement.ts";
 import type { TermPart } from "../../shards/term/term_part.ts";
@@ -10,11 +11,12 @@ import { viewChange } from "./rows.ts";
 import type { ShardConsumers, UnhandledDeletions } from "./shard_consumers.ts";
 import type { ShardHistory } from "./shard_history.ts";
 
-/** The search is part of the resharding's pause, and every new shard gets what it finds. */
-const searched = { changes: 8192, bytes: 8 * 1024 * 1024 };
+/** The search lengthens the resharding's pause, so it is limited. */
+const searchLimits = { changes: 8192, bytes: 8 * 1024 * 1024 };
+/** Every new shard is sent all keys, so their size is limited too. */
 const maxKeyBytes = 16 * 1024;
 
-/** Returns the part of a term that does so. */
+/** Returns the hooks by which an old shard passes the keys on, and a new one takes its own. */
 export function missedDeletionsPart(history: ShardHistory, consumers: ShardConsumers): TermPart {
   const { layout, primary } = history.term;
   const isOwn = (key: string): boolean =>
@@ -41,10 +43,11 @@ function unhandledDeletions(
   name: string,
 ): UnhandledDeletions {
   const { position, ...known } = consumers.backlogOf(name);
-  const rows = history.changesAfter(position, searched.changes, searched.bytes);
+  const rows = history.changesAfter(position, searchLimits.changes, searchLimits.bytes);
   const deleted = rows.map(viewChange).filter((it) => it.after === undefined).map((it) => it.key);
   const keys = [...new Set([...known.keys, ...deleted])];
   const fits = keys.reduce((sum, it) => sum + it.length, 0) <= maxKeyBytes;
-  const isComplete = fits && (rows.at(-1)?.[0] ?? position) >= history.committed;
+  const [lastSearched = position] = rows.at(-1) ?? [];
+  const isComplete = fits && lastSearched >= history.committed;
   return { name, keys: fits ? keys : [], mayKeepDeleted: known.mayKeepDeleted || !isComplete };
 }

@@ -1,4 +1,4 @@
-/** What programs and the admin endpoint both do with a history. */
+/** The operations on a history that both programs and the admin endpoint use. */
 import { type Host, keyProblem, MycnetError } from "../../../../core/mod.ts";
 import { cursorInLayout, cursorOfLayout } from "../../../shared/shards/layout.ts";
 import { addUndoCounts, noUndoCounts, type UndoStep } from "../../../shared/views/undo_views.ts";
@@ -14,7 +14,10 @@ export function shardOfValidKey(shards: HistoryShards, key: string): number {
   return shards.shardOf(key);
 }
 
-/** Undoes for a few seconds. `after` is its only state, so any node can go on. */
+/**
+ * Undoes the changes with the id `target` for a few seconds, shard by shard. The cursor `after` is
+ * `<id of the undo>/<shard>/<position>`. It is the only state, so any node can continue.
+ */
 export async function undoSome(
   host: Host,
   shards: HistoryShards,
@@ -27,12 +30,12 @@ export async function undoSome(
     });
   }
   const cursor = /^([\w-]{1,64})\/(\d{1,4})\/(\d{1,16})$/.exec(start || `${host.id()}/0/0`);
-  if (cursor === null || Number(cursor[2]) >= shards.all.length) {
+  const [, id, shardText, positionText] = cursor ?? [];
+  if (id === undefined || Number(shardText) >= shards.all.length) {
     throw new MycnetError("invalid_argument", "after: expected the `next` of an earlier answer");
   }
-  const id = cursor[1];
-  let shard = Number(cursor[2]);
-  let after = Number(cursor[3]);
+  let shard = Number(shardText);
+  let after = Number(positionText);
   let counts = noUndoCounts;
   const untilMs = host.now() + stepMs;
   while (shard < shards.all.length && host.now() < untilMs) {

@@ -1,4 +1,4 @@
-/** Words the problems of consumers for operators. */
+/** The texts and commands with which operators are told about a consumer's problems. */
 import { MycnetError, textOf } from "../../../../core/mod.ts";
 import { lossLimits } from "../../../shared/calls/suspects.ts";
 

@@ -1,4 +1,9 @@
-/** What the primary of a shard does for its history. Each request can be repeated. */
+/**
+ * The requests that a shard's primary answers about its history. Each is idempotent.
+ *
+ * A position numbers a change within its shard. A consumer is a named reader of the change feed. It
+ * starts with a listing, a snapshot of all sessions, and then follows the changes.
+ */
 import type { StoredTimer } from "@mycnet/protocols/sessions";
 import type { ChangeCause, UndoReport } from "../../../../core/mod.ts";
 import type { ConsumerStatus } from "../../../shared/views/application_status.ts";
@@ -36,37 +41,39 @@ export interface FeedCursor {
   readonly listedKey?: string | undefined;
 }
 
-/** The node that runs a consumer. */
+/** The node that runs a consumer. Its `epoch` is a fencing token, which rises with each election. */
 export interface ConsumerClaim {
   readonly name: string;
   readonly node: string;
   readonly epoch: number;
 }
 
-/** What a consumer has done. */
+/** A consumer's progress in one shard. The consumer reports it with each poll, and the shard stores it. */
 export interface ConsumerProgress {
   /** Orders the reports of one feed, which can overtake each other. It is not stored. */
-  readonly report?: readonly [feed: number, number: number] | undefined;
+  readonly report?: readonly [feedId: number, sequence: number] | undefined;
+  /** The id of its listing. */
   readonly listing: string;
   readonly cursor: FeedCursor;
   /** The number of this shard's sessions and changes that it has handled in this listing. */
   readonly handled: number;
-  /** True once it has been told that the listing is complete. */
+  /** True once its `onListed` has succeeded. */
   readonly isListed: boolean;
-  /** Set by the shard if it has missed changes before this listing, so that it may lack deletions. */
+  /** Set by the shard if the consumer missed changes before this listing, and so maybe deletions. */
   readonly mayKeepDeleted?: boolean | undefined;
   /** Why it fails at the moment. */
   readonly failure?: string | undefined;
+  /** The failing keys whose changes it skips. */
   readonly setAside?: readonly SetAsideKey[] | undefined;
   /** The id of the last redelivery that it has handled. */
   readonly redelivered?: string | undefined;
   /** The size of its batches. The next node starts with it, and so avoids the same timeout. */
   readonly batchChanges?: number | undefined;
-  /** How many processes in a row have ended while they handled the next changes. */
+  /** How many processes in a row have died at the next changes. See feed_losses.ts. */
   readonly losses?: number | undefined;
-  /** The same for `onListed` or `onResumed`. Only the first shard stores it. */
+  /** The same count for `onListed` or `onResumed`. Only shard 0 stores it. */
   readonly announcementLosses?: number | undefined;
-  /** The key at which `losses` has last risen. A new listing starts at another. */
+  /** The key that is blamed for `losses`. It is kept because a new listing starts at another key. */
   readonly suspectKey?: string | undefined;
   /** The id of the last `FeedPage.toUnpark` that it has followed. */
   readonly unparked?: string | undefined;
@@ -77,15 +84,16 @@ export interface PageRequest {
   readonly maxBytes: number;
   /** The keys that are set aside, and whose current states it wants. */
   readonly retry?: readonly string[] | undefined;
-  /** True if it waits at the next change, and so wants those states as `FeedPage.ahead`. */
+  /** True if it is blocked at the next change, and so wants those states first, as `FeedPage.ahead`. */
   readonly retriesFirst?: boolean | undefined;
   /** Shortens the wait for a change, in ms. */
   readonly waitMs?: number | undefined;
 }
 
-/** Changes, followed by sessions as of the last of them. */
+/** A page of the feed: the next changes, and then listed sessions as of the last of those changes. */
 export interface FeedPage {
   readonly changes: readonly HistoryRow[];
+  /** The next sessions of the listing. */
   readonly records: readonly (readonly [key: string, record: Uint8Array])[];
   /** The sessions that are delivered again. */
   readonly current?: readonly CurrentSession[] | undefined;
@@ -95,7 +103,7 @@ export interface FeedPage {
     | undefined;
   /** A key that an operator wants set aside. */
   readonly toSetAside?: string | undefined;
-  /** The id of an operator's request to retry what is parked. */
+  /** The id of an operator's request to retry a change that has kept crashing its process. */
   readonly toUnpark?: string | undefined;
   readonly cursor: FeedCursor;
 }
@@ -119,6 +127,7 @@ export interface HistoryTrim {
 
 /** The requests, by name. For those of a consumer, null means that it must start again. */
 export interface HistoryRequests extends ConsumerRequests, ErasureRequests {
+  /** Starts the history, or changes its retention. */
   keepHistory(input: { retentionMs: number }): void;
   dropHistory(input: null): void;
   /** Removes the changes that were made before a time, in ms since the epoch. */
@@ -140,7 +149,7 @@ export interface HistoryRequests extends ConsumerRequests, ErasureRequests {
   claimConsumer(input: ConsumerClaim & { listing?: string | undefined }): ConsumerProgress | null;
   /** Stores a consumer's progress. Returns false if it must start again. */
   acknowledge(input: ConsumerClaim & ConsumerProgress): boolean;
-  /** Like `acknowledge`, and returns the next page. It waits a few seconds for one. */
+  /** Like `acknowledge`, and returns the next page. It is a long poll of a few seconds. */
   readChanges(
     input: ConsumerClaim & ConsumerProgress & PageRequest,
   ): FeedPage | null;

@@ -1,4 +1,16 @@
-/** The keys and values of a history's rows. The folder's README has their table. */
+/**
+ * The keys and values of a history's rows.
+ *
+ * ```text
+ * h                     the settings
+ * h:<position>          a change
+ * h"<key>"<position>    a head: points to the last change of a session that has no record any more
+ * h!"<key>"<position>   an erasure: the session's earlier changes have yet to be deleted
+ * h.<name>              a consumer's progress
+ * ```
+ *
+ * A position is a number that rises with each change of a shard.
+ */
 import { decodeViews, encodeShared } from "@mycnet/protocols/codec";
 import { type ReadRow, recordRow, type Row, type StoredTimer } from "@mycnet/protocols/sessions";
 import { type ChangeCause, copyOf } from "../../../../core/mod.ts";
@@ -8,8 +20,10 @@ import { joinParts, type Part, partsOf } from "../../shards/rows/value_parts.ts"
 import type { HistoryRow, RecordedChange } from "./requests.ts";
 
 export const settingsRow = "h";
-export const consumerRows: RowRange = ["h.", "h/"];
-export const erasureRows: RowRange = ["h!", 'h"'];
+const consumerPrefix = "h.";
+const erasurePrefix = "h!";
+export const consumerRows: RowRange = [consumerPrefix, "h/"];
+export const erasureRows: RowRange = [erasurePrefix, 'h"'];
 /** Above every position. */
 export const endPosition: number = Number.MAX_SAFE_INTEGER;
 /** A position is at least the time of its change in these units. */
@@ -23,9 +37,11 @@ const lastDigits = Array.from(
 );
 /** What a change adds to a log entry besides its key and states, at most. */
 const overheadBytes = 1024;
+/** A bound on what the key adds, as a multiple of its length: it is in several rows, and in UTF-8. */
+const bytesPerKeyCharacter = 9;
 const noBytes = new Uint8Array();
 
-/** Its numbers are stored. */
+/** A change stores its kind as an index into this list, so the order must stay. */
 const kinds: readonly ChangeCause["kind"][] = [
   "call",
   "transaction",
@@ -54,7 +70,7 @@ type StoredChange = [
   timers?: readonly StoredTimer[],
 ];
 
-/** Converting a large number is slow, and most changes share their millisecond with the previous. */
+/** The digits of the last millisecond. Most changes share it, and converting a large number is slow. */
 let converted = { ms: -1, digits: "" };
 
 function positionText(position: number): string {
@@ -68,6 +84,11 @@ function positionText(position: number): string {
 /** Returns the position at the end of a row's key. */
 export function positionOf({ key }: Row): number {
   return parseInt(key.slice(-positionLength), 32);
+}
+
+/** Returns the key of a consumer's row. */
+export function consumerRow(name: string): string {
+  return consumerPrefix + name;
 }
 
 /** Returns the key of a change's row. */
@@ -112,7 +133,7 @@ export function nextDeletedKey(
 }
 
 function erasureRow(key: string, position: number): string {
-  return erasureRows[0] + recordRow(key) + positionText(position);
+  return erasurePrefix + recordRow(key) + positionText(position);
 }
 
 /** Returns the rows of the unfinished erasures that cover a session's change. */
@@ -122,7 +143,7 @@ export function erasuresAfter(key: string, position: number): RowRange {
 
 /** Returns the session whose earlier changes a row of {@linkcode erasureRows} erases. */
 export function erasedKeyOf({ key }: Row): string {
-  return JSON.parse(key.slice(erasureRows[0].length, -positionLength));
+  return JSON.parse(key.slice(erasurePrefix.length, -positionLength));
 }
 
 /** Returns the write that has a session's changes below a position erased. */
@@ -154,9 +175,8 @@ export function writeChange(change: RecordedChange, previous: number): Row {
 
 /** Decodes a change without its previous state. The new one is a view of the row. */
 export function viewChange([position, value]: HistoryRow): Omit<RecordedChange, "before"> {
-  const [time, key, kind, name, id, by, erases, stateVersion, state] = decodeViews(
-    value,
-  ) as StoredChange;
+  const stored = decodeViews(value) as StoredChange;
+  const [time, key, kind, name, id, by, erases, stateVersion, state] = stored;
   const cause = {
     kind: kinds[kind],
     name: name || undefined,
@@ -175,22 +195,27 @@ export function previousOf([, value]: HistoryRow): number {
 
 /** Decodes a change with both states and its timers. */
 export function decodeChange(row: HistoryRow): RecordedChange {
-  const { 8: after, 9: stateVersion, 10: parts, 12: timers } = decodeViews(row[1]) as StoredChange;
+  const [, value] = row;
+  const { 8: after, 9: stateVersion, 10: parts, 12: timers } = decodeViews(value) as StoredChange;
   const before = stateVersion === 0 ? undefined : { stateVersion, state: joinParts(after, parts) };
   return { ...viewChange(row), before, timers };
 }
 
-/** Bounds what further writes of a transaction add to its history. @param staged its earlier writes. */
+/**
+ * Returns an upper bound on the bytes that further writes of a transaction add to the history.
+ * @param staged the transaction's earlier writes.
+ */
 export function maxHistoryBytes(
   rows: readonly Row[],
   staged: ReadonlyMap<string, Row>,
   read: ReadRow,
 ): number {
   let bytes = 0;
-  for (const { key, value } of rows.filter((it) => it.key.startsWith(recordRows[0]))) {
+  const [recordPrefix] = recordRows;
+  for (const { key, value } of rows.filter((it) => it.key.startsWith(recordPrefix))) {
     bytes += value?.length ?? 0;
     if (staged.has(key)) bytes -= staged.get(key)!.value?.length ?? 0;
-    else bytes += overheadBytes + 9 * key.length + (read(key)?.length ?? 0);
+    else bytes += overheadBytes + bytesPerKeyCharacter * key.length + (read(key)?.length ?? 0);
   }
   return bytes;
 }

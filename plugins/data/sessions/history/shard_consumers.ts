@@ -1,4 +1,11 @@
-/** The positions of the consumers of one shard's history. */
+/**
+ * The progress of a change feed's consumers in one shard, on its primary.
+ *
+ * A consumer reports its progress with each poll. The shard keeps the latest report in memory, and
+ * stores it about once a second, so that the next node can continue there. Reports with an older
+ * epoch are refused. A consumer is outdated if the history lacks changes that follow its cursor. It
+ * must then start again with a listing, which is a snapshot of all sessions.
+ */
 import { decode, encode } from "@mycnet/protocols/codec";
 import { MycnetError } from "../../../../core/mod.ts";
 import { lossLimits } from "../../../shared/calls/suspects.ts";
@@ -6,7 +13,7 @@ import type { ConsumerStatus } from "../../../shared/views/application_status.ts
 import { deletionOf } from "../../shards/rows/row_order.ts";
 import { maxSetAside, type SetAsideKey } from "./consumer_requests.ts";
 import type { ConsumerClaim, ConsumerProgress } from "./requests.ts";
-import { consumerRows, viewChange } from "./rows.ts";
+import { consumerRow, consumerRows, viewChange } from "./rows.ts";
 import type { ShardHistory } from "./shard_history.ts";
 
 export const maxConsumers = 64;
@@ -15,7 +22,7 @@ const maxRedeliveries = 2048;
 /** A reader's progress is stored at most this often, in ms, so that it costs writers little. */
 const storeEveryMs = 1000;
 
-/** What others have asked of a consumer. */
+/** What operators and replaced nodes have asked of a consumer. It gets these tasks with its next page. */
 export interface ConsumerTasks {
   /** The keys that a replaced node may have overwritten, in the order in which they are delivered. */
   readonly redeliveries?: readonly { readonly id: string; readonly key: string }[] | undefined;
@@ -33,7 +40,7 @@ export interface UnhandledDeletions {
   readonly mayKeepDeleted: boolean;
 }
 
-/** The origin of a consumer that has to start again, but has missed nothing besides its tasks. */
+/** The `origin` of a consumer that a resharding has passed on. It is outdated, but has missed nothing. */
 const inherited = "inherited";
 
 interface StoredConsumer extends ConsumerClaim, ConsumerProgress, ConsumerTasks {
@@ -46,6 +53,7 @@ interface StoredConsumer extends ConsumerClaim, ConsumerProgress, ConsumerTasks 
 }
 
 interface KnownConsumer {
+  /** The latest report, which may not be stored yet. */
   latest: StoredConsumer;
   stored: StoredConsumer;
   storedAtMs: number;
@@ -104,10 +112,10 @@ export class ShardConsumers {
       isListed: false,
       redeliveries: earlier?.redeliveries,
       mayKeepDeleted: earlier && this.#mayKeepDeleted(earlier),
-      // The listing has the same sessions, so what is parked stays parked.
+      // The new listing has the same sessions, so a key that crashes the process still counts.
       losses: earlier?.losses,
       suspectKey: earlier?.suspectKey,
-      // Once it was listed, the count is that of `onResumed`.
+      // After a complete listing, the count concerns `onResumed`, and not the coming `onListed`.
       announcementLosses: earlier?.isListed ? undefined : earlier?.announcementLosses,
       toUnpark: earlier?.toUnpark,
     });
@@ -148,9 +156,7 @@ export class ShardConsumers {
   /** Notes a consumer's progress in memory. Returns false if it must start again. */
   advance({ report, ...progress }: ConsumerClaim & ConsumerProgress): boolean {
     if (!this.canContinue(progress)) return false;
-    const last = this.#reports.get(progress.name);
-    const isOvertaken = report && last && report[0] === last[0] && report[1] < last[1];
-    if (isOvertaken) return true;
+    if (isOvertaken(report, this.#reports.get(progress.name))) return true;
     this.#reports.set(progress.name, report);
     const known = this.#known.get(progress.name)!;
     const { origin, firstEpoch, isListed, cursor, mayKeepDeleted } = known.latest;
@@ -173,16 +179,17 @@ export class ShardConsumers {
     return this.#known.get(name)?.latest ?? {};
   }
 
-  /** Queues keys that the node with an epoch has written, if it has been replaced. */
+  /** Queues keys that the node with `epoch` has written, if that node has been replaced. */
   redeliver(name: string, epoch: number, keys: readonly string[]): void {
     const latest = this.#known.get(name)?.latest;
     if (latest === undefined || latest.epoch <= epoch) return;
     const { type: { host }, commits } = this.#history;
     const added = keys.map((key) => ({ id: host.id(), key }));
     const redeliveries = [...latest.redeliveries ?? [], ...added];
+    // No history has an empty origin, so that makes the consumer outdated.
     if (redeliveries.length > maxRedeliveries) this.#store({ ...latest, origin: "" });
     else this.#store({ ...latest, redeliveries });
-    commits.changed(); // It ends the wait of a read.
+    commits.changed(); // This ends the consumer's long poll.
   }
 
   /** @throws `not_found`. */
@@ -206,7 +213,7 @@ export class ShardConsumers {
       throw new MycnetError("too_large", message, { remedy: "Remove their causes first." });
     }
     this.#store({ ...latest, toSetAside });
-    this.#history.commits.changed(); // It ends the wait of a read.
+    this.#history.commits.changed(); // This ends the consumer's long poll.
   }
 
   /** Asks a consumer to retry what it has parked. Returns false if nothing is. @throws `not_found`. */
@@ -215,7 +222,7 @@ export class ShardConsumers {
     const { losses = 0, announcementLosses = 0 } = latest;
     if (Math.max(losses, announcementLosses) < lossLimits.setAside) return false;
     this.#store({ ...latest, toUnpark: latest.toUnpark ?? this.#history.type.host.id() });
-    this.#history.commits.changed(); // It ends the wait of a read.
+    this.#history.commits.changed(); // This ends the consumer's long poll.
     return true;
   }
 
@@ -227,7 +234,7 @@ export class ShardConsumers {
   }
 
   drop(name: string): void {
-    this.#history.term.write([deletionOf(consumerRows[0] + name)]);
+    this.#history.term.write([deletionOf(consumerRow(name))]);
     this.#known.delete(name);
     this.#reports.delete(name);
   }
@@ -242,11 +249,8 @@ export class ShardConsumers {
     const history = this.#history;
     return Array.from(this.#known.values(), ({ latest }) => {
       const { name, node, cursor, failure, listedAt } = latest;
-      const [next] = history.changesAfter(
-        Math.max(cursor.position, history.settings.expired),
-        1,
-        0,
-      );
+      const after = Math.max(cursor.position, history.settings.expired);
+      const [next] = history.changesAfter(after, 1, 0);
       const activity = cursor.listedKey === undefined ? "following" : "listing";
       const changedAt = next === undefined ? Infinity : viewChange(next).time;
       const waitsSince = activity === "listing" ? Math.min(changedAt, listedAt) : changedAt;
@@ -272,25 +276,37 @@ export class ShardConsumers {
     throw new MycnetError("lease_lost", `"${known.latest.node}" runs the consumer "${name}" now`);
   }
 
+  /** True if a consumer may have missed deletions, and so still have sessions that are gone. */
   #mayKeepDeleted(consumer: StoredConsumer): boolean {
-    // One that `onListed` has swept stays marked, but reports nothing.
+    // The mark is never cleared. A consumer with `onListed` ignores it.
     if (consumer.mayKeepDeleted) return true;
     return consumer.origin !== inherited && this.#isOutdated(consumer);
   }
 
   #isOutdated({ origin, cursor, epoch, firstEpoch = epoch }: StoredConsumer): boolean {
-    // The shard may have gone back to a snapshot, so the consumer may have changes that it lacks.
+    // A recovery may have taken the shard back to a snapshot, behind what the consumer has seen.
     if (firstEpoch < this.#history.term.primary.recovery) return true;
     return origin !== this.#history.origin || cursor.position < this.#history.settings.expired;
   }
 
   #store(stored: StoredConsumer): StoredConsumer {
     const { type: { host }, term } = this.#history;
-    const row = { key: consumerRows[0] + stored.name, value: encode(stored), due: 0 };
+    const row = { key: consumerRow(stored.name), value: encode(stored), due: 0 };
     term.write([row]);
     this.#known.set(stored.name, { latest: stored, stored, storedAtMs: host.now() });
     return stored;
   }
+}
+
+/** True if a later report of the same feed has arrived first. */
+function isOvertaken(
+  report: ConsumerProgress["report"],
+  last: ConsumerProgress["report"],
+): boolean {
+  if (report === undefined || last === undefined) return false;
+  const [feedId, sequence] = report;
+  const [lastFeedId, lastSequence] = last;
+  return feedId === lastFeedId && sequence < lastSequence;
 }
 
 /** Returns the tasks that a consumer's progress leaves undone. */

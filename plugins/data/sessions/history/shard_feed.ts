@@ -1,4 +1,11 @@
-/** Answers the requests of consumers on a shard's primary. */
+/**
+ * Serves the change feed on a shard's primary.
+ *
+ * `readChanges` is a long poll. It acknowledges the consumer's previous page, and returns the next.
+ * A new consumer also needs a listing of all existing sessions, whose pages are interleaved with the
+ * changes. A session's current state is sent only once the page has reached the last change, so that
+ * no older state of that session can follow it.
+ */
 import { recordRow, sessionOfRow } from "@mycnet/protocols/sessions";
 import { z } from "zod";
 import { MycnetError, onAbort } from "../../../../core/mod.ts";
@@ -16,7 +23,7 @@ const maxPageBytes = 1024 * 1024;
 const pollMs = 10_000;
 
 const keySchema = z.lazy(() => z.string().max(512));
-/** Any reader of sessions may send these, and they are stored. */
+/** Any node that may read sessions can send claims and progress. They are stored, so they are bounded. */
 const claimSchema = z.lazy(() =>
   z.object({
     name: z.string().regex(/^[\w.-]{1,80}$/),
@@ -100,7 +107,8 @@ export const shardFeed: HistoryHandlers<
     // A new term may have applied changes that it has yet to commit.
     await history.firstConfirmation();
     checkFollowable(primary);
-    if (!consumers.advance(progress)) return await term.answer(null);
+    const canContinue = consumers.advance(progress);
+    if (!canContinue) return await term.answer(null);
     // Only a primary that has missed its replacement can be behind a consumer.
     if (cursor.position > history.committed) throw term.notOwner(false);
     try {
@@ -123,7 +131,7 @@ export const shardFeed: HistoryHandlers<
       const sessions = withRecords(primary, retried, maxBytes);
       return { ...page, ahead: { position: history.committed, sessions } };
     }
-    // As in a listing, no older state may follow a current one.
+    // Current states wait for the last change, so that no older state follows them.
     if (page.cursor.position < history.committed) return page;
     const wanted = [
       ...redeliveries.map(({ id, key }) => ({ key, redelivery: id })),
@@ -153,7 +161,7 @@ function withRecords(
     .items;
 }
 
-/** Waits for the disk if a page is ready, and otherwise for a change or a task. */
+/** Prefetches the next page if there is one. Otherwise it waits for a change, a task or `waitMs`. */
 async function untilReadable(
   { type, term, history }: HistoryPrimary,
   { position, listedKey }: FeedCursor,
@@ -171,14 +179,14 @@ async function untilReadable(
   await history.commits.until(isReadable, ended.signal).catch(() => {});
 }
 
-/** Lists sessions only behind the last change, so that no older state follows a listed one. */
+/** Returns the next changes. If they reach the last one, it adds the next sessions of the listing. */
 function pageAfter(
   { term, history }: HistoryPrimary,
   cursor: FeedCursor,
   maxBytes: number,
 ): FeedPage {
   const changes = history.changesAfter(cursor.position, pageRows, maxBytes);
-  const position = changes.at(-1)?.[0] ?? history.committed;
+  const [position = history.committed] = changes.at(-1) ?? [];
   const { listedKey: after } = cursor;
   if (after === undefined || position < history.committed) {
     return { changes, records: [], cursor: { ...cursor, position } };
@@ -190,6 +198,6 @@ function pageAfter(
     maxBytes,
   });
   const records = rows.map((it) => [sessionOfRow(it.key)!, it.value] as const);
-  const listedKey = hasMore ? records.at(-1)![0] : undefined;
+  const listedKey = hasMore ? sessionOfRow(rows.at(-1)!.key) : undefined;
   return { changes, records, cursor: { position, listedKey } };
 }

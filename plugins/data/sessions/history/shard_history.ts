@@ -1,4 +1,10 @@
-/** Records the changes of a shard's sessions, in the log entries that make them. */
+/**
+ * Records the changes of a shard's sessions.
+ *
+ * A history that was written separately could miss a change, or hold one that never committed. So a
+ * write hook adds the history's rows to the very log entry that makes the change. Each change gets a
+ * position, which rises within the shard, and its session's record points to it. See rows.ts.
+ */
 import { decode, encode } from "@mycnet/protocols/codec";
 import {
   lastChangeOf,
@@ -37,7 +43,7 @@ import {
   writeHead,
 } from "./rows.ts";
 
-/** Only a conversion of stored states changes them without naming a cause. */
+/** The cause of a change that names none. Only a migration of stored states does that. */
 const migration: Cause = { kind: "migration" };
 
 /** The row that makes every primary keep the history, whatever its code declares. */
@@ -64,7 +70,7 @@ export function declaredRetentionMs({ definition }: SessionType): number {
   return parseDuration(definition.session.history ?? 0);
 }
 
-/** Returns the timers that end with a session. A timer that deletes it has had its run. */
+/** Returns the timers that a deletion removes. A timer that deletes its session counts as fired. */
 function removedTimers(record: SessionRecord, cause: Cause, time: number): readonly StoredTimer[] {
   const fired = cause.kind === "timer" ? firstTimer(record) : undefined;
   return record.timers.flatMap((it) => it === fired ? afterSuccess(it, time) : [it]);
@@ -86,6 +92,7 @@ export class ShardHistory {
   };
   /** Called when an erasure or a new retention may have left rows to delete. */
   onGarbage: (() => void) | undefined;
+  /** The position of the last change, committed or not. */
   #appended = 0;
   #isConfirmed = false;
 
@@ -99,7 +106,9 @@ export class ShardHistory {
       this.#load();
     }
     term.keepsHistory = this.isKept || declaredRetentionMs(type) > 0;
-    term.hooks.add((change, cause) => term.keepsHistory ? this.#record(change, cause) : change);
+    term.hooks.add((change, cause) =>
+      term.keepsHistory ? this.#addHistoryRows(change, cause) : change
+    );
     term.add({
       derivedBytes: (rows, staged) =>
         term.keepsHistory ? maxHistoryBytes(rows, staged, term.read) : 0,
@@ -127,7 +136,7 @@ export class ShardHistory {
     return `${this.settings.id}/${this.term.primary.lineage}/${this.term.restore.run}`;
   }
 
-  /** Resolves once this term has been confirmed. From then on, all of its copy is committed. */
+  /** Resolves once the backups have confirmed this primary. From then on, all of its copy is committed. */
   async firstConfirmation(): Promise<void> {
     if (!this.#isConfirmed) await this.term.confirmRead();
     this.#isConfirmed = true;
@@ -207,7 +216,8 @@ export class ShardHistory {
     this.keep(declaredRetentionMs(this.type));
   }
 
-  #record(change: PendingChange, cause: Cause | undefined): PendingChange {
+  /** The write hook. It returns a change together with its rows in the history. */
+  #addHistoryRows(change: PendingChange, cause: Cause | undefined): PendingChange {
     const isOfRestore = cause === undefined && this.term.restore.phase !== "open";
     const recordedCause = isOfRestore ? undefined : cause ?? migration;
     const earlier = this.#appended;
@@ -225,12 +235,13 @@ export class ShardHistory {
     if (cause?.kind !== "transaction" || entryBytesOf(recorded) <= logLimits.entryBytes) {
       return recorded;
     }
-    // It was staged before the history began, so it has left no room. It must commit anyway.
+    // The transaction was staged before the history began, and has no room for its rows. It must commit
+    // anyway, so it goes unrecorded, and a new id tells consumers that they have missed changes.
     this.update({ id: this.type.host.id() });
     return change;
   }
 
-  /** Adds the writes that replace one. @param cause undefined if it is not to be recorded. */
+  /** Adds a write and its rows in the history to `rows`. Without a `cause`, nothing is recorded. */
   #addWrites(rows: Row[], row: Row, time: number, cause: Cause | undefined): void {
     const key = sessionOfRow(row.key);
     if (key === undefined) {
@@ -249,7 +260,8 @@ export class ShardHistory {
     const position = Math.max(this.#appended + 1, Math.floor(time) * positionsPerMs);
     this.#appended = position;
     this.#addRecord(rows, row, key, position);
-    const timers = after === undefined ? before && removedTimers(before, cause, time) : undefined;
+    const isDeletion = after === undefined && before !== undefined;
+    const timers = isDeletion ? removedTimers(before, cause, time) : undefined;
     rows.push(writeChange({ position, time, key, cause, before, after, erases, timers }, previous));
     if (erases) rows.push(writeErasure(key, position));
   }

@@ -47,7 +47,7 @@ export const historyReads: HistoryHandlers<
   }),
 };
 
-/** The other requests. */
+/** The requests that change sessions, the history or its consumers. */
 export const historyWrites: HistoryHandlers<
   | keyof typeof shardUndo
   | keyof typeof shardFeedRepairs
@@ -90,19 +90,24 @@ export const historyWrites: HistoryHandlers<
   },
 };
 
+/** Returns the next deleted sessions that the history still has, each with its last state. */
 function deletedKeys(
   { term, history }: HistoryPrimary,
   { prefix, after }: RequestInput<HistoryRequests["deletedKeys"]>,
 ): RequestAnswer<HistoryRequests["deletedKeys"]> {
   const sessions: RequestAnswer<HistoryRequests["deletedKeys"]>["sessions"] = [];
   let next = after;
-  for (let count = 0, bytes = 0; count < pageChanges && bytes < pageBytes; count++) {
+  let bytes = 0;
+  for (let count = 0; count < pageChanges && bytes < pageBytes; count++) {
     const key = nextDeletedKey((range) => term.copy.scan(range), prefix, next);
     if (key === undefined) return { sessions };
     next = key;
     const [row]: Iterable<HistoryRow | undefined> = changesOf(history, key);
-    bytes += row?.[1].length ?? 0;
-    if (row === undefined || term.peek(recordRow(key)) !== undefined) continue;
+    if (row === undefined) continue;
+    const [, value] = row;
+    bytes += value.length;
+    const existsAgain = term.peek(recordRow(key)) !== undefined;
+    if (existsAgain) continue;
     const change = decodeChange(row);
     // An erasure has neither state. A restore removes a session without recording a deletion.
     const lastState = change.after ?? change.before;
@@ -111,18 +116,22 @@ function deletedKeys(
   return { sessions, next };
 }
 
+/** Returns a page of a session's committed changes, the newest first. */
 function pageOfKey(
   { history }: HistoryPrimary,
   { key, below, limit }: RequestInput<HistoryRequests["history"]>,
 ): RequestAnswer<HistoryRequests["history"]> {
   const changes: HistoryRow[] = [];
   let bytes = 0;
+  let lastPosition: number | undefined;
   for (const row of changesOf(history, key, below)) {
-    if (row[0] > history.committed) continue;
+    const [position, value] = row;
+    if (position > history.committed) continue;
     const isFull = changes.length >= limit || changes.length >= pageChanges || bytes >= pageBytes;
-    if (isFull) return { changes, next: changes.at(-1)?.[0] };
+    if (isFull) return { changes, next: lastPosition };
     changes.push(row);
-    bytes += row[1].length;
+    lastPosition = position;
+    bytes += value.length;
     if (viewChange(row).erases) break;
   }
   return { changes };

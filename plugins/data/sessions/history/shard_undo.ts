@@ -1,4 +1,12 @@
-/** Sets sessions back to earlier states, on a shard's primary. */
+/**
+ * Sets sessions back to earlier states from their history, on a shard's primary.
+ *
+ * `undo` takes back all changes that have one id, such as those of a bulk operation. It must not erase
+ * later work, so it skips a session that anything else has changed since. `revert` sets one session to
+ * the state at a position, whatever has happened since.
+ *
+ * Both record their own changes with an id, by which a retry is recognized.
+ */
 import type { StoredTimer } from "@mycnet/protocols/sessions";
 import { MycnetError } from "../../../../core/mod.ts";
 import { addUndoCounts, noUndoCounts, type UndoCounts } from "../../../shared/views/undo_views.ts";
@@ -22,9 +30,9 @@ import {
 const page = { changes: 2048, bytes: 1024 * 1024, sessions: 128 };
 /** How many changes of a session are searched for an earlier change of the same request. */
 const earlierChanges = 4096;
-/** The same for an update, a deletion or an undo. Only an import may change a key repeatedly. */
+/** The shorter search for a bulk update, a deletion or an undo. Only an import may repeat a key. */
 const earlierBulkChanges = 16;
-/** A session with more later changes counts as changed, even if they were all undone. */
+/** A session with this many later changes is skipped, even if they were all undone. */
 const laterChanges = 256;
 /** The longest pause that is assumed between two changes of one operation, in ms. */
 const maxPauseMs = 60 * 60_000;
@@ -55,10 +63,14 @@ export const shardUndo: HistoryHandlers<"undo" | "revert"> = {
     );
     const counts = outcomes.reduce<UndoCounts>(addUndoCounts, noUndoCounts);
     const { start, settings: { retentionMs } } = history;
+    const [firstPosition = endPosition] = found.at(0) ?? [];
+    // An operation that began before this position may have older changes that have expired.
+    const marginMs = Math.min(maxPauseMs, retentionMs / 2);
+    const completeFrom = start === 0 ? 0 : start + marginMs * positionsPerMs;
     return await term.answer({
       ...counts,
-      firstPosition: found[0]?.[0] ?? endPosition,
-      completeFrom: start && start + Math.min(maxPauseMs, retentionMs / 2) * positionsPerMs,
+      firstPosition,
+      completeFrom,
       next,
     });
   },
@@ -112,9 +124,8 @@ function findChanges(
     const { kind, name } = change.cause;
     const isBulk = kind === "undo" || (kind === "operator" && name !== "import");
     const searched = isBulk ? earlierBulkChanges : earlierChanges;
-    if (!changesBelow(primary, change.key, last).take(searched).some(isTarget)) {
-      found.push(row);
-    }
+    const hasEarlier = changesBelow(primary, change.key, last).take(searched).some(isTarget);
+    if (!hasEarlier) found.push(row);
     if (found.length >= page.sessions) break;
   }
   return { found, next: last < history.committed ? last : undefined };
@@ -145,7 +156,7 @@ async function undoFrom(
   if (!isSameState(term.recordOf(key), (later.at(-1) ?? first).after)) return skipped;
   if (isSameState(term.recordOf(key), before)) return { unchanged: 1 };
   const state = before && await acceptEarlierState(primary, key, before, dryRun);
-  // The list has the newest change first.
+  // `standing` has the newest change first, so this finds the oldest deletion.
   const deletion = state && standing.findLast((it) => it.after === undefined);
   const { timers, counts } = timersAfter(primary, key, deletion);
   if (!dryRun) await writeState(primary, key, state, cause, { timers });
@@ -156,7 +167,7 @@ function failed(key: string, reason: string): Partial<UndoCounts> {
   return { failed: 1, failures: [{ key, reason }] };
 }
 
-/** Returns the deletion that a revert takes back: the named entry, or else that of an absent session. */
+/** Returns the deletion whose timers a revert restores: `entry`, or an absent session's last change. */
 function deletionToRevert(
   primary: HistoryPrimary,
   entry: Change,
@@ -178,13 +189,17 @@ function timersAfter(
   const deleted = row && decodeChange(row).timers;
   if (deleted === undefined) return { counts: { unknownTimers: 1 } };
   const present = term.recordOf(key)?.timers ?? [];
-  const restored = deleted.filter(([name]) => !present.some((it) => it[0] === name));
+  const presentNames = present.map(([name]) => name);
+  const restored = deleted.filter(([name]) => !presentNames.includes(name));
   const overdue = restored.filter(([, due]) => due <= type.host.wallTime());
   const counts = { restoredTimers: restored.length, overdueTimers: overdue.length };
   return { timers: [...present, ...restored], counts };
 }
 
-/** Leaves out migrations, and each undo together with the changes that it has taken back. */
+/**
+ * Returns the changes that are still in effect, the newest first. It leaves out migrations, and each
+ * undo together with the changes that it has taken back. An undo's `name` is the id of those.
+ */
 function withoutUndone(changes: readonly Change[]): Change[] {
   const ids = new Set(changes.map((it) => it.cause.id));
   const undone = new Set<string | undefined>();
@@ -210,7 +225,8 @@ function changesBelow(
 /** Yields a session's changes after one of them, newest first. */
 function* changesAbove({ history }: HistoryPrimary, key: string, above: number): Generator<Change> {
   for (const row of changesOf(history, key)) {
-    if (row[0] <= above) return;
+    const [position] = row;
+    if (position <= above) return;
     yield viewChange(row);
   }
 }

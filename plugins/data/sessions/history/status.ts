@@ -10,7 +10,7 @@ import type { HistoryShards, HistoryStatus } from "./requests.ts";
 /** The worst first. */
 const states: readonly ConsumerStatus["state"][] = ["outdated", "listing", "following"];
 
-/** Returns each consumer once, as in the shards where it fares worst. */
+/** Merges the statuses that the shards have of each consumer, by taking the worst state and lag. */
 export function mergeConsumers(all: readonly ConsumerStatus[]): ConsumerStatus[] {
   return Array.from(Map.groupBy(all, (it) => it.name).values(), (shards) => ({
     ...shards[0],
@@ -20,7 +20,10 @@ export function mergeConsumers(all: readonly ConsumerStatus[]): ConsumerStatus[]
   }));
 }
 
-/** Asks all shards of a type. @param showsErrors is for those who may read states, which errors quote. */
+/**
+ * Returns the status of a type's history, from all its shards.
+ * @param showsErrors true only for a caller that may read states, because errors may quote them.
+ */
 export async function statusOf(shards: HistoryShards, showsErrors = false): Promise<HistoryStatus> {
   const all = await shards.askAll("historyStatus", null);
   const consumers = mergeConsumers(all.flatMap((it) => it.consumers));
@@ -42,7 +45,7 @@ export function historySource(
 ): ApplicationSource {
   const historyOf = async (type: string, options: ShardsOptions) => {
     const shards = await open(type, options);
-    // It fails for a plain log, or a shard that the status reports as down.
+    // This fails for a log without sessions, and for a shard that is down. The status shows the latter.
     const first = await shards.ask(0, "historyStatus", null).catch(() => undefined);
     return first?.retentionMs ? [{ type, ...await statusOf(shards) }] : [];
   };

@@ -1,4 +1,4 @@
-/** Deletes the changes that have expired or were erased. */
+/** A background task on a shard's primary that deletes the history's expired and erased changes. */
 import { textOf } from "../../../../core/mod.ts";
 import { deletionOf } from "../../shards/rows/row_order.ts";
 import { BackgroundTask } from "../../shards/term/background_task.ts";
@@ -33,7 +33,9 @@ export class Trimmer {
     const history = this.#history;
     const { type, term } = history;
     try {
-      while (term.isOpen && !term.needsRepair && this.#trimSome()) {
+      while (term.isOpen && !term.needsRepair) {
+        const hasTrimmed = this.#trimSome();
+        if (!hasTrimmed) break;
         await term.pause();
         await term.copy.prefetchRange(changeRow(history.settings.expired), trimLimits.rows);
       }
@@ -60,9 +62,8 @@ export class Trimmer {
   #expireSome(): boolean {
     const history = this.#history;
     const { expired } = history.settings;
-    const changes = history.changesAfter(expired, trimLimits.rows, trimLimits.bytes).map(
-      viewChange,
-    );
+    const oldestRows = history.changesAfter(expired, trimLimits.rows, trimLimits.bytes);
+    const changes = oldestRows.map(viewChange);
     const kept = changes.find((it) => !this.#ages.hasExpired(it));
     const old = changes.filter((it) => kept === undefined || it.position < kept.position);
     if (old.length === 0) return false;

@@ -1,4 +1,10 @@
-/** The history of a hosted type: brings its retention to all shards, and reports its consumers. */
+/**
+ * The history of one session type on one host.
+ *
+ * Every shard must start recording when a deploy adds `history`, even one whose primary still runs the
+ * old code. So a host that declares a history sends its retention to all shards. This file also starts
+ * the history of each shard that this node leads, and reports lagging consumers.
+ */
 import {
   backOff,
   forEachConcurrently,
@@ -35,7 +41,8 @@ export class TypeHistory implements HostedFeature<HistoryPrimary> {
   readonly #open: OpenShards<HistoryShards>;
   readonly #context: TypeContext<HistoryPrimary>;
   readonly #stopped = new AbortController();
-  #isWaiting: boolean;
+  /** True until this host begins to send its declared retention to the shards. */
+  #mustSendRetention: boolean;
   #estimate = { bytes: 0, atMs: -Infinity };
 
   constructor(
@@ -46,7 +53,7 @@ export class TypeHistory implements HostedFeature<HistoryPrimary> {
     this.type = type;
     this.#open = open;
     this.#context = context;
-    this.#isWaiting = declaredRetentionMs(type) > 0;
+    this.#mustSendRetention = declaredRetentionMs(type) > 0;
   }
 
   /** The consumers, as the shards that this node leads see them. */
@@ -89,34 +96,34 @@ export class TypeHistory implements HostedFeature<HistoryPrimary> {
     return { ...primary, history, consumers };
   }
 
-  /** Tells all shards of the declared retention, as soon as the type has some. */
+  /** Sends the declared retention, as soon as the type has shards. */
   review(): void {
-    if (!this.#isWaiting || !this.#context.isPlaced()) return;
-    this.#isWaiting = false;
-    void withoutCallContext(() => this.#announce());
+    if (!this.#mustSendRetention || !this.#context.isPlaced()) return;
+    this.#mustSendRetention = false;
+    void withoutCallContext(() => this.#sendRetention());
   }
 
   [Symbol.dispose](): void {
     this.#stopped.abort();
   }
 
-  async #announce(): Promise<void> {
+  async #sendRetention(): Promise<void> {
     const { signal } = this.#stopped;
     const input = { retentionMs: declaredRetentionMs(this.type) };
-    const told = new Set<number>();
+    const confirmed = new Set<number>();
     for (let waits = 0; !signal.aborted; waits++) {
       await backOff(this.type.host, retries, waits, signal);
       const shards = await this.#open(this.type.name, { signal, isOnce: true }).catch(() => {});
       if (!shards) continue;
       await forEachConcurrently(
-        shards.all.filter((it) => !told.has(it)),
+        shards.all.filter((it) => !confirmed.has(it)),
         concurrentShards,
         async (shard) => {
           // A shard that does not answer reports that itself.
-          await shards.ask(shard, "keepHistory", input).then(() => told.add(shard), () => {});
+          await shards.ask(shard, "keepHistory", input).then(() => confirmed.add(shard), () => {});
         },
       );
-      if (told.size >= shards.all.length) return;
+      if (confirmed.size >= shards.all.length) return;
     }
   }
 }

@@ -147,6 +147,13 @@ export async function totalOf(shards: TypeShards, of: "sessions" | "bytes"): Pro
   return total;
 }
 
+/** Returns a session in the form of a listing, given only its key and its state. */
+export function listedState(key: string, stateVersion: number, state?: Uint8Array): ListedSession {
+  const bytes = state?.length ?? 0;
+  const changedAt = 0;
+  return [key, bytes, changedAt, [], stateVersion, state];
+}
+
 /** Returns the query of `SessionCollection.list`. */
 export function queryOf({ prefix = "", after = "", states }: SessionListOptions): ListQuery {
   return { prefix, after, states: states === false ? "none" : "migrated", hasLateTimer: false };

@@ -1,6 +1,9 @@
-/** Converts keys and states to what PostgreSQL stores. Its text has no U+0000 and no lone surrogate. */
+/**
+ * Converts keys and states to what PostgreSQL can store. Its text cannot hold U+0000 or a lone
+ * surrogate, so those are escaped in keys, and replaced with U+FFFD in states.
+ */
 
-/** Each escape of a JSON text. The group is one that `jsonb` refuses. */
+/** Matches each escape of a JSON text. The group captures those that `jsonb` refuses. */
 const escapes = /\\(?:(u0000|ud[89a-f][\da-f]{2})|.)/g;
 
 /** Returns a key as `text`. Different keys stay different. */

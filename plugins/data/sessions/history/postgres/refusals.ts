@@ -1,4 +1,7 @@
-/** Tells the errors that a row causes from those of the database or the connection. */
+/**
+ * Classifies PostgreSQL's errors for the mirror. A refusal is caused by one row, such as by a violated
+ * constraint, and that row can be set aside. An outage concerns all rows, and the mirror has to wait.
+ */
 import { codeOf, MycnetError, textOf } from "../../../../../core/mod.ts";
 import type { Connection } from "../../../shared/postgres/connections.ts";
 import { outageReason } from "../problems.ts";
@@ -8,7 +11,10 @@ import { outageReason } from "../problems.ts";
  * program limit and a trigger's own exception. Outages, locks and lack of resources have others.
  */
 const refusalCodes = /^(22|23|27|44|54|P0)\w{3}$/;
-/** Connection, read-only server, login, database, deadlock, rights, resources, lock, shutdown, I/O. */
+/**
+ * The SQLSTATE classes of outages: connection, read-only server, login, database, deadlock, rights,
+ * resources, lock, shutdown and I/O.
+ */
 const outageCodes = /^(08|25|28|3D|3F|40|42|53|55|57|58)\w{3}$/;
 
 /** An error of either driver. */
@@ -20,7 +26,7 @@ function isRefusal(error: unknown): error is Refusal {
   return refusalCodes.test(String(Object(error).code));
 }
 
-/** Runs statements in a savepoint. If they are refused, it takes them back and returns why. */
+/** Runs statements in a savepoint. If they are refused, it rolls them back and returns the refusal. */
 export async function attempt(
   connection: Connection,
   work: () => Promise<unknown>,
@@ -40,7 +46,7 @@ export async function attempt(
 export function withBlame(error: unknown): unknown {
   const couldNotSetAside = codeOf(error) === "too_large";
   const { severity, code } = Object(error);
-  // A trigger may raise any code.
+  // A trigger may raise any code, so every server error besides the known outages may be a row's.
   const isOfStatement = severity !== undefined && !outageCodes.test(String(code));
   if (couldNotSetAside || isOfStatement) return error;
   const own = error instanceof MycnetError ? error : undefined;

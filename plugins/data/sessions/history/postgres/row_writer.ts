@@ -1,4 +1,13 @@
-/** Writes the rows of one batch, and finds those that PostgreSQL refuses. */
+/**
+ * Writes one batch of changes to the mirror's table.
+ *
+ * A constraint or a trigger of the user's may refuse a row, which fails the whole statement. So a
+ * refused batch is bisected, and a row that is refused alone is set aside: the feed retries it later.
+ *
+ * A unique constraint may also refuse a valid row because of a stale one: that of a key that is set
+ * aside, or one from an earlier listing, which is a pass over all sessions. Such rows are displaced,
+ * that is, deleted to let the new row in.
+ */
 import { codeOf, type FollowContext, type SessionChange } from "../../../../../core/mod.ts";
 import type { Connection } from "../../../shared/postgres/connections.ts";
 import { jsonbText, keyText } from "./jsonb.ts";
@@ -7,7 +16,7 @@ import { isUnlisted } from "./sweep.ts";
 
 type Change = SessionChange<unknown>;
 
-/** A unique or an exclusion constraint. */
+/** The SQLSTATEs of a violated unique or exclusion constraint. */
 const conflictCodes = ["23505", "23P01"];
 
 /** The writes of one transaction. */
@@ -20,8 +29,9 @@ export class RowWriter {
   readonly #refused: Set<string>;
 
   /**
-   * @param table is quoted.
-   * @param refused has the keys whose rows are outdated by a refusal. The writer keeps it current.
+   * @param table the quoted name.
+   * @param refused the keys whose last change was refused, so that their rows are stale. The writer
+   * updates this set.
    */
   constructor(connection: Connection, table: string, context: FollowContext, refused: Set<string>) {
     this.#connection = connection;
@@ -37,14 +47,14 @@ export class RowWriter {
       const half = Math.ceil(changes.length / 2);
       await this.write(changes.slice(0, half));
       await this.write(changes.slice(half));
-    } else if (refusal === undefined || await this.#displace(changes[0], refusal)) {
-      for (const { key } of changes) this.#refused.delete(key);
-    } else {
-      await this.#setAside(changes[0], refusal);
+      return;
     }
+    const isStored = refusal === undefined || await this.#displace(changes[0], refusal);
+    if (!isStored) return await this.#setAside(changes[0], refusal);
+    for (const { key } of changes) this.#refused.delete(key);
   }
 
-  /** @throws as `FollowContext.setAside`, unless a listing can store the row after all. */
+  /** Sets a refused row aside. If no more keys can be, it displaces unlisted rows, or throws. */
   async #setAside(change: Change, refusal: Refusal): Promise<void> {
     try {
       this.#context.setAside(change.key, refusal);
@@ -57,8 +67,8 @@ export class RowWriter {
   }
 
   /**
-   * Deletes the rows of earlier listings now, if that lets a row in. They would stay until the
-   * listing ends, which waits for this row. Returns true if it has stored the row.
+   * Deletes the rows of earlier listings now, if that lets a row in. Normally they stay until the
+   * listing ends, but it cannot end without this row. Returns true if it has stored the row.
    */
   async #displaceUnlisted(change: Change, { code }: Refusal): Promise<boolean> {
     const { listing, handled } = this.#context;
@@ -94,9 +104,9 @@ export class RowWriter {
   }
 
   /**
-   * Stores a retried row whose unique value only the outdated row of another refused key holds, and
-   * deletes that row until its own retry. Two sessions that have swapped values would wait for each
-   * other otherwise. Returns true if it has stored the row.
+   * Stores a retried row that conflicts only with stale rows of other refused keys, by deleting those.
+   * Their own retries bring them back. Without this, two sessions that have swapped a unique value
+   * would wait for each other for ever. Returns true if it has stored the row.
    */
   async #displace(change: Change, { code }: Refusal): Promise<boolean> {
     if (!conflictCodes.includes(code) || !this.#refused.has(change.key)) return false;
@@ -104,10 +114,14 @@ export class RowWriter {
     if (others.length === 0 || await this.#isReferenced()) return false;
     if (!await this.#fitsWithout(others, change)) return false;
     const holders = await this.#holdersAmong(others, [], change);
-    return await attempt(this.#connection, () => this.#replace(holders, change)) === undefined;
+    const refusal = await attempt(this.#connection, () => this.#replace(holders, change));
+    return refusal === undefined;
   }
 
-  /** Returns the candidates that a row conflicts with. It must fit without them and `removed`. */
+  /**
+   * Finds by bisection the candidates that a row conflicts with. The row must be known to fit once all
+   * of `candidates` and `removed` are deleted.
+   */
   async #holdersAmong(
     candidates: readonly string[],
     removed: readonly string[],
@@ -129,7 +143,7 @@ export class RowWriter {
     return (await this.#connection.query(statement, [this.#table])).rowCount > 0;
   }
 
-  /** Tries a replacement, and takes it back. */
+  /** True if a row would be accepted once some keys are deleted. It rolls the trial back. */
   async #fitsWithout(keys: readonly string[], change: Change): Promise<boolean> {
     const refusal = await attempt(this.#connection, async () => {
       await this.#replace(keys, change);

@@ -1,11 +1,17 @@
-/** Deletes the rows that a complete listing has not written, and goes past those that must stay. */
+/**
+ * Deletes the rows of a mirror whose sessions no longer exist, as in mark and sweep.
+ *
+ * A listing is a pass over all sessions, and marks each row that it writes with its id. Once it is
+ * complete, the rows with another id are deleted. A foreign key or a trigger may refuse that for some
+ * rows. Those are found by bisection, and set aside for later retries.
+ */
 import { type FollowContext, MycnetError, textOf } from "../../../../../core/mod.ts";
 import { columnsOf, type Connection } from "../../../shared/postgres/connections.ts";
 import { jsonbText, keyOfText, keyText } from "./jsonb.ts";
 import { attempt, type Refusal } from "./refusals.ts";
 
 const pageRows = 1000;
-/** A sweep stops after so many refused rows that it cannot set aside. Changes wait for it. */
+/** A sweep gives up after this many refused rows that it cannot set aside, since it delays changes. */
 const maxStuckRows = 1000;
 const keysIn = (parameter: string): string =>
   `(SELECT jsonb_array_elements_text(${parameter}::text::jsonb))`;
@@ -23,7 +29,7 @@ export class Sweep {
   readonly #refused: Set<string>;
   #stuckRows = 0;
 
-  /** The parameters are those of `RowWriter`. */
+  /** @param table the quoted name. @param refused the keys that are refused. The sweep adds to it. */
   constructor(connection: Connection, table: string, context: FollowContext, refused: Set<string>) {
     this.#connection = connection;
     this.#table = table;
@@ -31,11 +37,12 @@ export class Sweep {
     this.#refused = refused;
   }
 
-  /** The row of a key that is set aside stays until its retry. */
+  /** Tries one deletion, and if that is refused, goes page by page. Keys that are set aside stay. */
   async run(): Promise<void> {
     const { listing, handled } = this.#context;
     const values = [listing, jsonbText(handled().setAside.map(keyText))];
-    if (await this.#delete(isUnlisted, values) === undefined) return;
+    const refusal = await this.#delete(isUnlisted, values);
+    if (refusal === undefined) return;
     let page = await this.#keysWhere(isUnlisted, values);
     while (page.length > 0 && this.#stuckRows < maxStuckRows) {
       await this.#deleteKeys(page);

@@ -1,11 +1,14 @@
 /**
- * Writes a feed to a table.
+ * Writes a change feed to a PostgreSQL table.
  *
- * Each write locks and updates the table's row in `mycnet_mirrors`. That has the epoch, which fences
- * former writers, and each shard's last position. So a repeated change is ignored, also after a
- * deletion, and the table needs no tombstones. It also counts the changes as the feed does, so
- * a database that has lost writes is noticed by any node. And it names the cluster that owns the
- * table, since the epochs of two clusters cannot be compared.
+ * The feed delivers at least once, a replaced node may still write, and the database may lose writes
+ * in a failover. So each transaction locks and updates a row of progress in `mycnet_mirrors`:
+ * - Its epoch is a fencing token, which refuses former writers.
+ * - Its positions are each shard's high-water mark. A repeated change is ignored, even after a
+ *   deletion, so the table needs no tombstones.
+ * - Its counts of changes must match the feed's. If they are lower, writes were lost, and the mirror
+ *   starts a new listing, which is a pass over all sessions.
+ * - It names the cluster that owns the table, since the epochs of two clusters cannot be compared.
  */
 import {
   type FollowContext,
@@ -24,11 +27,12 @@ import { Sweep } from "./sweep.ts";
 const batchMs = 60_000;
 const sweepMs = 30 * 60_000;
 /**
- * The server ends a wait for a user's lock, which would outlive a dropped connection, and frees the
- * locks of a writer that has frozen. A deferred constraint has to fail at the row that violates it.
- *
- * The mirror's time limit replaces the database's, under which a long sweep would fail at every
- * attempt. `transaction_timeout` exists from PostgreSQL 17 on.
+ * The settings of each transaction.
+ * - The mirror's time limit replaces the database's, under which a long sweep would always fail.
+ *   `transaction_timeout` exists from PostgreSQL 17 on.
+ * - `lock_timeout` ends a wait for a user's lock, which would outlive a dropped connection.
+ * - The idle timeout frees the locks of a writer that has frozen.
+ * - Immediate constraints fail at the row that violates them, and not at the commit.
  */
 const settingsSql = (limitMs: number): string =>
   `SET LOCAL statement_timeout = ${limitMs};
@@ -47,7 +51,7 @@ export interface MirrorTarget {
   readonly takeOverFrom: string | undefined;
 }
 
-/** What the table holds. */
+/** The table's row in `mycnet_mirrors`. */
 interface Progress {
   readonly type: string;
   /** An older table has none. The first cluster that writes it then owns it. */
@@ -109,7 +113,7 @@ export class MirrorTable {
         else latest.set(key, change);
         positions[shard] = Math.max(position, positions[shard] ?? 0);
       }
-      // The feed has not stored what it was told in the first attempt.
+      // This batch is a repeat, so the feed has forgotten the keys that its first attempt set aside.
       for (const key of repeated.intersection(refused).difference(latest)) {
         context.setAside(key, "PostgreSQL has refused its row");
       }
@@ -149,11 +153,12 @@ export class MirrorTable {
     return (await connection.query(this.#firstRow)).rowCount > 0;
   }
 
-  /** It uses the index, since a scan of the table may pass many dead rows. */
+  /** A query for any one row. It uses the index, since a scan of the table may pass many dead rows. */
   get #firstRow(): string {
     return `SELECT 1 FROM ${this.#table} ORDER BY key LIMIT 1`;
   }
 
+  /** Runs `work` with the locked progress, and stores the progress with its writes. */
   async #transaction(
     context: FollowContext,
     limitMs: number,
@@ -170,7 +175,7 @@ export class MirrorTable {
       await connection.query(settingsSql(limitMs));
       if (!this.#isCreated) await this.#create(connection);
       this.#isCreated = false; // A failure may mean that a table is gone.
-      const progress = await this.#lock(connection, context, cluster);
+      const progress = await this.#lockProgress(connection, context, cluster);
       if (progress === undefined) return context.restart();
       await work(connection, progress);
       await connection.query(`UPDATE ${this.#mirrors} SET progress = $2 WHERE name = $1`, [
@@ -201,7 +206,7 @@ export class MirrorTable {
   }
 
   /** Returns the progress for this write, or undefined if the table lacks earlier changes. */
-  async #lock(
+  async #lockProgress(
     connection: Connection,
     context: FollowContext,
     cluster: string,
@@ -243,7 +248,7 @@ export class MirrorTable {
   }
 }
 
-/** True if the feed has had writes confirmed that the database no longer has. */
+/** True if the database has lost writes that it had confirmed to the feed. */
 function isBehind(progress: Progress, context: FollowContext): boolean {
   const { counts, isListed } = context.handled();
   if (isListed && !progress.isListed) return true;
