@@ -1,4 +1,13 @@
-/** Decides whether the indexes allow a session's new state, before it is appended or staged. */
+/**
+ * Decides whether the indexes allow a session's new state, before it is appended or staged.
+ *
+ * The state must fit the limits of each index, which is a local check. A new value of a unique index,
+ * called a term, must also be free in all other shards. For that, the change claims the term
+ * (unique_terms.ts), and retries until the claim is granted or refused, or the call's deadline passes.
+ *
+ * During a deploy, newer code may see other terms in the same state, because it migrates the state
+ * first. That view of the index is a projection (projections.ts). The change claims those terms too.
+ */
 import {
   backOff,
   CallError,
@@ -54,13 +63,13 @@ export class IndexAdmission implements Admission {
     if (this.#declared.some((it) => catalog.find(it.signature) === undefined)) {
       this.#install(change);
     }
-    const wanted = this.#check(change);
+    const wanted = this.#checkAndListTerms(change);
     return wanted.length === 0 ? undefined : this.#claim(change, wanted[0].spec);
   }
 
   admitMigrated(change: StateChange): Promise<Disposable> | undefined {
     const { catalog, term } = this.#indexes;
-    // Before a projection is claimed, no other session gets a value.
+    // Only a session whose conversion has failed can lack claims, and only once the others have theirs.
     const lacksClaims = catalog.active.filter((it) => it.spec.unique).some((index) =>
       index.projections.some(({ id, phase }) =>
         phase === "claimed" &&
@@ -70,7 +79,7 @@ export class IndexAdmission implements Admission {
     return lacksClaims ? this.admit(change) : undefined;
   }
 
-  /** Adds the declared indexes. If one cannot be added yet, it refuses only the values for that. */
+  /** Adds the declared indexes. If one exceeds the limit, only changes of its values are refused. */
   #install({ before, after }: StateChange): void {
     const indexes = this.#indexes;
     const { term, catalog } = indexes;
@@ -91,8 +100,8 @@ export class IndexAdmission implements Admission {
     }
   }
 
-  /** Checks the limits, and returns the unique terms that the session would get. */
-  #check(change: StateChange): WantedTerm[] {
+  /** Checks the limits, and returns the unique terms that the change gives the session. */
+  #checkAndListTerms(change: StateChange): WantedTerm[] {
     const indexes = this.#indexes;
     const before = indexes.derive(change.before);
     const after = indexes.derive(change.after);
@@ -115,14 +124,14 @@ export class IndexAdmission implements Admission {
     return wanted;
   }
 
-  /** Tries until the call ends. @param first names the indexes in the error. */
+  /** Retries until the terms are granted or the call ends. @param first is named in the error. */
   async #claim(change: StateChange, first: IndexSpec): Promise<Disposable> {
-    const { term: own, type: { host } } = this.#indexes;
+    const { term: primaryTerm, type: { host } } = this.#indexes;
     const { call } = change;
     const ended = new AbortController();
     const end = (): void => ended.abort();
     using _timer = host.after(Math.min(maxWaitMs, waitOf(call.deadline())), end);
-    using _term = onAbort(own.primary.signal, end);
+    using _term = onAbort(primaryTerm.primary.signal, end);
     using _call = call.signal && onAbort(call.signal, end);
     using claims = new DisposableStack();
     const claimed: WantedTerm[] = [];
@@ -130,7 +139,7 @@ export class IndexAdmission implements Admission {
     const isOlder = this.#indexes.derive(change.after).some((it) => it.isOutdated);
     const newer = isOlder ? await newerTerms(this.#indexes, this.#projector, change) : [];
     let obstacle = "the other shards have not answered";
-    for (let failures = 0; !ended.signal.aborted && own.isOpen; failures++) {
+    for (let failures = 0; !ended.signal.aborted && primaryTerm.isOpen; failures++) {
       try {
         const attempt = await this.#tryClaim(change, newer, claimed, ended.signal);
         if (attempt !== undefined) {
@@ -144,14 +153,14 @@ export class IndexAdmission implements Admission {
       }
       await backOff(host, retries, failures, ended.signal);
     }
-    if (!own.isOpen) throw own.notOwner(true);
+    if (!primaryTerm.isOpen) throw primaryTerm.notOwner(true);
     call.signal?.throwIfAborted();
-    throw own.refuse(this.#unchecked(first, obstacle));
+    throw primaryTerm.refuse(this.#timedOut(first, obstacle));
   }
 
   /**
    * Makes one attempt, and returns it if it is granted.
-   * @param claimed gets the terms for which it stores claims.
+   * @param claimed is set to the terms for which this attempt stores claims.
    */
   async #tryClaim(
     change: StateChange,
@@ -160,15 +169,16 @@ export class IndexAdmission implements Admission {
     signal: AbortSignal,
   ): Promise<Attempt | undefined> {
     // An index may have been added or dropped during any wait.
-    let wanted = this.#wanted(change, newer);
+    let wanted = this.#wantedTerms(change, newer);
     const unconfirmed = wanted.filter(({ spec }) => this.#awaitsProjection(spec));
     if (unconfirmed.length > 0) {
       for (const { spec } of unconfirmed) await this.#confirmProjection(spec, signal);
-      wanted = this.#wanted(change, newer);
+      wanted = this.#wantedTerms(change, newer);
     }
+    // Another session of this shard may be trying one of the terms.
     for (let rival = this.#rivalOf(wanted); rival !== undefined; rival = this.#rivalOf(wanted)) {
       await orAborted(rival.ended, signal);
-      wanted = this.#wanted(change, newer);
+      wanted = this.#wantedTerms(change, newer);
     }
     if (!this.#isFreeHere(change, wanted)) return undefined;
     using stack = new DisposableStack();
@@ -181,8 +191,9 @@ export class IndexAdmission implements Admission {
     return attempt;
   }
 
-  #wanted(change: StateChange, newer: readonly NewerTerm[]): WantedTerm[] {
-    const own = this.#check(change);
+  /** Returns the terms that the change needs: for this host's code, and for newer code. */
+  #wantedTerms(change: StateChange, newer: readonly NewerTerm[]): WantedTerm[] {
+    const own = this.#checkAndListTerms(change);
     const further = newer.filter(({ spec: { signature }, term }) =>
       this.#indexes.catalog.find(signature) !== undefined &&
       !own.some((it) => it.spec.signature === signature && it.term === term)
@@ -190,7 +201,7 @@ export class IndexAdmission implements Admission {
     return [...own, ...further];
   }
 
-  /** Keeps claims after their change is appended, until the newer terms have their entries. */
+  /** Keeps the claims after the change is appended, until newer projections have its entries. */
   #untilProjected(claims: Disposable, newer: readonly NewerTerm[]): Disposable {
     const convert = async ({ index, projection }: NewerTerm) =>
       await this.#projector.catchUp(index, projection);
@@ -199,7 +210,10 @@ export class IndexAdmission implements Admission {
     return { [Symbol.dispose]: () => void release() };
   }
 
-  /** A conversion may give a session any term, so none is handed out before all are claimed. */
+  /**
+   * True until all shards are known to have claimed the terms of this host's projection. Before that,
+   * an older state may turn out to have any term once it is converted, so no term is granted.
+   */
   #awaitsProjection(spec: IndexSpec): boolean {
     const index = this.#indexes.catalog.find(spec.signature)!;
     const level = levelIn(this.#indexes.type.definition, spec);
@@ -275,7 +289,7 @@ export class IndexAdmission implements Admission {
     return strongest(answers) === "free";
   }
 
-  /** Has the claims released that the change has not used. Those of a transaction wait for its end. */
+  /** Queues the release of claims that the change has not used. A transaction's wait for its end. */
   #releaseUnused(wanted: readonly WantedTerm[]): void {
     for (const { spec, term } of wanted) {
       const index = this.#indexes.catalog.find(spec.signature);
@@ -296,7 +310,7 @@ export class IndexAdmission implements Admission {
     return new CallError("unique_violation", message, { details, remedy });
   }
 
-  #unchecked(spec: IndexSpec, obstacle: string): CallError {
+  #timedOut(spec: IndexSpec, obstacle: string): CallError {
     const { name } = this.#indexes.type;
     const message = `${labelOf(name, spec)} could not check the value in time: ${obstacle}`;
     return new CallError("unavailable", message, {
@@ -305,10 +319,13 @@ export class IndexAdmission implements Admission {
   }
 }
 
-function gainedTerm(before: Places, { terms: [term] }: Places): string | undefined {
+/** Returns the unique term that a change gives a session, unless it had that before. */
+function gainedTerm(before: Places, after: Places): string | undefined {
+  const [term] = after.terms;
   return term !== undefined && term !== before.terms[0] && isExclusive(term) ? term : undefined;
 }
 
+/** Returns how long to try, so that a refusal still reaches the caller before its deadline. */
 function waitOf(deadlineMs: number): number {
   return deadlineMs - Math.min(deadlineMs / 10, answerMs);
 }

@@ -1,4 +1,9 @@
-/** The steps that fill an index from the sessions, and that delete one. Each is safe to repeat. */
+/**
+ * The steps of the background work on a shard's indexes. Each is small, and safe to repeat.
+ *
+ * A backfill gives the existing sessions their entries in a new index. The other steps delete garbage:
+ * the rows of a dropped index, and the marks of a former projection (see rows.ts).
+ */
 import { type Row, sessionOfRow } from "@mycnet/protocols/sessions";
 import { deletionOf, type LiveRow, recordRows } from "../../shards/rows/row_order.ts";
 import { readStep, type StepLimits, takeStep } from "../../shards/term/scan.ts";
@@ -19,13 +24,13 @@ export const stepLimits: StepLimits = { rows: 256, bytes: 256 * 1024 };
 
 /** What one step of a backfill has appended. */
 export interface BackfillStep {
-  /** The unique terms of its sessions, which have to be claimed. */
+  /** Its sessions' values in a unique index. They have to be claimed (unique_terms.ts). */
   readonly terms: readonly string[];
   /** The change that records the step as done. */
   readonly progress: Partial<ShardIndex>;
 }
 
-/** True while a filled index gets the sessions that lack its ordered field. */
+/** True during the second backfill of an older index, which adds the sessions without `orderBy`. */
 export function isCompleting({ hasUnordered, filled, position }: ShardIndex): boolean {
   return hasUnordered === true && filled !== undefined && position !== undefined;
 }
@@ -34,6 +39,7 @@ export function isCompleting({ hasUnordered, filled, position }: ShardIndex): bo
 export function backfillSome(indexes: ShardIndexes, index: ShardIndex): BackfillStep {
   const rows: Row[] = [];
   const terms: string[] = [];
+  /** Adds a session's writes, and returns the bytes that count against the step's limit. */
   const addSession = ({ key, value }: LiveRow): number => {
     const firstRow = rows.length;
     const entries = entriesOfRow(index, value);
@@ -44,7 +50,8 @@ export function backfillSome(indexes: ShardIndexes, index: ShardIndex): Backfill
     }
     return rows.slice(firstRow).reduce((bytes, it) => bytes + it.key.length, value.length);
   };
-  const records = indexes.term.scan([index.position!, recordRows[1]]);
+  const [, recordsEnd] = recordRows;
+  const records = indexes.term.scan([index.position!, recordsEnd]);
   const { items, last } = takeStep(records, stepLimits, addSession);
   indexes.term.write(rows);
   const sessionsRead = index.sessionsRead + items.length;
@@ -60,15 +67,17 @@ export function deleteSomeGarbage(
   { term, catalog }: ShardIndexes,
   from: string,
 ): string | undefined {
-  for (let after = from;;) {
-    const [row] = term.copy.scan([after, indexRows[1]]);
+  const [, indexesEnd] = indexRows;
+  let after = from;
+  while (true) {
+    const [row] = term.copy.scan([after, indexesEnd]);
     if (row === undefined) return undefined;
-    const { id, range } = rowsOfSameIndex(row.key);
+    const { id, range: [, indexEnd] } = rowsOfSameIndex(row.key);
     if (catalog.active.some((it) => it.id === id)) {
-      after = range[1];
+      after = indexEnd;
       continue;
     }
-    const { rows } = readStep(term.copy, [after, range[1]], stepLimits);
+    const { rows } = readStep(term.copy, [after, indexEnd], stepLimits);
     term.write(rows.map((it) => deletionOf(it.key)));
     return rows.at(-1)?.key;
   }
@@ -86,7 +95,8 @@ export function deleteSomeMarks({ term }: ShardIndexes, index: ShardIndex): bool
       const id = projectionOfMark(mark.key);
       const marks = projectionMarks(index, kind, id);
       if (!index.projections.some((it) => it.id === id)) return term.deleteSome(marks);
-      [mark] = term.copy.scan([marks[1], end]);
+      const [, marksEnd] = marks;
+      [mark] = term.copy.scan([marksEnd, end]);
     }
   }
   return false;

@@ -1,10 +1,16 @@
 /**
- * Runs the background work on a shard's indexes: the backfill, the projections,
- * the update of claims, and the deletion of garbage. It has no timer while there is no such work.
+ * Runs the background work on a shard's indexes. It has no timer while there is no such work.
+ *
+ * Each pass does, for every index:
+ * 1. the backfill, which gives the existing sessions their entries (backfill.ts);
+ * 2. the conversion of older states, for the code that would see other values in them (projector.ts);
+ * 3. for a unique index, the claims and releases of its values, called terms (claim_updates.ts).
+ *
+ * It then deletes the rows of dropped indexes, and collects the problems that health reports.
  */
 import { decode } from "@mycnet/protocols/codec";
 import { textOf } from "../../../../core/mod.ts";
-import { recordRows, type RowRange } from "../../shards/rows/row_order.ts";
+import { recordRows } from "../../shards/rows/row_order.ts";
 import { BackgroundTask } from "../../shards/term/background_task.ts";
 import { readStep } from "../../shards/term/scan.ts";
 import {
@@ -42,16 +48,16 @@ export class Builder {
   readonly projector: Projector;
   /** What keeps an index from being correct or complete, as of the last pass. */
   problem: string | undefined;
-  /** A problem that stopping a deploy or a rollback would not help with. */
+  /** A problem that should not stop a deploy or a rollback, because stopping would not help. */
   warning: string | undefined;
-  /** The latest key that was logged, by the id of its index. */
+  /** By the id of an index: the last logged session that contradicts its `unchangedSince`. */
   readonly #loggedCounterexamples = new Map<ShardIndex["id"], string>();
   readonly #dependencies: BuilderDependencies;
   readonly #indexes: ShardIndexes;
   readonly #task: BackgroundTask;
-  /** For each index by its id: the duplicate that was last looked at again. */
+  /** By the id of an index: the row of the duplicate after which the next recheck continues. */
   readonly #lastDuplicate = new Map<string, string>();
-  /** The ids of the indexes as of the last search for garbage. */
+  /** The ids of the indexes and their projections as of the last complete search for garbage. */
   #sweptIds: string | undefined;
 
   constructor(dependencies: BuilderDependencies) {
@@ -95,19 +101,22 @@ export class Builder {
 
   async #build(signature: string): Promise<void> {
     const indexes = this.#indexes;
-    while (await this.#backfillSome(signature));
+    let hasMore = true;
+    while (hasMore) hasMore = await this.#backfillSome(signature);
     const index = indexes.current(signature);
     if (index?.filled !== undefined) await this.#project(index);
   }
 
+  /** Advances the projections of a filled index, and then the claims of a unique one. */
   async #project(before: ShardIndex): Promise<void> {
     const indexes = this.#indexes;
     const { signature, unique } = before.spec;
-    this.wake(await this.projector.run(before));
+    const delayMs = await this.projector.run(before);
+    this.wake(delayMs);
     const index = indexes.current(signature);
     if (!unique || index?.round === undefined) return;
     const endsRound = index.position === undefined && index.round !== index.claimedRound;
-    await this.#updateClaims(index, endsRound && { claimedRound: index.round });
+    await this.#updateClaims(index, endsRound ? { claimedRound: index.round } : undefined);
     for (const projection of index.projections.filter((it) => it.phase === "filled")) {
       const isSame = indexes.current(signature)?.projections.includes(projection);
       if (isSame) indexes.catalog.updateProjection(index, projection.id, { phase: "claimed" });
@@ -119,14 +128,13 @@ export class Builder {
   async #backfillSome(signature: string): Promise<boolean> {
     const { indexes, unique, steps } = this.#dependencies;
     const index = indexes.current(signature);
-    // The start of a round would have it begin again.
-    if (index?.position === undefined || (index.spec.unique && index.round === undefined)) {
-      return false;
-    }
+    if (index?.position === undefined) return false;
+    // A unique index waits for its first round of claims (coordinator.ts), which restarts the backfill.
+    if (index.spec.unique && index.round === undefined) return false;
     using _step = await steps.acquire();
     await indexes.term.copy.prefetchRange(index.position, stepLimits.rows);
     if (indexes.current(signature) !== index) return true;
-    // An empty shard writes no entries, so a new type need not wait.
+    // An empty shard writes no entries, so a new type need not wait for disk space.
     if (!indexes.term.isEmpty(recordRows)) indexes.term.growth.checkRoom();
     const { terms, progress } = backfillSome(indexes, index);
     const todos = terms.length === 0
@@ -138,7 +146,7 @@ export class Builder {
     return true;
   }
 
-  /** Queries go on meanwhile, and would have to wait for a backlog of conversions. */
+  /** Converts what the step has marked. The index answers meanwhile, and a backlog would delay that. */
   async #afterCompletingStep(index: ShardIndex, { position }: Partial<ShardIndex>): Promise<void> {
     if (position === undefined) this.#indexes.notifyWatchers();
     for (const projection of index.projections) {
@@ -147,26 +155,30 @@ export class Builder {
     }
   }
 
-  /** @param roundEnd the change with which this pass ends the shard's round, if it does. */
-  async #updateClaims(index: ShardIndex, roundEnd: Partial<ShardIndex> | false): Promise<void> {
+  /**
+   * Works off the queued claims and releases, and rechecks some duplicates.
+   * @param roundEnd the change to the catalog that ends this shard's round, if this pass ends it.
+   */
+  async #updateClaims(index: ShardIndex, roundEnd: Partial<ShardIndex> | undefined): Promise<void> {
     const { indexes, unique, transactionsEnded } = this.#dependencies;
     // A transaction from before the round may bring a term whose claim was lost.
     if (roundEnd) await transactionsEnded();
     const hosts = await this.#hosts();
     for await (const rows of indexes.scan(index, rowsOfKind(index, "todo"), stepLimits)) {
-      if (!await updateClaims(indexes, unique, hosts, index, rows)) this.wake(busyMs);
+      const isSettled = await updateClaims(indexes, unique, hosts, index, rows);
+      if (!isSettled) this.wake(busyMs);
     }
     const now = indexes.current(index.spec.signature);
     if (now?.id !== index.id) return;
     if (roundEnd && now === index) indexes.catalog.update(now, roundEnd);
     else if (roundEnd) this.wake();
-    // Only another shard may know that a duplicate is gone, so they are all asked about in turn.
+    // A duplicate may end by a change in another shard, so each is rechecked in turn.
     const [first, end] = rowsOfKind(index, "duplicate");
-    const range: RowRange = [this.#lastDuplicate.get(index.id) ?? first, end];
-    const { rows, next } = readStep(indexes.term, range, stepLimits);
+    const after = this.#lastDuplicate.get(index.id) ?? first;
+    const { rows, next } = readStep(indexes.term, [after, end], stepLimits);
     this.#lastDuplicate.set(index.id, next ?? first);
     if (rows.length > 0) await updateClaims(indexes, unique, hosts, index, rows);
-    if (rows.length > 0 || range[0] !== first) this.wake(retryMs);
+    if (rows.length > 0 || after !== first) this.wake(retryMs);
   }
 
   #hosts(): Promise<IndexHosts> {
@@ -204,7 +216,7 @@ export class Builder {
     return [...faults, misdeclared];
   }
 
-  /** Health names no key, so the log does, once. */
+  /** Logs the session's key once. Health must not name keys. */
   #logCounterexample({ id, spec }: ShardIndex, key: string): void {
     if (this.#loggedCounterexamples.get(id) === key) return;
     this.#loggedCounterexamples.set(id, key);
@@ -234,28 +246,31 @@ export class Builder {
     return hasDuplicates ? [`${label} is unique, but has duplicates; ${remedy}`] : [];
   }
 
+  /** Deletes the rows of the indexes and projections that no longer exist. */
   async #sweep(): Promise<void> {
     const indexes = this.#indexes;
     const ids = indexes.catalog.active.map((it) => `${it.id} ${it.projections.map(({ id }) => id)}`)
       .join();
     if (ids === this.#sweptIds || !indexes.catalog.exists) return;
-    // The next primary would need the marks to convert the index again.
+    // Until a legacy index is stored in its new form, the next primary needs its marks (legacy.ts).
     if (indexes.catalog.hasUnsavedConversion) return;
     // Pending rows of an index that has just been given up are garbage too.
     await indexes.term.pause();
-    for (let after: string | undefined = indexRows[0]; after !== undefined;) {
+    let [after]: readonly (string | undefined)[] = indexRows;
+    while (after !== undefined) {
       using _step = await this.#dependencies.steps.acquire();
       // Building comes first. The next pass goes on with the garbage.
       if (!indexes.isWritable || indexes.catalog.active.some((it) => !ids.includes(it.id))) return;
       after = deleteSomeGarbage(indexes, after);
       if (after !== undefined) await indexes.term.pause();
-      if (this.#task.dueSinceMs + retryMs < indexes.type.host.now()) return;
+      const isOtherWorkLate = this.#task.dueSinceMs + retryMs < indexes.type.host.now();
+      if (isOtherWorkLate) return;
     }
     for (const { spec } of indexes.catalog.active) {
       const index = indexes.current(spec.signature);
-      if (index?.lastProjection !== undefined && deleteSomeMarks(indexes, index)) {
-        return this.wake();
-      }
+      if (index?.lastProjection === undefined) continue;
+      const hasDeleted = deleteSomeMarks(indexes, index);
+      if (hasDeleted) return this.wake();
     }
     this.#sweptIds = ids;
   }

@@ -1,9 +1,11 @@
 /**
  * The indexes that a shard maintains, and how far each is built.
  *
- * The catalog is a row of the shard, so every primary maintains the same indexes, whatever its
- * code declares. A loss or a restore makes it _void_: no entry counts then, and all of its indexes
- * are built again under new ids.
+ * During a deploy, hosts declare different indexes, and a primary that maintained only its own would
+ * leave gaps in the others. So the catalog is a row of the shard, and every primary follows that.
+ *
+ * A loss of data or a restore makes the catalog _void_: no entry counts then, and all of its indexes
+ * are built again under new ids. The folder's README defines term, level, projection, claim and round.
  */
 import { decode, encode } from "@mycnet/protocols/codec";
 import type { ReadRow, Row } from "@mycnet/protocols/sessions";
@@ -35,6 +37,7 @@ export const maxIndexes = 2 * indexLimits.indexes;
 export const unorderedFormat = 10;
 /** The version of a catalog without such an index. */
 const versionWithoutUnordered = 2;
+const [recordsStart] = recordRows;
 
 /** One shard's part of an index. */
 export interface ShardIndex extends RowSpace {
@@ -44,7 +47,7 @@ export interface ShardIndex extends RowSpace {
   readonly position: string | undefined;
   /** The number of sessions that the backfill has read. */
   readonly sessionsRead: number;
-  /** Set once a backfill has ended, so that every session has its entries. */
+  /** The level that a finished backfill was for. Once it is set, every session has its entries. */
   readonly filled: StateLevel | undefined;
   /**
    * Set if the sessions that lack the ordered field get entries too. Release 9 would leave those
@@ -53,8 +56,9 @@ export interface ShardIndex extends RowSpace {
   readonly hasUnordered?: true;
   /** True once a drop has begun. The index is then neither maintained nor enforced. */
   readonly isDropping: boolean;
-  /** For a unique index: the latest round of claims that it has started, and that it has finished. */
+  /** For a unique index: the latest round of claims that this shard has started (coordinator.ts). */
   readonly round: string | undefined;
+  /** The latest round in which this shard has stored all its claims. */
   readonly claimedRound: string | undefined;
   /** Part of the names of its rounds. It is 0 unless the index was converted (legacy.ts). */
   readonly migrations: number;
@@ -89,7 +93,7 @@ export type InheritedIndex = Pick<ShardIndex, "spec" | "convertedAt">;
 /** The catalog, with its indexes in the form for memory or for its row. */
 interface CatalogOf<Index> {
   readonly version: number;
-  /** The history that its entries belong to. Undefined if it is void. */
+  /** The shard's lineage when the entries were made. If it has another now, the catalog is void. */
   readonly lineage: number | undefined;
   readonly indexes: readonly Index[];
 }
@@ -151,7 +155,9 @@ export class Catalog {
    */
   install(specs: readonly IndexSpec[]): void {
     const indexes = this.all.map((it) =>
-      this.isVoid && !it.isDropping ? this.#create(it.spec, it.convertedAt) : this.#completed(it)
+      this.isVoid && !it.isDropping
+        ? this.#create(it.spec, it.convertedAt)
+        : this.#withUnorderedBackfill(it)
     );
     let refused: IndexSpec | undefined;
     for (const spec of specs) {
@@ -160,9 +166,8 @@ export class Catalog {
       else if (indexes.length < maxIndexes) indexes.push(this.#create(spec));
       else refused = spec;
     }
-    if (
-      this.isVoid || this.#hasUnsavedConversion || indexes.some((it, at) => it !== this.all[at])
-    ) {
+    const hasChanged = indexes.some((it, at) => it !== this.all[at]);
+    if (hasChanged || this.isVoid || this.#hasUnsavedConversion) {
       this.#store(indexes, this.#lineage);
     }
     if (refused !== undefined) throw tooManyIndexes(this.#type.name, refused);
@@ -196,7 +201,7 @@ export class Catalog {
     if (stateVersion > knownVersion(index)) this.update(index, { undeclaredVersion: stateVersion });
   }
 
-  /** Adds a level's projection, if it needs one. At the limit, the oldest of other code goes. */
+  /** Adds a level's projection, if it needs one. At the limit, it evicts the oldest of other code. */
   project(index: ShardIndex, level: StateLevel): void {
     if (!needsProjection(level)) return;
     if (projectionAt(index, level) !== undefined || !covers(index.spec, level)) return;
@@ -241,7 +246,7 @@ export class Catalog {
 
   #create(spec: IndexSpec, convertedAt?: readonly number[]): ShardIndex {
     const isEmpty = this.#term.isEmpty(recordRows);
-    // Code that queries partitions keeps its answers when the type stops being partitioned.
+    // Code that declares partitions must be able to query them, even if the shards no longer have any.
     const isPartitioned = this.#type.definition.session.partitioned ||
       this.#term.layout?.partitioned;
     return {
@@ -251,7 +256,7 @@ export class Catalog {
       secret: this.#node.secret(),
       ...this.#wantsUnordered(spec) && { hasUnordered: true },
       ...isPartitioned && { isPartitioned: true },
-      position: isEmpty ? undefined : recordRows[0],
+      position: isEmpty ? undefined : recordsStart,
       sessionsRead: 0,
       filled: isEmpty ? levelOf(spec) : undefined,
       isDropping: false,
@@ -268,10 +273,10 @@ export class Catalog {
     return findsUnordered(spec) && this.#node.format() >= unorderedFormat;
   }
 
-  /** Starts the backfill of the sessions that lack the ordered field. The index keeps answering. */
-  #completed(index: ShardIndex): ShardIndex {
+  /** Returns an older index with a backfill of the sessions that lack its ordered field, if it needs one. */
+  #withUnorderedBackfill(index: ShardIndex): ShardIndex {
     if (index.hasUnordered || index.isDropping || !this.#wantsUnordered(index.spec)) return index;
-    return { ...index, hasUnordered: true, position: recordRows[0], sessionsRead: 0 };
+    return { ...index, hasUnordered: true, position: recordsStart, sessionsRead: 0 };
   }
 
   #updated(index: ShardIndex, given: IndexSpec): ShardIndex {
@@ -301,7 +306,7 @@ export class Catalog {
   }
 }
 
-/** Returns the indexes that some committed rows maintain, except those in their legacy form. */
+/** Reads the active indexes of a copy that need not be the primary. It leaves out legacy indexes. */
 export function committedIndexes(read: ReadRow, lineage: number): ShardIndex[] {
   const value = read(catalogRow);
   if (value === undefined) return [];

@@ -1,4 +1,4 @@
-/** A shard with one unique index, and the other shards as far as they answer it. */
+/** Test doubles for unique indexes: a shard with one such index, and the answers of the other shards. */
 import { writeRecord } from "@mycnet/protocols/sessions";
 import type { Term } from "../../shards/term/term.ts";
 import type { ShardParticipant } from "../../shards/transactions/shard_participant.ts";
@@ -42,7 +42,7 @@ export const index: ShardIndex = {
 /** The term of a session whose name is "ada". */
 export const ada: string = encodeValue("ada");
 
-/** The shard whose term is given. */
+/** A shard with that index. Its rows are those of the primary's `term` that it is given. */
 export class ClaimingShard {
   readonly staged: StagedWork[] = [];
   /** The ids of the transactions that were aborted. */

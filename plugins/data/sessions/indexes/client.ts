@@ -1,4 +1,9 @@
-/** The queries that a program makes: `node.sessions(type).index(name, conditions)`. */
+/**
+ * Implements a program's index queries: `node.sessions(type).index(name, conditions)`.
+ *
+ * This file validates the options, passes the node's admission control, and decodes the results.
+ * Pages are read by page_reader.ts, and `watch` runs in live_queries.ts.
+ */
 import {
   abortedError,
   anySignal,
@@ -61,7 +66,7 @@ const firstRules = {
       Array.isArray(it) && it.length <= maxFields && it.every((name) => typeof name === "string"),
   },
 };
-const watchRules: OptionRules<IndexWatchOptions & Chosen> = {
+const watchRules: OptionRules<IndexWatchOptions & FieldsOption> = {
   ...firstRules,
   limit: {
     expected: `an integer from 1 to ${indexLimits.pageItems}`,
@@ -78,8 +83,8 @@ const pageRules: OptionRules<PageOptions> = {
   count: option.boolean,
 };
 
-type Chosen = Partial<IndexFields<string>>;
-type PageOptions = IndexPageOptions & Chosen;
+type FieldsOption = Partial<IndexFields<string>>;
+type PageOptions = IndexPageOptions & FieldsOption;
 
 /** The dependencies of {@linkcode IndexClient}. */
 export interface IndexClientDependencies {
@@ -178,7 +183,7 @@ export class IndexClient {
         const kind = `counts of ${label}`;
         return await this.#run(definition, kind, options, (hosts) => queryCount(hosts, entries));
       },
-      watch: (options: IndexWatchOptions & Chosen = {}) => {
+      watch: (options: IndexWatchOptions & FieldsOption = {}) => {
         validateStrictly("watch", options, watchRules);
         return this.#watch(definition, inputOf(options), options) as never;
       },
@@ -190,12 +195,12 @@ export class IndexClient {
     { name }: SessionDefinition,
     kind: string,
     { timeout, signal }: SessionQueryOptions,
-    ask: (hosts: IndexHosts) => Promise<T>,
+    read: (hosts: IndexHosts) => Promise<T>,
   ): Promise<T> {
     const query = ownQuery(kind, parseDuration(timeout ?? defaultTimeoutMs), signal);
     return this.#dependencies.admission.run(
       query,
-      async (admitted) => await ask(await this.#open(name, query, admitted)),
+      async (admitted) => await read(await this.#open(name, query, admitted)),
     );
   }
 
@@ -218,10 +223,11 @@ export class IndexClient {
     }
   }
 
+  /** Returns the pages of a live query. It ends with its signal, its calling handler, or the node. */
   #watch(
     definition: SessionDefinition,
     input: PageInput,
-    { timeout, signal, fields }: SessionQueryOptions & Chosen,
+    { timeout, signal, fields }: SessionQueryOptions & FieldsOption,
   ): AsyncIterableIterator<SessionEntry<unknown>[]> {
     const timeoutMs = parseDuration(timeout ?? defaultTimeoutMs);
     const ended = new AbortController();

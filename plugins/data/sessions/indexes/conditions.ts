@@ -1,4 +1,10 @@
-/** Turns the conditions and the cursor of a query into the entries that it asks for. */
+/**
+ * Translates a query's conditions and cursor into the part of an index that it reads.
+ *
+ * The conditions on the `on` fields give one or more terms, which are their encoded values. The
+ * condition on the ordered field gives a range of positions. A position is an entry's ordered value,
+ * a space, and its session's key. A cursor is the position of a page's last entry.
+ */
 import { hash } from "node:crypto";
 import { decodeUtf8, encodeUtf8 } from "@mycnet/protocols/utf8";
 import {
@@ -126,23 +132,28 @@ function rangeOf(place: string, bounds: unknown): PositionRange {
   for (const [operator, value] of Object.entries(bounds)) {
     if (value === undefined) continue;
     const encoded = encodeValue(value);
-    // Only values of the same kind compare, so a null is in no range. A position continues with a space.
+    // An encoded value starts with its kind, and an open end of the range stays within that kind. In a
+    // position the value is followed by a space, so value + "!" sorts after all its positions.
     const [kind] = encoded;
+    const nextKind = `${Number(kind) + 1}`;
     const after = { gt: `${encoded}!`, gte: encoded }[operator] ?? kind;
-    const before = { lt: encoded, lte: `${encoded}!` }[operator] ?? `${Number(kind) + 1}`;
+    const before = { lt: encoded, lte: `${encoded}!` }[operator] ?? nextKind;
     range = intersect(range, [after, before]);
   }
   return range;
 }
 
-function intersect(a: PositionRange, b: PositionRange): PositionRange {
+function intersect(
+  [afterA, beforeA]: PositionRange,
+  [afterB, beforeB]: PositionRange,
+): PositionRange {
   return [
-    sortable(a[0]) > sortable(b[0]) ? a[0] : b[0],
-    sortable(a[1]) < sortable(b[1]) ? a[1] : b[1],
+    sortable(afterA) > sortable(afterB) ? afterA : afterB,
+    sortable(beforeA) < sortable(beforeB) ? beforeA : beforeB,
   ];
 }
 
-/** Returns the cursor of a position. It starts with a tag, since another index has another order. */
+/** Returns the cursor of a position. It starts with a tag, by which other indexes refuse it. */
 export function cursorOf(signature: string, position: string): string {
   let tag = cursorTags.get(signature);
   if (tag === undefined) {
@@ -171,7 +182,8 @@ export function restOfRange(
   position: string,
   isBackward: boolean,
 ): PositionRange {
-  return intersect(range, isBackward ? [range[0], position] : [position, range[1]]);
+  const [after, before] = range;
+  return intersect(range, isBackward ? [after, position] : [position, before]);
 }
 
 function positionOfCursor(signature: string, cursor: string): string | undefined {

@@ -1,4 +1,12 @@
-/** Records what the conversion of some sessions has given. It stores no migrated state. */
+/**
+ * Updates a projection with the results of converting some sessions.
+ *
+ * A projection is an index as one version of the code sees it (projections.ts). Converting a session
+ * means migrating its state in memory and filling in defaults. If that gives other indexed values, the
+ * session gets extra entries. Its stored state stays as it is, so that a rollback can still read it.
+ *
+ * A session has a `changed` mark while it awaits a conversion, and a `failed` mark if that has failed.
+ */
 import { encode } from "@mycnet/protocols/codec";
 import { decodeRecord, recordRow, type Row, viewRecord } from "@mycnet/protocols/sessions";
 import { decodeState } from "../../../shared/encoding/stored_state.ts";
@@ -17,11 +25,11 @@ const randomValues = "migrate gives other indexed values each time, so no query 
 
 /** One batch of results. It is used within one turn of the event loop. */
 export class ConversionStep {
-  /** True if a session's entries have changed although its state has not. */
+  /** True if a session has got other entries than its last conversion gave for the same state. */
   hasOtherResult = false;
-  /** True if `migrate` has changed values by which the previous version finds a session. */
+  /** True if `migrate` has changed indexed values, so that older code looks for other ones. */
   convertsValues = false;
-  /** See `Projection.counterexample`. */
+  /** The key of a session whose values `migrate` changes, although `unchangedSince` says otherwise. */
   counterexample: string | undefined;
   readonly #indexes: ShardIndexes;
   readonly #index: ShardIndex;
@@ -33,7 +41,7 @@ export class ConversionStep {
     this.#projection = projection;
   }
 
-  /** Appends the rows for one session. */
+  /** Appends the rows for the conversion of one session. @param given the state that was converted. */
   record(given: KeyedState, result: ConvertedState): void {
     const { type, term } = this.#indexes;
     const { key } = given;
@@ -45,7 +53,7 @@ export class ConversionStep {
     const isMarked = term.peek(changed) !== undefined;
     const hasFailed = term.peek(failed) !== undefined;
     const isCurrent = haveSameState(viewRecord(value!), given);
-    if (!isCurrent && !isMarked) return; // A later state has been converted meanwhile.
+    if (!isCurrent && !isMarked) return; // The session has changed, and was converted again already.
     const rows: Row[] = isMarked && isCurrent ? [writeOf(changed, undefined)] : [];
     const time = type.host.wallTime();
 
@@ -54,8 +62,9 @@ export class ConversionStep {
       rows.push(writeOf(failed, encode(entries.slice(0, maxReasonLength).toWellFormed())));
       return term.append({ time, rows });
     }
-    if (typeof result === "object" && result.isComputed && isCurrent && !term.locks.isHeld(key)) {
-      // No query could find it otherwise. Older code keeps the field, so a rollback stays safe.
+    const hasRandomDefault = typeof result === "object" && result.isComputed;
+    if (hasRandomDefault && isCurrent && !term.locks.isHeld(key)) {
+      // A default that differs each time can be found only if it is stored. Older code keeps the field.
       const record = { ...decodeRecord(value!), state: result.state };
       return term.append({ time, rows: [type.write(key, record)] });
     }
@@ -80,6 +89,7 @@ export class ConversionStep {
     return entries.problem?.message ?? entries;
   }
 
+  /** True if a conversion has changed values that `unchangedSince` declares to stay the same. */
   #contradictsDeclaration(stored: Entries, converted: Entries): boolean {
     const { unchangedSince = Infinity, stateVersion, defaulted } = this.#projection;
     const isDeclared = stored.stateVersion >= unchangedSince && stored.stateVersion < stateVersion;
@@ -87,6 +97,7 @@ export class ConversionStep {
     return isDeclared && !mayBeDefault && !haveSamePlaces(stored, converted);
   }
 
+  /** Returns the change that gives a session its converted entries, or undefined if it has them. */
   #changeTo(
     key: string,
     stored: Entries,

@@ -1,10 +1,11 @@
 /**
- * Brings all shards of a type to the same indexes, and leads the rounds in which they claim their
- * unique terms. It keeps no state, so any number of hosts can run it at once.
+ * Brings all shards of a type to the same indexes. It keeps no state, so any number of hosts can run
+ * it at once. Each shard has its own part of an index.
  *
- * The claims in one shard are complete when all shards have stored theirs since that shard's part of
- * the index was created. A _round_ is therefore named after the index's ids on all shards: if a
- * shard starts again after a loss, the name changes and all shards claim their terms again.
+ * For a unique index, every shard must also claim each of its values in the shard that the value
+ * hashes to (unique_terms.ts). A _round_ is one pass in which all shards do that. A shard's part gets
+ * a new id when it is rebuilt, as after a loss, and then lacks the others' claims. So a round's name is
+ * a hash of the ids of all parts: when one changes, a new round begins.
  */
 import { hash } from "node:crypto";
 import { lossesOf } from "../../../shared/shards/lineage.ts";
@@ -12,7 +13,7 @@ import { knownVersion } from "./catalog.ts";
 import type { IndexHosts, ShardIndexStatus } from "./requests.ts";
 import { type IndexSpec, mergeSpecs } from "./spec.ts";
 
-/** Returns what a round's name has of one shard. */
+/** Returns the id by which one shard's part enters the name of a round. */
 export function partId({ id, migrations }: Pick<ShardIndexStatus, "id" | "migrations">): string {
   return `${id}.${migrations}`;
 }
@@ -32,13 +33,13 @@ export async function readIndexes(
   return [...Map.groupBy(parts, (it) => it.spec.signature).values()];
 }
 
-/** Drops an index. It is marked on all shards first, or one that still has it would spread it again. */
+/** Drops an index in two phases, since a shard that has not begun the drop would spread it again. */
 export async function dropIndex(hosts: IndexHosts, signature: string): Promise<void> {
   await hosts.askHosts(hosts.all, "startDrop", () => ({ signature }));
   await hosts.askHosts(hosts.all, "endDrop", () => ({ signature }));
 }
 
-/** Takes the steps that are due. Returns true if none was left. */
+/** Installs missing indexes, finishes drops and advances rounds. Returns true if all is complete. */
 export async function coordinate(
   hosts: IndexHosts,
   declared: readonly IndexSpec[],
@@ -59,14 +60,15 @@ export async function coordinate(
     else if (isDropping || !isEverywhere) specs.push(spec);
     else if (spec.unique) {
       await spreadVersion(hosts, parts);
-      if (!await advanceRound(hosts, parts)) isDone = false;
+      const hasAllClaims = await advanceRound(hosts, parts);
+      if (!hasAllClaims) isDone = false;
     }
   }
   if (specs.length > 0) await hosts.askHosts(hosts.all, "install", () => ({ specs }));
   return isDone && specs.length === 0;
 }
 
-/** Tells the shards of newer code that does not declare the index, and so may claim no terms. */
+/** Tells all shards the highest state version. Code of that version may not declare the index. */
 async function spreadVersion(hosts: IndexHosts, parts: readonly ShardIndexStatus[]): Promise<void> {
   const stateVersion = Math.max(...parts.map((it) => it.newestVersion));
   const late = parts.filter((it) => knownVersion(it) < stateVersion).map((it) => it.shard);
@@ -74,7 +76,7 @@ async function spreadVersion(hosts: IndexHosts, parts: readonly ShardIndexStatus
   if (late.length > 0) await hosts.askHosts(late, "noteVersion", () => input);
 }
 
-/** Returns true if all shards have all their claims. */
+/** Starts or ends a round, if that is due. Returns true if all shards have all their claims. */
 async function advanceRound(
   hosts: IndexHosts,
   parts: readonly ShardIndexStatus[],

@@ -1,11 +1,12 @@
 /**
- * Opens a query on in-sync copies, which need not be primaries.
+ * Opens an index query on in-sync copies of shards, which need not be primaries.
  *
- * A copy declines wherever a primary would wait or act: while the index is built, while a changed
- * session has to be converted, and while a prepared transaction may change the result.
+ * A copy cannot wait for a transaction or write anything. So it declines the query, which then goes to
+ * the primary, while the index is built, while a changed session awaits its conversion, and while a
+ * prepared transaction may change the result.
  *
- * Of the log entries that a copy has yet to apply, a query waits only for those that change the state
- * of an index, an entry of its terms, or a session that it returns.
+ * A copy may also lag behind its log. A query waits only for the unapplied log entries that concern
+ * it: those that change an index's status, an entry of the queried values, or a returned session.
  */
 import { recordRow, sessionOfRow } from "@mycnet/protocols/sessions";
 import type { ConfirmedCopy, CopyReader } from "../../shards/reads/copy_reader.ts";
@@ -21,7 +22,7 @@ import { allPending, mayHaveTerm, type OpenQuery, type Part } from "./shard_quer
 import { asStored } from "./spec.ts";
 import { TermGroups, TermHashes } from "./term_groups.ts";
 
-/** What the rows of a copy say of one of its indexes. */
+/** The status of one index in a copy. */
 interface IndexStatus {
   readonly index: ShardIndex;
   /** True if every session has its entries. */
@@ -88,6 +89,7 @@ export function onCopies(type: SessionType, copies: readonly ConfirmedCopy[]): O
   };
 }
 
+/** Returns a promise if a copy has yet to apply a change to one of a page's sessions. */
 function untilSessionsCurrent(
   copies: readonly ConfirmedCopy[],
   { items }: HostPage,
@@ -108,7 +110,7 @@ function partOfCopy(
   const indexes = indexesOfCopies.getOrInsertComputed(reader, () => new CopyIndexes(reader));
   confirmed.check();
   const status = indexes.find(input.signature);
-  const within = status && entriesFor(status, input);
+  const within = status && completeViewFor(status, input);
   if (status === undefined || within === undefined) throw reader.decline();
   const { index } = status;
   const part: Part = {
@@ -129,8 +131,8 @@ function partOfCopy(
   return part;
 }
 
-/** Returns the entries that give a whole answer, if there are such. */
-function entriesFor(status: IndexStatus, input: EntriesInput): Part["within"] | undefined {
+/** Returns the view of the index that gives the caller a complete answer, if the copy has one. */
+function completeViewFor(status: IndexStatus, input: EntriesInput): Part["within"] | undefined {
   const { index, isWhole, newestVersion, outdated } = status;
   if (!isWhole || input.stateVersion === asStored.stateVersion) return undefined;
   if (input.partition !== undefined && !index.isPartitioned) return undefined;

@@ -2,8 +2,8 @@
  * Encodes indexed values as text whose order by code point is that of the values. This is part of
  * the stored format.
  *
- * The first character is the value's kind. The text has no space, which sorts before all of its
- * characters and so can end it.
+ * The first character is the value's kind. The text never contains a space. A space sorts before all
+ * of its characters, so it can separate values without changing their order.
  */
 import { utf8Length } from "@mycnet/protocols/utf8";
 import type { IndexValue } from "../../../../core/mod.ts";
@@ -24,13 +24,13 @@ const floatBytes = new Uint8Array(float.buffer);
 const unsafeCharacter = /[\x00-!\u{d7ff}-\u{dfff}]/gu;
 const escapeStart = /[!\ud7ff]/;
 const escapeSequence = /!(.)|\u{d7ff}([0-9a-f]{4})/gu;
-/** A low character is written as "!" and the character that is so far above it. */
+/** A character up to "!" is escaped as "!" and the character whose code is higher by this much. */
 const lowShift = 0x30;
 
 /** The encoding of null. */
 export const encodedNull: string = kinds.null;
 
-/** The order of a session that lacks the ordered field: after every value, and of no range's kind. */
+/** Stands for a missing ordered field. It sorts after every value, and no range includes it. */
 export const missingOrder = "6";
 
 /** True for a value that an index can hold, whatever its size. */
@@ -69,7 +69,7 @@ export function decodeText(encoded: string): string {
   });
 }
 
-/** The bits of a positive float rise with it, and those of a negative one fall. */
+/** Writes a float's bits in hex. Flipping the sign bit, or all bits if negative, makes them sort. */
 function encodeNumber(value: number): string {
   float.setFloat64(0, value === 0 ? 0 : value);
   const isNegative = value < 0;
@@ -88,13 +88,13 @@ function encodeBigInt(value: bigint): string {
   return `n${(length + digits).replace(/\d/g, (digit) => `${9 - Number(digit)}`)}`;
 }
 
-/** The positions between two bounds, which are both left out. */
+/** A range of entries' positions, without both bounds. It is a tuple because requests carry it. */
 export type PositionRange = readonly [after: string, before: string];
 
 /** All positions. Each starts with a space or a digit. */
 export const allPositions: PositionRange = ["", "~"];
 
-/** Returns the term of encoded values. */
+/** Joins the encoded values of an index's `on` fields into a term, under which entries are stored. */
 export function termOf(values: readonly string[]): string {
   return values.join(" ");
 }

@@ -1,4 +1,9 @@
-/** Derives a session's entries in an index from its stored state. */
+/**
+ * Derives a session's entries in an index from its stored state.
+ *
+ * An entry has a term, which is the encoded values of the `on` fields, and an order, which is the
+ * encoded value of `orderBy`. An array gives one entry for each item, and a missing field gives none.
+ */
 import { utf8Length } from "@mycnet/protocols/utf8";
 import { indexLimits } from "../../../../core/mod.ts";
 import {
@@ -25,7 +30,7 @@ export interface Places {
   readonly order: string;
 }
 
-/** What an index holds of one session. */
+/** A session's places in an index, with what else its state has shown. */
 export interface Entries extends Places {
   /** The version of the state, or 0 if there is none. */
   readonly stateVersion: number;
@@ -48,7 +53,7 @@ export const noEntries: Entries = {
 
 const splitPaths = new WeakMap<IndexSpec, readonly (readonly string[])[]>();
 
-/** True if an index is to find the sessions that lack only its ordered field. `on: []` is sparse. */
+/** True if an index includes the sessions that lack its ordered field. One with `on: []` does not. */
 export function findsUnordered({ on, orderBy }: IndexSpec): boolean {
   return orderBy !== undefined && on.length > 0;
 }
@@ -74,14 +79,15 @@ export function entriesOf(
   if (terms.length > 1 && orders.length > 0) reader.checkOrderSize(terms.length, orders[0]);
   const isOutdated = stateVersion < spec.stateVersion;
   const isIndexed = orders.length > 0 && reader.problem === undefined;
+  // A field may have another type in an older state, so only a problem of size counts there.
+  const ignoresProblem = isOutdated && reader.problem?.code !== "too_large";
   return {
     terms: isIndexed ? terms : [],
     order: isIndexed ? orders[0] : "",
     stateVersion,
     isOutdated,
     lacksDefault: !isOutdated && reader.lacksDefault,
-    // The field may mean something else in an older state, but its size counts already.
-    problem: isOutdated && reader.problem?.code !== "too_large" ? undefined : reader.problem,
+    problem: ignoresProblem ? undefined : reader.problem,
   };
 }
 
@@ -100,7 +106,7 @@ function pathsOf({ on, orderBy }: IndexSpec): string[][] {
   return (orderBy === undefined ? on : [...on, orderBy]).map((it) => it.split("."));
 }
 
-/** Reads fields, and notes what it finds wrong. */
+/** Reads the indexed fields of one state, and notes the first problem. */
 class FieldValues {
   problem: Unindexable | undefined;
   lacksDefault = false;
@@ -172,12 +178,11 @@ class FieldValues {
       return this.#refuse("invalid_argument", path, what);
     }
     const bytes = sizeOfValue(value);
-    if (bytes <= indexLimits.valueBytes) found.push(encodeValue(value));
-    else {this.#refuse(
-        "too_large",
-        path,
-        `has ${bytes} bytes; the limit is ${indexLimits.valueBytes}`,
-      );}
+    if (bytes > indexLimits.valueBytes) {
+      const what = `has ${bytes} bytes; the limit is ${indexLimits.valueBytes}`;
+      return this.#refuse("too_large", path, what);
+    }
+    found.push(encodeValue(value));
   }
 
   #refuse(code: Unindexable["code"], path: readonly string[], what: string): void {

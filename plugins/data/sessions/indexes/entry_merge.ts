@@ -1,4 +1,9 @@
-/** Merges the entries of many terms and shards into one order. */
+/**
+ * Merges the index entries of many terms and shards into one order, as a k-way merge.
+ *
+ * A term is one queried value. Each shard has the entries of each term sorted by position. The next
+ * entry of such a list is its head, and the merge repeatedly takes the first of all heads.
+ */
 import { sortable } from "../../shards/rows/row_order.ts";
 import { isVisible } from "./projected_entries.ts";
 import { positionOfEntry } from "./rows.ts";
@@ -6,11 +11,11 @@ import { type Entry, rowsIn, type Scan } from "./scan.ts";
 
 /** The next entry of one term of one shard. */
 interface Head extends Entry {
-  /** Returns the following one. */
+  /** Returns the following entry of the same list. */
   next(): Head | undefined;
 }
 
-/** A head among the positions that the key cache has. */
+/** A head of a list that the store's key cache has in memory. */
 class CachedHead implements Head {
   readonly part: Entry["part"];
   readonly term: number;
@@ -37,7 +42,7 @@ class CachedHead implements Head {
   }
 }
 
-/** Heads in the reverse order of a scan, so that the next is the last of an array. */
+/** A bounded priority queue of heads: an array in reverse order, whose last item comes next. */
 class Heads {
   readonly #isBackward: boolean;
   readonly #limit: number;
@@ -45,13 +50,13 @@ class Heads {
   /** The number of different positions among them. */
   #positions = 0;
 
-  /** @param limit it keeps only the heads of so many positions. The others come too late. */
+  /** @param limit the most distinct positions to keep. Later ones cannot be in the result. */
   constructor(isBackward: boolean, limit: number) {
     this.#isBackward = isBackward;
     this.#limit = limit;
   }
 
-  /** False if a head would come too late. */
+  /** False if a head would be beyond the limit. */
   wants(order: string): boolean {
     return this.#positions < this.#limit || !this.#follows(order, this.#heads[0].order);
   }
@@ -63,6 +68,7 @@ class Heads {
     if (heads[at]?.order !== head.order) this.#positions++;
     heads.splice(at, 0, head);
     if (this.#positions <= this.#limit) return;
+    // Drop all heads at the latest position.
     const { order } = heads[0];
     while (heads[0].order === order) heads.shift();
     this.#positions--;
@@ -92,7 +98,7 @@ class Heads {
 }
 
 /**
- * Merges scans of one direction, and yields each session once. Take the entries in one step.
+ * Merges scans of one direction, and yields each session once. Consume it without an await.
  * @param limit the most entries to yield.
  */
 export function* mergeScans(scans: readonly Scan[], limit = Infinity): Generator<Entry> {

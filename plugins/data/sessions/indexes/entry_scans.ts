@@ -1,4 +1,10 @@
-/** Reads the committed entries of a query's parts in steps, without their sessions. */
+/**
+ * Walks and counts the committed entries of an index query, without reading their sessions.
+ *
+ * A query may cover millions of entries, which must not block calls. So the work is done in steps,
+ * each of which the host's query scheduler runs in a time slice, and the disk is read between steps.
+ * A scan is a range of one shard's entries. A group is the rows of one term, which is a queried value.
+ */
 import type { QueryStep } from "../../shards/queries/query_scheduler.ts";
 import type { LiveRow } from "../../shards/rows/row_order.ts";
 import { allPositions } from "./encoding.ts";
@@ -20,7 +26,7 @@ export function prefetchScans(
   scans: readonly Scan[],
   step: QueryStep,
 ): Promise<unknown> | undefined {
-  // The search for many terms' blocks takes long enough to delay calls.
+  // Finding the blocks of many terms takes long enough to delay calls, so that is a step too.
   return allPending(
     scans.filter((it) => !it.part.groups.isInMemory),
     (it) => it.part.groups.length > 1 ? step(() => prefetchScan(it)) : prefetchScan(it),
@@ -36,7 +42,7 @@ export function walkScan(
   return walk(scan, step, (rest) => mergeScans([rest]), visit);
 }
 
-/** Like `walkScan`, for a visitor that reads few positions. It must not keep its argument. */
+/** Like `walkScan`, but decodes a position only if it is read. `visit` must not keep its argument. */
 export function walkPositions(
   scan: Scan,
   step: QueryStep,
@@ -46,7 +52,7 @@ export function walkPositions(
   return walk(scan, step, undecodedEntries, visit);
 }
 
-/** Counts the sessions of a scan within one step, if all its groups are small. */
+/** Counts the sessions of a scan from the key cache. Returns undefined if a group is too large for it. */
 function countSmallGroups({ part, range, isBackward }: Scan): number | undefined {
   const { groups } = part;
   checkUnchanged(part);
@@ -80,7 +86,10 @@ export function isPresent({ part, term, position }: Omit<Entry, "order">): boole
   return value !== undefined && isVisible(value, part.within);
 }
 
-/** If not, the positions tell which entries are of one session, or the values which are visible. */
+/**
+ * True if each row of a scan is one session. With several terms a session may have several rows, and
+ * with projections some rows are hidden from the caller.
+ */
 function hasOneRowEach({ groups, index }: Part): boolean {
   return groups.length === 1 && index.lastProjection === undefined;
 }
@@ -120,7 +129,11 @@ async function walk<T extends Positioned>(
     }
     return "ended";
   };
-  while (await step(walkSome) === "paused") await prefetchRest(rest);
+  while (true) {
+    const state = await step(walkSome);
+    if (state === "ended") return;
+    await prefetchRest(rest);
+  }
 }
 
 /** Yields the same object for each entry, which decodes the position when that is read. */
@@ -158,5 +171,6 @@ function prefetchScan({ part, range, isBackward }: Scan): Promise<unknown> | und
 function prefetchRest(scan: Scan): Promise<unknown> | undefined {
   const { part: { groups, copy }, range, isBackward } = scan;
   if (isBackward || groups.length > 1) return prefetchScan(scan);
-  return copy.prefetchRange(groups.at(0) + range[0], stepEntries);
+  const [after] = range;
+  return copy.prefetchRange(groups.at(0) + after, stepEntries);
 }

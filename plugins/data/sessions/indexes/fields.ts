@@ -1,4 +1,4 @@
-/** Returns only some top-level fields of the states that a query finds. */
+/** Implements the option `fields` of a query, which returns only some top-level fields of states. */
 import { encode } from "@mycnet/protocols/codec";
 import {
   didYouMean,
@@ -36,7 +36,7 @@ function declaredFields({ session }: SessionDefinition): readonly string[] | und
   return schemas.length === 0 ? [...new Set(siblings)] : undefined;
 }
 
-/** Returns the fields that hosts have to send, or undefined if the caller needs whole states. */
+/** Returns the fields that hosts have to send, or undefined if defaults need the whole state. */
 export function fieldsToAsk(
   definition: SessionDefinition,
   fields: readonly string[] | undefined,
@@ -44,7 +44,7 @@ export function fieldsToAsk(
   return fields && hasIndependentDefaults(definition.session.state) ? [...fields] : undefined;
 }
 
-/** Returns an encoded state without its other fields. */
+/** Returns an encoded state with only the given fields. */
 export function cutState(state: Uint8Array, fields: readonly string[]): Uint8Array {
   return encode(fields.length === 0 ? {} : pick(decodeState(state), fields));
 }

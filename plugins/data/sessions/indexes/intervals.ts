@@ -13,7 +13,7 @@ export class IntervalTree<T extends Interval> {
   readonly #ends: string[] = [];
 
   constructor(items: Iterable<T>) {
-    this.#items = [...items].sort((a, b) => a.after < b.after ? -1 : Number(a.after > b.after));
+    this.#items = [...items].sort(byStart);
     this.#build(0, this.#items.length);
   }
 
@@ -22,15 +22,13 @@ export class IntervalTree<T extends Interval> {
     this.#search(0, this.#items.length, point, visit);
   }
 
+  /** Computes `#ends` for a subtree, and returns its highest `before`. */
   #build(low: number, high: number): string {
     if (low >= high) return "";
     const middle = (low + high) >>> 1;
-    const ends = [
-      this.#build(low, middle),
-      this.#items[middle].before,
-      this.#build(middle + 1, high),
-    ];
-    this.#ends[middle] = ends.sort()[2];
+    const leftEnd = this.#build(low, middle);
+    const rightEnd = this.#build(middle + 1, high);
+    this.#ends[middle] = higher(higher(leftEnd, rightEnd), this.#items[middle].before);
     return this.#ends[middle];
   }
 
@@ -43,4 +41,12 @@ export class IntervalTree<T extends Interval> {
     if (item.before > point) visit(item);
     this.#search(middle + 1, high, point, visit);
   }
+}
+
+function byStart(a: Interval, b: Interval): number {
+  return a.after < b.after ? -1 : Number(a.after > b.after);
+}
+
+function higher(a: string, b: string): string {
+  return a > b ? a : b;
 }

@@ -1,7 +1,8 @@
 /**
- * Converts the indexes that were stored at cluster format 5, which had no projections.
+ * Converts the indexes that release 5 has stored. They have no projections, which are the views of an
+ * index for newer code (projections.ts).
  *
- * Such an index marked each session that was behind the code, until that was stored migrated:
+ * Such an index instead marked each session that awaited its migration:
  *
  * | row                     | meaning                                           |
  * |-------------------------|---------------------------------------------------|
@@ -34,7 +35,7 @@ export interface LegacyConversion {
   readonly lastProjection: number;
 }
 
-/** Gives an index its first projection. One whose migration had ended keeps answering. */
+/** Gives an index its first projection. If its migration had ended, that projection answers at once. */
 export function convertLegacyIndex(term: Term, index: LegacyIndex): LegacyConversion {
   const { spec, filled, round, hasAllClaims } = index;
   const isMigrated = filled !== undefined && covers(filled, spec) &&

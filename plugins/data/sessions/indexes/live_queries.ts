@@ -1,11 +1,15 @@
 /**
- * The live queries of one session type on this node. See watchers.ts for the hosts' side.
+ * The caller's side of live queries, for one session type. See watchers.ts for the hosts' side.
+ *
+ * A live query yields its page again whenever that changes. Hosts do not push pages. Reading a page
+ * registers a watch, and the host then only sends a notice that the page may have changed. One long
+ * poll to each host, called a feed, carries the notices of all queries.
  *
  * Readers of the same query share it. A page is read only when a reader asks for a newer one than
  * the last, so a slow reader costs nothing and skips to the latest page.
  *
- * After a shard has moved, its new primary gets the queries in batches, and compares their pages
- * with that shard. Only those that differ are read again.
+ * When a shard moves, its new primary knows no watches. The queries are then resumed: sent in batches,
+ * with a digest of their pages. Only those whose pages differ are read again.
  */
 import { sameBytes } from "@mycnet/protocols/bytes";
 import {
@@ -40,9 +44,9 @@ import {
 const concurrentReads = 16;
 const concurrentResumes = 8;
 const retries = { initial: 20, cap: 1000, least: 0.5 };
-/** A type is `not_found` until its first host has started. */
+/** The errors after which a first page is retried. A type is `not_found` until a host has started. */
 const mayStart = (error: unknown): boolean => hasTrait(error, "transient", "closed", "not_found");
-/** An operator can end these, so a watcher that has had a page waits for that. */
+/** The errors after which a later page is retried. An operator can put the further ones right. */
 const mayRecover = (error: unknown): boolean =>
   mayStart(error) || hasTrait(error, "conflict", "corrupted");
 
@@ -66,8 +70,10 @@ interface VersionedPage {
 /** What a query reads: the shard of its partition, or all shards. */
 type Source = number | "all";
 
+/** A query that all its readers share. */
 interface LiveQuery {
   readonly id: number;
+  /** Its input as JSON, by which equal queries are found. */
   readonly name: string;
   readonly input: PageInput;
   readonly changed: Condition;
@@ -76,6 +82,7 @@ interface LiveQuery {
   source: Source | undefined;
   /** Rises whenever the page may have changed. */
   version: number;
+  /** The number of reads so far. */
   reads: number;
   readers: number;
   page: VersionedPage | undefined;
@@ -85,7 +92,7 @@ interface LiveQuery {
   failures: number;
 }
 
-/** The notices from one host. */
+/** The long poll for the notices of one host. */
 interface Feed {
   readonly id: string;
   readonly node: string;
@@ -94,22 +101,25 @@ interface Feed {
   readonly queries: Set<number>;
   /** The shards for which it may watch them. */
   readonly shards: Set<number>;
+  /** The queries that have ended since the last poll. */
   readonly ended: number[];
+  /** The host's id of this feed. It changes if the host has forgotten the feed. */
   instance: string | undefined;
 }
 
-/** Runs live queries. It has no feed and no timer without one. */
+/** Runs live queries. While there is none, it has no feed and no timer. */
 export class LiveQueries {
   readonly #dependencies: LiveDependencies;
   readonly #byName = new Map<string, LiveQuery>();
   readonly #byId = new Map<number, LiveQuery>();
   readonly #feeds = new Map<string, Feed>();
-  /** By signature and a partition's shard, so that one which does not answer delays no other. */
+  /** Limits concurrent reads for each index and source, so that one that hangs delays no other. */
   readonly #turns = new Map<string, Semaphore>();
   /** For each source that is being resumed: the shards whose primaries may not know its queries. */
   readonly #unwatched = new Map<Source, Set<number>>();
   #lastId = 0;
   #readers = 0;
+  /** The subscription to changes of the shards' primaries. */
   #placement: Disposable | undefined;
 
   constructor(dependencies: LiveDependencies) {
@@ -176,7 +186,7 @@ export class LiveQueries {
     this.#byId.set(query.id, query);
     this.#readers++;
     query.readers++;
-    // The notice of a change that was just answered may still be on its way.
+    // A new reader must see its own earlier writes, whose notices may still be on their way.
     query.version++;
     return query;
   }
@@ -218,7 +228,7 @@ export class LiveQueries {
     return query.page;
   }
 
-  /** A read that has failed keeps its turn during the backoff, which bounds the retries of an index. */
+  /** Reads a page and notes the outcome. A backoff holds its turn, which limits the rate of retries. */
   async #readInTurn(query: LiveQuery): Promise<void> {
     const { host } = this.#dependencies;
     const { signature, partition } = query.input;
@@ -247,7 +257,8 @@ export class LiveQueries {
     query.source = partition !== undefined && hosts.isPartitioned
       ? hosts.shardOf(partition)
       : "all";
-    const read = ++query.reads;
+    query.reads++;
+    const read = query.reads;
     const feeds = new Map<readonly number[], Feed>();
     const answers = await hosts.askHosts(
       hosts.shardsOf(partition),
@@ -265,7 +276,7 @@ export class LiveQueries {
     query.page = { version, sessions, stored };
   }
 
-  /** A new primary knows no watcher, and an old one may be unable to say so. */
+  /** Resumes queries when a shard gets a new primary. The old one may be down, and unable to say so. */
   #followPlacement({ all: shards, layout }: IndexHosts): Disposable {
     const routes = this.#dependencies.routes();
     const terms = () => shards.map((it) => `${routes.owner(it)} ${routes.term(it)?.epoch}`);
@@ -278,7 +289,7 @@ export class LiveQueries {
     });
   }
 
-  /** After resharding, nothing that is known of a shard holds. Each query is read again. */
+  /** Starts from scratch after a resharding, in which the shards' numbers change their meaning. */
   #startOver(): void {
     this.#placement?.[Symbol.dispose]();
     this.#placement = undefined;
@@ -313,9 +324,10 @@ export class LiveQueries {
       // The pages that change most are the most likely to have changed during the move.
       queries.sort((a, b) => b.reads - a.reads);
       const batches = Map.groupBy(queries, (_, at) => Math.floor(at / resumedWatches)).values();
-      await forEachConcurrently(batches, concurrentResumes, (batch) =>
-        // The reads report an error that lasts.
-        this.#resumeBatch(shards, batch).catch(() => this.#markChanged(batch.map((it) => it.id))));
+      // If a batch fails, its queries are read again, and those reads report any lasting error.
+      const resume = (batch: LiveQuery[]) =>
+        this.#resumeBatch(shards, batch).catch(() => this.#markChanged(batch.map((it) => it.id)));
+      await forEachConcurrently(batches, concurrentResumes, resume);
     }
     this.#unwatched.delete(source);
   }
@@ -364,7 +376,7 @@ export class LiveQueries {
     return feed;
   }
 
-  /** Starts to poll a feed, once its host has created it. */
+  /** Starts to poll a feed once its host has created it. Another instance means that notices were lost. */
   #confirm(feed: Feed, instance: string): void {
     if (feed.instance === instance || feed.closed.signal.aborted) return;
     if (feed.instance !== undefined) return this.#close(feed);
@@ -372,7 +384,7 @@ export class LiveQueries {
     void this.#poll(feed, instance).catch(() => {}).then(() => this.#close(feed));
   }
 
-  /** Ends when a notice may have been lost. */
+  /** Polls for notices. It returns or throws when one may have been lost. */
   async #poll(feed: Feed, instance: string): Promise<void> {
     const hosts = await this.#dependencies.open({ signal: feed.closed.signal });
     for (;;) {
@@ -390,7 +402,7 @@ export class LiveQueries {
     feed.closed.abort();
     this.#feeds.delete(feed.node);
     this.#resume([...feed.shards]);
-    // Otherwise the host forgets the feed when it is no longer polled.
+    // If this fails, the host forgets the feed once it is no longer polled.
     withoutCallContext(() => this.#sendEnd(feed)).catch(() => {});
   }
 
@@ -419,6 +431,8 @@ function resumedWatch(
 }
 
 function haveSameStates(a: readonly ListedSession[], b: readonly ListedSession[]): boolean {
-  return a.length === b.length &&
-    a.every((it, at) => it[0] === b[at][0] && sameBytes(it[5]!, b[at][5]!));
+  return a.length === b.length && a.every(([key, , , , , state], at) => {
+    const [otherKey, , , , , otherState] = b[at];
+    return key === otherKey && sameBytes(state!, otherState!);
+  });
 }

@@ -1,4 +1,10 @@
-/** The unique terms that newer code will see in a state which this host's older code stores. */
+/**
+ * Finds the unique values, called terms, that newer code will see in a state that older code stores.
+ *
+ * During a deploy, `migrate` may turn two different values into the same one, as by lowercasing. So an
+ * older host has each new state converted for the newest projection (projections.ts), and claims the
+ * resulting term too.
+ */
 import type { ShardIndex } from "./catalog.ts";
 import { isExclusive } from "./entries.ts";
 import { placesIn } from "./projected_entries.ts";
@@ -13,7 +19,7 @@ export interface NewerTerm extends WantedTerm {
   readonly projection: Projection;
 }
 
-/** Returns the terms that a change gains in newer projections. Without their code, it misses them. */
+/** Returns the terms that a change gains in newer projections, if a host with their code answers. */
 export async function newerTerms(
   indexes: ShardIndexes,
   projector: Projector,
@@ -26,9 +32,10 @@ export async function newerTerms(
     if ((projection.unchangedSince ?? projection.stateVersion) <= after.stateVersion) return [];
     const stored = entries[at];
     const conversions = indexes.conversionsOf(index, key, stored);
-    const [held] = placesIn({ stored, conversions }, projection.id).terms;
-    const term = (await projector.preview(index, projection, { key, ...after }))?.terms[0];
-    const isGained = term !== undefined && term !== held && isExclusive(term);
+    const [previous] = placesIn({ stored, conversions }, projection.id).terms;
+    const converted = await projector.preview(index, projection, { key, ...after });
+    const term = converted?.terms[0];
+    const isGained = term !== undefined && term !== previous && isExclusive(term);
     return isGained ? [{ spec: index.spec, term, index, projection }] : [];
   });
   return (await Promise.all(found)).flat();

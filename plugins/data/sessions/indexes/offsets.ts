@@ -1,19 +1,22 @@
 /**
- * Reads a page that starts at an offset, without the states of the sessions before it.
+ * Reads the page of an index query that starts at an offset.
  *
- * 1. For a large offset, each shard sends every n-th position. That skips all but a few entries.
- * 2. The hosts send the positions that follow, which tells the entries of the page.
+ * The skipped sessions are spread over all shards, and reading their states would be slow. So the page
+ * is located by positions alone, which are the sort keys of entries. That takes up to three rounds:
+ * 1. For a large offset, each shard sends samples: every n-th position. They skip most of the offset.
+ * 2. The hosts send the positions that follow. Merging those gives the entries of the page.
  * 3. The hosts of those entries send their sessions.
  *
  * A query with a total counts first. It then reaches a page in the second half from the other end,
  * unless a second count shows that entries were added or deleted meanwhile.
  *
- * On primaries, only the first round is confirmed, unless a shard moves.
+ * A primary confirms with its backups that it is current only in the first round.
  */
 import { indexLimits } from "../../../../core/mod.ts";
 import { isBelow } from "../../shards/rows/row_order.ts";
 import { restOfRange } from "./conditions.ts";
 import {
+  lastPosition,
   likelyShare,
   type MergedPage,
   mergePages,
@@ -33,8 +36,11 @@ import {
 } from "./requests.ts";
 import { sessionIn } from "./rows.ts";
 
-/** For a smaller offset, all positions cost less than another round. */
+/** For a smaller offset, sending all positions costs less than a round of samples. */
 const minSampledOffset = 500;
+
+/** The entries that a round has found: each position, with the number of its term in the query. */
+type FoundEntries = SortedPrefix<number>;
 
 /** Returns the page that follows the first `offset` sessions of a query. */
 export async function queryPageAt(
@@ -57,6 +63,7 @@ class OffsetQuery {
   #skippedTo: string | undefined;
   /** For each shard, its last sample that was skipped. */
   readonly #starts = new Map<number, string>();
+  /** The primaries that need no further confirmation. */
   #confirmed: Confirmed = [];
   #total: number | undefined;
 
@@ -79,13 +86,13 @@ class OffsetQuery {
     return { ...page, total: this.#total };
   }
 
-  async #findFromStart(): Promise<SortedPrefix<number>> {
+  async #findFromStart(): Promise<FoundEntries> {
     const mayHaveItems = this.#offset < minSampledOffset || await this.#skipSamples();
     return mayHaveItems ? await this.#findEntries() : { items: [], hasMore: false };
   }
 
-  /** Returns undefined if the total has changed, since entries after the page would shift it. */
-  async #findFromEnd(total: number): Promise<SortedPrefix<number> | undefined> {
+  /** Scans backward from the end. Returns undefined if the total has changed, which shifts the page. */
+  async #findFromEnd(total: number): Promise<FoundEntries | undefined> {
     const { limit, isBackward } = this.#input;
     const length = Math.min(limit, total - this.#offset);
     if (length <= 0) return { items: [], hasMore: false };
@@ -101,11 +108,11 @@ class OffsetQuery {
     this.#total = await queryCount(this.#hosts, this.#input);
     if (this.#total !== total) return undefined;
     const [before, ...items] = found.items.toReversed();
-    this.#skippedTo = before?.[0];
+    [this.#skippedTo] = before ?? [];
     return { items, hasMore: following > 0 };
   }
 
-  /** The input of the next round. Only the first one counts. */
+  /** The input of the next round. It asks for the total only while that is unknown. */
   get #round(): PageInput {
     const counted = this.#total === undefined ? this.#input.counted : undefined;
     return { ...this.#input, counted, confirmed: this.#confirmed };
@@ -114,24 +121,27 @@ class OffsetQuery {
   /** Skips most of the offset. Returns false if it is beyond the last entry. */
   async #skipSamples(): Promise<boolean> {
     const offset = this.#offset;
-    const { length } = this.#shards;
-    // This makes the samples about as many as the positions that remain to be skipped.
-    const stride = Math.ceil(Math.max(Math.sqrt(offset / length), offset / indexLimits.pageItems));
-    // Each other shard may have `stride - 1` entries before a sample that no sample stands for.
-    const limit = Math.floor((offset - (length - 1) * (stride - 1)) / stride);
+    const shardCount = this.#shards.length;
+    // The distance between samples. It makes them about as many as the positions that remain to skip.
+    const evenStride = Math.sqrt(offset / shardCount);
+    const stride = Math.ceil(Math.max(evenStride, offset / indexLimits.pageItems));
+    // The number of samples to skip. Before the last one, each other shard may have up to `stride - 1`
+    // entries that no sample stands for.
+    const limit = Math.floor((offset - (shardCount - 1) * (stride - 1)) / stride);
     if (limit <= 0) return true;
     const merge = (samples: readonly ShardSamples[]) =>
       mergeSorted(samples.map(prefixOf), { isBackward: this.#input.isBackward, limit });
-    let samples = await this.#askSamples(stride, likelyShare(offset, 1 / length));
+    let samples = await this.#askSamples(stride, likelyShare(offset, 1 / shardCount));
     let skipped = merge(samples);
     if (skipped.hasMore && skipped.items.length < limit) {
       samples = await this.#askSamples(stride, offset);
       skipped = merge(samples);
     }
     for (const [position, shard] of skipped.items) this.#starts.set(shard, position);
-    this.#skippedTo = skipped.items.at(-1)?.[0];
+    this.#skippedTo = lastPosition(skipped.items);
     this.#offset -= skipped.items.length * stride;
-    return samples.reduce((sum, { count = Infinity }) => sum + count, 0) > offset;
+    const entryCount = samples.reduce((sum, { count = Infinity }) => sum + count, 0);
+    return entryCount > offset;
   }
 
   async #askSamples(stride: number, entries: number): Promise<ShardSamples[]> {
@@ -143,10 +153,10 @@ class OffsetQuery {
   }
 
   /** Skips the rest of the offset, and returns the entries of the page. */
-  async #findEntries(): Promise<SortedPrefix<number>> {
+  async #findEntries(): Promise<FoundEntries> {
     const { limit, isBackward } = this.#input;
     // By key, since a session may move in the order between two rounds.
-    const found = new Map<string, SortedPrefix<number>["items"][number]>();
+    const found = new Map<string, FoundEntries["items"][number]>();
     let { range } = this.#input;
     for (let isFirst = true;; isFirst = false) {
       const wanted = this.#offset + limit - found.size;
@@ -163,11 +173,11 @@ class OffsetQuery {
         }
       }
       if (!hasMore || found.size === limit) return { items: [...found.values()], hasMore };
-      range = restOfRange(range, items.at(-1)![0], isBackward);
+      range = restOfRange(range, lastPosition(items)!, isBackward);
     }
   }
 
-  /** False for an entry before a skipped sample. New ones there must not start the page early. */
+  /** False for an entry before a skipped sample. One that was added there must not start the page. */
   #isBeyondSkipped(position: string): boolean {
     if (this.#skippedTo === undefined) return true;
     if (this.#input.isBackward) return isBelow(position, this.#skippedTo);
@@ -179,7 +189,7 @@ class OffsetQuery {
     range: PageInput["range"],
     wanted: number,
     isEven: boolean,
-  ): Promise<SortedPrefix<number>> {
+  ): Promise<FoundEntries> {
     const round = this.#round;
     const answers = await this.#hosts.readHosts(this.#shards, "positions", (own) => {
       const share = isEven ? likelyShare(wanted, own.length / this.#shards.length) : wanted;
@@ -192,7 +202,7 @@ class OffsetQuery {
   }
 
   /** Returns the sessions of some entries, unless one of them no longer matches at its position. */
-  async #fetch({ items, hasMore }: SortedPrefix<number>): Promise<MergedPage | undefined> {
+  async #fetch({ items, hasMore }: FoundEntries): Promise<MergedPage | undefined> {
     if (items.length === 0) return { sessions: [], next: undefined };
     const terms = termsOf(this.#input);
     const entries = items.map(([position, term]) =>
@@ -207,10 +217,10 @@ class OffsetQuery {
     const pages = answers.map((it) => it.result);
     if (!pages.every((it): it is HostPage => it !== null)) return undefined;
     const { sessions, next } = mergePages(pages, this.#input);
-    return { sessions, next: next ?? (hasMore ? items.at(-1)![0] : undefined) };
+    return { sessions, next: next ?? (hasMore ? lastPosition(items) : undefined) };
   }
 
-  /** Reads entries and states in one round, which no change can come between. */
+  /** The fallback if entries have changed between rounds: reads entries and states in one round. */
   #readAgain(): Promise<MergedPage> {
     const { range, isBackward } = this.#input;
     const start = this.#skippedTo;
@@ -219,6 +229,7 @@ class OffsetQuery {
   }
 }
 
+/** Returns a shard's samples as a list to merge, each with the shard's number. */
 function prefixOf({ shard, positions, count }: ShardSamples): SortedPrefix<number> {
   return { items: positions.map((it) => [it, shard]), hasMore: count === undefined };
 }

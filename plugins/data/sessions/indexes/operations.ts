@@ -1,4 +1,9 @@
-/** What an operator does with indexes: lists, checks, rebuilds and drops them. */
+/**
+ * What an operator does with indexes: lists, checks, rebuilds and drops them.
+ *
+ * Each shard reports its own part of an index. An index is identified by its signature, so after a
+ * deploy that changes its fields, one name may have several definitions.
+ */
 import { didYouMean, type Host, MycnetError } from "../../../../core/mod.ts";
 import { cursorInLayout, cursorOfLayout } from "../../../shared/shards/layout.ts";
 import type { IndexCheckView, IndexFault, IndexView } from "../../../shared/views/index_views.ts";
@@ -16,7 +21,7 @@ const maxFaults = 1000;
 /** The hosts of a type, and what they declare. */
 export interface IndexOperator {
   readonly hosts: IndexHosts;
-  /** Returns the signatures of the indexes that running hosts declare, with such a host. */
+  /** Maps the signature of each index that a running host declares to one such host. */
   declared(): Promise<ReadonlyMap<string, string>>;
 }
 
@@ -50,6 +55,7 @@ export async function listIndexes({ hosts, declared }: IndexOperator): Promise<I
   return views.sort((a, b) => a.name.localeCompare(b.name));
 }
 
+/** True if a shard's part cannot become ready without an operator. */
 function isBlocked({ problems, waitsFor, remedy }: ShardIndexStatus): boolean {
   return (problems.length > 0 && waitsFor !== undefined) || remedy !== undefined;
 }
@@ -69,11 +75,8 @@ async function duplicatesOf(
   const groups: string[][] = [];
   for (const term of terms) {
     const entries = { signature, name, term, range: allPositions, ...asStored };
-    const { sessions } = await queryPage(hosts, {
-      ...entries,
-      isBackward: false,
-      limit: maxReported,
-    }, false);
+    const input = { ...entries, isBackward: false, limit: maxReported };
+    const { sessions } = await queryPage(hosts, input, false);
     if (sessions.length > 1) groups.push(sessions.map(([key]) => key));
   }
   return groups;
@@ -114,9 +117,8 @@ export async function dropUndeclared(
   const declaredBy = await declared();
   const unused = signatures.filter((it) => !declaredBy.has(it));
   if (unused.length === 0) {
-    const message = `"${declaredBy.get(signatures[0])}" still declares ${
-      labelOf(hosts.type, { name })
-    }`;
+    const host = declaredBy.get(signatures[0]);
+    const message = `"${host}" still declares ${labelOf(hosts.type, { name })}`;
     throw new MycnetError("conflict", message, {
       remedy: "Remove the index from the definition, deploy that, and then drop it.",
     });

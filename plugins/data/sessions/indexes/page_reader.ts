@@ -1,4 +1,9 @@
-/** Chooses between reading a page in one round, and fetching its states in a later one. */
+/**
+ * Chooses how to read a page of an index query.
+ *
+ * In a single round, each host sends more sessions than the merged page will use (pages.ts). If states
+ * are large, it is cheaper to find the page's entries first, and fetch only their states (offsets.ts).
+ */
 import { LruCache } from "../../../shared/collections/lru_cache.ts";
 import { queryPageAt } from "./offsets.ts";
 import { likelyShare, type MergedPage, queryPage } from "./pages.ts";
@@ -9,7 +14,7 @@ const roundBytes = 32 * 1024;
 
 /** Reads the pages of a program's queries. */
 export class PageReader {
-  /** By index and fields: the mean size of a state in the last page, or 0 if none followed it. */
+  /** By index and fields: the mean size of a state in the previous page, or 0 if that was the last. */
   readonly #stateBytes = new LruCache<number>(1024);
 
   async read(
@@ -23,13 +28,13 @@ export class PageReader {
     const page = wastesMuch(hosts, input.limit, this.#stateBytes.get(name) ?? 0)
       ? await queryPageAt(hosts, input, 0)
       : await queryPage(hosts, input, false);
-    const bytes = page.sessions.reduce((sum, it) => sum + it[5]!.length, 0);
+    const bytes = page.sessions.reduce((sum, [, , , , , state]) => sum + state!.length, 0);
     this.#stateBytes.set(name, page.next === undefined ? 0 : bytes / page.sessions.length);
     return page;
   }
 }
 
-/** In one round, each host sends more than its part of the page. */
+/** True if the unused states of a single round would cost more than another round. */
 function wastesMuch(hosts: IndexHosts, limit: number, stateBytes: number): boolean {
   if (stateBytes * limit * hosts.count < roundBytes) return false;
   if (hosts.areOnOneHost(hosts.all)) return false;

@@ -169,13 +169,20 @@ export function mergePages(
   input: Pick<PageInput, "isBackward" | "limit">,
 ): MergedPage {
   const { items, hasMore } = mergeSorted(pages, input);
-  return { sessions: items.map((it) => it[1]), next: hasMore ? items.at(-1)?.[0] : undefined };
+  const sessions = items.map(([, session]) => session);
+  return { sessions, next: hasMore ? lastPosition(items) : undefined };
 }
 
 /** The start of a sorted list. `hasMore` is true if the list goes on after these items. */
 export interface SortedPrefix<T> {
   readonly items: readonly (readonly [position: string, value: T])[];
   readonly hasMore: boolean;
+}
+
+/** Returns the position of the last item, if there is one. */
+export function lastPosition(items: SortedPrefix<unknown>["items"]): string | undefined {
+  const [position] = items.at(-1) ?? [];
+  return position;
 }
 
 /**
@@ -187,16 +194,22 @@ export function mergeSorted<T>(
   { isBackward, limit }: Pick<PageInput, "isBackward" | "limit">,
 ): SortedPrefix<T> {
   const cursors = lists.filter((it) => it.items.length > 0)
-    .map((list) => ({ list, at: 0, sortKey: sortable(list.items[0][0]) }));
+    .map((list) => ({ list, at: 0, sortKey: sortKeyAt(list, 0) }));
   const items: SortedPrefix<T>["items"][number][] = [];
   while (cursors.length > 0 && items.length < limit) {
+    // The cursor with the lowest key, or with the highest if the order is backward.
     const next = cursors.reduce((a, b) => (a.sortKey < b.sortKey) === isBackward ? b : a);
     const { list } = next;
     items.push(list.items[next.at]);
     next.at++;
-    if (next.at < list.items.length) next.sortKey = sortable(list.items[next.at][0]);
+    if (next.at < list.items.length) next.sortKey = sortKeyAt(list, next.at);
     else if (list.hasMore) break;
     else cursors.splice(cursors.indexOf(next), 1);
   }
   return { items, hasMore: cursors.length > 0 };
+}
+
+function sortKeyAt({ items }: SortedPrefix<unknown>, at: number): string {
+  const [position] = items[at];
+  return sortable(position);
 }

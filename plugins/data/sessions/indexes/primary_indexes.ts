@@ -1,4 +1,4 @@
-/** Puts together the parts that serve the indexes of one term of a shard's primary. */
+/** Puts together the parts that serve the indexes of one shard, while this node is its primary. */
 import type { ReadRow, Row } from "@mycnet/protocols/sessions";
 import type { Semaphore } from "../../../shared/collections/semaphore.ts";
 import { followsLoss } from "../../../shared/shards/lineage.ts";
@@ -15,6 +15,7 @@ import { UniqueTerms } from "./unique_terms.ts";
 /** What the shards of a type share on this node. */
 export interface IndexDependencies extends SharedIndexState {
   readonly open: OpenHosts;
+  /** Limits the steps of background work that run at a time on this node. */
   readonly steps: Semaphore;
   /** True if the rows are on a disk that has a state key. */
   readonly isEncrypted: boolean;
@@ -29,8 +30,11 @@ export interface IndexedPrimary extends SessionPrimary {
 
 /** The indexes of one term. */
 export class PrimaryIndexes implements TermPart {
+  /** Maintains this shard's entries and catalog. */
   readonly own: ShardIndexes;
+  /** Keeps the values of unique indexes unique across shards. */
   readonly unique: UniqueTerms;
+  /** Does the background work. */
   readonly builder: Builder;
   readonly #shared: IndexDependencies;
 
@@ -82,6 +86,7 @@ export class PrimaryIndexes implements TermPart {
     this.own.makeVoid();
   }
 
+  /** Passes the definitions of the indexes on to the new shards of a resharding. */
   leave(): Inheritance {
     const kept = this.own.catalog.all.filter((it) => !it.isDropping);
     return {
@@ -115,7 +120,7 @@ export class PrimaryIndexes implements TermPart {
     if (isIncomplete || isNewer || mayHaveLostCatalog) this.#shared.coordinate();
   }
 
-  /** The state key may have come after an index that the code no longer declares. */
+  /** Reports an index that defeats encryption. It may be older than the state key, and undeclared. */
   get #plaintextProblem(): string | undefined {
     const { type, catalog } = this.own;
     const recorded = this.#shared.isEncrypted ? catalog.active : [];

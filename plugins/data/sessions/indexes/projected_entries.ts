@@ -1,8 +1,12 @@
 /**
- * The entries of a session whose values differ between projections.
+ * The index entries of a session whose values differ between versions of the code.
  *
- * One row lists its _conversions_, so that a host without their code can remove their entries. The
- * value of each entry says who sees it, so that a query reads no other row.
+ * A projection is an index as one version sees it, with older states migrated (projections.ts). A
+ * session always has the entries of its stored state. Where a projection sees other values, it also has
+ * a _conversion_, with further entries.
+ *
+ * One row lists a session's conversions, so that a host without their code can remove their entries.
+ * The value of each entry says which projections see it, so that a query reads no other row.
  */
 import { sameBytes } from "@mycnet/protocols/bytes";
 import { decode, encode } from "@mycnet/protocols/codec";
@@ -31,7 +35,7 @@ export interface SessionEntries {
   readonly conversions: readonly Conversion[];
 }
 
-/** Whether the stored state has an entry, and the projections for which the opposite holds. */
+/** An entry's value: whether the stored state has it, and the projections for which the opposite holds. */
 type Visibility = readonly [isStored: boolean, exceptions: number[]];
 
 /** Returns a session's conversions, committed or not. */
@@ -47,9 +51,11 @@ export function placesIn({ stored, conversions }: SessionEntries, id: number | u
 
 /** True if the entry with this value is part of a projection, or of the stored states. */
 export function isVisible(value: Uint8Array, within: Projection | "stored"): boolean {
+  // Most entries are the same for all code, and have no `Visibility`.
   if (value.length === present.length) return true;
   const [isStored, exceptions] = decode(value) as Visibility;
-  return within !== "stored" && exceptions.includes(within.id) ? !isStored : isStored;
+  const isException = within !== "stored" && exceptions.includes(within.id);
+  return isException ? !isStored : isStored;
 }
 
 /** Returns the rows of a session's entries and conversions. */

@@ -1,9 +1,13 @@
 /**
- * A _projection_ is an index as one version of the code sees it: with older states migrated, and
- * with that code's defaults.
+ * The state of an index's projections, as pure functions.
  *
- * No migrated state is stored. A session keeps the entries of its stored state, and gets further ones
- * only in the projections where its values differ (projected_entries.ts). projector.ts finds those.
+ * After a deploy, most sessions are still stored in an older `stateVersion`, or lack a new default. A
+ * query must find them by the values that the new code would see. But storing migrated states would
+ * break the old code, which still runs, and may be rolled back to.
+ *
+ * So each version of the code, called a _level_, gets a _projection_: the index as that code sees it.
+ * A session keeps the entries of its stored state, and gets further ones only in the projections where
+ * its values differ (projected_entries.ts). A _pass_ over all sessions finds those (projector.ts).
  */
 import { recordRows } from "../../shards/rows/row_order.ts";
 import type { Entries } from "./entries.ts";
@@ -23,13 +27,13 @@ export interface Projection extends StateLevel {
   /** False if the last pass found every session up to date, and none was converted since. */
   readonly hasConverted: boolean;
   /**
-   * It answers once a pass has `filled` it. For a unique index, this shard then claims the terms
-   * which that pass has found.
+   * A projection answers queries once a pass has `filled` it. In a unique index it is `claimed` once
+   * this shard has also claimed the values that the pass has found.
    */
   readonly phase: "filling" | "filled" | "claimed";
   /** The index's round in which all shards were seen to have claimed their terms. */
   readonly confirmedRound: string | undefined;
-  /** A session that contradicts `unchangedSince`. */
+  /** The key of a session whose values `migrate` changes, although `unchangedSince` says otherwise. */
   readonly counterexample: string | undefined;
 }
 
@@ -37,7 +41,7 @@ export interface Projection extends StateLevel {
 export interface Pass {
   /** The record after which it continues. */
   readonly position: string;
-  /** In a pass with a changed `migrate`, the first other result makes queries wait. */
+  /** In a pass after `migrate` has changed, queries wait from the first differing result to the end. */
   readonly kind: "routine" | "changedMigrate";
   /** True if another pass follows this one. */
   readonly repeats: boolean;
@@ -92,7 +96,8 @@ export function newProjection(id: number, level: StateLevel, isFilled: boolean):
 
 /** Returns the change that begins another pass. */
 export function newPass(kind: Pass["kind"]): Partial<Projection> {
-  const pass = { position: recordRows[0], kind, repeats: false };
+  const [position] = recordRows;
+  const pass = { position, kind, repeats: false };
   return { pass, hasConverted: false, counterexample: undefined };
 }
 
@@ -107,8 +112,8 @@ export function afterStep(
 }
 
 /**
- * Returns the change for a host that has started. `migrate` may call code that has changed, so every
- * start repeats the pass while older states remain.
+ * Returns the change when a host with this level has started. `migrate` may call code that has changed,
+ * so every start repeats the pass while older states remain.
  */
 export function afterStart(
   projection: Projection,
@@ -136,14 +141,14 @@ export function newestProjection({ projections }: Projected): Projection | undef
     projections.at(-1);
 }
 
-/** Returns the entries that answer a level's queries, or undefined while they have to wait. */
+/** Returns the view that answers a level's queries, or undefined while they have to wait. */
 export function answering(index: Projected, level: StateLevel): Projection | "stored" | undefined {
   if (!needsProjection(level)) return "stored";
   const own = projectionAt(index, level);
   return own === undefined || own.phase === "filling" ? declaredEqual(index, level) : own;
 }
 
-/** Returns the entries of earlier code that `unchangedSince` declares to be those of a level. */
+/** Returns an earlier level's view that `unchangedSince` declares equal, so that queries need not wait. */
 export function declaredEqual(
   index: Projected,
   level: StateLevel,

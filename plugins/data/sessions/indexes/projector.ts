@@ -1,6 +1,14 @@
 /**
- * Keeps the projections of a shard's indexes up to date. It converts every session that is behind in
- * a pass, and again whenever older code has changed it. Without the code, it asks a host that has it.
+ * Keeps the projections of a shard's indexes up to date.
+ *
+ * A projection is an index as one version of the code sees it (projections.ts). A session is behind if
+ * its state is older than that code, or lacks one of its defaults. Such a session is converted, which
+ * means migrated in memory, to find its entries. That happens:
+ * - in a pass over all sessions, when the projection is new or a host with its code has started;
+ * - when older code has changed the session, which leaves a `changed` mark;
+ * - with backoff after a conversion has failed, which leaves a `failed` mark.
+ *
+ * If this host lacks the code, it sends the states to a host that has it, the projection's source.
  */
 import { decode } from "@mycnet/protocols/codec";
 import { recordRow, sessionOfRow, viewRecord } from "@mycnet/protocols/sessions";
@@ -62,16 +70,20 @@ interface Target {
   readonly projection: Projection;
 }
 
-/** What a term remembers of a projection. Times are monotonic, in ms. */
+/** What this primary keeps in memory about a projection. Times are monotonic, in ms. */
 class Progress {
   /** Changed sessions are converted by one caller at a time, so no result replaces a later one. */
   readonly turn = new Semaphore(1);
   /** The conversion that waits for its turn. Later callers share it. */
   next: Promise<void> | undefined;
+  /** When another host has last converted states for it. */
   answeredMs = -Infinity;
+  /** Since when no host with its code has been found. */
   missingSinceMs: number | undefined;
+  /** The number of backoffs of failed sessions so far. */
   retries = 0;
-  retryMs: number | undefined;
+  /** When the next retry of failed sessions is due. */
+  retryAtMs: number | undefined;
   /** The mark of the failed session after which the next retry continues. */
   lastRetried: string | undefined;
 }
@@ -118,7 +130,7 @@ export class Projector {
     return progress.next;
   }
 
-  /** Returns where a projection would have a state, or undefined if that is not known in time. */
+  /** Returns the entries that a state would have in a projection, or undefined if that takes too long. */
   async preview(
     index: ShardIndex,
     projection: Projection,
@@ -136,17 +148,21 @@ export class Projector {
       .map((it) => ({ key: sessionIn(it.key), reason: decode(it.value) as string })).toArray();
   }
 
+  /** Does some of the work on one projection. Returns the delay until more is due, in ms. */
   async #advance(target: Target): Promise<number> {
     const { index, projection } = target;
     const { host, definition } = this.#indexes.type;
     await this.catchUp(index, projection);
-    for (let steps = 0; await this.#passSome(target); steps++) {
+    for (let steps = 0;; steps++) {
+      const hasStepped = await this.#passSome(target);
+      if (!hasStepped) break;
       if (steps === stepsPerTurn) return 0;
     }
     const retryInMs = await this.#retryFailed(target);
     const own = levelIn(definition, index.spec);
     const isOlder = covers(own, projection) && !isSameLevel(own, projection);
     if (isOlder || this.#hasCodeOf(target)) return retryInMs;
+    // An empty conversion probes whether any host still has the code.
     if (host.now() - this.#progressOf(target).answeredMs >= probeMs) {
       await this.#convert(target, []);
     }
@@ -161,7 +177,8 @@ export class Projector {
     if (target === undefined || from === undefined) return false;
     using _step = await this.#dependencies.steps.acquire();
     await term.copy.prefetchRange(from, stepLimits.rows);
-    const { rows, next } = readStep(term, [from, recordRows[1]], stepLimits);
+    const [, recordsEnd] = recordRows;
+    const { rows, next } = readStep(term, [from, recordsEnd], stepLimits);
     const states = this.#statesBehind(target, rows);
     if (states.length > 0) term.growth.checkRoom();
     await this.#convertAndRecord(target, states);
@@ -192,16 +209,20 @@ export class Projector {
     const [start, end] = projectionMarks(target.index, "failed", target.projection.id);
     const [failed] = term.scan([progress.lastRetried ?? start, end]);
     if (failed === undefined && progress.lastRetried === undefined) return Infinity;
-    progress.retryMs ??= host.now() + backoffMs(retries, progress.retries++, host.random());
-    if (progress.retryMs > host.now()) return progress.retryMs - host.now();
+    if (progress.retryAtMs === undefined) {
+      progress.retryAtMs = host.now() + backoffMs(retries, progress.retries, host.random());
+      progress.retries++;
+    }
+    if (progress.retryAtMs > host.now()) return progress.retryAtMs - host.now();
     progress.lastRetried = await this.#convertMarked(
       target,
       [progress.lastRetried ?? start, end],
       { isRetry: true },
     );
     await this.#indexes.term.pause();
-    // After a success, the others follow at once.
-    if (failed !== undefined && term.peek(failed.key) !== undefined) progress.retryMs = undefined;
+    // Only another failure starts a new backoff. After a success, the next sessions follow at once.
+    const hasFailedAgain = failed !== undefined && term.peek(failed.key) !== undefined;
+    if (hasFailedAgain) progress.retryAtMs = undefined;
     return 0;
   }
 
@@ -224,7 +245,7 @@ export class Projector {
     const states = this.#statesBehind(target, items);
     const hasFailed = (key: string) =>
       term.peek(projectionMark(target.index, "failed", target.projection.id, key)) !== undefined;
-    // A retry gives `migrate` all its time, since no query waits for it.
+    // `hasFailed` shortens the timeout, for waiting queries. No query waits for a retry.
     const given = isRetry ? states : states.map((it) => ({ ...it, hasFailed: hasFailed(it.key) }));
     await this.#convertAndRecord(target, given);
     return last?.mark;
@@ -292,6 +313,7 @@ export class Projector {
     return isSameLevel(own, projection) && (projection.source?.code ?? code) === code;
   }
 
+  /** Starts a new pass that takes the `migrate` of any host with the projection's version. */
   #forgetSource(target: Target): void {
     this.#progressOf(target).missingSinceMs = undefined;
     const change = { ...newPass("changedMigrate"), source: undefined };

@@ -1,4 +1,9 @@
-/** Decides whether a shard's part of an index gives a whole answer to the code that asks. */
+/**
+ * Decides whether a shard can answer an index query completely.
+ *
+ * A partial answer would look like a correct one. So a query is refused while the index is being built,
+ * while it cannot hold some session, and while it does not yet reflect the caller's version of the code.
+ */
 import { decode } from "@mycnet/protocols/codec";
 import { MycnetError } from "../../../../core/mod.ts";
 import { fingerprintOf } from "../../../shared/records/fingerprint.ts";
@@ -31,9 +36,8 @@ export function obstacleTo(
   const { term, indexes: { own } } = primary;
   const problem = own.firstProblem(index);
   if (problem !== undefined) {
-    const reason = `cannot hold the session ${JSON.stringify(sessionIn(problem.key))}: ${
-      decode(problem.value!)
-    }`;
+    const key = JSON.stringify(sessionIn(problem.key));
+    const reason = `cannot hold the session ${key}: ${decode(problem.value!)}`;
     return { reason, code: "conflict", remedy: "Change or delete that session." };
   }
   if (index.filled === undefined) {
@@ -54,8 +58,8 @@ export function obstacleTo(
 }
 
 /**
- * Refuses a caller with this host's schema, if stored states break that in a field of the index.
- * Its query would miss them. Callers with the earlier schema get their answers.
+ * Refuses a query if the schema check has found stored states that do not match this host's schema in
+ * an indexed field, because the query would miss them. Callers with the earlier schema are not refused.
  * @throws `conflict`.
  */
 export function checkStatesFit(type: SessionType, { signature, schema }: EntriesInput): void {

@@ -1,4 +1,9 @@
-/** Finds the unique values that several sessions would have, in bounded memory. */
+/**
+ * Finds the sessions of a backup that would violate a unique index.
+ *
+ * A backup may have more values than fit in memory. So they are hashed into buckets. A pass over the
+ * backup drops buckets whenever it has too many values, and the next pass starts with those.
+ */
 import { shardOfKey } from "@mycnet/protocols/replication";
 import type { SessionFinding } from "../../../../core/mod.ts";
 import { decodeState } from "../../../shared/encoding/stored_state.ts";
@@ -7,7 +12,6 @@ import type { KeyedState } from "../requests/states.ts";
 import { entriesOf, isExclusive } from "./entries.ts";
 import { specsOf } from "./spec.ts";
 
-/** Values are hashed into buckets. A pass leaves those that do not fit to the next one. */
 const bucketCount = 1024;
 const maxNamedKeys = 5;
 

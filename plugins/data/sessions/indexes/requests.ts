@@ -1,6 +1,12 @@
 /**
- * The requests about indexes. Each goes to one host, for all the named shards that it leads, and
- * can be repeated.
+ * The requests about indexes. Each goes to one host, for all the named shards that it leads, and is
+ * idempotent. Tuples are the form on the wire.
+ *
+ * - A term is the encoded values of an index's `on` fields. An entry says that a session has a term.
+ * - A position is an entry's sort key within its term.
+ * - A level is how one version of the code sees states: its `stateVersion` and its defaults.
+ * - A watch is a live query on a host. A feed is the long poll for the notices of one node's watches.
+ * - A claim records, in the shard that a unique term hashes to, that some shard may have that term.
  */
 import { shardOfKey } from "@mycnet/protocols/replication/keys";
 import type { IndexFault } from "../../../shared/views/index_views.ts";
@@ -19,13 +25,13 @@ import type { IndexSpec, StateLevel } from "./spec.ts";
 /** The longest wait of a feed's poll, in ms. */
 export const pollMs = 10_000;
 
-/** Some entries of an index, as the caller's code sees them. */
+/** Selects entries of an index, as the caller's level sees them. */
 export interface EntriesInput extends StateLevel {
   readonly signature: string;
   /** Names the index in errors. */
   readonly name: string;
   readonly term: string;
-  /** Replaces `term`. A session that has several of them is found once. */
+  /** If set, it replaces `term`. A session that has several of them is found once. */
   readonly terms?: readonly string[] | undefined;
   readonly range: PositionRange;
   /** The digest of a program's state schema. Operators and release 9 send none. */
@@ -110,7 +116,7 @@ export interface WatchInput {
 /** The most watches of one `resume` request. */
 export const resumedWatches = 256;
 
-/** A live query, and what its page has of the shards that a request names. */
+/** A live query for a shard's new primary, with the sessions that its page has from the named shards. */
 export interface ResumedWatch extends PageInput {
   readonly watch: WatchInput;
   /** The number of those sessions, and their `digestOf`. */
@@ -120,7 +126,7 @@ export interface ResumedWatch extends PageInput {
   readonly last: string | null;
 }
 
-/** The ids of the watches to read again, and the shards for which all have to be resumed. */
+/** The ids of the watches to read again, and the shards that have moved, whose watches must be resumed. */
 export interface Notices {
   readonly changed: number[];
   readonly moved: number[];
@@ -144,8 +150,8 @@ export interface ChangesInput {
   readonly isLast?: boolean;
 }
 
-/** Orders the claims and releases of one shard: its epoch, and a number within that. */
-export type Stamp = readonly [epoch: number, number: number];
+/** Orders the claims and releases of one shard: its primary's epoch, and a counter within that. */
+export type Stamp = readonly [epoch: number, count: number];
 
 /** A term with the shard that a request is about. */
 export type ShardTerm = readonly [shard: number, term: string];
@@ -163,7 +169,7 @@ export interface ClaimInput {
   readonly needsAll: boolean;
 }
 
-/** Who asks whether a shard has a unique term. */
+/** The shard that asks whether another has a unique term. */
 export interface Claimant {
   readonly shard: number;
   /** The id of its transaction. */
@@ -180,7 +186,7 @@ export type Holding = "free" | "busy" | "taken";
 /** One shard's part of an index, without its secret. */
 export interface ShardIndexStatus extends Omit<ShardIndex, "secret" | "position" | "projections"> {
   readonly shard: number;
-  /** The shard's history. */
+  /** The shard's lineage, which changes when it loses data. */
   readonly lineage: number | undefined;
   /** The highest state version of its sessions and its host. */
   readonly newestVersion: number;
@@ -217,7 +223,7 @@ export interface IndexQueries {
 
 /** The requests that need the permission to read sessions, by name. */
 export interface IndexReads extends IndexQueries {
-  /** Names no shard. Returns the ids of the watches to read again, or null for an unknown feed. */
+  /** Polls a feed. Returns the ids of the watches to read again, or null for an unknown feed. */
   changes(input: ChangesInput): number[] | Notices | null;
   /** Registers watches of one feed, and returns the ids of those to read again. */
   resume(input: { watches: readonly ResumedWatch[] }): { instance: string; changed: number[] };
@@ -229,7 +235,7 @@ export interface IndexReads extends IndexQueries {
   claimants(
     input: { signature: string; terms: readonly ShardTerm[]; level?: StateLevel; losses?: string },
   ): (number[] | null | "none")[];
-  /** Names one shard. */
+  /** Compares the next part of one shard's index with its sessions. */
   check(input: { signature: string; after: string }): CheckStep;
   describe(input: null): ShardIndexStatus[];
 }
@@ -251,6 +257,7 @@ export interface IndexWrites {
   noteVersion(input: { signature: string; stateVersion: number }): void;
   /** Returns the shards that had claimed each term before. */
   claim(input: ClaimInput): number[][];
+  /** Returns for each unique term whether a session of its shard has it. */
   holds(input: { signature: string; terms: readonly ShardTerm[]; claimant: Claimant }): Holding[];
   startDrop(input: { signature: string }): void;
   endDrop(input: { signature: string }): void;

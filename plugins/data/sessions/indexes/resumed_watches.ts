@@ -1,4 +1,9 @@
-/** Takes over live queries for some shards, after a move or after notices may have been lost. */
+/**
+ * Decides which live queries must be read again after a shard has moved, or notices may have been lost.
+ *
+ * Reading all their pages from all shards would be a burst of load. Instead, each query sends a digest
+ * of the sessions that its page has from these shards, and this host compares that with its own.
+ */
 import { checkServing } from "../../shards/primary/primary.ts";
 import type { QueryStep } from "../../shards/queries/query_scheduler.ts";
 import { sortable } from "../../shards/rows/row_order.ts";
@@ -17,7 +22,7 @@ export async function findChanged(
   primaries.forEach(checkServing);
   const changed: number[] = [];
   await Promise.all(watches.map(async (it) => {
-    // The watcher's own read reports an error.
+    // After an error the page counts as changed, and the watcher's own read reports the error.
     const isSame = await step(() => isUnchanged(primaries, it, step).catch(() => false));
     if (!isSame) changed.push(it.watch.id);
   }));
@@ -34,9 +39,12 @@ async function isUnchanged(
   const { last, isBackward, count, digest } = watch;
   const open = onPrimaries(primaries);
   const { items, hasMore } = await readPage(open, { ...watch, limit: count + 1 }, step);
-  if (digestOf(items.slice(0, count).map((it) => it[1])) !== digest) return false;
+  const sessions = items.slice(0, count).map(([, session]) => session);
+  if (digestOf(sessions) !== digest) return false;
   if (items.length === count) return !hasMore;
+  // These shards have a further session. It is harmless only if it sorts after the end of a full page.
   if (last === null) return false;
-  const following = sortable(items[count][0]);
+  const [position] = items[count];
+  const following = sortable(position);
   return isBackward ? following < sortable(last) : following > sortable(last);
 }

@@ -121,9 +121,11 @@ function operatorOf(log: ReplicationLog, hosts: IndexHosts): IndexOperator {
     const nodes = (await log.status()).find((it) => it.name === hosts.type)?.hosts ?? [];
     // A host that is down adds its indexes again when it returns.
     const facts = await Promise.all(nodes.map((it) => hosts.inspect(it).catch(() => undefined)));
-    return new Map(
-      facts.flatMap((it, at) => it?.indexes?.map((index) => [index, nodes[at]] as const) ?? []),
-    );
+    const hostsByIndex = new Map<string, string>();
+    for (const [at, node] of nodes.entries()) {
+      for (const signature of facts[at]?.indexes ?? []) hostsByIndex.set(signature, node);
+    }
+    return hostsByIndex;
   };
   return { hosts, declared };
 }

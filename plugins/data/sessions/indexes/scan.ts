@@ -1,10 +1,10 @@
-/** What a query reads of one shard, and what it finds there. */
+/** The types of a query's reading on one shard: the range that it scans, and the entries that it finds. */
 import type { RowRange } from "../../shards/rows/row_order.ts";
 import { restOfRange } from "./conditions.ts";
 import type { PositionRange } from "./encoding.ts";
 import type { Part } from "./shard_queries.ts";
 
-/** Some positions of a part, in one direction. */
+/** A range of one shard's entries, in one direction. */
 export interface Scan {
   readonly part: Part;
   readonly range: PositionRange;
@@ -14,10 +14,11 @@ export interface Scan {
 /** A session's entry. */
 export interface Entry {
   readonly part: Part;
+  /** Its sort key: the ordered value, a space, and the session's key. */
   readonly position: string;
-  /** The position as it is compared. */
+  /** The position in a form that `<` compares correctly. */
   readonly order: string;
-  /** The number of its term in the query. */
+  /** The index of its term among the values that the query asks for. */
   readonly term: number;
 }
 
@@ -26,7 +27,7 @@ export function scanAfter(scan: Scan, position: string): Scan {
   return { ...scan, range: restOfRange(scan.range, position, scan.isBackward) };
 }
 
-/** Returns the rows of some positions in a group. */
+/** Returns the rows of some positions. @param group the common start of the rows of one term. */
 export function rowsIn(group: string, [after, before]: PositionRange): RowRange {
   return [group + after, group + before];
 }

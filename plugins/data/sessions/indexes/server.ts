@@ -1,4 +1,7 @@
-/** Answers the requests about indexes, on the hosts of their shards. */
+/**
+ * The handlers of the requests about indexes, on the hosts of their shards. requests.ts describes each
+ * request, and defines their terms. A handler gets all the named shards that this host leads.
+ */
 import { z } from "zod";
 import { indexLimits, MycnetError, parseCompiled } from "../../../../core/mod.ts";
 import type { Eventual } from "../../../shared/records/eventual.ts";
@@ -15,6 +18,7 @@ import { changeClaims, claimantsOf, claimsCover } from "./claims.ts";
 import { partId, roundOf } from "./coordinator.ts";
 import { onCopies } from "./copy_queries.ts";
 import { maxFields } from "./fields.ts";
+import { lastPosition } from "./pages.ts";
 import type { IndexedPrimary } from "./primary_indexes.ts";
 import { afterStart, projectionAt } from "./projections.ts";
 import {
@@ -41,7 +45,7 @@ const checkMs = 10_000;
 
 type Handlers<Requests> = ShardHandlers<HostTarget<IndexedPrimary, TypeIndexes>, Requests>;
 
-/** The bounds of the requests that any node may send if it may read sessions. */
+/** Any node that may read sessions can send these requests, so their sizes are bounded. */
 const entriesSchema = z.lazy(() =>
   z.object({ terms: z.array(z.string()).max(indexLimits.values).optional() })
 );
@@ -63,16 +67,16 @@ const resumeSchema = z.lazy(() => {
 function queryHandlers<Target extends { readonly hosted: TypeIndexes }>(
   openOn: (target: Target) => OpenQuery,
 ): ShardHandlers<Target, IndexQueries> {
-  const handlerOf = <Input extends ScanInput, Result>(
-    read: (open: OpenQuery, input: Input, step: QueryStep) => Promise<Result>,
-  ) =>
-  (target: Target, given: Input, { isDirect, runQuery }: RequestContext): Promise<Result> => {
-    parseCompiled(pageSchema, given);
-    // Cutting a state saves only the network's time.
-    const input = isDirect && "fields" in given ? { ...given, fields: undefined } : given;
-    const kind = `queries of ${labelOf(target.hosted.type.name, input)}`;
-    return runQuery(kind, (step) => read(openOn(target), input, step));
-  };
+  type Read<Input, Result> = (open: OpenQuery, input: Input, step: QueryStep) => Promise<Result>;
+  const handlerOf =
+    <Input extends ScanInput, Result>(read: Read<Input, Result>) =>
+    (target: Target, given: Input, { isDirect, runQuery }: RequestContext): Promise<Result> => {
+      parseCompiled(pageSchema, given);
+      // Leaving fields out saves only network traffic, which this node's own query does not have.
+      const input = isDirect && "fields" in given ? { ...given, fields: undefined } : given;
+      const kind = `queries of ${labelOf(target.hosted.type.name, input)}`;
+      return runQuery(kind, (step) => read(openOn(target), input, step));
+    };
   return {
     page: handlerOf(readPage),
     samples: handlerOf(readSamples),
@@ -95,7 +99,7 @@ export const copyQueries: ShardHandlers<CopiesTarget<TypeIndexes>, IndexQueries>
 const indexReads: Handlers<IndexReads> = {
   ...queryHandlers((it: HostTarget<IndexedPrimary, TypeIndexes>) => onPrimaries(it.primaries)),
 
-  // Only a primary knows of changes in time to tell a watch.
+  // This replaces the shared handler, because only a primary can register a watch.
   async page({ hosted, primaries }, input, { from, runQuery }) {
     parseCompiled(pageSchema, input);
     return await runQuery(`queries of ${labelOf(hosted.type.name, input)}`, async (step) => {
@@ -103,7 +107,7 @@ const indexReads: Handlers<IndexReads> = {
       const page = await readPage(onPrimaries(primaries), input, step);
       if (watched === undefined) return page;
       const isFull = page.hasMore && page.items.length === input.limit;
-      if (isFull) watched.narrow(page.items.at(-1)![0]);
+      if (isFull) watched.narrow(lastPosition(page.items)!);
       return { ...page, instance: watched.instance };
     });
   },
@@ -131,7 +135,7 @@ const indexReads: Handlers<IndexReads> = {
         return found;
       }
       await primary.term.confirmRead();
-      // Either node may be the first to hear of a loss.
+      // A loss of data may have taken claims, and either node may be the first to hear of it.
       const isIntact = losses === (index.claimedLosses ?? "") &&
         losses === (await hosted.open({})).losses;
       return isIntact ? terms.map(() => "none" as const) : found;
@@ -149,10 +153,11 @@ const indexReads: Handlers<IndexReads> = {
 export const indexWrites: Handlers<IndexWrites> = {
   status: ({ primaries }) => statuses(primaries, false),
 
-  install: ({ primaries }, { specs }) => change(primaries, (it) => it.indexes.own.install(specs)),
+  install: ({ primaries }, { specs }) =>
+    changeCatalogs(primaries, (it) => it.indexes.own.install(specs)),
 
   announce: ({ primaries }, { specs, code }, { from }) =>
-    change(primaries, (primary) => {
+    changeCatalogs(primaries, (primary) => {
       const { own } = primary.indexes;
       own.install(specs);
       for (const spec of specs) {
@@ -171,24 +176,26 @@ export const indexWrites: Handlers<IndexWrites> = {
   },
 
   startRound: ({ primaries }, { signature, ids }) =>
-    change(primaries, (primary) => {
+    changeCatalogs(primaries, (primary) => {
       const { own, unique } = primary.indexes;
       const index = indexOn(primary, signature);
       const round = roundOf(ids);
-      if (index.round === round || ids[primary.term.primary.shard] !== partId(index)) return;
+      const isOwnPart = ids[primary.term.primary.shard] === partId(index);
+      if (index.round === round || !isOwnPart) return;
+      const [recordsStart] = recordRows;
       own.catalog.update(index, {
         round,
         hasAllClaims: false,
-        position: recordRows[0],
+        position: recordsStart,
         sessionsRead: 0,
       });
-      // The backfill does not see these changes, and their claims may be missing or lost.
+      // The backfill does not see changes that are still under way, whose claims may be lost.
       unique.overtakeAll();
       primary.participant.dropUnprepared("a unique index is being built");
     }),
 
   endRound: ({ primaries }, { signature, ids, losses }) =>
-    change(primaries, (primary) => {
+    changeCatalogs(primaries, (primary) => {
       const index = indexOn(primary, signature);
       const isOwnRound = index.round === roundOf(ids) &&
         ids[primary.term.primary.shard] === partId(index);
@@ -200,7 +207,7 @@ export const indexWrites: Handlers<IndexWrites> = {
     }),
 
   noteVersion: ({ primaries }, { signature, stateVersion }) =>
-    change(
+    changeCatalogs(
       primaries,
       (it) => it.indexes.own.catalog.noteVersion(indexOn(it, signature), stateVersion),
     ),
@@ -209,16 +216,13 @@ export const indexWrites: Handlers<IndexWrites> = {
     forEachShard(primaries, input.terms, async (primary, terms) => {
       const index = indexOn(primary, input.signature);
       if (input.needsAll && !index.hasAllClaims) {
-        throw new MycnetError(
-          "unavailable",
-          `${labelOf(primary.type.name, index.spec)} is being built`,
-        );
+        const message = `${labelOf(primary.type.name, index.spec)} is being built`;
+        throw new MycnetError("unavailable", message);
       }
-      // A rename releases terms, and may do so before the coordinator has spread its version.
+      // Newer code that has renamed the field releases terms, maybe before its version is known here.
       if (input.isRelease) primary.indexes.own.catalog.noteVersion(index, input.stateVersion);
-      return await primary.term.answer(
-        await changeClaims(primary.indexes.own, index, terms, input),
-      );
+      const claimants = await changeClaims(primary.indexes.own, index, terms, input);
+      return await primary.term.answer(claimants);
     }),
 
   holds: ({ primaries }, { signature, terms, claimant }) =>
@@ -231,20 +235,20 @@ export const indexWrites: Handlers<IndexWrites> = {
     }),
 
   startDrop: ({ hosted, primaries }, { signature }) =>
-    change(primaries, ({ indexes: { own: { catalog } } }) => {
+    changeCatalogs(primaries, ({ indexes: { own: { catalog } } }) => {
       const index = catalog.find(signature);
       if (index !== undefined) catalog.update(index, { isDropping: true });
       hosted.watchers.notifyAll();
     }),
 
   endDrop: ({ primaries }, { signature }) =>
-    change(primaries, ({ indexes: { own: { catalog } } }) => {
+    changeCatalogs(primaries, ({ indexes: { own: { catalog } } }) => {
       const index = catalog.all.find((it) => it.spec.signature === signature);
       if (index?.isDropping) catalog.remove(index);
     }),
 
   rebuild: ({ hosted, primaries }, { signature, ids }) =>
-    change(primaries, (primary) => {
+    changeCatalogs(primaries, (primary) => {
       const index = indexOn(primary, signature);
       if (!ids.includes(index.id)) return;
       primary.indexes.own.catalog.rebuild(index);
@@ -257,7 +261,7 @@ export const indexWrites: Handlers<IndexWrites> = {
 export const indexHandlers: Handlers<IndexRequests> = { ...indexReads, ...indexWrites };
 
 /** Changes the catalog of each shard, and waits until that is committed. */
-async function change(
+async function changeCatalogs(
   primaries: readonly IndexedPrimary[],
   step: (primary: IndexedPrimary) => void,
 ): Promise<void> {
@@ -293,7 +297,7 @@ async function forEachShard<T>(
   const results = new Map<number, T[]>();
   await Promise.all(primaries.map(async (primary) => {
     const { shard } = primary.term.primary;
-    const own = terms.filter((it) => it[0] === shard).map((it) => it[1]);
+    const own = terms.filter(([termShard]) => termShard === shard).map(([, term]) => term);
     results.set(shard, await answer(primary, own));
   }));
   return terms.map(([shard]) => results.get(shard)!.shift()!);

@@ -12,7 +12,7 @@
 import { sameBytes } from "@mycnet/protocols/bytes";
 import { recordRow, sessionOfRow } from "@mycnet/protocols/sessions";
 import { MycnetError } from "../../../../core/mod.ts";
-import { type LiveRow, recordRows, type RowRange } from "../../shards/rows/row_order.ts";
+import { type LiveRow, recordRows } from "../../shards/rows/row_order.ts";
 import { readStep } from "../../shards/term/scan.ts";
 import { isCompleting, stepLimits } from "./backfill.ts";
 import type { ShardIndex } from "./catalog.ts";
@@ -45,23 +45,20 @@ export async function checkSome(
   after: string,
 ): Promise<CheckStep> {
   const shard = primary.term;
-  await shard.copy.prefetchRange(after || recordRows[0], stepLimits.rows);
+  const [recordsStart, recordsEnd] = recordRows;
+  const from = after || recordsStart;
+  await shard.copy.prefetchRange(from, stepLimits.rows);
   const index = indexOn(primary, signature);
   if (index.filled === undefined || isCompleting(index)) {
-    throw new MycnetError(
-      "unavailable",
-      `${labelOf(primary.type.name, index.spec)} is being built`,
-    );
+    const message = `${labelOf(primary.type.name, index.spec)} is being built`;
+    throw new MycnetError("unavailable", message);
   }
-  const entries = rowsOfKind(index, "entry");
-  const isAtSessions = after < recordRows[1];
-  if (!isAtSessions && !after.startsWith(entries[0])) {
+  const [entriesStart, entriesEnd] = rowsOfKind(index, "entry");
+  const isAtSessions = after < recordsEnd;
+  if (!isAtSessions && !after.startsWith(entriesStart)) {
     throw new MycnetError("conflict", "the index was built again during the check");
   }
-  const range: RowRange = isAtSessions
-    ? [after || recordRows[0], recordRows[1]]
-    : [after, entries[1]];
-  const { rows } = readStep(shard, range, stepLimits);
+  const { rows } = readStep(shard, [from, isAtSessions ? recordsEnd : entriesEnd], stepLimits);
   const faults = isAtSessions
     ? await checkSessions(primary, hosts, index, rows)
     : checkEntries(primary, index, rows);
@@ -69,7 +66,7 @@ export async function checkSome(
     sessions: isAtSessions ? rows.length : 0,
     entries: isAtSessions ? 0 : rows.length,
     faults,
-    next: rows.at(-1)?.key ?? (isAtSessions ? entries[0] : undefined),
+    next: rows.at(-1)?.key ?? (isAtSessions ? entriesStart : undefined),
   });
 }
 

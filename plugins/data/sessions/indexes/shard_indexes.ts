@@ -1,6 +1,14 @@
 /**
- * Keeps a shard's indexes up to date: every change of a session's record gets the changes of its
- * entries, in the same log entry. So calls, timers, expiry and transactions need no code for it.
+ * Keeps a shard's indexes up to date.
+ *
+ * A write hook adds the changes of index rows to every change of a session's record, in the same log
+ * entry. So calls, timers, expiry and transactions need no code for indexes. The hook writes:
+ * - entries, one for each term of a session. A term is the encoded values of the `on` fields.
+ * - marks, for a session that an index cannot hold, or that has to be converted for a projection. That
+ *   is the index as newer code sees it, and a conversion is the session's entries there.
+ * - todos, which have a unique term claimed or released in the background (claim_updates.ts).
+ *
+ * rows.ts has the keys of those rows. The field `term` is not such a value, but the primary's `Term`.
  */
 import { sameBytes } from "@mycnet/protocols/bytes";
 import { decode, encode } from "@mycnet/protocols/codec";
@@ -49,9 +57,12 @@ import {
 import { type IndexSpec, levelIn, specsOf } from "./spec.ts";
 import type { ChangedEntry, Watchers } from "./watchers.ts";
 
-/** How long marks and claims wait, to be worked on in batches, in ms. Only marks delay queries. */
+/** How long marks wait, to be worked on in batches, in ms. It is short because queries wait for them. */
 const markMs = 100;
+/** How long todos wait, in ms. */
 const todoMs = 1000;
+/** About what a row adds to a log entry besides its key, in bytes. */
+const rowOverheadBytes = 16;
 const noConversions: readonly Conversion[] = [];
 
 /** The part of a record that its entries depend on. */
@@ -62,7 +73,7 @@ export interface SharedIndexState extends CatalogDependencies {
   readonly watchers: Watchers;
 }
 
-/** What the maintenance tells and asks the other parts of a term's indexes. */
+/** How the write hook reaches the other parts of a shard's indexes. */
 export interface MaintenanceHooks {
   /** True if a session has claimed a unique term for the change that is being appended. */
   isClaimed(spec: IndexSpec, term: string, key: string): boolean;
@@ -72,6 +83,7 @@ export interface MaintenanceHooks {
   hasChanged(): void;
 }
 
+/** A state with its entries in each of some indexes. */
 interface Derived extends StoredState {
   readonly indexes: readonly ShardIndex[];
   readonly entries: readonly Entries[];
@@ -84,11 +96,11 @@ export class ShardIndexes {
   readonly term: Term;
   readonly #watchers: Watchers;
   readonly #hooks: MaintenanceHooks;
-  /** A change is derived for its checks and again for its rows, so the last two states are kept. */
+  /** A cache of the last two states: a change needs their entries for its checks and for its rows. */
   #recent: readonly Derived[] = [];
-  /** The ids of the indexes that are known to hold every session. */
+  /** The ids of the indexes that are known to have no mark of a problem. */
   readonly #faultless = new Set<string>();
-  /** The projections that are known to have no changed session. */
+  /** The projections that are known to have no `changed` mark. */
   readonly #settled = new WeakSet<Projection>();
   #stamp = 0;
 
@@ -180,7 +192,7 @@ export class ShardIndexes {
     return isBehind(stored) ? readConversions(this.term, index, key) : noConversions;
   }
 
-  /** Returns where this host's code sees a session. */
+  /** Returns a session's places in the projection of this host's code. */
   ownPlaces(index: ShardIndex, key: string, stored: Entries): Places {
     const conversions = this.conversionsOf(index, key, stored);
     if (conversions.length === 0) return stored;
@@ -188,7 +200,7 @@ export class ShardIndexes {
     return placesIn({ stored, conversions }, own?.id);
   }
 
-  /** Adds the writes with which a backfill enters a session to `rows`, and returns all its terms. */
+  /** Adds a backfill's writes for one session to `rows`, and returns all the session's terms. */
   addFound(index: ShardIndex, key: string, stored: Entries, rows: Row[]): readonly string[] {
     this.#addMarks(index, key, noEntries, stored, rows);
     const conversions = this.conversionsOf(index, key, stored);
@@ -206,13 +218,13 @@ export class ShardIndexes {
         rows.push(writeOf(row, value));
       }
     }
-    // Its conversions were made when no state without the field had entries.
+    // When it was converted, a state without the ordered field had no entries. So that is repeated.
     const mayDiffer = stored.order === missingOrder ||
       [stored, ...conversions].some((it) => it.terms.length === 0);
     if (mayDiffer) this.#addProjectionMarks(index, key, noEntries, stored, rows);
   }
 
-  /** Has the live queries read again, since they were not told of a backfill's entries. */
+  /** Has all live queries read again, because a backfill sends no notices. */
   notifyWatchers(): void {
     this.#watchers.notifyAll();
   }
@@ -243,6 +255,7 @@ export class ShardIndexes {
     return mark !== undefined;
   }
 
+  /** Adds the writes that replace the entries of a session with conversions. */
   #replace(
     index: ShardIndex,
     key: string,
@@ -258,6 +271,7 @@ export class ShardIndexes {
     }
   }
 
+  /** Adds the writes for a session's problem, and for the index's highest state version. */
   #addMarks(index: ShardIndex, key: string, before: Entries, after: Entries, rows: Row[]): void {
     const firstRow = rows.length;
     addMarkWrites(index, key, before, after, rows);
@@ -290,7 +304,7 @@ export class ShardIndexes {
     }
   }
 
-  /** Adds the work that a change leaves for the claims of a unique index. */
+  /** Queues the release of a session's former unique term, and the claim of an unclaimed new one. */
   #addTodos(index: ShardIndex, key: string, before: Entries, after: Entries, rows: Row[]): void {
     if (before.terms[0] === after.terms[0]) return;
     const [lost] = before.terms;
@@ -302,8 +316,9 @@ export class ShardIndexes {
 
   /** Returns about the bytes that some writes add to a log entry for the indexes. */
   bytesOfWrites(writes: readonly Row[], read: ReadRow): number {
+    if (this.catalog.active.length === 0) return 0;
     const added: Row[] = [];
-    for (const { key, value } of this.catalog.active.length > 0 ? writes : []) {
+    for (const { key, value } of writes) {
       const session = sessionOfRow(key);
       if (session === undefined) continue;
       const stored = read(key);
@@ -313,10 +328,10 @@ export class ShardIndexes {
         addEntryWrites(it, session, before[at], after[at], added)
       );
     }
-    return added.reduce((sum, it) => sum + 16 + utf8Length(it.key), 0);
+    return added.reduce((sum, it) => sum + rowOverheadBytes + utf8Length(it.key), 0);
   }
 
-  /** Adds the write that has this shard's claim of a term stored or released, as the case may be. */
+  /** Adds a todo, which has a unique term claimed if a session has it, and released otherwise. */
   addTodo(index: ShardIndex, term: string, rows: Row[]): void {
     if (!isExclusive(term)) return;
     // The stamp tells a later write of the row from the one that is being worked on.
@@ -324,7 +339,7 @@ export class ShardIndexes {
     this.#hooks.hasWork(todoMs);
   }
 
-  /** Has the claims of those terms released that no session of this shard has. It never throws. */
+  /** Queues the release of those terms that no session of this shard has. It never throws. */
   releaseUnused(index: ShardIndex, terms: readonly string[]): void {
     try {
       const rows: Row[] = [];
@@ -345,11 +360,15 @@ export class ShardIndexes {
     return problem;
   }
 
+  /** The write hook. */
   readonly #addIndexRows = (change: PendingChange): PendingChange => {
     if (this.catalog.active.length === 0) return change;
     const added: Row[] = [];
     const watched: ChangedEntry[] = [];
-    for (const row of change.rows) if (row.key[0] === '"') this.#maintain(row, added, watched);
+    for (const row of change.rows) {
+      const isRecord = row.key[0] === '"';
+      if (isRecord) this.#maintain(row, added, watched);
+    }
     if (added.length === 0 && watched.length === 0) return change;
     const onCommit = watched.length === 0 ? change.onCommit : () => {
       change.onCommit?.();
@@ -363,6 +382,7 @@ export class ShardIndexes {
     };
   };
 
+  /** Adds the index writes for one record to `added`, and the entries with live queries to `watched`. */
   #maintain(row: Row, added: Row[], watched: ChangedEntry[]): void {
     const stored = this.term.read(row.key);
     const oldRecord = stored && viewRecord(stored);
@@ -399,7 +419,7 @@ export class ShardIndexes {
       if (index.spec.unique) this.#addTodos(index, key, before, after, rows);
       return conversions;
     }
-    // They stay until the session is converted again, so that no query misses it meanwhile.
+    // The old conversions stay until the session is converted again, so that no query misses it.
     const kept = conversions.filter(({ projection }) =>
       index.projections.some((it) => it.id === projection && needsConversion(it, after))
     );
@@ -430,7 +450,7 @@ export function haveSameState(a: StoredState | undefined, b: StoredState | undef
   return a.stateVersion === b.stateVersion && sameBytes(a.state, b.state);
 }
 
-/** A state that cannot be decoded has no fields, and must still be possible to delete. */
+/** Treats an undecodable state as one without fields, so that its session can still be deleted. */
 function decodeOrNothing(state: Uint8Array): unknown {
   try {
     return decodeState(state);

@@ -1,4 +1,12 @@
-/** Answers queries from the committed entries of some of this host's shards. */
+/**
+ * Answers index queries from the committed entries of some of this host's shards.
+ *
+ * A query runs in steps, between which calls change the shards and the disk is read. A page must still
+ * be consistent, so its last step checks that the entries it has found are unchanged, or finds them
+ * again, and reads their sessions.
+ *
+ * A part is one shard's share of a query. A term is a queried value, and a position an entry's sort key.
+ */
 import { recordRow, viewRecord } from "@mycnet/protocols/sessions";
 import { MycnetError } from "../../../../core/mod.ts";
 import type { QueryStep } from "../../shards/queries/query_scheduler.ts";
@@ -30,7 +38,7 @@ import { labelOf } from "./spec.ts";
 const pageBytes = 4 * 1024 * 1024;
 /** The most sessions that are read ahead, since each may have a megabyte. */
 const maxPrefetched = 64;
-/** The most cached groups that one step looks through. That takes about a millisecond. */
+/** The most terms, times shards, that one step merges from the cache. That takes about a millisecond. */
 const maxStepGroups = 32_768;
 
 type Place = Pick<Entry, "part" | "position">;
@@ -52,6 +60,7 @@ export async function readPage(
   const query = open(input);
   const { parts } = query;
   const scans = scansOf(parts, input);
+  // On a copy that lags, the page is read again until its sessions are current.
   let current = query.untilCurrent();
   let page: HostPage;
   do {
@@ -126,7 +135,7 @@ export async function fetchEntries(
   input: FetchInput,
   step: QueryStep,
 ): Promise<HostPage | null> {
-  const terms = [...new Set(input.entries.map((it) => it[2]))];
+  const terms = [...new Set(input.entries.map(([, , term]) => term))];
   const query = open({ ...input, terms });
   const parts = new Map(query.parts.map((it) => [it.shard, it]));
   const entries = input.entries.map(([shard, position, term]) => (
@@ -152,7 +161,11 @@ function isQuickToMerge(scans: readonly Scan[], { terms }: ScanInput): boolean {
     scans.every((it) => it.part.groups.isInMemory);
 }
 
-/** The disk is read while the backups confirm, and again only if a shard has changed meanwhile. */
+/**
+ * Reads a page whose entries can be merged in one step. It reads ahead while `current` is pending, and
+ * merges again only if a shard has changed meanwhile.
+ * @param current resolves once the shards have every change that was answered before the query.
+ */
 async function pageInOneStep(
   scans: readonly Scan[],
   current: Promise<unknown> | undefined,
@@ -181,7 +194,7 @@ async function pageInOneStep(
   });
 }
 
-/** Many terms take long to read, so they are read again only if an entry of the page is gone. */
+/** Reads a page of many terms. That takes long, so it is repeated only if one of its entries is gone. */
 async function pageOfTerms(
   scans: readonly Scan[],
   current: Promise<unknown> | undefined,
@@ -210,7 +223,7 @@ function mergeFirst(scans: readonly Scan[], limit: number): FirstEntries {
   return { entries: entries.slice(0, limit), hasMore: entries.length > limit };
 }
 
-/** Reads one shard after the other. It counts on the way, since each term takes a search. */
+/** Reads one shard after the other. It counts on the way, to spare a second search for each term. */
 async function collectFirst(
   scans: readonly Scan[],
   input: ScanInput,
@@ -266,8 +279,11 @@ async function countScans(scans: readonly Scan[], step: QueryStep): Promise<numb
   return total;
 }
 
-function countsOwnRange({ range, counted }: ScanInput): boolean {
-  return counted?.[0] === range[0] && counted[1] === range[1];
+/** True if the request wants the total of the very range that it scans. */
+function countsOwnRange({ range: [after, before], counted }: ScanInput): boolean {
+  if (!counted) return false;
+  const [countedAfter, countedBefore] = counted;
+  return countedAfter === after && countedBefore === before;
 }
 
 function scansOf(parts: readonly Part[], { range, isBackward }: Omit<Scan, "part">): Scan[] {
@@ -291,7 +307,8 @@ function pageOf(entries: readonly Place[], hasMore: boolean, input: PageInput): 
   for (const entry of entries) {
     if (bytes >= pageBytes) return { items, hasMore: true };
     const session = listedSession(entry, input);
-    bytes += session[1];
+    const [, stateBytes] = session;
+    bytes += stateBytes;
     items.push([entry.position, session]);
   }
   return { items, hasMore };
@@ -309,7 +326,10 @@ function listedSession({ part, position }: Place, input: PageInput): ListedSessi
     });
   }
   const { state, stateVersion, changedAt = 0, timers } = viewRecord(value);
-  const listed = timers.map((it) => [it[0], it[1], it[2], it[4], isParked(it)] as const);
+  const listed = timers.map((timer) => {
+    const [timerName, due, method, , failures] = timer;
+    return [timerName, due, method, failures, isParked(timer)] as const;
+  });
   // `migrate` needs the whole of an older state.
   const isCut = fields !== undefined && stateVersion === input.stateVersion;
   const sent = isCut ? cutState(state, fields) : state;

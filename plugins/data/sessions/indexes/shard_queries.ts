@@ -1,4 +1,12 @@
-/** Opens a query on the shards that this host leads, and waits until their entries are current. */
+/**
+ * Opens an index query on the shards that this host leads.
+ *
+ * A query reads committed entries, and must see every change that was answered before it began. So it
+ * first waits, if need be, for:
+ * 1. the prepared transactions that change a session with one of the queried values, called terms;
+ * 2. the conversion of changed sessions, if the caller's code sees the index through a projection;
+ * 3. a commit, or the backups' confirmation that this node is still the primary.
+ */
 import { sessionOfRow } from "@mycnet/protocols/sessions";
 import { MycnetError, raceTimeout } from "../../../../core/mod.ts";
 import { needsNewerCode } from "../requests/state_conversion.ts";
@@ -31,7 +39,9 @@ export interface Part {
   readonly shard: number;
   readonly copy: ShardCopy;
   readonly index: ShardIndex;
+  /** Where the entries of the query's terms are. */
   readonly groups: TermGroups;
+  /** The view of the index that the caller's code has. */
   readonly within: Projection | "stored";
   /** Returns the index as it is now. @throws `unavailable` if the shard may no longer be read. */
   currentIndex(): ShardIndex;
@@ -52,7 +62,7 @@ export type OpenQuery = (input: QueryInput) => {
   untilCurrent(): Promise<unknown> | undefined;
   /** Returns a promise if the sessions that were read may have lacked a change. Read again then. */
   untilSessionsCurrent?(page: HostPage): Promise<unknown> | undefined;
-  /** What spares the query's later rounds a confirmation. */
+  /** The primaries' epochs, with which the query's later rounds need no confirmation. */
   readonly confirmed: Confirmed;
 };
 
@@ -81,7 +91,8 @@ export function indexOn(primary: IndexedPrimary, signature: string): ShardIndex 
   checkReadable(primary);
   const index = indexes.own.catalog.find(signature);
   if (index !== undefined) return index;
-  const label = labelOf(type.name, { name: JSON.parse(signature)[0] });
+  const [name] = JSON.parse(signature);
+  const label = labelOf(type.name, { name });
   throw new MycnetError("unavailable", `shard ${term.primary.shard} does not have ${label}`, {
     remedy: "Host the type with a definition that declares the same index.",
   });
@@ -112,7 +123,7 @@ function partOf(primary: IndexedPrimary, input: QueryInput, hashes: TermHashes):
   }
   const obstacle = obstacleTo(primary, index, input);
   if (obstacle === undefined || (obstacle.needsNewerCaller && input.isProbe)) {
-    // An operator has no code, and finds what the host's own would.
+    // An operator has no code, and sees the index as this host's code does.
     const isOperator = input.stateVersion === asStored.stateVersion;
     const level = isOperator ? levelIn(type.definition, index.spec) : input;
     return {
@@ -135,7 +146,7 @@ function partOf(primary: IndexedPrimary, input: QueryInput, hashes: TermHashes):
   });
 }
 
-/** Returns a promise if the committed rows may lack a change of the term that was answered before. */
+/** Runs the three waits that the top of this file lists. Returns undefined if none is needed. */
 export function untilCurrent(
   parts: readonly LedPart[],
   input: QueryInput,
@@ -167,9 +178,9 @@ function untilConverted({ primary, index, within }: LedPart): Promise<unknown> |
 
 /**
  * A query reads committed entries, so it must wait for a commit in three cases:
- * - A transaction was answered before its outcome is committed here.
- * - A watch gets no notice of the changes that were appended before it began.
- * - An index looks ready as soon as that is appended.
+ * - A transaction has been answered, but its outcome is not committed here yet.
+ * - The query registers a watch, which gets no notice of changes that were appended before.
+ * - The index looks ready only because of a change that is not committed yet.
  */
 function untilConfirmed(
   { primary: { term, participant } }: LedPart,
@@ -178,9 +189,10 @@ function untilConfirmed(
   const needsCommit = participant.outcomes.isFinishing ||
     term.hasUncommitted((row) => watch !== undefined || affectsReadiness(row));
   if (needsCommit) return term.answer(null);
-  // A term that was current after the query began has every change that was answered before it.
-  const { shard, epoch } = term.primary;
-  const isConfirmed = confirmed?.some((it) => it[0] === shard && it[1] === epoch);
+  // An earlier round of this query may have confirmed the same primary, which is enough.
+  const isThisPrimary = ([shard, epoch]: Confirmed[number]) =>
+    shard === term.primary.shard && epoch === term.primary.epoch;
+  const isConfirmed = confirmed?.some(isThisPrimary);
   return isConfirmed ? undefined : term.confirmRead();
 }
 
@@ -194,7 +206,8 @@ function untilDecided(
   const matches = (value: Uint8Array | undefined): boolean =>
     mayHaveTerm(part, entriesOfRow(part.index, value), terms);
   for (const work of participant.staged()) {
-    for (const row of work.isPrepared ? work.rows : []) {
+    if (!work.isPrepared) continue;
+    for (const row of work.rows) {
       const key = sessionOfRow(row.key);
       const outcome = key === undefined ? undefined : participant.outcomes.of(key);
       if (outcome === undefined) continue;

@@ -1,4 +1,9 @@
-/** An index as data, with which a host can maintain it without the application's code. */
+/**
+ * An index as data, with which any host can maintain it without the application's code.
+ *
+ * Versions of the code may see different values in the same stored state, because they migrate it or
+ * fill in defaults. A _level_ describes one such version, by its `stateVersion` and its defaults.
+ */
 import { followPath, type IndexDefinition, type SessionDefinition } from "../../../../core/mod.ts";
 import { fillDefaults } from "../../../shared/records/state_defaults.ts";
 
@@ -45,7 +50,7 @@ function specOf(definition: SessionDefinition, name: string, index: IndexDefinit
   };
 }
 
-/** Returns the parts of a field's path that may have a default. Too many only cost a second look. */
+/** Returns the prefixes of a field's path that may have a default. A wrong one only costs time. */
 function defaultedPaths({ session: { state } }: SessionDefinition, field: string): string[] {
   const names = field.split(".");
   const steps = followPath(state, "input", field);
@@ -64,10 +69,10 @@ function defaultedPaths({ session: { state } }: SessionDefinition, field: string
   );
 }
 
-/** The part of a spec that says which sessions are up to date. */
+/** How one version of the code sees the states in an index. */
 export type StateLevel = Pick<IndexSpec, "stateVersion" | "defaulted" | "unchangedSince">;
 
-/** True if sessions that are up to date for `spec` are so for `other` too. */
+/** True if the level of `spec` is at least as new as `other`: in its version, or else in its defaults. */
 export function covers(spec: StateLevel, other: StateLevel): boolean {
   if (spec.stateVersion !== other.stateVersion) return spec.stateVersion > other.stateVersion;
   return other.defaulted.every((it) => spec.defaulted.includes(it));

@@ -1,4 +1,8 @@
-/** The state versions of the sessions in a shard's part of an index. */
+/**
+ * Tracks the highest state version in a shard's part of an index. During a deploy, newer code may store
+ * values in a form that older code does not ask for. The older code's queries would miss those sessions,
+ * so they are refused.
+ */
 import { decode } from "@mycnet/protocols/codec";
 import type { ReadRow } from "@mycnet/protocols/sessions";
 import type { ShardIndex } from "./catalog.ts";
@@ -10,7 +14,7 @@ export function readNewestVersion(read: ReadRow, index: ShardIndex): number {
   return value === undefined ? 1 : decode(value) as number;
 }
 
-/** True if newer code has stored sessions under values that a version's code does not ask for. */
+/** True if code of `stateVersion` could miss sessions that code up to version `newest` has stored. */
 export function hasDiverged(index: ShardIndex, newest: number, stateVersion: number): boolean {
   if (newest <= stateVersion) return false;
   // Code that does not declare the index may have renamed its fields.

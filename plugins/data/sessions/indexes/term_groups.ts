@@ -1,4 +1,9 @@
-/** The groups of rows in which one shard has the entries of a query's terms. */
+/**
+ * Locates the entries of a query's terms in one shard.
+ *
+ * A term is a queried value. The rows of its entries form a group: their keys start with the term's
+ * keyed hash. The store's key cache holds small groups in memory, and large ones have to be scanned.
+ */
 import { groupLength, placeAmong } from "../../shards/rows/row_order.ts";
 import type { GroupFamily, ShardCopy } from "../../shards/store/mod.ts";
 import type { ShardIndex } from "./catalog.ts";
@@ -7,7 +12,7 @@ import { type EntriesInput, termsOf } from "./requests.ts";
 import { kindPrefix, termWithin } from "./rows.ts";
 import { termHash } from "./term_hashes.ts";
 
-/** The hashes of a query's terms. Shards whose index one host has built share them. */
+/** The hashes of a query's terms. They are computed once for all shards that have the same secret. */
 export class TermHashes {
   readonly #terms: readonly string[];
   readonly #bySecret = new Map<string, readonly string[]>();
@@ -23,13 +28,14 @@ export class TermHashes {
 }
 
 const prefixes = new WeakMap<ShardIndex, string>();
+const [beforeAll, afterAll] = allPositions;
 
 /** The groups of one shard, by the number of their term in the query. */
 export class TermGroups {
   readonly length: number;
   readonly #prefix: string;
   readonly #hashes: readonly string[];
-  /** Undefined if only the values of the entries tell which are visible. */
+  /** Undefined if the index has had a projection. A row's value then tells whether it counts. */
   readonly #cache: GroupFamily | undefined;
 
   constructor(copy: ShardCopy, index: ShardIndex, hashes: TermHashes) {
@@ -50,7 +56,7 @@ export class TermGroups {
     row.startsWith(this.#prefix) &&
     this.#hashes.includes(row.slice(this.#prefix.length, groupLength));
 
-  /** Returns what reading a term takes: nothing, its whole group to cache it, or a scan. */
+  /** Returns what has to be read for a term: nothing, its whole group for the cache, or a scan. */
   needsOf(term: number): "nothing" | "group" | "scan" {
     if (this.#cache === undefined) return "scan";
     const content = this.#cache.peek(this.#hashes[term]);
@@ -75,12 +81,13 @@ export class TermGroups {
     const keys = this.#cache?.get(this.#hashes[term], isBackward);
     if (keys === undefined || keys === "large") return undefined;
     if (keys.length === 0 || isWhole(range)) return keys;
-    const start = placeAmong(keys, range[0]);
-    return keys.slice(keys[start] === range[0] ? start + 1 : start, placeAmong(keys, range[1]));
+    const [after, before] = range;
+    const start = placeAmong(keys, after);
+    return keys.slice(keys[start] === after ? start + 1 : start, placeAmong(keys, before));
   }
 }
 
 /** True if a range has all positions. */
-export function isWhole(range: PositionRange): boolean {
-  return range[0] === allPositions[0] && range[1] === allPositions[1];
+export function isWhole([after, before]: PositionRange): boolean {
+  return after === beforeAll && before === afterAll;
 }

@@ -1,4 +1,7 @@
-/** What the indexes of a hosted session type share on this node. */
+/**
+ * The indexes of one session type on one host. It holds what the type's shards share here, and runs the
+ * coordinator (coordinator.ts) until all shards have the declared indexes.
+ */
 import { backOff, MycnetError, textOf, withoutCallContext } from "../../../../core/mod.ts";
 import { Semaphore } from "../../../shared/collections/semaphore.ts";
 import type { SessionType } from "../handlers/session_type.ts";
@@ -30,13 +33,17 @@ export class TypeIndexes implements IndexDependencies, HostedFeature<IndexedPrim
   readonly format: () => number;
   readonly #isPlaced: () => boolean;
   readonly #primaries: () => IndexedPrimary[];
-  #isFinalized = false;
   readonly #stopped = new AbortController();
   #secret: string | undefined;
-  #isRunning = false;
-  #isDue = false;
-  #hasStarted = false;
+  /** True once the cluster's upgrade is known to be finalized. */
+  #isFinalized = false;
+  /** True once the type is known to have shards. */
+  #hasShards = false;
+  /** True once the shards know that this host can convert states. */
   #isAnnounced = false;
+  #isCoordinating = false;
+  /** True if the coordinator has to run once more. */
+  #isDue = false;
 
   constructor(type: SessionType, context: TypeContext<IndexedPrimary>, open: OpenHosts) {
     if (context.isEncrypted) checkEncryptable(type);
@@ -64,20 +71,20 @@ export class TypeIndexes implements IndexDependencies, HostedFeature<IndexedPrim
     return { ...primary, indexes: primary.term.add(new PrimaryIndexes(primary, this)) };
   }
 
-  /** Spreads the declared indexes, as soon as the type has shards, and completes old ones. */
+  /** Spreads the declared indexes once the type has shards. A finalized upgrade extends older indexes. */
   review(): void {
     if (!this.#isFinalized && this.format() >= unorderedFormat) {
       this.#isFinalized = true;
       for (const { indexes } of this.#primaries()) indexes.resume();
     }
-    if (this.#hasStarted || !this.#isPlaced()) return;
-    this.#hasStarted = true;
+    if (this.#hasShards || !this.#isPlaced()) return;
+    this.#hasShards = true;
     if (this.declared.length > 0) this.coordinate();
   }
 
   coordinate(): void {
     this.#isDue = true;
-    if (!this.#isRunning) void withoutCallContext(() => this.#run());
+    if (!this.#isCoordinating) void withoutCallContext(() => this.#run());
   }
 
   [Symbol.dispose](): void {
@@ -96,7 +103,7 @@ export class TypeIndexes implements IndexDependencies, HostedFeature<IndexedPrim
   async #run(): Promise<void> {
     const { host, name } = this.type;
     const { signal } = this.#stopped;
-    this.#isRunning = true;
+    this.#isCoordinating = true;
     for (let waits = 0; this.#isDue && !signal.aborted; waits++) {
       await backOff(host, retries, waits, signal);
       this.#isDue = false;
@@ -106,7 +113,7 @@ export class TypeIndexes implements IndexDependencies, HostedFeature<IndexedPrim
         await this.#announce(hosts);
         this.#isDue ||= !isDone;
       } catch (error) {
-        // The shards report why they do not answer, and queries what the indexes wait for.
+        // Debug is enough: health names a shard that is down, and queries say what they wait for.
         this.#isDue = true;
         host.log.debug("Could not complete the indexes; retrying.", {
           type: name,
@@ -114,7 +121,7 @@ export class TypeIndexes implements IndexDependencies, HostedFeature<IndexedPrim
         });
       }
     }
-    this.#isRunning = false;
+    this.#isCoordinating = false;
   }
 }
 

@@ -1,12 +1,13 @@
 /**
- * Keeps the terms of unique indexes unique across shards.
+ * Keeps the values of unique indexes, called terms, unique across shards.
  *
- * A shard first stores a claim in the shard that the term hashes to, and then asks all other
- * claimants whether they have the term. Of two shards that want it, at least one sees the other's
- * claim (Dekker's mutual exclusion). If both are still asking, the lower shard goes first.
+ * Two sessions in different shards may want the same term at once. So a shard first stores a claim in
+ * the shard that the term hashes to, and then asks all other claimants whether they have the term. Of
+ * two shards that want it, at least one sees the other's claim (Dekker's mutual exclusion). If both are
+ * still asking, the lower shard goes first, and the other's attempt is overtaken and starts again.
  *
- * The sessions remain the truth, and claims only say whom to ask. So nothing is in doubt after a
- * crash, and a term is free as soon as its session has changed.
+ * The sessions remain the truth, and claims only say which shards to ask. So nothing is in doubt after
+ * a crash, and a term is free as soon as its session has changed.
  */
 import { type Row, sessionOfRow } from "@mycnet/protocols/sessions";
 import { hasPriority } from "@mycnet/protocols/transactions";
@@ -64,7 +65,7 @@ interface StagedSession {
   readonly hasTerm: boolean;
 }
 
-/** The unique terms of one term of a shard's primary. */
+/** One shard's part in that protocol, on its primary. */
 export class UniqueTerms {
   readonly #indexes: ShardIndexes;
   readonly #transactions: ShardParticipant;
@@ -104,25 +105,25 @@ export class UniqueTerms {
     for (const attempt of this.#attempts.values()) attempt.state = "overtaken";
   }
 
-  /** True if any code sees a session with a term, committed or not. */
+  /** True if a session of this shard has a term for any version of the code, committed or not. */
   isHeld(index: ShardIndex, term: string): boolean {
     return !this.#indexes.term.isEmpty(entryRows(index, term));
   }
 
-  /** Returns the sessions that have a term as far as a claimant is concerned, committed or not. */
+  /** Returns the sessions that have a term in the views that concern a claimant, committed or not. */
   holdersOf(index: ShardIndex, term: string, claimant: Claimant): IteratorObject<string> {
     return this.#indexes.term.scan(entryRows(index, term))
       .filter(({ value }) => projectionsFor(index, claimant).some((it) => isVisible(value, it)))
       .map((it) => sessionIn(it.key));
   }
 
-  /** True if a session may get a term without another attempt. */
+  /** True if a running attempt or a transaction may still give a session a term. */
   isPending(index: ShardIndex, term: string): boolean {
     return this.attemptAt({ spec: index.spec, term }) !== undefined ||
       this.#stagedSessions(index, term).some((it) => it.hasTerm);
   }
 
-  /** Answers another shard's question. The answer counts once this term is confirmed. */
+  /** Tells another shard whether a term is free here. Send the answer only after a commit. */
   answer(index: ShardIndex, term: string, claimant: Claimant): Holding {
     const holding = this.holding(index, term, claimant);
     const attempt = this.attemptAt({ spec: index.spec, term });
@@ -136,13 +137,14 @@ export class UniqueTerms {
     return "free";
   }
 
-  /** Looks at the sessions and transactions of this shard, other than the session `ownKey`. */
+  /** Returns whether this shard's sessions and transactions have a term, besides the session `ownKey`. */
   holding(index: ShardIndex, term: string, claimant: Claimant, ownKey?: string): Holding {
     if (index.filled === undefined && !claimant.isPassive) return "busy";
     const staged = this.#stagedSessions(index, term).filter((it) => it.key !== ownKey);
     let holding: Holding = "free";
     for (const key of this.holdersOf(index, term, claimant)) {
       if (key === ownKey) continue;
+      // The transaction, if any, in which that session gives the term up.
       const leaving = staged.find((it) => it.key === key && !it.hasTerm)?.work;
       if (leaving !== undefined && leaving.id === claimant.transaction) continue;
       // A prepared transaction may have been answered already.
@@ -191,6 +193,7 @@ export class UniqueTerms {
     const answers = await askAboutTerms(hosts, "holds", questions, (terms) => {
       return { signature: spec.signature, terms, claimant };
     });
+    // Each term has one answer for each of its other claimants, in order.
     return others.map(({ length }) => strongest(answers.splice(0, length)));
   }
 
@@ -223,7 +226,10 @@ export class UniqueTerms {
   }
 }
 
-/** A change must be free for its own code and for all newer code. Duplicates are those of the newest. */
+/**
+ * Returns the views in which a term must be free: that of the claimant's code, and all newer ones. A
+ * search for duplicates considers only the newest.
+ */
 function projectionsFor(
   index: ShardIndex,
   { isPassive, level = asStored }: Claimant,
@@ -235,10 +241,14 @@ function projectionsFor(
 
 /** Returns the answer that decides among several. */
 export function strongest(answers: readonly Holding[]): Holding {
-  return answers.includes("taken") ? "taken" : answers.includes("busy") ? "busy" : "free";
+  if (answers.includes("taken")) return "taken";
+  return answers.includes("busy") ? "busy" : "free";
 }
 
-/** Wound-wait, as for keys. A plain call never waits, since the transaction may need its key. */
+/**
+ * True if a claimant may abort a transaction that has staged its term, by the wound-wait rule. A plain
+ * call always may: if it waited, the transaction might wait for the call's key in turn.
+ */
 function mayWound({ transaction, isPassive }: Claimant, work: StagedWork): boolean {
   if (isPassive || work.isPrepared) return false;
   return transaction === undefined || hasPriority(transaction, work.id);

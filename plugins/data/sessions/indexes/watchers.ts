@@ -1,8 +1,11 @@
 /**
- * The live queries that watch this host's shards of a type.
+ * The host's side of live queries, for one session type. See live_queries.ts for the caller's side.
  *
- * A watcher is only told that its page may have changed, once, and then reads it again. Each node
- * collects these notices for all its watchers with one long poll, its _feed_. A feed that is not
+ * Reading a live query's page registers a watch. When a committed change touches the watch's range, its
+ * node gets one notice, and reads the page again. The watches of each term, which is a queried value,
+ * are in an interval tree by their ranges.
+ *
+ * Each node collects the notices of all its watches with one long poll, its _feed_. A feed that is not
  * polled is forgotten, and its node then resumes its watches (resumed_watches.ts).
  */
 import { type Host, indexLimits, MycnetError, type Timer } from "../../../../core/mod.ts";
@@ -24,17 +27,18 @@ export interface ChangedEntry {
   readonly position: string;
 }
 
-/** One live query. Its bounds are positions as they are compared. */
+/** One live query. Its bounds are positions, the sort keys of entries, in their `sortable` form. */
 interface Watch extends Interval {
   readonly id: number;
   readonly feed: Feed;
   readonly signature: string;
   readonly terms: readonly string[];
   readonly isBackward: boolean;
-  /** The number of its latest read, and of the requests that this host has had for it. */
+  /** The number of its latest read. */
   read: number;
+  /** How many requests this host has had for that read. */
   requests: number;
-  /** The last position of this host's page, if that was full. No later one can change it. */
+  /** The last position of this host's page, if that was full. A change beyond it needs no notice. */
   last: string | undefined;
   isNotified: boolean;
 }
@@ -44,16 +48,18 @@ interface Feed {
   /** Tells this feed from a later one of the same name. */
   readonly instance: string;
   readonly watches: Map<number, Watch>;
+  /** The ids of the watches that were notified since the last poll. */
   readonly changed: number[];
   /** The shards that have moved since the last poll. */
   readonly moved: Set<number>;
   /** The number of terms of all its watches. */
   terms: number;
   expiry: Timer | undefined;
+  /** Ends the wait of its poll. */
   wake: (() => void) | undefined;
 }
 
-/** The watches of one term. */
+/** The watches of one term. Their tree is built again at the first change after the set has changed. */
 interface TermWatches {
   readonly watches: Set<Watch>;
   tree: IntervalTree<Watch> | undefined;
@@ -88,9 +94,9 @@ export class Watchers implements Disposable {
 
   /** Has a watch notified of later changes. Call it before its page is read. @throws `overloaded`. */
   register(node: string, input: PageInput): WatchedRead {
-    const { id, read } = input.watch!;
-    const feed = this.#feeds.get(`${node} ${input.watch!.feed}`) ??
-      this.#addFeed(`${node} ${input.watch!.feed}`);
+    const { id, read, feed: feedId } = input.watch!;
+    const feedName = `${node} ${feedId}`;
+    const feed = this.#feeds.get(feedName) ?? this.#addFeed(feedName);
     const watch = feed.watches.get(id) ?? this.#addWatch(feed, input);
     if (read >= watch.read) {
       watch.requests = read === watch.read ? watch.requests + 1 : 1;
@@ -99,7 +105,7 @@ export class Watchers implements Disposable {
       watch.isNotified = false;
     }
     const narrow = (last: string): void => {
-      // Another request of the same read has covered other shards, whose page may reach further.
+      // A second request of this read covers other shards, whose page may reach further.
       if (watch.read === read && watch.requests === 1) watch.last = sortable(last);
     };
     return { instance: feed.instance, narrow };
@@ -119,7 +125,7 @@ export class Watchers implements Disposable {
     }
   }
 
-  /** Tells each feed that this host's term of a shard has ended. */
+  /** Tells each feed that this host is no longer a shard's primary. */
   notifyOfMove(shard: number): void {
     for (const feed of this.#feeds.values()) {
       feed.moved.add(shard);
@@ -192,7 +198,7 @@ export class Watchers implements Disposable {
     if (feed.watches.size >= maxFeedWatches) {
       throw new MycnetError("overloaded", `that node has ${maxFeedWatches} live queries already`);
     }
-    const { signature, range, isBackward } = input;
+    const { signature, range: [after, before], isBackward } = input;
     const terms = [...new Set(termsOf(input))].map((it) => termWithin(input.partition, it));
     if (feed.terms + terms.length > maxFeedTerms) {
       const message = `the live queries of that node would have more than ${maxFeedTerms} values`;
@@ -203,8 +209,8 @@ export class Watchers implements Disposable {
       feed,
       signature,
       terms,
-      after: sortable(range[0]),
-      before: sortable(range[1]),
+      after: sortable(after),
+      before: sortable(before),
       isBackward,
       read: 0,
       requests: 0,
