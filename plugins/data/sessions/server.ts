@@ -44,7 +44,9 @@ export interface SessionServer {
   reshard(type: string, options: ReshardOptions): Promise<ReshardReport>;
 }
 
-/** Registers the features of sessions with the shard runtime, and their routes and health checks. */
+/**
+ * Registers the features of sessions with the shard runtime, and their routes and health checks.
+ */
 export function startServer(scope: SessionsScope, hosting: ShardHost): SessionServer {
   const { needs, host, signal, own, contribute } = scope;
   const { shards: { open }, log, identity, engines, receivers, suspects } = needs;
@@ -55,7 +57,8 @@ export function startServer(scope: SessionsScope, hosting: ShardHost): SessionSe
   const schemas = new SchemaChecks({ log, engines, openShards: open, self });
   const clock = new ClusterClock(host, needs.clocks);
   const typeDependencies = {
-    // With the cluster's time, a host whose clock is wrong neither fires timers nor expires sessions.
+    // With the cluster's time, a host whose clock is wrong neither fires timers nor expires
+    // sessions.
     host: withAgreedTime(host, clock),
     isTimeKnown: () => clock.confirm(),
     receivers,

@@ -1,6 +1,6 @@
 /**
- * Updates or deletes a page of sessions by compare-and-set. If a call has changed a session since it
- * was read, the session is read again and the change is repeated on its new state.
+ * Updates or deletes a page of sessions by compare-and-set. If a call has changed a session since
+ * it was read, the session is read again and the change is repeated on its new state.
  */
 import { forEachConcurrently, textOf } from "../../../../core/mod.ts";
 import { listedState } from "../requests/listing.ts";
@@ -25,7 +25,10 @@ export interface BulkChange {
   plan(key: string, state: unknown): PlannedWrite | undefined | Promise<PlannedWrite | undefined>;
 }
 
-/** Applies a change to a page. A session that is listed without its state is written unconditionally. */
+/**
+ * Applies a change to a page. A session that is listed without its state is written
+ * unconditionally.
+ */
 export async function changePage(
   change: BulkChange,
   page: readonly ListedSession[],

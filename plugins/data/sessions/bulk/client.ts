@@ -131,7 +131,8 @@ function selectionOf(
   const { prefix, index, where } = given ?? {};
   if (index !== undefined) {
     if (filterOf === undefined) throw noIndexes();
-    // A query ignores an undefined condition. Here, an unset variable would select too many sessions.
+    // A query ignores an undefined condition. Here, an unset variable would select too many
+    // sessions.
     for (const [name, condition] of Object.entries(where ?? {})) {
       if (condition === undefined || Object.values(Object(condition)).includes(undefined)) {
         throw invalidOption(method, `the condition "${name}" has an undefined value`);

@@ -1,6 +1,6 @@
 /**
- * Recognizes a repeated import, so that it reports `unchanged` instead of a conflict. Comparing states
- * is not enough: a default such as the current time differs on each run.
+ * Recognizes a repeated import, so that it reports `unchanged` instead of a conflict. Comparing
+ * states is not enough: a default such as the current time differs on each run.
  */
 import { encode } from "@mycnet/protocols/codec";
 import { isPlain } from "../../../../core/mod.ts";
@@ -9,8 +9,8 @@ import type { VersionedState } from "../requests/states.ts";
 import { itemsOf } from "../../../shared/records/state_defaults.ts";
 
 /**
- * Returns `given` with the stored value for each field that parsing has added to it. If parsing turns
- * that into the stored state, the import is a repeat.
+ * Returns `given` with the stored value for each field that parsing has added to it. If parsing
+ * turns that into the stored state, the import is a repeat.
  * @param accepted `given` after parsing.
  */
 export function withStoredDefaults(

@@ -18,8 +18,8 @@ export interface SessionWrite {
   /** The version of `state`. Default: the host's. */
   readonly stateVersion?: number | undefined;
   /**
-   * True if `state` has been parsed before, and so is no input of the schema. An export from release 9
-   * marks its states so if the schema has transforms.
+   * True if `state` has been parsed before, and so is no input of the schema. An export from
+   * release 9 marks its states so if the schema has transforms.
    */
   readonly isStored?: boolean | undefined;
   /** The new timers. Default: the session keeps its timers. */
@@ -28,7 +28,9 @@ export interface SessionWrite {
   readonly expected?: VersionedState | null | undefined;
 }
 
-/** `conflict` means that the session did not match `expected`. A `reason` says why a write failed. */
+/**
+ * `conflict` means that the session did not match `expected`. A `reason` says why a write failed.
+ */
 export type WriteOutcome = "changed" | "unchanged" | "conflict" | { readonly reason: string };
 
 /** A shard's answer to a write. With `unknownFields: "report"`, it may name such fields. */
@@ -50,8 +52,8 @@ export interface BulkOperation {
 }
 
 /**
- * Writes to one shard. Each write has a sequence number, under which the shard keeps a receipt, so a
- * batch that is retried after a failover repeats no write.
+ * Writes to one shard. Each write has a sequence number, under which the shard keeps a receipt, so
+ * a batch that is retried after a failover repeats no write.
  */
 export interface WriteBatch extends BulkOperation {
   readonly writes: readonly SessionWrite[];

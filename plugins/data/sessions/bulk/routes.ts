@@ -1,6 +1,6 @@
 /**
- * The admin routes that export, import and delete many sessions. Each request does a bounded part of
- * the work. An export or a deletion returns the cursor `next`, from which the client continues.
+ * The admin routes that export, import and delete many sessions. Each request does a bounded part
+ * of the work. An export or a deletion returns the cursor `next`, from which the client continues.
  */
 import { z } from "zod";
 import {
@@ -131,7 +131,9 @@ export function sessionBulkRoutes({ host, open }: BulkDependencies, findFilter?:
   ]);
 }
 
-/** Returns the schema of the oldest version, because during a deploy every host accepts its states. */
+/**
+ * Returns the schema of the oldest version, because during a deploy every host accepts its states.
+ */
 async function oldestSchema(
   shards: BulkShards,
 ): Promise<{ stateVersion: number; schema: JsonSchema; hasTransforms?: boolean | undefined }> {

@@ -10,7 +10,9 @@ import type { BulkShards } from "./requests.ts";
 /** The state version with which a page lists a deleted session. */
 export const deletedVersion = 0;
 
-/** Returns one function per session, which returns its state, or throws if it cannot be converted. */
+/**
+ * Returns one function per session, which returns its state, or throws if it cannot be converted.
+ */
 export type DecodeStates = (sessions: readonly ListedSession[]) => Promise<(() => unknown)[]>;
 
 /** Selects sessions by conditions on an index. */
@@ -28,7 +30,10 @@ export interface Selection {
   readonly index?: IndexFilter | undefined;
 }
 
-/** Yields the selected sessions. @param start the `next` of an earlier page, or "". */
+/**
+ * Yields the selected sessions.
+ * @param start the `next` of an earlier page, or "".
+ */
 export async function* selectedPages(
   shards: BulkShards,
   { prefix, index }: Selection,
@@ -46,8 +51,8 @@ export async function* selectedPages(
 
 /**
  * Like `selectedPages`, for a deletion. With `eraseHistory`, the live sessions are followed by the
- * deleted ones that the history of each shard still holds. The cursor is then `live/<key>` at first,
- * and `<shard>/<key>` afterwards.
+ * deleted ones that the history of each shard still holds. The cursor is then `live/<key>` at
+ * first, and `<shard>/<key>` afterwards.
  */
 export async function* pagesToDelete(
   { shards, decode }: { readonly shards: BulkShards; readonly decode: DecodeStates },

@@ -1,8 +1,9 @@
 /**
  * Applies the writes of a bulk operation on a shard's primary.
  *
- * Each write takes its key's lock, so it is ordered among the session's calls. It is checked against
- * the expected state and the schema, and stored with a receipt, by which a retry is recognized.
+ * Each write takes its key's lock, so it is ordered among the session's calls. It is checked
+ * against the expected state and the schema, and stored with a receipt, by which a retry is
+ * recognized.
  */
 import { decode } from "@mycnet/protocols/codec";
 import { codeOf, formatIssues, isTable, MycnetError, parseValue } from "../../../../core/mod.ts";
@@ -34,7 +35,8 @@ const handlers: ShardHandlers<SessionPrimary, BulkRequests> = {
 
   async writeSessions(primary, batch, { by }) {
     const { type, term } = primary;
-    // The runtime's own types are closed to bulk writes, except for deleting their idempotency keys.
+    // The runtime's own types are closed to bulk writes, except for deleting their idempotency
+    // keys.
     const freesKeys = holdsKeys(type.name) && batch.writes.every((it) => it.state === undefined);
     if (type.name.startsWith("mycnet.") && !freesKeys) throw holdsOwnRows(type.name);
     const outcomes = batch.writes.map((_, at) => applyWrite(primary, batch, at, by));

@@ -1,4 +1,6 @@
-/** Describes a type's state to an import, which converts the text of CSV cells by that description. */
+/**
+ * Describes a type's state to an import, which converts the text of CSV cells by that description.
+ */
 import { type AnySchema, describeSchema, type JsonSchema } from "../../../../core/mod.ts";
 
 /** The values beyond JSON that an import can make from a cell. */

@@ -1,4 +1,6 @@
-/** Runs the callback of `updateMany`, and catches the mistakes of a script that has no type check. */
+/**
+ * Runs the callback of `updateMany`, and catches the mistakes of a script that has no type check.
+ */
 import { sameBytes } from "@mycnet/protocols/bytes";
 import { decode, encodeShared } from "@mycnet/protocols/codec";
 import {
@@ -61,7 +63,8 @@ export async function planUpdate(
     if (!isCopyOf(session.state, result)) return undefined;
     return { key, reason: "update returned a copy; change the state in place instead" };
   }
-  // Only newly added unknown fields are mistakes. For an invalid state, `unknownFieldsOf` cannot tell.
+  // Only newly added unknown fields are mistakes. For an invalid state, `unknownFieldsOf` cannot
+  // tell.
   const unknownAfter = await unknownFieldsOf(schema, session.state);
   if (unknownAfter?.size) {
     const unknownBefore = await unknownFieldsOf(schema, decode(before));

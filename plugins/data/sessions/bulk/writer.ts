@@ -94,8 +94,8 @@ function problemOf({ key, state }: SessionWrite): string | undefined {
 }
 
 /**
- * Splits the writes at `positions` into batches. A batch has each key only once, because the retry of
- * a failed write must not overtake a later write to the same key.
+ * Splits the writes at `positions` into batches. A batch has each key only once, because the retry
+ * of a failed write must not overtake a later write to the same key.
  */
 function* batchesOf(
   positions: readonly number[],

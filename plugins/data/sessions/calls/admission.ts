@@ -1,4 +1,7 @@
-/** The check that a session's new state must pass before it is stored, such as that of unique values. */
+/**
+ * The check that a session's new state must pass before it is stored, such as that of unique
+ * values.
+ */
 import type { VersionedState } from "../requests/states.ts";
 
 /** A change of one session. */
@@ -11,18 +14,18 @@ export interface StateChange {
   readonly call: { deadline(): number; readonly signal?: AbortSignal };
 }
 
-/** The checks of one term. */
+/** The checks of one shard, on its primary. */
 export interface Admission {
   /** False if there is nothing to check. */
   readonly isNeeded: boolean;
   /**
-   * Checks a change. If it takes unique values, it returns a promise of their claims. Append or stage
-   * the change as soon as that resolves, and then dispose of them.
+   * Checks a change. If it takes unique values, it returns a promise of their claims. Append or
+   * stage the change as soon as that resolves, and then dispose of them.
    */
   admit(change: StateChange): Promise<Disposable> | undefined;
   /**
-   * Like `admit`, for a state that `migrate` has made. Its unique values were claimed when the indexes
-   * converted it, so only a session for which that has failed needs the check.
+   * Like `admit`, for a state that `migrate` has made. Its unique values were claimed when the
+   * indexes converted it, so only a session for which that has failed needs the check.
    */
   admitMigrated?(change: StateChange): Promise<Disposable> | undefined;
 }

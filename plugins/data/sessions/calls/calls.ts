@@ -74,9 +74,9 @@ class AfterDelivery {
   constructor(readonly result: unknown, readonly rows: readonly string[]) {}
 }
 
-/** The calls of one term. */
+/** The calls of one shard, on its primary. */
 export class Calls {
-  /** A feature may replace it before the term serves. */
+  /** A feature may replace it before the shard serves. */
   admission: Admission = admitAll;
   readonly expiry: ShardExpiry;
   readonly #type: SessionType;
@@ -200,7 +200,8 @@ export class Calls {
 
   /**
    * Renumbers a session's events after a recovery, in a log entry of its own: inside a transaction,
-   * the events of a few sessions would exceed its size limit. Returns true if it has written anything.
+   * the events of a few sessions would exceed its size limit. Returns true if it has written
+   * anything.
    */
   #moveEvents(key: string, staging: Staging): boolean {
     const term = this.#term;
@@ -278,7 +279,10 @@ export class Calls {
     return claiming?.then((claims) => ({ ...outcome, claims })) ?? outcome;
   }
 
-  /** Defers the expiry of a session that was read without its lock. Returns true if that takes a write. */
+  /**
+   * Defers the expiry of a session that was read without its lock. Returns true if that takes a
+   * write.
+   */
   touch(key: string): boolean {
     const term = this.#term;
     if (!this.#type.expires || !term.isOpen || term.locks.isHeld(key)) return false;
@@ -309,7 +313,8 @@ export class Calls {
     const rows = this.#type.writesOf(invocation, outcome, time, read, lostEventFloor);
     const isKeyed = context?.sessionCall.idempotencyKey !== undefined;
     if (outcome.state === undefined) {
-      // The result is stored anyway: a repeat with this key might find another state, and change it.
+      // The result is stored anyway: a repeat with this key might find another state, and change
+      // it.
       if (isKeyed && !invocation.method.readOnly) {
         rows.push(keyedRow(invocation, context, encode(outcome.result, "result"), time));
       }
@@ -327,7 +332,9 @@ export class Calls {
     return rows;
   }
 
-  /** Waits for the key's lock and for all else that kept `call` from starting, and runs the call. */
+  /**
+   * Waits for the key's lock and for all else that kept `call` from starting, and runs the call.
+   */
   async #runLater(
     turn: Promise<void> | undefined,
     method: SessionMethod,

@@ -55,7 +55,10 @@ function directRecord(
   return { record: state && decodeState(state), bytes: state?.length ?? 0, pause: reader.pace() };
 }
 
-/** Runs a read-only call on a backup. @throws as `CopyReader.decline`, or what its handler throws. */
+/**
+ * Runs a read-only call on a backup.
+ * @throws as `CopyReader.decline`, or what its handler throws.
+ */
 export async function readCopy(
   type: SessionType,
   reader: CopyReader,

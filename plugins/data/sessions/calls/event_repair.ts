@@ -49,7 +49,9 @@ export function* repairEvents(
   }
 }
 
-/** Returns the writes of a prepared transaction such that its commit leaves no gap in any events. */
+/**
+ * Returns the writes of a prepared transaction such that its commit leaves no gap in any events.
+ */
 function trimPreparedEvents(writes: readonly Row[], rows: DamagedRows): Row[] {
   const own = new Map(writes.map((it) => [it.key, it.value]));
   return writes.map((write) => {

@@ -1,9 +1,10 @@
 /**
  * Decides what handlers may store while a shard's hosts are short of disk space.
  *
- * A shortage has a credit of bytes. A change that frees space adds to it, and one that grows the data
- * spends it, or is refused. But a handler with outside effects is never refused after it has run, or
- * a payment could go unrecorded. It overdraws the credit, and later calls of its method are refused.
+ * A shortage has a credit of bytes. A change that frees space adds to it, and one that grows the
+ * data spends it, or is refused. But a handler with outside effects is never refused after it has
+ * run, or a payment could go unrecorded. It overdraws the credit, and later calls of its method are
+ * refused.
  */
 import { type ReadRow, recordRow, type Row } from "@mycnet/protocols/sessions";
 import {
@@ -25,7 +26,7 @@ interface Account {
   readonly overdrawn: Set<SessionMethod>;
 }
 
-/** The credit of one term. Its checks throw `unavailable`. */
+/** The credit of one shard, on its primary. Its checks throw `unavailable`. */
 export class GrowthCredit {
   readonly #term: Term;
   #account: Account | undefined;
@@ -40,7 +41,10 @@ export class GrowthCredit {
     if (this.#account.creditBytes < 0) this.#term.growth.checkRoom();
   }
 
-  /** Counts or refuses the writes of a handler. @param read returns the rows that they replace. */
+  /**
+   * Counts or refuses the writes of a handler.
+   * @param read returns the rows that they replace.
+   */
   charge(invocation: Invocation, rows: readonly Row[], read: ReadRow): void {
     const account = this.#currentAccount();
     if (account === undefined) return;
@@ -55,7 +59,9 @@ export class GrowthCredit {
     account.creditBytes = Math.min(maxCreditBytes, account.creditBytes - bytes);
   }
 
-  /** Returns the net bytes that a handler's writes add. With a history, replaced rows stay on disk. */
+  /**
+   * Returns the net bytes that a handler's writes add. With a history, replaced rows stay on disk.
+   */
   #addedBytes({ key, effects }: Invocation, rows: readonly Row[], read: ReadRow): number {
     const storedBytes = (row: string): number => sizeOf(row, read(row));
     const isKept = this.#term.keepsHistory && !effects.erasesHistory;

@@ -1,17 +1,21 @@
 /**
  * Keeps a gateway's call from running on a state that its `authorize` function has not seen.
  *
- * `authorize` may allow a `put` because the key is free, and another user may take the key before the
- * `put` runs. So the call carries a permit for the state that was seen. If the state has changed,
- * `authorize` runs again, now under the key's lock, so that even a call to a busy key succeeds.
+ * `authorize` may allow a `put` because the key is free, and another user may take the key before
+ * the `put` runs. So the call carries a permit for the state that was seen. If the state has
+ * changed, `authorize` runs again, now under the key's lock, so that even a call to a busy key
+ * succeeds.
  *
- * `authorize` may need that lock itself, for a transaction or a method that is not read-only. So if it
- * takes too long, the lock is released, and it is repeated until the state is the same afterwards.
+ * `authorize` may need that lock itself, for a transaction or a method that is not read-only. So if
+ * it takes too long, the lock is released, and it is repeated until the state is the same
+ * afterwards.
  */
 import { type Host, raceTimeout, type SessionCall } from "../../../../core/mod.ts";
 import type { Term } from "../../shards/term/term.ts";
 
-/** `authorize` keeps the lock for `factor` times as long as its first run took, within these limits. */
+/**
+ * `authorize` keeps the lock for `factor` times as long as its first run took, within these limits.
+ */
 const lockTime = { factor: 4, minMs: 50, maxMs: 1000 };
 
 type Permit = NonNullable<SessionCall["permit"]>;
@@ -49,7 +53,9 @@ export async function renewPermit(locked: LockedKey, permit: Permit): Promise<vo
   }
 }
 
-/** Returns false only once the key's state is committed, so that the reads of `authorize` see it. */
+/**
+ * Returns false only once the key's state is committed, so that the reads of `authorize` see it.
+ */
 async function isCovered({ term, key }: LockedKey, permit: Permit): Promise<boolean> {
   await term.prefetch(key);
   if (!term.isOpen) throw term.notOwner(false);

@@ -13,7 +13,7 @@ import type { Term } from "../../shards/term/term.ts";
 import type { Calls } from "./calls.ts";
 import { Effects } from "../handlers/draft.ts";
 
-/** The read-only calls of one term. */
+/** The read-only calls of one shard, on its primary. */
 export class Reads {
   readonly #term: Term;
   readonly #calls: Calls;

@@ -28,7 +28,10 @@ export function encodeResult(result: unknown): Uint8Array | undefined {
   }
 }
 
-/** Returns an error as it is stored. Only a `CallError` that `type`'s own handler has made is stored. */
+/**
+ * Returns an error as it is stored. Only a `CallError` that `type`'s own handler has made is
+ * stored.
+ */
 export function encodeError(type: string, error: unknown): Uint8Array | undefined {
   if (partsOf(error, "name").name !== "CallError") return undefined;
   const { code, message, details, errorName, data, remedy, method, service } = error as CallError;

@@ -1,8 +1,8 @@
 /**
  * Finds out which expiry rules the hosts of a type declare.
  *
- * A shard may shorten its rule only when no host has a longer one (see shard_expiry.ts). A host that
- * is down may come back with a longer rule, so it is awaited until it has left for good.
+ * A shard may shorten its rule only when no host has a longer one (see shard_expiry.ts). A host
+ * that is down may come back with a longer rule, so it is awaited until it has left for good.
  */
 import {
   codeOf,
@@ -29,7 +29,9 @@ export const pollMs = 10_000;
  * stopping or starting looks the same for a moment, because it answers without the type.
  */
 const departureGraceMs = 60_000;
-/** The errors of a node that does not host the type. It refuses a worker, as it would any client. */
+/**
+ * The errors of a node that does not host the type. It refuses a worker, as it would any client.
+ */
 const absentCodes: readonly unknown[] = ["unavailable", "permission_denied"];
 
 /** The dependencies of {@linkcode HostRules}. */
@@ -61,9 +63,14 @@ export class HostRules {
   #answer: Promise<DeclaredRules | undefined> | undefined;
   /** Infinite while the hosts are being asked. */
   #staleAtMs = 0;
-  /** The hosts that the latest survey has missed. It lapses unless a shard asks again by `untilMs`. */
+  /**
+   * The hosts that the latest survey has missed. It lapses unless a shard asks again by `untilMs`.
+   */
   #wait: { readonly nodes: readonly string[]; readonly untilMs: number } | undefined;
-  /** For each host that may have another rule, the last time that it showed one or was expected back. */
+  /**
+   * For each host that may have another rule, the last time that it showed one or was expected
+   * back.
+   */
   readonly #doubtedMs = new Map<string, number>();
 
   constructor(type: SessionType, node: HostRulesDependencies) {

@@ -2,8 +2,9 @@
  * Keeps the expiry rule that is in force on a shard, and deletes sessions by it.
  *
  * If each primary followed its own code, one canary with a wrong `expireAfter` would delete the
- * sessions of its shards. So a shard records its rule. A longer one replaces it at once, and a shorter
- * one when all hosts declare it. A pass over the sessions then gives the old ones their due times.
+ * sessions of its shards. So a shard records its rule. A longer one replaces it at once, and a
+ * shorter one when all hosts declare it. A pass over the sessions then gives the old ones their due
+ * times.
  *
  * Until the upgrade is finalized nothing is recorded, and a primary follows its own code for the
  * sessions that were used under a rule.
@@ -41,7 +42,7 @@ interface RecordedRule {
   readonly position: string | undefined;
 }
 
-/** The expiry of one term. */
+/** The expiry of one shard, on its primary. */
 export class ShardExpiry implements TermPart {
   /** The rule in force. It is never shorter than that of this host's code. */
   lifetime: Lifetime;
@@ -80,7 +81,9 @@ export class ShardExpiry implements TermPart {
     this.#adopt(undefined);
   }
 
-  /** True if a session has expired and awaits its deletion. No call may see it, or extend its life. */
+  /**
+   * True if a session has expired and awaits its deletion. No call may see it, or extend its life.
+   */
   isOver(record: SessionRecord | undefined): boolean {
     const { type } = this.#primary;
     if (record === undefined || !type.expires) return false;

@@ -1,4 +1,6 @@
-/** Checks the handlers of `node.host`, also on a client that has not loaded the code for hosting. */
+/**
+ * Checks the handlers of `node.host`, also on a client that has not loaded the code for hosting.
+ */
 import {
   isTable,
   MycnetError,
@@ -28,8 +30,8 @@ export function checkHandlers(definition: SessionDefinition, handlers: unknown):
 }
 
 /**
- * Refuses a handler for a method that tables have built in. It may be left over from a session type,
- * and enforce a rule that would silently stop applying.
+ * Refuses a handler for a method that tables have built in. It may be left over from a session
+ * type, and enforce a rule that would silently stop applying.
  */
 function checkNoStandardHandler(definition: SessionDefinition, handlers: unknown): void {
   for (const [name, method] of Object.entries(definition.methods)) {

@@ -1,6 +1,7 @@
 /**
- * The context of a running handler. A handler may fail halfway, so it works on a draft: its own copy
- * of the state, and a list of its other effects. They are stored together after it has returned.
+ * The context of a running handler. A handler may fail halfway, so it works on a draft: its own
+ * copy of the state, and a list of its other effects. They are stored together after it has
+ * returned.
  */
 import { encode } from "@mycnet/protocols/codec";
 import type { Priority } from "@mycnet/protocols/frame";
@@ -204,8 +205,9 @@ export class Draft implements SessionContext<unknown, SessionMethods, unknown> {
   }
 
   /**
-   * Throws for a timer that would be due after its session has expired. If a timer's handler sets it,
-   * this only warns: that handler has no caller to see the error, and would be retried for ever.
+   * Throws for a timer that would be due after its session has expired. If a timer's handler sets
+   * it, this only warns: that handler has no caller to see the error, and would be retried for
+   * ever.
    */
   #refuseLateTimer(name: string): void {
     if (this.#subject.call.sessionCall === undefined) {

@@ -16,9 +16,9 @@ import {
 /**
  * The context of a call or timer while its handler runs.
  *
- * The call itself does not last as long as the handler: it ends later, at the commit, or earlier, if
- * the handler times out. This object ends exactly with the handler. So nested calls inherit their
- * deadline and cancellation just as they do in the handler of a service.
+ * The call itself does not last as long as the handler: it ends later, at the commit, or earlier,
+ * if the handler times out. This object ends exactly with the handler. So nested calls inherit
+ * their deadline and cancellation just as they do in the handler of a service.
  */
 export class HandlerRun implements CallFacts, ParentCall, NestedCall {
   finished = false;

@@ -1,9 +1,9 @@
 /**
  * Runs the handlers of a session type on drafts, and turns their changes into row writes.
  *
- * Most steps return an `Eventual`: a plain value, or a promise if a handler or schema is asynchronous.
- * So a synchronous call costs no promise.
- * It neither locks a key nor appends to the log.
+ * Most steps return an `Eventual`: a plain value, or a promise if a handler or schema is
+ * asynchronous. So a synchronous call costs no promise. It neither locks a key nor appends to the
+ * log.
  */
 import { hash } from "node:crypto";
 import { sameBytes } from "@mycnet/protocols/bytes";
@@ -159,8 +159,8 @@ export class SessionType implements ShardType {
   readonly lifetime: Lifetime;
   readonly isTimeKnown: () => boolean;
   /**
-   * The top-level fields in which some stored state does not match the schema. It is cleared once all
-   * states have passed the schema check. `""` stands for the state as a whole.
+   * The top-level fields in which some stored state does not match the schema. It is cleared once
+   * all states have passed the schema check. `""` stands for the state as a whole.
    */
   readonly mismatchedFields: Set<string> = new Set();
   readonly #handlers: AnyHandlers;
@@ -342,9 +342,11 @@ export class SessionType implements ShardType {
   }
 
   /**
-   * True if a backup must pass a read to the primary, because the answer depends on expiry. A backup's
-   * clock may be ahead of the primary's, or so far behind that it would never find a touch due.
-   * @param ownerOptions the owner's `readOptions`, if they are known. A deploy may have changed them.
+   * True if a backup must pass a read to the primary, because the answer depends on expiry. A
+   * backup's clock may be ahead of the primary's, or so far behind that it would never find a touch
+   * due.
+   * @param ownerOptions the owner's `readOptions`, if they are known. A deploy may have changed
+   * them.
    */
   needsOwner(record: SessionRecord, ownerOptions: string | undefined): boolean {
     if (ownerOptions === undefined) return this.expires || record.usedAt !== 0;
@@ -362,7 +364,9 @@ export class SessionType implements ShardType {
     return time - usedAt >= this.rule.afterMs * touchFraction;
   }
 
-  /** Returns the write that stores a record. Its bytes may share a slab: the memtable copies them. */
+  /**
+   * Returns the write that stores a record. Its bytes may share a slab: the memtable copies them.
+   */
   write(
     key: string,
     record: SessionRecord,

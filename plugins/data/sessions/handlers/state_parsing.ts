@@ -1,8 +1,8 @@
 /**
  * Parses a new state before it is stored.
  *
- * Parsing strips the fields that this host's schema does not declare. During a deploy, other code may
- * have stored such unknown fields, so those of the previous state are put back afterwards.
+ * Parsing strips the fields that this host's schema does not declare. During a deploy, other code
+ * may have stored such unknown fields, so those of the previous state are put back afterwards.
  */
 import {
   type AnySchema,
@@ -22,8 +22,8 @@ import { parseStorable } from "../../../shared/records/storable.ts";
 /** The state that a new one was made from. Its unknown fields are kept. */
 export interface Origin {
   /**
-   * How the new state came about: from a handler, from `migrate`, from an operator who has edited or
-   * undone a stored state (`supplied`), or from an operator's file (`imported`).
+   * How the new state came about: from a handler, from `migrate`, from an operator who has edited
+   * or undone a stored state (`supplied`), or from an operator's file (`imported`).
    */
   readonly kind: "handled" | "migrated" | "supplied" | "imported";
   readonly state: Uint8Array;

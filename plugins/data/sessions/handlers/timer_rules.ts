@@ -12,7 +12,9 @@ import { lossesOf } from "../../shards/rows/stored_timers.ts";
 
 /** The delays before a failed timer runs again. */
 export const timerBackoff = { initial: 1000, cap: 5 * 60_000, least: 0.5 } as const;
-/** A session with a parked timer comes due this often, so that every primary learns of it, in ms. */
+/**
+ * A session with a parked timer comes due this often, so that every primary learns of it, in ms.
+ */
 export const parkedCheckMs = 10_000;
 /** The delay after a failure that is not counted, and so does not raise the backoff, in ms. */
 const uncountedRetryMs = 30_000;

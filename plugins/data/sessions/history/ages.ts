@@ -2,8 +2,8 @@
  * Measures the age of changes in elapsed time, so that a wrong wall clock cannot expire them.
  *
  * The primary regularly takes a mark: the last position, with the time on its monotonic clock. A
- * change is at least as old as the first mark that covers it. Monotonic clocks differ between nodes,
- * so the marks are stored as ages, and the next primary continues counting from those.
+ * change is at least as old as the first mark that covers it. Monotonic clocks differ between
+ * nodes, so the marks are stored as ages, and the next primary continues counting from those.
  */
 import { decode, encode } from "@mycnet/protocols/codec";
 import type { RecordedChange } from "./requests.ts";
@@ -11,7 +11,10 @@ import type { ShardHistory } from "./shard_history.ts";
 
 const marksRow = "h-";
 const marksPerRetention = 64;
-/** The longest time between two writes of the marks, in ms. A failover loses that time from the ages. */
+/**
+ * The longest time between two writes of the marks, in ms. A failover loses that time from the
+ * ages.
+ */
 const maxUnstoredMs = 10 * 60_000;
 /** A new primary writes them sooner: after this fraction of its time as the primary. */
 const maxUnstoredShare = 0.2;
@@ -70,7 +73,10 @@ export class ChangeAges {
     return leftMs <= 0 || (leftMs <= this.#gapMs && time + retentionMs < host.wallTime());
   }
 
-  /** Stores the marks for the next term, unless that was done recently. @throws as `Term.append`. */
+  /**
+   * Stores the marks for the next primary, unless that was done recently.
+   * @throws as `Term.append`.
+   */
   storeIfDue(): void {
     const { type: { host }, term } = this.#history;
     const nowMs = host.now();

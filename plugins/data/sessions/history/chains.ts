@@ -1,9 +1,9 @@
 /**
  * Finds the changes of one session.
  *
- * They form a linked list, called a chain: the session's record has the position of its last change,
- * and each change has that of the previous one. When the record is deleted or replaced by a restore,
- * a head row keeps the start of its chain. So a key may have several chains.
+ * They form a linked list, called a chain: the session's record has the position of its last
+ * change, and each change has that of the previous one. When the record is deleted or replaced by a
+ * restore, a head row keeps the start of its chain. So a key may have several chains.
  */
 import { lastChangeOf, recordRow } from "@mycnet/protocols/sessions";
 import type { HistoryRow } from "./requests.ts";

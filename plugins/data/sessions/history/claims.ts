@@ -1,17 +1,23 @@
 /**
- * Claims a consumer for this node in every shard. A claim stores the node's epoch as a fencing token,
- * and returns the consumer's progress in that shard.
+ * Claims a consumer for this node in every shard. A claim stores the node's epoch as a fencing
+ * token, and returns the consumer's progress in that shard.
  *
- * One shard that is down must not stop the consumer. So it starts at the first answer, and the other
- * shards join as they answer.
+ * One shard that is down must not stop the consumer. So it starts at the first answer, and the
+ * other shards join as they answer.
  */
 import type { ConsumerClaim, ConsumerProgress, HistoryShards } from "./requests.ts";
 
 /** A consumer's claims on the shards of its type. */
 export interface ShardClaims {
-  /** The id of the listing that the first shard to answer is in. A listing is a pass over all sessions. */
+  /**
+   * The id of the listing that the first shard to answer is in. A listing is a pass over all
+   * sessions.
+   */
   readonly listing: string;
-  /** Returns a shard's progress, or null if it has none. After a failure, the next call claims again. */
+  /**
+   * Returns a shard's progress, or null if it has none. After a failure, the next call claims
+   * again.
+   */
   progressIn(shard: number): Promise<ConsumerProgress | null>;
 }
 

@@ -1,6 +1,7 @@
 /**
- * An id that tells this cluster from any other, even from one that has the same name and was restored
- * from its backup. A consumer stores it in an external system, to notice that another cluster writes.
+ * An id that tells this cluster from any other, even from one that has the same name and was
+ * restored from its backup. A consumer stores it in an external system, to notice that another
+ * cluster writes.
  */
 import type { Coordination, Host } from "../../../../core/mod.ts";
 

@@ -3,8 +3,8 @@
  *
  * - A key is _set aside_ if its changes keep failing, as in a dead letter queue. The consumer skips
  *   them, and retries with the key's current state.
- * - A _redelivery_ also sends a key's current state. It repairs what a replaced node may have written
- *   late, over the work of its successor.
+ * - A _redelivery_ also sends a key's current state. It repairs what a replaced node may have
+ *   written late, over the work of its successor.
  */
 
 /** The most keys that a consumer sets aside in one shard. */
@@ -23,7 +23,9 @@ export interface CurrentSession {
   readonly key: string;
   /** Undefined if it does not exist. */
   readonly record?: Uint8Array | undefined;
-  /** The id of the redelivery that it answers. Undefined for the retry of a key that is set aside. */
+  /**
+   * The id of the redelivery that it answers. Undefined for the retry of a key that is set aside.
+   */
   readonly redelivery?: string | undefined;
 }
 

@@ -1,6 +1,6 @@
 /**
- * The admin routes for a consumer's failing keys. A key is set aside if its handler keeps throwing. A
- * change is parked if it keeps crashing the process, and its shard then waits for an operator.
+ * The admin routes for a consumer's failing keys. A key is set aside if its handler keeps throwing.
+ * A change is parked if it keeps crashing the process, and its shard then waits for an operator.
  */
 import { z } from "zod";
 import { type AdminRouteInput, typedGroup, typedRoute } from "../../../shared/http/router.ts";

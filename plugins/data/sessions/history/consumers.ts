@@ -1,6 +1,7 @@
 /**
  * Registers a consumer of the change feed. Many nodes may register the same one, so they hold an
- * election, and only the winner runs it. A stop or a plugin's restart waits for its running handler.
+ * election, and only the winner runs it. A stop or a plugin's restart waits for its running
+ * handler.
  */
 import {
   type Candidacy,

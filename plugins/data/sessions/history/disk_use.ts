@@ -2,8 +2,9 @@
  * Warns of large histories on a filling disk, and keeps room for shortening them.
  *
  * Shortening a history is itself a write, which a full disk refuses. So a node with large histories
- * keeps a ballast file, which only reserves space. The operator's command to shorten a history deletes
- * it. If it were deleted as soon as the disk filled, the ongoing writes would take that space too.
+ * keeps a ballast file, which only reserves space. The operator's command to shorten a history
+ * deletes it. If it were deleted as soon as the disk filled, the ongoing writes would take that
+ * space too.
  */
 import { errorFields, type Host, type Store, type Timer } from "../../../../core/mod.ts";
 import {

@@ -1,8 +1,8 @@
 /**
  * Checks an old state from a history before an undo or a revert stores it again.
  *
- * The state may have a version that `migrate` no longer handles. `migrate` need not throw then. It may
- * return the state unconverted, and a schema with defaults would accept that and lose its data.
+ * The state may have a version that `migrate` no longer handles. `migrate` need not throw then. It
+ * may return the state unconverted, and a schema with defaults would accept that and lose its data.
  */
 import { isDeepStrictEqual } from "node:util";
 import { isPlain, MycnetError } from "../../../../core/mod.ts";

@@ -12,7 +12,10 @@ interface ReadState {
   readonly unconverted?: number;
 }
 
-/** Returns an entry with migrated states. If `migrate` fails, the entry has the stored state instead. */
+/**
+ * Returns an entry with migrated states. If `migrate` fails, the entry has the stored state
+ * instead.
+ */
 export async function historyEntryOf(
   hosts: SessionShards,
   definition: SessionDefinition,

@@ -1,9 +1,9 @@
 /**
  * Erases the past of sessions that were deleted with `eraseHistory`.
  *
- * A session may have more changes than fit one log entry. So the deletion only stores an erasure row,
- * and this works it off in steps: it deletes the session's earlier changes, blanks the stored results
- * of its calls, and then deletes the erasure row.
+ * A session may have more changes than fit one log entry. So the deletion only stores an erasure
+ * row, and this works it off in steps: it deletes the session's earlier changes, blanks the stored
+ * results of its calls, and then deletes the erasure row.
  */
 import { decodeViews, encode } from "@mycnet/protocols/codec";
 import { recordRow, type Row } from "@mycnet/protocols/sessions";
@@ -29,7 +29,9 @@ import type { ShardHistory } from "./shard_history.ts";
 /** The limits of one step of deleting from a history. */
 export const trimLimits: StepLimits = { rows: 512, bytes: 1024 * 1024 };
 
-/** Where an erasure continues: the key of its row, and of the last result row that it has handled. */
+/**
+ * Where an erasure continues: the key of its row, and of the last result row that it has handled.
+ */
 interface Cursor {
   readonly erasure: string;
   readonly result: string;
@@ -42,7 +44,7 @@ interface Removal {
   readonly cursor?: Cursor;
 }
 
-/** The eraser of one term. Each step must be committed before the next. */
+/** The eraser of one shard, on its primary. Each step must be committed before the next. */
 export class Eraser {
   readonly #history: ShardHistory;
   #cursor: Cursor | undefined;
@@ -69,7 +71,9 @@ export class Eraser {
     }
   }
 
-  /** A step may end at any removal, so each leaves a head row that points to the rest of the chain. */
+  /**
+   * A step may end at any removal, so each leaves a head row that points to the rest of the chain.
+   */
   *#changeRemovals(key: string, erasure: Row): Generator<Removal> {
     for (const row of changesOf(this.#history, key, positionOf(erasure))) {
       const [position, value] = row;
@@ -86,8 +90,8 @@ export class Eraser {
   }
 
   /**
-   * Replaces the results of earlier calls with an error. Their idempotency keys stay, because a repeated
-   * call would otherwise run again and bring the erased data back.
+   * Replaces the results of earlier calls with an error. Their idempotency keys stay, because a
+   * repeated call would otherwise run again and bring the erased data back.
    */
   *#resultRemovals(key: string, erasure: Row): Generator<Removal> {
     const { type, term } = this.#history;

@@ -1,17 +1,17 @@
 /**
- * The running part of a consumer: reads the change feed of every shard, and calls the handler with one
- * batch at a time.
+ * The running part of a consumer: reads the change feed of every shard, and calls the handler with
+ * one batch at a time.
  *
- * A feed lasts for one listing, which is a snapshot of all sessions followed by their changes. It runs
- * three kinds of loop:
+ * A feed lasts for one listing, which is a snapshot of all sessions followed by their changes. It
+ * runs three kinds of loop:
  * - one reader per shard long-polls for a page, and waits until the handler has completed it;
  * - the deliverer forms batches from the waiting pages, and runs the handler;
- * - the announcer calls `onListed` or `onResumed` once the snapshot of every shard is complete. That
- *   call is the announcement. It runs between two batches.
+ * - the announcer calls `onListed` or `onResumed` once the snapshot of every shard is complete.
+ *   That call is the announcement. It runs between two batches.
  *
- * A failed batch is bisected until a part succeeds, or one change fails alone. Only that change's shard
- * waits then, until the change succeeds or its key is set aside (feed_shard.ts). A change that keeps
- * crashing the process is parked, which stops its shard too (feed_losses.ts).
+ * A failed batch is bisected until a part succeeds, or one change fails alone. Only that change's
+ * shard waits then, until the change succeeds or its key is set aside (feed_shard.ts). A change
+ * that keeps crashing the process is parked, which stops its shard too (feed_losses.ts).
  */
 import {
   backOff,
@@ -55,7 +55,9 @@ import {
 export const retries = { initial: 100, cap: 15_000, least: 0.5 };
 /** After so many retries, which take about a minute, a node lets another run the consumer. */
 export const maxRetries = 12;
-/** A node also lets another run the consumer once a single change has failed for this long, in ms. */
+/**
+ * A node also lets another run the consumer once a single change has failed for this long, in ms.
+ */
 const maxBlockedMs = 60_000;
 /** The pauses after a failed batch. They are short, because all shards wait for them. */
 const batchRetries = { ...retries, cap: 1000 };
@@ -93,7 +95,9 @@ export interface FeedDependencies {
 /** What a failure is about: reading a shard (its number), a shard's next change, or a callback. */
 type Subject = number | FeedShard | "handler" | "announcement";
 
-/** True if a request has failed for this node's rights or code, so that another node may succeed. */
+/**
+ * True if a request has failed for this node's rights or code, so that another node may succeed.
+ */
 export function isFaultOfNode(error: unknown): boolean {
   return codeOf(error) === "permission_denied" || statedReason(error) === "newer_state";
 }
@@ -120,9 +124,9 @@ export class Feed {
   /** True once `onListed` has succeeded for this listing, on any node. */
   #isListed = false;
   /**
-   * A consumer that has missed deletions and has no `onListed` cannot remove those sessions from its
-   * copy. That is `reported` in health. It is `stopped` if its listing is unfinished, because its copy
-   * would look complete afterwards.
+   * A consumer that has missed deletions and has no `onListed` cannot remove those sessions from
+   * its copy. That is `reported` in health. It is `stopped` if its listing is unfinished, because
+   * its copy would look complete afterwards.
    */
   #missedDeletions: "none" | "reported" | "stopped" = "none";
   /** The phase of this node's announcement. While it is `offered`, the deliverer runs it next. */
@@ -165,7 +169,9 @@ export class Feed {
     return this.#failures.size === 0;
   }
 
-  /** Runs until the signal has aborted and the handler has returned or timed out. It never rejects. */
+  /**
+   * Runs until the signal has aborted and the handler has returned or timed out. It never rejects.
+   */
   async run(): Promise<void> {
     const readers = this.shards.map((it) =>
       this.#repeatUntilEnd(
@@ -187,7 +193,9 @@ export class Feed {
     return counts;
   }
 
-  /** Returns the progress that a claimed shard should store. Shard 0 also stores the feed's failure. */
+  /**
+   * Returns the progress that a claimed shard should store. Shard 0 also stores the feed's failure.
+   */
   progressOf(shard: FeedShard): ConsumerClaim & ConsumerProgress {
     this.#firstReportMs ??= this.#dependencies.host.now();
     this.#reportCount++;
@@ -273,7 +281,8 @@ export class Feed {
       if (toSetAside === shard.suspectKey) shard.losses.unpark();
     }
     if (toUnpark === undefined) return;
-    // The shard stores this before the attempt starts, so a crash does not repeat the operator's retry.
+    // The shard stores this before the attempt starts, so a crash does not repeat the operator's
+    // retry.
     shard.unparked = toUnpark;
     shard.losses.unpark();
     if (shard.number === 0) this.#announcementLosses.unpark();
@@ -337,9 +346,10 @@ export class Feed {
   }
 
   /**
-   * The announcer's loop. It offers the announcement once every shard is listed, and again after each
-   * failure, while changes go on. The deliverer must not wait for the slot that isolates a suspect,
-   * since a shard may hold that slot until its change is delivered. So this loop waits for it.
+   * The announcer's loop. It offers the announcement once every shard is listed, and again after
+   * each failure, while changes go on. The deliverer must not wait for the slot that isolates a
+   * suspect, since a shard may hold that slot until its change is delivered. So this loop waits for
+   * it.
    */
   async #offerAnnouncement(): Promise<void> {
     const { host, definition, consumer, signal, resign } = this.#dependencies;
@@ -388,7 +398,8 @@ export class Feed {
         () => callback?.(this.#contextOf(undefined, refusals)),
         (error) => this.#noteFailure("announcement", error),
       ).finally(() => this.#setAsideUnlisted(refusals));
-      // The keys that it has set aside must be stored first: after the listing, nothing brings them up.
+      // The keys that it has set aside must be stored first: after the listing, nothing brings them
+      // up.
       await Promise.all(
         this.shards.filter((it) => it.mustStore).map((it) => this.#storeProgress(it)),
       );
@@ -521,7 +532,9 @@ export class Feed {
     return { listing, isFromStart, epoch, signal, restart, clusterId, handled, setAside };
   }
 
-  /** Halves the next batch, or if one change has failed alone, delays its key or blocks its shard. */
+  /**
+   * Halves the next batch, or if one change has failed alone, delays its key or blocks its shard.
+   */
   #noteFailedBatch(batch: readonly FeedItem[], error: unknown): void {
     const { host, resign } = this.#dependencies;
     const { key, shard: number } = batch[0].change;
@@ -611,7 +624,9 @@ export class Feed {
     if (this.#failures.delete(subject)) this.#report();
   }
 
-  /** Sends the progress and the failure to shard 0 at once. If that fails, its next read sends them. */
+  /**
+   * Sends the progress and the failure to shard 0 at once. If that fails, its next read sends them.
+   */
   #report(): void {
     const { shards, restart } = this.#dependencies;
     const [first] = this.shards;

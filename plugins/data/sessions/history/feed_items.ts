@@ -1,6 +1,6 @@
 /**
- * Decodes a shard's page of the change feed into items, in the order of their delivery. Each item has
- * the cursor that follows it, so that a consumer's progress can stop anywhere within a page.
+ * Decodes a shard's page of the change feed into items, in the order of their delivery. Each item
+ * has the cursor that follows it, so that a consumer's progress can stop anywhere within a page.
  */
 import { viewRecord } from "@mycnet/protocols/sessions";
 import type { Host, SessionChange, SessionDefinition } from "../../../../core/mod.ts";
@@ -20,7 +20,9 @@ export interface FeedItem {
   readonly isCurrent: boolean;
   /** See `CurrentSession.redelivery`. */
   readonly redelivery?: string | undefined;
-  /** For a retry that overtakes the change at which its shard is blocked: the position of its state. */
+  /**
+   * For a retry that overtakes the change at which its shard is blocked: the position of its state.
+   */
   readonly aheadTo?: number | undefined;
   /** Why its state cannot be migrated. No handler gets such a change. */
   readonly problem: Error | undefined;
@@ -39,7 +41,10 @@ export interface PageSource {
   readonly shards: SessionShards;
 }
 
-/** Decodes the page that follows a cursor. @throws `unavailable` if no host can convert its states. */
+/**
+ * Decodes the page that follows a cursor.
+ * @throws `unavailable` if no host can convert its states.
+ */
 export async function itemsOf(
   { host, definition, shards }: PageSource,
   shard: number,

@@ -1,13 +1,13 @@
 /**
  * Detects a poison change, whose handler crashes the process (shared/calls/suspects.ts).
  *
- * Each node that takes the consumer over would get that change first, and crash too. So a shard stores
- * a count of losses, which are processes that died at its next changes. The count is raised before the
- * handler runs, and lowered if the process survives.
+ * Each node that takes the consumer over would get that change first, and crash too. So a shard
+ * stores a count of losses, which are processes that died at its next changes. The count is raised
+ * before the handler runs, and lowered if the process survives.
  *
  * That costs a commit, so a consumer does it only after a takeover, until it has caught up. After a
- * second loss, it delivers the page's changes one at a time. After the fourth, the shard is parked: it
- * delivers nothing until an operator retries it.
+ * second loss, it delivers the page's changes one at a time. After the fourth, the shard is parked:
+ * it delivers nothing until an operator retries it.
  *
  * The call of `onListed` or `onResumed` has a count of its own, which follows the same rule.
  */
@@ -80,7 +80,10 @@ export class FeedLosses {
     this.#lowerTo(lossLimits.alone);
   }
 
-  /** Notes that a page is handled. @param hasCaughtUp true if it held the shard's last change. */
+  /**
+   * Notes that a page is handled.
+   * @param hasCaughtUp true if it held the shard's last change.
+   */
   endPage(hasCaughtUp: boolean): void {
     if (hasCaughtUp) this.unwatch();
     else this.#lowerTo(1);

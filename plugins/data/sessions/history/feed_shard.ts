@@ -2,9 +2,9 @@
  * A running consumer's position in one shard of a change feed, and the page that it works through.
  *
  * A key's changes must reach the handler in order, but one key that keeps failing must not stop the
- * shard. So such a key is _set aside_, as in a dead letter queue: the cursor passes over its changes,
- * and a later retry delivers its current state instead. That state may include changes which the
- * cursor has not reached yet. Those are _superseded_, and are passed over too.
+ * shard. So such a key is _set aside_, as in a dead letter queue: the cursor passes over its
+ * changes, and a later retry delivers its current state instead. That state may include changes
+ * which the cursor has not reached yet. Those are _superseded_, and are passed over too.
  */
 import type { Host } from "../../../../core/mod.ts";
 import type { ConsumerProgress, FeedCursor } from "./requests.ts";
@@ -23,7 +23,9 @@ export class FeedShard {
   handled = 0;
   /** The id of the last redelivery that the handler has completed. */
   redelivered: string | undefined;
-  /** The key of the next change, which is blamed if the process dies. It is stored with the losses. */
+  /**
+   * The key of the next change, which is blamed if the process dies. It is stored with the losses.
+   */
   suspectKey: string | undefined;
   /** The id of the last `FeedPage.toUnpark`, an operator's retry, that the consumer has applied. */
   unparked: string | undefined;
@@ -89,7 +91,10 @@ export class FeedShard {
     return !isCurrent && position <= (this.#supersededTo.get(key) ?? -1);
   }
 
-  /** Moves the cursor past the first `count` items, and past the following ones that need no handler. */
+  /**
+   * Moves the cursor past the first `count` items, and past the following ones that need no
+   * handler.
+   */
   complete(count: number): void {
     let end = count;
     for (; end < this.#items.length; end++) {
@@ -113,7 +118,8 @@ export class FeedShard {
 
   /**
    * Stores the progress before anything else is delivered. This follows a change that was set aside
-   * without the handler: after a crash, it would arrive behind later changes, and look like a repeat.
+   * without the handler: after a crash, it would arrive behind later changes, and look like a
+   * repeat.
    */
   storeBeforeNextItem(): void {
     this.mustStore = true;

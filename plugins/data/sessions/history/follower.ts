@@ -2,8 +2,8 @@
  * Runs consumers of the change feed on the node that was elected for them.
  *
  * A consumer continues from the progress that the shards have stored. If it has none, or has missed
- * changes, it starts with a listing, which delivers all sessions. A `Feed` does the reading. This file
- * starts one again whenever it ends, hands the progress over at a stop, and reports health.
+ * changes, it starts with a listing, which delivers all sessions. A `Feed` does the reading. This
+ * file starts one again whenever it ends, hands the progress over at a stop, and reports health.
  */
 import {
   abortSafely,
@@ -184,8 +184,8 @@ export class Follower {
   }
 
   /**
-   * Has the last keys of an ended feed delivered again. Its callback may have written them late, over
-   * the newer states that its successor has written.
+   * Has the last keys of an ended feed delivered again. Its callback may have written them late,
+   * over the newer states that its successor has written.
    */
   async #redeliver({ definition, claim: { name, epoch } }: Running, feed: Feed): Promise<void> {
     await feed.lastCallback;
@@ -247,7 +247,9 @@ export class Follower {
   }
 }
 
-/** Describes a problem without its error or key. Those may be private, and health is often public. */
+/**
+ * Describes a problem without its error or key. Those may be private, and health is often public.
+ */
 function problemOf({ definition, consumer, state }: Running): string {
   const subject = `the consumer "${consumer.name}" of "${definition.name}"`;
   if (state.isFlowing) return `${subject} is incomplete: ${state.failure}`;

@@ -1,9 +1,9 @@
 /**
  * Carries the deletions that consumers have not handled into the shards of a resharding.
  *
- * After a resharding, a consumer of the change feed lists all sessions of the new shards. That cannot
- * show a deletion that it had not handled yet, so its copy would keep the session. So the old shards
- * pass those keys on, and the new shards deliver them to the consumer as absent.
+ * After a resharding, a consumer of the change feed lists all sessions of the new shards. That
+ * cannot show a deletion that it had not handled yet, so its copy would keep the session. So the
+ * old shards pass those keys on, and the new shards deliver them to the consumer as absent.
  */
 import { shardIn } from "../../../shared/shards/placement.ts";
 import type { TermPart } from "../../shards/term/term_part.ts";

@@ -41,14 +41,19 @@ export interface FeedCursor {
   readonly listedKey?: string | undefined;
 }
 
-/** The node that runs a consumer. Its `epoch` is a fencing token, which rises with each election. */
+/**
+ * The node that runs a consumer. Its `epoch` is a fencing token, which rises with each election.
+ */
 export interface ConsumerClaim {
   readonly name: string;
   readonly node: string;
   readonly epoch: number;
 }
 
-/** A consumer's progress in one shard. The consumer reports it with each poll, and the shard stores it. */
+/**
+ * A consumer's progress in one shard. The consumer reports it with each poll, and the shard stores
+ * it.
+ */
 export interface ConsumerProgress {
   /** Orders the reports of one feed, which can overtake each other. It is not stored. */
   readonly report?: readonly [feedId: number, sequence: number] | undefined;
@@ -59,7 +64,9 @@ export interface ConsumerProgress {
   readonly handled: number;
   /** True once its `onListed` has succeeded. */
   readonly isListed: boolean;
-  /** Set by the shard if the consumer missed changes before this listing, and so maybe deletions. */
+  /**
+   * Set by the shard if the consumer missed changes before this listing, and so maybe deletions.
+   */
   readonly mayKeepDeleted?: boolean | undefined;
   /** Why it fails at the moment. */
   readonly failure?: string | undefined;
@@ -73,7 +80,9 @@ export interface ConsumerProgress {
   readonly losses?: number | undefined;
   /** The same count for `onListed` or `onResumed`. Only shard 0 stores it. */
   readonly announcementLosses?: number | undefined;
-  /** The key that is blamed for `losses`. It is kept because a new listing starts at another key. */
+  /**
+   * The key that is blamed for `losses`. It is kept because a new listing starts at another key.
+   */
   readonly suspectKey?: string | undefined;
   /** The id of the last `FeedPage.toUnpark` that it has followed. */
   readonly unparked?: string | undefined;
@@ -84,13 +93,17 @@ export interface PageRequest {
   readonly maxBytes: number;
   /** The keys that are set aside, and whose current states it wants. */
   readonly retry?: readonly string[] | undefined;
-  /** True if it is blocked at the next change, and so wants those states first, as `FeedPage.ahead`. */
+  /**
+   * True if it is blocked at the next change, and so wants those states first, as `FeedPage.ahead`.
+   */
   readonly retriesFirst?: boolean | undefined;
   /** Shortens the wait for a change, in ms. */
   readonly waitMs?: number | undefined;
 }
 
-/** A page of the feed: the next changes, and then listed sessions as of the last of those changes. */
+/**
+ * A page of the feed: the next changes, and then listed sessions as of the last of those changes.
+ */
 export interface FeedPage {
   readonly changes: readonly HistoryRow[];
   /** The next sessions of the listing. */

@@ -159,8 +159,9 @@ async function trimHistory(
   dryRun: boolean,
 ): Promise<HistoryTrim> {
   if (!dryRun) {
-    // The ballast file reserves disk space for this trim (disk_use.ts), and stays if nothing is freed.
-    // A shard on a full disk may have no primary until the ballast is gone, so a failure is ignored.
+    // The ballast file reserves disk space for this trim (disk_use.ts), and stays if nothing is
+    // freed. A shard on a full disk may have no primary until the ballast is gone, so a failure is
+    // ignored.
     const planned = await shards.askAllOnce("trimHistory", { before, dryRun: true })
       .catch(() => undefined);
     const freesNothing = planned?.every((it) => it.bytes === 0) ?? false;
@@ -173,7 +174,9 @@ async function trimHistory(
   };
 }
 
-/** Has each host delete its ballast file. A shard that still lacks room then fails its own request. */
+/**
+ * Has each host delete its ballast file. A shard that still lacks room then fails its own request.
+ */
 async function releaseBallast(log: ReplicationLog, shards: HistoryShards): Promise<void> {
   const { hosts = [] } = log.routes(shards.type);
   await Promise.allSettled(hosts.map((it) => shards.askNode(it.node, "releaseBallast", null)));

@@ -29,7 +29,9 @@ export const endPosition: number = Number.MAX_SAFE_INTEGER;
 /** A position is at least the time of its change in these units. */
 export const positionsPerMs = 1024;
 
-/** A position is written as this many digits in base 32. The last two count within a millisecond. */
+/**
+ * A position is written as this many digits in base 32. The last two count within a millisecond.
+ */
 const positionLength = 12;
 const lastDigits = Array.from(
   { length: positionsPerMs },
@@ -37,7 +39,9 @@ const lastDigits = Array.from(
 );
 /** What a change adds to a log entry besides its key and states, at most. */
 const overheadBytes = 1024;
-/** A bound on what the key adds, as a multiple of its length: it is in several rows, and in UTF-8. */
+/**
+ * A bound on what the key adds, as a multiple of its length: it is in several rows, and in UTF-8.
+ */
 const bytesPerKeyCharacter = 9;
 const noBytes = new Uint8Array();
 
@@ -70,7 +74,9 @@ type StoredChange = [
   timers?: readonly StoredTimer[],
 ];
 
-/** The digits of the last millisecond. Most changes share it, and converting a large number is slow. */
+/**
+ * The digits of the last millisecond. Most changes share it, and converting a large number is slow.
+ */
 let converted = { ms: -1, digits: "" };
 
 function positionText(position: number): string {

@@ -1,6 +1,6 @@
 /**
- * A running consumer's dead letter queue for one shard. A key whose change keeps failing is set aside,
- * so that the shard's other changes go on. It is retried with exponential backoff.
+ * A running consumer's dead letter queue for one shard. A key whose change keeps failing is set
+ * aside, so that the shard's other changes go on. It is retried with exponential backoff.
  */
 import { backoffMs, type Host, MycnetError, textOf } from "../../../../core/mod.ts";
 import { maxReasonLength, maxSetAside, type SetAsideKey } from "./consumer_requests.ts";

@@ -22,9 +22,14 @@ const maxRedeliveries = 2048;
 /** A reader's progress is stored at most this often, in ms, so that it costs writers little. */
 const storeEveryMs = 1000;
 
-/** What operators and replaced nodes have asked of a consumer. It gets these tasks with its next page. */
+/**
+ * What operators and replaced nodes have asked of a consumer. It gets these tasks with its next
+ * page.
+ */
 export interface ConsumerTasks {
-  /** The keys that a replaced node may have overwritten, in the order in which they are delivered. */
+  /**
+   * The keys that a replaced node may have overwritten, in the order in which they are delivered.
+   */
   readonly redeliveries?: readonly { readonly id: string; readonly key: string }[] | undefined;
   /** See `FeedPage.toSetAside`. */
   readonly toSetAside?: string | undefined;
@@ -40,7 +45,10 @@ export interface UnhandledDeletions {
   readonly mayKeepDeleted: boolean;
 }
 
-/** The `origin` of a consumer that a resharding has passed on. It is outdated, but has missed nothing. */
+/**
+ * The `origin` of a consumer that a resharding has passed on. It is outdated, but has missed
+ * nothing.
+ */
 const inherited = "inherited";
 
 interface StoredConsumer extends ConsumerClaim, ConsumerProgress, ConsumerTasks {
@@ -59,7 +67,7 @@ interface KnownConsumer {
   storedAtMs: number;
 }
 
-/** The consumers that one term knows. Writes throw as `Term.append`. */
+/** The consumers of one shard, on its primary. Writes throw as `Term.append`. */
 export class ShardConsumers {
   readonly #history: ShardHistory;
   /** The latest report of each consumer. */
@@ -216,7 +224,10 @@ export class ShardConsumers {
     this.#history.commits.changed(); // This ends the consumer's long poll.
   }
 
-  /** Asks a consumer to retry what it has parked. Returns false if nothing is. @throws `not_found`. */
+  /**
+   * Asks a consumer to retry what it has parked. Returns false if nothing is.
+   * @throws `not_found`.
+   */
   retry(name: string): boolean {
     const latest = this.#get(name);
     const { losses = 0, announcementLosses = 0 } = latest;

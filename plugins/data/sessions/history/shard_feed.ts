@@ -2,9 +2,9 @@
  * Serves the change feed on a shard's primary.
  *
  * `readChanges` is a long poll. It acknowledges the consumer's previous page, and returns the next.
- * A new consumer also needs a listing of all existing sessions, whose pages are interleaved with the
- * changes. A session's current state is sent only once the page has reached the last change, so that
- * no older state of that session can follow it.
+ * A new consumer also needs a listing of all existing sessions, whose pages are interleaved with
+ * the changes. A session's current state is sent only once the page has reached the last change, so
+ * that no older state of that session can follow it.
  */
 import { recordRow, sessionOfRow } from "@mycnet/protocols/sessions";
 import { z } from "zod";
@@ -23,7 +23,10 @@ const maxPageBytes = 1024 * 1024;
 const pollMs = 10_000;
 
 const keySchema = z.lazy(() => z.string().max(512));
-/** Any node that may read sessions can send claims and progress. They are stored, so they are bounded. */
+/**
+ * Any node that may read sessions can send claims and progress. They are stored, so they are
+ * bounded.
+ */
 const claimSchema = z.lazy(() =>
   z.object({
     name: z.string().regex(/^[\w.-]{1,80}$/),
@@ -104,7 +107,7 @@ export const shardFeed: HistoryHandlers<
     const progress = progressSchema.parse(input);
     const { name, cursor } = progress;
     const { retry, retriesFirst, waitMs } = retrySchema.parse(input);
-    // A new term may have applied changes that it has yet to commit.
+    // A new primary may have applied changes that it has yet to commit.
     await history.firstConfirmation();
     checkFollowable(primary);
     const canContinue = consumers.advance(progress);
@@ -161,7 +164,9 @@ function withRecords(
     .items;
 }
 
-/** Prefetches the next page if there is one. Otherwise it waits for a change, a task or `waitMs`. */
+/**
+ * Prefetches the next page if there is one. Otherwise it waits for a change, a task or `waitMs`.
+ */
 async function untilReadable(
   { type, term, history }: HistoryPrimary,
   { position, listedKey }: FeedCursor,
@@ -179,7 +184,9 @@ async function untilReadable(
   await history.commits.until(isReadable, ended.signal).catch(() => {});
 }
 
-/** Returns the next changes. If they reach the last one, it adds the next sessions of the listing. */
+/**
+ * Returns the next changes. If they reach the last one, it adds the next sessions of the listing.
+ */
 function pageAfter(
   { term, history }: HistoryPrimary,
   cursor: FeedCursor,

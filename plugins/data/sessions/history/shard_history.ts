@@ -2,8 +2,8 @@
  * Records the changes of a shard's sessions.
  *
  * A history that was written separately could miss a change, or hold one that never committed. So a
- * write hook adds the history's rows to the very log entry that makes the change. Each change gets a
- * position, which rises within the shard, and its session's record points to it. See rows.ts.
+ * write hook adds the history's rows to the very log entry that makes the change. Each change gets
+ * a position, which rises within the shard, and its session's record points to it. See rows.ts.
  */
 import { decode, encode } from "@mycnet/protocols/codec";
 import {
@@ -76,7 +76,7 @@ function removedTimers(record: SessionRecord, cause: Cause, time: number): reado
   return record.timers.flatMap((it) => it === fired ? afterSuccess(it, time) : [it]);
 }
 
-/** The history of one term. Writes throw as `Term.append`. */
+/** The history of one shard, on its primary. Writes throw as `Term.append`. */
 export class ShardHistory {
   readonly type: SessionType;
   readonly term: Term;
@@ -136,7 +136,10 @@ export class ShardHistory {
     return `${this.settings.id}/${this.term.primary.lineage}/${this.term.restore.run}`;
   }
 
-  /** Resolves once the backups have confirmed this primary. From then on, all of its copy is committed. */
+  /**
+   * Resolves once the backups have confirmed this primary. From then on, all of its copy is
+   * committed.
+   */
   async firstConfirmation(): Promise<void> {
     if (!this.#isConfirmed) await this.term.confirmRead();
     this.#isConfirmed = true;
@@ -235,8 +238,9 @@ export class ShardHistory {
     if (cause?.kind !== "transaction" || entryBytesOf(recorded) <= logLimits.entryBytes) {
       return recorded;
     }
-    // The transaction was staged before the history began, and has no room for its rows. It must commit
-    // anyway, so it goes unrecorded, and a new id tells consumers that they have missed changes.
+    // The transaction was staged before the history began, and has no room for its rows. It must
+    // commit anyway, so it goes unrecorded, and a new id tells consumers that they have missed
+    // changes.
     this.update({ id: this.type.host.id() });
     return change;
   }

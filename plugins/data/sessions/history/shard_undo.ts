@@ -1,9 +1,9 @@
 /**
  * Sets sessions back to earlier states from their history, on a shard's primary.
  *
- * `undo` takes back all changes that have one id, such as those of a bulk operation. It must not erase
- * later work, so it skips a session that anything else has changed since. `revert` sets one session to
- * the state at a position, whatever has happened since.
+ * `undo` takes back all changes that have one id, such as those of a bulk operation. It must not
+ * erase later work, so it skips a session that anything else has changed since. `revert` sets one
+ * session to the state at a position, whatever has happened since.
  *
  * Both record their own changes with an id, by which a retry is recognized.
  */
@@ -167,7 +167,9 @@ function failed(key: string, reason: string): Partial<UndoCounts> {
   return { failed: 1, failures: [{ key, reason }] };
 }
 
-/** Returns the deletion whose timers a revert restores: `entry`, or an absent session's last change. */
+/**
+ * Returns the deletion whose timers a revert restores: `entry`, or an absent session's last change.
+ */
 function deletionToRevert(
   primary: HistoryPrimary,
   entry: Change,
@@ -178,7 +180,9 @@ function deletionToRevert(
   return changesBelow(primary, entry.key, endPosition).find(() => true);
 }
 
-/** Adds the timers of a deletion to a session's present ones, which win if they have the same name. */
+/**
+ * Adds the timers of a deletion to a session's present ones, which win if they have the same name.
+ */
 function timersAfter(
   { type, term, history }: HistoryPrimary,
   key: string,
@@ -197,8 +201,8 @@ function timersAfter(
 }
 
 /**
- * Returns the changes that are still in effect, the newest first. It leaves out migrations, and each
- * undo together with the changes that it has taken back. An undo's `name` is the id of those.
+ * Returns the changes that are still in effect, the newest first. It leaves out migrations, and
+ * each undo together with the changes that it has taken back. An undo's `name` is the id of those.
  */
 function withoutUndone(changes: readonly Change[]): Change[] {
   const ids = new Set(changes.map((it) => it.cause.id));

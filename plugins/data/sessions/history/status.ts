@@ -45,7 +45,8 @@ export function historySource(
 ): ApplicationSource {
   const historyOf = async (type: string, options: ShardsOptions) => {
     const shards = await open(type, options);
-    // This fails for a log without sessions, and for a shard that is down. The status shows the latter.
+    // This fails for a log without sessions, and for a shard that is down. The status shows the
+    // latter.
     const first = await shards.ask(0, "historyStatus", null).catch(() => undefined);
     return first?.retentionMs ? [{ type, ...await statusOf(shards) }] : [];
   };

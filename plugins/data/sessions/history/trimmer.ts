@@ -10,7 +10,10 @@ import type { ShardHistory } from "./shard_history.ts";
 /** The pause once nothing is left to delete, in ms. */
 const pauseMs = 30_000;
 
-/** The trimmer of one term. Each step waits for its commit, so it never floods the log. */
+/**
+ * The trimmer of one shard, on its primary. Each step waits for its commit, so it never floods the
+ * log.
+ */
 export class Trimmer {
   readonly #history: ShardHistory;
   readonly #ages: ChangeAges;

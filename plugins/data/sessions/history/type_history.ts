@@ -1,9 +1,9 @@
 /**
  * The history of one session type on one host.
  *
- * Every shard must start recording when a deploy adds `history`, even one whose primary still runs the
- * old code. So a host that declares a history sends its retention to all shards. This file also starts
- * the history of each shard that this node leads, and reports lagging consumers.
+ * Every shard must start recording when a deploy adds `history`, even one whose primary still runs
+ * the old code. So a host that declares a history sends its retention to all shards. This file also
+ * starts the history of each shard that this node leads, and reports lagging consumers.
  */
 import {
   backOff,
@@ -35,7 +35,9 @@ const maxLagMs = 5 * 60_000;
 /** How long an estimate of the size is used, in ms. */
 const estimateMs = 5000;
 
-/** Exists for each hosted type, since the shards may keep a history that this code does not declare. */
+/**
+ * Exists for each hosted type, since the shards may keep a history that this code does not declare.
+ */
 export class TypeHistory implements HostedFeature<HistoryPrimary> {
   readonly type: SessionType;
   readonly #open: OpenShards<HistoryShards>;

@@ -1,12 +1,14 @@
 /**
  * Decides whether the indexes allow a session's new state, before it is appended or staged.
  *
- * The state must fit the limits of each index, which is a local check. A new value of a unique index,
- * called a term, must also be free in all other shards. For that, the change claims the term
- * (unique_terms.ts), and retries until the claim is granted or refused, or the call's deadline passes.
+ * The state must fit the limits of each index, which is a local check. A new value of a unique
+ * index, called a term, must also be free in all other shards. For that, the change claims the term
+ * (unique_terms.ts), and retries until the claim is granted or refused, or the call's deadline
+ * passes.
  *
  * During a deploy, newer code may see other terms in the same state, because it migrates the state
- * first. That view of the index is a projection (projections.ts). The change claims those terms too.
+ * first. That view of the index is a projection (projections.ts). The change claims those terms
+ * too.
  */
 import {
   backOff,
@@ -37,7 +39,7 @@ const answerMs = 150;
 /** Bounds the wait of a call without a deadline, in ms. */
 const maxWaitMs = 60_000;
 
-/** The checks of one term. */
+/** The checks of one shard, on its primary. */
 export class IndexAdmission implements Admission {
   readonly #indexes: ShardIndexes;
   readonly #unique: UniqueTerms;
@@ -69,7 +71,8 @@ export class IndexAdmission implements Admission {
 
   admitMigrated(change: StateChange): Promise<Disposable> | undefined {
     const { catalog, term } = this.#indexes;
-    // Only a session whose conversion has failed can lack claims, and only once the others have theirs.
+    // Only a session whose conversion has failed can lack claims, and only once the others have
+    // theirs.
     const lacksClaims = catalog.active.filter((it) => it.spec.unique).some((index) =>
       index.projections.some(({ id, phase }) =>
         phase === "claimed" &&
@@ -79,7 +82,9 @@ export class IndexAdmission implements Admission {
     return lacksClaims ? this.admit(change) : undefined;
   }
 
-  /** Adds the declared indexes. If one exceeds the limit, only changes of its values are refused. */
+  /**
+   * Adds the declared indexes. If one exceeds the limit, only changes of its values are refused.
+   */
   #install({ before, after }: StateChange): void {
     const indexes = this.#indexes;
     const { term, catalog } = indexes;
@@ -124,7 +129,10 @@ export class IndexAdmission implements Admission {
     return wanted;
   }
 
-  /** Retries until the terms are granted or the call ends. @param first is named in the error. */
+  /**
+   * Retries until the terms are granted or the call ends.
+   * @param first is named in the error.
+   */
   async #claim(change: StateChange, first: IndexSpec): Promise<Disposable> {
     const { term: primaryTerm, type: { host } } = this.#indexes;
     const { call } = change;
@@ -211,8 +219,8 @@ export class IndexAdmission implements Admission {
   }
 
   /**
-   * True until all shards are known to have claimed the terms of this host's projection. Before that,
-   * an older state may turn out to have any term once it is converted, so no term is granted.
+   * True until all shards are known to have claimed the terms of this host's projection. Before
+   * that, an older state may turn out to have any term once it is converted, so no term is granted.
    */
   #awaitsProjection(spec: IndexSpec): boolean {
     const index = this.#indexes.catalog.find(spec.signature)!;
@@ -289,7 +297,9 @@ export class IndexAdmission implements Admission {
     return strongest(answers) === "free";
   }
 
-  /** Queues the release of claims that the change has not used. A transaction's wait for its end. */
+  /**
+   * Queues the release of claims that the change has not used. A transaction's wait for its end.
+   */
   #releaseUnused(wanted: readonly WantedTerm[]): void {
     for (const { spec, term } of wanted) {
       const index = this.#indexes.catalog.find(spec.signature);

@@ -1,8 +1,8 @@
 /**
  * The steps of the background work on a shard's indexes. Each is small, and safe to repeat.
  *
- * A backfill gives the existing sessions their entries in a new index. The other steps delete garbage:
- * the rows of a dropped index, and the marks of a former projection (see rows.ts).
+ * A backfill gives the existing sessions their entries in a new index. The other steps delete
+ * garbage: the rows of a dropped index, and the marks of a former projection (see rows.ts).
  */
 import { type Row, sessionOfRow } from "@mycnet/protocols/sessions";
 import { deletionOf, type LiveRow, recordRows } from "../../shards/rows/row_order.ts";

@@ -3,7 +3,8 @@
  *
  * Each pass does, for every index:
  * 1. the backfill, which gives the existing sessions their entries (backfill.ts);
- * 2. the conversion of older states, for the code that would see other values in them (projector.ts);
+ * 2. the conversion of older states, for the code that would see other values in them
+ *    (projector.ts);
  * 3. for a unique index, the claims and releases of its values, called terms (claim_updates.ts).
  *
  * It then deletes the rows of dropped indexes, and collects the problems that health reports.
@@ -43,7 +44,7 @@ export interface BuilderDependencies extends ProjectorDependencies {
   readonly transactionsEnded: () => Promise<unknown>;
 }
 
-/** The background work of one term. */
+/** The background work of one shard, on its primary. */
 export class Builder {
   readonly projector: Projector;
   /** What keeps an index from being correct or complete, as of the last pass. */
@@ -129,7 +130,8 @@ export class Builder {
     const { indexes, unique, steps } = this.#dependencies;
     const index = indexes.current(signature);
     if (index?.position === undefined) return false;
-    // A unique index waits for its first round of claims (coordinator.ts), which restarts the backfill.
+    // A unique index waits for its first round of claims (coordinator.ts), which restarts the
+    // backfill.
     if (index.spec.unique && index.round === undefined) return false;
     using _step = await steps.acquire();
     await indexes.term.copy.prefetchRange(index.position, stepLimits.rows);
@@ -146,7 +148,9 @@ export class Builder {
     return true;
   }
 
-  /** Converts what the step has marked. The index answers meanwhile, and a backlog would delay that. */
+  /**
+   * Converts what the step has marked. The index answers meanwhile, and a backlog would delay that.
+   */
   async #afterCompletingStep(index: ShardIndex, { position }: Partial<ShardIndex>): Promise<void> {
     if (position === undefined) this.#indexes.notifyWatchers();
     for (const projection of index.projections) {

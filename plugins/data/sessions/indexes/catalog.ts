@@ -1,11 +1,13 @@
 /**
  * The indexes that a shard maintains, and how far each is built.
  *
- * During a deploy, hosts declare different indexes, and a primary that maintained only its own would
- * leave gaps in the others. So the catalog is a row of the shard, and every primary follows that.
+ * During a deploy, hosts declare different indexes, and a primary that maintained only its own
+ * would leave gaps in the others. So the catalog is a row of the shard, and every primary follows
+ * that.
  *
- * A loss of data or a restore makes the catalog _void_: no entry counts then, and all of its indexes
- * are built again under new ids. The folder's README defines term, level, projection, claim and round.
+ * A loss of data or a restore makes the catalog _void_: no entry counts then, and all of its
+ * indexes are built again under new ids. The folder's README defines term, level, projection, claim
+ * and round.
  */
 import { decode, encode } from "@mycnet/protocols/codec";
 import type { ReadRow, Row } from "@mycnet/protocols/sessions";
@@ -56,7 +58,9 @@ export interface ShardIndex extends RowSpace {
   readonly hasUnordered?: true;
   /** True once a drop has begun. The index is then neither maintained nor enforced. */
   readonly isDropping: boolean;
-  /** For a unique index: the latest round of claims that this shard has started (coordinator.ts). */
+  /**
+   * For a unique index: the latest round of claims that this shard has started (coordinator.ts).
+   */
   readonly round: string | undefined;
   /** The latest round in which this shard has stored all its claims. */
   readonly claimedRound: string | undefined;
@@ -64,7 +68,9 @@ export interface ShardIndex extends RowSpace {
   readonly migrations: number;
   /** True once all shards have stored their claims of the terms that hash to this one. */
   readonly hasAllClaims: boolean;
-  /** The `lossesOf` all shards when that round ended. A later loss may bring back released terms. */
+  /**
+   * The `lossesOf` all shards when that round ended. A later loss may bring back released terms.
+   */
   readonly claimedLosses?: string;
   /** For a unique index: the highest state version of any shard, if that is above the spec's. */
   readonly undeclaredVersion?: number;
@@ -103,7 +109,9 @@ type StoredIndex =
   & Omit<ShardIndex, "projections">
   & ({ readonly projections: readonly StoredProjection[] } | LegacyIndex);
 
-/** The catalog of one term. Writes throw as `Term.append`, and change nothing then. */
+/**
+ * The catalog of one shard, on its primary. Writes throw as `Term.append`, and change nothing then.
+ */
 export class Catalog {
   /** The indexes that are maintained. The array is replaced when any of them changes. */
   active: readonly ShardIndex[] = [];
@@ -201,7 +209,9 @@ export class Catalog {
     if (stateVersion > knownVersion(index)) this.update(index, { undeclaredVersion: stateVersion });
   }
 
-  /** Adds a level's projection, if it needs one. At the limit, it evicts the oldest of other code. */
+  /**
+   * Adds a level's projection, if it needs one. At the limit, it evicts the oldest of other code.
+   */
   project(index: ShardIndex, level: StateLevel): void {
     if (!needsProjection(level)) return;
     if (projectionAt(index, level) !== undefined || !covers(index.spec, level)) return;
@@ -246,7 +256,8 @@ export class Catalog {
 
   #create(spec: IndexSpec, convertedAt?: readonly number[]): ShardIndex {
     const isEmpty = this.#term.isEmpty(recordRows);
-    // Code that declares partitions must be able to query them, even if the shards no longer have any.
+    // Code that declares partitions must be able to query them, even if the shards no longer have
+    // any.
     const isPartitioned = this.#type.definition.session.partitioned ||
       this.#term.layout?.partitioned;
     return {
@@ -273,7 +284,10 @@ export class Catalog {
     return findsUnordered(spec) && this.#node.format() >= unorderedFormat;
   }
 
-  /** Returns an older index with a backfill of the sessions that lack its ordered field, if it needs one. */
+  /**
+   * Returns an older index with a backfill of the sessions that lack its ordered field, if it needs
+   * one.
+   */
   #withUnorderedBackfill(index: ShardIndex): ShardIndex {
     if (index.hasUnordered || index.isDropping || !this.#wantsUnordered(index.spec)) return index;
     return { ...index, hasUnordered: true, position: recordsStart, sessionsRead: 0 };
@@ -306,7 +320,9 @@ export class Catalog {
   }
 }
 
-/** Reads the active indexes of a copy that need not be the primary. It leaves out legacy indexes. */
+/**
+ * Reads the active indexes of a copy that need not be the primary. It leaves out legacy indexes.
+ */
 export function committedIndexes(read: ReadRow, lineage: number): ShardIndex[] {
   const value = read(catalogRow);
   if (value === undefined) return [];

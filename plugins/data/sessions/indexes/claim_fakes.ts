@@ -1,4 +1,7 @@
-/** Test doubles for unique indexes: a shard with one such index, and the answers of the other shards. */
+/**
+ * Test doubles for unique indexes: a shard with one such index, and the answers of the other
+ * shards.
+ */
 import { writeRecord } from "@mycnet/protocols/sessions";
 import type { Term } from "../../shards/term/term.ts";
 import type { ShardParticipant } from "../../shards/transactions/shard_participant.ts";

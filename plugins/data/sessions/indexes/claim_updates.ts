@@ -2,9 +2,9 @@
  * Brings a shard's claims in line with its sessions, in the background.
  *
  * A term is a value of a unique index, and a claim tells other shards that this one may have it
- * (unique_terms.ts). A call claims a term before it stores it. But a session may also give a term up,
- * or get one without a call, as in a migration. Such a change leaves a `todo` row, and this file then
- * releases or claims the term. A term that several sessions have gets a `duplicate` row.
+ * (unique_terms.ts). A call claims a term before it stores it. But a session may also give a term
+ * up, or get one without a call, as in a migration. Such a change leaves a `todo` row, and this
+ * file then releases or claims the term. A term that several sessions have gets a `duplicate` row.
  */
 import { sameBytes } from "@mycnet/protocols/bytes";
 import { decode, encode } from "@mycnet/protocols/codec";

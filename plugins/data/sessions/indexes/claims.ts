@@ -1,8 +1,9 @@
 /**
  * The claims that a shard stores for a unique index.
  *
- * A term is a value of the index. Its sessions may be in any shard, so the shard that the term hashes
- * to lists the shards that may have it. Each item of that list is a claim (see unique_terms.ts).
+ * A term is a value of the index. Its sessions may be in any shard, so the shard that the term
+ * hashes to lists the shards that may have it. Each item of that list is a claim (see
+ * unique_terms.ts).
  *
  * A claim only says which shard to ask, so a stale one does no harm. A missing one would allow a
  * duplicate. Requests can overtake each other, so each has a stamp, and an older one is ignored.
@@ -31,8 +32,9 @@ export async function claimantsOf(
 }
 
 /**
- * True if a term without a claim certainly has no session, for a caller whose code has `level`. That
- * fails if the caller migrates states, whose terms are claimed late, or if newer states may exist.
+ * True if a term without a claim certainly has no session, for a caller whose code has `level`.
+ * That fails if the caller migrates states, whose terms are claimed late, or if newer states may
+ * exist.
  */
 export function claimsCover(indexes: ShardIndexes, index: ShardIndex, level: StateLevel): boolean {
   // Newer code that has renamed the field declares another index, so all indexes are considered.

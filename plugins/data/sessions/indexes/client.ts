@@ -223,7 +223,9 @@ export class IndexClient {
     }
   }
 
-  /** Returns the pages of a live query. It ends with its signal, its calling handler, or the node. */
+  /**
+   * Returns the pages of a live query. It ends with its signal, its calling handler, or the node.
+   */
   #watch(
     definition: SessionDefinition,
     input: PageInput,

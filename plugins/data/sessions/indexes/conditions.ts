@@ -2,8 +2,8 @@
  * Translates a query's conditions and cursor into the part of an index that it reads.
  *
  * The conditions on the `on` fields give one or more terms, which are their encoded values. The
- * condition on the ordered field gives a range of positions. A position is an entry's ordered value,
- * a space, and its session's key. A cursor is the position of a page's last entry.
+ * condition on the ordered field gives a range of positions. A position is an entry's ordered
+ * value, a space, and its session's key. A cursor is the position of a page's last entry.
  */
 import { hash } from "node:crypto";
 import { decodeUtf8, encodeUtf8 } from "@mycnet/protocols/utf8";
@@ -132,8 +132,8 @@ function rangeOf(place: string, bounds: unknown): PositionRange {
   for (const [operator, value] of Object.entries(bounds)) {
     if (value === undefined) continue;
     const encoded = encodeValue(value);
-    // An encoded value starts with its kind, and an open end of the range stays within that kind. In a
-    // position the value is followed by a space, so value + "!" sorts after all its positions.
+    // An encoded value starts with its kind, and an open end of the range stays within that kind.
+    // In a position the value is followed by a space, so value + "!" sorts after all its positions.
     const [kind] = encoded;
     const nextKind = `${Number(kind) + 1}`;
     const after = { gt: `${encoded}!`, gte: encoded }[operator] ?? kind;

@@ -1,11 +1,13 @@
 /**
  * Updates a projection with the results of converting some sessions.
  *
- * A projection is an index as one version of the code sees it (projections.ts). Converting a session
- * means migrating its state in memory and filling in defaults. If that gives other indexed values, the
- * session gets extra entries. Its stored state stays as it is, so that a rollback can still read it.
+ * A projection is an index as one version of the code sees it (projections.ts). Converting a
+ * session means migrating its state in memory and filling in defaults. If that gives other indexed
+ * values, the session gets extra entries. Its stored state stays as it is, so that a rollback can
+ * still read it.
  *
- * A session has a `changed` mark while it awaits a conversion, and a `failed` mark if that has failed.
+ * A session has a `changed` mark while it awaits a conversion, and a `failed` mark if that has
+ * failed.
  */
 import { encode } from "@mycnet/protocols/codec";
 import { decodeRecord, recordRow, type Row, viewRecord } from "@mycnet/protocols/sessions";
@@ -29,7 +31,9 @@ export class ConversionStep {
   hasOtherResult = false;
   /** True if `migrate` has changed indexed values, so that older code looks for other ones. */
   convertsValues = false;
-  /** The key of a session whose values `migrate` changes, although `unchangedSince` says otherwise. */
+  /**
+   * The key of a session whose values `migrate` changes, although `unchangedSince` says otherwise.
+   */
   counterexample: string | undefined;
   readonly #indexes: ShardIndexes;
   readonly #index: ShardIndex;
@@ -41,7 +45,10 @@ export class ConversionStep {
     this.#projection = projection;
   }
 
-  /** Appends the rows for the conversion of one session. @param given the state that was converted. */
+  /**
+   * Appends the rows for the conversion of one session.
+   * @param given the state that was converted.
+   */
   record(given: KeyedState, result: ConvertedState): void {
     const { type, term } = this.#indexes;
     const { key } = given;
@@ -64,7 +71,8 @@ export class ConversionStep {
     }
     const hasRandomDefault = typeof result === "object" && result.isComputed;
     if (hasRandomDefault && isCurrent && !term.locks.isHeld(key)) {
-      // A default that differs each time can be found only if it is stored. Older code keeps the field.
+      // A default that differs each time can be found only if it is stored. Older code keeps the
+      // field.
       const record = { ...decodeRecord(value!), state: result.state };
       return term.append({ time, rows: [type.write(key, record)] });
     }

@@ -1,11 +1,11 @@
 /**
- * Brings all shards of a type to the same indexes. It keeps no state, so any number of hosts can run
- * it at once. Each shard has its own part of an index.
+ * Brings all shards of a type to the same indexes. It keeps no state, so any number of hosts can
+ * run it at once. Each shard has its own part of an index.
  *
  * For a unique index, every shard must also claim each of its values in the shard that the value
- * hashes to (unique_terms.ts). A _round_ is one pass in which all shards do that. A shard's part gets
- * a new id when it is rebuilt, as after a loss, and then lacks the others' claims. So a round's name is
- * a hash of the ids of all parts: when one changes, a new round begins.
+ * hashes to (unique_terms.ts). A _round_ is one pass in which all shards do that. A shard's part
+ * gets a new id when it is rebuilt, as after a loss, and then lacks the others' claims. So a
+ * round's name is a hash of the ids of all parts: when one changes, a new round begins.
  */
 import { hash } from "node:crypto";
 import { lossesOf } from "../../../shared/shards/lineage.ts";
@@ -33,13 +33,17 @@ export async function readIndexes(
   return [...Map.groupBy(parts, (it) => it.spec.signature).values()];
 }
 
-/** Drops an index in two phases, since a shard that has not begun the drop would spread it again. */
+/**
+ * Drops an index in two phases, since a shard that has not begun the drop would spread it again.
+ */
 export async function dropIndex(hosts: IndexHosts, signature: string): Promise<void> {
   await hosts.askHosts(hosts.all, "startDrop", () => ({ signature }));
   await hosts.askHosts(hosts.all, "endDrop", () => ({ signature }));
 }
 
-/** Installs missing indexes, finishes drops and advances rounds. Returns true if all is complete. */
+/**
+ * Installs missing indexes, finishes drops and advances rounds. Returns true if all is complete.
+ */
 export async function coordinate(
   hosts: IndexHosts,
   declared: readonly IndexSpec[],

@@ -1,9 +1,9 @@
 /**
  * Opens an index query on in-sync copies of shards, which need not be primaries.
  *
- * A copy cannot wait for a transaction or write anything. So it declines the query, which then goes to
- * the primary, while the index is built, while a changed session awaits its conversion, and while a
- * prepared transaction may change the result.
+ * A copy cannot wait for a transaction or write anything. So it declines the query, which then goes
+ * to the primary, while the index is built, while a changed session awaits its conversion, and
+ * while a prepared transaction may change the result.
  *
  * A copy may also lag behind its log. A query waits only for the unapplied log entries that concern
  * it: those that change an index's status, an entry of the queried values, or a returned session.

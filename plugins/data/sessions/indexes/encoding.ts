@@ -2,8 +2,8 @@
  * Encodes indexed values as text whose order by code point is that of the values. This is part of
  * the stored format.
  *
- * The first character is the value's kind. The text never contains a space. A space sorts before all
- * of its characters, so it can separate values without changing their order.
+ * The first character is the value's kind. The text never contains a space. A space sorts before
+ * all of its characters, so it can separate values without changing their order.
  */
 import { utf8Length } from "@mycnet/protocols/utf8";
 import type { IndexValue } from "../../../../core/mod.ts";
@@ -69,7 +69,9 @@ export function decodeText(encoded: string): string {
   });
 }
 
-/** Writes a float's bits in hex. Flipping the sign bit, or all bits if negative, makes them sort. */
+/**
+ * Writes a float's bits in hex. Flipping the sign bit, or all bits if negative, makes them sort.
+ */
 function encodeNumber(value: number): string {
   float.setFloat64(0, value === 0 ? 0 : value);
   const isNegative = value < 0;
@@ -94,7 +96,9 @@ export type PositionRange = readonly [after: string, before: string];
 /** All positions. Each starts with a space or a digit. */
 export const allPositions: PositionRange = ["", "~"];
 
-/** Joins the encoded values of an index's `on` fields into a term, under which entries are stored. */
+/**
+ * Joins the encoded values of an index's `on` fields into a term, under which entries are stored.
+ */
 export function termOf(values: readonly string[]): string {
   return values.join(" ");
 }

@@ -2,7 +2,8 @@
  * Derives a session's entries in an index from its stored state.
  *
  * An entry has a term, which is the encoded values of the `on` fields, and an order, which is the
- * encoded value of `orderBy`. An array gives one entry for each item, and a missing field gives none.
+ * encoded value of `orderBy`. An array gives one entry for each item, and a missing field gives
+ * none.
  */
 import { utf8Length } from "@mycnet/protocols/utf8";
 import { indexLimits } from "../../../../core/mod.ts";
@@ -53,7 +54,9 @@ export const noEntries: Entries = {
 
 const splitPaths = new WeakMap<IndexSpec, readonly (readonly string[])[]>();
 
-/** True if an index includes the sessions that lack its ordered field. One with `on: []` does not. */
+/**
+ * True if an index includes the sessions that lack its ordered field. One with `on: []` does not.
+ */
 export function findsUnordered({ on, orderBy }: IndexSpec): boolean {
   return orderBy !== undefined && on.length > 0;
 }

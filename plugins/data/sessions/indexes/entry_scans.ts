@@ -2,8 +2,9 @@
  * Walks and counts the committed entries of an index query, without reading their sessions.
  *
  * A query may cover millions of entries, which must not block calls. So the work is done in steps,
- * each of which the host's query scheduler runs in a time slice, and the disk is read between steps.
- * A scan is a range of one shard's entries. A group is the rows of one term, which is a queried value.
+ * each of which the host's query scheduler runs in a time slice, and the disk is read between
+ * steps. A scan is a range of one shard's entries. A group is the rows of one term, which is a
+ * queried value.
  */
 import type { QueryStep } from "../../shards/queries/query_scheduler.ts";
 import type { LiveRow } from "../../shards/rows/row_order.ts";
@@ -42,7 +43,9 @@ export function walkScan(
   return walk(scan, step, (rest) => mergeScans([rest]), visit);
 }
 
-/** Like `walkScan`, but decodes a position only if it is read. `visit` must not keep its argument. */
+/**
+ * Like `walkScan`, but decodes a position only if it is read. `visit` must not keep its argument.
+ */
 export function walkPositions(
   scan: Scan,
   step: QueryStep,
@@ -52,7 +55,10 @@ export function walkPositions(
   return walk(scan, step, undecodedEntries, visit);
 }
 
-/** Counts the sessions of a scan from the key cache. Returns undefined if a group is too large for it. */
+/**
+ * Counts the sessions of a scan from the key cache. Returns undefined if a group is too large for
+ * it.
+ */
 function countSmallGroups({ part, range, isBackward }: Scan): number | undefined {
   const { groups } = part;
   checkUnchanged(part);
@@ -87,8 +93,8 @@ export function isPresent({ part, term, position }: Omit<Entry, "order">): boole
 }
 
 /**
- * True if each row of a scan is one session. With several terms a session may have several rows, and
- * with projections some rows are hidden from the caller.
+ * True if each row of a scan is one session. With several terms a session may have several rows,
+ * and with projections some rows are hidden from the caller.
  */
 function hasOneRowEach({ groups, index }: Part): boolean {
   return groups.length === 1 && index.lastProjection === undefined;

@@ -1,4 +1,6 @@
-/** Implements the option `fields` of a query, which returns only some top-level fields of states. */
+/**
+ * Implements the option `fields` of a query, which returns only some top-level fields of states.
+ */
 import { encode } from "@mycnet/protocols/codec";
 import {
   didYouMean,

@@ -1,4 +1,7 @@
-/** A static interval tree (Cormen et al., 14.3), as a sorted array with the highest end of each subtree. */
+/**
+ * A static interval tree (Cormen et al., 14.3), as a sorted array with the highest end of each
+ * subtree.
+ */
 
 /** An interval of strings, without its bounds. */
 export interface Interval {

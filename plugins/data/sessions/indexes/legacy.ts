@@ -1,6 +1,6 @@
 /**
- * Converts the indexes that release 5 has stored. They have no projections, which are the views of an
- * index for newer code (projections.ts).
+ * Converts the indexes that release 5 has stored. They have no projections, which are the views of
+ * an index for newer code (projections.ts).
  *
  * Such an index instead marked each session that awaited its migration:
  *
@@ -35,7 +35,9 @@ export interface LegacyConversion {
   readonly lastProjection: number;
 }
 
-/** Gives an index its first projection. If its migration had ended, that projection answers at once. */
+/**
+ * Gives an index its first projection. If its migration had ended, that projection answers at once.
+ */
 export function convertLegacyIndex(term: Term, index: LegacyIndex): LegacyConversion {
   const { spec, filled, round, hasAllClaims } = index;
   const isMigrated = filled !== undefined && covers(filled, spec) &&

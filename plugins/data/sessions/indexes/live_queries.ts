@@ -8,8 +8,8 @@
  * Readers of the same query share it. A page is read only when a reader asks for a newer one than
  * the last, so a slow reader costs nothing and skips to the latest page.
  *
- * When a shard moves, its new primary knows no watches. The queries are then resumed: sent in batches,
- * with a digest of their pages. Only those whose pages differ are read again.
+ * When a shard moves, its new primary knows no watches. The queries are then resumed: sent in
+ * batches, with a digest of their pages. Only those whose pages differ are read again.
  */
 import { sameBytes } from "@mycnet/protocols/bytes";
 import {
@@ -44,7 +44,9 @@ import {
 const concurrentReads = 16;
 const concurrentResumes = 8;
 const retries = { initial: 20, cap: 1000, least: 0.5 };
-/** The errors after which a first page is retried. A type is `not_found` until a host has started. */
+/**
+ * The errors after which a first page is retried. A type is `not_found` until a host has started.
+ */
 const mayStart = (error: unknown): boolean => hasTrait(error, "transient", "closed", "not_found");
 /** The errors after which a later page is retried. An operator can put the further ones right. */
 const mayRecover = (error: unknown): boolean =>
@@ -228,7 +230,9 @@ export class LiveQueries {
     return query.page;
   }
 
-  /** Reads a page and notes the outcome. A backoff holds its turn, which limits the rate of retries. */
+  /**
+   * Reads a page and notes the outcome. A backoff holds its turn, which limits the rate of retries.
+   */
   async #readInTurn(query: LiveQuery): Promise<void> {
     const { host } = this.#dependencies;
     const { signature, partition } = query.input;
@@ -276,7 +280,9 @@ export class LiveQueries {
     query.page = { version, sessions, stored };
   }
 
-  /** Resumes queries when a shard gets a new primary. The old one may be down, and unable to say so. */
+  /**
+   * Resumes queries when a shard gets a new primary. The old one may be down, and unable to say so.
+   */
   #followPlacement({ all: shards, layout }: IndexHosts): Disposable {
     const routes = this.#dependencies.routes();
     const terms = () => shards.map((it) => `${routes.owner(it)} ${routes.term(it)?.epoch}`);
@@ -299,8 +305,8 @@ export class LiveQueries {
   }
 
   /**
-   * Has the primaries of some shards watch their queries again. Each source is resumed by itself, so
-   * a shard that is down delays only the queries that read it.
+   * Has the primaries of some shards watch their queries again. Each source is resumed by itself,
+   * so a shard that is down delays only the queries that read it.
    */
   #resume(shards: readonly number[]): void {
     if (shards.length === 0) return;
@@ -376,7 +382,10 @@ export class LiveQueries {
     return feed;
   }
 
-  /** Starts to poll a feed once its host has created it. Another instance means that notices were lost. */
+  /**
+   * Starts to poll a feed once its host has created it. Another instance means that notices were
+   * lost.
+   */
   #confirm(feed: Feed, instance: string): void {
     if (feed.instance === instance || feed.closed.signal.aborted) return;
     if (feed.instance !== undefined) return this.#close(feed);

@@ -1,9 +1,10 @@
 /**
- * Finds the unique values, called terms, that newer code will see in a state that older code stores.
+ * Finds the unique values, called terms, that newer code will see in a state that older code
+ * stores.
  *
- * During a deploy, `migrate` may turn two different values into the same one, as by lowercasing. So an
- * older host has each new state converted for the newest projection (projections.ts), and claims the
- * resulting term too.
+ * During a deploy, `migrate` may turn two different values into the same one, as by lowercasing. So
+ * an older host has each new state converted for the newest projection (projections.ts), and claims
+ * the resulting term too.
  */
 import type { ShardIndex } from "./catalog.ts";
 import { isExclusive } from "./entries.ts";
@@ -19,7 +20,9 @@ export interface NewerTerm extends WantedTerm {
   readonly projection: Projection;
 }
 
-/** Returns the terms that a change gains in newer projections, if a host with their code answers. */
+/**
+ * Returns the terms that a change gains in newer projections, if a host with their code answers.
+ */
 export async function newerTerms(
   indexes: ShardIndexes,
   projector: Projector,

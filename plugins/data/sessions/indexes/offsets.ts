@@ -1,9 +1,11 @@
 /**
  * Reads the page of an index query that starts at an offset.
  *
- * The skipped sessions are spread over all shards, and reading their states would be slow. So the page
- * is located by positions alone, which are the sort keys of entries. That takes up to three rounds:
- * 1. For a large offset, each shard sends samples: every n-th position. They skip most of the offset.
+ * The skipped sessions are spread over all shards, and reading their states would be slow. So the
+ * page is located by positions alone, which are the sort keys of entries. That takes up to three
+ * rounds:
+ * 1. For a large offset, each shard sends samples: every n-th position. They skip most of the
+ *    offset.
  * 2. The hosts send the positions that follow. Merging those gives the entries of the page.
  * 3. The hosts of those entries send their sessions.
  *
@@ -91,7 +93,9 @@ class OffsetQuery {
     return mayHaveItems ? await this.#findEntries() : { items: [], hasMore: false };
   }
 
-  /** Scans backward from the end. Returns undefined if the total has changed, which shifts the page. */
+  /**
+   * Scans backward from the end. Returns undefined if the total has changed, which shifts the page.
+   */
   async #findFromEnd(total: number): Promise<FoundEntries | undefined> {
     const { limit, isBackward } = this.#input;
     const length = Math.min(limit, total - this.#offset);
@@ -122,11 +126,12 @@ class OffsetQuery {
   async #skipSamples(): Promise<boolean> {
     const offset = this.#offset;
     const shardCount = this.#shards.length;
-    // The distance between samples. It makes them about as many as the positions that remain to skip.
+    // The distance between samples. It makes them about as many as the positions that remain to
+    // skip.
     const evenStride = Math.sqrt(offset / shardCount);
     const stride = Math.ceil(Math.max(evenStride, offset / indexLimits.pageItems));
-    // The number of samples to skip. Before the last one, each other shard may have up to `stride - 1`
-    // entries that no sample stands for.
+    // The number of samples to skip. Before the last one, each other shard may have up to
+    // `stride - 1` entries that no sample stands for.
     const limit = Math.floor((offset - (shardCount - 1) * (stride - 1)) / stride);
     if (limit <= 0) return true;
     const merge = (samples: readonly ShardSamples[]) =>
@@ -177,7 +182,9 @@ class OffsetQuery {
     }
   }
 
-  /** False for an entry before a skipped sample. One that was added there must not start the page. */
+  /**
+   * False for an entry before a skipped sample. One that was added there must not start the page.
+   */
   #isBeyondSkipped(position: string): boolean {
     if (this.#skippedTo === undefined) return true;
     if (this.#input.isBackward) return isBelow(position, this.#skippedTo);

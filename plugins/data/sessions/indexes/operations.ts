@@ -134,7 +134,10 @@ export async function rebuildIndex(hosts: IndexHosts, name: string): Promise<voi
   }
 }
 
-/** Compares a part of an index with the sessions. @param cursor the `next` of the last step, or "". */
+/**
+ * Compares a part of an index with the sessions.
+ * @param cursor the `next` of the last step, or "".
+ */
 export async function checkIndex(
   host: Pick<Host, "now">,
   hosts: IndexHosts,

@@ -1,8 +1,9 @@
 /**
  * Chooses how to read a page of an index query.
  *
- * In a single round, each host sends more sessions than the merged page will use (pages.ts). If states
- * are large, it is cheaper to find the page's entries first, and fetch only their states (offsets.ts).
+ * In a single round, each host sends more sessions than the merged page will use (pages.ts). If
+ * states are large, it is cheaper to find the page's entries first, and fetch only their states
+ * (offsets.ts).
  */
 import { LruCache } from "../../../shared/collections/lru_cache.ts";
 import { queryPageAt } from "./offsets.ts";
@@ -14,7 +15,9 @@ const roundBytes = 32 * 1024;
 
 /** Reads the pages of a program's queries. */
 export class PageReader {
-  /** By index and fields: the mean size of a state in the previous page, or 0 if that was the last. */
+  /**
+   * By index and fields: the mean size of a state in the previous page, or 0 if that was the last.
+   */
   readonly #stateBytes = new LruCache<number>(1024);
 
   async read(

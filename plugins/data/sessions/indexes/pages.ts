@@ -1,9 +1,11 @@
 /**
  * Reads one page of an index query.
  *
- * Each shard indexes only its own sessions, so the first 20 of a query may be on any host. The caller
- * therefore asks every host for a sorted list, and merges the lists. Two things keep that cheap:
- * - A host is asked only for as many sessions as it is likely to contribute ({@linkcode likelyShare}).
+ * Each shard indexes only its own sessions, so the first 20 of a query may be on any host. The
+ * caller therefore asks every host for a sorted list, and merges the lists. Two things keep that
+ * cheap:
+ * - A host is asked only for as many sessions as it is likely to contribute
+ *   ({@linkcode likelyShare}).
  * - A look-up in a unique index first asks which shards have the value ({@linkcode lookUpUnique}).
  *
  * A *term* is an encoded value of the indexed fields. A *position* is an entry's place in the order
@@ -186,8 +188,8 @@ export function lastPosition(items: SortedPrefix<unknown>["items"]): string | un
 }
 
 /**
- * Merges sorted lists, up to `limit` items. It stops early when it has used up a list that has more,
- * because that list's next item is unknown, and might come before those of the others.
+ * Merges sorted lists, up to `limit` items. It stops early when it has used up a list that has
+ * more, because that list's next item is unknown, and might come before those of the others.
  */
 export function mergeSorted<T>(
   lists: readonly SortedPrefix<T>[],

@@ -28,7 +28,7 @@ export interface IndexedPrimary extends SessionPrimary {
   readonly indexes: PrimaryIndexes;
 }
 
-/** The indexes of one term. */
+/** The indexes of one shard, on its primary. */
 export class PrimaryIndexes implements TermPart {
   /** Maintains this shard's entries and catalog. */
   readonly own: ShardIndexes;
@@ -120,7 +120,9 @@ export class PrimaryIndexes implements TermPart {
     if (isIncomplete || isNewer || mayHaveLostCatalog) this.#shared.coordinate();
   }
 
-  /** Reports an index that defeats encryption. It may be older than the state key, and undeclared. */
+  /**
+   * Reports an index that defeats encryption. It may be older than the state key, and undeclared.
+   */
   get #plaintextProblem(): string | undefined {
     const { type, catalog } = this.own;
     const recorded = this.#shared.isEncrypted ? catalog.active : [];

@@ -2,11 +2,12 @@
  * The index entries of a session whose values differ between versions of the code.
  *
  * A projection is an index as one version sees it, with older states migrated (projections.ts). A
- * session always has the entries of its stored state. Where a projection sees other values, it also has
- * a _conversion_, with further entries.
+ * session always has the entries of its stored state. Where a projection sees other values, it also
+ * has a _conversion_, with further entries.
  *
- * One row lists a session's conversions, so that a host without their code can remove their entries.
- * The value of each entry says which projections see it, so that a query reads no other row.
+ * One row lists a session's conversions, so that a host without their code can remove their
+ * entries. The value of each entry says which projections see it, so that a query reads no other
+ * row.
  */
 import { sameBytes } from "@mycnet/protocols/bytes";
 import { decode, encode } from "@mycnet/protocols/codec";
@@ -35,7 +36,10 @@ export interface SessionEntries {
   readonly conversions: readonly Conversion[];
 }
 
-/** An entry's value: whether the stored state has it, and the projections for which the opposite holds. */
+/**
+ * An entry's value: whether the stored state has it, and the projections for which the opposite
+ * holds.
+ */
 type Visibility = readonly [isStored: boolean, exceptions: number[]];
 
 /** Returns a session's conversions, committed or not. */

@@ -1,13 +1,14 @@
 /**
  * The state of an index's projections, as pure functions.
  *
- * After a deploy, most sessions are still stored in an older `stateVersion`, or lack a new default. A
- * query must find them by the values that the new code would see. But storing migrated states would
- * break the old code, which still runs, and may be rolled back to.
+ * After a deploy, most sessions are still stored in an older `stateVersion`, or lack a new default.
+ * A query must find them by the values that the new code would see. But storing migrated states
+ * would break the old code, which still runs, and may be rolled back to.
  *
- * So each version of the code, called a _level_, gets a _projection_: the index as that code sees it.
- * A session keeps the entries of its stored state, and gets further ones only in the projections where
- * its values differ (projected_entries.ts). A _pass_ over all sessions finds those (projector.ts).
+ * So each version of the code, called a _level_, gets a _projection_: the index as that code sees
+ * it. A session keeps the entries of its stored state, and gets further ones only in the
+ * projections where its values differ (projected_entries.ts). A _pass_ over all sessions finds
+ * those (projector.ts).
  */
 import { recordRows } from "../../shards/rows/row_order.ts";
 import type { Entries } from "./entries.ts";
@@ -27,13 +28,15 @@ export interface Projection extends StateLevel {
   /** False if the last pass found every session up to date, and none was converted since. */
   readonly hasConverted: boolean;
   /**
-   * A projection answers queries once a pass has `filled` it. In a unique index it is `claimed` once
-   * this shard has also claimed the values that the pass has found.
+   * A projection answers queries once a pass has `filled` it. In a unique index it is `claimed`
+   * once this shard has also claimed the values that the pass has found.
    */
   readonly phase: "filling" | "filled" | "claimed";
   /** The index's round in which all shards were seen to have claimed their terms. */
   readonly confirmedRound: string | undefined;
-  /** The key of a session whose values `migrate` changes, although `unchangedSince` says otherwise. */
+  /**
+   * The key of a session whose values `migrate` changes, although `unchangedSince` says otherwise.
+   */
   readonly counterexample: string | undefined;
 }
 
@@ -41,7 +44,9 @@ export interface Projection extends StateLevel {
 export interface Pass {
   /** The record after which it continues. */
   readonly position: string;
-  /** In a pass after `migrate` has changed, queries wait from the first differing result to the end. */
+  /**
+   * In a pass after `migrate` has changed, queries wait from the first differing result to the end.
+   */
   readonly kind: "routine" | "changedMigrate";
   /** True if another pass follows this one. */
   readonly repeats: boolean;
@@ -78,7 +83,10 @@ export function isSameLevel(a: StateLevel, b: StateLevel): boolean {
   return covers(a, b) && covers(b, a);
 }
 
-/** Returns a new projection. @param isFilled true if no session has to be converted. */
+/**
+ * Returns a new projection.
+ * @param isFilled true if no session has to be converted.
+ */
 export function newProjection(id: number, level: StateLevel, isFilled: boolean): Projection {
   return {
     id,
@@ -101,7 +109,10 @@ export function newPass(kind: Pass["kind"]): Partial<Projection> {
   return { pass, hasConverted: false, counterexample: undefined };
 }
 
-/** Returns the change after a step of a pass. @param next undefined after its last step. */
+/**
+ * Returns the change after a step of a pass.
+ * @param next undefined after its last step.
+ */
 export function afterStep(
   { pass, phase }: Projection,
   next: string | undefined,
@@ -112,8 +123,8 @@ export function afterStep(
 }
 
 /**
- * Returns the change when a host with this level has started. `migrate` may call code that has changed,
- * so every start repeats the pass while older states remain.
+ * Returns the change when a host with this level has started. `migrate` may call code that has
+ * changed, so every start repeats the pass while older states remain.
  */
 export function afterStart(
   projection: Projection,
@@ -148,7 +159,10 @@ export function answering(index: Projected, level: StateLevel): Projection | "st
   return own === undefined || own.phase === "filling" ? declaredEqual(index, level) : own;
 }
 
-/** Returns an earlier level's view that `unchangedSince` declares equal, so that queries need not wait. */
+/**
+ * Returns an earlier level's view that `unchangedSince` declares equal, so that queries need not
+ * wait.
+ */
 export function declaredEqual(
   index: Projected,
   level: StateLevel,

@@ -1,9 +1,9 @@
 /**
  * Keeps the projections of a shard's indexes up to date.
  *
- * A projection is an index as one version of the code sees it (projections.ts). A session is behind if
- * its state is older than that code, or lacks one of its defaults. Such a session is converted, which
- * means migrated in memory, to find its entries. That happens:
+ * A projection is an index as one version of the code sees it (projections.ts). A session is behind
+ * if its state is older than that code, or lacks one of its defaults. Such a session is converted,
+ * which means migrated in memory, to find its entries. That happens:
  * - in a pass over all sessions, when the projection is new or a host with its code has started;
  * - when older code has changed the session, which leaves a `changed` mark;
  * - with backoff after a conversion has failed, which leaves a `failed` mark.
@@ -49,7 +49,9 @@ const probeMs = 15_000;
 const sourceMs = 5000;
 /** A projection is given up after this long without such a host, as after a rollback, in ms. */
 const abandonMs = 60_000;
-/** A session that `migrate` has failed for is tried again, since that may depend on other systems. */
+/**
+ * A session that `migrate` has failed for is tried again, since that may depend on other systems.
+ */
 const retries = { initial: 2000, cap: 300_000, least: 0.5 };
 /** The sessions of one retry. If many fail, the code is wrong. */
 const retryLimits: StepLimits = { ...stepLimits, rows: 32 };
@@ -88,7 +90,7 @@ class Progress {
   lastRetried: string | undefined;
 }
 
-/** The projections of one term. */
+/** The projections of one shard, on its primary. */
 export class Projector {
   readonly #dependencies: ProjectorDependencies;
   readonly #indexes: ShardIndexes;
@@ -130,7 +132,10 @@ export class Projector {
     return progress.next;
   }
 
-  /** Returns the entries that a state would have in a projection, or undefined if that takes too long. */
+  /**
+   * Returns the entries that a state would have in a projection, or undefined if that takes too
+   * long.
+   */
   async preview(
     index: ShardIndex,
     projection: Projection,
@@ -226,7 +231,9 @@ export class Projector {
     return 0;
   }
 
-  /** Converts the sessions of the first marks in a range. Returns the last of them if more follow. */
+  /**
+   * Converts the sessions of the first marks in a range. Returns the last of them if more follow.
+   */
   async #convertMarked(
     known: Target,
     marks: RowRange,

@@ -1,8 +1,9 @@
 /**
  * Decides whether a shard can answer an index query completely.
  *
- * A partial answer would look like a correct one. So a query is refused while the index is being built,
- * while it cannot hold some session, and while it does not yet reflect the caller's version of the code.
+ * A partial answer would look like a correct one. So a query is refused while the index is being
+ * built, while it cannot hold some session, and while it does not yet reflect the caller's version
+ * of the code.
  */
 import { decode } from "@mycnet/protocols/codec";
 import { MycnetError } from "../../../../core/mod.ts";
@@ -58,8 +59,9 @@ export function obstacleTo(
 }
 
 /**
- * Refuses a query if the schema check has found stored states that do not match this host's schema in
- * an indexed field, because the query would miss them. Callers with the earlier schema are not refused.
+ * Refuses a query if the schema check has found stored states that do not match this host's schema
+ * in an indexed field, because the query would miss them. Callers with the earlier schema are not
+ * refused.
  * @throws `conflict`.
  */
 export function checkStatesFit(type: SessionType, { signature, schema }: EntriesInput): void {

@@ -1,8 +1,8 @@
 /**
  * Finds the sessions of a backup that would violate a unique index.
  *
- * A backup may have more values than fit in memory. So they are hashed into buckets. A pass over the
- * backup drops buckets whenever it has too many values, and the next pass starts with those.
+ * A backup may have more values than fit in memory. So they are hashed into buckets. A pass over
+ * the backup drops buckets whenever it has too many values, and the next pass starts with those.
  */
 import { shardOfKey } from "@mycnet/protocols/replication";
 import type { SessionFinding } from "../../../../core/mod.ts";

@@ -2,10 +2,12 @@
  * The requests about indexes. Each goes to one host, for all the named shards that it leads, and is
  * idempotent. Tuples are the form on the wire.
  *
- * - A term is the encoded values of an index's `on` fields. An entry says that a session has a term.
+ * - A term is the encoded values of an index's `on` fields. An entry says that a session has a
+ *   term.
  * - A position is an entry's sort key within its term.
  * - A level is how one version of the code sees states: its `stateVersion` and its defaults.
- * - A watch is a live query on a host. A feed is the long poll for the notices of one node's watches.
+ * - A watch is a live query on a host. A feed is the long poll for the notices of one node's
+ *   watches.
  * - A claim records, in the shard that a unique term hashes to, that some shard may have that term.
  */
 import { shardOfKey } from "@mycnet/protocols/replication/keys";
@@ -116,7 +118,10 @@ export interface WatchInput {
 /** The most watches of one `resume` request. */
 export const resumedWatches = 256;
 
-/** A live query for a shard's new primary, with the sessions that its page has from the named shards. */
+/**
+ * A live query for a shard's new primary, with the sessions that its page has from the named
+ * shards.
+ */
 export interface ResumedWatch extends PageInput {
   readonly watch: WatchInput;
   /** The number of those sessions, and their `digestOf`. */
@@ -126,7 +131,10 @@ export interface ResumedWatch extends PageInput {
   readonly last: string | null;
 }
 
-/** The ids of the watches to read again, and the shards that have moved, whose watches must be resumed. */
+/**
+ * The ids of the watches to read again, and the shards that have moved, whose watches must be
+ * resumed.
+ */
 export interface Notices {
   readonly changed: number[];
   readonly moved: number[];
@@ -229,8 +237,8 @@ export interface IndexReads extends IndexQueries {
   resume(input: { watches: readonly ResumedWatch[] }): { instance: string; changed: number[] };
   /**
    * Returns the shards that may have each unique term, or null if that is not known yet.
-   * @param input with a `level` and the caller's `IndexHosts.losses`, the result is `"none"` if it is
-   * certain that no session has a term.
+   * @param input with a `level` and the caller's `IndexHosts.losses`, the result is `"none"` if it
+   * is certain that no session has a term.
    */
   claimants(
     input: { signature: string; terms: readonly ShardTerm[]; level?: StateLevel; losses?: string },
@@ -245,11 +253,17 @@ export interface IndexWrites {
   /** Like `describe`, but without the keys of sessions. */
   status(input: null): ShardIndexStatus[];
   install(input: { specs: readonly IndexSpec[] }): void;
-  /** Like `install`, from a host that has started. @param code see `ProjectionSource`. */
+  /**
+   * Like `install`, from a host that has started.
+   * @param code see `ProjectionSource`.
+   */
   announce(input: { specs: readonly IndexSpec[]; code: string }): void;
   /** True once the shards have claimed the unique terms of a level's projection. */
   hasClaimed(input: { signature: string; level: StateLevel }): boolean;
-  /** Has the shards store all their claims again. @param ids the `partId` of each shard. */
+  /**
+   * Has the shards store all their claims again.
+   * @param ids the `partId` of each shard.
+   */
   startRound(input: { signature: string; ids: readonly string[] }): void;
   /** Tells the shards that all have finished that round. */
   endRound(input: { signature: string; ids: readonly string[]; losses?: string }): void;
@@ -261,7 +275,10 @@ export interface IndexWrites {
   holds(input: { signature: string; terms: readonly ShardTerm[]; claimant: Claimant }): Holding[];
   startDrop(input: { signature: string }): void;
   endDrop(input: { signature: string }): void;
-  /** @param ids the index's id on each shard. A shard whose id is not among them has started already. */
+  /**
+   * @param ids the index's id on each shard. A shard whose id is not among them has started
+   * already.
+   */
   rebuild(input: { signature: string; ids: readonly string[] }): void;
 }
 

@@ -1,8 +1,10 @@
 /**
- * Decides which live queries must be read again after a shard has moved, or notices may have been lost.
+ * Decides which live queries must be read again after a shard has moved, or notices may have been
+ * lost.
  *
- * Reading all their pages from all shards would be a burst of load. Instead, each query sends a digest
- * of the sessions that its page has from these shards, and this host compares that with its own.
+ * Reading all their pages from all shards would be a burst of load. Instead, each query sends a
+ * digest of the sessions that its page has from these shards, and this host compares that with its
+ * own.
  */
 import { checkServing } from "../../shards/primary/primary.ts";
 import type { QueryStep } from "../../shards/queries/query_scheduler.ts";
@@ -42,7 +44,8 @@ async function isUnchanged(
   const sessions = items.slice(0, count).map(([, session]) => session);
   if (digestOf(sessions) !== digest) return false;
   if (items.length === count) return !hasMore;
-  // These shards have a further session. It is harmless only if it sorts after the end of a full page.
+  // These shards have a further session. It is harmless only if it sorts after the end of a full
+  // page.
   if (last === null) return false;
   const [position] = items[count];
   const following = sortable(position);

@@ -1,9 +1,9 @@
 /**
  * The keys of a shard's index rows.
  *
- * A _term_ is the encoded values of an index's `on` fields. A _projection_ is the index as one version
- * of the code sees it (projections.ts). A _mark_ is a row that notes something about one session.
- * `<id>` is random, and new for each build from scratch.
+ * A _term_ is the encoded values of an index's `on` fields. A _projection_ is the index as one
+ * version of the code sees it (projections.ts). A _mark_ is a row that notes something about one
+ * session. `<id>` is random, and new for each build from scratch.
  *
  * | row                        | meaning                                                        |
  * |----------------------------|----------------------------------------------------------------|
@@ -207,7 +207,8 @@ export function addMarkWrites(
   after: Entries,
   rows: Row[],
 ): void {
-  // An outdated state reports no problem, but may have been marked while its version was the newest.
+  // An outdated state reports no problem, but may have been marked while its version was the
+  // newest.
   const mayBeMarked = before.isOutdated ? before.terms.length === 0 : before.problem !== undefined;
   const problem = after.isOutdated ? undefined : after.problem;
   if (problem !== undefined) rows.push(writeOf(problemRow(space, key), encode(problem.message)));

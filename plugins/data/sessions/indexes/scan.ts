@@ -1,4 +1,7 @@
-/** The types of a query's reading on one shard: the range that it scans, and the entries that it finds. */
+/**
+ * The types of a query's reading on one shard: the range that it scans, and the entries that it
+ * finds.
+ */
 import type { RowRange } from "../../shards/rows/row_order.ts";
 import { restOfRange } from "./conditions.ts";
 import type { PositionRange } from "./encoding.ts";
@@ -27,7 +30,10 @@ export function scanAfter(scan: Scan, position: string): Scan {
   return { ...scan, range: restOfRange(scan.range, position, scan.isBackward) };
 }
 
-/** Returns the rows of some positions. @param group the common start of the rows of one term. */
+/**
+ * Returns the rows of some positions.
+ * @param group the common start of the rows of one term.
+ */
 export function rowsIn(group: string, [after, before]: PositionRange): RowRange {
   return [group + after, group + before];
 }

@@ -1,6 +1,6 @@
 /**
- * The handlers of the requests about indexes, on the hosts of their shards. requests.ts describes each
- * request, and defines their terms. A handler gets all the named shards that this host leads.
+ * The handlers of the requests about indexes, on the hosts of their shards. requests.ts describes
+ * each request, and defines their terms. A handler gets all the named shards that this host leads.
  */
 import { z } from "zod";
 import { indexLimits, MycnetError, parseCompiled } from "../../../../core/mod.ts";
@@ -219,7 +219,8 @@ export const indexWrites: Handlers<IndexWrites> = {
         const message = `${labelOf(primary.type.name, index.spec)} is being built`;
         throw new MycnetError("unavailable", message);
       }
-      // Newer code that has renamed the field releases terms, maybe before its version is known here.
+      // Newer code that has renamed the field releases terms, maybe before its version is known
+      // here.
       if (input.isRelease) primary.indexes.own.catalog.noteVersion(index, input.stateVersion);
       const claimants = await changeClaims(primary.indexes.own, index, terms, input);
       return await primary.term.answer(claimants);

@@ -1,14 +1,15 @@
 /**
  * Keeps a shard's indexes up to date.
  *
- * A write hook adds the changes of index rows to every change of a session's record, in the same log
- * entry. So calls, timers, expiry and transactions need no code for indexes. The hook writes:
+ * A write hook adds the changes of index rows to every change of a session's record, in the same
+ * log entry. So calls, timers, expiry and transactions need no code for indexes. The hook writes:
  * - entries, one for each term of a session. A term is the encoded values of the `on` fields.
- * - marks, for a session that an index cannot hold, or that has to be converted for a projection. That
- *   is the index as newer code sees it, and a conversion is the session's entries there.
+ * - marks, for a session that an index cannot hold, or that has to be converted for a projection.
+ *   That is the index as newer code sees it, and a conversion is the session's entries there.
  * - todos, which have a unique term claimed or released in the background (claim_updates.ts).
  *
- * rows.ts has the keys of those rows. The field `term` is not such a value, but the primary's `Term`.
+ * rows.ts has the keys of those rows. The field `term` is not such a value, but the primary's
+ * `Term`.
  */
 import { sameBytes } from "@mycnet/protocols/bytes";
 import { decode, encode } from "@mycnet/protocols/codec";
@@ -57,7 +58,10 @@ import {
 import { type IndexSpec, levelIn, specsOf } from "./spec.ts";
 import type { ChangedEntry, Watchers } from "./watchers.ts";
 
-/** How long marks wait, to be worked on in batches, in ms. It is short because queries wait for them. */
+/**
+ * How long marks wait, to be worked on in batches, in ms. It is short because queries wait for
+ * them.
+ */
 const markMs = 100;
 /** How long todos wait, in ms. */
 const todoMs = 1000;
@@ -89,14 +93,16 @@ interface Derived extends StoredState {
   readonly entries: readonly Entries[];
 }
 
-/** The indexes of one term. */
+/** The indexes of one shard, on its primary. */
 export class ShardIndexes {
   readonly catalog: Catalog;
   readonly type: SessionType;
   readonly term: Term;
   readonly #watchers: Watchers;
   readonly #hooks: MaintenanceHooks;
-  /** A cache of the last two states: a change needs their entries for its checks and for its rows. */
+  /**
+   * A cache of the last two states: a change needs their entries for its checks and for its rows.
+   */
   #recent: readonly Derived[] = [];
   /** The ids of the indexes that are known to have no mark of a problem. */
   readonly #faultless = new Set<string>();
@@ -130,7 +136,7 @@ export class ShardIndexes {
     return scanInSteps(this.term, range, limits, isSame);
   }
 
-  /** Returns a number that rises within this term. */
+  /** Returns a number that rises while this node is the primary. */
   nextStamp(): number {
     return ++this.#stamp;
   }
@@ -187,7 +193,10 @@ export class ShardIndexes {
     if (isNewest) rows.push(writeOf(row, encode(version)));
   }
 
-  /** Returns a session's conversions. @param stored the entries of its stored state. */
+  /**
+   * Returns a session's conversions.
+   * @param stored the entries of its stored state.
+   */
   conversionsOf(index: ShardIndex, key: string, stored: Entries): readonly Conversion[] {
     return isBehind(stored) ? readConversions(this.term, index, key) : noConversions;
   }
@@ -304,7 +313,9 @@ export class ShardIndexes {
     }
   }
 
-  /** Queues the release of a session's former unique term, and the claim of an unclaimed new one. */
+  /**
+   * Queues the release of a session's former unique term, and the claim of an unclaimed new one.
+   */
   #addTodos(index: ShardIndex, key: string, before: Entries, after: Entries, rows: Row[]): void {
     if (before.terms[0] === after.terms[0]) return;
     const [lost] = before.terms;
@@ -382,7 +393,10 @@ export class ShardIndexes {
     };
   };
 
-  /** Adds the index writes for one record to `added`, and the entries with live queries to `watched`. */
+  /**
+   * Adds the index writes for one record to `added`, and the entries with live queries to
+   * `watched`.
+   */
   #maintain(row: Row, added: Row[], watched: ChangedEntry[]): void {
     const stored = this.term.read(row.key);
     const oldRecord = stored && viewRecord(stored);

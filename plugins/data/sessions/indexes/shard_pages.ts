@@ -1,11 +1,12 @@
 /**
  * Answers index queries from the committed entries of some of this host's shards.
  *
- * A query runs in steps, between which calls change the shards and the disk is read. A page must still
- * be consistent, so its last step checks that the entries it has found are unchanged, or finds them
- * again, and reads their sessions.
+ * A query runs in steps, between which calls change the shards and the disk is read. A page must
+ * still be consistent, so its last step checks that the entries it has found are unchanged, or
+ * finds them again, and reads their sessions.
  *
- * A part is one shard's share of a query. A term is a queried value, and a position an entry's sort key.
+ * A part is one shard's share of a query. A term is a queried value, and a position an entry's sort
+ * key.
  */
 import { recordRow, viewRecord } from "@mycnet/protocols/sessions";
 import { MycnetError } from "../../../../core/mod.ts";
@@ -38,7 +39,10 @@ import { labelOf } from "./spec.ts";
 const pageBytes = 4 * 1024 * 1024;
 /** The most sessions that are read ahead, since each may have a megabyte. */
 const maxPrefetched = 64;
-/** The most terms, times shards, that one step merges from the cache. That takes about a millisecond. */
+/**
+ * The most terms, times shards, that one step merges from the cache. That takes about a
+ * millisecond.
+ */
 const maxStepGroups = 32_768;
 
 type Place = Pick<Entry, "part" | "position">;
@@ -162,8 +166,8 @@ function isQuickToMerge(scans: readonly Scan[], { terms }: ScanInput): boolean {
 }
 
 /**
- * Reads a page whose entries can be merged in one step. It reads ahead while `current` is pending, and
- * merges again only if a shard has changed meanwhile.
+ * Reads a page whose entries can be merged in one step. It reads ahead while `current` is pending,
+ * and merges again only if a shard has changed meanwhile.
  * @param current resolves once the shards have every change that was answered before the query.
  */
 async function pageInOneStep(
@@ -194,7 +198,10 @@ async function pageInOneStep(
   });
 }
 
-/** Reads a page of many terms. That takes long, so it is repeated only if one of its entries is gone. */
+/**
+ * Reads a page of many terms. That takes long, so it is repeated only if one of its entries is
+ * gone.
+ */
 async function pageOfTerms(
   scans: readonly Scan[],
   current: Promise<unknown> | undefined,
@@ -223,7 +230,9 @@ function mergeFirst(scans: readonly Scan[], limit: number): FirstEntries {
   return { entries: entries.slice(0, limit), hasMore: entries.length > limit };
 }
 
-/** Reads one shard after the other. It counts on the way, to spare a second search for each term. */
+/**
+ * Reads one shard after the other. It counts on the way, to spare a second search for each term.
+ */
 async function collectFirst(
   scans: readonly Scan[],
   input: ScanInput,

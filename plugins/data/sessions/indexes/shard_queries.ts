@@ -1,8 +1,8 @@
 /**
  * Opens an index query on the shards that this host leads.
  *
- * A query reads committed entries, and must see every change that was answered before it began. So it
- * first waits, if need be, for:
+ * A query reads committed entries, and must see every change that was answered before it began. So
+ * it first waits, if need be, for:
  * 1. the prepared transactions that change a session with one of the queried values, called terms;
  * 2. the conversion of changed sessions, if the caller's code sees the index through a projection;
  * 3. a commit, or the backups' confirmation that this node is still the primary.

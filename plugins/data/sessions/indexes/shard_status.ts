@@ -11,7 +11,10 @@ import { levelIn, specsOf } from "./spec.ts";
 /** The most problems, duplicates, and sessions of a duplicate that one shard reports. */
 const maxReported = 20;
 
-/** Describes each index of a shard. @param namesSessions false if the caller may not read sessions. */
+/**
+ * Describes each index of a shard.
+ * @param namesSessions false if the caller may not read sessions.
+ */
 export function statusOf(primary: IndexedPrimary, namesSessions: boolean): ShardIndexStatus[] {
   const { type, term, indexes } = primary;
   return indexes.own.catalog.all.map((index) => {

@@ -1,8 +1,9 @@
 /**
  * An index as data, with which any host can maintain it without the application's code.
  *
- * Versions of the code may see different values in the same stored state, because they migrate it or
- * fill in defaults. A _level_ describes one such version, by its `stateVersion` and its defaults.
+ * Versions of the code may see different values in the same stored state, because they migrate it
+ * or fill in defaults. A _level_ describes one such version, by its `stateVersion` and its
+ * defaults.
  */
 import { followPath, type IndexDefinition, type SessionDefinition } from "../../../../core/mod.ts";
 import { fillDefaults } from "../../../shared/records/state_defaults.ts";
@@ -72,7 +73,10 @@ function defaultedPaths({ session: { state } }: SessionDefinition, field: string
 /** How one version of the code sees the states in an index. */
 export type StateLevel = Pick<IndexSpec, "stateVersion" | "defaulted" | "unchangedSince">;
 
-/** True if the level of `spec` is at least as new as `other`: in its version, or else in its defaults. */
+/**
+ * True if the level of `spec` is at least as new as `other`: in its version, or else in its
+ * defaults.
+ */
 export function covers(spec: StateLevel, other: StateLevel): boolean {
   if (spec.stateVersion !== other.stateVersion) return spec.stateVersion > other.stateVersion;
   return other.defaulted.every((it) => spec.defaulted.includes(it));

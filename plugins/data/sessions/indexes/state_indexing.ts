@@ -29,7 +29,9 @@ export const stateIndexing: StateIndexing = {
   },
 };
 
-/** Migrates a state. If that changes its indexed values, a second run shows whether they are random. */
+/**
+ * Migrates a state. If that changes its indexed values, a second run shows whether they are random.
+ */
 async function migrateOne(
   type: SessionType,
   stored: KeyedState,
@@ -45,7 +47,9 @@ async function migrateOne(
   return { state, isRandom: terms !== termsOf(second.state) };
 }
 
-/** Converts a state for an index. It fills in defaults twice, to notice one that differs each time. */
+/**
+ * Converts a state for an index. It fills in defaults twice, to notice one that differs each time.
+ */
 async function convertOne(
   type: SessionType,
   stored: KeyedState,

@@ -2,7 +2,8 @@
  * Locates the entries of a query's terms in one shard.
  *
  * A term is a queried value. The rows of its entries form a group: their keys start with the term's
- * keyed hash. The store's key cache holds small groups in memory, and large ones have to be scanned.
+ * keyed hash. The store's key cache holds small groups in memory, and large ones have to be
+ * scanned.
  */
 import { groupLength, placeAmong } from "../../shards/rows/row_order.ts";
 import type { GroupFamily, ShardCopy } from "../../shards/store/mod.ts";
@@ -12,7 +13,9 @@ import { type EntriesInput, termsOf } from "./requests.ts";
 import { kindPrefix, termWithin } from "./rows.ts";
 import { termHash } from "./term_hashes.ts";
 
-/** The hashes of a query's terms. They are computed once for all shards that have the same secret. */
+/**
+ * The hashes of a query's terms. They are computed once for all shards that have the same secret.
+ */
 export class TermHashes {
   readonly #terms: readonly string[];
   readonly #bySecret = new Map<string, readonly string[]>();

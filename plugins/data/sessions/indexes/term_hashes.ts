@@ -1,7 +1,7 @@
 /**
  * The keyed hashes of terms, which are indexed values. Rows' keys are not encrypted, so they hold a
- * term's hash instead of the term. Recent hashes are cached, since computing one takes several times as
- * long as a look-up in the key cache, and a claim needs its hash for several rows.
+ * term's hash instead of the term. Recent hashes are cached, since computing one takes several
+ * times as long as a look-up in the key cache, and a claim needs its hash for several rows.
  */
 import { hash } from "node:crypto";
 

@@ -1,6 +1,6 @@
 /**
- * The indexes of one session type on one host. It holds what the type's shards share here, and runs the
- * coordinator (coordinator.ts) until all shards have the declared indexes.
+ * The indexes of one session type on one host. It holds what the type's shards share here, and runs
+ * the coordinator (coordinator.ts) until all shards have the declared indexes.
  */
 import { backOff, MycnetError, textOf, withoutCallContext } from "../../../../core/mod.ts";
 import { Semaphore } from "../../../shared/collections/semaphore.ts";
@@ -71,7 +71,10 @@ export class TypeIndexes implements IndexDependencies, HostedFeature<IndexedPrim
     return { ...primary, indexes: primary.term.add(new PrimaryIndexes(primary, this)) };
   }
 
-  /** Spreads the declared indexes once the type has shards. A finalized upgrade extends older indexes. */
+  /**
+   * Spreads the declared indexes once the type has shards. A finalized upgrade extends older
+   * indexes.
+   */
   review(): void {
     if (!this.#isFinalized && this.format() >= unorderedFormat) {
       this.#isFinalized = true;

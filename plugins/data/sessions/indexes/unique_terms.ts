@@ -1,13 +1,14 @@
 /**
  * Keeps the values of unique indexes, called terms, unique across shards.
  *
- * Two sessions in different shards may want the same term at once. So a shard first stores a claim in
- * the shard that the term hashes to, and then asks all other claimants whether they have the term. Of
- * two shards that want it, at least one sees the other's claim (Dekker's mutual exclusion). If both are
- * still asking, the lower shard goes first, and the other's attempt is overtaken and starts again.
+ * Two sessions in different shards may want the same term at once. So a shard first stores a claim
+ * in the shard that the term hashes to, and then asks all other claimants whether they have the
+ * term. Of two shards that want it, at least one sees the other's claim (Dekker's mutual
+ * exclusion). If both are still asking, the lower shard goes first, and the other's attempt is
+ * overtaken and starts again.
  *
- * The sessions remain the truth, and claims only say which shards to ask. So nothing is in doubt after
- * a crash, and a term is free as soon as its session has changed.
+ * The sessions remain the truth, and claims only say which shards to ask. So nothing is in doubt
+ * after a crash, and a term is free as soon as its session has changed.
  */
 import { type Row, sessionOfRow } from "@mycnet/protocols/sessions";
 import { hasPriority } from "@mycnet/protocols/transactions";
@@ -35,7 +36,9 @@ export interface WantedTerm {
   readonly term: string;
 }
 
-/** One attempt of a session to get some terms. No other session of the shard tries them meanwhile. */
+/**
+ * One attempt of a session to get some terms. No other session of the shard tries them meanwhile.
+ */
 export class Attempt implements Disposable {
   /** A `granted` attempt is appended or staged in the same turn of the event loop. */
   state: "asking" | "overtaken" | "granted" = "asking";
@@ -110,7 +113,9 @@ export class UniqueTerms {
     return !this.#indexes.term.isEmpty(entryRows(index, term));
   }
 
-  /** Returns the sessions that have a term in the views that concern a claimant, committed or not. */
+  /**
+   * Returns the sessions that have a term in the views that concern a claimant, committed or not.
+   */
   holdersOf(index: ShardIndex, term: string, claimant: Claimant): IteratorObject<string> {
     return this.#indexes.term.scan(entryRows(index, term))
       .filter(({ value }) => projectionsFor(index, claimant).some((it) => isVisible(value, it)))
@@ -137,7 +142,10 @@ export class UniqueTerms {
     return "free";
   }
 
-  /** Returns whether this shard's sessions and transactions have a term, besides the session `ownKey`. */
+  /**
+   * Returns whether this shard's sessions and transactions have a term, besides the session
+   * `ownKey`.
+   */
   holding(index: ShardIndex, term: string, claimant: Claimant, ownKey?: string): Holding {
     if (index.filled === undefined && !claimant.isPassive) return "busy";
     const staged = this.#stagedSessions(index, term).filter((it) => it.key !== ownKey);
@@ -227,8 +235,8 @@ export class UniqueTerms {
 }
 
 /**
- * Returns the views in which a term must be free: that of the claimant's code, and all newer ones. A
- * search for duplicates considers only the newest.
+ * Returns the views in which a term must be free: that of the claimant's code, and all newer ones.
+ * A search for duplicates considers only the newest.
  */
 function projectionsFor(
   index: ShardIndex,
@@ -246,8 +254,8 @@ export function strongest(answers: readonly Holding[]): Holding {
 }
 
 /**
- * True if a claimant may abort a transaction that has staged its term, by the wound-wait rule. A plain
- * call always may: if it waited, the transaction might wait for the call's key in turn.
+ * True if a claimant may abort a transaction that has staged its term, by the wound-wait rule. A
+ * plain call always may: if it waited, the transaction might wait for the call's key in turn.
  */
 function mayWound({ transaction, isPassive }: Claimant, work: StagedWork): boolean {
   if (isPassive || work.isPrepared) return false;

@@ -1,12 +1,12 @@
 /**
  * The host's side of live queries, for one session type. See live_queries.ts for the caller's side.
  *
- * Reading a live query's page registers a watch. When a committed change touches the watch's range, its
- * node gets one notice, and reads the page again. The watches of each term, which is a queried value,
- * are in an interval tree by their ranges.
+ * Reading a live query's page registers a watch. When a committed change touches the watch's range,
+ * its node gets one notice, and reads the page again. The watches of each term, which is a queried
+ * value, are in an interval tree by their ranges.
  *
- * Each node collects the notices of all its watches with one long poll, its _feed_. A feed that is not
- * polled is forgotten, and its node then resumes its watches (resumed_watches.ts).
+ * Each node collects the notices of all its watches with one long poll, its _feed_. A feed that is
+ * not polled is forgotten, and its node then resumes its watches (resumed_watches.ts).
  */
 import { type Host, indexLimits, MycnetError, type Timer } from "../../../../core/mod.ts";
 import { sortable } from "../../shards/rows/row_order.ts";
@@ -38,7 +38,9 @@ interface Watch extends Interval {
   read: number;
   /** How many requests this host has had for that read. */
   requests: number;
-  /** The last position of this host's page, if that was full. A change beyond it needs no notice. */
+  /**
+   * The last position of this host's page, if that was full. A change beyond it needs no notice.
+   */
   last: string | undefined;
   isNotified: boolean;
 }
@@ -59,7 +61,9 @@ interface Feed {
   wake: (() => void) | undefined;
 }
 
-/** The watches of one term. Their tree is built again at the first change after the set has changed. */
+/**
+ * The watches of one term. Their tree is built again at the first change after the set has changed.
+ */
 interface TermWatches {
   readonly watches: Set<Watch>;
   tree: IntervalTree<Watch> | undefined;
@@ -92,7 +96,10 @@ export class Watchers implements Disposable {
     return this.#terms.get(signature)?.has(term) ?? false;
   }
 
-  /** Has a watch notified of later changes. Call it before its page is read. @throws `overloaded`. */
+  /**
+   * Has a watch notified of later changes. Call it before its page is read.
+   * @throws `overloaded`.
+   */
   register(node: string, input: PageInput): WatchedRead {
     const { id, read, feed: feedId } = input.watch!;
     const feedName = `${node} ${feedId}`;
@@ -138,7 +145,9 @@ export class Watchers implements Disposable {
     for (const feed of this.#feeds.values()) feed.watches.forEach(notify);
   }
 
-  /** Waits a while for notified watches, and returns their ids. Returns null for an unknown feed. */
+  /**
+   * Waits a while for notified watches, and returns their ids. Returns null for an unknown feed.
+   */
   async poll(node: string, input: ChangesInput): Promise<number[] | Notices | null> {
     const feed = this.#feeds.get(`${node} ${input.feed}`);
     if (feed?.instance !== input.instance) return null;

@@ -89,7 +89,9 @@ function admitImage(
   return runner.calls.admission.admit({ key, before, after: { state, stateVersion }, call });
 }
 
-/** Restores a session's idempotency keys too. Otherwise a call that was undone would count as done. */
+/**
+ * Restores a session's idempotency keys too. Otherwise a call that was undone would count as done.
+ */
 async function replaceResults(
   { term }: SessionPrimary,
   key: string,

@@ -40,8 +40,8 @@ export function sessionCode(
   return {
     type,
     version: () => type.deployVersion,
-    // A handler with outside effects waits for the previous commit, so sending its calls early would
-    // only queue them here.
+    // A handler with outside effects waits for the previous commit, so sending its calls early
+    // would only queue them here.
     isPipelined(name, call) {
       const method = orderedMethod(type, name, call);
       if (method === undefined) return false;
@@ -63,7 +63,7 @@ export function sessionCode(
   };
 }
 
-/** The calls and timers of one term. */
+/** The calls and timers of one shard, on its primary. */
 export class SessionRunner implements CallRunner {
   readonly calls: Calls;
   readonly scheduler: Scheduler;

@@ -17,8 +17,8 @@ export interface CheckOptions {
 }
 
 /**
- * Checks a state for a session. If that needs newer code, the shard moves to a host that has it.
- * A dry run must not move the shard, since calls would then store newer states, so it asks that host.
+ * Checks a state for a session. If that needs newer code, the shard moves to a host that has it. A
+ * dry run must not move the shard, since calls would then store newer states, so it asks that host.
  * @throws `invalid_argument` if the type refuses the state.
  */
 export async function checkState(

@@ -35,7 +35,8 @@ export async function acceptState(
 }
 
 /**
- * Appends an accepted state, or a deletion if `state` is undefined. The caller holds the key's lock.
+ * Appends an accepted state, or a deletion if `state` is undefined. The caller holds the key's
+ * lock.
  * @throws `unique_violation`, or as `Term.append`.
  */
 export async function writeState(

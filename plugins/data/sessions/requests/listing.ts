@@ -1,8 +1,9 @@
 /**
  * Lists the sessions of a type in key order.
  *
- * Keys are hashed to shards, so a listing is a k-way merge. Each round fetches a page from the shards
- * whose buffers run low, and yields the sessions up to the lowest key that every shard has reached.
+ * Keys are hashed to shards, so a listing is a k-way merge. Each round fetches a page from the
+ * shards whose buffers run low, and yields the sessions up to the lowest key that every shard has
+ * reached.
  */
 import {
   codeOf,
@@ -55,8 +56,8 @@ interface Cursor {
 export type AdmitRound = (round: (shards: TypeShards) => Promise<void>) => Promise<void>;
 
 /**
- * Yields sessions in batches. If the type is resharded meanwhile, `admit` passes the new shards, and
- * the listing continues in those after the last key that it has yielded.
+ * Yields sessions in batches. If the type is resharded meanwhile, `admit` passes the new shards,
+ * and the listing continues in those after the last key that it has yielded.
  */
 export async function* listSessions(
   shards: TypeShards,
@@ -103,7 +104,10 @@ export async function* listSessions(
   }
 }
 
-/** Reads a page of each shard: with one request per host, and singly for the shards that this misses. */
+/**
+ * Reads a page of each shard: with one request per host, and singly for the shards that this
+ * misses.
+ */
 async function readPages(
   shards: TypeShards,
   queries: ReadonlyMap<number, PageQuery>,
@@ -159,7 +163,9 @@ export function queryOf({ prefix = "", after = "", states }: SessionListOptions)
   return { prefix, after, states: states === false ? "none" : "migrated", hasLateTimer: false };
 }
 
-/** Returns a listed session as a program sees it. A table hides the fields that it does not declare. */
+/**
+ * Returns a listed session as a program sees it. A table hides the fields that it does not declare.
+ */
 export function entryOf(
   definition: SessionDefinition,
   session: ListedSession,

@@ -14,7 +14,9 @@ import type { ReshardShards } from "./requests.ts";
 
 /** The terms of the pause's estimate, measured with `bench/reshard.ts`. */
 const pauseCosts = { baseMs: 300, shardMs: 12, sessionMs: 0.02, byteMs: 0.00003 };
-/** The most bytes that the journal and the write-ahead log hold at a time while shards are loaded. */
+/**
+ * The most bytes that the journal and the write-ahead log hold at a time while shards are loaded.
+ */
 const transientBytes = 24_000_000;
 
 /** Returns the report of the phase `checked` or `unchanged`. @throws `conflict`, `too_large`. */
@@ -85,7 +87,8 @@ export function checkHistory(
 }
 
 /**
- * Each new shard gets the receipts of all old shards, and must still have room for those of new calls.
+ * Each new shard gets the receipts of all old shards, and must still have room for those of new
+ * calls.
  * @throws `overloaded`.
  */
 export function checkReceipts(type: string, bytes: number): void {
@@ -96,7 +99,9 @@ export function checkReceipts(type: string, bytes: number): void {
   });
 }
 
-/** @throws `too_large` unless each host can store its share of the new shards beside the old ones. */
+/**
+ * @throws `too_large` unless each host can store its share of the new shards beside the old ones.
+ */
 async function checkRoom(
   shards: ReshardShards,
   routes: LayoutRoutes,

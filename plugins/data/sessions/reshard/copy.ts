@@ -1,8 +1,8 @@
 /**
  * Freezes the old shards of a resharding, and copies their data into the new ones.
  *
- * A closed shard starts no calls or timers, but finishes its running work. Once that has ended, it is
- * frozen: its rows no longer change, so they can be copied page by page.
+ * A closed shard starts no calls or timers, but finishes its running work. Once that has ended, it
+ * is frozen: its rows no longer change, so they can be copied page by page.
  */
 import { encode } from "@mycnet/protocols/codec";
 import { ReceiptTable, sessionOfRow } from "@mycnet/protocols/sessions";
@@ -58,8 +58,8 @@ export async function freezeAll({ host, plan, old, signal }: Generations): Promi
 }
 
 /**
- * Merges what the old shards pass on besides their rows. Each new shard gets every receipt, because a
- * receipt does not name its key, and a retried call without its receipt would run twice.
+ * Merges what the old shards pass on besides their rows. Each new shard gets every receipt, because
+ * a receipt does not name its key, and a retried call without its receipt would run twice.
  */
 export function mergeShards(type: string, frozen: readonly FrozenShard[]): MergedShards {
   const receipts = new ReceiptTable();
@@ -74,7 +74,10 @@ export function mergeShards(type: string, frozen: readonly FrozenShard[]): Merge
   return { left: Object.fromEntries(left), receipts: receipts.save() };
 }
 
-/** Copies the rows of all keys. @param onCopied gets the number of sessions in each page. */
+/**
+ * Copies the rows of all keys.
+ * @param onCopied gets the number of sessions in each page.
+ */
 export async function copyRows(
   { plan, old, next }: Generations,
   onCopied: (sessions: number) => void,

@@ -1,9 +1,9 @@
 /**
  * Keeps a crash during a resharding from leaving a type closed.
  *
- * A resharding stores a plan, and closes the old and the new shards for it. The node that runs it may
- * crash at any step, so it never opens them itself. Each host opens its shards once the plan has been
- * switched to or cancelled, and cancels a plan whose node has lost its lock.
+ * A resharding stores a plan, and closes the old and the new shards for it. The node that runs it
+ * may crash at any step, so it never opens them itself. Each host opens its shards once the plan
+ * has been switched to or cancelled, and cancels a plan whose node has lost its lock.
  */
 import {
   type Coordination,
@@ -122,8 +122,8 @@ export class Reopener implements HostedFeature<Primary> {
   }
 
   /**
-   * Opens the old shards of a cancelled plan. This node's cached view may be older than the plan, so
-   * the record is read from the coordination store after the shards were seen closed.
+   * Opens the old shards of a cancelled plan. This node's cached view may be older than the plan,
+   * so the record is read from the coordination store after the shards were seen closed.
    */
   async #openCancelled(): Promise<void> {
     const closed = this.#closedShards.filter((it) => !this.#isInPlan(it))

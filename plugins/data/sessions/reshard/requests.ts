@@ -1,6 +1,6 @@
 /**
- * The requests that a resharding sends to the primaries of the old and the new shards, in the order of
- * its steps. Each is idempotent. The folder's README explains the steps.
+ * The requests that a resharding sends to the primaries of the old and the new shards, in the order
+ * of its steps. Each is idempotent. The folder's README explains the steps.
  */
 import type { ShardAsker, TypeShards } from "../../shards/requests/type_shards.ts";
 import type { Inheritance } from "../../shards/term/term_part.ts";
@@ -45,7 +45,9 @@ export interface ReshardRequests {
   inherit(input: OfPlan & MergedShards): void;
   /** Stores rows in a new shard. */
   loadRows(input: OfPlan & { rows: readonly SentRow[] }): void;
-  /** Returns the lineage of a frozen or loading shard, which changes if the shard loses its data. */
+  /**
+   * Returns the lineage of a frozen or loading shard, which changes if the shard loses its data.
+   */
   lineageInPlan(input: OfPlan): number;
   /** Answers once the shard serves. False while a feature derives its rows again. */
   isRebuilt(input: null): boolean;

@@ -1,9 +1,9 @@
 /**
- * Coordinates one resharding: it copies a type's sessions into a new set of shards while calls pause,
- * and then switches to those with one compare-and-set.
+ * Coordinates one resharding: it copies a type's sessions into a new set of shards while calls
+ * pause, and then switches to those with one compare-and-set.
  *
- * The plan is the stored description of the new shards. Until the switch, any failure cancels the plan,
- * and the old shards serve again. The folder's README lists the steps.
+ * The plan is the stored description of the new shards. Until the switch, any failure cancels the
+ * plan, and the old shards serve again. The folder's README lists the steps.
  */
 import {
   anySignal,
@@ -73,7 +73,10 @@ export interface ReshardDependencies {
   readonly signal: AbortSignal;
 }
 
-/** See `Sessions.reshard`. @param by the admin token that has asked for it. */
+/**
+ * See `Sessions.reshard`.
+ * @param by the admin token that has asked for it.
+ */
 export async function reshard(
   dependencies: ReshardDependencies,
   type: string,
@@ -250,7 +253,9 @@ class Resharding {
   }
 }
 
-/** Waits until the new shards have built their indexes. A failure ends only the wait, not the build. */
+/**
+ * Waits until the new shards have built their indexes. A failure ends only the wait, not the build.
+ */
 async function awaitIndexes(
   { host, open, signal: stopped }: ReshardDependencies,
   type: string,

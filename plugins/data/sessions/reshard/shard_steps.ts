@@ -1,6 +1,6 @@
 /**
- * A primary's part in a resharding. An old shard goes from `closed`, in which it finishes its running
- * work, to `frozen`, in which its rows are read. A new shard is `loading` until the switch.
+ * A primary's part in a resharding. An old shard goes from `closed`, in which it finishes its
+ * running work, to `frozen`, in which its rows are read. A new shard is `loading` until the switch.
  */
 import { encode } from "@mycnet/protocols/codec";
 import { eventFloor, eventFloorRow } from "@mycnet/protocols/sessions";
@@ -29,7 +29,9 @@ const handlersMs = 250;
 const maxReceiptBytes = 2 * 1024 * 1024;
 const eventFloors = "event floor";
 
-/** Passes the event floor on to the new shards. A new session numbers its events above that floor. */
+/**
+ * Passes the event floor on to the new shards. A new session numbers its events above that floor.
+ */
 export function eventFloorPart(term: Term): TermPart {
   return {
     leave: () => ({ [eventFloors]: eventFloor(term.read) }),
@@ -142,7 +144,9 @@ function checkCanClose(primary: Primary): void {
   });
 }
 
-/** Names the work that has to end before the shard freezes, because it cannot move to a new shard. */
+/**
+ * Names the work that has to end before the shard freezes, because it cannot move to a new shard.
+ */
 function unfinishedWork({ type, term, participant, outbox }: Primary): string | undefined {
   const { prepared, decided } = participant.transactionIds();
   if (prepared.length + decided.length > 0) return "a transaction (see `mycnet transactions`)";

@@ -4,11 +4,11 @@
  * No `migrate` runs for such a change, so handlers would get states that their schema refuses. The
  * check stops the deploy at the first mismatch, by reporting it in health.
  *
- * 1. Each host that starts with the changed schema checks a sample from every shard. A rolling restart
- *    waits for that.
+ * 1. Each host that starts with the changed schema checks a sample from every shard. A rolling
+ *    restart waits for that.
  * 2. The first host of the deploy then checks all other states.
- * 3. So does the last host, because the older code has stored states until then. It then records the
- *    schema as accepted (history.ts), and no host checks it again.
+ * 3. So does the last host, because the older code has stored states until then. It then records
+ *    the schema as accepted (history.ts), and no host checks it again.
  */
 import {
   type Coordination,
@@ -41,7 +41,9 @@ const pageQuery = {
   isSchemaCheck: true,
 } as const;
 const concurrentSamples = 8;
-/** How long a restart waits for the sample, in ms. A shard that is down may need that very restart. */
+/**
+ * How long a restart waits for the sample, in ms. A shard that is down may need that very restart.
+ */
 const sampleMs = 60_000;
 /** The pause between two pages, in ms. */
 const pauseMs = 10;
@@ -49,7 +51,9 @@ const pauseMs = 10;
 const recheckMs = 5000;
 /** How often a host asks whether others still have another schema, in ms. */
 const othersMs = 30_000;
-/** The errors of a node that does not host the type. It refuses a worker, as it would any client. */
+/**
+ * The errors of a node that does not host the type. It refuses a worker, as it would any client.
+ */
 const absentCodes = ["unavailable", "permission_denied"];
 const retries = { initial: 200, cap: 10_000, least: 0.5 };
 
@@ -144,9 +148,9 @@ export class DeployCheck implements Disposable {
   }
 
   /**
-   * Waits until no host has another schema, because the last old host may stop instead of restarting.
-   * Then it returns true on the host with the lowest id, which checks again. It returns false once
-   * another host has accepted the schema.
+   * Waits until no host has another schema, because the last old host may stop instead of
+   * restarting. Then it returns true on the host with the lowest id, which checks again. It returns
+   * false once another host has accepted the schema.
    */
   async #untilLast(): Promise<boolean> {
     const { log, openShards, self } = this.#node;
@@ -232,7 +236,9 @@ export class DeployCheck implements Disposable {
     this.#holdsUntilMs = -Infinity;
   }
 
-  /** Waits until the type has shards. Before that it has no states, and must get no schema record. */
+  /**
+   * Waits until the type has shards. Before that it has no states, and must get no schema record.
+   */
   async #untilPlaced(): Promise<void> {
     const routes = this.#node.log.routes(this.#type.name);
     while (routes.shards === undefined) {

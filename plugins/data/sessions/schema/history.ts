@@ -1,8 +1,9 @@
 /**
- * The record, in the coordination store, of a type's accepted schemas. A host whose schema is listed
- * there starts without checking the stored states (deploy_check.ts).
+ * The record, in the coordination store, of a type's accepted schemas. A host whose schema is
+ * listed there starts without checking the stored states (deploy_check.ts).
  *
- * The record is beside those of the type's shards, so only its hosts write it and a drop deletes it.
+ * The record is beside those of the type's shards, so only its hosts write it and a drop deletes
+ * it.
  */
 import { encode } from "@mycnet/protocols/codec";
 import { z } from "zod";
@@ -54,8 +55,8 @@ export async function acceptSchema(
   for (;;) {
     const { schemas, revision } = await readHistory(engine, type, signal);
     if (schemas.some((it) => isSameSchema(it, schema))) return;
-    // Every write to this table is conditional on the cluster's format, and every record in it needs
-    // a `members` field.
+    // Every write to this table is conditional on the cluster's format, and every record in it
+    // needs a `members` field.
     const { entries: [format] } = await engine.read(formatRecord.table, { signal });
     const value = encode({ schemas: [...schemas, schema].slice(-maxSchemas), members: [] });
     const { held } = await engine.commit({

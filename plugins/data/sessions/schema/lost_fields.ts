@@ -13,9 +13,14 @@ import type { KeyedState } from "../requests/states.ts";
 import { childrenOf, type FieldPath, fieldsOf, hasData, varied } from "./field_paths.ts";
 import { upToDateState } from "./validation.ts";
 
-/** The most fields that are tracked. The keys of a dictionary count as fields, and may be countless. */
+/**
+ * The most fields that are tracked. The keys of a dictionary count as fields, and may be countless.
+ */
 const maxFields = 10_000;
-/** How far values are varied. The small step stays within a schema's bounds; large ones survive rounding. */
+/**
+ * How far values are varied. The small step stays within a schema's bounds; large ones survive
+ * rounding.
+ */
 const distances = [1, 1e11, -1e11];
 
 /** A field that some sessions do not keep as it is. */
@@ -108,7 +113,9 @@ export class LostFields {
     return refusals === distances.length;
   }
 
-  /** Returns a state without its unknown fields, which stay stored but are hidden from the new code. */
+  /**
+   * Returns a state without its unknown fields, which stay stored but are hidden from the new code.
+   */
   async #declaredPart(state: Uint8Array): Promise<unknown> {
     const parsed = await parseValue(this.#type.definition.session.state, decodeState(state));
     return parsed.issues === undefined ? parsed.value : decodeState(state);

@@ -36,7 +36,9 @@ export async function mismatchOf(schema: AnySchema, state: unknown): Promise<str
   return path && describeMismatch(schema, state, path);
 }
 
-/** Returns the paths at which a state does not match the schema. An empty one is the whole state. */
+/**
+ * Returns the paths at which a state does not match the schema. An empty one is the whole state.
+ */
 export async function invalidPaths(schema: AnySchema, state: unknown): Promise<PropertyKey[][]> {
   const { issues = [] } = await parseWhole(schema, state);
   return issues.filter((it) => !isUnknownField(it))
@@ -67,7 +69,8 @@ function isUnknownField({ code, type, expected, errors }: DetailedIssue): boolea
 
 /**
  * Returns a state as a type's code would store it: migrated, and with its defaults. That is
- * `stored.state` itself if it is up to date. It throws if the schema or an index refuses the result.
+ * `stored.state` itself if it is up to date. It throws if the schema or an index refuses the
+ * result.
  */
 export async function upToDateState(type: SessionType, stored: KeyedState): Promise<Uint8Array> {
   const converting = inCleanContext(() => convert(type, stored));

@@ -8,7 +8,8 @@
  * records in its own layout, and `migrate` converts them. Nothing converts the other way, so that
  * caller can read and update only the records that are still stored in its layout.
  *
- * The generators are `Steps`: async functions that stay synchronous unless a schema is asynchronous.
+ * The generators are `Steps`: async functions that stay synchronous unless a schema is
+ * asynchronous.
  */
 import { isDeepStrictEqual } from "node:util";
 import { encode } from "@mycnet/protocols/codec";
@@ -105,8 +106,8 @@ function writeOf(type: SessionType, draft: Draft, sent: unknown): Write {
 }
 
 /**
- * Returns the result for the caller. One that has sent its schema's digest gets the whole record and
- * filters it itself. Any other gets the fields that the host's schema declares.
+ * Returns the result for the caller. One that has sent its schema's digest gets the whole record
+ * and filters it itself. Any other gets the fields that the host's schema declares.
  */
 function resultOf(type: SessionType, draft: Draft, record: unknown): unknown {
   const { sessionCall } = Draft.subjectOf(draft).call;
@@ -329,7 +330,9 @@ function checkNullsKept(type: SessionType, changes: object, after: Record<string
   }
 }
 
-/** Refuses a new null: only the caller's schema shows whether it is a value or removes its field. */
+/**
+ * Refuses a new null: only the caller's schema shows whether it is a value or removes its field.
+ */
 function checkNoNewNull(type: SessionType, before: Record<string, unknown>, given: object): void {
   for (const [name, value] of Object.entries(given)) {
     if (value !== null || before[name] === null) continue;

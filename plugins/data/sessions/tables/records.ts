@@ -2,11 +2,12 @@
  * Computes what a table stores for a write.
  *
  * During a deploy, the caller and the host may declare different fields, and a write must not erase
- * those that its caller does not know. So the host's schema parses and validates the input, while the
- * caller's schema decides which stored fields the write replaces. The caller also supplies the values
- * of the fields that only it declares.
+ * those that its caller does not know. So the host's schema parses and validates the input, while
+ * the caller's schema decides which stored fields the write replaces. The caller also supplies the
+ * values of the fields that only it declares.
  *
- * The known part of a record is what the host's schema keeps of it. The rest are its unknown fields.
+ * The known part of a record is what the host's schema keeps of it. The rest are its unknown
+ * fields.
  */
 import { isDeepStrictEqual } from "node:util";
 import { decode, encode } from "@mycnet/protocols/codec";
@@ -77,15 +78,16 @@ export function* changedRecord(write: Write, stored: Fields): Steps<unknown> {
   if (!isPlain(parsed)) return parsed;
   const known = yield* settled(knownPart(schema, stored));
   const after = { ...withUnknownFields(parsed, stored, known) as Fields };
-  // The untouched fields keep their stored values, unless a schema other than zod's has derived them.
+  // The untouched fields keep their stored values, unless a schema other than zod's has derived
+  // them.
   const mayDerive = !isZodSchema(schema);
   for (const name of Object.keys(stored)) {
     if (Object.hasOwn(changes, name) || !Object.hasOwn(after, name)) continue;
     const isSame = !mayDerive || isDeepStrictEqual(parsed[name], Object(known)[name]);
     if (isSame) after[name] = stored[name];
   }
-  // The changed fields are replaced as by a `put`. If the function of an update has copied an item of
-  // a list, the copy keeps its unknown fields.
+  // The changed fields are replaced as by a `put`. If the function of an update has copied an item
+  // of a list, the copy keeps its unknown fields.
   const callersKnown = write.declared?.pick(stored) ?? known;
   const carry = (value: unknown, known: unknown): unknown =>
     hasStrippedFields(whole, value) ? withCopiedFields(whole, value, stored, known) : value;
@@ -146,7 +148,8 @@ function* parseChanged(write: Write, stored: Fields): Steps<unknown> {
 
 /**
  * Merges the caller's parsed values into the host's: its defaults, its normalized values and the
- * fields that only it declares. A field that the host's schema takes in but does not output stays out.
+ * fields that only it declares. A field that the host's schema takes in but does not output stays
+ * out.
  */
 function withCallersValues(
   { schema, sent, parsedByCaller }: Write,
@@ -184,7 +187,9 @@ function isInPlace(parsed: unknown, sent: readonly unknown[]): boolean {
   return outputsOf(sent, items) === items;
 }
 
-/** Removes the host's defaults of fields unknown to the caller, which would replace stored values. */
+/**
+ * Removes the host's defaults of fields unknown to the caller, which would replace stored values.
+ */
 function withoutHostsDefaults(
   value: unknown,
   sent: unknown,

@@ -5,7 +5,8 @@
  * - a retired field;
  * - a field that the caller's schema declares;
  * - a field that the schema keeps or derives;
- * - a field that the record already has with that value, since a caller may write back what it read.
+ * - a field that the record already has with that value, since a caller may write back what it
+ *   read.
  *
  * A timer's input is not checked, since no caller could correct it.
  */
@@ -61,7 +62,10 @@ function checkVariants(type: SessionType, whole: unknown, parsed: unknown): void
   throw new CallError("invalid_argument", message, { remedy });
 }
 
-/** Throws for the first field that parsing would lose. @param whole the new record before parsing. */
+/**
+ * Throws for the first field that parsing would lose.
+ * @param whole the new record before parsing.
+ */
 function refuseUndeclared(
   type: SessionType,
   draft: Draft,

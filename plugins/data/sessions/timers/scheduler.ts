@@ -1,8 +1,9 @@
 /**
  * Acts on a shard's due rows: fires timers, and deletes expired sessions and idempotency keys.
  *
- * Each row is stored with a due time. The scheduler sleeps until the earliest, and then handles up to
- * `maxActive` rows concurrently. A row that has to wait for long waits aside, outside that limit.
+ * Each row is stored with a due time. The scheduler sleeps until the earliest, and then handles up
+ * to `maxActive` rows concurrently. A row that has to wait for long waits aside, outside that
+ * limit.
  *
  * A timer needs its key's lock and one of the type's timer slots. A suspect, which may have crashed
  * an earlier primary, also needs a slot that isolates it from other work. See timer_losses.ts.
@@ -79,7 +80,7 @@ const overdue = 1;
 /** A timer has no caller who could cancel it. */
 const neverAborted = new AbortController().signal;
 
-/** The dependencies of a term's scheduler. */
+/** The dependencies of a {@linkcode Scheduler}. */
 export interface SchedulerDependencies {
   readonly type: SessionType;
   readonly term: Term;
@@ -104,7 +105,7 @@ interface FollowUp {
   readonly awaitsDeletion?: boolean;
 }
 
-/** The scheduler of one term. It has no host timer while no row has a due time. */
+/** The scheduler of one shard, on its primary. It has no host timer while no row has a due time. */
 export class Scheduler implements TermPart {
   readonly losses: TimerLosses;
   readonly #dependencies: SchedulerDependencies;
@@ -241,8 +242,8 @@ export class Scheduler implements TermPart {
     if (stored === undefined) return;
     const [fingerprint, result, expires, ...rest] = decode(stored) as KeyedResult;
     if (expires > time) return;
-    // `expires` may come from another clock: an earlier primary's, or this one's before a jump. So the
-    // result stays until this clock has run steadily for a whole retention period.
+    // `expires` may come from another clock: an earlier primary's, or this one's before a jump. So
+    // the result stays until this clock has run steadily for a whole retention period.
     const due = time + Math.ceil(this.#clock.sinceMs + idempotencyMs - this.#host.now());
     const row = due > time
       ? { key, value: encode([fingerprint, result, due, ...rest] satisfies KeyedResult), due }
@@ -311,7 +312,9 @@ export class Scheduler implements TermPart {
     }
   }
 
-  /** Fires a timer that may have crashed an earlier primary, after recording its start in the log. */
+  /**
+   * Fires a timer that may have crashed an earlier primary, after recording its start in the log.
+   */
   async #fireRecorded(
     key: string,
     record: SessionRecord,
@@ -375,7 +378,8 @@ export class Scheduler implements TermPart {
         throw new TypeError(`the input does not match its schema: ${formatIssues(parsed.issues)}`);
       }
       const input = parsed.value;
-      // A timer of release 9 does not list its fields. It only counts those that its schema stripped.
+      // A timer of release 9 does not list its fields. It only counts those that its schema
+      // stripped.
       const hasOnlyCount = isFromNewer && fields === undefined;
       if (hasOnlyCount && strippedFields(decode(encodedInput), input).length !== strippedCount) {
         needsNewerHost = true;

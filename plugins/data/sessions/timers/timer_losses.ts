@@ -6,7 +6,7 @@
  * losses in a row is parked: it does not run until an operator retries it.
  *
  * Recording costs a commit, so only the timers that may have run during a crash do it: those that
- * were due when the term began, or had failed shortly before.
+ * were due when this node became the primary, or had failed shortly before.
  */
 import type { StoredTimer } from "@mycnet/protocols/sessions";
 import { raceTimeout } from "../../../../core/mod.ts";
@@ -18,14 +18,18 @@ import type { Term } from "../../shards/term/term.ts";
 
 /** How long a handler that has timed out is blamed for a crash, in ms. */
 const overrunMs = 60_000;
-/** The number of parked timers that a term remembers for health. */
+/** The number of parked timers that a primary remembers for health. */
 const maxRemembered = 1000;
 
-/** The losses of one shard's timers. Unless a method says otherwise, call it with the key's lock. */
+/**
+ * The losses of one shard's timers. Unless a method says otherwise, call it with the key's lock.
+ */
 export class TimerLosses {
   readonly #type: SessionType;
   readonly #term: Term;
-  /** The wall-clock time at which the term began, or -Infinity if it does not follow a crash. */
+  /**
+   * The wall-clock time at which this node became the primary. -Infinity if no crash preceded that.
+   */
   readonly #crashTime: number;
   /** The keys that had a parked timer when they were last due. */
   readonly #parkedKeys = new Set<string>();
@@ -57,7 +61,9 @@ export class TimerLosses {
     return lossesOf(timer) !== undefined || due <= latestDue;
   }
 
-  /** Commits one more loss before a run, which stays if the run crashes. Its outcome overwrites it. */
+  /**
+   * Commits one more loss before a run, which stays if the run crashes. Its outcome overwrites it.
+   */
   async recordStart(key: string, timer: StoredTimer, state: Losses["state"]): Promise<void> {
     this.#store(key, timer, { count: lossesIfLost(lossesOf(timer)?.count), state });
     await this.#term.answer(null);
@@ -68,7 +74,10 @@ export class TimerLosses {
     this.#tryStore(key, timer, lossesOf(timer));
   }
 
-  /** Returns a timer as a suspect. @param isRunning is true while its run has the key's lock. */
+  /**
+   * Returns a timer as a suspect.
+   * @param isRunning is true while its run has the key's lock.
+   */
   suspectOf(key: string, timer: StoredTimer, isRunning: () => boolean): Suspect {
     return {
       label: `a timer of "${this.#type.name}"`,
@@ -138,7 +147,7 @@ export class TimerLosses {
     try {
       this.#store(key, timer, losses);
     } catch {
-      // The term has ended, so the run counts as lost.
+      // This node is no longer the primary, so the run counts as lost.
     }
   }
 }

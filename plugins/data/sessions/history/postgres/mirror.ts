@@ -17,15 +17,17 @@ import { MirrorTable } from "./table.ts";
 export interface MirrorOptions {
   /** The table, as `name` or `schema.name`. Default: the type's name, with `_` for `.` and `-`. */
   readonly table?: string | undefined;
-  /** The consumer's name, which must differ for each mirror of a type. Default: `postgres.<table>`. */
+  /**
+   * The consumer's name, which must differ for each mirror of a type. Default: `postgres.<table>`.
+   */
   readonly name?: string | undefined;
   /** The id of another cluster whose table this one may take over. The mirror's error names it. */
   readonly takeOverFrom?: string | undefined;
 }
 
 /**
- * Mirrors a type that has a `history` to a table of `key`, `state` and `changed_at`, until disposed.
- * Call it on any number of nodes: one of them writes.
+ * Mirrors a type that has a `history` to a table of `key`, `state` and `changed_at`, until
+ * disposed. Call it on any number of nodes: one of them writes.
  *
  * @example
  * ```ts

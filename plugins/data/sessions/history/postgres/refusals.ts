@@ -1,14 +1,16 @@
 /**
- * Classifies PostgreSQL's errors for the mirror. A refusal is caused by one row, such as by a violated
- * constraint, and that row can be set aside. An outage concerns all rows, and the mirror has to wait.
+ * Classifies PostgreSQL's errors for the mirror. A refusal is caused by one row, such as by a
+ * violated constraint, and that row can be set aside. An outage concerns all rows, and the mirror
+ * has to wait.
  */
 import { codeOf, MycnetError, textOf } from "../../../../../core/mod.ts";
 import type { Connection } from "../../../shared/postgres/connections.ts";
 import { outageReason } from "../problems.ts";
 
 /**
- * The SQLSTATE classes that blame a row: data exception, constraint, triggered change, check option,
- * program limit and a trigger's own exception. Outages, locks and lack of resources have others.
+ * The SQLSTATE classes that blame a row: data exception, constraint, triggered change, check
+ * option, program limit and a trigger's own exception. Outages, locks and lack of resources have
+ * others.
  */
 const refusalCodes = /^(22|23|27|44|54|P0)\w{3}$/;
 /**
@@ -26,7 +28,9 @@ function isRefusal(error: unknown): error is Refusal {
   return refusalCodes.test(String(Object(error).code));
 }
 
-/** Runs statements in a savepoint. If they are refused, it rolls them back and returns the refusal. */
+/**
+ * Runs statements in a savepoint. If they are refused, it rolls them back and returns the refusal.
+ */
 export async function attempt(
   connection: Connection,
   work: () => Promise<unknown>,

@@ -2,11 +2,12 @@
  * Writes one batch of changes to the mirror's table.
  *
  * A constraint or a trigger of the user's may refuse a row, which fails the whole statement. So a
- * refused batch is bisected, and a row that is refused alone is set aside: the feed retries it later.
+ * refused batch is bisected, and a row that is refused alone is set aside: the feed retries it
+ * later.
  *
  * A unique constraint may also refuse a valid row because of a stale one: that of a key that is set
- * aside, or one from an earlier listing, which is a pass over all sessions. Such rows are displaced,
- * that is, deleted to let the new row in.
+ * aside, or one from an earlier listing, which is a pass over all sessions. Such rows are
+ * displaced, that is, deleted to let the new row in.
  */
 import { codeOf, type FollowContext, type SessionChange } from "../../../../../core/mod.ts";
 import type { Connection } from "../../../shared/postgres/connections.ts";
@@ -104,9 +105,9 @@ export class RowWriter {
   }
 
   /**
-   * Stores a retried row that conflicts only with stale rows of other refused keys, by deleting those.
-   * Their own retries bring them back. Without this, two sessions that have swapped a unique value
-   * would wait for each other for ever. Returns true if it has stored the row.
+   * Stores a retried row that conflicts only with stale rows of other refused keys, by deleting
+   * those. Their own retries bring them back. Without this, two sessions that have swapped a unique
+   * value would wait for each other for ever. Returns true if it has stored the row.
    */
   async #displace(change: Change, { code }: Refusal): Promise<boolean> {
     if (!conflictCodes.includes(code) || !this.#refused.has(change.key)) return false;
@@ -119,8 +120,8 @@ export class RowWriter {
   }
 
   /**
-   * Finds by bisection the candidates that a row conflicts with. The row must be known to fit once all
-   * of `candidates` and `removed` are deleted.
+   * Finds by bisection the candidates that a row conflicts with. The row must be known to fit once
+   * all of `candidates` and `removed` are deleted.
    */
   async #holdersAmong(
     candidates: readonly string[],

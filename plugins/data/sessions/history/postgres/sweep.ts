@@ -2,8 +2,8 @@
  * Deletes the rows of a mirror whose sessions no longer exist, as in mark and sweep.
  *
  * A listing is a pass over all sessions, and marks each row that it writes with its id. Once it is
- * complete, the rows with another id are deleted. A foreign key or a trigger may refuse that for some
- * rows. Those are found by bisection, and set aside for later retries.
+ * complete, the rows with another id are deleted. A foreign key or a trigger may refuse that for
+ * some rows. Those are found by bisection, and set aside for later retries.
  */
 import { type FollowContext, MycnetError, textOf } from "../../../../../core/mod.ts";
 import { columnsOf, type Connection } from "../../../shared/postgres/connections.ts";
@@ -11,7 +11,9 @@ import { jsonbText, keyOfText, keyText } from "./jsonb.ts";
 import { attempt, type Refusal } from "./refusals.ts";
 
 const pageRows = 1000;
-/** A sweep gives up after this many refused rows that it cannot set aside, since it delays changes. */
+/**
+ * A sweep gives up after this many refused rows that it cannot set aside, since it delays changes.
+ */
 const maxStuckRows = 1000;
 const keysIn = (parameter: string): string =>
   `(SELECT jsonb_array_elements_text(${parameter}::text::jsonb))`;
@@ -29,7 +31,10 @@ export class Sweep {
   readonly #refused: Set<string>;
   #stuckRows = 0;
 
-  /** @param table the quoted name. @param refused the keys that are refused. The sweep adds to it. */
+  /**
+   * @param table the quoted name.
+   * @param refused the keys that are refused. The sweep adds to it.
+   */
   constructor(connection: Connection, table: string, context: FollowContext, refused: Set<string>) {
     this.#connection = connection;
     this.#table = table;
@@ -37,7 +42,9 @@ export class Sweep {
     this.#refused = refused;
   }
 
-  /** Tries one deletion, and if that is refused, goes page by page. Keys that are set aside stay. */
+  /**
+   * Tries one deletion, and if that is refused, goes page by page. Keys that are set aside stay.
+   */
   async run(): Promise<void> {
     const { listing, handled } = this.#context;
     const values = [listing, jsonbText(handled().setAside.map(keyText))];

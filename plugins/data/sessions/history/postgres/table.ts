@@ -1,13 +1,14 @@
 /**
  * Writes a change feed to a PostgreSQL table.
  *
- * The feed delivers at least once, a replaced node may still write, and the database may lose writes
- * in a failover. So each transaction locks and updates a row of progress in `mycnet_mirrors`:
+ * The feed delivers at least once, a replaced node may still write, and the database may lose
+ * writes in a failover. So each transaction locks and updates a row of progress in
+ * `mycnet_mirrors`:
  * - Its epoch is a fencing token, which refuses former writers.
  * - Its positions are each shard's high-water mark. A repeated change is ignored, even after a
  *   deletion, so the table needs no tombstones.
- * - Its counts of changes must match the feed's. If they are lower, writes were lost, and the mirror
- *   starts a new listing, which is a pass over all sessions.
+ * - Its counts of changes must match the feed's. If they are lower, writes were lost, and the
+ *   mirror starts a new listing, which is a pass over all sessions.
  * - It names the cluster that owns the table, since the epochs of two clusters cannot be compared.
  */
 import {
@@ -113,7 +114,8 @@ export class MirrorTable {
         else latest.set(key, change);
         positions[shard] = Math.max(position, positions[shard] ?? 0);
       }
-      // This batch is a repeat, so the feed has forgotten the keys that its first attempt set aside.
+      // This batch is a repeat, so the feed has forgotten the keys that its first attempt set
+      // aside.
       for (const key of repeated.intersection(refused).difference(latest)) {
         context.setAside(key, "PostgreSQL has refused its row");
       }
@@ -127,7 +129,8 @@ export class MirrorTable {
   }
 
   /**
-   * Deletes the rows that a complete listing has not written, and sets aside those that are refused.
+   * Deletes the rows that a complete listing has not written, and sets aside those that are
+   * refused.
    * @throws `conflict` for a row that it can neither delete nor set aside. The others are gone.
    */
   async removeUnlisted(context: FollowContext): Promise<void> {
@@ -153,7 +156,9 @@ export class MirrorTable {
     return (await connection.query(this.#firstRow)).rowCount > 0;
   }
 
-  /** A query for any one row. It uses the index, since a scan of the table may pass many dead rows. */
+  /**
+   * A query for any one row. It uses the index, since a scan of the table may pass many dead rows.
+   */
   get #firstRow(): string {
     return `SELECT 1 FROM ${this.#table} ORDER BY key LIMIT 1`;
   }
