@@ -45,6 +45,7 @@ const plugin: Plugin<Queues> = definePlugin({
     const { host, needs, signal, own, contribute } = scope;
     const draining = new AbortController();
     const connection = own(new Connection(host, needs, signal));
+    // No other node can run the jobs of a standalone node.
     const checkRunnable = (queue: string): void => {
       if (!needs.control?.standalone || server.current?.hasWorker(queue)) return;
       throw standaloneRefusal(`no worker for the queue "${queue}"`, "node.work()");
@@ -57,7 +58,7 @@ const plugin: Plugin<Queues> = definePlugin({
     own(connection.tracing.follow(needs.tracers));
     contribute(watchedJobs, watchedJobsOf(connection));
     contribute(outboxReceivers, jobReceiver(connection, checkRunnable, needs.logs));
-    contribute(unpublishedQueues, (name: string) => published.lacks(name));
+    contribute(unpublishedQueues, (name: string) => published.isUnpublished(name));
     const server = await deferOnClient(
       scope,
       needs.identity.self,
@@ -107,7 +108,7 @@ function startWorker(
   const { name } = definition;
   const observed: typeof handler = (...args) => gate.run(() => handler(...args));
   const worker = server.register((it) => it.work(definition, observed, options, gate));
-  // A job that has ended may not be reported yet.
+  // A job counts until the queue has its outcome. During a reload, only running handlers count.
   const isBusy = () => gate.isHolding ? gate.isRunning : server.current?.hasRunningJobs(name);
   return guardOwner(
     {

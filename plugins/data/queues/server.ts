@@ -31,7 +31,7 @@ import type { QueuesScope } from "./needs.ts";
 
 /** What the rest of the plugin uses of this part. */
 export interface QueueServer {
-  /** Like `Queues.work`. The worker takes no jobs while the gate holds them. */
+  /** Like `Queues.work`. The worker takes no jobs while `gate` is holding work for a reload. */
   work(
     definition: QueueDefinition,
     handler: JobHandler<QueueDefinition, HandlerLog>,
@@ -42,11 +42,11 @@ export interface QueueServer {
   hasWorker(queue: string): boolean;
   /** True while this node runs a job of a queue. */
   hasRunningJobs(queue: string): boolean;
-  /** Answers the held requests, and waits for the running jobs. */
+  /** Answers the long polls, and waits for the running jobs. */
   drain(limitMs: number): Promise<void>;
 }
 
-/** Starts the part. */
+/** Starts the hosting of shards on a full node, and registers routes, metrics and health. */
 export function startServer(
   { host, needs, own, contribute }: QueuesScope,
   connection: Connection,
@@ -66,7 +66,10 @@ export function startServer(
   const workers = new Set<Worker>();
   if (type === "sclerotia") {
     let hosted: AsyncDisposable | undefined;
-    const start = () => hosted ??= needs.shards.each((it) => hosting.host(it.hostEngine));
+    const start = () => {
+      hosted ??= needs.shards.each((it) => hosting.host(it.hostEngine));
+    };
+    // The shards are hosted only once some node has used a queue. See requests/connection.ts.
     needs.engines.each((it) => followKey(host, it, queuesEnabled, (marker) => marker && start()));
   }
   const quiescing = new QuiescingWorkers(connection, node);

@@ -15,10 +15,16 @@ import { queueFull, refusedPart } from "../requests/wire.ts";
 const maxWaitingBytes = 1024 * 1024 * 1024;
 /** The memory that a waiting job takes beside its input, in bytes. */
 const jobBytes = 1024;
-/** An add whose deadline is this close to its request's gets that request's error, in ms. */
+/**
+ * An add whose deadline is this close to its request's does not time out by itself, in ms. It gets
+ * the request's error, which says more about the cause.
+ */
 const sameDeadlineMs = 100;
 
-/** One call of `add`. It is a class so that V8 does not pretenure it. */
+/**
+ * One call of `add`. It is a class because V8 may allocate an object literal in the old generation
+ * (pretenuring), where it is costly to collect.
+ */
 class Add {
   readonly answer: PromiseWithResolvers<AddedJob[]> = Promise.withResolvers();
   readonly jobs: readonly NewJob[];
@@ -42,6 +48,7 @@ class Add {
   }
 }
 
+/** The request that is in flight. */
 interface Request {
   /** The adds that still wait for its answer. */
   readonly open: Set<Add>;
@@ -112,7 +119,8 @@ export class Adder {
       if (this.#hasNewLongName) await this.#checkLongNames();
       let batch: readonly Add[] = this.#takeBatch();
       while (batch.length > 0) batch = await this.#send(batch);
-      await this.#connection.host.barrier(); // Its callers may add their next jobs.
+      // Lets the callers of this batch add their next jobs, so that those share the next request.
+      await this.#connection.host.barrier();
     }
     this.#isSending = false;
   }
@@ -151,14 +159,22 @@ export class Adder {
     return batch;
   }
 
-  /** Under overload, each add would be sent just before its deadline, and fail although it is stored. */
+  /**
+   * True if an add is unlikely to be answered in time, and should be shed. Otherwise, under
+   * overload, each add would be sent just before its deadline, and time out although its jobs are
+   * stored.
+   */
   #isTooLate({ sinceMs, untilMs }: Add, nowMs: number): boolean {
     const waitedMs = nowMs - sinceMs;
     const leftMs = untilMs - nowMs;
     return waitedMs > leftMs && !this.#durations.admit("add", leftMs, nowMs, waitedMs);
   }
 
-  /** Never rejects. Returns the adds to send again, because the policy has refused another one. */
+  /**
+   * Sends a batch and settles its adds. Never rejects.
+   * @returns the adds to send again. If the policy refuses one add, the others are not stored
+   * either.
+   */
   async #send(batch: readonly Add[]): Promise<readonly Add[]> {
     const untilMs = Math.max(...batch.map((it) => it.untilMs));
     for (const add of batch) {
@@ -171,7 +187,10 @@ export class Adder {
     const input = { settings: this.#settings, groups: batch.map((it) => it.jobs) };
     this.#request = request;
     try {
-      const results = await this.#connection.ask(this.#queue, "add", input, { signal, timeout });
+      const results = await this.#connection.request(this.#queue, "add", input, {
+        signal,
+        timeout,
+      });
       this.#problem = undefined;
       this.#durations.record("add", sinceMs, this.#connection.host.now());
       for (const [position, add] of batch.entries()) {
@@ -181,15 +200,20 @@ export class Adder {
       }
     } catch (error) {
       if (!signal.aborted) this.#problem = textOf(error);
-      const refused = batch[refusedPart(error).group ?? -1];
-      for (const add of refused === undefined ? batch : [refused]) add.answer.reject(error);
-      if (refused !== undefined) return [...request.open].filter((it) => it !== refused);
+      const { group } = refusedPart(error);
+      const refused = group === undefined ? undefined : batch[group];
+      if (refused !== undefined) {
+        refused.answer.reject(error);
+        return [...request.open].filter((it) => it !== refused);
+      }
+      for (const add of batch) add.answer.reject(error);
     } finally {
       this.#request = undefined;
     }
     return [];
   }
 
+  /** Fails one add, and aborts the request in flight if no other add waits for it. */
   #giveUp(add: Add, errorOf: (isSent: boolean) => unknown): void {
     const request = this.#request;
     const isSent = request?.open.delete(add) ?? false;

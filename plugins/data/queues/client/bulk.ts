@@ -1,4 +1,4 @@
-/** Changes many jobs, with one request for each page. A failover repeats none of them. */
+/** Changes or deletes many jobs, with one request for each page. A failover repeats no change. */
 import {
   abortedError,
   type BulkJobOptions,
@@ -13,7 +13,7 @@ import type { BulkAction } from "../state/bulk.ts";
 import { bulkStates } from "../requests/wire.ts";
 
 /** The wait for the running jobs of a queue that is being deleted, in ms. */
-const runningMs = 50;
+const runningJobsWaitMs = 50;
 
 /** Applies an action to the selected jobs, and returns how many it has changed. */
 export async function changeJobs(
@@ -26,7 +26,7 @@ export async function changeJobs(
   const { state, key, since, until, signal, onProgress } = options;
   const selection = { action, state, key, since: since?.getTime(), until: until?.getTime() };
   const changePage = (after: string) =>
-    connection.ask(queue, "bulk", { ...selection, after }, { signal });
+    connection.request(queue, "bulk", { ...selection, after }, { signal });
   return await countChanges(eachPage(changePage), onProgress, (skipped) => {
     if (action !== "retry") return;
     const remedy = "A job that belongs to a run is retried through that run.";
@@ -42,11 +42,12 @@ export async function destroyQueue(
 ): Promise<number> {
   validateStrictly("destroy", options, { signal: option.signal });
   const { signal } = options;
-  for (let deleted = 0;;) {
+  let deleted = 0;
+  while (true) {
     if (signal?.aborted) throw abortedError(signal);
-    const page = await connection.ask(queue, "destroy", null, { signal });
+    const page = await connection.request(queue, "destroy", null, { signal });
     deleted += page.deleted;
     if (page.isDone) return deleted;
-    if (page.isWaiting) await connection.host.sleep(runningMs, connection.signal);
+    if (page.isWaiting) await connection.host.sleep(runningJobsWaitMs, connection.signal);
   }
 }

@@ -1,4 +1,6 @@
-/** The client of one queue. */
+/**
+ * Implements `QueueClient`: it checks each method's arguments, and sends a request to the primary.
+ */
 import { decode } from "@mycnet/protocols/codec";
 import {
   type AddOptions,
@@ -36,10 +38,10 @@ import { type JobEnd, jobStates, noSuchJob } from "../requests/wire.ts";
 
 const pageJobs = 500;
 const addRules = { timeout: durationIn("1ms", "24d"), signal: option.signal };
-/** The waits between the requests for a job that may be on its way. */
+/** The backoff for a job that is still in a session's outbox, on its way to the queue. */
 const arrivalRetries = { initial: 20, cap: 500, least: 1 };
 
-function checked<T>(method: string, name: string, value: T, rule: OptionRule = jobName): T {
+function checkArgument<T>(method: string, name: string, value: T, rule: OptionRule = jobName): T {
   if (rule.accepts(value)) return value;
   throw invalidOption(method, `${name} must be ${rule.expected}`);
 }
@@ -63,11 +65,11 @@ export function queueClient(
   };
   const client: QueueClient = {
     async add(input, options) {
-      const { job, limits } = splitOptions(options);
+      const { job, requestOptions } = splitOptions(options);
       const [added] = await addJobs(
         "add",
         [newJob(definition, input, job, connection.trace, currentRequestId())],
-        limits,
+        requestOptions,
       );
       return added;
     },
@@ -82,54 +84,56 @@ export function queueClient(
     async result(id, options = {}) {
       validateStrictly("result", options, { timeout: option.duration, signal: option.signal });
       const timeoutMs = options.timeout === undefined ? Infinity : parseDuration(options.timeout);
-      const ended = results.wait(checked("result", "id", id), timeoutMs, options.signal);
+      const ended = results.wait(checkArgument("result", "id", id), timeoutMs, options.signal);
       return resultOf(definition, await awaitOtherWork(ended));
     },
     async get(id) {
-      const job = await connection.ask(name, "get", checked("get", "id", id));
+      const job = await connection.request(name, "get", checkArgument("get", "id", id));
       return job === null ? undefined : infoOf(job, decode);
     },
     watch(id, options = {}) {
       validateStrictly("watch", options, { signal: option.signal });
       return watchJob(
         { connection, client, queue: name },
-        checked("watch", "id", id),
+        checkArgument("watch", "id", id),
         options.signal,
       );
     },
     async *list(state) {
-      checked("list", "state", state, oneOf(jobStates));
+      checkArgument("list", "state", state, oneOf(jobStates));
       const readPage = (after: string) =>
-        connection.ask(name, "list", { state, after, limit: pageJobs });
+        connection.request(name, "list", { state, after, limit: pageJobs });
       for await (const { jobs } of eachPage(readPage)) {
         for (const job of jobs) yield infoOf(job, decode);
       }
     },
-    status: () => connection.ask(name, "status", null),
-    retry: async (id) => await changeJob(connection, name, "retry", checked("retry", "id", id)),
+    status: () => connection.request(name, "status", null),
+    retry: async (id) =>
+      await changeJob(connection, name, "retry", checkArgument("retry", "id", id)),
     async cancel(id, options = {}) {
       validateStrictly("cancel", options, { unlessStarted: option.boolean });
       const request = options.unlessStarted ? "withdraw" : "cancel";
-      return await changeJob(connection, name, request, checked("cancel", "id", id));
+      return await changeJob(connection, name, request, checkArgument("cancel", "id", id));
     },
-    delete: async (id) => await changeJob(connection, name, "delete", checked("delete", "id", id)),
+    delete: async (id) =>
+      await changeJob(connection, name, "delete", checkArgument("delete", "id", id)),
     retryMany: (options) => changeJobs(connection, name, "retry", options),
     cancelMany: (options) => changeJobs(connection, name, "cancel", options),
     deleteMany: (options) => changeJobs(connection, name, "delete", options),
     destroy: (options = {}) => destroyQueue(connection, name, options),
-    pause: async () => void await connection.ask(name, "pause", true),
-    resume: async () => void await connection.ask(name, "pause", false),
+    pause: async () => void await connection.request(name, "pause", true),
+    resume: async () => void await connection.request(name, "pause", false),
   };
   return client;
 }
 
-/** Separates the options of the job from those of the request. A wrong value goes to the first. */
+/** Separates the job's options from the request's. A non-object is left for `newJob` to refuse. */
 function splitOptions(
   options: (JobOptions & AddOptions) | undefined,
-): { job: JobOptions | undefined; limits?: AddOptions } {
+): { job: JobOptions | undefined; requestOptions?: AddOptions } {
   if (!option.object.accepts(options)) return { job: options };
   const { timeout, signal, ...job } = options!;
-  return { job, limits: { timeout, signal } };
+  return { job, requestOptions: { timeout, signal } };
 }
 
 /** Changes one job. If a session's handler may just have added it, this waits for it to arrive. */
@@ -142,12 +146,13 @@ async function changeJob(
   const { host, signal } = connection;
   let firstMissMs: number | undefined;
   const shouldRetry = (error: unknown): boolean => {
-    const { arrivalMs = 0 } = partsOf(partsOf(error, "details").details, "arrivalMs");
+    const { details } = partsOf(error, "details");
+    const { arrivalMs = 0 } = partsOf(details, "arrivalMs");
     firstMissMs ??= host.now();
     return codeOf(error) === "not_found" && host.now() - firstMissMs < Number(arrivalMs);
   };
-  const ask = () => connection.ask(queue, request, id);
-  return await retry({ host, backoff: arrivalRetries, signal, shouldRetry }, ask);
+  const send = () => connection.request(queue, request, id);
+  return await retry({ host, backoff: arrivalRetries, signal, shouldRetry }, send);
 }
 
 /** Returns a stored job as users see it. @param read decodes its values. */

@@ -1,4 +1,10 @@
-/** The service through which a gateway's clients add a queue's jobs and await them. */
+/**
+ * Lets a gateway's clients add a queue's jobs and await them.
+ *
+ * A gateway reaches only services. So a worker with an `authorize` function _publishes_ its queue:
+ * it serves a service of the queue's name, with the methods `add`, `result` and `watch`. Each call
+ * is authorized on the worker, and then passed on to the queue's primary.
+ */
 import { z } from "zod";
 import {
   type AddedJob,
@@ -28,7 +34,7 @@ import { arrivalMs, jobStates, noSuchJob } from "../requests/wire.ts";
 import { parseResult } from "./client.ts";
 import { findJob } from "./watch.ts";
 
-/** The longest time for which a request for a result is held, in ms. */
+/** The longest time for which a call of `result` waits before it answers `pending`, in ms. */
 const longPollMs = 20_000;
 /** The part of a request's time that is left for its answer, in ms. */
 const answerMs = 1000;
@@ -41,7 +47,8 @@ interface PublishedQueue {
 }
 
 function serviceOf({ name, queue }: QueueDefinition) {
-  // Like the input of `add`, since an older version might not know all of a job's result.
+  // A custom schema has no JSON Schema, so these calls go only to the newest version. An older
+  // version might strip fields from a job's result.
   const job = z.strictObject({ id: z.custom<string>((it) => typeof it === "string") });
   return defineService(name, {
     version: queue.version,
@@ -95,7 +102,7 @@ export class PublishedQueues {
   readonly #connection: Connection;
   readonly #clientOf: (definition: QueueDefinition) => QueueClient;
   readonly #draining: AbortSignal;
-  /** The workers without such a function, with the names of their queues. */
+  /** The workers without an `authorize` function, with the names of their queues. */
   readonly #unpublished = new Map<Registration, string>();
 
   /** @param draining ends the waits for results, which would hold up a drain. */
@@ -111,8 +118,8 @@ export class PublishedQueues {
     this.#draining = draining;
   }
 
-  /** See `unpublishedQueues`. */
-  lacks(name: string): boolean {
+  /** True if this node works a queue without publishing it. See `unpublishedQueues`. */
+  isUnpublished(name: string): boolean {
     return this.#unpublished.values().some((it) => it === name);
   }
 
@@ -128,8 +135,10 @@ export class PublishedQueues {
     const disposed = new AbortController();
     let served: Registration | undefined;
     try {
-      served = authorize &&
-        this.#serve({ definition, client: this.#clientOf(definition), authorize }, disposed.signal);
+      if (authorize) {
+        const client = this.#clientOf(definition);
+        served = this.#serve({ definition, client, authorize }, disposed.signal);
+      }
     } catch (error) {
       void worker[Symbol.asyncDispose]();
       throw error;
@@ -150,7 +159,8 @@ export class PublishedQueues {
     const { definition } = queue;
     const adder = new Adder(this.#connection, definition.name, settingsOf(definition));
     return this.#services.serve(serviceOf(queue.definition), {
-      add: (request, context) => this.#addJob(definition, adder, request, context).catch(toCaller),
+      add: (request, context) =>
+        this.#addJob(definition, adder, request, context).catch(rethrowToCaller),
       result: ({ id }, context) => outcomeOf(queue.client, id, context, stopping),
       watch: ({ id }, { signal }) => updatesOf(queue, id, signal),
     }, { authorize: authorizeJobs(queue) });
@@ -174,6 +184,7 @@ export class PublishedQueues {
   }
 }
 
+/** Identifies the client and the call that add a job with an id. See state/origins.ts. */
 function originOf({ id }: NewJob, { metadata }: CallContext): NewJob["origin"] {
   if (id === undefined || metadata.client === undefined) return undefined;
   const callId = metadata[callIdKey];
@@ -197,7 +208,7 @@ function authorizeJobs({ definition, client, authorize }: PublishedQueue): Untyp
       return await authorize({ ...request, ...job });
     }
     const { id } = request.input as z.output<Methods["result"]["input"]>;
-    const job = await findJob(client, id).catch(toCaller);
+    const job = await findJob(client, id).catch(rethrowToCaller);
     if (job === undefined) throw noSuchJob(definition.name, id);
     const parsed = await parseValue(schema, job.input);
     // A job of an earlier version may not match the schema any more.
@@ -217,7 +228,7 @@ async function* updatesOf(
   try {
     for await (const { state, progress, result, addedAt } of client.watch(id, { signal })) {
       firstAddedAt ??= addedAt.getTime();
-      // `authorize` has not seen this job, and is asked when the client opens the stream again.
+      // `authorize` has not seen the replacement. It runs when the client opens the stream again.
       if (addedAt.getTime() !== firstAddedAt) {
         throw new CallError("unavailable", "the job was replaced");
       }
@@ -225,13 +236,13 @@ async function* updatesOf(
       else yield { state, progress, result: await parseResult(definition, id, result) };
     }
   } catch (error) {
-    // Its node reloads, and the client opens the stream again.
+    // This node is reloading. The client opens the stream again after `unavailable`.
     if (codeOf(error) === "closed") throw new CallError("unavailable", textOf(error));
-    toCaller(error);
+    rethrowToCaller(error);
   }
 }
 
-/** Waits for a job for a while. The reason of a failure is left out: it may be confidential. */
+/** One long poll for a job's end. The reason of a failure is left out: it may be confidential. */
 async function outcomeOf(
   client: QueueClient,
   id: string,
@@ -248,13 +259,17 @@ async function outcomeOf(
     if (code === "job_failed") return { state: "failed" };
     if (code === "cancelled" && !signal.aborted) return { state: "cancelled" };
     if (code === "deadline_exceeded" || signal.aborted) return { state: "pending" };
-    return toCaller(error);
+    return rethrowToCaller(error);
   }
 }
 
-/** Passes on the errors that are about the request, which a nested call's would not be. */
-function toCaller(error: unknown): never {
+/**
+ * Rethrows an error. One that the client's request has caused becomes this call's own error, so
+ * that it does not reach the client as the failure of a nested call.
+ */
+function rethrowToCaller(error: unknown): never {
   const code = codeOf(error);
-  const isCallers = code === "invalid_argument" || code === "too_large" || code === "not_found";
-  throw isCallers ? new CallError(code, textOf(error)) : error;
+  const isCallersFault = code === "invalid_argument" || code === "too_large" ||
+    code === "not_found";
+  throw isCallersFault ? new CallError(code, textOf(error)) : error;
 }

@@ -1,4 +1,10 @@
-/** Takes the jobs that sessions' handlers and transactions add. */
+/**
+ * Takes the jobs that sessions' handlers and transactions add.
+ *
+ * Such a job must exist only if its sender commits. A handler's jobs are stored with its change,
+ * and its shard delivers them later (a transactional outbox). A transaction _stages_ its jobs as a
+ * session in the queue's shard, and the queue adds them after the commit.
+ */
 import { queuesTypeName } from "../../../shared/shards/internal_types.ts";
 import { BatchSize, type JobReceiver, newJob } from "../../shared/jobs.ts";
 import type { CheckRunnable } from "./client.ts";
@@ -23,7 +29,7 @@ export function jobReceiver(
       settings: batches.at(-1)!.settings,
       jobs: batches.flatMap((it) => it.jobs),
     }),
-    deliver: ({ key }, batch, signal) => connection.ask(key, "deliver", batch, { signal }),
+    deliver: ({ key }, batch, signal) => connection.request(key, "deliver", batch, { signal }),
     prepare(definition, input, options) {
       checkRunnable(definition.name);
       const job = newJob(definition, input, options, connection.trace, currentRequestId());

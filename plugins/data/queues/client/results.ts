@@ -1,15 +1,22 @@
-/** Waits for the jobs of one queue to finish, with few requests for all of them. */
+/**
+ * Waits for the jobs of one queue to finish, without a request for each job.
+ *
+ * The calls of `result` that start together share one long poll. The primary answers it when any of
+ * its jobs has ended, and the remaining calls then join the next long poll.
+ */
 import { abortedError, anySignal, hasTrait, MycnetError, onAbort } from "../../../../core/mod.ts";
 import type { Connection } from "../requests/connection.ts";
 import { arrivalMs, type JobEnd, maxAwaited, refusedPart } from "../requests/wire.ts";
 
-/** Beyond this many held requests, the oldest is merged into the next. */
+/** Beyond this many long polls, the oldest is merged into the next. */
 const maxRequests = 64;
+/** The longest delay that a timer supports. A longer timeout gets no timer. */
 const maxTimerMs = 2 ** 31 - 1;
 const retryMs = 500;
 
 interface Request {
   readonly abort: AbortController;
+  /** The number of calls that still wait for its answer. */
   waiters: number;
 }
 
@@ -68,7 +75,7 @@ export class Results {
     if (request.waiters === 0) request.abort.abort();
   }
 
-  /** Asks for the jobs that no request in flight has. */
+  /** Sends a long poll for the waiters that have none, and the next one when that has ended. */
   async #send(): Promise<void> {
     if (this.#isSendDue) return;
     const { host, signal: stopped } = this.#connection;
@@ -83,8 +90,9 @@ export class Results {
     this.#requests.add(request);
     try {
       const ids = waiters.map((it) => it.id);
+      // A job that was awaited only just now may still be on its way from a session's outbox.
       const fresh = waiters.filter((it) => host.now() - it.sinceMs < arrivalMs).map((it) => it.id);
-      const ends = await this.#connection.ask(this.#queue, "wait", { ids, fresh }, { signal });
+      const ends = await this.#connection.request(this.#queue, "wait", { ids, fresh }, { signal });
       const byId = new Map(ends.map((it) => [it.id, it]));
       for (const { id, resolve } of waiters) {
         const end = byId.get(id);
@@ -103,7 +111,9 @@ export class Results {
     } else if (!signal.aborted) void this.#send();
   }
 
-  /** Returns the waiters of the next request. At the limit, it aborts the oldest and adds its waiters. */
+  /**
+   * Returns the waiters of the next request. At the limit, it also takes over those of the oldest.
+   */
   #collectWaiters(): Waiter[] {
     const isAtLimit = this.#requests.size >= maxRequests;
     const oldest = isAtLimit ? this.#requests.values().next().value : undefined;

@@ -1,9 +1,11 @@
-/** Follows one job. */
+/** Streams the changes of one job: it reads the job again after each notice from the primary. */
 import { type JobInfo, latestValues, type QueueClient } from "../../../../core/mod.ts";
 import type { Connection } from "../requests/connection.ts";
 import { arrivalMs, noSuchJob } from "../requests/wire.ts";
 
-/** Returns a job, also one that a commit has added and that is still on its way to the queue. */
+/**
+ * Returns a job. If it is unknown, waits in case it is still on its way from a session's outbox.
+ */
 export async function findJob(
   client: Pick<QueueClient, "get" | "result">,
   id: string,

@@ -1,4 +1,7 @@
-/** The queues as an engine that waits for jobs uses them. */
+/**
+ * Lets workflows add jobs and fetch their outcomes. plugins/data/shared/watched_jobs.ts has the
+ * contract.
+ */
 import type { QueueDefinition } from "../../../../core/mod.ts";
 import { newJob, settingsOf } from "../../shared/jobs.ts";
 import type { WatchedJobs } from "../../shared/watched_jobs.ts";
@@ -6,7 +9,9 @@ import { Adder } from "./adder.ts";
 import type { Connection } from "../requests/connection.ts";
 import { longPollMs } from "../requests/wire.ts";
 
-/** The engine repeats a request, and holds nothing in memory meanwhile. */
+/**
+ * The timeout of a request, in ms. It can be short, because the workflow's shard repeats a request.
+ */
 const timeout = 10_000;
 
 /** Returns this node's access to watched jobs. */
@@ -18,13 +23,14 @@ export function watchedJobsOf(connection: Connection): WatchedJobs {
         definition,
         () => new Adder(connection, definition.name, settingsOf(definition)),
       );
+      // A job that was added before is only watched again, which needs no input.
       const job = watch.wasAdded
         ? { id: options.id, version: definition.queue.version, input: new Uint8Array() }
         : newJob(definition, input, options, connection.trace, requestId);
       return await adder.add([{ ...job, watch }], timeout);
     },
     outcomes: (queue, request, signal) =>
-      connection.ask(queue, "outcomes", request, {
+      connection.request(queue, "outcomes", request, {
         signal,
         timeout: request.waitsIn === undefined ? timeout : longPollMs + timeout,
       }),

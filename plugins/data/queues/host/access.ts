@@ -1,4 +1,10 @@
-/** Checks the requests to a queue against the policy. A job's id is its key in a rule. */
+/**
+ * Checks the requests to a queue against the cluster's policy.
+ *
+ * A request is translated into the _questions_ that the policy must all allow, such as "may the
+ * caller call `cancel` with this key?". A job's id is its key in a rule. Only a _confined_ node,
+ * one that the policy limits to listed names, has rules with keys.
+ */
 import type { Principal } from "@mycnet/protocols/identity";
 import { type PolicyQuestion, questionsOf } from "@mycnet/protocols/policy";
 import { CallError, type Policy } from "../../../../core/mod.ts";
@@ -47,7 +53,10 @@ export class QueueAccess {
     return this.#questions("status").every((it) => this.#refusal(it) === undefined);
   }
 
-  /** Returns a request's input, without the settings that a confined node sends with its jobs. */
+  /**
+   * Drops the queue settings that a confined node sends with its jobs. It may not configure the
+   * queue.
+   */
   permittedInput<Input>(request: string, input: Input): Input {
     if (!addingRequests.includes(request) || !this.#policy.isConfined(this.#caller)) return input;
     return { ...input, settings: noSettings };
@@ -55,32 +64,32 @@ export class QueueAccess {
 
   /** @throws `permission_denied`. If the request has parts, `details` names the refused one. */
   authorize(request: string, input: unknown): void {
-    if (request === "sync") return this.#demand([["work", this.#queue, {}]]);
+    if (request === "sync") return this.#requireAllowed([["work", this.#queue, {}]]);
     const method = operationOf(request, input);
     // Only a confined node's rules have keys, so others need no check for each job.
     const hasKeys = this.#policy.isConfined(this.#caller);
     if (request === "outcomes") {
       // Each watched job was checked when it was added.
       const { type } = input as OutcomeRequest;
-      return this.#demand([...this.#questions(method, null), ["host", type, {}]]);
+      return this.#requireAllowed([...this.#questions(method, null), ["host", type, {}]]);
     }
     if (hasKeys) this.#authorizeParts(request, input);
     const key = typeof input === "string" ? input : null;
-    this.#demand(this.#questions(method, key));
+    this.#requireAllowed(this.#questions(method, key));
   }
 
   #authorizeParts(request: string, input: unknown): void {
     if (request === "wait") {
       for (const id of (input as { ids: string[] }).ids) {
-        this.#demand(this.#questions("result", id), { id });
+        this.#requireAllowed(this.#questions("result", id), { id });
       }
     } else if (request === "add") {
       for (const [group, jobs] of (input as { groups: NewJob[][] }).groups.entries()) {
-        for (const job of jobs) this.#demand(this.#questionsOfJob(job), { group });
+        for (const job of jobs) this.#requireAllowed(this.#questionsOfJob(job), { group });
       }
     } else if (request === "deliver" || request === "stage") {
-      for (const job of (input as JobBatch).jobs) this.#demand(this.#questionsOfJob(job));
-    } else if (request === "submit") this.#demand(this.#questionsOfJob(input as NewJob));
+      for (const job of (input as JobBatch).jobs) this.#requireAllowed(this.#questionsOfJob(job));
+    } else if (request === "submit") this.#requireAllowed(this.#questionsOfJob(input as NewJob));
   }
 
   /** To replace a job is to cancel it, and to watch one is to learn its result. */
@@ -92,7 +101,10 @@ export class QueueAccess {
     return questions;
   }
 
-  /** True for a watch on another's unfinished job. It may stop the job, and ends an earlier watch. */
+  /**
+   * True if a watch takes over an unfinished job that its workflow does not watch yet. That counts
+   * as a cancel, since it may stop the job, and it ends any earlier watch.
+   */
   #takesOver({ id, randomId, watch }: NewJob): boolean {
     const wanted = id ?? randomId;
     if (watch === undefined || wanted === undefined) return false;
@@ -104,7 +116,7 @@ export class QueueAccess {
     return questionsOf({ kind: "queue", name: this.#queue, method, key });
   }
 
-  #demand(questions: readonly PolicyQuestion[], details?: RefusedPart): void {
+  #requireAllowed(questions: readonly PolicyQuestion[], details?: RefusedPart): void {
     for (const question of questions) {
       const reason = this.#refusal(question);
       if (reason === undefined) continue;
@@ -114,7 +126,10 @@ export class QueueAccess {
     }
   }
 
-  /** Full nodes always may, or else the answer would depend on which of them is the primary. */
+  /**
+   * Full nodes are never refused. Otherwise the answer would depend on which of them is the
+   * primary.
+   */
   #refusal(question: PolicyQuestion): string | undefined {
     if (this.#caller.type === "sclerotia") return undefined;
     return this.#policy.refusal(this.#caller, ...question);

@@ -1,4 +1,10 @@
-/** The queues of one shard, on its primary. */
+/**
+ * The entry point of all requests to the queues of one shard, on the shard's primary.
+ *
+ * A request is checked against the policy (access.ts). It then waits for jobs that were committed
+ * before it but are still on their way from transactions or sessions' outboxes, so that a caller
+ * reads its own writes. Then its handler runs (requests.ts).
+ */
 import type { Principal } from "@mycnet/protocols/identity";
 import {
   CallError,
@@ -30,9 +36,9 @@ import { requests } from "./requests.ts";
 
 const maxQueues = 500;
 const retryMs = 1000;
-/** The requests that wait for their answer, and may lose their permission meanwhile. */
-const heldRequests: readonly string[] = ["sync", "wait", "outcomes"];
-/** The requests that follow nothing that a caller has committed. */
+/** A caller may lose its permission while these long polls wait, so they are checked again. */
+const longPollRequests: readonly string[] = ["sync", "wait", "outcomes"];
+/** These requests need not wait for jobs that were committed before them. */
 const unorderedRequests: readonly string[] = ["sync", "outcomes"];
 const addingRequests: readonly string[] = ["add", "submit", "stage"];
 
@@ -79,27 +85,31 @@ export class QueueEngine implements ShardEngine {
       const remedy = "Run `mycnet restore --unpause` first.";
       throw new CallError("conflict", "all queues are paused by a restore", { remedy });
     }
-    const earlierWork = this.#earlierWork(key, method, () => context.deadline());
+    const earlierWork = this.#waitForEarlierJobs(key, method, () => context.deadline());
     if (earlierWork !== undefined) await earlierWork;
     const permitted = access.permittedInput(method, input) as never;
     const answer = (): unknown =>
-      requests[method as keyof typeof requests](this.#admitQueue(key), permitted, context);
+      requests[method as keyof typeof requests](this.#openWithinLimit(key), permitted, context);
     const { policy } = this.#dependencies;
     const { revision } = policy;
     let result: unknown;
     if (isQuery(method, input)) {
       result = await this.#shard.query(`listings of ${key}`, context, answer);
-    } else if (earlierWork === undefined) result = await answer();
-    else result = await this.#shard.load([], context, answer); // A retry may have run meanwhile.
-    const mayBeWithdrawn = policy.revision !== revision && heldRequests.includes(method);
-    if (mayBeWithdrawn) access.authorize(method, input);
+    } else if (earlierWork === undefined) {
+      result = await answer();
+    } else {
+      // A retry of this call may have run during the wait, so it is deduplicated again.
+      result = await this.#shard.load([], context, answer);
+    }
+    const hasPolicyChanged = policy.revision !== revision;
+    if (hasPolicyChanged && longPollRequests.includes(method)) access.authorize(method, input);
     return result;
   }
 
   changes({ id = "" }: ChangesInput, context: SessionCallContext): AsyncIterable<unknown> {
     const { caller, sessionCall: { key } } = context;
     this.#accessOf(caller, key).authorize("get", id);
-    return this.#admitQueue(key).notices.open(id);
+    return this.#openWithinLimit(key).notices.open(id);
   }
 
   prefetch(method: string, input: unknown, name: string): Promise<unknown> | undefined {
@@ -115,8 +125,8 @@ export class QueueEngine implements ShardEngine {
     }
     const access = this.#accessOf(caller, name);
     access.authorize(method, batch);
-    await this.#earlierWork(name, method, deadline);
-    if (this.#admitQueue(name).queue.room <= 0) throw queueFull(name);
+    await this.#waitForEarlierJobs(name, method, deadline);
+    if (this.#openWithinLimit(name).queue.room <= 0) throw queueFull(name);
     return access.permittedInput(method, batch);
   }
 
@@ -135,10 +145,15 @@ export class QueueEngine implements ShardEngine {
   }
 
   /** Returns a promise if jobs that were committed before a request may still be on their way. */
-  #earlierWork(name: string, method: string, deadline: () => number): Promise<unknown> | undefined {
+  #waitForEarlierJobs(
+    name: string,
+    method: string,
+    deadline: () => number,
+  ): Promise<unknown> | undefined {
     if (unorderedRequests.includes(method)) return undefined;
     const isOwn = ({ key }: PreparedRow): boolean => groupOf(key) === name;
-    const hasSenders = (): boolean => method !== "deliver" && this.#admitQueue(name).hasSenders;
+    const hasSenders = (): boolean =>
+      method !== "deliver" && this.#openWithinLimit(name).hasSenders;
     const incoming = this.#shard.incoming.beforeRequest(deadline, isOwn, hasSenders);
     const hosted = addingRequests.includes(method) ? this.queues.get(name) : undefined;
     if (!hosted?.refusedSenders.areExpected) return incoming;
@@ -146,16 +161,18 @@ export class QueueEngine implements ShardEngine {
     return Promise.all([incoming, refused]);
   }
 
-  /** Opens the stored queues, because their delays and lost workers need no request. */
+  /** Opens every stored queue, since delays end and workers are lost without any request. */
   #openAll(): void {
     const shard = this.#shard;
     try {
-      for (let after = "";;) {
+      let after = "";
+      while (true) {
         const [row] = shard.scan("", after);
         if (row === undefined) return;
-        const [name] = row[0].split("/", 1);
+        const [key] = row;
+        const [name] = key.split("/", 1);
         this.#open(name).stepIn(0);
-        after = `${name}/~`;
+        after = `${name}/~`; // Sorts after all rows of this queue.
       }
     } catch {
       // A damaged copy reports itself, and its shard moves.
@@ -170,7 +187,8 @@ export class QueueEngine implements ShardEngine {
     );
   }
 
-  #admitQueue(name: string): HostedQueue {
+  /** Returns a queue. At the limit, it evicts an unused one to make room. @throws `overloaded`. */
+  #openWithinLimit(name: string): HostedQueue {
     this.#shard.signal.throwIfAborted();
     if (this.queues.has(name) || this.queues.size < maxQueues) return this.#open(name);
     const unused = this.queues.values().find((it) => !it.exists && it.waiters.isEmpty);

@@ -1,4 +1,4 @@
-/** Logs the work that a queue has given up. */
+/** Logs the jobs that have failed for good, and the failed jobs that the retention has deleted. */
 import { type Host, RateLimitedLogger, requestFields } from "../../../../core/mod.ts";
 import type { Job } from "../state/jobs.ts";
 import { stateOf } from "../state/place.ts";
@@ -24,7 +24,7 @@ export class FailureLog {
   /** Logs what has happened to a queue since the last call. */
   report(queue: Queue): void {
     for (const job of queue.failed.splice(0)) {
-      // Its worker may have been heard again in the same step.
+      // A late success may have completed the job in the same step.
       if (stateOf(job) === "failed") this.#reportFailure(queue, job);
     }
     const ids = queue.expired.splice(0);

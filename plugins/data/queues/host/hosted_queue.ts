@@ -1,4 +1,11 @@
-/** Drives one queue on its primary: each request or timer is a step, which ends with one append. */
+/**
+ * Drives one queue's state machine (../state/queue.ts) on its primary.
+ *
+ * Every change is a _step_, for a request or a timer. A step adds the jobs of committed
+ * transactions, applies its own change, does the timed work that is due, and assigns jobs to
+ * workers. It appends all that to the shard's log as one entry, unless that would be large, and
+ * only then answers the long polls.
+ */
 import {
   type Host,
   LazyTimer,
@@ -27,11 +34,11 @@ import { Workers } from "./workers.ts";
 
 /** A step appends its changes early when they reach this size. */
 const checkpointBytes = 1024 * 1024;
-/** The most timed work in one step. */
+/** The most rounds of timed work in one step. */
 const maxTicks = 1000;
 /** The shortest time between two timed steps. */
 const minSleepMs = 5;
-/** The longest such time, because the wall clock may jump. */
+/** The longest time between two timed steps, because the wall clock may jump. */
 const maxSleepMs = 60_000;
 const retryMs = 250;
 /** The time for an outbox's first delivery to a queue that is up, in ms. */
@@ -45,7 +52,10 @@ export class HostedQueue {
   readonly workers: Workers;
   readonly waiters: Waiters;
   readonly outcomePolls: OutcomePolls;
-  /** By job id. A read that follows a notice is answered once the change is committed. */
+  /**
+   * Notices of changes, by job id. A read that follows one is answered once the change is
+   * committed.
+   */
   readonly notices: ChangeNotices;
   readonly refusedSenders: RefusedSenders;
   /** Why the last step failed, if it did. */
@@ -56,9 +66,12 @@ export class HostedQueue {
   readonly #failures: FailureLog;
   readonly #counts: JobCounts;
   readonly #openedMs: number;
-  /** The rows of committed transactions, in the order of their commits. */
+  /** The keys of the rows in which committed transactions have staged jobs, in commit order. */
   readonly #staged = new Set<string>();
-  /** Undefined after a failed step, which leaves it ahead of its rows. */
+  /**
+   * Undefined after a failed step, which may have changed it without storing that. It is then
+   * reloaded.
+   */
   #queue: Queue | undefined;
   #mayHaveRestoredAttempts = false;
 
@@ -81,7 +94,7 @@ export class HostedQueue {
     this.refusedSenders = new RefusedSenders(host);
   }
 
-  /** The queue, for reading. */
+  /** The queue, loaded on first use. Change it only in a step. */
   get queue(): Queue {
     this.#shard.signal.throwIfAborted();
     if (this.#queue !== undefined) return this.#queue;
@@ -107,7 +120,7 @@ export class HostedQueue {
     return this.queue.jobs.table.scan("from/", "from/", 1).length > 0;
   }
 
-  /** Asks for a step. */
+  /** Schedules a step, unless an earlier one is scheduled. */
   stepIn(delayMs: number): void {
     if (!this.#shard.signal.aborted) this.#timer.by(this.#host.now() + delayMs);
   }
@@ -131,20 +144,20 @@ export class HostedQueue {
    */
   step<T>(change: (step: Step) => T, context?: SessionCallContext): T {
     /** The call's result, until a flush has appended it. */
-    let unstored: (CallResult & { readonly result: T }) | undefined;
+    let pendingResult: (CallResult & { readonly result: T }) | undefined;
     /** Once it is appended, the call has succeeded even if the rest of the step fails. */
-    let stored: { readonly result: T } | undefined;
+    let storedResult: { readonly result: T } | undefined;
     try {
       const { queue } = this;
-      let counted = totalsOf(queue);
+      let countedTotals = totalsOf(queue);
       const flush = (): void => {
         const answerWaiters = this.waiters.prepareAnswers(queue, queue.finished.splice(0));
-        queue.flush(unstored);
-        stored ??= unstored;
-        unstored = undefined;
+        queue.flush(pendingResult);
+        storedResult ??= pendingResult;
+        pendingResult = undefined;
         const totals = totalsOf(queue);
-        this.#counts.add(this.name, counted, totals);
-        counted = totals;
+        this.#counts.add(this.name, countedTotals, totals);
+        countedTotals = totals;
         answerWaiters();
         this.outcomePolls.wake(queue.outcomes.changed);
         queue.outcomes.changed.clear();
@@ -157,7 +170,7 @@ export class HostedQueue {
       this.#addStaged(step);
       if (this.#mayHaveRestoredAttempts) this.#endRestoredAttempts(step);
       const result = change(step);
-      if (context !== undefined) unstored = { context, result };
+      if (context !== undefined) pendingResult = { context, result };
       checkpoint();
       this.workers.recover(step);
       if (!this.#shard.isPaused) this.#advance(step);
@@ -170,7 +183,7 @@ export class HostedQueue {
       this.problem = `the queue "${this.name}" cannot store changes: ${textOf(error)}`;
       if (!this.#shard.signal.aborted) this.workers.fail(error);
       this.stepIn(retryMs);
-      if (stored !== undefined) return stored.result;
+      if (storedResult !== undefined) return storedResult.result;
       throw error;
     }
   }
@@ -192,15 +205,18 @@ export class HostedQueue {
     };
   }
 
-  /** Returns how long an unknown job may take to arrive from a session's outbox, in ms. */
+  /**
+   * Returns how long a job that is unknown now may take to arrive from a session's outbox, in ms.
+   */
   arrivalMsOf(id: string): number {
+    // The primary generates the ids with `@`, so such a job has arrived already.
     if (id.startsWith("@")) return 0;
     const isFromHandler = randomId.test(id);
     const isNew = this.#host.now() - this.#openedMs < arrivalMs;
     return isFromHandler || this.hasSenders || isNew ? arrivalMs : firstDeliveryMs;
   }
 
-  /** Fails the held requests, and ends all timers. */
+  /** Ends the long polls and all timers. */
   close(reason: unknown): void {
     this.#timer[Symbol.dispose]();
     this.workers.close(reason);
@@ -231,8 +247,8 @@ export class HostedQueue {
   }
 
   /**
-   * A restore has taken back what the attempts before it have changed in the cluster, so they must
-   * not complete their jobs. Their workers abort them when they hear that they no longer hold them.
+   * Ends the attempts that started before a restore. The restore has undone their effects in the
+   * cluster, so they must not complete their jobs. Their workers abort them after the next answer.
    */
   #endRestoredAttempts({ queue, time, checkpoint }: Step): void {
     const running = [...queue.running.byWorker.values().flatMap((it) => it.values())];
@@ -248,6 +264,7 @@ export class HostedQueue {
     this.#mayHaveRestoredAttempts = false;
   }
 
+  /** Does the timed work that is due, assigns jobs, and schedules the next step. */
   #advance(step: Step): void {
     const { queue, time } = step;
     const reviewMs = this.workers.reviewSettings(step);
@@ -257,12 +274,13 @@ export class HostedQueue {
       step.checkpoint();
     }
     const mayStartMore = this.workers.assign(step);
-    const next = mayStartMore ? time : Math.min(queue.tick(time), time + reviewMs);
-    if (next !== Infinity) this.stepIn(Math.min(maxSleepMs, Math.max(minSleepMs, next - time)));
+    const nextAt = mayStartMore ? time : Math.min(queue.tick(time), time + reviewMs);
+    if (nextAt === Infinity) return;
+    this.stepIn(Math.min(maxSleepMs, Math.max(minSleepMs, nextAt - time)));
   }
 }
 
-/** Applies an adder's settings, until the queue has had a worker. `noSettings` is no offer. */
+/** Applies the settings that came with added jobs, unless a worker has ever given its own. */
 export function offerSettings(queue: Queue, settings: QueueSettings): void {
   if (queue.meta.hasWorkerSettings || settings.version === noSettings.version) return;
   queue.configure({ settings });

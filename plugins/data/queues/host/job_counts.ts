@@ -30,15 +30,15 @@ export function totalsOf({ meta, failedAttempts }: Queue): JobTotals {
 export class JobCounts {
   readonly byQueue: Map<string, JobTotals> = new Map();
 
-  /** Counts the growth of a queue's totals. Those of a destroyed queue fall. */
+  /** Adds the growth of a queue's totals. A fall, as when the queue is destroyed, is ignored. */
   add(queue: string, before: JobTotals, after: JobTotals): void {
     for (const name of totalNames) {
-      if (after[name] > before[name]) this.#of(queue)[name] += after[name] - before[name];
+      if (after[name] > before[name]) this.#countsOf(queue)[name] += after[name] - before[name];
     }
   }
 
   /** Returns a queue's counts, which start at zero. */
-  #of(queue: string): JobTotals {
+  #countsOf(queue: string): JobTotals {
     const known = this.byQueue.get(queue);
     if (known !== undefined) return known;
     if (this.byQueue.size >= maxQueues) this.byQueue.delete(this.byQueue.keys().next().value!);

@@ -1,4 +1,10 @@
-/** Handles the reports of workers that were given up as lost, and are heard again. */
+/**
+ * Handles the reports of a worker that was declared lost, but was only blocked or cut off.
+ *
+ * The primary has ended that worker's attempts, and may have given their jobs to others. The
+ * worker's next request still lists those attempts. Each one is completed late, resumed or
+ * refunded, by the rules in ../state/late_attempts.ts.
+ */
 import { LruCache } from "../../../shared/collections/lru_cache.ts";
 import type { Attempt, Job, WorkerRef } from "../state/jobs.ts";
 import { completeLate, refundAttempt, refuteLoss, resumeAttempt } from "../state/late_attempts.ts";
@@ -7,11 +13,11 @@ import { isUnstarted, type Outcome, unstarted } from "../state/outcome.ts";
 import type { SyncRequest } from "../requests/wire.ts";
 import type { Step } from "./step.ts";
 
-/** The number of lost workers that may still show that they were only cut off. */
+/** How many lost workers are remembered. */
 const maxLostWorkers = 64;
 
 /** An attempt that was taken from a worker. */
-interface Taken {
+interface TakenAttempt {
   readonly id: string;
   /** See `Attempt.request`. */
   readonly request: number;
@@ -20,7 +26,7 @@ interface Taken {
 /** The attempts that were taken from the workers of one queue. */
 export class LostAttempts {
   /** By worker and then by token. */
-  readonly #taken = new LruCache<Map<string, Taken>>(maxLostWorkers);
+  readonly #taken = new LruCache<Map<string, TakenAttempt>>(maxLostWorkers);
   readonly #random: () => number;
 
   constructor(random: () => number) {
@@ -29,7 +35,7 @@ export class LostAttempts {
 
   /** Notes the jobs that are taken from a worker, by token. */
   add(worker: string, jobs: ReadonlyMap<string, Job>): void {
-    const taken = new Map<string, Taken>();
+    const taken = new Map<string, TakenAttempt>();
     for (const [token, { id, attempt }] of jobs) {
       taken.set(token, { id, request: attempt!.request });
     }
@@ -37,8 +43,8 @@ export class LostAttempts {
   }
 
   /**
-   * Applies what a worker's latest request says of such attempts.
-   * @returns the stand-ins of the newer attempts that a late success has overtaken.
+   * Applies what a worker's request says about the attempts that were taken from it.
+   * @returns the stand-ins (see `completeLate`) of the newer attempts that must be aborted.
    */
   settle(step: Step, worker: WorkerRef, request: SyncRequest): Job[] {
     const { queue, time } = step;
@@ -50,23 +56,25 @@ export class LostAttempts {
     const ids = new Map(request.overdue);
     for (const [token, { id, request: number }] of taken ?? []) {
       ids.set(token, id);
-      const isMissing = number <= request.settled && !holding.has(token) && !outcomes.has(token);
-      if (isMissing) outcomes.set(token, unstarted);
+      const neverArrived = number <= request.settled && !holding.has(token) && !outcomes.has(token);
+      if (neverArrived) outcomes.set(token, unstarted);
     }
     const standIns: Job[] = [];
     for (const [token, id] of ids) {
       const outcome = outcomes.get(token);
-      const wasTaken = outcome !== undefined && (taken?.delete(token) ?? false);
+      const wasTaken = taken?.has(token) ?? false;
+      if (outcome !== undefined) taken?.delete(token);
       const job = queue.get(id);
       if (job === undefined) continue;
       const attempt = { token, worker, request: request.number };
       if (outcome !== undefined) {
-        // The job has not killed this worker, unless it has blocked the event loop.
+        // The worker is alive, so the job has not crashed it. A blocked event loop still counts.
         if (wasTaken && outcome.kind !== "lost") refuteLoss(queue, job);
         const standIn = this.#applyOutcome(step, job, attempt, outcome);
         if (standIn !== undefined) standIns.push(standIn);
-      } else if (holding.has(token) && resumeAttempt(queue, job, attempt, time)) {
-        taken?.delete(token);
+      } else if (holding.has(token)) {
+        const isResumed = resumeAttempt(queue, job, attempt, time);
+        if (isResumed) taken?.delete(token);
       }
       step.checkpoint();
     }
@@ -84,11 +92,12 @@ export class LostAttempts {
     if (outcome.kind === "completed") {
       return completeLate(queue, job, { token, result: outcome.result }, time);
     }
-    // The handler's own error says more than the loss, and may ask for no or a later retry.
-    const isThrown = outcome.kind === "failed" || outcome.kind === "fatal";
-    if (isUnstarted(outcome)) refundAttempt(queue, job, token, time);
-    else if (isThrown && resumeAttempt(queue, job, attempt, time)) {
-      endAttempt(queue, job, outcome, time, this.#random());
+    if (isUnstarted(outcome)) {
+      refundAttempt(queue, job, token, time);
+    } else if (outcome.kind === "failed" || outcome.kind === "fatal") {
+      // The handler's error replaces the loss: it says more, and may ask for no or a later retry.
+      const isResumed = resumeAttempt(queue, job, attempt, time);
+      if (isResumed) endAttempt(queue, job, outcome, time, this.#random());
     }
     return undefined;
   }

@@ -2,7 +2,7 @@
 import type { MetricFamily, QueueStatus } from "../../../../core/mod.ts";
 import type { JobCounts, JobTotals } from "./job_counts.ts";
 
-/** Returns the gauges of the queues that this node leads. */
+/** Returns the gauges of the queues whose primary this node is. */
 export function queueGauges(statuses: () => readonly QueueStatus[]): MetricFamily[] {
   const gauge = (name: string, help: string, of: (it: QueueStatus) => number): MetricFamily => ({
     name: `mycnet_queue_${name}`,
@@ -31,14 +31,20 @@ export function queueGauges(statuses: () => readonly QueueStatus[]): MetricFamil
   ];
 }
 
-/** Returns the counters. Each led queue has them, so that its first failure is an increase. */
-export function queueCounters(counts: JobCounts, led: () => readonly string[]): MetricFamily[] {
+/**
+ * Returns the counters. Each hosted queue has all of them from zero, so that its first failure
+ * shows as an increase.
+ */
+export function queueCounters(
+  counts: JobCounts,
+  hostedQueues: () => readonly string[],
+): MetricFamily[] {
   const counter = (name: string, help: string, field: keyof JobTotals): MetricFamily => ({
     name: `mycnet_queue_${name}_total`,
     help,
     type: "counter",
     read: () =>
-      Array.from(new Set([...counts.byQueue.keys(), ...led()]), (queue) => ({
+      Array.from(new Set([...counts.byQueue.keys(), ...hostedQueues()]), (queue) => ({
         labels: { queue },
         value: counts.byQueue.get(queue)?.[field] ?? 0,
       })),

@@ -1,4 +1,9 @@
-/** The held requests of the engines that watch a queue's jobs. */
+/**
+ * The long polls with which workflows' shards wait for the outcomes of their jobs.
+ *
+ * Each such shard has an _outbox_ in the queue: the rows of the outcomes that it has not
+ * acknowledged (../state/watchers.ts).
+ */
 import type { SessionCallContext } from "../../../../core/mod.ts";
 import type { LongPolls } from "../../shards/engines/long_polls.ts";
 import { longPollMs } from "../requests/wire.ts";
@@ -6,7 +11,7 @@ import { longPollMs } from "../requests/wire.ts";
 /** The requests that wait for an outcome. */
 export class OutcomePolls {
   readonly #longPolls: LongPolls;
-  /** Their outboxes, by the function that ends the wait. */
+  /** The outbox of each long poll, by the function that ends the poll. */
   readonly #polls = new Map<() => void, string>();
 
   constructor(longPolls: LongPolls) {

@@ -1,4 +1,9 @@
-/** Reads the rows that a request will need in the background. See `ShardEngine.prefetch`. */
+/**
+ * Reads the rows that a request will need from disk in the background, before the request runs.
+ *
+ * A step is synchronous, so a row that is not in memory would block the event loop while it is
+ * read. See `ShardEngine.prefetch`.
+ */
 import { allPrefetched } from "../../shards/engines/engine.ts";
 import type { IndexEntry } from "../state/jobs.ts";
 import { readyIndexes } from "../state/keys.ts";
@@ -9,7 +14,9 @@ import type { HostedQueue } from "./hosted_queue.ts";
 /** The most jobs that are read for one request. */
 const maxJobs = 512;
 
-/** Returns no promise if the rows are in memory. */
+/**
+ * Returns a promise that resolves when the rows are in memory, or undefined if they already are.
+ */
 export function prefetchFor(
   hosted: HostedQueue,
   method: string,
@@ -27,7 +34,7 @@ export function prefetchFor(
       return prefetchJob(hosted.queue, input as string, false);
     case "wait": {
       const { ids } = input as Parameters<Requests["wait"]>[0];
-      const unread = hosted.waiters.unread(ids).slice(0, maxJobs);
+      const unread = hosted.waiters.idsToRead(ids).slice(0, maxJobs);
       return allPrefetched(unread.map((id) => prefetchJob(hosted.queue, id, false)));
     }
     default:
@@ -40,12 +47,16 @@ function prefetchNextJobs(queue: Queue, request: SyncRequest): Promise<unknown> 
   const { counts } = queue.meta;
   let room = Math.min(request.concurrency - request.holding.length, counts.waiting, maxJobs);
   if (room <= 0) return undefined;
-  const prefetchJobs = (entries: (readonly [string, IndexEntry])[]) => {
-    room -= entries.length;
-    const inputs = entries.filter(([, [, , hasInputRow]]) => hasInputRow).map(([, [id]]) => id);
+  const prefetchJobs = (rows: (readonly [place: string, entry: IndexEntry])[]) => {
+    room -= rows.length;
+    const inputRows: string[] = [];
+    for (const [, entry] of rows) {
+      const [id, , hasInputRow] = entry;
+      if (hasInputRow) inputRows.push(`input/${id}`);
+    }
     return allPrefetched([
-      ...entries.map(([, [id]]) => prefetchJob(queue, id, false)),
-      queue.jobs.table.prefetchSeries(inputs.length, (at) => `input/${inputs[at]}`, messageBytes),
+      ...rows.map(([, [id]]) => prefetchJob(queue, id, false)),
+      queue.jobs.table.prefetchSeries(inputRows.length, (at) => inputRows[at], messageBytes),
     ]);
   };
   const prefetches: (Promise<unknown> | undefined)[] = [];

@@ -1,4 +1,7 @@
-/** A full node's part: it hosts the queues' shards, and reports on those of which it is the primary. */
+/**
+ * Hosts the queues' shards on a full node. It starts an engine for each shard whose primary the
+ * node is, reports their health and metrics, and detects the workers that have crashed.
+ */
 import { shardOfKey } from "@mycnet/protocols/replication";
 import { dialUnanswered, type MetricFamily, peerDown } from "../../../../core/mod.ts";
 import { groupOf } from "../../../shared/shards/placement.ts";
@@ -16,7 +19,7 @@ import { UnfinishedAttempts } from "./unfinished_attempts.ts";
 /** How long a worker whose link has broken gets to link again, or to accept a dial, in ms. */
 const relinkMs = 250;
 
-/** The queues that this node leads. */
+/** The queues whose primary this node is. */
 export class QueueHost {
   readonly attempts: UnfinishedAttempts;
   readonly #dependencies: EngineDependencies;
@@ -49,7 +52,7 @@ export class QueueHost {
     owned.use(
       this.#dependencies.host.on(
         peerDown,
-        ({ peer }) => void this.#probe(peer.id, signal).catch(() => {}),
+        ({ peer }) => void this.#probeWorker(peer.id, signal).catch(() => {}),
       ),
     );
     return owned;
@@ -60,11 +63,11 @@ export class QueueHost {
     return this.#queues().find((it) => it.problem !== undefined)?.problem;
   }
 
-  /** Why some jobs cannot run, whichever node leads their queue. */
+  /** Why some jobs cannot run, although this node is healthy. */
   get warning(): string | undefined {
     for (const it of this.#queues()) {
-      const [unread] = Object.keys(it.queue.meta.unread);
-      if (unread === undefined) continue;
+      const hasUnreadableJobs = Object.keys(it.queue.meta.unread).length > 0;
+      if (!hasUnreadableJobs) continue;
       return `jobs of the queue "${it.name}" wait for a version of the worker that can read them; ` +
         `see \`mycnet queues list ${it.name} waiting\``;
     }
@@ -79,8 +82,8 @@ export class QueueHost {
 
   metrics(): MetricFamily[] {
     const statuses = () => [...this.#engines.values()].flatMap((it) => it.statuses());
-    const led = () => this.#queues().filter((it) => it.exists).map((it) => it.name);
-    return [...queueGauges(statuses), ...queueCounters(this.#dependencies.counts, led)];
+    const hostedQueues = () => this.#queues().filter((it) => it.exists).map((it) => it.name);
+    return [...queueGauges(statuses), ...queueCounters(this.#dependencies.counts, hostedQueues)];
   }
 
   #start(shard: EngineShard): QueueEngine {
@@ -95,12 +98,18 @@ export class QueueHost {
     return [...this.#engines.values()].flatMap((it) => [...it.queues.values()]);
   }
 
-  /** A dial that fails at once was refused. That to a blocked or silent machine takes longer. */
-  async #probe(node: string, signal: AbortSignal): Promise<void> {
+  /**
+   * Finds out whether a worker whose link broke has crashed, so that its jobs need not wait for the
+   * silence timeout. A dial to an ended process is refused at once. A dial to a blocked process or
+   * a silent machine takes longer, and such a worker keeps its jobs.
+   */
+  async #probeWorker(node: string, signal: AbortSignal): Promise<void> {
     const { host, peers } = this.#dependencies;
     if (!this.#queues().some((it) => it.workers.nodes.includes(node))) return;
     let isRefused = false;
-    using _dials = host.on(dialUnanswered, (it) => void (isRefused ||= it === node));
+    using _dials = host.on(dialUnanswered, (dialled) => {
+      if (dialled === node) isRefused = true;
+    });
     peers.connect(node, { signal }).catch(() => {});
     await host.sleep(relinkMs, signal);
     if (!isRefused || peers.link(node) !== undefined) return;

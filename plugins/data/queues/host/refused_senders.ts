@@ -15,24 +15,24 @@ const pollMs = 50;
 /** The outboxes that one queue has refused. */
 export class RefusedSenders {
   readonly #host: Host;
-  /** By sender: until when it is expected. */
+  /** For each refused outbox, the time until which its next delivery is expected. */
   readonly #expected = new Map<string, number>();
 
   constructor(host: Host) {
     this.#host = host;
   }
 
-  refused(sender: string): void {
+  recordRefusal(sender: string): void {
     this.#expected.set(sender, this.#host.now() + retryMs);
   }
 
-  accepted(sender: string): void {
+  recordDelivery(sender: string): void {
     const untilMs = this.#expected.get(sender);
     if (untilMs === undefined) return;
     this.#expected.set(sender, Math.min(untilMs, this.#host.now() + followingMs));
   }
 
-  /** True while one of them is about to deliver. */
+  /** True while a refused outbox is expected to deliver again. */
   get areExpected(): boolean {
     for (const [sender, untilMs] of this.#expected) {
       if (untilMs <= this.#host.now()) this.#expected.delete(sender);
@@ -40,7 +40,9 @@ export class RefusedSenders {
     return this.#expected.size > 0;
   }
 
-  /** Waits while they are expected and the queue has room, for at most `limitMs`. */
+  /**
+   * Delays a direct add while a delivery is expected and the queue has room, for at most `limitMs`.
+   */
   async letGoFirst(hasRoom: () => boolean, limitMs: number): Promise<void> {
     const untilMs = this.#host.now() + limitMs;
     while (this.areExpected && hasRoom() && this.#host.now() < untilMs) {

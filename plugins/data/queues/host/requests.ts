@@ -1,5 +1,12 @@
-/** How a queue's primary answers each request. */
+/**
+ * The handler of each request to a queue. ../requests/wire.ts describes the requests.
+ *
+ * A handler makes its change in `hosted.step`, which appends it to the shard's log. If it passes
+ * the call's context, the result is stored too, and a retry of the call does not run again. A read
+ * starts with `hosted.catchUp`, so that it sees the jobs of committed transactions.
+ */
 import { CallError, type SessionCallContext } from "../../../../core/mod.ts";
+import type { NewJob } from "../../shared/jobs.ts";
 import { addJob, needsRoom } from "../state/adding.ts";
 import { changePage, destroyPage, formatCursor, parseCursor } from "../state/bulk.ts";
 import { bytesOf, type IndexEntry, type Job, positionOf } from "../state/jobs.ts";
@@ -24,22 +31,22 @@ export const requests: Handlers = {
     hosted.step(({ queue, time }) => {
       offerSettings(queue, settings);
       return groups.map((jobs) => {
-        const fits = jobs.length <= queue.room ||
-          jobs.filter((it) => needsRoom(queue, it, time)).length <= Math.max(0, queue.room);
-        return fits ? jobs.map((it) => addJob(queue, it, time)) : null;
+        return hasRoomFor(queue, jobs, time) ? jobs.map((it) => addJob(queue, it, time)) : null;
       });
     }, context),
 
   submit: submitJob,
 
   deliver(hosted, { settings, jobs, from }) {
-    const [row, sequence] = [`from/${from![0]}`, from![1]];
-    if (sequence <= (hosted.queue.jobs.table.get<number>(row) ?? 0)) return null;
+    const [sender, sequence] = from!;
+    const row = `from/${sender}`;
+    const lastDelivered = hosted.queue.jobs.table.get<number>(row) ?? 0;
+    if (sequence <= lastDelivered) return null;
     if (hosted.queue.room <= 0) {
-      hosted.refusedSenders.refused(row);
+      hosted.refusedSenders.recordRefusal(row);
       throw queueFull(hosted.name);
     }
-    hosted.refusedSenders.accepted(row);
+    hosted.refusedSenders.recordDelivery(row);
     return hosted.step(({ queue, time }) => {
       offerSettings(queue, settings);
       for (const job of jobs) addJob(queue, job, time);
@@ -60,33 +67,35 @@ export const requests: Handlers = {
       () => hosted.step(() => {}),
     ),
 
-  get: (hosted, id) => withInput(hosted.catchUp(), id) ?? null,
+  get: (hosted, id) => snapshotOf(hosted.catchUp(), id) ?? null,
 
   list(hosted, { state, after: cursor, limit }) {
     const queue = hosted.catchUp();
     const index = `${state}/`;
     const { after, bound } = parseCursor(cursor, queue);
-    // Only in these states does a job keep its position.
+    // A listing skips the jobs that came after its start. That needs a position that stays the
+    // same, which waiting and running jobs lack.
     const isBounded = state !== "waiting" && state !== "running";
     const entries = queue.jobs.table.scan<IndexEntry>(index, index + after, limit + 1);
     const jobs: Job[] = [];
     let bytes = 0;
     for (const [at, [place, [id]]] of entries.entries()) {
       const isLater = isBounded && positionOf(place) > bound;
+      // Only the delayed jobs are not in the order of their positions.
       if (isLater && state !== "delayed") break;
       if (at === limit || bytes >= messageBytes) {
         const [previous] = entries[at - 1];
         return { jobs, next: formatCursor({ after: previous.slice(index.length), bound }) };
       }
       if (isLater) continue;
-      jobs.push(withInput(queue, id)!);
+      jobs.push(snapshotOf(queue, id)!);
       bytes += bytesOf(jobs.at(-1)!);
     }
     return { jobs };
   },
 
   retry(hosted, id, context) {
-    const job = existing(hosted, id);
+    const job = requireJob(hosted, id);
     if (job.reportedTo !== undefined) {
       const message = `${jobLabel(hosted.name, id)} belongs to a run of "${job.reportedTo}", ` +
         "which may have undone its other steps";
@@ -96,19 +105,20 @@ export const requests: Handlers = {
   },
 
   cancel(hosted, id, context) {
-    const job = existing(hosted, id);
+    const job = requireJob(hosted, id);
     const isCancelled = hosted.step(({ queue, time }) => queue.cancel(job, time), context);
     hosted.workers.cancel(job);
     return isCancelled;
   },
 
   withdraw(hosted, id, context) {
-    const { attempts, wasPostponed } = existing(hosted, id);
-    return attempts === 0 && !wasPostponed && requests.cancel(hosted, id, context);
+    const { attempts, wasPostponed } = requireJob(hosted, id);
+    if (attempts !== 0 || wasPostponed) return false;
+    return requests.cancel(hosted, id, context);
   },
 
   delete(hosted, id, context) {
-    const job = existing(hosted, id);
+    const job = requireJob(hosted, id);
     return hosted.step(({ queue, time }) => queue.delete(job, time), context);
   },
 
@@ -119,6 +129,7 @@ export const requests: Handlers = {
     }
     const read = () => ({ ...hosted.queue.outcomes.read(request), history: hosted.queue.history });
     const page = read();
+    // A watcher that does not know this history, as after a restore, is answered at once.
     if (waitsIn !== page.history || page.outcomes.length > 0) return page;
     await hosted.outcomePolls.wait(outboxOf(request), context);
     return read();
@@ -136,16 +147,25 @@ export const requests: Handlers = {
       return null;
     }, context),
 
-  status: (hosted) => (hosted.catchUp(), hosted.status()),
+  status(hosted) {
+    hosted.catchUp();
+    return hosted.status();
+  },
 };
 
+/** True if a group of jobs fits. Duplicates and replacements need no room. */
+function hasRoomFor(queue: Queue, jobs: readonly NewJob[], time: number): boolean {
+  if (jobs.length <= queue.room) return true;
+  return jobs.filter((it) => needsRoom(queue, it, time)).length <= Math.max(0, queue.room);
+}
+
 /** Returns a copy of a job, which later steps do not change. */
-function withInput({ jobs }: Queue, id: string): Job | undefined {
+function snapshotOf({ jobs }: Queue, id: string): Job | undefined {
   const job = jobs.get(id);
   return job && { ...job, input: jobs.inputOf(job) };
 }
 
-function existing(hosted: HostedQueue, id: string): Job {
+function requireJob(hosted: HostedQueue, id: string): Job {
   const job = hosted.catchUp().get(id);
   if (job === undefined) throw noSuchJob(hosted.name, id, { arrivalMs: hosted.arrivalMsOf(id) });
   return job;

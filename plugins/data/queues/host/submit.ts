@@ -5,7 +5,7 @@ import { addJob, needsRoom } from "../state/adding.ts";
 import { queueFull } from "../requests/wire.ts";
 import type { HostedQueue } from "./hosted_queue.ts";
 
-/** Gives the job the version of the queue's workers, and leaves its settings alone. */
+/** Adds the job with the version of the queue's workers. The queue's settings stay as they are. */
 export function submitJob(
   hosted: HostedQueue,
   job: Omit<NewJob, "version">,

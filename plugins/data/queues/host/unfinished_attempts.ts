@@ -1,11 +1,17 @@
-/** Tells a stop whether jobs still need the shards that this node leads. */
+/**
+ * Tells a stopping node whether running jobs still need the shards whose primary it is.
+ *
+ * A worker has to store its job's outcome in the queue's shard. If the shard's hosts stopped first,
+ * the job would run again. So a node is busy while a job runs, until the outcome is committed, and
+ * for a moment after a shard with running jobs has moved away.
+ */
 import type { Host } from "../../../../core/mod.ts";
 import type { EngineShard } from "../../shards/engines/engine.ts";
 
 /** How long the jobs of a shard that has moved away still count, in ms. It outlasts a handover. */
 const handoverMs = 1000;
 
-/** The running jobs of all shards, as of each call of `hasAny`. */
+/** Polls the shards for running jobs, at each call of `hasAny`. */
 export class UnfinishedAttempts {
   readonly #host: Host;
   readonly #shards = new Map<EngineShard, () => boolean>();
@@ -32,7 +38,7 @@ export class UnfinishedAttempts {
   hasAny(): boolean {
     const nowMs = this.#host.now();
     for (const [shard, hasRunningJobs] of this.#shards) {
-      if (isTrue(hasRunningJobs)) this.#seenMs.set(shard, nowMs);
+      if (falseIfThrown(hasRunningJobs)) this.#seenMs.set(shard, nowMs);
       else this.#forgetWhenCommitted(shard);
     }
     return this.#seenMs.size > 0 || nowMs < this.#movedUntilMs;
@@ -48,8 +54,10 @@ export class UnfinishedAttempts {
   }
 }
 
-/** A damaged shard cannot be read. It reports that itself, and could store no outcome. */
-function isTrue(read: () => boolean): boolean {
+/**
+ * Returns false if the check throws. A damaged shard reports itself, and could store no outcome.
+ */
+function falseIfThrown(read: () => boolean): boolean {
   try {
     return read();
   } catch {

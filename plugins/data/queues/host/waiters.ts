@@ -1,4 +1,9 @@
-/** The requests that wait for jobs of one queue to finish. */
+/**
+ * The long polls of `result`, on a queue's primary.
+ *
+ * A `wait` request lists many jobs, and is answered as soon as one has ended. Its node then sends
+ * the rest again, so the jobs that were found unfinished are cached, and are not read each time.
+ */
 import type { SessionCallContext } from "../../../../core/mod.ts";
 import { isFinished } from "../state/jobs.ts";
 import { failureReasonOf } from "../state/outcome.ts";
@@ -7,7 +12,7 @@ import type { Queue } from "../state/queue.ts";
 import { type JobEnd, longPollMs, messageBytes } from "../requests/wire.ts";
 import type { LongPolls } from "../../shards/engines/long_polls.ts";
 
-/** How long a request is held if one of its jobs may still be on its way, in ms. */
+/** How long a request waits if one of its jobs is unknown, but may still be on its way, in ms. */
 const absentMs = 1000;
 const maxRemembered = 50_000;
 
@@ -15,7 +20,7 @@ interface Waiter extends PromiseWithResolvers<JobEnd[]> {
   readonly ids: ReadonlySet<string>;
 }
 
-/** The held `wait` requests. */
+/** The open `wait` requests. */
 export class Waiters {
   readonly #longPolls: LongPolls;
   readonly #waiters = new Set<Waiter>();
@@ -31,11 +36,15 @@ export class Waiters {
   }
 
   /** Returns the ids whose jobs a request must read. */
-  unread(ids: readonly string[]): string[] {
+  idsToRead(ids: readonly string[]): string[] {
     return ids.filter((it) => !this.#unfinished.has(it));
   }
 
-  /** See `Requests.wait`. @param store appends the queue's changes. */
+  /**
+   * See `Requests.wait`.
+   * @param fresh the ids of the jobs that may still be in a session's outbox.
+   * @param store appends the queue's changes to the log.
+   */
   async wait(
     queue: Queue,
     ids: readonly string[],
@@ -43,7 +52,7 @@ export class Waiters {
     context: SessionCallContext,
     store: () => void,
   ): Promise<JobEnd[]> {
-    const found = this.#endsOf(queue, this.unread(ids));
+    const found = this.#endsOf(queue, this.idsToRead(ids));
     if (queue.jobs.table.bufferedBytes > 0) store();
     const ends = found.filter(({ id, state }) => state !== undefined || !fresh.has(id));
     if (ends.length > 0) return ends;
@@ -77,18 +86,22 @@ export class Waiters {
     for (const id of ids) {
       if (bytes >= messageBytes) break;
       const job = queue.jobs.get(id);
-      if (job === undefined) ends.push({ id });
-      else if (!isFinished(job)) this.#unfinished.add(id);
-      else {
-        if (job.lostAttempts !== undefined) {
-          // The caller acts on the failure, so no late success may change it.
-          job.lostAttempts = undefined;
-          queue.jobs.save(job);
-        }
-        const reason = failureReasonOf(job);
-        ends.push({ id, state: stateOf(job), result: job.result, reason });
-        bytes += id.length + (job.result?.length ?? 0) + (reason?.length ?? 0);
+      if (job === undefined) {
+        ends.push({ id });
+        continue;
       }
+      if (!isFinished(job)) {
+        this.#unfinished.add(id);
+        continue;
+      }
+      if (job.lostAttempts !== undefined) {
+        // The caller acts on the failure, so no late success may change it.
+        job.lostAttempts = undefined;
+        queue.jobs.save(job);
+      }
+      const reason = failureReasonOf(job);
+      ends.push({ id, state: stateOf(job), result: job.result, reason });
+      bytes += id.length + (job.result?.length ?? 0) + (reason?.length ?? 0);
     }
     return ends;
   }

@@ -1,9 +1,13 @@
 /**
- * Decides whose settings a queue has while its workers disagree.
+ * Decides which settings a queue has while its workers disagree, as they do in a rolling deploy.
  *
- * The stored settings stay when workers come and go. They are replaced at once by those
- * of a higher version, and by new ones of a worker that has just started. Any other change is a
- * rollback, and follows once the workers have gone on for a while without one that has them.
+ * Each worker sends the settings of its own `defineQueue`. If the latest request won, the limits
+ * would flap. So the stored settings change only in these cases:
+ *
+ * - A deploy applies at once. That is a higher version, or a worker that has just started with
+ *   settings that the queue has not had recently.
+ * - Anything else is a rollback. It applies once workers have been connected for 30 s, and none of
+ *   them has had the stored settings.
  */
 import { crc32 } from "node:zlib";
 import type { Host } from "../../../../core/mod.ts";
@@ -28,7 +32,7 @@ export class WorkerSettings {
   readonly #name: string;
   /** How long workers have been connected, none of which has the stored settings. */
   #absentMs = 0;
-  /** When that was last counted, if it still holds. */
+  /** When `#absentMs` was last updated. Undefined while it is not counting. */
   #countedMs: number | undefined;
 
   constructor(host: Host, name: string) {
@@ -44,24 +48,25 @@ export class WorkerSettings {
     if (!meta.hasWorkerSettings) return this.#apply(queue, settings, []);
     const earlier = meta.earlierSettings ?? [];
     // A worker with earlier code may restart halfway through a deploy.
-    const isNew = !isKnown && !hasStored(queue, request) && !earlier.includes(checksumOf(settings));
+    const isNew = !isKnown && !hasStoredSettings(queue, request) &&
+      !earlier.includes(checksumOf(settings));
     const newerBy = settings.version - meta.settings.version;
     if (newerBy > 0 || (newerBy === 0 && isNew)) {
       this.#apply(queue, settings, [...earlier, checksumOf(meta.settings)]);
     }
   }
 
-  /** Carries out a rollback that is due. Returns the time until the next, in ms. */
-  review(queue: Queue, all: readonly SyncRequest[]): number {
+  /** Applies a rollback if it is due. Returns the time until one could be due, in ms. */
+  review(queue: Queue, requests: readonly SyncRequest[]): number {
     const { hasWorkerSettings, earlierSettings = [] } = queue.meta;
     const nowMs = this.#host.now();
     this.#absentMs += nowMs - (this.#countedMs ?? nowMs);
     this.#countedMs = undefined;
-    if (hasWorkerSettings && all.some((it) => hasStored(queue, it))) {
+    if (hasWorkerSettings && requests.some((it) => hasStoredSettings(queue, it))) {
       this.#absentMs = 0;
       return Infinity;
     }
-    const offers = all.filter((it) => it.concurrency > 0).map((it) => it.settings);
+    const offers = requests.filter((it) => it.concurrency > 0).map((it) => it.settings);
     if (offers.length === 0) return Infinity;
     if (hasWorkerSettings && this.#absentMs < rollbackMs) {
       this.#countedMs = nowMs;
@@ -83,6 +88,6 @@ export class WorkerSettings {
   }
 }
 
-function hasStored({ meta }: Queue, { settings }: SyncRequest): boolean {
+function hasStoredSettings({ meta }: Queue, { settings }: SyncRequest): boolean {
   return checksumOf(settings) === checksumOf(meta.settings);
 }

@@ -1,7 +1,14 @@
 /**
- * The workers of one queue, as its primary sees them: it gives them jobs, and notices their loss.
+ * The workers of one queue, as its primary sees them: it assigns jobs to them, and detects their
+ * loss.
  *
- * Running attempts are stored with their worker, so a new primary adopts them by reading its rows.
+ * A worker pulls jobs with a long poll (`SyncRequest`), which is also its heartbeat. Within one
+ * step of the queue, `sync` applies the worker's report, `recover` takes the jobs of lost workers
+ * back, `assign` starts jobs, and `respond` answers the polls once the step is appended.
+ *
+ * A worker is lost when its process has ended, or it has had no request here for its silence
+ * timeout. Running attempts are stored with their worker, so a new primary adopts them by reading
+ * its rows.
  */
 import { type Host, type SessionCallContext, shortLived } from "../../../../core/mod.ts";
 import type { Isolation } from "../../../shared/calls/suspects.ts";
@@ -28,25 +35,29 @@ const tickMs = 250;
 /** The most jobs that one step starts or skips. */
 const maxStarts = 1000;
 
+/** A worker's open long poll, with the answer that is being collected. */
 interface Poll extends PromiseWithResolvers<SyncResponse> {
   readonly request: SyncRequest;
   readonly context: SessionCallContext;
   readonly sinceMs: number;
+  /** The tokens of the attempts that the worker runs, but that are no longer its own. */
   readonly revoked: readonly string[];
   /** The jobs whose attempts are to be aborted. */
   readonly cancelled: Job[];
   readonly jobs: Assignment[];
   bytes: number;
   nextSuspect: Isolation | undefined;
+  /** Set once the answer is delayed. It ends the long poll at its time limit. */
   hold?: Disposable;
 }
 
 interface Worker {
   readonly ref: WorkerRef;
   silentMs: number;
+  /** Undefined for a worker that is known only from stored attempts. */
   latest?: SyncRequest;
   poll?: Poll | undefined;
-  /** Why its jobs are to be given to others. */
+  /** Set once the worker is lost: the reason. */
   loss?: string | undefined;
 }
 
@@ -55,7 +66,7 @@ export class Workers {
   readonly #host: Host;
   readonly #longPolls: LongPolls;
   readonly #changed: () => void;
-  /** The one that has waited longest for a job is first. */
+  /** By id, in round-robin order: the worker that has waited longest for a job is first. */
   readonly #workers = new Map<string, Worker>();
   readonly #lost = new LostAttempts(() => this.#host.random());
   readonly #settings: WorkerSettings;
@@ -100,19 +111,21 @@ export class Workers {
     worker.silentMs = 0;
     worker.loss = undefined;
     this.#applyReport(step, jobsOf(queue, worker.ref.id), request);
-    if (request.number < (worker.latest?.number ?? 0)) {
+    const isOvertaken = request.number < (worker.latest?.number ?? 0);
+    if (isOvertaken) {
       return Promise.resolve({ jobs: [], cancelled: [], revoked: [], heldMs: 0 });
     }
-    // After a failover, its lease may be about to end.
+    // The first request after a failover is answered at once, since the worker's lease may end
+    // soon.
     if (worker.latest === undefined) request = { ...request, waits: false };
     worker.latest = request;
     this.#settings.offer(queue, request);
     for (const standIn of this.#lost.settle(step, worker.ref, request)) this.cancel(standIn);
-    const own = jobsOf(queue, worker.ref.id);
-    noteAttempts(queue, own, request);
+    const workerJobs = jobsOf(queue, worker.ref.id);
+    storeAttemptFlags(queue, workerJobs, request);
     this.#answerPoll(worker);
-    const revoked = request.holding.filter((it) => !own.has(it));
-    const cancelled = request.holding.flatMap((it) => own.get(it) ?? []).filter(mustAbort);
+    const revoked = request.holding.filter((it) => !workerJobs.has(it));
+    const cancelled = request.holding.flatMap((it) => workerJobs.get(it) ?? []).filter(mustAbort);
     const poll = {
       request,
       context,
@@ -153,13 +166,14 @@ export class Workers {
     // A worker that gets a job moves to the end of the line, where this loop meets it again.
     const line = [...this.#workers.values()];
     for (const worker of line) {
-      const { poll, ref, ref: { id } } = worker;
+      const { poll, ref } = worker;
       if (!poll?.request.isKnown || poll.bytes >= messageBytes) continue;
       const { concurrency, number, reader, suspects, settings } = poll.request;
-      if (jobsOf(queue, id).size + poll.revoked.length >= concurrency) continue;
+      if (jobsOf(queue, ref.id).size + poll.revoked.length >= concurrency) continue;
       starts++;
       if (starts > maxStarts + this.#workers.size) return true;
-      const token = this.#tokenPrefix + (this.#tokens++).toString(36);
+      const token = this.#tokenPrefix + this.#tokens.toString(36);
+      this.#tokens++;
       const attempt = shortLived({ token, worker: ref, request: number });
       const job = startJob(queue, attempt, { reader, version: settings.version, suspects }, time);
       if (job === undefined) continue;
@@ -177,7 +191,7 @@ export class Workers {
     this.#workers.set(worker.ref.id, worker);
   }
 
-  /** After a step's changes are appended, answers the requests that have news and holds the others. */
+  /** Answers the long polls that have news, and keeps the others open. Call it after the append. */
   respond({ queue, time }: Step, isPaused: boolean): void {
     const nextSuspects = new Map<string, Isolation | undefined>();
     for (const [id, worker] of this.#workers) {
@@ -192,7 +206,8 @@ export class Workers {
       const hasNews = poll.jobs.length > 0 || poll.nextSuspect !== suspects.expected;
       if (hasNews || !waits) this.#answerPoll(worker);
       else poll.hold ??= this.#longPolls.hold(poll.context, ms, () => this.#answerPoll(worker));
-      if (concurrency === 0 && !isBusy && !waits) this.#workers.delete(id);
+      const hasDrained = concurrency === 0 && !isBusy && !waits;
+      if (hasDrained) this.#workers.delete(id);
     }
   }
 
@@ -205,7 +220,7 @@ export class Workers {
     this.#answerPoll(worker);
   }
 
-  /** Gives up the workers of a node whose process has ended, or only those of earlier processes. */
+  /** Marks a node's workers as lost. @param before limits that to the generations below it. */
   lose(node: string, before = Infinity, reason = "the worker's process has ended"): void {
     for (const worker of this.#workers.values()) {
       const { ref } = worker;
@@ -215,7 +230,7 @@ export class Workers {
     }
   }
 
-  /** Fails all held requests, because their jobs may not be stored. */
+  /** Fails all long polls, because the jobs in their answers may not be stored. */
   fail(error: unknown): void {
     for (const worker of this.#workers.values()) this.#takePoll(worker)?.reject(error);
   }
@@ -228,9 +243,9 @@ export class Workers {
   }
 
   /** Stores a worker's progress and outcomes, and takes back the jobs that never reached it. */
-  #applyReport(step: Step, own: ReadonlyMap<string, Job>, request: SyncRequest): void {
+  #applyReport(step: Step, workerJobs: ReadonlyMap<string, Job>, request: SyncRequest): void {
     for (const [token, progress] of request.progress) {
-      const job = own.get(token);
+      const job = workerJobs.get(token);
       if (job !== undefined) {
         job.progress = progress;
         step.queue.jobs.save(job);
@@ -238,13 +253,13 @@ export class Workers {
       step.checkpoint();
     }
     for (const [token, outcome] of request.outcomes) {
-      const job = own.get(token);
+      const job = workerJobs.get(token);
       if (job !== undefined) this.#endAttempt(step, job, outcome);
     }
     const holding = new Set(request.holding);
-    for (const [token, job] of own) {
-      const isMissing = job.attempt!.request <= request.settled && !holding.has(token);
-      if (isMissing) this.#endAttempt(step, job, unstarted);
+    for (const [token, job] of workerJobs) {
+      const neverArrived = job.attempt!.request <= request.settled && !holding.has(token);
+      if (neverArrived) this.#endAttempt(step, job, unstarted);
     }
   }
 
@@ -254,6 +269,7 @@ export class Workers {
     return requests;
   }
 
+  /** Finds or adds a worker. A new worker shows that its node's earlier processes have ended. */
   #workerOf(ref: WorkerRef): Worker {
     this.#watchSilence();
     if (!this.#workers.has(ref.id)) this.lose(ref.node, ref.generation);
@@ -287,7 +303,9 @@ export class Workers {
     return poll;
   }
 
-  /** Ticks while some worker has no request here. */
+  /**
+   * Counts the silence of the workers without an open poll. The timer stops when there are none.
+   */
   #watchSilence(): void {
     this.#ticks ??= this.#host.every(tickMs, () => {
       const silent = [...this.#workers.values()].filter((it) => !it.poll && !it.loss);
@@ -349,12 +367,19 @@ function addAssignment(poll: Poll, job: Job, input: Uint8Array): void {
   poll.bytes += input.length + (fields?.length ?? 0);
 }
 
-/** Stores what decides whether the loss of a worker is blamed on its jobs. */
-function noteAttempts(queue: Queue, own: ReadonlyMap<string, Job>, request: SyncRequest): void {
+/**
+ * Stores which attempts are waiting or draining. If the worker is lost, those are not blamed for
+ * it.
+ */
+function storeAttemptFlags(
+  queue: Queue,
+  workerJobs: ReadonlyMap<string, Job>,
+  request: SyncRequest,
+): void {
   const isDraining = request.concurrency === 0 || undefined;
   if (!request.suspects.held && !isDraining) return;
   const waiting = new Set(request.suspects.waiting);
-  for (const [token, job] of own) {
+  for (const [token, job] of workerJobs) {
     const attempt = job.attempt!;
     const isWaiting = waiting.has(token) || undefined;
     if (attempt.isWaiting === isWaiting && attempt.isDraining === isDraining) continue;

@@ -1,4 +1,10 @@
-/** Sends requests to the primaries of queues. The first use has the full nodes host the shards. */
+/**
+ * Sends this node's requests to the primaries of queues.
+ *
+ * A cluster without queues should not pay for their shards. So the full nodes host those only once
+ * a _marker_ exists in the coordination store, and the first request of a node _enables_ the queues
+ * by storing that marker.
+ */
 import {
   abortedError,
   anySignal,
@@ -79,8 +85,11 @@ export class Connection implements Disposable {
     return this.#resultWaits.has(queue);
   }
 
-  /** Sends a request, again after each failover. It may serve many callers, so it inherits nothing. */
-  async ask<K extends keyof Requests>(
+  /**
+   * Sends a request, and repeats it after each failover. One request may serve many callers, so it
+   * inherits no deadline or metadata from the running call.
+   */
+  async request<K extends keyof Requests>(
     queue: string,
     request: K,
     input: RequestInput<Requests[K]>,
@@ -117,7 +126,7 @@ export class Connection implements Disposable {
     return all.flat().sort((a, b) => a.name < b.name ? -1 : 1);
   }
 
-  /** Has a drain wait for work, which must not reject. */
+  /** Makes a drain wait for this promise, which must not reject. */
   finishBeforeStop(work: Promise<void>): void {
     this.#unfinished.add(work);
     work.then(() => this.#unfinished.delete(work));
@@ -142,17 +151,19 @@ export class Connection implements Disposable {
     this.deadlines[Symbol.dispose]();
   }
 
-  /** Has the full nodes host the queues. @throws the coordination engine's errors. */
+  /** Makes the full nodes host the queues' shards. @throws the coordination engine's errors. */
   async enable(): Promise<void> {
     if (this.#isEnabled) return;
     this.#enabling ??= withoutCallContext(() => this.#storeMarker())
-      .finally(() => this.#enabling = undefined);
+      .finally(() => {
+        this.#enabling = undefined;
+      });
     await this.#enabling;
   }
 
   async #storeMarker(): Promise<void> {
     if (!await this.#hasMarker()) {
-      await this.#engine.commit({ then: [{ ...queuesEnabled, value: new Uint8Array() }] });
+      await this.#coordination.commit({ then: [{ ...queuesEnabled, value: new Uint8Array() }] });
     }
     this.#isEnabled = true;
   }
@@ -162,9 +173,9 @@ export class Connection implements Disposable {
     const { host } = this;
     const timeoutMs = parseDuration(options.timeout ?? requestMs);
     const untilMs = host.now() + timeoutMs;
-    const late = new AbortController();
-    using _timer = host.after(timeoutMs, () => late.abort());
-    const signal = anySignal(late.signal, options.signal, this.signal);
+    const timedOut = new AbortController();
+    using _timer = host.after(timeoutMs, () => timedOut.abort());
+    const signal = anySignal(timedOut.signal, options.signal, this.signal);
     let problem = "the coordination store does not answer";
     for (let failures = 0; !signal.aborted; failures++) {
       try {
@@ -189,21 +200,24 @@ export class Connection implements Disposable {
   }
 
   get #client(): EngineClient<Requests> {
-    return this.#engineClient ??= new EngineClient(
+    this.#engineClient ??= new EngineClient(
       queuesType(),
-      (type, key) => this.#first(this.#providers.shards, "mycnet.shards").keyClient(type, key),
+      (type, key) =>
+        this.#requireProvider(this.#providers.shards, "mycnet.shards").keyClient(type, key),
     );
+    return this.#engineClient;
   }
 
-  get #engine(): Coordination {
-    return this.#first(this.#providers.engines, "raft");
+  get #coordination(): Coordination {
+    return this.#requireProvider(this.#providers.engines, "raft");
   }
 
   async #hasMarker(): Promise<boolean> {
-    return (await this.#engine.read(queuesEnabled.table)).entries.length > 0;
+    return (await this.#coordination.read(queuesEnabled.table)).entries.length > 0;
   }
 
-  #first<T>([provider]: LiveList<T>, name: string): T {
+  /** Returns the running provider of a capability. @throws `closed`, `plugin_missing`. */
+  #requireProvider<T>([provider]: LiveList<T>, name: string): T {
     if (provider !== undefined) return provider;
     if (this.#isDraining) throw stopping();
     throw missingPlugin(

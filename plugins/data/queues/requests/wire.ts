@@ -1,4 +1,9 @@
-/** The internal session type through which nodes reach queues. A call's key is the queue's name. */
+/**
+ * The requests that a queue's primary answers: their types, their schemas and their errors.
+ *
+ * They are the methods of one internal session type, whose key is the queue's name. So routing,
+ * retries and deduplication are those of session calls. {@linkcode Requests} lists them.
+ */
 import { z } from "zod";
 import {
   type AddedJob,
@@ -34,7 +39,7 @@ import type { SuspectReport } from "../state/starting.ts";
 
 /** All queues share these shards, so their background work does not grow with the queues. */
 export const shardCount = 6;
-/** The longest time for which a host holds a request that has no news, in ms. */
+/** The longest time for which a primary keeps a long poll open, in ms. */
 export const longPollMs = 50_000;
 /** The same for a worker that has jobs. Its requests are its heartbeats. */
 export const heartbeatMs = 400;
@@ -88,18 +93,28 @@ export function refusedPart(error: unknown): RefusedPart {
   return codeOf(error) === "permission_denied" ? Object(partsOf(error, "details").details) : {};
 }
 
-/** All that a worker holds. So a lost message or a new primary needs no further recovery. */
+/**
+ * A worker's long poll for jobs, which is also its heartbeat and its report of outcomes. It lists
+ * all attempts that the worker has, so a lost message or a new primary needs no further recovery.
+ */
 export interface SyncRequest {
   readonly worker: Omit<WorkerRef, "node">;
-  /** A hash of its version, input schema and retired fields. */
+  /** A hash of the worker's version, input schema and retired fields. */
   readonly reader: string;
   readonly settings: QueueSettings;
-  /** 0 while it drains. */
+  /** The most attempts that the worker runs at once. It is 0 while the worker drains. */
   readonly concurrency: number;
-  /** False until its first answer. It gets no job before, since it would stop without a report. */
+  /**
+   * False until the worker has had an answer. It gets no job before that, because it would stop
+   * without reporting the job.
+   */
   readonly isKnown: boolean;
+  /** Counts the worker's requests. */
   readonly number: number;
-  /** It takes no more answers to requests up to this number, so their other jobs never arrived. */
+  /**
+   * All requests up to this number have ended on the worker. So a job that was assigned in answer
+   * to one of them, and that this request does not list, has never arrived.
+   */
   readonly settled: number;
   /** The tokens of its attempts that are not in `outcomes`. */
   readonly holding: readonly string[];
@@ -107,7 +122,7 @@ export interface SyncRequest {
   readonly progress: readonly (readonly [token: string, value: Uint8Array])[];
   /** The attempts that the host may have given up, with the ids of their jobs. */
   readonly overdue?: readonly (readonly [token: string, id: string])[] | undefined;
-  /** True if the host should hold the request until it has news. */
+  /** True if the primary should delay its answer until it has news. */
   readonly waits: boolean;
   readonly suspects: SuspectReport;
 }
@@ -117,25 +132,26 @@ export interface Assignment
   extends Pick<Job, "id" | "key" | "version" | "trace" | "attempts" | "requestId" | "fields"> {
   readonly token: string;
   readonly input: Uint8Array;
-  /** True if it takes the offered slot. */
+  /** True if the job is a suspect, and takes the slot that the worker has offered. */
   readonly isSuspect?: true | undefined;
 }
 
 /** The host's answer to a worker. */
 export interface SyncResponse {
   readonly jobs: readonly Assignment[];
-  /** The tokens of attempts that were cancelled, and of those that now belong to others. */
+  /** The tokens of the attempts that were cancelled. */
   readonly cancelled: readonly string[];
+  /** The tokens of the attempts that the primary no longer counts as this worker's. */
   readonly revoked: readonly string[];
   /** Those of `cancelled` that count as running until their handlers end, each with the reason. */
   readonly aborted?: readonly (readonly [token: string, reason: string])[] | undefined;
-  /** How long the host held the request. The worker's lease starts that long after it sent it. */
+  /** How long the primary kept the request open. The lease starts that long after the send. */
   readonly heldMs: number;
   /** How the next suspect must run, if one is waiting. */
   readonly nextSuspect?: Isolation | undefined;
 }
 
-/** A job that has finished, or without a state, that is not stored. */
+/** The end of a job. A job that does not exist has no `state`. */
 export interface JobEnd {
   readonly id: string;
   readonly state?: JobState;
@@ -151,6 +167,7 @@ export interface Requests {
   ): (AddedJob[] | null)[];
   /** Adds an operator's job, with the version and settings that the queue has stored. */
   submit(job: Omit<NewJob, "version">): AddedJob;
+  /** Adds the jobs of a session's outbox. A repeated batch is ignored. */
   deliver(input: JobBatch): null;
   sync(input: SyncRequest): SyncResponse;
   /** Answers as soon as one of the jobs has ended. Those in `fresh` may still be in an outbox. */
@@ -164,9 +181,10 @@ export interface Requests {
   /** Cancels a job unless it has had an attempt. */
   withdraw(id: string): boolean;
   delete(id: string): boolean;
+  /** Returns the outcomes of the jobs that a workflow's shard watches. */
   outcomes(input: OutcomeRequest): OutcomePage;
   bulk(input: BulkRequest): BulkPage;
-  /** Repeat it until it is done. */
+  /** Deletes one page of the queue's rows. The caller repeats it until `isDone`. */
   destroy(input: null): DestroyPage;
   pause(isPaused: boolean): null;
   status(input: null): QueueStatus;
@@ -190,15 +208,15 @@ let defined: PlacedType | undefined;
 
 /** Returns the type. Its schemas are built on first use, because most nodes have no queue. */
 export function queuesType(): PlacedType {
-  return defined ??= define();
+  defined ??= define();
+  return defined;
 }
 
 function define(): PlacedType {
   const count = z.int().min(0);
   const token = z.string().max(64);
-  const [name, id] = [jobName, userId].map((rule) =>
-    z.string().refine(rule.accepts, rule.expected)
-  );
+  const name = z.string().refine(jobName.accepts, jobName.expected);
+  const id = z.string().refine(userId.accepts, userId.expected);
   const settings = settingsSchema();
   const owner = z.object({ type: z.string().regex(serviceName), shard: count });
   const optional = { id, randomId: id, key: name, priority: z.enum(priorities), trace: token };
@@ -221,7 +239,8 @@ function define(): PlacedType {
   const batch = z.object({ settings, jobs: jobs.refine(fits) });
   const ids = z.array(name).max(maxAwaited);
   const write = (input: z.ZodType) => ({ input, output: z.unknown() });
-  // These wait behind no other call, and may run twice.
+  // A `readOnly` call waits behind no other call and is not deduplicated. Those of them that change
+  // the queue are idempotent.
   const read = (input: z.ZodType) => ({ ...write(input), readOnly: true });
   const methods = {
     stage: write(batch),

@@ -1,4 +1,13 @@
-/** Adds jobs to a queue: new ones, duplicates, replacements, and those that an engine watches. */
+/**
+ * Adds a job to a queue. If the job has an id, the queue may know it already:
+ *
+ * - A _duplicate_ adds nothing. An id is taken while its job is unfinished, and for the queue's
+ *   deduplication window.
+ * - With `replace`, the new job takes the place of the old one. If the old one is running, the new
+ *   one is stored under `next/` until that attempt ends.
+ * - With `watch`, a workflow asks for the job's outcome (watchers.ts). It watches a known job
+ *   instead of adding another.
+ */
 import { type AddedJob, shortLived } from "../../../../core/mod.ts";
 import type { NewJob } from "../../shared/jobs.ts";
 import type { JobStop, Watch } from "../../shared/watched_jobs.ts";
@@ -37,22 +46,28 @@ export function addJob(queue: Queue, added: NewJob, time: number): AddAnswer {
   queue.meta.totals.added++;
   const dueAt = added.dueAt ?? time + (added.delayMs ?? 0);
   const startsInOrder = added.key === undefined && dueAt <= time;
-  const ownId = id ?? (startsInOrder ? queue.ids.grouped(time) : queue.ids.single(time));
-  const job = newRow(ownId, added, time);
+  const jobId = id ?? (startsInOrder ? queue.ids.grouped(time) : queue.ids.single(time));
+  const job = newRow(jobId, added, time);
   if (earlier === undefined) {
     queue.jobs.create(job);
     queue.schedule(job, dueAt, time);
-  } else if (earlier.attempt === undefined) replaceIdleJob(queue, earlier, job, dueAt, time);
-  else replaceRunningJob(queue, earlier, job, dueAt, time);
+  } else if (earlier.attempt === undefined) {
+    replaceIdleJob(queue, earlier, job, dueAt, time);
+  } else {
+    replaceRunningJob(queue, earlier, job, dueAt, time);
+  }
   if (watch?.stop !== undefined) stopJob(queue, job, watch.stop, time);
   return { id: job.id, duplicate: false };
 }
 
-/** Puts the replacement of a job whose attempt has ended in its place. False if that was lost. */
+/**
+ * Lets the stored replacement follow a job whose attempt has ended. Returns false if it was lost.
+ */
 export function startReplacement(queue: Queue, ended: Job, time: number): boolean {
   const { jobs } = queue;
   const job = jobs.table.get<Job>(`next/${ended.id}`);
   if (job === undefined) return false;
+  // See `replaceRunningJob`. A job without a reserved place has the empty string.
   const { place: reserved, at: dueAt } = job;
   job.place = "";
   jobs.table.set(`next/${ended.id}`, undefined);
@@ -73,7 +88,9 @@ function isDuplicate(
   const { id, replace, watch } = added;
   if (replace) return false;
   if (earlier !== undefined && (watch !== undefined || !isFinished(earlier))) return true;
-  if (watch?.wasAdded || watch?.retries) return watch.wasAdded === true;
+  // A workflow's job that has been deleted since must not run again, unless the run is retried.
+  if (watch?.wasAdded) return true;
+  if (watch?.retries) return false;
   const knownUntil = queue.jobs.table.get<number>(`id/${id}`) ?? 0;
   return knownUntil > time;
 }
@@ -96,7 +113,8 @@ function replaceIdleJob(queue: Queue, earlier: Job, job: Job, dueAt: number, tim
     queue.remove(earlier, time);
     return queue.schedule(job, dueAt, time);
   }
-  // At the end of the line, a job that is replaced often would never start.
+  // The new job keeps the old one's position. Otherwise a job that is replaced often would never
+  // start.
   queue.outcomes.report(earlier, "cancelled", time, time);
   jobs.remove(earlier);
   job.holdsKey = earlier.holdsKey;
@@ -105,7 +123,10 @@ function replaceIdleJob(queue: Queue, earlier: Job, job: Job, dueAt: number, tim
   else queue.keys.putBack(job, positionOf(earlier.place), earlier.at);
 }
 
-/** Stores a job under `next/`, with the time when it is due and its place among its key's jobs. */
+/**
+ * Stores a replacement under `next/`. Its `at` is its due time. If it is due now and has the same
+ * key, its `place` reserves a position behind the key's waiting jobs.
+ */
 function replaceRunningJob(
   queue: Queue,
   running: Job,
@@ -125,7 +146,7 @@ function replaceRunningJob(
   jobs.save(running);
 }
 
-/** Has a known job's end reported, at once if it has ended or is gone. */
+/** Makes a watcher get the outcome of a known job: at once, if the job has ended or is gone. */
 function watchKnownJob(
   queue: Queue,
   id: string,

@@ -1,4 +1,11 @@
-/** Works through many jobs of a queue, one bounded page at a time. */
+/**
+ * Counts, retries, cancels or deletes many jobs, one bounded page for each request.
+ *
+ * A walk follows the _index_ of a state: the rows that list its jobs, each ending in a rising
+ * _position_ (jobs.ts). A retried job may fail again and re-enter that index, so a walk could go on
+ * for ever. Therefore its cursor has a _bound_, the latest position at its start, and later jobs
+ * are skipped.
+ */
 import type { JobState } from "../../../../core/mod.ts";
 import { bytesOf, finishedStates, type IndexEntry, type Job, positionOf } from "./jobs.ts";
 import type { Queue } from "./queue.ts";
@@ -51,8 +58,9 @@ const actions: Record<BulkAction, (queue: Queue, job: Job, time: number) => bool
 
 /** A place in a walk through an index. */
 export interface Cursor {
+  /** The key of the last index row that was visited. */
   readonly after: string;
-  /** The latest position when the walk began. Skipping later ones makes it end. */
+  /** The latest position when the walk began. */
   readonly bound: number;
 }
 
@@ -78,6 +86,7 @@ export function changePage(queue: Queue, request: BulkRequest, time: number): Bu
   const { table } = queue.jobs;
   const { after, bound } = parseCursor(request.after, queue);
   const indexes = indexesOf(state);
+  // The first index that the cursor has not passed.
   const index = indexes.find((it) => after < it + lastKey) ?? indexes.at(-1)!;
   const entries = table.scan<IndexEntry>(index, after > index ? after : index, pageEntries);
   const tally = { matched: 0, changed: 0, readBytes: 0 };
@@ -91,12 +100,17 @@ export function changePage(queue: Queue, request: BulkRequest, time: number): Bu
     const isLater = state !== "running" && positionOf(place) > bound;
     // Only the delayed jobs are not in the order of their positions.
     if (isLater && state !== "delayed") {
-      return pageUpTo(place.slice(0, place.lastIndexOf("/") + 1) + lastKey);
+      // `waiting/` has one index for each priority, so only the rest of this one is skipped.
+      const ownIndex = place.slice(0, place.lastIndexOf("/") + 1);
+      return pageUpTo(ownIndex + lastKey);
     }
     if (!isLater) changeJob(queue, request, { index, entry, tally }, time);
     if (Math.max(tally.readBytes, table.bufferedBytes) >= pageBytes) return pageUpTo(place);
   }
-  if (entries.length === pageEntries) return pageUpTo(entries.at(-1)![0]);
+  if (entries.length === pageEntries) {
+    const [lastPlace] = entries.at(-1)!;
+    return pageUpTo(lastPlace);
+  }
   return pageUpTo(index === indexes.at(-1) ? undefined : index + lastKey);
 }
 
@@ -112,19 +126,24 @@ function changeJob(queue: Queue, request: BulkRequest, visit: Visit, time: numbe
   const { action, key, since = -Infinity, until = Infinity } = request;
   const { index, entry: [id, at], tally } = visit;
   if (at < since || at >= until) return;
+  // Such a count need not read the job.
   if (action === "count" && key === undefined && index !== "waiting/") {
     tally.matched++;
     return;
   }
   const job = queue.get(id)!;
   tally.readBytes += bytesOf(job);
+  // The walk through `keyed/` has visited the waiting jobs that have a key.
   const wasVisited = index === "waiting/" && job.key !== undefined;
   if (wasVisited || (key !== undefined && job.key !== key)) return;
   tally.matched++;
   if (actions[action](queue, job, time)) tally.changed++;
 }
 
-/** A job with a key moves between the indexes under `waiting/`, but keeps its row under `keyed/`. */
+/**
+ * Returns the indexes to walk. A waiting job with a key moves between the indexes under `waiting/`,
+ * and could be missed there, so it is found by its fixed row under `keyed/`.
+ */
 function indexesOf(state: JobState): string[] {
   return state === "waiting" ? ["keyed/", "waiting/"] : [`${state}/`];
 }

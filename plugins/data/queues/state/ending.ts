@@ -1,4 +1,11 @@
-/** Decides what follows an attempt of a job. */
+/**
+ * Decides what follows an attempt of a job: completion, a retry after a backoff, a return to the
+ * queue, or failure for good.
+ *
+ * A _loss_ is an attempt whose worker vanished. A job that keeps losing workers is a _suspect_, and
+ * is run apart from others. If it then loses a worker while it runs alone, it is _set aside_: it
+ * fails, whatever attempts it has left (plugins/shared/calls/suspects.ts).
+ */
 import type { RetryLater } from "../../../../core/mod.ts";
 import { isCulprit, setAsideReason } from "../../../shared/calls/suspects.ts";
 import { retryDelayMs } from "../../shards/engines/retry_delay.ts";
@@ -40,10 +47,12 @@ export function endAttempt(
   const hasRun = !isUnstarted(outcome);
   if (hasRun) job.unreadable = undefined;
   else queue.refundRates(job, job.at);
-  if ("later" in outcome && outcome.later) holdOthers(ended, outcome.later);
+  if ("later" in outcome && outcome.later) holdKeyOrQueue(ended, outcome.later);
+  // A stand-in has only kept the concurrency slot of an aborted attempt. See late_attempts.ts.
   if (job.id.startsWith(standInPrefix)) return queue.remove(job, time);
   if (hasRun && (attempt.isCancelled || attempt.isReplaced)) job.wasInterrupted = true;
-  if (attempt.isReplaced && startReplacement(queue, job, time)) {
+  const wasReplaced = attempt.isReplaced && startReplacement(queue, job, time);
+  if (wasReplaced) {
     if (outcome.kind === "completed") queue.meta.totals.completed++;
     return;
   }
@@ -79,13 +88,14 @@ function applyOutcome(ended: Ended, outcome: Outcome, random: number): void {
   }
 }
 
-function holdOthers({ queue, job, time }: Ended, { hold, delayMs }: RetryLater): void {
+/** Applies the `hold` of a handler's request for a later run, which also delays other jobs. */
+function holdKeyOrQueue({ queue, job, time }: Ended, { hold, delayMs }: RetryLater): void {
   const until = Math.min(time + delayMs, latestMs);
   if (hold === "key") queue.keys.hold(job, until);
   if (hold === "queue") queue.meta.heldUntil = Math.max(until, queue.meta.heldUntil ?? 0);
 }
 
-/** Has a job run again when its handler has asked. */
+/** Schedules the later run that a handler has asked for. That uses up no attempt. */
 function postpone({ queue, job, attempt, time }: Ended, { hold, delayMs }: RetryLater): void {
   job.attempts--;
   job.losses = undefined;
@@ -120,6 +130,7 @@ function fail(ended: Ended, outcome: Failure, random: number): void {
   queue.schedule(job, time + delayMs, time);
 }
 
+/** Records a lost attempt, whose worker may still report a success. See late_attempts.ts. */
 function rememberLoss({ queue, job, attempt, time }: Ended): void {
   const { token, isolation, turn, since, history = queue.history } = attempt;
   const times = { startedAt: job.at, lostAt: time };

@@ -13,7 +13,7 @@ export interface ModelJob {
   attempts: number;
   /** Rises with each change of state, and so orders the jobs of one state. */
   ticket: number;
-  /** Its ticket before its latest start. */
+  /** The ticket that it had before its latest start. A released job gets that back. */
   turn: number;
   /** When it is due if it is delayed, and otherwise when it got its state. */
   at: number;

@@ -1,9 +1,11 @@
 /**
- * The ids that a host generates. Handlers pass them on as idempotency keys, so they must differ
- * between queues and clusters too. Each has the time, a digest of its source, and a sequence number.
+ * The ids that a primary generates for jobs that have none. Handlers pass them on as idempotency
+ * keys, so they must differ between queues and clusters too. An id is `@<time>-<source
+ * digest><sequence>`.
  *
- * Jobs that are added together and start in that order also change together. Their ids share a stem
- * and end in a digit, so that their rows share a bundle.
+ * A _bundle_ stores several small rows with a common key prefix as one row, which saves writes.
+ * Jobs that are added together and start in that order also change together. So their ids share a
+ * _stem_ and end in `.<digit>`, which puts their rows into one bundle.
  */
 import { hash } from "node:crypto";
 import type { Meta } from "./jobs.ts";
@@ -22,7 +24,8 @@ export class JobIds {
   /** @param source names the queue and the history of its shard, which a restore changes. */
   constructor(meta: Meta, source: string) {
     this.#meta = meta;
-    this.#source = parseInt(hash("sha256", source).slice(0, 10), 16).toString(36).padStart(8, "0");
+    const first40Bits = parseInt(hash("sha256", source).slice(0, 10), 16);
+    this.#source = first40Bits.toString(36).padStart(8, "0");
   }
 
   /** Returns the id of a job whose row is on its own. */

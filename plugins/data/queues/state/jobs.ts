@@ -17,8 +17,12 @@
  *     outcome/<type>/<shard>/<n>      the end of a watched job, until that shard has it
  *     staged/<transaction>            committed jobs that are about to be added
  *
- * A job is in exactly one index. Those by priority and by readers each have a twin for suspects.
- * The entries of most indexes, and small jobs with generated ids, are stored in bundles.
+ * An _index_ lists jobs in order. `<n>` is a _position_ from a rising counter, and a job's _place_ is
+ * the key of its index row. Apart from `keyed/`, a job is in exactly one index. The indexes by priority
+ * and by readers each have a twin for _suspects_, the jobs that may have crashed their workers.
+ *
+ * The entries of most indexes, and small jobs with generated ids, are stored in _bundles_: several
+ * rows with a common prefix in one stored row (plugins/data/shards/engines/bundles.ts).
  */
 import { Buffer } from "node:buffer";
 import type { Priority } from "@mycnet/protocols/frame";
@@ -46,13 +50,15 @@ const positionLength = 11;
 export interface WorkerRef {
   readonly id: string;
   readonly node: string;
+  /** The generation of its node's process. */
   readonly generation: number;
+  /** The worker counts as lost after this long without a request. */
   readonly silenceMs: number;
 }
 
 /** A running attempt. */
 export interface Attempt {
-  /** Unique, so that the late outcome of another attempt is ignored. */
+  /** A fencing token: the late outcome of another attempt has another one, and is ignored. */
   readonly token: string;
   readonly worker: WorkerRef;
   /** The number of the request whose answer has the job. */
@@ -67,9 +73,9 @@ export interface Attempt {
   isOvertaken?: true | undefined;
   /** True if the job has a row under `next/`. */
   isReplaced?: true | undefined;
-  /** Set if it has a slot for suspects. */
+  /** Set if the job is a suspect, and has one of its worker's slots for those. */
   isolation?: Isolation | undefined;
-  /** True while it has given up that slot. */
+  /** True while the handler waits for other work, and has lent out that slot. */
   isWaiting?: true | undefined;
   /** True if its worker has begun to stop, so that its end is no sign of a crash. */
   isDraining?: true | undefined;
@@ -120,9 +126,9 @@ export interface Job {
   attempts: number;
   attempt?: Attempt | undefined;
   failures?: FailureRecord[] | undefined;
-  /** The attempts whose success would still count. */
+  /** The lost attempts whose late success would still complete the job. */
   lostAttempts?: LostAttempt[] | undefined;
-  /** The token of the one among them after which the job has had no attempt. */
+  /** The token of the latest lost attempt, until the job starts again. */
   latestLost?: string | undefined;
   /** How many of its latest attempts in a row have lost their worker. */
   losses?: number | undefined;
@@ -130,9 +136,11 @@ export interface Job {
   holdsKey?: true | undefined;
   /** The key of its row under `keyed/`. */
   agePlace?: string | undefined;
+  /** The versions of the worker (`SyncRequest.reader`) that have refused it, and the latest reason. */
   unreadable?: { readers: string[]; reason: string } | undefined;
   progress?: Uint8Array | undefined;
   result?: Uint8Array | undefined;
+  /** The workflow's shard that waits for its outcome. */
   watcher?: Watcher | undefined;
   /** The workflow that was told of its failure or cancellation, and alone may run it again. */
   reportedTo?: string | undefined;
@@ -146,6 +154,7 @@ export interface Job {
   isInputLost?: true | undefined;
 }
 
+/** The position of each field in a stored job. */
 export const jobLayout: RowLayout<Job> = new RowLayout<Job>("job/", {
   id: 0,
   version: 1,
@@ -178,7 +187,10 @@ export const jobLayout: RowLayout<Job> = new RowLayout<Job>("job/", {
   reportedTo: 28,
 });
 
-/** The indexes that are filled in order. In others, a new entry would cost a read and stay alone. */
+/**
+ * The indexes that are filled in order. In any other, a bundle would cost a read and hold one
+ * entry.
+ */
 const denseIndexes = "waiting/\\d|running|completed|failed|cancelled|keyed";
 
 /** Bundles the jobs of a group (job_ids.ts), and the entries that differ only in their last digit. */
@@ -204,6 +216,7 @@ export interface Meta {
   keysHeldUntil?: number | undefined;
   /** The number of failed jobs that the retention has deleted. */
   failedDeleted?: number | undefined;
+  /** The latest position. */
   sequence: number;
   window?: RateWindow | undefined;
   readonly counts: Record<JobState, number>;
@@ -261,7 +274,7 @@ export function bytesOf(job: Job): number {
   return bytes;
 }
 
-/** Keeps jobs, their index rows and the counts in step. */
+/** Reads and writes jobs, and keeps their index rows and the counts consistent with them. */
 export class Jobs {
   readonly table: Table;
   readonly meta: Meta;
@@ -275,7 +288,8 @@ export class Jobs {
 
   /** Returns a position that follows all earlier ones. */
   next(): string {
-    return ordered(++this.meta.sequence);
+    this.meta.sequence++;
+    return ordered(this.meta.sequence);
   }
 
   get(id: string): Job | undefined {
@@ -284,15 +298,17 @@ export class Jobs {
 
   /** Returns the first job of an index. */
   first(index: string): Job | undefined {
-    const entry = this.table.first<IndexEntry>(index)?.[1];
-    return entry && this.get(entry[0]);
+    const row = this.table.first<IndexEntry>(index);
+    if (row === undefined) return undefined;
+    const [, [id]] = row;
+    return this.get(id);
   }
 
   inputOf(job: Job): Uint8Array {
     return job.input ?? this.table.get(`input/${job.id}`)!;
   }
 
-  /** Notes that no job has this one's id. It must be moved to an index next. */
+  /** Creates the row of a job whose id is unused. The caller must `move` it to an index next. */
   create(job: Job): void {
     this.table.create(`job/${job.id}`, job);
   }
@@ -333,7 +349,7 @@ export class Jobs {
     this.delete({ id: job.id, place: job.place, hasInputRow: job.input === undefined });
   }
 
-  /** Has a row under `id/` or `key/` looked at again at a time. */
+  /** Schedules the check of whether a row under `id/` or `key/` has expired. See timed_work.ts. */
   expireAt(row: string, time: number): void {
     this.table.insert(`expiry/${ordered(time)}${this.next()}`, [row, time]);
   }

@@ -1,8 +1,10 @@
 /**
- * Orders the jobs of each key, and applies the limits per key.
+ * Runs the jobs of each key in order, and applies the concurrency and rate limits per key.
  *
- * Only a key's first jobs are among those that may start. When one of them has finished, the next
- * joins at the end, so keys take turns however many jobs each has.
+ * If all jobs waited in one line, a busy key would block the others (head-of-line blocking). So
+ * each key has a line of its own, and only its first jobs, up to its concurrency, _hold_ the key
+ * and wait in a _ready_ index for a worker. When one has finished, the key's next job joins the end
+ * of the ready index. So keys take turns, however many jobs each has.
  */
 import { priorities } from "../../shared/jobs.ts";
 import {
@@ -16,6 +18,8 @@ import {
 import { afterRefund, afterStart, endOf, limitedUntil, type RateWindow } from "./rate.ts";
 import { ordered } from "../../shards/engines/table.ts";
 
+/** The most jobs of a key that become ready at once. A raised limit takes effect in small changes. */
+const maxAdmitted = 2;
 /** Ends the name of an index of suspects, which a worker without a slot for one skips. */
 const suspectSuffix = "-suspect/";
 /** The indexes of the jobs that may start, by falling priority. */
@@ -28,10 +32,12 @@ export function isSuspectIndex(index: string): boolean {
 }
 
 /** The row of a key that has jobs or an open rate window. */
-export interface Lane {
+export interface KeyState {
   /** The number of jobs that have `holdsKey`. */
   holders: number;
-  /** The other jobs have positions from `head` to before `tail`. Cancelled ones leave gaps. */
+  /**
+   * The key's other jobs have positions from `head` to before `tail`. Cancelled jobs leave gaps.
+   */
   head: number;
   tail: number;
   window?: RateWindow | undefined;
@@ -54,13 +60,13 @@ export class Keys {
     if (key === undefined || job.holdsKey) {
       return jobs.move(job, readyIndexOf(job) + jobs.next(), since);
     }
-    const lane = this.#lane(key) ?? { holders: 0, head: 0, tail: 0 };
-    jobs.move(job, indexOf(key) + ordered(lane.tail), since);
-    lane.tail++;
-    this.#admit(key, lane, since);
+    const state = this.#stateOf(key) ?? { holders: 0, head: 0, tail: 0 };
+    jobs.move(job, indexOf(key) + ordered(state.tail), since);
+    state.tail++;
+    this.#admit(key, state, since);
   }
 
-  /** Makes a job that has had its key's turn wait at its earlier position. */
+  /** Returns a job that holds its key, or has none, to its earlier position in a ready index. */
   putBack(job: Job, position: number, since: number): void {
     this.#jobs.move(job, readyIndexOf(job) + ordered(position), since);
   }
@@ -71,125 +77,137 @@ export class Keys {
     const { perKey } = meta.settings;
     const mayBeHeld = time < (meta.keysHeldUntil ?? 0);
     if (key === undefined || (perKey.rate === undefined && !mayBeHeld)) return 0;
-    const lane = this.#lane(key)!;
-    const until = Math.max(limitedUntil(lane.window, perKey, time), holdEndOf(lane, time));
+    const state = this.#stateOf(key)!;
+    const until = Math.max(limitedUntil(state.window, perKey, time), holdEndOf(state, time));
     if (until === 0 && perKey.rate !== undefined) {
-      table.set(`key/${key}`, { ...lane, window: afterStart(lane.window, perKey, time) });
+      table.set(`key/${key}`, { ...state, window: afterStart(state.window, perKey, time) });
     }
     return until;
   }
 
   /** Takes back the start of a job whose handler has not run. */
   refund({ key }: Job, startedAt: number): void {
-    const lane = key === undefined ? undefined : this.#lane(key);
-    if (lane?.window === undefined) return;
-    this.#jobs.table.set(`key/${key}`, { ...lane, window: afterRefund(lane.window, startedAt) });
+    const state = key === undefined ? undefined : this.#stateOf(key);
+    if (state?.window === undefined) return;
+    this.#jobs.table.set(`key/${key}`, { ...state, window: afterRefund(state.window, startedAt) });
   }
 
   /** Keeps the jobs of a running job's key from starting before a time. */
   hold({ key }: Job, until: number): void {
     if (key === undefined) return;
     const { table, meta } = this.#jobs;
-    const lane = this.#lane(key)!;
-    table.set(`key/${key}`, { ...lane, heldUntil: Math.max(until, lane.heldUntil ?? 0) });
+    const state = this.#stateOf(key)!;
+    table.set(`key/${key}`, { ...state, heldUntil: Math.max(until, state.heldUntil ?? 0) });
     meta.keysHeldUntil = Math.max(until, meta.keysHeldUntil ?? 0);
   }
 
   /** Lets the jobs of a key start again. */
   liftHold({ key }: Job): void {
-    const lane = key === undefined || !this.#jobs.meta.keysHeldUntil ? undefined : this.#lane(key);
-    if (lane?.heldUntil === undefined) return;
-    this.#jobs.table.set(`key/${key}`, { ...lane, heldUntil: undefined });
+    if (key === undefined || !this.#jobs.meta.keysHeldUntil) return;
+    const state = this.#stateOf(key);
+    if (state?.heldUntil === undefined) return;
+    this.#jobs.table.set(`key/${key}`, { ...state, heldUntil: undefined });
   }
 
-  /** Gives a job its key's turn out of order, if that is free. Returns true if the job may run. */
+  /**
+   * Lets a job hold its key out of order, if the concurrency allows. Returns true if the job may
+   * run.
+   */
   tryHold(job: Job): boolean {
     const { table, meta } = this.#jobs;
     if (job.key === undefined || job.holdsKey) return true;
-    const lane = this.#lane(job.key) ?? { holders: 0, head: 0, tail: 0 };
-    if (lane.holders >= meta.settings.perKey.concurrency) return false;
+    const state = this.#stateOf(job.key) ?? { holders: 0, head: 0, tail: 0 };
+    if (state.holders >= meta.settings.perKey.concurrency) return false;
     job.holdsKey = true;
-    table.set(`key/${job.key}`, { ...lane, holders: lane.holders + 1 });
+    table.set(`key/${job.key}`, { ...state, holders: state.holders + 1 });
     return true;
   }
 
   /** Returns a place behind the present jobs of a running job's key, for `takeReserved`. */
   reserve(key: string): string {
-    const lane = this.#lane(key)!;
-    this.#jobs.table.set(`key/${key}`, { ...lane, tail: lane.tail + 1 });
-    return indexOf(key) + ordered(lane.tail);
+    const state = this.#stateOf(key)!;
+    this.#jobs.table.set(`key/${key}`, { ...state, tail: state.tail + 1 });
+    return indexOf(key) + ordered(state.tail);
   }
 
   /** Makes a job wait at a reserved place. The job that runs must release the key next. */
   takeReserved(job: Job, place: string): void {
-    const lane = this.#lane(job.key!)!;
+    const state = this.#stateOf(job.key!)!;
     const position = positionOf(place);
-    const range = { head: Math.min(lane.head, position), tail: Math.max(lane.tail, position + 1) };
+    const range = {
+      head: Math.min(state.head, position),
+      tail: Math.max(state.tail, position + 1),
+    };
     this.#jobs.move(job, place, job.at);
-    this.#jobs.table.set(`key/${job.key}`, { ...lane, ...range });
+    this.#jobs.table.set(`key/${job.key}`, { ...state, ...range });
   }
 
-  /** Passes a finished job's turn on. */
+  /** Passes the key of a finished job on to the next job. */
   release(job: Job, time: number): void {
     if (!job.holdsKey) return;
     job.holdsKey = undefined;
-    const lane = this.#lane(job.key!)!;
-    lane.holders--;
-    this.#admit(job.key!, lane, time);
+    const state = this.#stateOf(job.key!)!;
+    state.holders--;
+    this.#admit(job.key!, state, time);
   }
 
   /** Deletes an idle key's row once its rate window has ended. */
   expire(key: string, time: number): void {
-    const lane = this.#lane(key);
-    if (lane?.holders === 0) this.#admit(key, lane, time);
+    const state = this.#stateOf(key);
+    if (state?.holders === 0) this.#admit(key, state, time);
   }
 
   /** Gives a key the row that a repair has derived from its jobs, and passes a lost job's turn on. */
-  replaceLane(key: string, lane: Lane, time: number): void {
-    const replaced = { ...this.#lane(key), ...lane };
+  replaceState(key: string, state: KeyState, time: number): void {
+    const replaced = { ...this.#stateOf(key), ...state };
     this.#admit(key, replaced, time);
   }
 
-  #lane(key: string): Lane | undefined {
+  #stateOf(key: string): KeyState | undefined {
     return this.#jobs.table.get(`key/${key}`);
   }
 
-  /** Admits at most two jobs, so that a raised limit takes effect in small changes. */
-  #admit(key: string, lane: Lane, time: number): void {
+  /** Moves a key's next jobs to the ready index, and stores or deletes the key's row. */
+  #admit(key: string, state: KeyState, time: number): void {
     const jobs = this.#jobs;
     const { perKey } = jobs.meta.settings;
-    const most = Math.min(perKey.concurrency, lane.holders + 2);
-    while (lane.holders < most) {
-      const job = this.#takeFirst(key, lane);
+    const most = Math.min(perKey.concurrency, state.holders + maxAdmitted);
+    while (state.holders < most) {
+      const job = this.#takeFirst(key, state);
       if (job === undefined) break;
       job.holdsKey = true;
       this.enqueue(job, job.at);
-      lane.holders++;
+      state.holders++;
     }
     const row = `key/${key}`;
-    if (lane.holders !== 0) return jobs.table.set(row, lane);
+    if (state.holders !== 0) return jobs.table.set(row, state);
     // An idle key needs its row only until its rate window and its hold end.
-    const neededUntil = Math.max(endOf(lane.window, perKey, time), holdEndOf(lane, time));
+    const neededUntil = Math.max(endOf(state.window, perKey, time), holdEndOf(state, time));
     if (neededUntil === 0) return jobs.table.set(row, undefined);
-    jobs.table.set(row, lane);
+    jobs.table.set(row, state);
     jobs.expireAt(row, neededUntil);
   }
 
-  #takeFirst(key: string, lane: Lane): Job | undefined {
-    if (lane.head === lane.tail) return undefined;
+  #takeFirst(key: string, state: KeyState): Job | undefined {
+    if (state.head === state.tail) return undefined;
     const jobs = this.#jobs;
     const index = indexOf(key);
-    const place = index + ordered(lane.head);
-    const entry = jobs.table.get<IndexEntry>(place) ??
-      jobs.table.scan<IndexEntry>(index, place, 1)[0]?.[1];
-    const job = entry && jobs.get(entry[0]);
-    lane.head = job ? parseInt(job.place.slice(index.length), 36) + 1 : lane.tail;
+    const place = index + ordered(state.head);
+    let entry = jobs.table.get<IndexEntry>(place);
+    if (entry === undefined) {
+      // A cancelled job has left a gap.
+      const [next] = jobs.table.scan<IndexEntry>(index, place, 1);
+      if (next !== undefined) [, entry] = next;
+    }
+    const [id] = entry ?? [];
+    const job = id === undefined ? undefined : jobs.get(id);
+    state.head = job ? parseInt(job.place.slice(index.length), 36) + 1 : state.tail;
     return job;
   }
 }
 
 /** Returns when a key's hold ends, or 0 if it has none. */
-function holdEndOf({ heldUntil = 0 }: Lane, time: number): number {
+function holdEndOf({ heldUntil = 0 }: KeyState, time: number): number {
   return heldUntil > time ? heldUntil : 0;
 }
 
@@ -203,7 +221,7 @@ function readyIndexOf(job: Job): string {
   return name + (isSuspect(job) ? suspectSuffix : "/");
 }
 
-/** With the length, so that no key's index is a prefix of another's. */
+/** Returns the index of a key's line. With the length in it, no index is a prefix of another. */
 function indexOf(key: string): string {
   return `waiting/key/${key.length}:${key}/`;
 }

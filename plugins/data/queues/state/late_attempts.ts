@@ -1,9 +1,13 @@
 /**
- * Attempts whose worker was given up as lost, but was only blocked or cut off.
+ * The rules for a _lost_ attempt whose worker turns out to have been only blocked or cut off.
  *
- * A job remembers such attempts until it is cancelled, replaced or reported as failed. Their
- * success still completes it, and the latest gets the job back if nobody has had it since. One that
- * never started is refunded.
+ * The queue has counted the attempt as failed, and may have started the job again. To avoid
+ * repeating work, the job remembers such attempts until it is cancelled, replaced or reported as
+ * failed:
+ *
+ * - If a lost attempt succeeds, it still completes the job.
+ * - If the latest one is still running, it gets the job back, unless another attempt has started.
+ * - If its handler was never called, the attempt is refunded.
  */
 import { encode } from "@mycnet/protocols/codec";
 import {
@@ -19,7 +23,9 @@ import type { Queue } from "./queue.ts";
 
 /**
  * Completes a job with the result of a lost attempt, if that still counts.
- * @returns the stand-in of a newer attempt, which must be aborted.
+ *
+ * A newer attempt may be running. It must be aborted, but counts against the limits until it ends. So
+ * it is moved to a _stand-in_, a placeholder job, which this function returns.
  */
 export function completeLate(
   queue: Queue,
@@ -38,25 +44,29 @@ export function completeLate(
   return standIn;
 }
 
-/** Gives a job back to its latest attempt, which was lost, if the limits still allow that. */
+/**
+ * Makes a job's latest lost attempt its running one again. Returns false if the limits forbid that.
+ */
 export function resumeAttempt(queue: Queue, job: Job, attempt: Attempt, time: number): boolean {
   const lost = lostAttemptOf(queue, job, attempt.token);
   const { counts, settings } = queue.meta;
   if (lost === undefined || job.latestLost !== lost.token) return false;
   if (counts.running >= settings.concurrency || !queue.keys.tryHold(job)) return false;
-  forget(job, lost);
+  removeLostAttempt(job, lost);
   job.losses = lost.earlierLosses;
   const { isolation, turn, since, history } = lost;
   queue.running.add(job, { ...attempt, isolation, turn, since, history }, time);
   return true;
 }
 
-/** Gives a job back a lost attempt whose handler was never called, even if that was its last. */
+/**
+ * Refunds a lost attempt whose handler was never called, even if the job has failed because of it.
+ */
 export function refundAttempt(queue: Queue, job: Job, token: string, time: number): void {
   const lost = lostAttemptOf(queue, job, token);
   if (lost === undefined) return;
   const isLatest = job.latestLost === token;
-  forget(job, lost);
+  removeLostAttempt(job, lost);
   queue.refundRates(job, lost.startedAt);
   if (!lost.isBeforeRetry) job.attempts--;
   if (isLatest) job.losses = lost.earlierLosses;
@@ -67,7 +77,9 @@ export function refundAttempt(queue: Queue, job: Job, token: string, time: numbe
   queue.finishIfStopped(job, time);
 }
 
-/** Takes back a job's latest loss, because its worker was only cut off. */
+/**
+ * Takes back a job's latest loss, because its worker was only cut off. It may then be no suspect.
+ */
 export function refuteLoss({ jobs, keys }: Queue, job: Job): void {
   if (job.losses === undefined || isFinished(job)) return;
   job.losses = job.losses === 1 ? undefined : job.losses - 1;
@@ -77,14 +89,17 @@ export function refuteLoss({ jobs, keys }: Queue, job: Job): void {
 }
 
 /** Removes a lost attempt, and its failure. */
-function forget(job: Job, lost: LostAttempt): void {
+function removeLostAttempt(job: Job, lost: LostAttempt): void {
   const failure = job.failures!.findLast((it) => it.kind === "lost" && it.at === lost.lostAt);
   job.failures = job.failures!.filter((it) => it !== failure);
   job.lostAttempts = job.lostAttempts!.filter((it) => it !== lost);
   if (job.latestLost === lost.token) job.latestLost = undefined;
 }
 
-/** A restore has taken back what the attempts before it have changed in the cluster. */
+/**
+ * Finds a lost attempt. One from before a restore does not count: the restore has undone its
+ * effects.
+ */
 function lostAttemptOf(queue: Queue, job: Job, token: string): LostAttempt | undefined {
   return job.lostAttempts?.find((it) => it.token === token && it.history === queue.history);
 }

@@ -1,8 +1,12 @@
 /**
- * Remembers which gateway client has added a job, for longer than the job may be kept.
+ * Remembers which gateway client has added a job with an id: the job's _origin_.
  *
- *     id/@call/<call>                    this call has added its job
- *     id/@origin/<id>/<client>/<input>   who has taken a known id, and for what
+ * All clients share a queue's ids. Without the origin, a client that repeats a call would be told
+ * that its own job is a duplicate. And a client that picks another client's id would believe that
+ * its job was added. These rows can outlast the job:
+ *
+ *       id/@call/<call>                    this call has added its job
+ *       id/@origin/<id>/<client>/<input>   this client has taken a known id, with this input
  *
  * Each part is a digest. The rows have the form of known ids, so every release expires, repairs and
  * deletes them. No user's id starts with `@`.
@@ -59,16 +63,22 @@ function recordedOrigin({ table }: Jobs, id: string): FirstAdd | undefined {
   const prefix = originPrefix(id, table.get<number>(`id/${id}`)!);
   const [row] = table.scan(prefix, prefix, 1);
   if (row === undefined) return undefined;
-  const [client, input] = row[0].slice(prefix.length).split("/");
+  const [key] = row;
+  const [client, input] = key.slice(prefix.length).split("/");
   return { client, input };
 }
 
-/** The time keeps the row of a deleted job from applying to a later one with its id. */
+/**
+ * The digest includes the id's expiry, so that a deleted job's row does not apply to a later job.
+ */
 function originPrefix(id: string, knownUntil: number): string {
   return `id/@origin/${shortDigest(id, knownUntil)}/`;
 }
 
-/** An unreadable input must not fail the other adds of its batch. */
+/**
+ * An input that cannot be decoded is hashed as bytes, so that it does not fail the adds of its
+ * batch.
+ */
 function inputDigest(key: string | undefined, input: Uint8Array): string {
   try {
     return shortDigest(key ?? null, decode(input));

@@ -3,7 +3,10 @@ import type { RetryLater } from "../../../../core/mod.ts";
 import type { FailureRecord, Job } from "./jobs.ts";
 
 const keptFailures = 10;
-/** A job remembers this many refusals. Further ones delay it, or it would circle among workers. */
+/**
+ * A job remembers this many versions of the worker that cannot read it. Beyond that it forgets the
+ * oldest, and is delayed so that it does not circle among the workers.
+ */
 const maxReaders = 8;
 const refusedDelayMs = 10_000;
 
@@ -17,6 +20,7 @@ export interface Failure extends Omit<FailureRecord, "node" | "at"> {
 export interface Refusal {
   readonly kind: "unreadable";
   readonly reason: string;
+  /** The worker's version. See `SyncRequest.reader`. */
   readonly reader: string;
 }
 
@@ -28,7 +32,7 @@ interface Release {
   readonly isUncertain?: true | undefined;
 }
 
-/** How an attempt has ended. A refusal, a release and a request for a later run use up none. */
+/** How an attempt has ended. Only a completion and a failure without `later` use up an attempt. */
 export type Outcome =
   | { readonly kind: "completed"; readonly result?: Uint8Array | undefined }
   | Failure
@@ -72,7 +76,10 @@ export function failureReasonOf({ failures }: Job): string | undefined {
   return failure && `on "${failure.node}": ${failure.reason}`;
 }
 
-/** True if a job without a result may have taken effect. A fatal error says that none has. */
+/**
+ * True if a job that has not completed may still have had its effect. A handler that throws a fatal
+ * error declares that no attempt has had one.
+ */
 export function isUncertain({ failures = [], wasInterrupted }: Job): boolean {
   if (wasInterrupted) return true;
   const last = failures.at(-1);

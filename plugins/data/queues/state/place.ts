@@ -1,7 +1,7 @@
 /** Describes a stored job. Clients use this without loading the rest of the state machine. */
 import type { JobState } from "../../../../core/mod.ts";
 
-/** Returns the state that an index row stands for. */
+/** Returns a job's state, which is the first part of its `place`: the key of its index row. */
 export function stateOf({ place }: { readonly place: string }): JobState {
   return place.slice(0, place.indexOf("/")) as JobState;
 }

@@ -1,8 +1,9 @@
 /**
  * The state machine of one queue. It has no clock, timer or network, and only running jobs and the
- * heads of its indexes are in memory. adding.ts, starting.ts and ending.ts build on it.
+ * heads of its indexes are in memory. jobs.ts describes its rows. adding.ts, starting.ts and
+ * ending.ts build on it, and ../host/hosted_queue.ts drives it.
  *
- * Each method leaves the rows consistent, so they may be flushed between any two.
+ * Each method leaves the rows consistent, so the rows may be flushed between any two calls.
  */
 import { type QueueSettings, settingsOf } from "../../shared/jobs.ts";
 import type { CallResult } from "../../shards/engines/engine.ts";
@@ -49,7 +50,9 @@ export class Queue {
   readonly failed: Job[] = [];
   /** The ids of the failed jobs that the retention has deleted. The caller empties it. */
   readonly expired: string[] = [];
-  /** The attempts that have failed since this object was created, except with their worker. */
+  /**
+   * Counts the failed attempts since this object was created, without those that lost their worker.
+   */
   failedAttempts = 0;
 
   /** @param settings those of a new queue. */
@@ -85,13 +88,13 @@ export class Queue {
     this.configure(newMeta(noSettings));
   }
 
-  /** How many more jobs it takes. */
+  /** How many more jobs fit before the queue is full. */
   get room(): number {
     const { settings, counts } = this.meta;
     return settings.maxWaiting - counts.waiting - counts.delayed;
   }
 
-  /** Returns a job. */
+  /** Returns a job. For a running job, that is the copy in memory, to which changes must go. */
   get(id: string): Job | undefined {
     const job = this.jobs.get(id);
     return job?.attempt === undefined ? job : this.running.get(job.attempt);
@@ -118,7 +121,7 @@ export class Queue {
     this.finished.push(job.id);
   }
 
-  /** Makes a job wait where it did before this attempt. */
+  /** Returns a job to the position at which it waited before an attempt, if that is known. */
   putBack(job: Job, { turn, since = job.at }: Pick<Attempt, "turn" | "since">, time: number): void {
     const needsKey = job.key !== undefined && !job.holdsKey;
     if (turn === undefined || needsKey) this.keys.enqueue(job, time);
@@ -219,7 +222,10 @@ export class Queue {
     this.keys.release(job, time);
   }
 
-  /** Cancels a stopped job between its attempts, unless it must find out what one has done. */
+  /**
+   * Cancels a job that its watcher has stopped, unless an attempt is running. If the watcher needs
+   * certainty and an earlier attempt's effect is unknown, the job runs again instead.
+   */
   finishIfStopped(job: Job, time: number): void {
     if (job.stop === undefined || job.attempt !== undefined) return;
     if (!job.stop.needsCertainty || !isUncertain(job)) return this.finish(job, "cancelled", time);

@@ -1,10 +1,13 @@
 /** A fixed-window rate limit. A window opens with its first start. */
 import type { Limits } from "../../shared/jobs.ts";
 
-/** The current window. */
+/** The current window, as it is stored. */
 export type RateWindow = readonly [openedAt: number, starts: number];
 
-/** Returns when a window ends, or 0 if it has. One that lies far ahead is from a wrong clock. */
+/**
+ * Returns when a window ends, or 0 if it has ended. A window far in the future comes from a wrong
+ * clock, and counts as ended.
+ */
 export function endOf(window: RateWindow | undefined, { rate }: Limits, time: number): number {
   if (!window || !rate) return 0;
   const [openedAt] = window;

@@ -1,8 +1,10 @@
 /**
- * Makes the queues of a shard consistent after an accepted loss.
+ * Makes the queues of a shard consistent after some of its rows were lost with a damaged disk, and
+ * an operator has accepted the loss.
  *
- * The rows of the jobs are the truth, and the indexes, counts and keys are derived from them again.
- * Meanwhile `repair/<key>` rows add up each key's jobs, so that memory does not grow with the queue.
+ * The rows of the jobs are the truth. The indexes, the counts and the keys' rows are derived from
+ * them again, and whatever is gone is reported. Temporary `repair/<key>` rows add up each key's
+ * jobs, so that memory does not grow with the queue.
  */
 import { encode } from "@mycnet/protocols/codec";
 import { isBundle } from "../../shards/engines/bundles.ts";
@@ -23,7 +25,7 @@ import {
   positionOf,
   queueBundling,
 } from "./jobs.ts";
-import { Keys, type Lane } from "./keys.ts";
+import { Keys, type KeyState } from "./keys.ts";
 import { jobLabel, stateOf } from "./place.ts";
 
 const indexes = ["waiting", "delayed", "running", ...finishedStates, "keyed"];
@@ -36,16 +38,18 @@ export function* repairQueues(shard: DamagedShard): RepairSteps {
     if (text !== undefined) shard.report(text);
     yield;
   }
-  for (let after = "";;) {
+  let after = "";
+  while (true) {
     const [row] = shard.scan("", after);
     if (row === undefined) return;
-    const [name] = row[0].split("/", 1);
+    const [key] = row;
+    const [name] = key.split("/", 1);
     yield* new QueueRepair(shard, name).run();
-    after = `${name}/~`;
+    after = `${name}/~`; // Sorts after all rows of this queue.
   }
 }
 
-/** Returns undefined for a row that can be derived from others. */
+/** Says what was lost with a row. Returns undefined if the row can be derived from others. */
 function describeRow(key: string): string | undefined {
   const [queue, kind, ...rest] = key.split("/");
   const id = rest.join("/");
@@ -58,10 +62,10 @@ function describeRow(key: string): string | undefined {
         : jobLabel(queue, id);
     case "next":
       return replacementLabel(queue, id);
-    case "outcome":
-      return `the outcome of a job of "${queue}" that "${
-        rest[0]
-      }" waits for: it is asked for again`;
+    case "outcome": {
+      const [workflow] = rest;
+      return `the outcome of a job of "${queue}" that "${workflow}" waits for: it is asked for again`;
+    }
     case "id":
       if (id.startsWith("@")) return `the record of which client added a job to "${queue}"`;
       return `the record that ${jobLabel(queue, id)} was added: that id can be added again`;
@@ -110,22 +114,26 @@ class QueueRepair {
       if (keys.every((it) => /^(staged|from|outcome)\//.test(it))) return;
       this.#shard.report(settingsLabel(this.#name));
     }
+    // Delete the derived rows that are stale, or whose jobs are gone.
     yield* this.#visit("repair/", (key) => table.set(`repair/${key}`, undefined));
     yield* this.#visit("expiry/", (key) => table.set(`expiry/${key}`, undefined));
     for (const index of indexes) {
       yield* this.#visit(`${index}/`, (key) => this.#checkEntry(`${index}/${key}`));
     }
     yield* this.#visit("input/", (id) => this.#checkInputRow(id));
+    // Rebuild the indexes and the counts.
     yield* this.#visit("job/", (id) => this.#recount(jobs.get(id)!));
     table.set("meta", jobs.meta);
     table.flush(undefined);
-    yield* this.#change("key/", (key) => {
-      if (table.get(`repair/${key}`) === undefined) this.#replaceLane(key);
+    // Rebuild the keys' rows, first those of the keys without jobs.
+    yield* this.#visitAndSaveMeta("key/", (key) => {
+      if (table.get(`repair/${key}`) === undefined) this.#replaceKeyState(key);
     });
-    yield* this.#change("repair/", (key) => this.#replaceLane(key));
-    yield* this.#change("job/", (id) => this.#checkInput(jobs.get(id)!));
+    yield* this.#visitAndSaveMeta("repair/", (key) => this.#replaceKeyState(key));
+    // Handle lost inputs and orphaned replacements, and schedule the expiry of known ids again.
+    yield* this.#visitAndSaveMeta("job/", (id) => this.#checkInput(jobs.get(id)!));
     yield* this.#visit("next/", (id) => this.#checkReplacement(id));
-    yield* this.#change("id/", (id) => jobs.expireAt(`id/${id}`, table.get(`id/${id}`)!));
+    yield* this.#visitAndSaveMeta("id/", (id) => jobs.expireAt(`id/${id}`, table.get(`id/${id}`)!));
   }
 
   #visit(prefix: string, visit: (key: string) => void): RepairSteps {
@@ -133,14 +141,14 @@ class QueueRepair {
   }
 
   /** Like `#visit`, for changes that count in `meta`. */
-  #change(prefix: string, change: (key: string) => void): RepairSteps {
+  #visitAndSaveMeta(prefix: string, change: (key: string) => void): RepairSteps {
     return this.#visit(prefix, (key) => {
       change(key);
       if (this.#table.bufferedBytes > 0) this.#table.set("meta", this.#jobs.meta);
     });
   }
 
-  /** Deletes an index row unless its job is there. */
+  /** Deletes an index row unless its job exists and is listed there. */
   #checkEntry(place: string): void {
     const [id] = this.#table.get<IndexEntry>(place)!;
     const job = this.#jobs.get(id);
@@ -175,19 +183,19 @@ class QueueRepair {
     }
     if (!job.holdsKey && !isBehindKey) return;
     const row = `repair/${job.key}`;
-    const lane = table.get<Lane>(row) ?? { holders: 0, head: 0, tail: 0 };
+    const state = table.get<KeyState>(row) ?? { holders: 0, head: 0, tail: 0 };
     if (isBehindKey) {
       const position = positionOf(job.place);
-      lane.head = lane.tail === 0 ? position : Math.min(lane.head, position);
-      lane.tail = Math.max(lane.tail, position + 1);
-    } else lane.holders++;
-    table.set(row, lane);
+      state.head = state.tail === 0 ? position : Math.min(state.head, position);
+      state.tail = Math.max(state.tail, position + 1);
+    } else state.holders++;
+    table.set(row, state);
   }
 
-  #replaceLane(key: string): void {
-    const lane = this.#table.get<Lane>(`repair/${key}`) ?? { holders: 0, head: 0, tail: 0 };
+  #replaceKeyState(key: string): void {
+    const state = this.#table.get<KeyState>(`repair/${key}`) ?? { holders: 0, head: 0, tail: 0 };
     this.#table.set(`repair/${key}`, undefined);
-    this.#keys.replaceLane(key, lane, this.#shard.time);
+    this.#keys.replaceState(key, state, this.#shard.time);
   }
 
   /** Fails a job whose input is gone. */

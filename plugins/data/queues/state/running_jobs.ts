@@ -1,9 +1,14 @@
-/** The running jobs of a queue, which are all in memory, and their slots in the index. */
+/**
+ * The running jobs of a queue, which are all in memory.
+ *
+ * Each has a row in the index `running/`, so that a new primary finds it. The keys of those rows,
+ * the _slots_, are reused. So most of them are overwritten in memory before they reach the disk.
+ */
 import { queueLimits } from "../../../../core/mod.ts";
 import { ordered } from "../../shards/engines/table.ts";
 import type { Attempt, IndexEntry, Job, Jobs } from "./jobs.ts";
 
-/** Keeps the running jobs in memory and their index rows in step. */
+/** Keeps the running jobs in memory consistent with their index rows. */
 export class RunningJobs {
   /** By worker, and then by token. */
   readonly byWorker = new Map<string, Map<string, Job>>();
@@ -56,6 +61,8 @@ export class RunningJobs {
   }
 
   #newSlot(): string {
-    return `running/${ordered(this.#slots++)}`;
+    const slot = `running/${ordered(this.#slots)}`;
+    this.#slots++;
+    return slot;
   }
 }

@@ -1,4 +1,15 @@
-/** Chooses a worker's next job, and starts it. */
+/**
+ * Chooses a worker's next job, and starts it.
+ *
+ * Waiting jobs are listed in several _indexes_ (jobs.ts), and the next job is the first of one of
+ * them. The choice goes by priority and then by age, with two exceptions:
+ *
+ * - A job that a version of the worker (a _reader_) has refused is not offered to that version
+ *   again.
+ * - A _suspect_, a job that may have crashed its workers, needs one of the worker's few slots for
+ *   those. The primary announces the suspect, the worker offers a slot, and only then does the job
+ *   start.
+ */
 import { type Isolation, isolationOf } from "../../../shared/calls/suspects.ts";
 import { priorities } from "../../shared/jobs.ts";
 import { refuseJob } from "./ending.ts";
@@ -10,18 +21,18 @@ import { afterStart } from "./rate.ts";
 
 /** A worker's slots for suspects. See ../worker/worker_suspects.ts. */
 export interface SuspectReport {
-  /** The number of its suspects that have no outcome yet. */
+  /** The number of the worker's suspects that have no outcome yet. */
   readonly held: number;
-  /** The slot that it has for one more. */
+  /** The kind of the slot that the worker offers for one more suspect. */
   readonly offered?: Isolation | undefined;
-  /** The `nextSuspect` that it has last heard. */
+  /** The `nextSuspect` of the latest answer that the worker has received. */
   readonly expected?: Isolation | undefined;
   /** The tokens of the suspects that have given up their slots. */
   readonly waiting?: readonly string[] | undefined;
 }
 
 /** What a worker can run. */
-export interface Taker {
+export interface WorkerAbilities {
   /** See `SyncRequest.reader`. */
   readonly reader: string;
   readonly version: number;
@@ -36,19 +47,19 @@ export interface Taker {
 export function startJob(
   queue: Queue,
   attempt: Attempt,
-  taker: Taker,
+  abilities: WorkerAbilities,
   time: number,
 ): Job | "skipped" | undefined {
   const { jobs, meta } = queue;
-  const { reader, version } = taker;
+  const { reader, version } = abilities;
   if (!mayStart(queue, time)) return undefined;
-  const index = indexForWorker(queue, attempt.worker.id, taker);
+  const index = indexForWorker(queue, attempt.worker.id, abilities);
   if (index === undefined) return undefined;
   const job = jobs.first(index)!;
   attempt.turn = positionOf(job.place);
   attempt.since = job.at;
   if (job.version > version) {
-    // Later jobs would overtake it on its way to that worker and back.
+    // Refuse it here. On a round trip to the worker, later jobs would overtake it.
     const reason = newerVersionReason(job.version, version);
     refuseJob({ queue, job, attempt, time }, { kind: "unreadable", reason, reader });
     return "skipped";
@@ -86,7 +97,7 @@ function mayStart(queue: Queue, time: number): boolean {
 function indexForWorker(
   queue: Queue,
   worker: string,
-  { reader, suspects }: Taker,
+  { reader, suspects }: WorkerAbilities,
 ): string | undefined {
   // A worker must first hear of a suspect, or other jobs would always take its turn.
   if (suspects.expected === undefined) {
@@ -103,6 +114,7 @@ function hasSlot(queue: Queue, worker: string, report: SuspectReport, index: str
   if (report.offered === undefined) return false;
   const running = [...queue.running.byWorker.get(worker)?.values() ?? []]
     .filter((it) => it.attempt!.isolation);
+  // The offered slot is used up if the worker has been assigned a suspect since its report.
   if (running.length > report.held) return false;
   return report.offered !== "limited" ||
     isolationOfJob(queue, queue.jobs.first(index)!) === "limited";

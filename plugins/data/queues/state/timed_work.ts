@@ -10,9 +10,10 @@ import type { Keys } from "./keys.ts";
 
 /** A finished job stays this long whatever the retention, so that `result` can fetch it. */
 const minKeepMs = 5000;
+/** A job that finished this far in the future got its time from a wrong clock. */
 const maxSkewMs = 60_000;
 
-/** Makes the first delayed job wait, if its delay has ended. */
+/** Moves the first delayed job to the waiting jobs, if its delay has ended. */
 export function promoteDelayedJob(jobs: Jobs, keys: Keys, time: number): number {
   const first = jobs.table.first<IndexEntry>("delayed/");
   if (first === undefined) return Infinity;
@@ -59,11 +60,12 @@ export function expireNextRow(jobs: Jobs, keys: Keys, time: number): number {
   const [place, [row, dueAt]] = first;
   if (dueAt > time) return dueAt;
   table.remove(place);
-  if (row.startsWith("key/")) keys.expire(row.slice("key/".length), time);
-  else {
-    const knownUntil = table.get<number>(row) ?? 0;
-    if (knownUntil > time) jobs.expireAt(row, knownUntil);
-    else table.set(row, undefined);
+  if (row.startsWith("key/")) {
+    keys.expire(row.slice("key/".length), time);
+    return dueAt;
   }
+  const knownUntil = table.get<number>(row) ?? 0;
+  if (knownUntil > time) jobs.expireAt(row, knownUntil);
+  else table.set(row, undefined);
   return dueAt;
 }

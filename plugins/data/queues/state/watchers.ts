@@ -1,4 +1,10 @@
-/** The outboxes of a queue's watchers. See plugins/data/shared/watched_jobs.ts. */
+/**
+ * Keeps the outcomes of the jobs that workflows wait for, until they are acknowledged.
+ *
+ * A job may be deleted before its workflow has seen the outcome. So the outcome is copied to an
+ * _outbox_ in the same change that ends the job. Each _owner_, a shard of a workflow, has one
+ * outbox, which it reads and acknowledges. See plugins/data/shared/watched_jobs.ts.
+ */
 import { ordered } from "../../shards/engines/table.ts";
 import type { JobOutcome, OutcomeOwner, OutcomePage, Watcher } from "../../shared/watched_jobs.ts";
 import type { Job, Jobs } from "./jobs.ts";
@@ -39,7 +45,7 @@ export class Outcomes {
   add(watcher: Watcher, outcome: Omit<JobOutcome, "tag">, time: number): void {
     const jobs = this.#jobs;
     const outbox = outboxOf(watcher);
-    // With the time, because a restore or the queue's deletion turns the sequence back.
+    // The key includes the time, because a restore or the queue's deletion resets the sequence.
     const row = outbox + ordered(time) + jobs.next();
     jobs.table.insert(row, { ...outcome, tag: watcher.tag }, outcome.result?.length);
     this.changed.add(outbox);

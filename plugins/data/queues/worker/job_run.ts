@@ -1,4 +1,14 @@
-/** One attempt of a job on a worker. */
+/**
+ * One attempt of a job on a worker: it parses the input, calls the handler, and turns what happens
+ * into an `Outcome`.
+ *
+ * JavaScript cannot kill a handler. So an attempt is ended early in one of three ways, each of
+ * which aborts the handler's signal:
+ *
+ * - `abort` waits for the handler to end.
+ * - `withdraw` also waits, and keeps the result of a handler that returns.
+ * - `stop` reports the attempt as ended after a grace period, even if the handler goes on.
+ */
 import { decode } from "@mycnet/protocols/codec";
 import {
   abortSafely,
@@ -37,6 +47,9 @@ export const abortGraceMs = 1000;
 
 const withGetters = lazyFields<Pick<JobContext, "signal" | "log">>("signal", "log");
 
+/** The outcome of an error that is thrown before the handler, in it, or after it. */
+type ErrorKind = "unreadable" | "failed" | "fatal";
+
 /** The parts of a worker that its runs share. */
 export interface RunOwner {
   readonly host: Host;
@@ -46,7 +59,9 @@ export interface RunOwner {
   readonly handler: (input: unknown, job: JobContext) => unknown;
   /** See `SyncRequest.reader`. */
   readonly reader: string;
-  /** A run has its outcome. An overdue one may get a second, if its handler still succeeds. */
+  /**
+   * Called when a run has its outcome. An overdue run calls it again if its handler still succeeds.
+   */
   ended(run: JobRun): void;
 }
 
@@ -55,22 +70,25 @@ export class JobRun {
   outcome: Outcome | undefined;
   /** The progress that is not sent yet. */
   progress: Uint8Array | undefined;
-  /** True once the queue may have given the attempt up. */
+  /** True once the queue may have declared the attempt lost. */
   isOverdue = false;
   readonly job: Assignment;
   readonly #owner: RunOwner;
-  /** Undefined once it has started. */
-  #isolate: ((start: () => void) => void) | undefined;
+  readonly #isolate: (start: () => void) => void;
+  /** `stopping` is the grace period of `stop`. In any phase, the run has ended once it has an outcome. */
+  #phase: "assigned" | "running" | "stopping" = "assigned";
   /** Created on demand, since it costs more than all else in an empty job. */
   #controller: AbortController | undefined;
   /** The outcome of an aborted attempt, unless its handler finishes the work all the same. */
-  #aborted: Outcome | undefined;
-  /** A handler that has its signal may return early, with only a part of its work done. */
+  #abortOutcome: Outcome | undefined;
+  /**
+   * True once the handler has read its signal. It may then return early, with its work half done.
+   */
   #hasReadSignal = false;
   /** True if the job is no longer needed, so that only what it has done so far matters. */
   #isUnwanted = false;
   #timer: Disposable | undefined;
-  #isEnding = false;
+
   #span: Span | undefined;
 
   /** @param isolate starts the handler, in its slot if it is a suspect. */
@@ -81,7 +99,7 @@ export class JobRun {
   }
 
   get hasStarted(): boolean {
-    return this.#isolate === undefined;
+    return this.#phase !== "assigned";
   }
 
   /** The handler's signal. */
@@ -102,15 +120,14 @@ export class JobRun {
   start(): void {
     const { job } = this;
     const owner = this.#owner;
-    const isolate = this.#isolate!;
+
     const { host, tracing, definition: { name, queue: { timeout } } } = owner;
     if (this.outcome !== undefined) return;
-    this.#isolate = undefined;
-    this.#timer = timeout === undefined ? undefined : host.after(parseDuration(timeout), () => {
-      const reason = `the attempt exceeded its timeout of ${parseDuration(timeout)} ms`;
-      this.#logFailure({ reason });
-      this.stop(new MycnetError("deadline_exceeded", reason), { kind: "timeout", reason });
-    });
+    this.#phase = "running";
+    if (timeout !== undefined) {
+      const timeoutMs = parseDuration(timeout);
+      this.#timer = host.after(timeoutMs, () => this.#timedOut(timeoutMs));
+    }
     const trace = parseTraceparent(job.trace);
     this.#span = tracing.begin({
       kind: "consumer",
@@ -124,22 +141,26 @@ export class JobRun {
       "mycnet.attempt": job.attempts,
     });
     const start = () => void this.#run().then((it) => this.#end(it));
-    inCleanContext(() => tracing.run(this.#span, trace, () => isolate(start)));
+    inCleanContext(() => tracing.run(this.#span, trace, () => this.#isolate(start)));
   }
 
-  /** Aborts the handler's signal. This is the outcome, unless the handler ignores that and returns. */
+  /**
+   * Aborts the handler's signal. The attempt ends with `outcome`, unless the handler returns
+   * without ever having read its signal: then its work is complete.
+   */
   abort(reason: MycnetError, outcome: Outcome): void {
-    if (this.outcome !== undefined || this.#aborted !== undefined) return;
+    if (this.outcome !== undefined || this.#abortOutcome !== undefined) return;
     if (!this.hasStarted) return this.#end(unstarted);
-    this.#aborted = outcome;
-    abortSafely(this.#controller ??= new AbortController(), reason, (error) => {
+    this.#abortOutcome = outcome;
+    this.#controller ??= new AbortController();
+    abortSafely(this.#controller, reason, (error) => {
       this.log.error("Abort listener of a job threw.", errorFields(error));
     });
   }
 
   /** Like `abort`, but a handler that returns keeps its result, which a workflow needs for its undo. */
   withdraw(reason: MycnetError, outcome: Outcome): void {
-    if (this.#aborted === undefined) this.#isUnwanted = true;
+    if (this.#abortOutcome === undefined) this.#isUnwanted = true;
     this.abort(reason, outcome);
   }
 
@@ -147,17 +168,24 @@ export class JobRun {
   stop(reason: MycnetError, outcome: Outcome, graceMs = abortGraceMs): void {
     this.abort(reason, outcome);
     if (graceMs === 0) this.#end(outcome);
-    if (this.outcome !== undefined || this.#isEnding) return;
-    this.#isEnding = true;
+    if (this.outcome !== undefined || this.#phase === "stopping") return;
+    this.#phase = "stopping";
     this.#timer?.[Symbol.dispose]();
     this.#timer = this.#owner.host.after(graceMs, () => this.#end(outcome));
   }
 
+  #timedOut(timeoutMs: number): void {
+    const reason = `the attempt exceeded its timeout of ${timeoutMs} ms`;
+    this.#logFailure({ reason });
+    this.stop(new MycnetError("deadline_exceeded", reason), { kind: "timeout", reason });
+  }
+
   /** Never rejects. */
   async #run(): Promise<Outcome> {
-    const { definition: { name, queue }, handler, reader, host } = this.#owner;
+    const { definition: { name, queue }, handler } = this.#owner;
     const { id, version, input, fields } = this.job;
-    let kind: "unreadable" | "failed" | "fatal" = "unreadable";
+    // What an error would mean at this point.
+    let kind: ErrorKind = "unreadable";
     try {
       if (version > queue.version) throw new Error(newerVersionReason(version, queue.version));
       const stored = decode(input);
@@ -179,28 +207,34 @@ export class JobRun {
       kind = "failed";
       const value = await handler(parsed.value, this.#context());
       const mayBePartial = this.#hasReadSignal && !this.#isUnwanted;
-      if (this.#aborted !== undefined && mayBePartial) return asUncertain(this.#aborted);
+      if (this.#abortOutcome !== undefined && mayBePartial) return asUncertain(this.#abortOutcome);
       if (queue.output === undefined) return { kind: "completed" };
       kind = "fatal"; // Another attempt would repeat the effects, and fail in the same way.
       const { issues } = await parseValue(queue.output, value);
       if (issues) throw new Error(`the result does not match its schema: ${formatIssues(issues)}`);
       return { kind: "completed", result: encodeValue(value, "result") };
     } catch (error) {
-      const thrown = describeThrown(error);
-      const { reason } = thrown;
-      if (kind === "unreadable") return { kind, reason, reader };
-      const later = retryLaterOf(error, host.wallTime());
-      if (later !== undefined) return { kind: "failed", reason, later };
-      const isFatal = partsOf(error, "nonRetryable").nonRetryable === true;
-      if (this.#aborted !== undefined && !isFatal) return this.#aborted;
-      const mayRepeat = kind === "failed" && !isFatal && queue.attempts !== 1;
-      const delayMs = mayRepeat ? shortageDelayMs(host, `${name}/${id}`, error) : undefined;
-      if (delayMs !== undefined) return { kind, reason, later: { delayMs } };
-      this.#logFailure(errorFields(error));
-      // A handler whose result is refused has run to its end.
-      const isUncertain = kind === "fatal" || (!isFatal && hasUnknownOutcome(error)) || undefined;
-      return { kind: isFatal ? "fatal" : kind, ...thrown, isUncertain };
+      return this.#outcomeOfError(error, kind);
     }
+  }
+
+  #outcomeOfError(error: unknown, kind: ErrorKind): Outcome {
+    const { definition: { name, queue }, reader, host } = this.#owner;
+    const thrown = describeThrown(error);
+    const { reason } = thrown;
+    if (kind === "unreadable") return { kind, reason, reader };
+    const later = retryLaterOf(error, host.wallTime());
+    if (later !== undefined) return { kind: "failed", reason, later };
+    const isFatal = partsOf(error, "nonRetryable").nonRetryable === true;
+    if (this.#abortOutcome !== undefined && !isFatal) return this.#abortOutcome;
+    // A job that has failed for lack of memory runs again later, without using up an attempt.
+    const mayRepeat = kind === "failed" && !isFatal && queue.attempts !== 1;
+    const delayMs = mayRepeat ? shortageDelayMs(host, `${name}/${this.job.id}`, error) : undefined;
+    if (delayMs !== undefined) return { kind, reason, later: { delayMs } };
+    this.#logFailure(errorFields(error));
+    // A handler whose result is refused has run to its end.
+    const mayHaveEffect = kind === "fatal" || (!isFatal && hasUnknownOutcome(error));
+    return { kind: isFatal ? "fatal" : kind, ...thrown, isUncertain: mayHaveEffect || undefined };
   }
 
   #logFailure(cause: LogFields): void {

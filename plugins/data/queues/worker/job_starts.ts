@@ -1,6 +1,9 @@
 /**
- * Starts the handlers of a node's jobs one after another. Once they have blocked the event loop for a
- * while, the next waits until the queues have heard from their workers, so that the times do not add up.
+ * Starts the handlers of a node's jobs one after another, with pauses for heartbeats.
+ *
+ * Handlers that each block the event loop briefly could together block it beyond the silence
+ * timeout, and the queues would declare the node's workers lost. So once the starts have taken one
+ * heartbeat interval, the next waits until every queue has heard from its worker.
  */
 import { type Host, microtasksEnded, raceTimeout } from "../../../../core/mod.ts";
 import type { JobRun } from "./job_run.ts";

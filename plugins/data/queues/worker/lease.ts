@@ -1,9 +1,11 @@
 /**
- * A worker's lease on all its attempts. It ends before the primary would give them to others, so that
- * limits hold in a partition.
+ * A worker's lease on all its attempts. Each answer of the queue's primary renews it.
  *
- * After a blocked event loop, that moment has already passed. The worker then first asks the
- * primary, which may still leave it the jobs, and only aborts them if no answer comes.
+ * The primary gives the jobs of a silent worker to others. The lease expires a little earlier, and
+ * the worker then aborts its attempts, so that the concurrency limits hold in a partition.
+ *
+ * After a blocked event loop (a _stall_), that moment has already passed. The worker then first
+ * contacts the primary, which may still leave it the jobs, and aborts them only if no answer comes.
  */
 import { type Host, LazyTimer } from "../../../../core/mod.ts";
 import { contactMs } from "./job_starts.ts";
@@ -41,7 +43,7 @@ export class Lease implements Disposable {
     return this.#host.now() < this.#untilMs;
   }
 
-  /** Extends it to a monotonic time. */
+  /** Extends the lease to a time of the monotonic clock. */
   renew(untilMs: number): void {
     this.#untilMs = Math.max(this.#untilMs, untilMs);
     if (!this.isValid) return;

@@ -1,9 +1,10 @@
 /**
- * Decides which workers hold back while their node finishes its work for a restart.
+ * Decides which workers stop taking jobs while their node _quiesces_: finishes its work for a
+ * restart.
  *
- * Such a node takes no new jobs. But its running calls and jobs may await the result of a job that
- * no other node can run, and would then never finish. So a queue's only worker goes on while its
- * own node awaits a result of that queue.
+ * Such a node should take no new jobs. But its running calls and jobs may await the result of a job
+ * that no other node can run, and would then never finish. So a queue's only worker goes on while
+ * its own node awaits a result of that queue.
  */
 import { anySignal } from "../../../../core/mod.ts";
 import { QuiesceState } from "../../../shared/node/running_work.ts";
@@ -28,7 +29,8 @@ export class QuiescingWorkers {
   /** True if the workers of a queue must take no jobs. */
   holdsBack(queue: string): boolean {
     if (!this.#state.isActive) return false;
-    return !(this.#soleQueues.has(queue) && this.#connection.awaitsResultOf(queue));
+    const isNeededHere = this.#soleQueues.has(queue) && this.#connection.awaitsResultOf(queue);
+    return !isNeededHere;
   }
 
   /** Holds the workers of these queues back until the signal aborts. */
@@ -41,7 +43,9 @@ export class QuiescingWorkers {
   async #followWorkers(queue: string, signal: AbortSignal): Promise<void> {
     const connection = this.#connection;
     while (!signal.aborted) {
-      const status = await connection.ask(queue, "status", null, { signal }).catch(() => undefined);
+      const status = await connection.request(queue, "status", null, { signal }).catch(() =>
+        undefined
+      );
       if (status?.workers.every((it) => it === this.#node)) this.#soleQueues.add(queue);
       else this.#soleQueues.delete(queue);
       await connection.host.sleep(checkMs, signal).catch(() => {});

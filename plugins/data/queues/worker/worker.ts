@@ -1,8 +1,13 @@
 /**
  * Runs the jobs of one queue on this node.
  *
- * It keeps one request at the queue's primary, which answers as soon as it has jobs. A second one
- * reports outcomes, and takes the first one's place. Each answer renews one lease for all attempts.
+ * The worker keeps one long poll (`SyncRequest`) open at the queue's primary, which answers as soon
+ * as it has jobs. When the worker has _news_, such as an outcome, it sends a second request, which
+ * the primary answers at once together with the first.
+ *
+ * Every request lists all of the worker's attempts. So a job that the worker does not want is
+ * handed back by leaving it out, and a lost message needs no recovery. Each answer renews one lease
+ * for all attempts (lease.ts).
  */
 import { Buffer } from "node:buffer";
 import { hash } from "node:crypto";
@@ -58,7 +63,7 @@ export interface WorkerDependencies {
   readonly connection: Connection;
   readonly suspects: Suspects;
   readonly starts: JobStarts;
-  /** That of this node's process. */
+  /** The generation of this node's process. */
   readonly generation: number;
   /** True while the node is short of memory or quiesces, or a plugin of the handler restarts. */
   readonly mustWait: () => boolean;
@@ -73,6 +78,7 @@ export class Worker {
   readonly #connection: Connection;
   readonly #owner: RunOwner;
   readonly #self: Pick<SyncRequest, "worker" | "reader" | "settings">;
+  /** The attempts whose outcomes the queue has not confirmed, by token. */
   readonly #runs = new ChurnMap<string, JobRun>();
   readonly #inFlight = new ChurnSet<SyncRequest>();
   readonly #changed = new Condition();
@@ -81,14 +87,14 @@ export class Worker {
   readonly #starts: JobStarts;
   readonly #lease: Lease;
   readonly #mustWait: () => boolean;
-  /** True from the start of a wait until the worker has seen its end. */
-  #isWaiting = false;
+  /** True while the worker takes no jobs because of `mustWait`. */
+  #isPaused = false;
   /** The number of the latest request that was answered. */
-  #answered = 0;
+  #lastAnswered = 0;
   #concurrency: number;
-  #requests = 0;
-  #failures = 0;
-  /** True if the queue must hear from it now, even without an outcome. */
+  #lastRequest = 0;
+  #failuresInARow = 0;
+  /** True if the queue must hear from the worker now, even without an outcome. */
   #hasNews = true;
   #isSendDue = false;
   #hasReportedAborted = false;
@@ -120,7 +126,7 @@ export class Worker {
     this.#mustWait = mustWait;
     this.#lease = new Lease(host, {
       isNeeded: () => this.#runs.size > 0,
-      stalled: (lateMs) => this.#reportBlock(lateMs),
+      stalled: (lateMs) => this.#reportStall(lateMs),
       // A handler that has not read its signal may still complete its job.
       expired: () => this.#runs.values().forEach((it) => it.abort(leaseLost(), this.#lostOutcome)),
     });
@@ -152,41 +158,40 @@ export class Worker {
   /** See `StartingWorker.contact`. */
   async contact(): Promise<void> {
     if (this.#runs.size === 0) return;
-    const next = this.#requests + 1;
+    const next = this.#lastRequest + 1;
     this.#hasNews = true;
     this.#sendSoon();
-    const isDone = () => this.#answered >= next || this.problem !== undefined;
+    const isDone = () => this.#lastAnswered >= next || this.problem !== undefined;
     await this.#changed.until(isDone, this.#stopped.signal).catch(() => {});
   }
 
   /** Takes no more jobs, lets the running ones finish for `limitMs`, and hands the rest back. */
   drain(limitMs: number): Promise<void> {
-    const draining = this.#drain(limitMs); // A later call may have a shorter limit.
-    return this.#draining ??= draining;
+    // Every call starts a drain, because a later one may have a shorter limit.
+    const draining = this.#drain(limitMs);
+    this.#draining ??= draining;
+    return this.#draining;
   }
 
   async #drain(limitMs: number): Promise<void> {
     const { signal } = this.#stopped;
     if (signal.aborted) return;
-    const within = (ms: number, holds: () => boolean) =>
-      raceTimeout(
-        this.#owner.host,
-        ms,
-        this.#changed.until(holds, signal).catch(() => {}),
-        () => {},
-      );
+    const waitUntil = (isDone: () => boolean, ms: number) => {
+      const done = this.#changed.until(isDone, signal).catch(() => {});
+      return raceTimeout(this.#owner.host, ms, done, () => {});
+    };
     const haveEnded = () => this.#runs.values().every((it) => it.outcome !== undefined);
     const reason = new MycnetError("closed", "the worker is stopping");
     this.#concurrency = 0;
     this.#hasNews = true;
     for (const run of this.#runs.values()) if (!run.hasStarted) run.abort(reason, released);
     this.#sendSoon();
-    await within(limitMs, haveEnded);
+    await waitUntil(haveEnded, limitMs);
     this.#reportAborted();
     for (const run of this.#runs.values()) run.stop(reason, released);
-    await within(abortGraceMs, haveEnded);
+    await waitUntil(haveEnded, abortGraceMs);
     const isReported = () => this.#runs.size + this.#inFlight.size === 0 && !this.#hasNews;
-    if (this.isKnown) await within(reportMs, isReported);
+    if (this.isKnown) await waitUntil(isReported, reportMs);
     if (this.#runs.size > 0 && !signal.aborted) {
       const fields = { queue: this.#owner.definition.name, jobs: this.#runs.size };
       this.#owner.host.log.warn(
@@ -201,7 +206,7 @@ export class Worker {
     for (const run of this.#runs.values()) run.stop(reason, released, 0);
   }
 
-  /** Reports once, although several drains may overlap. */
+  /** Logs the jobs that a drain aborts. It does so once, although several drains may overlap. */
   #reportAborted(): void {
     if (this.#hasReportedAborted) return;
     this.#hasReportedAborted = true;
@@ -209,7 +214,7 @@ export class Worker {
     reportAborted(this.#owner.host, [{ ...this.runningWork, count: running.length }]);
   }
 
-  /** Waits a turn, so that jobs that end together are reported together. */
+  /** Sends a request after a turn of the event loop, so that jobs that end together share it. */
   #sendSoon(): void {
     if (this.#isSendDue || this.#stopped.signal.aborted) return;
     this.#isSendDue = true;
@@ -224,7 +229,9 @@ export class Worker {
     });
   }
 
+  /** Returns the request to send now, or undefined if none is needed. */
   #nextRequest(): SyncRequest | undefined {
+    // A request that is no long poll is answered at once, and its answer triggers the next.
     if (this.#inFlight.values().some((it) => !it.waits)) return undefined;
     const holding: string[] = [];
     const outcomes: [string, Outcome][] = [];
@@ -237,8 +244,9 @@ export class Worker {
       if (!hasLease) run.isOverdue = true;
       if (run.isOverdue) overdue.push([token, run.job.id]);
       if (run.progress !== undefined) progress.push([token, run.progress]);
-      if (outcome === undefined || bytes >= messageBytes) holding.push(token);
-      else {
+      if (outcome === undefined || bytes >= messageBytes) {
+        holding.push(token);
+      } else {
         outcomes.push([token, outcome]);
         bytes += sizeOf(outcome);
       }
@@ -248,12 +256,15 @@ export class Worker {
       : Math.min(this.#concurrency, holding.length);
     this.#suspects.prepare(holding.length < concurrency);
     const waits = outcomes.length === 0 && !this.#hasNews && !this.#suspects.hasNews;
-    const isHeld = !this.#suspects.hasNewOffer &&
-      this.#inFlight.values().some((it) => it.number === this.#requests);
-    if (waits && (isHeld || concurrency + holding.length === 0)) return undefined;
+    const hasCurrentPoll = !this.#suspects.hasNewOffer &&
+      this.#inFlight.values().some((it) => it.number === this.#lastRequest);
+    const hasDrained = concurrency === 0 && holding.length === 0;
+    if (waits && (hasCurrentPoll || hasDrained)) return undefined;
     this.#hasNews = false;
-    const number = ++this.#requests;
-    const settled = (this.#inFlight.values().next().value?.number ?? number) - 1;
+    this.#lastRequest++;
+    const number = this.#lastRequest;
+    const [oldestInFlight] = this.#inFlight.values();
+    const settled = (oldestInFlight?.number ?? number) - 1;
     return {
       ...this.#self,
       concurrency,
@@ -269,19 +280,19 @@ export class Worker {
     };
   }
 
-  /** Returns false while it must wait. The worker asks for jobs again afterwards. */
+  /** Returns false while `mustWait` holds, and starts checking for the end of that. */
   #takesJobs(): boolean {
-    if (!this.#isWaiting && this.#mustWait()) void this.#waitToResume();
-    return !this.#isWaiting;
+    if (!this.#isPaused && this.#mustWait()) void this.#waitToResume();
+    return !this.#isPaused;
   }
 
   async #waitToResume(): Promise<void> {
     const { signal } = this.#stopped;
-    this.#isWaiting = true;
+    this.#isPaused = true;
     do {
       await this.#owner.host.sleep(recoveryCheckMs, signal).catch(() => {});
     } while (!signal.aborted && this.#mustWait());
-    this.#isWaiting = false;
+    this.#isPaused = false;
     this.#hasNews = true;
     this.#sendSoon();
   }
@@ -294,15 +305,15 @@ export class Worker {
     this.#inFlight.add(request);
     if (request.outcomes.length > 0) host.mark?.("job.reportingOutcome");
     try {
-      const response = await this.#connection.ask(name, "sync", request, {
+      const response = await this.#connection.request(name, "sync", request, {
         signal,
         timeout,
         priority: "high",
       });
       this.problem = undefined;
-      this.#failures = 0;
+      this.#failuresInARow = 0;
       this.isKnown = true;
-      this.#answered = Math.max(this.#answered, request.number);
+      this.#lastAnswered = Math.max(this.#lastAnswered, request.number);
       if (!signal.aborted) this.#receive(request, response, sentMs);
     } catch (error) {
       if (signal.aborted) return;
@@ -313,7 +324,9 @@ export class Worker {
         { queue: name, reason: textOf(error) },
         name,
       );
-      await backOff(host, retries, this.#failures++, signal);
+      const earlierFailures = this.#failuresInARow;
+      this.#failuresInARow++;
+      await backOff(host, retries, earlierFailures, signal);
       this.#hasNews = true;
     }
     this.#inFlight.delete(request);
@@ -321,6 +334,9 @@ export class Worker {
     this.#sendSoon();
   }
 
+  /**
+   * Applies an answer: drops what the queue has confirmed, aborts attempts, and starts new jobs.
+   */
   #receive(
     request: SyncRequest,
     { jobs, cancelled, revoked, aborted, heldMs, nextSuspect }: SyncResponse,
@@ -332,9 +348,10 @@ export class Worker {
       if (run?.outcome === outcome) runs.delete(token);
     }
     this.#suspects.confirmed(request);
-    if (request.number === this.#requests) this.#suspects.next = nextSuspect;
+    if (request.number === this.#lastRequest) this.#suspects.next = nextSuspect;
     for (const [token, sent] of request.progress) {
-      if (runs.get(token)?.progress === sent) runs.get(token)!.progress = undefined;
+      const run = runs.get(token);
+      if (run?.progress === sent) run.progress = undefined;
     }
     this.#abortRuns(cancelled, revoked, new Map(aborted));
     const untilMs = sentMs + heldMs + request.worker.silenceMs - leaseMarginMs;
@@ -377,12 +394,18 @@ export class Worker {
     }
   }
 
-  /** An outage uses up no attempt. A stall must, or the job that causes it would repeat forever. */
+  /**
+   * The outcome of an attempt whose lease is lost. An outage uses up no attempt. A blocked event
+   * loop does, or else the job that blocks it would be repeated for ever.
+   */
   get #lostOutcome(): Outcome {
     return this.#lease.hasStalled ? blocked : released;
   }
 
-  /** Returns undefined if two primaries have used the same offer of a slot. */
+  /**
+   * Creates the run of a job. Returns undefined for a suspect whose slot is taken already, which
+   * happens if two primaries have accepted the same offer.
+   */
   #accept(job: Assignment, request: SyncRequest): JobRun | undefined {
     const { token, isSuspect } = job;
     if (!isSuspect) return new JobRun(this.#owner, job);
@@ -394,7 +417,7 @@ export class Worker {
     return slot && new JobRun(this.#owner, job, (start) => slot.run(suspect, start));
   }
 
-  #reportBlock(lateMs: number): void {
+  #reportStall(lateMs: number): void {
     const { log, definition: { name } } = this.#owner;
     const { silenceMs } = this.#self.worker;
     const { blocker } = this.#starts;

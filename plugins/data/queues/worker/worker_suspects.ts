@@ -1,9 +1,15 @@
 /**
- * A worker's slots for suspects (plugins/shared/calls/suspects.ts).
+ * Gets a worker the slots in which it runs _suspects_: jobs that may have crashed their workers. A
+ * node has few such slots, so that the culprit can be told apart
+ * (plugins/shared/calls/suspects.ts).
  *
- * An attempt counts from the moment when the queue assigns it, so a suspect cannot wait for its slot
- * on the worker. Instead the queue says that a suspect is next, and the worker takes a slot and
- * offers it. A slot that the next answer has not used is freed, so a paused queue holds up no other.
+ * A crash counts against a job from the moment when the queue assigns it, so a suspect cannot wait
+ * for its slot on the worker. Instead there is a handshake:
+ *
+ * - The queue's answer says that a suspect is next.
+ * - The worker acquires a slot, and _offers_ it in its next request.
+ * - The answer assigns the suspect to that slot, or else the slot is freed. So a paused queue does
+ *   not keep a slot from other queues.
  */
 import type { Isolation, Suspects, SuspectSlot } from "../../../shared/calls/suspects.ts";
 import type { SuspectReport } from "../state/starting.ts";
@@ -14,12 +20,12 @@ interface Offer {
   readonly slot: SuspectSlot;
   /** The numbers of the unanswered requests that have offered it. */
   readonly requests: Set<number>;
-  /** True once one of them was answered. */
+  /** True once one of those requests has ended without a job for the slot. */
   isDeclined: boolean;
 }
 
 /** A change of `SuspectReport.waiting` that the queue has not confirmed. */
-interface Change {
+interface UnconfirmedChange {
   /** The number of the latest request before it. */
   readonly after: number;
   confirm(): void;
@@ -32,9 +38,9 @@ export class WorkerSuspects implements Disposable {
   readonly #suspects: Suspects;
   readonly #changed: () => void;
   /** The slots of attempts, by token. */
-  readonly #held = new Map<string, SuspectSlot>();
+  readonly #slots = new Map<string, SuspectSlot>();
   readonly #waiting = new Set<string>();
-  readonly #unconfirmed = new Set<Change>();
+  readonly #unconfirmed = new Set<UnconfirmedChange>();
   #offer: Offer | undefined;
   #acquiring: AbortController | undefined;
   #latestRequest = 0;
@@ -59,7 +65,7 @@ export class WorkerSuspects implements Disposable {
   prepare(hasRoom: boolean): void {
     if (!hasRoom || this.next === undefined) {
       this.#stopAcquiring();
-      if (this.hasNewOffer) this.#withdraw();
+      if (this.hasNewOffer) this.#withdrawOffer();
       return;
     }
     if (this.#offer !== undefined || this.#acquiring !== undefined) return;
@@ -68,13 +74,13 @@ export class WorkerSuspects implements Disposable {
     else this.#offer = { slot, requests: new Set(), isDeclined: false };
   }
 
-  /** Returns its part of a request. @param holding the tokens of the attempts that go on. */
+  /** Returns this part of a request. @param holding the tokens of the attempts that go on. */
   report(request: number, holding: readonly string[]): SuspectReport {
     const offer = this.#offer?.isDeclined ? undefined : this.#offer;
     offer?.requests.add(request);
     this.#latestRequest = request;
     return {
-      held: this.#held.size === 0 ? 0 : holding.filter((it) => this.#held.has(it)).length,
+      held: this.#slots.size === 0 ? 0 : holding.filter((it) => this.#slots.has(it)).length,
       offered: offer?.slot.isolation,
       expected: this.next,
       waiting: this.#waiting.size === 0 ? undefined : [...this.#waiting],
@@ -86,7 +92,7 @@ export class WorkerSuspects implements Disposable {
     const offer = this.#offer;
     if (!offer?.requests.has(number)) return undefined;
     this.#offer = undefined;
-    this.#held.set(token, offer.slot);
+    this.#slots.set(token, offer.slot);
     return offer.slot;
   }
 
@@ -98,11 +104,14 @@ export class WorkerSuspects implements Disposable {
     return new Promise((confirm) => this.#unconfirmed.add({ after: this.#latestRequest, confirm }));
   }
 
-  /** The queue has stored all that a request said. */
+  /**
+   * Called when the queue has stored a request. Frees the slots of the attempts that it has
+   * reported.
+   */
   confirmed({ number, outcomes }: SyncRequest): void {
     for (const [token] of outcomes) {
-      this.#held.get(token)?.[Symbol.dispose]();
-      this.#held.delete(token);
+      this.#slots.get(token)?.[Symbol.dispose]();
+      this.#slots.delete(token);
       this.#waiting.delete(token);
     }
     for (const change of this.#unconfirmed) {
@@ -112,23 +121,28 @@ export class WorkerSuspects implements Disposable {
     }
   }
 
-  /** A request was answered or has failed, and its jobs have got their slots. */
+  /**
+   * Called when a request has ended and its jobs have their slots. Frees an offer that was not
+   * used.
+   */
   ended({ number }: SyncRequest): void {
     const offer = this.#offer;
-    if (!offer?.requests.delete(number)) return;
+    if (!offer?.requests.has(number)) return;
+    offer.requests.delete(number);
     offer.isDeclined = true;
-    if (offer.requests.size === 0) this.#withdraw();
+    if (offer.requests.size === 0) this.#withdrawOffer();
   }
 
   [Symbol.dispose](): void {
     this.#stopAcquiring();
-    this.#withdraw();
-    for (const slot of this.#held.values()) slot[Symbol.dispose]();
+    this.#withdrawOffer();
+    for (const slot of this.#slots.values()) slot[Symbol.dispose]();
     for (const change of this.#unconfirmed) change.confirm();
   }
 
   #acquire(isolation: Isolation): void {
-    const { signal } = this.#acquiring = new AbortController();
+    this.#acquiring = new AbortController();
+    const { signal } = this.#acquiring;
     this.#suspects.acquire(isolation, signal).then((slot) => {
       if (signal.aborted) return slot[Symbol.dispose]();
       this.#acquiring = undefined;
@@ -142,7 +156,7 @@ export class WorkerSuspects implements Disposable {
     this.#acquiring = undefined;
   }
 
-  #withdraw(): void {
+  #withdrawOffer(): void {
     this.#offer?.slot[Symbol.dispose]();
     this.#offer = undefined;
   }
