@@ -28,7 +28,7 @@ import { TimeSlicer } from "../../shared/node/time_slicer.ts";
 import { workflowsSource } from "./admin/application.ts";
 import { ReloadGates } from "../../shared/node/reload_gate.ts";
 
-/** Starts the part. */
+/** Registers routes, metrics and health. The globals are wrapped only once a workflow is hosted. */
 export function startServer(
   { host, needs, own, contribute }: WorkflowsScope,
   connection: Connection,
@@ -72,7 +72,9 @@ export function startServer(
   let hiding: Disposable | undefined;
   let following: AsyncDisposable | undefined;
   const followRestores = (engine: Coordination): Disposable =>
-    followKey(host, engine, undonePeriods, (it) => parts.undonePeriods = decodePeriods(it));
+    followKey(host, engine, undonePeriods, (it) => {
+      parts.undonePeriods = decodePeriods(it);
+    });
   return {
     host(definition, body, options = {}) {
       hiding ??= own(hideBodyRejections());

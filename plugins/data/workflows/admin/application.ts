@@ -1,4 +1,7 @@
-/** The workflows' part of the application's status. */
+/**
+ * The workflows' part of the application's status: the runs that need attention, and the workflows
+ * that cannot be read.
+ */
 import {
   type Host,
   type Peers,
@@ -40,10 +43,13 @@ export function workflowsSource(
       ]);
       const failures = all.flatMap((it) => it.unavailable ?? []);
       // Without a quorum the logs cannot be listed either, which would only repeat the reason.
-      const others = unhosted.filter((it) => it.name !== undefined || failures.length === 0);
-      const unavailable = [...failures, ...others];
+      const unhostedToReport = unhosted.filter((it) =>
+        it.name !== undefined || failures.length === 0
+      );
+      const unavailable = [...failures, ...unhostedToReport];
       const troubledRuns = all.flatMap((it) => it.troubledRuns ?? []);
-      // An empty list says that all runs are well.
+      // An empty `troubledRuns` claims that all runs are well, so it is left out unless all were
+      // read.
       const areAllRead = hosted.length > 0 && unavailable.length === 0;
       return areAllRead || troubledRuns.length > 0
         ? { troubledRuns, unavailable }

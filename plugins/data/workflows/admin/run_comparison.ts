@@ -1,4 +1,11 @@
-/** Compares a backup's runs with the present ones, before a restore takes them back alone. */
+/**
+ * Finds the runs that could repeat an effect if their workflow is restored without its sessions.
+ *
+ * A restored run forgets the transactions that it has committed and the children that it has
+ * started since the backup, but their effects remain. So the backup's unfinished runs are compared
+ * with the present ones. A run that has no such new effect is restored as it is. Any other gets
+ * `mayRepeat`, and becomes stuck before its next transaction or child (../run/restores.ts).
+ */
 import { encode } from "@mycnet/protocols/codec";
 import type { SessionImage } from "../../../shared/backup/blocks.ts";
 import { tryDecode } from "../../../shared/encoding/decoding.ts";
@@ -14,18 +21,22 @@ import type { Meta } from "../state/store.ts";
 /** The number of runs that a warning names. */
 const maxNamedRuns = 10;
 
-/** A committed transaction or a started child, with what tells it from the run's others. */
+/** A committed transaction or a started child. */
 interface Effect {
+  /** The run's number. */
   readonly run: number;
+  /** The id of the transaction or the child. */
   readonly id: unknown;
 }
 
-/** The seed of a run's idempotency keys tells it from an earlier run with its number. */
+/**
+ * The comparison of one workflow. A restore calls `add` for each row, then `compare`, then `mark`.
+ */
 export class CommitComparison implements RestoreComparison {
   shards: number | undefined;
-  /** The file's unfinished runs that are not cleared, by their number. */
+  /** The backup's unfinished runs, by number. `compare` removes those that are safe to restore. */
   readonly #runs = new Map<number, Pick<RunRecord, "id" | "seed">>();
-  /** The effects that the file has, by the run's number. */
+  /** The ids of the effects that the backup has, by the run's number. */
   readonly #effects = new Map<number, Set<unknown>>();
 
   warning(workflow: string): string | undefined {
@@ -38,7 +49,10 @@ export class CommitComparison implements RestoreComparison {
       `one, and \`mycnet workflows list ${workflow} stuck\` then shows it.`;
   }
 
-  /** A run's commits sort before it, and its steps after it. */
+  /**
+   * Takes a row of the backup. A run's commit rows come before the run's row, and its steps after
+   * it.
+   */
   add([key, , state]: SessionImage): void {
     this.shards ??= shardsIn(key, state);
     const effect = commitOf(key, state) ?? this.#childOf(key, state);
@@ -52,19 +66,21 @@ export class CommitComparison implements RestoreComparison {
   }
 
   async compare(present: TypeShards): Promise<void> {
-    for (const shard of this.#runs.size === 0 ? [] : present.all) {
-      const unchanged = new Set<number>();
-      const advanced = new Set<number>();
+    if (this.#runs.size === 0) return;
+    for (const shard of present.all) {
+      const stillPresent = new Set<number>();
+      const withNewEffects = new Set<number>();
       const prefix = `${rowGroupOf(shard, present.all.length)}/`;
       for await (const [key, state] of rowsOf(present, shard, prefix)) {
         const effect = commitOf(key, state) ?? this.#childOf(key, state);
         const isNew = effect !== undefined && !this.#effects.get(effect.run)?.has(effect.id);
-        if (isNew && this.#runs.has(effect.run)) advanced.add(effect.run);
+        if (isNew && this.#runs.has(effect.run)) withNewEffects.add(effect.run);
         const run = runOf(key, state);
         if (run === undefined || run.mayRepeat) continue;
-        if (this.#runs.get(run.number)?.seed === run.seed) unchanged.add(run.number);
+        // After an earlier restore, another run may have this number. The seed tells them apart.
+        if (this.#runs.get(run.number)?.seed === run.seed) stillPresent.add(run.number);
       }
-      for (const number of unchanged.difference(advanced)) this.#runs.delete(number);
+      for (const number of stillPresent.difference(withNewEffects)) this.#runs.delete(number);
     }
   }
 
@@ -75,9 +91,10 @@ export class CommitComparison implements RestoreComparison {
     return [key, stateVersion, encode(runLayout.pack({ ...run, mayRepeat: true })), ...rest];
   }
 
-  /** A child that has started since the backup may be gone with it, and would start again. */
+  /** Returns the started child in a step's row, if the step belongs to one of the compared runs. */
   #childOf(key: string, state: Uint8Array): Effect | undefined {
-    const run = Number(/^\d+\/step\/(\d+)\./.exec(key)?.[1]);
+    const [, runNumber] = /^\d+\/step\/(\d+)\./.exec(key) ?? [];
+    const run = Number(runNumber);
     const packed = this.#runs.has(run) ? tryDecode(state) : undefined;
     if (!Array.isArray(packed)) return undefined;
     const { kind, target, sent } = stepLayout.unpack(packed) as StepRecord;

@@ -59,10 +59,13 @@ class Pass {
   readonly #from: number;
   readonly #limitBytes: number;
   /** The rows of the runs whose steps are still to come, by `<workflow>/<group>/<number>`. */
-  readonly #held = new Map<string, Uint8Array>();
-  /** The run whose steps are arriving, by `<workflow>/<group>`. The shards' blocks are mixed. */
+  readonly #pending = new Map<string, Uint8Array>();
+  /**
+   * The run whose steps are arriving, by `<workflow>/<group>`. The blocks of the shards are
+   * interleaved.
+   */
   readonly #current = new Map<string, BackupRun>();
-  #heldBytes = 0;
+  #pendingBytes = 0;
   #position = 0;
 
   /** @param from the number of unfinished runs that earlier passes have taken. */
@@ -71,7 +74,7 @@ class Pass {
     this.#limitBytes = limitBytes;
   }
 
-  /** Takes a row. Returns a run if the row shows that it has no further steps. */
+  /** Takes a row. Returns the shard's previous run if this row is the first step of another. */
   add(workflow: string, key: string, row: Uint8Array): BackupRun | undefined {
     const [group, table, rest] = key.split("/", 3);
     const shard = `${workflow}/${group}`;
@@ -84,7 +87,7 @@ class Pass {
       previous.steps.push(stepOf(row));
       return undefined;
     }
-    const run = this.#release(`${shard}/${number}`);
+    const run = this.#takePending(`${shard}/${number}`);
     run?.steps.push(stepOf(row));
     if (run === undefined) this.#current.delete(shard);
     else this.#current.set(shard, run);
@@ -94,7 +97,7 @@ class Pass {
   /** Yields the last run of each shard, and those without steps. */
   *finish(): Generator<BackupRun> {
     for (const run of this.#current.values()) yield sorted(run);
-    for (const key of this.#held.keys()) yield this.#release(key)!;
+    for (const key of this.#pending.keys()) yield this.#takePending(key)!;
   }
 
   #addRun(shard: string, row: Uint8Array): void {
@@ -104,20 +107,20 @@ class Pass {
     const position = this.#position;
     this.#position++;
     if (position < this.#from) return;
-    if (this.#heldBytes >= this.#limitBytes) {
+    if (this.#pendingBytes >= this.#limitBytes) {
       this.next = position;
       return;
     }
     // A view would keep its whole block in memory.
-    this.#held.set(`${shard}/${record.number}`, Uint8Array.from(row));
-    this.#heldBytes += row.length + bytesPerRun;
+    this.#pending.set(`${shard}/${record.number}`, Uint8Array.from(row));
+    this.#pendingBytes += row.length + bytesPerRun;
   }
 
-  #release(key: string): BackupRun | undefined {
-    const row = this.#held.get(key);
+  #takePending(key: string): BackupRun | undefined {
+    const row = this.#pending.get(key);
     if (row === undefined) return undefined;
-    this.#held.delete(key);
-    this.#heldBytes -= row.length + bytesPerRun;
+    this.#pending.delete(key);
+    this.#pendingBytes -= row.length + bytesPerRun;
     const [workflow] = key.split("/");
     return { workflow, record: runOf(row), steps: [], takenAt: this.takenAt };
   }

@@ -1,4 +1,11 @@
-/** Replays the unfinished runs of a backup against new code, by the rules of a host. */
+/**
+ * Implements `checkWorkflows`: finds out before a deploy what new code would do to existing runs.
+ *
+ * Each unfinished run of a backup is replayed in a dry run, which executes no step, with the checks
+ * that a host would apply. A step that the new code adds has no stored result, so it gets a made-up
+ * one, a _placeholder_ (../run/dry_run.ts). A finding says that the run would block, fail or run a
+ * new step.
+ */
 import {
   type BackupSource,
   checkWorkflow,
@@ -48,7 +55,10 @@ export async function* checkRuns(
 }
 
 function versionsOf(code: readonly WorkflowCode[]): Map<string, Versions> {
-  const isPair = (it: unknown): boolean => Array.isArray(it) && typeof it[1] === "function";
+  const isPair = (it: unknown): boolean => {
+    const [, body] = Array.isArray(it) ? it : [];
+    return typeof body === "function";
+  };
   if (!Array.isArray(code) || code.length === 0 || !code.every(isPair)) {
     throw invalidOption("checkWorkflows", "the code must be a list of [definition, body] pairs");
   }
@@ -72,23 +82,23 @@ async function checkRun(
 ): Promise<Verdict | undefined> {
   const number = hasBegun(record, steps) ? record.version : versionFrom(versions, record.version);
   const version = versions.get(number ?? record.version);
-  if (version === undefined) return blocks(`the code has no version ${record.version}`);
+  if (version === undefined) return blockedVerdict(`the code has no version ${record.version}`);
   const input = readInput(version.definition, record);
-  if (typeof input === "string") return blocks(input);
+  if (typeof input === "string") return blockedVerdict(input);
   const parsed = { ...record, ...inputOf(input) };
   const stored = { workflow: { name }, store: { time: takenAt }, record: parsed, steps };
   const dry = new DryRun(stored, version, pause);
   const { replay } = dry;
   await dry.start();
   const change = unsafeChange(replay, record, steps);
-  if (change !== undefined) return blocks(change);
-  // Later on, the body may end only because of a placeholder.
+  if (change !== undefined) return blockedVerdict(change);
+  // Only an end before the first placeholder counts, since a placeholder may cause a later one.
   const end = record.ending ? undefined : replay.end;
   if (end !== undefined) await rejectionEventsFired({ barrier: pause });
   const added = await followAdditions(dry, new RenameGuard(dry, replay, pause));
-  if (replay.mismatch !== undefined) return blocks(replay.mismatch);
+  if (replay.mismatch !== undefined) return blockedVerdict(replay.mismatch);
   const { ending, bug } = end === undefined ? {} : endingOf({ name, versions }, replay, end);
-  if (bug !== undefined) return blocks(bug);
+  if (bug !== undefined) return blockedVerdict(bug);
   if (ending?.error) return { outcome: "fails", reason: `it would fail: ${ending.error.message}` };
   return added.length > 0 ? { outcome: "runsNewStep", reason: describeAdded(added) } : undefined;
 }
@@ -115,7 +125,7 @@ async function followAdditions(dry: DryRun, guard: RenameGuard): Promise<StepRec
   return added;
 }
 
-function blocks(reason: string): Verdict {
+function blockedVerdict(reason: string): Verdict {
   return { outcome: "blocks", reason };
 }
 

@@ -1,4 +1,9 @@
-/** Works through many runs, with a page of each shard at a time. A failover repeats no page. */
+/**
+ * Counts or changes many runs. Each round sends one page's request to every shard that is not done.
+ *
+ * The cursor of the whole operation joins those of the shards, each as `<shard>.<bound>.<after>`
+ * (see `BulkRequest`). A failover repeats no page.
+ */
 import {
   type BulkRunOptions,
   CallError,
@@ -50,12 +55,16 @@ export async function changeNextRuns(
   options: SessionCallOptions,
 ): Promise<BulkCounts> {
   const shards = await connection.shardsOf(name, options);
-  const cursors = request.after === ""
-    ? (await connection.bounds(name, options)).map((bound, shard) => ({ shard, bound, after: "" }))
-    : parseCursors(request.after, shards);
+  let cursors: ShardCursor[];
+  if (request.after === "") {
+    const bounds = await connection.bounds(name, options);
+    cursors = bounds.map((bound, shard) => ({ shard, bound, after: "" }));
+  } else {
+    cursors = parseCursors(request.after, shards);
+  }
   const pages = await Promise.all(cursors.map(({ shard, after, bound }) => {
     const id = wholeShardKeyOf(shard, shards);
-    return connection.ask({ name, id }, "bulk", { ...request, after, bound }, options);
+    return connection.request({ name, id }, "bulk", { ...request, after, bound }, options);
   }));
   const unfinished = pages.flatMap(({ next }, at) =>
     next === undefined ? [] : [{ ...cursors[at], after: next }]

@@ -1,4 +1,7 @@
-/** The clients of one run, and of all runs of a workflow. */
+/**
+ * Implements `RunClient` and `RunCollection`: each method checks its arguments, and sends requests
+ * to the primary of the run's shard. A wait for a result or a reply is a repeated long poll.
+ */
 import { decode } from "@mycnet/protocols/codec";
 import {
   CallError,
@@ -31,7 +34,7 @@ import { changeRuns } from "./bulk.ts";
 import { longPoll } from "./long_poll.ts";
 import { outlastMove } from "./newer_host.ts";
 
-type Answer = ReturnType<Requests["wait"]>;
+type RunOutcome = ReturnType<Requests["wait"]>;
 type WaitOptions = NonNullable<Parameters<RunClient["result"]>[0]>;
 
 const pageRuns = 200;
@@ -56,7 +59,7 @@ export function runClient(
       const idempotencyKey = connection.host.id();
       const metadata = fieldMetadata(definition, { input });
       const send = (attempt: SessionCallOptions) =>
-        connection.ask(run, "start", { input, version }, { ...attempt, signal, metadata });
+        connection.request(run, "start", { input, version }, { ...attempt, signal, metadata });
       const { duplicate } = timeout === undefined
         ? await outlastMove(idempotencyKey, send)
         : await send({ idempotencyKey, timeout });
@@ -79,7 +82,7 @@ export function runClient(
       const metadata = fieldMetadata(definition, start, { name, value });
       await outlastMove<unknown>(idempotencyKey, (attempt) => {
         const options = { ...attempt, metadata };
-        if (start === undefined) return connection.ask(run, "signal", { name, value }, options);
+        if (start === undefined) return connection.request(run, "signal", { name, value }, options);
         const request = { name, value, start: { ...start, version } };
         return signalOrStart(connection, run, request, options);
       });
@@ -92,7 +95,7 @@ export function runClient(
       return await awaitOtherWork(reply);
     },
     async getStatus() {
-      return (await connection.ask(run, "getStatus", null)).status;
+      return (await connection.request(run, "getStatus", null)).status;
     },
     async *subscribe(options = {}) {
       validateStrictly("subscribe", options, subscribeRules);
@@ -103,12 +106,12 @@ export function runClient(
     get: () => readRun(connection, run),
     async cancel(options = {}) {
       validateStrictly("cancel", options, { force: option.boolean });
-      return await connection.ask(run, "cancel", options.force ?? false);
+      return await connection.request(run, "cancel", options.force ?? false);
     },
-    retry: () => connection.ask(run, "retry", null),
-    skip: () => connection.ask(run, "skip", null),
+    retry: () => connection.request(run, "retry", null),
+    skip: () => connection.request(run, "skip", null),
     async delete() {
-      return await connection.ask(run, "delete", null);
+      return await connection.request(run, "delete", null);
     },
   });
   return client;
@@ -134,11 +137,13 @@ export function runCollection(connection: Connection, name: string): RunCollecti
 
 async function readRun(connection: Connection, target: Target): Promise<RunInfo | undefined> {
   const steps: StepRecord[] = [];
-  for (let number: number | undefined;;) {
-    const page = await connection.ask(target, "get", steps.length);
+  let runNumber: number | undefined;
+  while (true) {
+    const page = await connection.request(target, "get", steps.length);
     if (page === null) return undefined;
-    // It has continued as a new run between two pages.
-    if (page.run.number !== (number ??= page.run.number)) return readRun(connection, target);
+    runNumber ??= page.run.number;
+    const hasContinuedAsNew = page.run.number !== runNumber;
+    if (hasContinuedAsNew) return readRun(connection, target);
     steps.push(...page.steps);
     if (page.next === undefined) return infoOf(page.run, steps, decode, page.status);
   }
@@ -150,7 +155,7 @@ async function signalOrStart(
   request: SignalRequest,
   options: SessionCallOptions,
 ): Promise<{ ticket: string }> {
-  return await connection.ask(run, "signalOrStart", request, options);
+  return await connection.request(run, "signalOrStart", request, options);
 }
 
 /** Sends a signal, and returns its reply. */
@@ -163,14 +168,14 @@ async function sendRequest(
   const untilMs = connection.host.now() + parseDuration(timeout);
   const options = { idempotencyKey, timeout, signal, metadata };
   const { ticket } = start === undefined
-    ? await connection.ask(run, "request", { name, value }, options)
+    ? await connection.request(run, "request", { name, value }, options)
     : await signalOrStart(connection, run, { name, value, start, wantsReply: true }, options);
   const answer = await longPoll(
     connection,
     untilMs - connection.host.now(),
     signal,
     async (options) => {
-      const answer = await connection.ask(run, "reply", { ticket }, options);
+      const answer = await connection.request(run, "reply", { ticket }, options);
       return answer.state === "pending" ? undefined : answer;
     },
   );
@@ -200,32 +205,32 @@ function timeoutMsOf({ timeout }: WaitOptions): number {
   return timeout === undefined ? Infinity : parseDuration(timeout);
 }
 
-function hasRested(answer: Answer): boolean {
+function isFinishedOrStuck(answer: RunOutcome): boolean {
   return isFinished(answer) || answer.state === "stuck";
 }
 
-/** Starts a run unless it exists, and waits as `waitForEnd`. */
+/** Starts a run unless it exists, and waits until it has finished or is stuck. */
 async function startAndWait(
   connection: Connection,
   run: Target,
   start: { readonly input: unknown; readonly version: number },
   options: WaitOptions & Pick<SessionCallOptions, "metadata">,
-): Promise<Answer> {
+): Promise<RunOutcome> {
   const { signal, metadata } = options;
   const timeoutMs = timeoutMsOf(options);
   const sinceMs = connection.host.now();
   const leftMs = (): number => Math.max(1, timeoutMs - (connection.host.now() - sinceMs));
-  // The run's id makes a repeat harmless, so the host need not compare idempotency keys.
+  // The run's id makes a repeat harmless, so it stands in for an idempotency key, and none is sent.
   const answer = await outlastMove(
     run.id,
     ({ timeout }) =>
-      connection.ask(run, "execute", start, {
+      connection.request(run, "execute", start, {
         timeout: Math.min(Number(timeout), leftMs()),
         signal,
         metadata,
       }),
   );
-  if (hasRested(answer)) return answer;
+  if (isFinishedOrStuck(answer)) return answer;
   return await waitForEnd(connection, run, timeoutMs, signal, sinceMs);
 }
 
@@ -239,12 +244,12 @@ async function waitForEnd(
   timeoutMs: number,
   signal: AbortSignal | undefined,
   sinceMs?: number,
-): Promise<Answer> {
+): Promise<RunOutcome> {
   const spentMs = sinceMs === undefined ? 0 : connection.host.now() - sinceMs;
   const limitMs = Math.min(timeoutMs, spentMs + (currentCall()?.deadline() ?? Infinity));
   const answer = await longPoll(connection, limitMs - spentMs, signal, async (options) => {
-    const answer = await connection.ask(run, "wait", null, options);
-    return hasRested(answer) ? answer : undefined;
+    const answer = await connection.request(run, "wait", null, options);
+    return isFinishedOrStuck(answer) ? answer : undefined;
   });
   if (answer !== undefined) return answer;
   const message = `${runLabel(run.name, run.id)} has not finished within ${Math.ceil(limitMs)} ms`;
@@ -254,7 +259,7 @@ async function waitForEnd(
 }
 
 /** Returns the error of a run that has not completed. */
-export function runError({ name, id }: Target, { state, reason, error }: Answer): MycnetError {
+export function runError({ name, id }: Target, { state, reason, error }: RunOutcome): MycnetError {
   const run = runLabel(name, id);
   if (state === "stuck") return new MycnetError("run_stuck", `${run} is stuck: ${reason}`);
   if (state === "cancelled") {
@@ -264,7 +269,7 @@ export function runError({ name, id }: Target, { state, reason, error }: Answer)
   return new MycnetError("run_failed", `${run} has failed: ${reason ?? cause.message}`, { cause });
 }
 
-function resultOf(run: Target, answer: Answer): unknown {
+function resultOf(run: Target, answer: RunOutcome): unknown {
   if (answer.state !== "completed") throw runError(run, answer);
   return answer.value && decode(answer.value);
 }

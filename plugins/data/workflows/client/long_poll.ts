@@ -1,4 +1,6 @@
-/** Repeats a request that a host holds until it has news. */
+/**
+ * Repeats a long poll, a request that the host answers only when it has news or after a time limit.
+ */
 import {
   abortedError,
   anySignal,
@@ -11,19 +13,24 @@ import type { Connection } from "../requests/connection.ts";
 import { longPollMs } from "../requests/wire.ts";
 
 const retryMs = 250;
+/** Leaves the host time to answer after its own limit. */
+const requestTimeoutMs = 1.5 * longPollMs;
 
-/** Returns the first answer other than undefined, through any outage, or undefined at the timeout. */
+/**
+ * Calls `poll` until it returns a value, and retries transient errors. Returns undefined at the
+ * timeout.
+ */
 export async function longPoll<T>(
   { host, signal: stopped }: Connection,
   timeoutMs: number,
   signal: AbortSignal | undefined,
-  ask: (options: SessionCallOptions) => Promise<T | undefined>,
+  poll: (options: SessionCallOptions) => Promise<T | undefined>,
 ): Promise<T | undefined> {
   const untilMs = host.now() + Math.min(timeoutMs, currentCall()?.deadline() ?? Infinity);
   while (host.now() < untilMs) {
     try {
-      const timeout = Math.max(1, Math.min(untilMs - host.now(), 1.5 * longPollMs));
-      const answer = await ask({ timeout, signal });
+      const timeout = Math.max(1, Math.min(untilMs - host.now(), requestTimeoutMs));
+      const answer = await poll({ timeout, signal });
       if (answer !== undefined) return answer;
     } catch (error) {
       if (!signal?.aborted && !hasTrait(error, "transient", "answer_gone")) throw error;

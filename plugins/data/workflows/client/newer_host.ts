@@ -1,8 +1,9 @@
 /**
- * Lets a start of a new version, or a new signal, outlast a rolling deploy.
+ * Keeps a start of a new version, or a new signal, from timing out during a rolling deploy.
  *
- * Its shard must first move to a host with that code. The move waits for the running steps, which
- * may take longer than a request is tried.
+ * The run's shard must first move to a host with the new code. The move waits for the running
+ * steps, which may take longer than a request's timeout. So such a request is repeated with a
+ * longer one.
  */
 import {
   codeOf,
@@ -13,12 +14,17 @@ import {
 } from "../../../../core/mod.ts";
 import { requestMs } from "../../shards/requests/engine_client.ts";
 
-/** Longer than running steps can put off a move, in ms. */
+/**
+ * The timeout while a shard waits to move, in ms. Running steps cannot delay a move for this long.
+ */
 const moveMs = 6 * 60_000;
-/** Longer than the move itself, during which the refusals have other reasons, in ms. */
+/** The timeout that covers the handover itself, during which refusals give no reason, in ms. */
 const handoverMs = 2000;
 
-/** Orders the code of a workflow's hosts: by its highest version, and then by the signals and replies of that. */
+/**
+ * Returns a number that is higher for newer code. Its integer part is the highest version, and its
+ * fraction grows with the signals and replies of that version.
+ */
 export function codeVersionOf(definitions: readonly WorkflowDefinition[]): number {
   const [latest] = definitions.map((it) => it.workflow).sort((a, b) => b.version - a.version);
   if (latest === undefined) return 0;
@@ -27,8 +33,8 @@ export function codeVersionOf(definitions: readonly WorkflowDefinition[]): numbe
 }
 
 /**
- * Sends a request, and once more if it has timed out: for long if its shard is about to move.
- * A request without an idempotency key is only repeated if it cannot have run.
+ * Sends a request, and repeats it once after a timeout. A request without an idempotency key is
+ * repeated only if it cannot have run.
  */
 export async function outlastMove<T>(
   idempotencyKey: string | undefined,
@@ -36,14 +42,15 @@ export async function outlastMove<T>(
 ): Promise<T> {
   try {
     return await send({ idempotencyKey, timeout: requestMs });
-  } catch (first) {
-    const isRepeatable = idempotencyKey !== undefined || !partsOf(first, "mayHaveRun").mayHaveRun;
-    if (!isTimeout(first) || !isRepeatable) throw first;
-    if (statedReason(first) === "awaits_newer_host") {
+  } catch (firstError) {
+    const isRepeatable = idempotencyKey !== undefined ||
+      !partsOf(firstError, "mayHaveRun").mayHaveRun;
+    if (!isTimeout(firstError) || !isRepeatable) throw firstError;
+    if (statedReason(firstError) === "awaits_newer_host") {
       return await send({ idempotencyKey, timeout: moveMs });
     }
     return await send({ idempotencyKey, timeout: handoverMs }).catch((error) => {
-      throw isTimeout(error) ? first : error;
+      throw isTimeout(error) ? firstError : error;
     });
   }
 }

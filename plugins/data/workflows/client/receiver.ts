@@ -1,4 +1,10 @@
-/** Takes the starts and signals that sessions' handlers and transactions send. */
+/**
+ * Takes the starts and signals that sessions' handlers and transactions send.
+ *
+ * Such a _message_ must take effect only if its sender commits. A handler's messages are stored
+ * with its change, and its shard delivers them later (a transactional outbox). A transaction
+ * _stages_ its messages as a session in the run's shard. ../host/deliveries.ts applies both kinds.
+ */
 import { decode } from "@mycnet/protocols/codec";
 import { shardOfKey } from "@mycnet/protocols/replication/keys";
 import {
@@ -38,6 +44,11 @@ const keyPrefix = "@runs";
  * number in a backup. So it always sorts them into this many lanes, which are split on delivery.
  */
 const lanes = defaultShards;
+
+/** A run's id is stored this many times, in rows and their keys. */
+const idCopies = 3;
+/** The names of fields do not count as input, so they have a limit of their own, in bytes. */
+const maxFieldBytes = 2 * batchLimits.bytes;
 
 /** Returns the receiver of all workflows. */
 export function runReceiver(
@@ -85,13 +96,14 @@ async function deliver(
 ): Promise<void> {
   const shards = await connection.shardsOf(name, { signal });
   const [sender, sequence] = batch.from!;
-  // A shard may serve several lanes, whose batches overtake each other.
+  // A shard drops a batch whose sequence number is not the sender's highest. It may get the batches
+  // of several lanes out of order, so each lane counts as a sender of its own.
   const lane = shards === lanes ? "" : shardOfKey(key, lanes).toString(16).padStart(2, "0");
   const from = [sender + lane, sequence] as const;
   const parts = Map.groupBy(batch.messages, ({ id }) => shardOfKey(id, shards));
   await Promise.all(Array.from(parts, ([shard, messages]) => {
     const id = wholeShardKeyOf(shard, shards);
-    return connection.ask({ name, id }, "deliver", { messages, from }, { signal });
+    return connection.request({ name, id }, "deliver", { messages, from }, { signal });
   }));
 }
 
@@ -104,7 +116,7 @@ export function newBatchLimit(): BatchLimit<RunBatch> {
     const total = messages.reduce((sum, it) => sum + sizeOf(it), bytes);
     if (count + messages.length > batchLimits.messages || total > batchLimits.bytes) return false;
     const fieldTotal = messages.reduce((sum, it) => sum + fieldBytesOf(it), fieldBytes);
-    if (fieldTotal > 2 * batchLimits.bytes) return false;
+    if (fieldTotal > maxFieldBytes) return false;
     fieldBytes = fieldTotal;
     count += messages.length;
     bytes = total;
@@ -119,13 +131,11 @@ export function newBatchLimit(): BatchLimit<RunBatch> {
   return { tryAdd, add };
 }
 
-/** An id counts several times, because it is in several rows and their keys. */
 function sizeOf({ id, start, signal }: RunMessage): number {
   const parts = [start?.input, signal?.value];
-  return parts.reduce((sum, it) => sum + (it?.length ?? 0), 3 * JSON.stringify(id).length);
+  return parts.reduce((sum, it) => sum + (it?.length ?? 0), idCopies * JSON.stringify(id).length);
 }
 
-/** The names of the fields do not count as input, so they have a limit of their own. */
 function fieldBytesOf({ start, signal }: RunMessage): number {
   return (start?.fields?.length ?? 0) + (signal?.fields?.length ?? 0);
 }

@@ -1,4 +1,10 @@
-/** Applies the `authorize` functions of a workflow's versions to the requests of gateways. */
+/**
+ * Applies the `authorize` functions of a workflow's versions to the requests of gateways' clients.
+ *
+ * Each version has its own function, but the workflow's session type takes only one. A client must
+ * not get past a stricter rule by naming an older version. So the newest version's function checks
+ * every request. A start is also checked by the version that it would run, which knows its input.
+ */
 import { encode } from "@mycnet/protocols/codec";
 import {
   currentCall,
@@ -15,19 +21,18 @@ export interface AuthorizingVersion extends Version {
   readonly authorize?: UntypedAuthorize | undefined;
 }
 
-/** Returns what a function's decision on a run holds for: this very run, with its status. */
+/**
+ * Returns the state for which a decision of `authorize` stays valid: the run's identity and status.
+ */
 export function visibleState(runs: ShardRuns, id: string): Uint8Array | undefined {
   const run = runs.find(id);
   return run && encode([run.seed, runs.store.status(run) ?? null]);
 }
 
-/**
- * Returns the function of the workflow's session type. A start is checked by the version that it
- * would run, which knows its input. A client chooses that version, so the newest must agree. The
- * newest alone checks all other requests.
- */
+/** Returns the `authorize` function of the workflow's session type. */
 export function authorizeRuns(versions: ReadonlyMap<number, AuthorizingVersion>): UntypedAuthorize {
-  // Only a function that returns a promise is asked again when the run changes.
+  // This is not `async`, because a function that returns a promise is called again if the run
+  // changes.
   return (request) => {
     const isStart = request.method === "start" || request.method === "execute";
     if (isStart) return authorizeStart(versions, request);
@@ -40,7 +45,7 @@ async function authorizeStart(
   request: Parameters<UntypedAuthorize>[0],
 ): Promise<boolean> {
   const newest = Math.max(...versions.keys());
-  const latest = versions.get(newest)!;
+  const newestCode = versions.get(newest)!;
   const isStrict = currentCall()?.terms?.isStrict === true;
   const start = request.input as Parameters<Requests["start"]>[0];
   const wanted = start.version ?? newest;
@@ -52,8 +57,8 @@ async function authorizeStart(
   const input = parsed.issues === undefined ? parsed.value : start.input;
   const verdict = await authorize!({ ...request, method: "start", input });
   if (verdict !== true || number === newest) return verdict;
-  const asNewest = await parseValue(latest.definition.workflow.input, start.input);
+  const asNewest = await parseValue(newestCode.definition.workflow.input, start.input);
   // The newest function cannot judge an input of another shape.
   if (asNewest.issues !== undefined) return !isStrict;
-  return await latest.authorize!({ ...request, method: "start", input: asNewest.value });
+  return await newestCode.authorize!({ ...request, method: "start", input: asNewest.value });
 }

@@ -1,4 +1,9 @@
-/** Deletes a run, and applies an operator's change to a bounded page of a shard's runs. */
+/**
+ * Applies a bulk action to one page of a shard's runs, and deletes single runs.
+ *
+ * A page is bounded by its entries, its changes and its time, so that the shard's other work goes
+ * on. It is smaller if the action wakes runs while the shard is _busy_, with little room for more.
+ */
 import { CallError, codeOf } from "../../../../core/mod.ts";
 import { type BulkPage, type BulkRequest, isInProgress, numberAt } from "../requests/bulk_wire.ts";
 import { isFinished, type RunRecord } from "../state/records.ts";
@@ -46,31 +51,37 @@ export function changePage(
   const maxChanges = isBusy ? pageChanges.busy : pageChanges.idle;
   const endMs = workflow.parts.host.now() + pageMs;
   const entries = store.list(state, after, pageEntries);
-  const page: BulkPage = { matched: 0, changed: 0, next: entries[pageEntries - 1]?.[0] };
+  // Only a full page has a next one.
+  const [lastPosition] = entries[pageEntries - 1] ?? [];
+  const page: BulkPage = { matched: 0, changed: 0, next: lastPosition };
   for (const [position, id] of entries) {
     if (isSelected(runs.find(id), position, request)) {
       page.matched++;
-      if (unlessRefused(change, id)) page.changed++;
+      const isChanged = tryChange(change, id);
+      if (isChanged) page.changed++;
     }
     if (page.changed < maxChanges && workflow.parts.host.now() < endMs) continue;
     page.next = position;
     page.isBusy = isBusy;
     break;
   }
-  // The changes are not stored atomically, because those of one long run may exceed a log entry.
+  // This stores only the call's result. The changes of one long run may exceed a log entry, so the
+  // page is not atomic.
   return page.changed === 0 ? page : store.atomically(() => page, context);
 }
 
 function isSelected(run: RunRecord | undefined, position: string, request: BulkRequest): boolean {
   const { state, version, since = -Infinity, until = Infinity, bound } = request;
   if (run?.state !== state) return false;
-  // A run in progress gets a new entry whenever it wakes, and must not escape by that.
+  // A run that entered the state after the operation began is skipped. A run in progress gets a new
+  // index entry whenever it wakes, so for such a run the number from its start counts.
   const number = isInProgress(state) ? run.number : numberAt(position);
   return number <= bound && run.changedAt >= since && run.changedAt < until &&
     (version === undefined || run.version === version);
 }
 
-function unlessRefused(change: (id: string) => boolean, id: string): boolean {
+/** Returns false if the run's state does not allow the change. */
+function tryChange(change: (id: string) => boolean, id: string): boolean {
   try {
     return change(id);
   } catch (error) {

@@ -1,4 +1,11 @@
-/** A request about a run, and the checks that its handlers share. */
+/**
+ * A request about a run, and the checks that its handlers share: that the run exists, that this
+ * node has the needed version of the workflow, and that the policy allows the caller.
+ *
+ * During a deploy, a request may need a version or a signal that this node lacks. The shard then
+ * moves to a newer host while the caller retries. If the value cannot wait for that, it is stored
+ * _unparsed_, and parsed once the code is there (../state/sent_values.ts).
+ */
 import { callDetailsOf, type NamedCall, questionsOf } from "@mycnet/protocols/policy";
 import {
   CallError,
@@ -35,38 +42,45 @@ export interface Call extends RunRef {
 }
 
 /**
- * True if a start or signal for a version is stored unread, until a host has that version. Release 9
- * would pass such a value to the body without parsing it.
+ * True if a start or signal must be stored unparsed, because its version is newer than all hosted
+ * ones. That needs a finalized upgrade: release 9 would pass the value to the body unparsed.
  */
-export function awaitsVersion({ runs: { workflow } }: RunRef, version: number): boolean {
+export function mustStoreUnparsed({ runs: { workflow } }: RunRef, version: number): boolean {
   const isNewer = workflow.versions.keys().every((it) => it < version);
   return isNewer && workflow.parts.connection.storesUnparsed(workflow.name);
 }
 
 /**
- * Like {@linkcode awaitsVersion}, for a value that its sender has not checked. If a newer host exists,
- * the caller waits for that to check it. Nothing unchecked is stored for a gateway's client.
+ * Like {@linkcode mustStoreUnparsed}, for a value that its sender has not validated. It is false for a
+ * gateway's client, and if a newer host exists: this then requests the move, and the caller retries.
  */
-export function callAwaitsVersion(call: Call, version: number): boolean {
-  if (!awaitsVersion(call, version)) return false;
+export function mustStoreCallUnparsed(call: Call, version: number): boolean {
+  if (!mustStoreUnparsed(call, version)) return false;
   const isFromGateway = call.context.ambient.depth === 0 && requestIdOf(call.context) !== undefined;
-  return !isFromGateway && !call.runs.shard.requestNewerHost();
+  if (isFromGateway) return false;
+  const isMoving = call.runs.shard.requestNewerHost();
+  return !isMoving;
 }
 
-/** @throws an error on which the caller retries, while the shard moves to a newer host. */
+/**
+ * Returns a hosted version. @throws an error on which the caller retries, if this node lacks it.
+ */
 export function definitionOf(
   { runs: { workflow, shard } }: RunRef,
   version: number,
 ): WorkflowDefinition {
   const hosted = workflow.versions.get(version);
   if (hosted !== undefined) return hosted.definition;
-  const isMoving = workflow.versions.keys().every((it) => it < version) && shard.requestNewerHost();
+  const isNewer = workflow.versions.keys().every((it) => it < version);
+  const isMoving = isNewer && shard.requestNewerHost();
   const problem = `"${workflow.parts.node}" does not host version ${version} of "${workflow.name}"`;
   throw isMoving ? awaitsNewerHost(problem) : notOwner(problem, false);
 }
 
-/** Like {@linkcode definitionOf}, but also waits for a newer host that may know a signal or its reply. */
-export function definitionWith(
+/**
+ * Like {@linkcode definitionOf}, but also throws if it lacks a signal that a newer host may know.
+ */
+export function definitionWithSignal(
   ref: RunRef,
   version: number,
   part: "signals" | "replies",
@@ -85,7 +99,7 @@ function awaitsNewerHost(problem: string): CallError {
 }
 
 /** @throws `not_found`. */
-export function existing({ runs, id }: RunRef): RunRecord {
+export function requireRun({ runs, id }: RunRef): RunRecord {
   const run = runs.find(id);
   if (run === undefined) throw noSuchRun(runs.workflow.name, id);
   return run;
@@ -95,7 +109,7 @@ export function labelOf({ runs, id }: RunRef): string {
   return runLabel(runs.workflow.name, id);
 }
 
-/** @throws `permission_denied`. */
+/** Checks that the caller may host a workflow. @throws `permission_denied`. */
 export function authorizeHost({ policy, context: { caller } }: Call, workflow: string): void {
   const reason = policy.check(caller, "host", workflow);
   if (reason !== undefined) throw new CallError("permission_denied", reason);
@@ -110,7 +124,10 @@ export function authorizeMethod({ policy, runs, context }: Call, method: string)
   }
 }
 
-/** Checks a confined node's method and run, which the server could not. @throws `permission_denied`. */
+/**
+ * Checks the rules that limit a confined node to some methods and runs. The server's own check
+ * cannot, because one request may stand for several of them. @throws `permission_denied`.
+ */
 export function authorizeCall(
   { policy, caller, workflow }: Sender,
   call: Pick<NamedCall, "method" | "key">,

@@ -1,4 +1,11 @@
-/** Notices when the workflow of a run's child is restored or loses data. See sweep.ts. */
+/**
+ * Notices when the workflow of a run's child is restored or loses data.
+ *
+ * A parent waits for its child to report its end, but a restored child may have forgotten its
+ * parent. So a shard polls the _histories_ of each child workflow's shards, the ids that change in
+ * a restore. Their hash, with the shard's own history, is that workflow's _epoch_. When the epoch
+ * changes, a sweep makes the parents send their children's starts again (sweep.ts).
+ */
 import { backOff, withoutCallContext } from "../../../../core/mod.ts";
 import type { ChildWatch, TaskOwner } from "../run/task.ts";
 import type { StepRecord } from "../state/records.ts";
@@ -6,7 +13,7 @@ import { hashOf } from "../state/values.ts";
 
 /** The interval at which a workflow is asked for its history, in ms. */
 const pollMs = 30_000;
-/** The workflow may have been retired. */
+/** The backoff after a failed poll. It is long, because the workflow may have been retired. */
 const retries = { initial: 5000, cap: 120_000, least: 0.5 };
 /** The epoch until a workflow has first answered. */
 const unknownEpoch = "?";
@@ -50,19 +57,21 @@ export class ChildEpochs implements ChildWatch {
     await host.barrier();
     while (!signal.aborted) {
       try {
-        await this.#renew(workflow);
+        await this.#updateEpoch(workflow);
         failures = 0;
         await host.sleep(pollMs, signal);
       } catch {
         // The child's hosts report their own outage.
-        await backOff(host, retries, failures++, signal);
+        await backOff(host, retries, failures, signal);
+        failures++;
       }
     }
   }
 
-  async #renew(workflow: string): Promise<void> {
+  async #updateEpoch(workflow: string): Promise<void> {
     const { shard, store, workflow: { parts } } = this.#runs;
-    if (Object.keys(store.meta.versions).length === 0 || parts.isDraining) return;
+    const hasUnfinishedRuns = Object.keys(store.meta.versions).length > 0;
+    if (!hasUnfinishedRuns || parts.isDraining) return;
     const histories = await parts.connection.histories(workflow, shard.signal);
     shard.signal.throwIfAborted();
     const epoch = hashOf(shard.history, histories).slice(0, 8);

@@ -1,4 +1,10 @@
-/** Answers the requests between a parent run and its child, whose shards differ. */
+/**
+ * Answers the two requests between a parent run and its child, which are in different shards.
+ *
+ * The parent's step sends `startChild`, and the child sends `childEnded`. Either may be repeated or
+ * arrive late, so both carry the step's idempotency key and its number of `retries`, which rises
+ * when an operator retries the parent. A higher number makes a failed child run again.
+ */
 import { CallError, notOwner } from "../../../../core/mod.ts";
 import type { Requests } from "../requests/wire.ts";
 import { notifyParent } from "../run/remote.ts";
@@ -18,7 +24,7 @@ export async function startChild(
   let run = call.runs.find(call.id);
   const ending = isCancelled ? { state: "cancelled" } as const : undefined;
   if (run === undefined || wasUndone(run, parent)) {
-    // The transactions of the child that is gone may have committed.
+    // If a restore has removed the child, its transactions may have committed all the same.
     const mayRepeat = isRepeat ? true : undefined;
     run = startRun(call, newRun(call, request, { parent, ending, requestId, mayRepeat }), run);
   }
@@ -72,7 +78,10 @@ function wasUndone(child: RunRecord, { name, id, step, key, retries }: Parent): 
   return false;
 }
 
-/** The parent's step runs again. A child that has completed meanwhile only reports that again. */
+/**
+ * Resumes a child because its parent's step is retried. A completed child only reports its end
+ * again.
+ */
 function retryChild(runs: ShardRuns, run: RunRecord, parent: Parent): void {
   if (run.ending?.isSettled && !isFinished(run)) throw notOwner("the child is just ending", false);
   const hasFailed = isFinished(run) && run.state !== "completed";

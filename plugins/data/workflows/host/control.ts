@@ -1,8 +1,11 @@
-/** Cancels, retries and skips runs. Each function returns false if the run's state rules that out. */
+/**
+ * An operator's `cancel`, `retry` and `skip` of a run. Each function returns false if the run's
+ * state does not allow the action. recovery.ts changes the steps.
+ */
 import { CallError } from "../../../../core/mod.ts";
 import { lossLimits } from "../../../shared/calls/suspects.ts";
 import { hasEnded, isFinished, isSetAside, runLabel, type RunRecord } from "../state/records.ts";
-import { authorizeHost, authorizeMethod, type Call, existing, labelOf } from "./call.ts";
+import { authorizeHost, authorizeMethod, type Call, labelOf, requireRun } from "./call.ts";
 import { prepareRetry, skipStuck } from "./recovery.ts";
 
 /** A request that changes a run. */
@@ -13,7 +16,7 @@ export interface ControlCall extends Call {
 
 /** Cancels a run, which then undoes its steps. */
 export function cancelRun(call: ControlCall): boolean {
-  const run = existing(call);
+  const run = requireRun(call);
   if (hasEnded(run)) return false;
   checkReplayable(call, run);
   return storeChange(call, () => endAsCancelled(call, run, { isSettled: false }));
@@ -23,11 +26,11 @@ export function cancelRun(call: ControlCall): boolean {
 export function forceCancelRun(call: ControlCall): boolean {
   const { runs, id } = call;
   authorizeHost(call, runs.workflow.name);
-  const run = existing(call);
+  const run = requireRun(call);
   if (isFinished(run)) return false;
   return storeChange(call, () => {
     if (hasEnded(run) && run.ending?.isSettled) {
-      // It only waits for its parent, which may already have the outcome.
+      // The run only waits to report to its parent, which may already have the outcome.
       run.ending.isDetached = true;
       runs.store.save(run);
       return;
@@ -40,7 +43,7 @@ export function forceCancelRun(call: ControlCall): boolean {
 /** Resumes a run that has failed, was cancelled, or is stuck or blocked. */
 export function retryRun(call: ControlCall): boolean {
   authorizeMethod(call, "retry");
-  const run = existing(call);
+  const run = requireRun(call);
   if (!["failed", "cancelled", "stuck", "blocked"].includes(run.state)) return false;
   checkHasNoParent(call, run);
   if (run.hasLostSteps && run.state === "stuck") {
@@ -57,7 +60,7 @@ export function retryRun(call: ControlCall): boolean {
 /** Resumes a stuck run after the step on which it is stuck. */
 export function skipRun(call: ControlCall): boolean {
   authorizeMethod(call, "skip");
-  const run = existing(call);
+  const run = requireRun(call);
   if (run.state !== "stuck") return false;
   checkReplayable(call, run);
   skipStuck(call.runs.store, run);
@@ -112,7 +115,7 @@ function checkReplayable(call: Call, run: RunRecord): void {
   );
 }
 
-/** @throws `conflict` for a run whose replay would repeat a step that nobody has decided on. */
+/** @throws `conflict` if a step's record is lost, since a replay would run that step again. */
 function checkHasAllSteps(call: Call, run: RunRecord): void {
   if (!run.hasLostSteps) return;
   const remedy = isFinished(run)

@@ -1,4 +1,14 @@
-/** Applies the starts and signals that transactions have committed and outboxes deliver. */
+/**
+ * Applies the _messages_ that other commits send to a shard's runs: starts and signals.
+ *
+ * A transaction _stages_ its messages as a row in this shard, and they are applied after its
+ * commit. A session's handler stores its messages in an _outbox_, which delivers numbered batches
+ * until they are acknowledged. In both cases the sender has already committed, so a message cannot
+ * be refused: it waits, is stored unparsed, or is dropped with a log line.
+ *
+ * A caller must see the messages that it has committed. So a request first waits for those that may
+ * still be on their way (`beforeRequest`).
+ */
 import { decode } from "@mycnet/protocols/codec";
 import {
   codeOf,
@@ -23,18 +33,26 @@ import {
   waitingValue,
 } from "../state/sent_values.ts";
 import { checkRunId, encodeParsed, signalSchema, storedError } from "../state/values.ts";
-import { awaitsVersion, type Call, definitionOf, definitionWith, type RunRef } from "./call.ts";
+import {
+  type Call,
+  definitionOf,
+  definitionWithSignal,
+  mustStoreUnparsed,
+  type RunRef,
+} from "./call.ts";
 import { keepEarlySignal, logDroppedSignal } from "./early_signals.ts";
 import type { ShardRuns } from "./shard_runs.ts";
 import { checkOpen, logDroppedSignalFields } from "./signals.ts";
 import { hasMessages, mentionsRun } from "./staged_ids.ts";
-import { recordOf, startingVersion, startRun } from "./starts.ts";
+import { newRunRecord, startingVersion, startRun } from "./starts.ts";
 
-/** A committed signal cannot be refused, so it waits only at this many unreceived ones. */
+/**
+ * A committed signal cannot be refused. Its delivery is put off only if the inbox has this many.
+ */
 const maxSignals = 10 * workflowLimits.signals;
 /** How long a request waits for a run that an outbox may be starting, in ms. */
 const arrivalMs = 10_000;
-/** The same while no outbox has delivered to the shard yet. */
+/** The same wait, as long as no outbox has ever delivered to the shard. */
 const firstArrivalMs = 250;
 const retryMs = 1000;
 
@@ -51,14 +69,14 @@ export class Deliveries {
   constructor(runs: ShardRuns) {
     this.#runs = runs;
     this.#staged = new Set(runs.store.meta.hasStaged ? runs.store.stagedKeys() : []);
-    if (this.#staged.size > 0) void this.#applyIn(0);
+    if (this.#staged.size > 0) void this.#applyStagedAfter(0);
   }
 
   /** Adds a message to a transaction. @throws as the same request would without one. */
   async stage(message: RunMessage, context: StageContext): Promise<void> {
     const runs = this.#runs;
     const { id, start, signal } = message;
-    await this.#earlierWork("stage", [id], context.deadline);
+    await this.#waitForEarlierMessages("stage", [id], context.deadline);
     this.#applyStaged();
     const ref = { runs, id };
     const earlier = context.state?.messages ?? [];
@@ -78,13 +96,15 @@ export class Deliveries {
     context.state = batch;
   }
 
-  /** A transaction has committed its messages. */
+  /** Called when a transaction has committed the row with its messages. */
   committed(key: string): void {
     this.#staged.add(key);
-    void this.#applyIn(0);
+    void this.#applyStagedAfter(0);
   }
 
-  /** Applies an outbox's batch, unless it has before. @throws if it cannot yet. */
+  /**
+   * Applies an outbox's batch, and ignores a repeat. @throws if the outbox has to try again later.
+   */
   deliver({ messages, from }: RunBatch): void {
     const { store } = this.#runs;
     const [sender, sequence] = from!;
@@ -103,13 +123,18 @@ export class Deliveries {
     needsRun: boolean,
   ): Promise<void> | undefined {
     const { context } = call;
-    const earlierWork = this.#earlierWork(context.method, scope, () => context.deadline());
+    const earlierWork = this.#waitForEarlierMessages(
+      context.method,
+      scope,
+      () => context.deadline(),
+    );
     if (earlierWork === undefined) this.#applyStaged();
     const mustWait = earlierWork !== undefined || (needsRun && !this.#runs.find(call.id));
     return mustWait ? this.#catchUp(call, earlierWork, needsRun) : undefined;
   }
 
-  #earlierWork(
+  /** Returns a promise if transactions or outboxes may have committed messages to these runs. */
+  #waitForEarlierMessages(
     method: string,
     scope: readonly string[] | undefined,
     deadline: () => number,
@@ -121,6 +146,7 @@ export class Deliveries {
     return shard.incoming.beforeRequest(deadline, isInScope, hasSenders);
   }
 
+  /** Waits for the earlier messages, and then for the run's start if the request needs the run. */
   async #catchUp(
     { id, longPolls, context }: Call,
     earlierWork: Promise<unknown> | undefined,
@@ -138,7 +164,7 @@ export class Deliveries {
     await runs.changes.next(id, expired.signal);
   }
 
-  async #applyIn(delayMs: number): Promise<void> {
+  async #applyStagedAfter(delayMs: number): Promise<void> {
     const { shard, workflow: { parts: { host } } } = this.#runs;
     if (delayMs === 0) this.#runs.hasNewMessages = true;
     if (this.#isScheduled) return;
@@ -159,17 +185,18 @@ export class Deliveries {
       }
     } catch (error) {
       workflow.report(`starts and signals of transactions wait: ${textOf(error)}`);
-      void this.#applyIn(retryMs);
+      void this.#applyStagedAfter(retryMs);
     }
   }
 
   /** Applies all messages together with `finish`, or none. */
   #applyAll(messages: readonly RunMessage[], finish: () => void): void {
     const runs = this.#runs;
+    // These checks throw, before anything is changed, if a message has to wait.
     for (const { id, start, signal } of messages) {
       const run = runs.find(id);
       const isNew = run === undefined && start !== undefined;
-      if (isNew && !awaitsVersion({ runs, id }, start.version)) {
+      if (isNew && !mustStoreUnparsed({ runs, id }, start.version)) {
         startingVersion({ runs, id }, start.version);
       }
       if (run && signal && !hasEnded(run)) checkOpen({ runs, id }, run, maxSignals);
@@ -184,7 +211,7 @@ export class Deliveries {
     const runs = this.#runs;
     const ref = { runs, id };
     let run = runs.find(id);
-    if (run === undefined && start !== undefined) run = startRun(ref, runOf(ref, start));
+    if (run === undefined && start !== undefined) run = startRun(ref, runOfStart(ref, start));
     runs.changes.changed(id);
     if (signal === undefined) return;
     const { name, value: bytes, fields } = signal;
@@ -203,38 +230,44 @@ export class Deliveries {
   }
 }
 
-/** @throws if a transaction's input is invalid. Its sender has checked one for a later version. */
+/**
+ * @throws if a transaction's input is invalid. For a version that is not hosted, its sender's check
+ * counts.
+ */
 function checkInput(ref: RunRef, start: NonNullable<RunMessage["start"]>): void {
-  if (awaitsVersion(ref, start.version)) return;
+  if (mustStoreUnparsed(ref, start.version)) return;
   const { input } = startingVersion(ref, start.version).workflow;
   encodeParsed(input, decode(start.input), () => "the input");
 }
 
-/** Like `checkInput`. A transaction cannot wait for the shard's move to a host that has the signal. */
+/**
+ * Like `checkInput`. A transaction cannot wait for the shard's move to a host that knows the
+ * signal, so such a signal passes.
+ */
 function checkSignal(
   ref: RunRef,
   run: RunRecord,
   { name, value }: NonNullable<RunMessage["signal"]>,
 ): void {
-  if (awaitsVersion(ref, run.version)) return;
+  if (mustStoreUnparsed(ref, run.version)) return;
   const { shard, workflow } = ref.runs;
   const isKnown = Object.hasOwn(definitionOf(ref, run.version).workflow.signals ?? {}, name);
   const mayWait = !isKnown && workflow.parts.connection.storesUnparsed(workflow.name);
   if (mayWait && shard.requestNewerHost()) return;
-  const schema = signalSchema(definitionWith(ref, run.version, "signals", name), name);
+  const schema = signalSchema(definitionWithSignal(ref, run.version, "signals", name), name);
   encodeParsed(schema, decode(value), () => `the signal "${name}"`);
 }
 
-/** Nobody can be told of an input that its version refuses, so that run starts as failed. */
-function runOf(
+/** Returns the run of a committed start. If its input is invalid, the run starts as failed. */
+function runOfStart(
   ref: RunRef,
   start: NonNullable<RunMessage["start"]>,
 ): RunRecord {
   const { trace, requestId } = start;
-  if (awaitsVersion(ref, start.version)) {
+  if (mustStoreUnparsed(ref, start.version)) {
     const input: StoredValue = { bytes: start.input, fields: start.fields, isUnparsed: true };
     const startDigest = shortDigest(decode(start.input));
-    return recordOf(ref, start.version, input, { trace, requestId, startDigest });
+    return newRunRecord(ref, start.version, input, { trace, requestId, startDigest });
   }
   const definition = startingVersion(ref, start.version);
   const { version } = definition.workflow;
@@ -243,7 +276,7 @@ function runOf(
     const reader = inputReader(definition);
     const sent = decode(start.input);
     const input = waitingValue(reader, sent, start.fields) ?? parsedValue(reader, sent);
-    return recordOf(ref, version, input, { trace, requestId, startDigest: shortDigest(sent) });
+    return newRunRecord(ref, version, input, { trace, requestId, startDigest: shortDigest(sent) });
   } catch (error) {
     const { workflow } = ref.runs;
     const fields = {
@@ -256,7 +289,7 @@ function runOf(
     workflow.parts.log.say("warn", "A run failed", fields, requestId ?? workflow.name);
     const ending = { state: "failed", error: storedError(error), isSettled: true } as const;
     const origin = { trace, requestId, ending };
-    return recordOf(ref, version, { bytes: start.input }, origin);
+    return newRunRecord(ref, version, { bytes: start.input }, origin);
   }
 }
 

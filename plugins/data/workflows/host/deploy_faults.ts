@@ -1,8 +1,10 @@
 /**
- * Tells which of a shard's troubles this node's code has caused. Only those stop a rolling restart.
+ * Tells whether this node's code is why runs cannot go on. Only such a _fault_ stops a rolling
+ * restart.
  *
- * The others move from node to node with their shard. If they counted, each restarted node that
- * takes the shard would look as if the deploy had broken it, also in the deploy of the cure.
+ * A run that was already blocked, or already lacked its version, moves from node to node with its
+ * shard. If it counted, every restarted node that takes the shard would seem broken by the deploy,
+ * even by the deploy that brings the fix.
  */
 import type { WorkflowContext } from "../run/task.ts";
 import type { RunRecord } from "../state/records.ts";
@@ -24,24 +26,27 @@ export class DeployFaults {
     this.#inherited = store.meta.missingVersions ?? [];
   }
 
-  /** True if runs are blocked, and one has gone on before it met this code. */
+  /** True if runs are blocked, and this code has blocked a run that was not blocked before. */
   get hasBlockedRun(): boolean {
     return this.#hasBlockedRun && this.#store.meta.counts.blocked > 0;
   }
 
-  /** A version that runs still need. One above all hosted ones is left over from a rollback. */
+  /**
+   * A version that runs need, and that this node has newly dropped. A version above all hosted ones
+   * does not count: it is left over from a rollback.
+   */
   get droppedVersion(): number | undefined {
     const newest = Math.max(...this.#versions.keys());
     return this.#missingVersions().find((it) => it < newest && !this.#inherited.includes(it));
   }
 
-  /** A run is about to go on. */
+  /** Called before a run is resumed. */
   waking(run: RunRecord): void {
     if (run.state === "blocked") this.#retried.add(run);
   }
 
-  /** A run has stopped, for whatever reason. */
-  rested(run: RunRecord): void {
+  /** Called when a run has left the state `running`, or was blocked while it waited. */
+  stoppedRunning(run: RunRecord): void {
     const wasBlocked = this.#retried.delete(run);
     if (run.state !== "blocked" || wasBlocked) return;
     if (this.#versions.has(run.version)) this.#hasBlockedRun = true;

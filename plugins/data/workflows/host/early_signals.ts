@@ -1,4 +1,9 @@
-/** Keeps and reports the committed signals that have no run. See state/early_signals.ts. */
+/**
+ * Keeps a committed signal that arrives before its run, and drops it if the run does not come.
+ *
+ * The run's start may still be in another shard's outbox, and the signal's sender has committed and
+ * cannot get an error. ../state/early_signals.ts stores these signals.
+ */
 import { workflowLimits } from "../../../../core/mod.ts";
 import type { TaskOwner } from "../run/task.ts";
 import type { StoredValue } from "../state/sent_values.ts";
@@ -30,7 +35,7 @@ export function keepEarlySignal(
   parts.log.say("warn", "A committed signal waits for its run", fields, workflow);
 }
 
-/** Deletes some of the signals whose run has not come. Returns when the next ones expire. */
+/** Deletes some expired signals. Returns when the next ones expire, or 0 if more may be due. */
 export function expireEarlySignals(runs: Runs): number {
   const { store } = runs;
   for (let count = 0; count < expiryBatch; count++) {

@@ -2,8 +2,8 @@
 import type { WorkflowDefinition } from "../../../../core/mod.ts";
 
 /**
- * Returns the methods that some version has a use for. Programs publish whole workflows and guard
- * them by method name, so a method must not appear until a definition asks for it.
+ * Returns the methods that some version needs. An existing `authorize` function may allow every
+ * method that it does not know, so a method is not offered until a definition declares its use.
  */
 export function gatewayMethods(versions: readonly WorkflowDefinition[]): string[] {
   const methods = new Set(["start", "signal", "result"]);

@@ -1,4 +1,10 @@
-/** A workflow on this node: its versions, and the shards of which this node is the primary. */
+/**
+ * One workflow on this node: its hosted versions, and the shards whose primary this node is.
+ *
+ * It registers the workflow as an engine of the shard runtime. For each shard that the node leads,
+ * it opens a `ShardRuns`, and passes requests to their handlers (requests.ts). It also sums up the
+ * shards' health.
+ */
 import { shardOfKey } from "@mycnet/protocols/replication";
 import {
   CallError,
@@ -72,7 +78,7 @@ export class HostedWorkflow implements WorkflowContext {
   #codeVersion = 0;
   #reported: { readonly problem: string; readonly untilMs: number } | undefined;
 
-  /** Add a version at once. @throws as `Sessions.host`. */
+  /** The caller must `add` a version right after this. @throws as `Sessions.host`. */
   constructor(
     dependencies: HostDependencies,
     definition: WorkflowDefinition,
@@ -143,7 +149,10 @@ export class HostedWorkflow implements WorkflowContext {
     return sumCounts<string>([...this.#shards].map((it) => it.store.meta[group]));
   }
 
-  /** Tells the next primaries that the attempts that this node gives up have not killed it. */
+  /**
+   * Records a graceful stop, so that the next primaries do not blame the interrupted attempts for
+   * it.
+   */
   noteStop(): void {
     for (const { store } of this.#shards) store.saveMeta({ isStopping: true });
   }
@@ -168,10 +177,10 @@ export class HostedWorkflow implements WorkflowContext {
     return faults.some((it) => it.hasBlockedRun) ? this.#describeState("blocked") : undefined;
   }
 
-  /** Why other runs cannot go on, if any cannot. */
+  /** Why runs cannot go on, for a cause other than this node's code. */
   get warning(): string | undefined {
-    const missing = Object.keys(this.sum("versions")).find((it) => !this.versions.has(+it));
-    if (missing) return this.#describeMissing(+missing);
+    const missing = Object.keys(this.sum("versions")).find((it) => !this.versions.has(Number(it)));
+    if (missing) return this.#describeMissing(Number(missing));
     const state = this.#describeState("stuck") ?? this.#describeState("blocked");
     const { problem, untilMs = 0 } = this.#reported ?? {};
     return state ?? (this.parts.host.now() < untilMs ? problem : undefined);
@@ -202,6 +211,7 @@ export class HostedWorkflow implements WorkflowContext {
     for (const it of this.#shards) it.codeChanged();
   }
 
+  /** Answers a call in a transaction: a step's `commit`, or the `stage` of a start or signal. */
   #answerTransaction(
     input: unknown,
     context: StagedContext<unknown>,
@@ -214,16 +224,19 @@ export class HostedWorkflow implements WorkflowContext {
     authorizeMessage({ policy, caller: context.caller, workflow: this.name }, message);
     const { shardCount } = this;
     const shard = shardOfKey(message.id, shardCount);
-    if (
-      !context.key.startsWith(`${rowGroupOf(shard, shardCount)}/staged/`) ||
-      shardOfKey(context.key, shardCount) !== shard
-    ) {
+    const isStagingKey = context.key.startsWith(`${rowGroupOf(shard, shardCount)}/staged/`) &&
+      shardOfKey(context.key, shardCount) === shard;
+    if (!isStagingKey) {
       throw new CallError("invalid_argument", "use tx.workflow to start or signal a run");
     }
-    return this.#openers.get(shard)!().deliveries.stage(message, context as StageContext);
+    const open = this.#openers.get(shard)!;
+    return open().deliveries.stage(message, context as StageContext);
   }
 
-  /** Returns a function that opens a shard. It is also tried in the background until it succeeds. */
+  /**
+   * Returns a function that opens a shard once. That fails on a damaged disk, so it is also retried
+   * in the background.
+   */
   #openerOf(shard: EngineShard): () => OpenShard {
     let runs: ShardRuns | undefined;
     let deliveries: Deliveries | undefined;
@@ -293,6 +306,7 @@ export class HostedWorkflow implements WorkflowContext {
     const answer = (): unknown => {
       if (runs.store.refusal !== undefined) throw runs.store.refusal;
       if (context.sessionCall.isKeyMarked && !runs.find(call.id)) throw markedKeyError();
+      // A `permit` is the decision of `authorize`. If the run has changed since, it is renewed.
       const state = permit && visibleState(runs, id);
       if (permit?.covers(state) === false) {
         return permit.renew(state).then(() => runs.shard.load([], context, answer));
@@ -309,6 +323,7 @@ export class HostedWorkflow implements WorkflowContext {
       }
       if (caughtUp === undefined) return await answer();
       await caughtUp;
+      // A retry of this call may have run during the wait, so it is deduplicated again.
       return await runs.shard.load([], context, answer);
     } finally {
       await runs.store.appended();

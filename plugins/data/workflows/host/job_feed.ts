@@ -99,7 +99,8 @@ export class JobFeed {
       } catch (error) {
         if (abort.signal.aborted) continue;
         this.#lastFailure = textOf(error);
-        await backOff(host, retries, failures++, abort.signal);
+        await backOff(host, retries, failures, abort.signal);
+        failures++;
       }
     }
   }
@@ -107,7 +108,8 @@ export class JobFeed {
   /** Applies the next page, and returns its positions. */
   async #fetch(acknowledged: readonly string[], abort: AbortController): Promise<string[]> {
     const { shard, store, workflow } = this.#owner;
-    const number = ++this.#lastSent;
+    this.#lastSent++;
+    const number = this.#lastSent;
     const sentAt = store.time;
     const isLongPoll = this.#lastEmptied >= this.#catchUpTarget;
     const waitsIn = isLongPoll ? this.#history : undefined;

@@ -1,8 +1,12 @@
 /**
- * Gives the outcomes of jobs to the runs of one shard. A run need not stay in memory to wait.
+ * Gives the outcomes of jobs to the runs of one shard, so that a run need not stay in memory to
+ * wait.
  *
- * A step that waits for a job registers with the job's queue, which then reports the outcome. It
- * registers again in each epoch (sweep.ts).
+ * A step registers with its job's queue, and attaches a _tag_ that names the step. A feed
+ * (job_feed.ts) fetches the outcomes with their tags, and each is stored in its step as a `reply`.
+ *
+ * A restore of the queue or of this shard may lose a registration. So each queue has an _epoch_,
+ * which changes then, and a step registers again in each epoch (sweep.ts).
  */
 import { withoutCallContext } from "../../../../core/mod.ts";
 import type { JobOutcome, OutcomePage } from "../../shared/watched_jobs.ts";

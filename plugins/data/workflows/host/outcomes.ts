@@ -1,7 +1,7 @@
-/** Holds a caller's request until its run has finished or is stuck. */
+/** The long poll for a run's result: it is answered when the run has finished or is stuck. */
 import { longPollMs, type Requests } from "../requests/wire.ts";
 import { isFinished, type RunRecord } from "../state/records.ts";
-import { type Call, existing } from "./call.ts";
+import { type Call, requireRun } from "./call.ts";
 
 /** Returns a run's state once it has finished or is stuck, or after `longPollMs`. */
 export async function awaitOutcome(
@@ -11,7 +11,7 @@ export async function awaitOutcome(
   let run = found;
   if (!isFinished(found) && found.state !== "stuck") {
     const stopped = await untilStopped(call);
-    run = stopped ?? existing(call);
+    run = stopped ?? requireRun(call);
   }
   const { state, reason, ending } = run;
   return { state, reason, value: ending?.value, error: ending?.error };

@@ -1,10 +1,13 @@
 /**
- * Makes the runs of a shard consistent after an accepted loss.
+ * Makes the runs of a shard consistent after some of its rows were lost with a damaged disk, and an
+ * operator has accepted the loss. ../state/store.ts lists the rows.
  *
  * The rows of the runs are the truth, and the indexes and counts are derived from them again. A run
- * that has lost the record of an effect becomes stuck, because a replay would repeat that effect.
- * Any other unfinished run becomes stuck before its next transaction (run/restores.ts).
- * Meanwhile `repair/<number>` rows mark the numbers in use, so that memory does not grow with them.
+ * that has lost the record of a step becomes stuck, because a replay would repeat that step. Any
+ * other unfinished run becomes stuck before its next transaction (../run/restores.ts).
+ *
+ * Temporary `repair/<number>` rows mark the numbers of the surviving runs and signals, so that
+ * orphaned rows can be found without keeping those numbers in memory.
  */
 import { checkFormat } from "../../../shared/storage/formats.ts";
 import type { DamagedShard } from "../../shards/engines/engine.ts";
@@ -70,6 +73,7 @@ class RunRepair {
     yield* this.#repairEarlySignals();
     table.set("meta", this.#meta);
     table.flush(undefined);
+    // Delete the rows whose run is gone.
     for (const prefix of ["step/", "commit/", "signal/"]) {
       yield* this.#visit(prefix, (key) => {
         if (!table.get(`repair/${parseInt(key)}`)) table.set(prefix + key, undefined);
@@ -78,6 +82,7 @@ class RunRepair {
     yield* this.#visit("status/", (id) => {
       if (table.get(`run/${id}`) === undefined) table.set(`status/${id}`, undefined);
     });
+    // Rebuild the index by which replies expire.
     yield* this.#deleteAll("replies/");
     yield* this.#visit("reply/", (ticket) => {
       const reply = table.get<Reply>(`reply/${ticket}`)!;
@@ -105,7 +110,7 @@ class RunRepair {
     });
   }
 
-  /** Deletes an index row unless its run is there. */
+  /** Deletes an index row unless its run exists and is listed there. */
   #checkEntry(entry: string): void {
     const id = this.#table.get<string>(entry)!;
     const run = this.#table.get<RunRecord>(`run/${id}`);
@@ -156,7 +161,10 @@ class RunRepair {
     return { gaps, isDamaged: isDamaged || gaps.length > 0, outcomes };
   }
 
-  /** Gives a queue a row whose history fits no shard, so that its jobs are asked for again. */
+  /**
+   * Starts a new epoch for a queue, so that its jobs register again (sweep.ts). No history is
+   * empty.
+   */
   #watchAgain(queue: string): void {
     this.#meta.hasQueues = true;
     this.#table.set(`queue/${queue}`, { epoch: "", history: "" } satisfies WatchedQueue);
@@ -233,7 +241,10 @@ class RunRepair {
   }
 }
 
-/** Returns a step that no body reaches. As a transaction, it takes a commit row along to the trash. */
+/**
+ * Returns a step that fills a gap, and that no body reaches. Its kind is `transaction`, so that the
+ * deletion of the run also deletes the commit row that the lost step may have.
+ */
 function placeholder({ startedAt }: RunRecord, index: number): StepRecord {
   const name = `(lost step ${index})`;
   return { name, kind: "transaction", index, startedAt, endedAt: startedAt, after: 0, attempts: 0 };

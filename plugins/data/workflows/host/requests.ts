@@ -1,4 +1,7 @@
-/** Answers the requests about a workflow's runs. */
+/**
+ * The handler of each request about a workflow's runs. ../requests/wire.ts describes the requests.
+ * They run on the primary of the run's shard.
+ */
 import { decode } from "@mycnet/protocols/codec";
 import { requestIdOf } from "../../../../core/mod.ts";
 import type { RunBatch } from "../../shared/run_messages.ts";
@@ -9,7 +12,7 @@ import { anyShardKey, isHistoryKey } from "../state/shard_keys.ts";
 import { noCounts, stepBytes } from "../state/store.ts";
 import { hashOf } from "../state/values.ts";
 import { changePage, deleteRun } from "./bulk.ts";
-import { authorizeCall, authorizeMessage, authorizeMethod, existing, senderOf } from "./call.ts";
+import { authorizeCall, authorizeMessage, authorizeMethod, requireRun, senderOf } from "./call.ts";
 import { childEnded, startChild } from "./children.ts";
 import { cancelRun, type ControlCall, forceCancelRun, retryRun, skipRun } from "./control.ts";
 import type { Deliveries } from "./deliveries.ts";
@@ -106,7 +109,7 @@ export const requests: Handlers = {
 
   /** Returns the status of one run. */
   getStatus(call) {
-    const status = call.runs.store.status(existing(call));
+    const status = call.runs.store.status(requireRun(call));
     return { status: status && decode(status) };
   },
 
@@ -121,7 +124,7 @@ export const requests: Handlers = {
     return state === "completed" ? { state, result: value && decode(value) } : { state };
   },
 
-  wait: (call) => awaitOutcome(call, existing(call)),
+  wait: (call) => awaitOutcome(call, requireRun(call)),
 
   execute(call, request) {
     // Unlike `start`, this reports no duplicates, so it needs no `startedBy`.
@@ -170,7 +173,8 @@ export const requests: Handlers = {
   list(call, { state, after, limit }) {
     authorizeMethod(call, "list");
     const { runs } = call;
-    return runs.store.list(state, after, limit).map(([at, id]) => [at, headerOf(runs.find(id)!)]);
+    const entries = runs.store.list(state, after, limit);
+    return entries.map(([position, id]) => [position, headerOf(runs.find(id)!)]);
   },
 
   /**
@@ -178,7 +182,8 @@ export const requests: Handlers = {
    * request can skip runs that start later.
    */
   status(call) {
-    // These callers need no permission to see the counts.
+    // With these keys, a caller wants only the number of shards or the history. It gets no counts,
+    // and so needs no permission.
     if (call.id === anyShardKey || isHistoryKey(call.id)) {
       return { counts: noCounts(), versions: {}, bound: 0, history: call.runs.shard.history };
     }

@@ -1,4 +1,14 @@
-/** The runs of one shard on its primary: which are in memory, and when the others wake or expire. */
+/**
+ * Schedules the runs of one shard, on its primary.
+ *
+ * A shard may have millions of waiting runs, so only the `running` ones are in memory, as
+ * `ActiveRun`s, and their number is limited. A run that has to wait is stored with its wake time
+ * and dropped. It is loaded and replayed when a signal or an outcome arrives, or when a _tick_
+ * finds it due. A long run is cached while it waits, to save that replay.
+ *
+ * One timer drives the ticks. They also retry blocked runs after a deploy, and delete what has
+ * expired.
+ */
 import { ChurnMap } from "@mycnet/protocols/churn-map";
 import {
   LazyTimer,
@@ -51,12 +61,16 @@ export class ShardRuns implements RunHost {
   readonly jobs: JobOutcomes;
   readonly children: ChildEpochs;
   readonly faults: DeployFaults;
-  /** True from the commit of a transaction's messages until they are first tried. */
+  /**
+   * True from the commit of a transaction's messages until `Deliveries` first tries to apply them.
+   */
   hasNewMessages = false;
   readonly #sweep = new Sweep(this);
   readonly #running = new ChurnMap<string, ActiveRun>();
   readonly #cached = new Map<string, ActiveRun>();
-  /** The running runs that wait for slots for suspects, and for how many. They leave their room. */
+  /**
+   * The number of slots for suspects that each run waits for. Such a run does not count as running.
+   */
   readonly #awaitedSlots = new Map<RunRecord, number>();
   readonly #takeover: Takeover;
   readonly #timer: LazyTimer;
@@ -64,7 +78,7 @@ export class ShardRuns implements RunHost {
   /** True while the next tick waits for the disk. */
   #isPrefetching = false;
   /** The number of blocked runs that have not been tried with the current code. */
-  #untried = 0;
+  #untriedBlocked = 0;
 
   constructor(workflow: WorkflowContext, shard: EngineShard) {
     this.workflow = workflow;
@@ -89,12 +103,14 @@ export class ShardRuns implements RunHost {
     return this.#running.get(id) ?? this.#cached.get(id);
   }
 
-  /** Returns the one record of a run that may be changed. */
+  /**
+   * Returns a run's record. For a run in memory, it is that run's object, so changes are not lost.
+   */
   find(id: string): RunRecord | undefined {
     return this.active(id)?.record ?? this.store.run(id);
   }
 
-  /** Returns the one record of a step that may be changed. */
+  /** Like `find`, for a step. */
   findStep(run: RunRecord, index: number): StepRecord | undefined {
     return this.active(run.id)?.steps[index] ?? this.store.step(run, index);
   }
@@ -104,7 +120,7 @@ export class ShardRuns implements RunHost {
     if (run.state === "waiting" || run.state === "running") this.wake(run);
   }
 
-  /** Has the timed work looked at within a minute. */
+  /** Schedules a tick within a minute. */
   scheduleTick(): void {
     this.#tickAt(this.store.time + maxSleepMs);
   }
@@ -124,7 +140,10 @@ export class ShardRuns implements RunHost {
     return Math.max(incoming.redeliveryLeftMs, mayBeStaged ? transactionPollMs : 0);
   }
 
-  /** Stores a run, and has it go on: at once if it is in memory or `steps` are given. */
+  /**
+   * Stores a run, and resumes it. That happens at once if there is room, and the run is in memory
+   * or its `steps` are given. Otherwise a tick resumes it.
+   */
   wake(record: RunRecord, steps?: StepRecord[]): void {
     const { store, store: { time } } = this;
     const active = this.active(record.id);
@@ -133,7 +152,8 @@ export class ShardRuns implements RunHost {
     // A run that only has to finish needs no room, so an operator's command waits for nothing.
     const isFinishing = record.ending?.isSettled === true && this.#mayRun;
     if (isFinishing) steps ??= active?.steps ?? [...store.steps(record)];
-    if ((active ?? steps) !== undefined && (this.#hasRoom || isFinishing)) {
+    const isLoaded = active !== undefined || steps !== undefined;
+    if (isLoaded && (this.#hasRoom || isFinishing)) {
       this.#cached.delete(record.id);
       const run = active ?? new ActiveRun(this, record, steps!);
       if (this.#takeover.mustWatch(record)) run.watchBody();
@@ -151,15 +171,17 @@ export class ShardRuns implements RunHost {
     this.#cached.delete(id);
   }
 
-  rested(run: ActiveRun): void {
+  stoppedRunning(run: ActiveRun): void {
     const { record, record: { id, state, reason, wakesAt } } = run;
     const { name, parts } = this.workflow;
-    const isUrgent = this.#isFull || state === "blocked";
+    // Another run may wait for this one's room, and a blocked run may need a newer host.
+    const needsTickNow = this.#isFull || state === "blocked";
     this.#running.delete(id);
-    if (state === "waiting" && !run.isClosed && run.steps.length >= minCachedSteps) {
-      this.#cache(run);
-    } else run.close();
-    this.faults.rested(record);
+    const isWorthCaching = state === "waiting" && !run.isClosed &&
+      run.steps.length >= minCachedSteps;
+    if (isWorthCaching) this.#cache(run);
+    else run.close();
+    this.faults.stoppedRunning(record);
     if (state === "blocked" || state === "stuck") {
       parts.log.say(
         "warn",
@@ -172,7 +194,7 @@ export class ShardRuns implements RunHost {
     if (isFinished(record) || state === "stuck") this.waiters.get(id)?.forEach((it) => it(record));
     if (isFinished(record)) this.#endSubscriptions(record);
     if (isFinished(record) || run.isClosed) this.changes.changed(id);
-    this.#tickAt(isUrgent ? 0 : wakesAt ?? this.store.time + maxSleepMs);
+    this.#tickAt(needsTickNow ? 0 : wakesAt ?? this.store.time + maxSleepMs);
   }
 
   block({ id, number }: RunRecord, reason: string): void {
@@ -180,7 +202,7 @@ export class ShardRuns implements RunHost {
     if (record?.number !== number || record.state !== "waiting") return;
     this.evict(id);
     this.store.move(record, "blocked", { reason });
-    this.faults.rested(record);
+    this.faults.stoppedRunning(record);
   }
 
   async acquireSlot(
@@ -202,7 +224,7 @@ export class ShardRuns implements RunHost {
   /** Tries the blocked runs again. */
   codeChanged(): void {
     for (const id of this.#cached.keys()) this.evict(id);
-    this.#untried = this.store.meta.counts.blocked;
+    this.#untriedBlocked = this.store.meta.counts.blocked;
     this.#tickAt(0);
   }
 
@@ -214,15 +236,15 @@ export class ShardRuns implements RunHost {
       if (store.refusal !== undefined) return this.#tickAt(store.time + retryMs);
       if (!this.#hasRecovered) this.#recover();
       this.faults.save();
+      // Each of these does a bounded piece of work, and returns when its next piece is due.
+      const wakeAt = this.#wakeDue();
+      const runsExpireAt = this.#expireRuns();
+      const repliesExpireAt = this.#expireReplies();
+      const signalsExpireAt = expireEarlySignals(this);
+      const seekAt = this.#seekNewerHost();
+      const sweepAt = this.#sweep.advance() ? 0 : Infinity;
       this.#tickAt(
-        Math.min(
-          this.#wakeDue(),
-          this.#expire(),
-          this.#expireReplies(),
-          expireEarlySignals(this),
-          this.#seekNewerHost(),
-          this.#sweep.advance() ? 0 : Infinity,
-        ),
+        Math.min(wakeAt, runsExpireAt, repliesExpireAt, signalsExpireAt, seekAt, sweepAt),
       );
     } catch (error) {
       workflow.report(`the runs of "${workflow.name}" cannot be read: ${textOf(error)}`);
@@ -316,26 +338,31 @@ export class ShardRuns implements RunHost {
     this.#hasRecovered = true;
   }
 
-  /** Returns when there is more to do, as the next two methods do. */
+  /**
+   * Resumes the waiting runs that are due, and then the blocked runs that this code has not tried.
+   */
   #wakeDue(): number {
     const { store } = this;
     for (let count = 0; count < runsPerTick; count++) {
       if (!this.#hasRoom) return Infinity;
       const waiting = store.first("waiting");
       const isDue = waiting !== undefined && waiting.at <= store.time;
-      const next = isDue ? waiting : this.#untried > 0 && store.first("blocked");
-      if (!next) return waiting?.at ?? Infinity;
+      const blocked = !isDue && this.#untriedBlocked > 0 ? store.first("blocked") : undefined;
+      const next = isDue ? waiting : blocked;
+      if (next === undefined) return waiting?.at ?? Infinity;
       const record = this.find(next.id)!;
       this.wake(record, this.active(next.id)?.steps ?? [...store.steps(record)]);
-      if (!isDue) this.#untried--;
+      if (!isDue) this.#untriedBlocked--;
     }
     return 0;
   }
 
-  #expire(): number {
+  /** Deletes the finished runs that are beyond the retention. Each takes a second round for its steps. */
+  #expireRuns(): number {
     const { store } = this;
     for (let count = 0; count < 2 * runsPerTick; count++) {
-      if (store.emptyTrash()) continue;
+      const hasDeletedSteps = store.emptyTrash();
+      if (hasDeletedSteps) continue;
       const next = this.#nextToExpire();
       if (next === undefined) return Infinity;
       // A little later, so that one tick deletes many.
@@ -353,10 +380,12 @@ export class ShardRuns implements RunHost {
     return oldest.sort((a, b) => a.expiresAt - b.expiresAt)[0];
   }
 
+  /** Requests a move of the shard while runs are blocked, and some run needs a newer version. */
   #seekNewerHost(): number {
     const { time, meta: { counts, versions } } = this.store;
     const newest = Math.max(...this.workflow.versions.keys());
-    if (counts.blocked === 0 || Object.keys(versions).every((it) => +it <= newest)) return Infinity;
+    const needsNewerVersion = Object.keys(versions).some((it) => Number(it) > newest);
+    if (counts.blocked === 0 || !needsNewerVersion) return Infinity;
     this.shard.requestNewerHost();
     return time + retryMs;
   }

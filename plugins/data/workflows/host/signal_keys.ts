@@ -64,6 +64,7 @@ export function hasSignalKey(call: Call, run: RunRecord, key: SignalKey): boolea
     entries.find((it) => it.startsWith(prefix))?.slice(prefix.length);
   const claims = recorded(`${hash}:`);
   if (claims !== undefined && claims !== key.claims) throw differentClaims(labelOf(call));
+  // Release 9 has recorded no value, and then any value matches.
   const [value = key.value, client] = recorded(`=${hash}:`)?.split("/") ?? [];
   checkSameClient(labelOf(call), client, key.client);
   if (value === key.value) return entries.length > 0;

@@ -23,10 +23,10 @@ import { fieldsOfCall } from "../requests/sent_fields.ts";
 import { longPollMs, type ReplyAnswer, type SignalRequest } from "../requests/wire.ts";
 import {
   type Call,
-  callAwaitsVersion,
-  definitionWith,
-  existing,
+  definitionWithSignal,
   labelOf,
+  mustStoreCallUnparsed,
+  requireRun,
   type RunRef,
 } from "./call.ts";
 import { addSignalKey, hasSignalKey, signalKeyOf } from "./signal_keys.ts";
@@ -47,7 +47,7 @@ export function sendSignal<T>(
   const { name, value, start, wantsReply } = request;
   const { idempotencyKey, client, sequence } = context.sessionCall;
   const isNew = start !== undefined && runs.find(id) === undefined;
-  const run = isNew ? newRun(call, start, { requestId: requestIdOf(context) }) : existing(call);
+  const run = isNew ? newRun(call, start, { requestId: requestIdOf(context) }) : requireRun(call);
 
   // A retry gets the same ticket, which only the signal's sender can know.
   const ticket = hashOf(id, run.startedAt, name, idempotencyKey ?? [client, sequence]);
@@ -72,10 +72,15 @@ export function sendSignal<T>(
 function acceptedSignal(call: Call, run: RunRecord, request: SignalRequest): StoredValue {
   const { name, value, wantsReply } = request;
   const fields = fieldsOfCall(call.context, "signal");
-  if (callAwaitsVersion(call, run.version)) {
+  if (mustStoreCallUnparsed(call, run.version)) {
     return unparsedValue(`the signal "${name}"`, value, fields);
   }
-  const definition = definitionWith(call, run.version, wantsReply ? "replies" : "signals", name);
+  const definition = definitionWithSignal(
+    call,
+    run.version,
+    wantsReply ? "replies" : "signals",
+    name,
+  );
   const reader = signalReader(definition, name);
   const stored = acceptedValue(reader, value, fields);
   logDroppedSignalFields(call, reader, value, stored);

@@ -1,4 +1,8 @@
-/** Finds the runs to which prepared transactions send starts or signals. */
+/**
+ * Finds the runs to which a prepared transaction sends starts or signals. The transaction has
+ * _staged_ those messages in a row, and a request about such a run waits for its outcome
+ * (deliveries.ts).
+ */
 import { decode } from "@mycnet/protocols/codec";
 import { type PreparedRow, stagedStateOf } from "../../shards/engines/committed_work.ts";
 import type { RunBatch } from "../../shared/run_messages.ts";

@@ -1,4 +1,4 @@
-/** Creates runs. */
+/** Creates runs: chooses the version, validates the input, and stores the record. */
 import { decode } from "@mycnet/protocols/codec";
 import { CallError, type WorkflowDefinition } from "../../../../core/mod.ts";
 import { shortDigest } from "../../../shared/calls/gateway_client.ts";
@@ -15,7 +15,7 @@ import {
   unparsedValue,
 } from "../state/sent_values.ts";
 import { checkRunId, hashOf } from "../state/values.ts";
-import { type Call, callAwaitsVersion, definitionOf, labelOf, type RunRef } from "./call.ts";
+import { type Call, definitionOf, labelOf, mustStoreCallUnparsed, type RunRef } from "./call.ts";
 import { newestVersion } from "./shard_runs.ts";
 
 /** Who has started a run, and how. */
@@ -44,18 +44,18 @@ export function newRun(call: Call, request: StartRequest, origin: Origin): RunRe
   connection.checkFormat(name, call.id);
   const fields = fieldsOfCall(call.context, "input");
   const startDigest = shortDigest(request.input);
-  if (request.version !== undefined && callAwaitsVersion(call, request.version)) {
+  if (request.version !== undefined && mustStoreCallUnparsed(call, request.version)) {
     const input = unparsedValue("the input", request.input, fields);
-    return recordOf(call, request.version, input, { ...origin, startDigest });
+    return newRunRecord(call, request.version, input, { ...origin, startDigest });
   }
   const definition = startingVersion(call, request.version);
   const input = acceptedValue(inputReader(definition), request.input, fields);
-  return recordOf(call, definition.workflow.version, input, { ...origin, startDigest });
+  return newRunRecord(call, definition.workflow.version, input, { ...origin, startDigest });
 }
 
 /**
- * Refuses a start whose caller would take the result of another input for its own. Inputs are equal
- * if they were sent alike, since a default may be random, or if they are parsed alike.
+ * Refuses to `execute` an existing run with another input, since the caller would get a wrong result.
+ * The inputs may be equal as sent or as parsed. Either is enough, since a default may be random.
  * @throws `invalid_argument`.
  */
 export function checkSameInput(call: Call, run: RunRecord, request: StartRequest): void {
@@ -68,7 +68,7 @@ export function checkSameInput(call: Call, run: RunRecord, request: StartRequest
 }
 
 /** Like `newRun`, for an input that is already checked. */
-export function recordOf(
+export function newRunRecord(
   { runs: { store, workflow }, id }: RunRef,
   version: number,
   input: StoredValue,
@@ -78,7 +78,8 @@ export function recordOf(
   return {
     id,
     number: store.nextNumber(),
-    // A child that has expired before a retry must not reuse the keys of its undone steps.
+    // A child's seed includes its parent's retries. If the child has expired before a retry, its
+    // successor must not reuse the idempotency keys of the undone steps.
     seed: origin.parent
       ? hashOf(origin.parent.key, origin.parent.retries)
       : probe?.seed?.(workflow.name, id) ?? workflow.parts.host.id(),

@@ -1,4 +1,11 @@
-/** Finds the work that may have killed a shard's previous primary. */
+/**
+ * Finds the work that may have crashed a shard's previous primary.
+ *
+ * A step or a body that kills its process would kill each new primary in turn. So after a crash,
+ * the steps that were running count a _loss_, and the bodies that may have been running are
+ * _watched_: they record their start before they run (../run/body_watch.ts). Work with repeated
+ * losses is isolated, and then set aside (plugins/shared/calls/suspects.ts).
+ */
 import type { EngineShard } from "../../shards/engines/engine.ts";
 import type { RunRecord, StepRecord } from "../state/records.ts";
 import type { RunStore } from "../state/store.ts";
@@ -9,7 +16,7 @@ import type { RunStore } from "../state/store.ts";
  */
 const watchMs = 30_000;
 
-/** The start of one primary. */
+/** What a new primary knows about the end of the previous one. */
 export class Takeover {
   /** True if the previous primary has neither handed the shard over nor stopped gracefully. */
   readonly #followsCrash: boolean;
@@ -38,6 +45,7 @@ export class Takeover {
     const { crashedAt } = this.#store.meta;
     if (losses !== undefined || (state === "running" && this.#followsCrash)) return true;
     if (crashedAt === undefined) return false;
+    // A run that was due before the crash may have been woken without any record of that.
     return wakesAt <= crashedAt || Math.abs(this.#store.time - crashedAt) < watchMs;
   }
 }

@@ -1,4 +1,4 @@
-/** All workflows that a node hosts. */
+/** All workflows that a node hosts: their registration, the drain at a stop, health and metrics. */
 import {
   type HealthReport,
   type HostWorkflowOptions,
@@ -54,7 +54,10 @@ export class WorkflowHost {
     let stopped: Promise<void> | undefined;
     return {
       notReady: () => workflow.hosted.notReady?.(),
-      [Symbol.asyncDispose]: () => stopped ??= stop(),
+      [Symbol.asyncDispose]: () => {
+        stopped ??= stop();
+        return stopped;
+      },
     };
   }
 
@@ -69,7 +72,10 @@ export class WorkflowHost {
     return parts.isDraining ? this.#isFinishing : parts.attempts.size > 0;
   }
 
-  /** Lists the steps that run now. Later ones still start, since no other node could run them. */
+  /**
+   * Returns a list of those of the steps running now that have not ended. A node that quiesces
+   * still starts later steps, since no other node could run them.
+   */
   watchSteps(): WorkList {
     const { attempts } = this.#dependencies.parts;
     const earlier = new Set(attempts);
@@ -92,7 +98,9 @@ export class WorkflowHost {
     const giveUp = (): void =>
       reportAborted(parts.host, [{ kind: "workflow step", count: parts.attempts.size }]);
     await raceTimeout<unknown>(parts.host, limitMs, stored, giveUp)
-      .finally(() => this.#isFinishing = false);
+      .finally(() => {
+        this.#isFinishing = false;
+      });
   }
 
   health(): HealthReport {

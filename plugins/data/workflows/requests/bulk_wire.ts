@@ -3,6 +3,9 @@ import { z } from "zod";
 import type { RunState } from "../../../../core/mod.ts";
 import { finishedStates, runStates } from "../state/records.ts";
 
+/** The length of the number in an index position. */
+const numberDigits = 11;
+
 export type BulkAction = "count" | "retry" | "cancel" | "delete";
 
 /** The states to which each action applies. */
@@ -22,7 +25,10 @@ export interface BulkRequest {
   readonly until?: number | undefined;
   /** The `next` of the previous page, or the empty string. */
   readonly after: string;
-  /** The shard's last number when the operation began. Skipping higher ones makes it end. */
+  /**
+   * The latest number that the shard had given to a run or an index entry when the operation began.
+   * Runs with higher ones are skipped, so that the operation ends.
+   */
   readonly bound: number;
 }
 
@@ -53,7 +59,9 @@ export function isInProgress(state: RunState): boolean {
   return state === "running" || state === "waiting";
 }
 
-/** Returns the number in a position of a state's index. Its remainder is the shard. */
+/**
+ * Returns the number with which an index position ends. Modulo the shard count, it is the shard.
+ */
 export function numberAt(position: string): number {
-  return parseInt(position.slice(-11), 36);
+  return parseInt(position.slice(-numberDigits), 36);
 }

@@ -1,4 +1,7 @@
-/** Sends requests to the hosts of workflows. */
+/**
+ * Sends this node's requests to the hosts of workflows: to the shard of one run, or to all shards
+ * of a workflow, whose answers it merges.
+ */
 import {
   type Host,
   type NodeControl,
@@ -81,14 +84,17 @@ export class Connection {
     checkRunIdFormat(this.#providers.logs, hosted, id);
   }
 
-  /** True if the cluster's format has unparsed values. @param hosted a workflow of this node. */
+  /**
+   * True if the cluster's format allows storing a value unparsed. @param hosted a workflow of this
+   * node.
+   */
   storesUnparsed(hosted: string): boolean {
     const [log] = this.#providers.logs;
     return (log?.routes(hosted).format ?? 0) >= unparsedValueFormat;
   }
 
   /** Sends a request about a run, again after each failover. */
-  async ask<K extends keyof Requests>(
+  async request<K extends keyof Requests>(
     { name, id }: { readonly name: string; readonly id: string },
     request: K,
     input: RequestInput<Requests[K]>,
@@ -106,17 +112,21 @@ export class Connection {
       return log?.routes(name).shards;
     };
     // A request waits until this node knows the shards, or says why it does not.
-    if (known() === undefined) await this.ask({ name, id: anyShardKey }, "status", null, options);
+    if (known() === undefined) {
+      await this.request({ name, id: anyShardKey }, "status", null, options);
+    }
     return known() ?? defaultShards;
   }
 
   async status(name: string, options?: SessionCallOptions): Promise<WorkflowStatus> {
-    const all = await this.#askAll(name, "status", null, options);
+    const all = await this.#requestAll(name, "status", null, options);
     const counts = sumCounts(all.map((it) => it.counts));
     return { name, counts, versions: sumCounts(all.map((it) => it.versions)) };
   }
 
-  /** Returns what changes when one of a workflow's shards is restored or loses data. */
+  /**
+   * Returns the history of each shard: an id that changes when the shard is restored or loses data.
+   */
   async histories(name: string, signal: AbortSignal): Promise<(string | undefined)[]> {
     const shards = await this.shardsOf(name, { signal });
     const ids = Array.from({ length: shards }, (_, shard) => historyKeyOf(shard, shards));
@@ -126,7 +136,7 @@ export class Connection {
 
   /** Returns the last number that each shard has given to a run or an index entry. */
   async bounds(name: string, options?: SessionCallOptions): Promise<number[]> {
-    const all = await this.#askAll(name, "status", null, options);
+    const all = await this.#requestAll(name, "status", null, options);
     return all.map((it) => it.bound);
   }
 
@@ -140,22 +150,25 @@ export class Connection {
     options?: SessionCallOptions,
     bounds?: readonly number[],
   ): Promise<{ runs: RunHeader[]; next: string | undefined }> {
-    const page =
-      (await this.#askAll(name, "list", query, options, bounds !== undefined || query.after !== ""))
-        .flat()
-        .sort((a, b) => a[0] < b[0] ? -1 : 1).slice(0, query.limit);
+    const isContinued = bounds !== undefined || query.after !== "";
+    const shardPages = await this.#requestAll(name, "list", query, options, isContinued);
+    const page = shardPages.flat().sort(([a], [b]) => a < b ? -1 : 1).slice(0, query.limit);
     const selected = page.filter(([position]) => {
+      if (bounds === undefined) return true;
       const number = numberAt(position);
-      return bounds === undefined || number <= bounds[number % bounds.length];
+      const shard = number % bounds.length;
+      return number <= bounds[shard];
     });
-    return { runs: selected.map((it) => it[1]), next: page[query.limit - 1]?.[0] };
+    // Only a full page has a next one.
+    const [next] = page[query.limit - 1] ?? [];
+    return { runs: selected.map(([, run]) => run), next };
   }
 
   /**
    * Asks every shard, and returns the answers in the order of the shards.
    * @param isContinued see `ownQuery`.
    */
-  async #askAll<K extends "status" | "list">(
+  async #requestAll<K extends "status" | "list">(
     name: string,
     request: K,
     input: RequestInput<Requests[K]>,

@@ -1,6 +1,9 @@
 /**
- * Passes the fields that a caller declares along with a start or a signal. They are in the call's
- * metadata, because the inputs of these requests are also those of gateways, and take no more fields.
+ * Passes the names of the fields that a caller declares along with a start or a signal, so that a
+ * host with an older schema can tell that it would drop one (plugins/shared/fields/sent_fields.ts).
+ *
+ * They travel in the call's metadata, because gateways offer the same requests, whose inputs allow
+ * no further fields.
  */
 import type { SessionCallContext, WorkflowDefinition } from "../../../../core/mod.ts";
 import {

@@ -1,4 +1,4 @@
-/** Stored runs as users see them. */
+/** Converts the stored records of runs and steps to the forms that users see. */
 import type { RunInfo, RunSummary, StepProgress } from "../../../../core/mod.ts";
 import {
   hasTimedOut,

@@ -1,4 +1,10 @@
-/** The session type of a workflow. It has the workflow's name, and a call's key is a run's id. */
+/**
+ * The requests that a workflow's hosts answer: their types and their schemas.
+ *
+ * They are the methods of a session type with the workflow's name, and a call's key is a run's id.
+ * So routing, retries and deduplication are those of session calls. {@linkcode Requests} lists
+ * them.
+ */
 import { z } from "zod";
 import {
   CallError,
@@ -23,7 +29,7 @@ import {
 } from "../state/records.ts";
 import { defaultShards } from "../state/shard_keys.ts";
 
-/** The longest time for which a host holds a request for a result, in ms. */
+/** The longest time for which a host keeps a long poll open, in ms. */
 export const longPollMs = 20_000;
 /** The most starts and signals of one commit or delivery, and their size. */
 export const batchLimits = { messages: 500, bytes: 512 * 1024 } as const;
@@ -37,7 +43,7 @@ export interface SignalRequest {
   readonly wantsReply?: boolean | undefined;
 }
 
-/** How far a signal's reply is. An `unanswered` one's run has ended or continued as new. */
+/** The state of a signal's reply. It is `unanswered` if the run has ended or continued as new. */
 export interface ReplyAnswer {
   readonly state: "pending" | "replied" | "refused" | "unanswered";
   readonly value?: unknown;
@@ -88,14 +94,18 @@ export interface Requests {
       version: number;
       parent: Parent;
       isCancelled: boolean;
-      /** True if the child was started before, so that a restore has taken it if it is gone. */
+      /**
+       * True if the child was started before. If it does not exist then, a restore has removed it.
+       */
       isRepeat?: boolean;
       requestId?: string;
     },
   ): null;
   childEnded(request: { parent: Parent; outcome: Outcome }): null;
-  /** These three are about the key's whole shard. A run comes with its position in the listing. */
-  list(request: { state: RunState; after: string; limit: number }): [string, RunHeader][];
+  // The remaining requests are about the key's whole shard.
+  list(
+    request: { state: RunState; after: string; limit: number },
+  ): [position: string, run: RunHeader][];
   /** For `bound`, see `BulkRequest`, and for `history`, `historyKeyOf`. */
   status(request: null): Omit<WorkflowStatus, "name"> & { bound: number; history?: string };
   bulk(request: BulkRequest): BulkPage;
@@ -168,7 +178,8 @@ function internalMethods(): PlacedType["methods"] {
       .optional(),
   });
   const write = (input: z.ZodType) => ({ input, output: z.unknown() });
-  // These wait behind no other call, and may run twice.
+  // A `readOnly` call waits behind no other call and is not deduplicated. Those of them that change
+  // a run are idempotent.
   const read = (input: z.ZodType) => ({ ...write(input), readOnly: true, idempotent: true });
   return {
     wait: read(z.null()),

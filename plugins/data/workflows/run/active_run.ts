@@ -1,4 +1,19 @@
-/** A run in memory. It advances the body, starts the tasks that are due, and rests when none is. */
+/**
+ * Drives one run while it is in memory.
+ *
+ * The run's loop (`#drive`) alternates between two kinds of work:
+ *
+ * - It gives the body the next stored outcome (replay.ts), until the body has had them all.
+ * - It then _plans_ (`#plan`): it checks that the code still fits the stored steps, stores the new
+ *   steps, and starts the _tasks_ that are due. A task is a step or its undo (task.ts).
+ *
+ * A task that ends wakes the loop. When no task is in flight or due, the run leaves the state
+ * `running`, and its shard drops it from memory.
+ *
+ * When the body ends or the run is cancelled, the run gets an `ending`. It then waits for the tasks
+ * that it still needs, and after a failure or a cancellation undoes its steps in reverse order. The
+ * ending is then _settled_, and `#finish` stores the final state.
+ */
 import { decode, encode } from "@mycnet/protocols/codec";
 import {
   errorFields,
@@ -21,6 +36,7 @@ import {
   type InboxEntry,
   isRollingBack,
   isSetAside,
+  isUnstored,
   needsUndo,
   type Outcome,
   type RunRecord,
@@ -37,7 +53,7 @@ import type { RunChanges } from "./run_changes.ts";
 import { inputOf, readInput, readSignal } from "../state/sent_values.ts";
 import { hashOf, restoredError, storedError } from "../state/values.ts";
 import { startBody } from "./api.ts";
-import { attempt } from "./attempt.ts";
+import { runAttempt } from "./attempt.ts";
 import { BodyWatch } from "./body_watch.ts";
 import { hasEffects, unsafeChange } from "./changes.ts";
 import {
@@ -51,7 +67,7 @@ import {
 } from "./ending.ts";
 import { type AttemptEnd, recordFailure } from "./failures.ts";
 import { probe } from "./probe.ts";
-import { notifyParent, request, retryTime } from "./remote.ts";
+import { notifyParent, retryTime, sendRemoteRequest } from "./remote.ts";
 import { RenameGuard } from "./renames.ts";
 import { endlessWait, Replay } from "./replay.ts";
 import {
@@ -79,8 +95,13 @@ import {
 const turnsPerSlice = 256;
 /** How often a run wakes while its shard is about to move to a host that knows its signal, in ms. */
 const newerHostPollMs = 2000;
+/** A run that has failed to advance backs off as a request does after this many failures. */
+const assumedFailures = 3;
 /** The longest timer, in ms, because the wall clock may jump. */
 export const maxSleepMs = 60_000;
+
+/** What the loop does next: go on, stop until it is woken, or go on when the promise resolves. */
+type Next = "continue" | "pause" | Promise<void>;
 
 /** The shard of a run. */
 export interface RunHost
@@ -89,7 +110,7 @@ export interface RunHost
   /** Returns for how long a signal that is committed may still be on its way to a run, in ms. */
   lateSignalsMs(id: string): number;
   /** The run's state is no longer `running`. */
-  rested(run: ActiveRun): void;
+  stoppedRunning(run: ActiveRun): void;
   block(run: RunRecord, reason: string): void;
   acquireSlot(run: RunRecord, isolation: Isolation, signal: AbortSignal): Promise<SuspectSlot>;
 }
@@ -107,16 +128,18 @@ export class ActiveRun implements TaskOwner {
   bytes: number;
   isClosed = false;
   readonly #host: RunHost;
-  /** The tasks without an outcome, by whether an attempt or request is in flight. */
-  readonly #idle = new Set<Task>();
-  readonly #busy = new Set<Task>();
-  readonly #order: OutcomeOrder;
+  /** The tasks without an outcome that wait: for their time, a signal, a reply or an operator. */
+  readonly #waiting = new Set<Task>();
+  /** The tasks with an attempt or a request in flight. */
+  readonly #inFlight = new Set<Task>();
+  readonly #outcomeOrder: OutcomeOrder;
   #replay: Replay | undefined;
-  #renames: RenameGuard | undefined;
+  #renameGuard: RenameGuard | undefined;
   /** The steps that are still to undo, the next one last. */
   #undos: Task[] | undefined;
   #timer: Disposable | undefined;
   #isDriving = false;
+  /** True once `#learnFailedBranches` has run. */
   #knowsFailedBranches = false;
   #watch: BodyWatch | undefined;
 
@@ -127,18 +150,18 @@ export class ActiveRun implements TaskOwner {
     this.store = host.store;
     this.jobs = host.jobs;
     this.children = host.children;
-    this.#order = new OutcomeOrder(host.jobs, () => this.wake());
+    this.#outcomeOrder = new OutcomeOrder(host.jobs, () => this.wake());
     this.record = record;
     this.steps = steps;
     this.bytes = steps.reduce((sum, it) => sum + (it.value?.length ?? 0), 0);
   }
 
-  /** Has the run look at its tasks again. */
+  /** Starts the loop, unless it is running. */
   wake(): void {
     if (!this.#isDriving) void this.#drive();
   }
 
-  /** Has the run record the next turns of its body, which may have killed a host. */
+  /** Makes the run record the next turns of its body, which may have killed a host. */
   watchBody(): void {
     this.#watch = new BodyWatch(this, this.steps);
   }
@@ -147,11 +170,13 @@ export class ActiveRun implements TaskOwner {
     return this.#host.acquireSlot(this.record, isolation, signal);
   }
 
-  /** Has the run end, once its tasks have. */
+  /**
+   * Gives the run its ending, and interrupts the tasks in flight. It finishes when they have ended.
+   */
   end(ending: Ending): void {
     this.record.ending = ending;
     this.store.save(this.record);
-    for (const task of this.#busy) this.#interrupt(task);
+    for (const task of this.#inFlight) this.#interrupt(task);
     this.#host.changes.changed(this.record.id);
   }
 
@@ -164,7 +189,7 @@ export class ActiveRun implements TaskOwner {
     this.isClosed = true;
     this.#watch?.close();
     this.#timer?.[Symbol.dispose]();
-    for (const task of this.#busy) task.abort?.(reason);
+    for (const task of this.#inFlight) task.abort?.(reason);
   }
 
   block(reason: string): void {
@@ -201,8 +226,8 @@ export class ActiveRun implements TaskOwner {
       await microtasksEnded();
       for (let turns = 1; !this.isClosed && this.record.state === "running"; turns++) {
         const next = this.#advance();
-        if (next === false) break;
-        if (next !== true) await next;
+        if (next === "pause") break;
+        if (next !== "continue") await next;
         if (turns % turnsPerSlice === 0) await this.workflow.parts.host.barrier();
       }
     } catch (error) {
@@ -222,89 +247,105 @@ export class ActiveRun implements TaskOwner {
       losses,
       remedy: "Fix the body and run `mycnet workflows retry <workflow> <id>`, or `cancel --force`.",
     });
-    this.#rest("stuck", { reason: `the body has failed: ${setAsideReason(losses!)}` });
+    this.#stopRunning("stuck", { reason: `the body has failed: ${setAsideReason(losses!)}` });
   }
 
-  /** Does the next piece of work. Returns false if there is none for now. */
-  #advance(): Promise<void> | boolean {
-    const { record, workflow } = this;
+  /** Does the next piece of work. */
+  #advance(): Next {
+    const { record } = this;
     if (record.ending?.isSettled) return this.#finish(record.ending);
     if (this.#replay !== undefined) return this.#replay.advance() ?? this.#plan(this.#replay);
+    return this.#startReplay();
+  }
+
+  /** Runs the body's first turn, or blocks the run if the hosted code cannot read it. */
+  #startReplay(): Next {
+    const { record, workflow } = this;
     const version = workflow.versions.get(record.version);
-    if (version === undefined) return this.#lackVersion();
+    if (version === undefined) return this.#handleMissingVersion();
     const input = readInput(version.definition, record);
     // A run that is cancelled before its first step needs no input.
     const needsInput = record.ending === undefined || this.steps.length > 0;
     if (typeof input === "string") {
-      if (needsInput) return this.#rest("blocked", { reason: input });
-    } else if (record.isInputUnparsed) this.store.save(Object.assign(record, inputOf(input)));
+      if (needsInput) return this.#stopRunning("blocked", { reason: input });
+    } else if (record.isInputUnparsed) {
+      Object.assign(record, inputOf(input));
+      this.store.save(record);
+    }
     const replay = new Replay(version, this.steps, record.retriedAfter);
     this.#replay = replay;
-    this.#renames = new RenameGuard(this, replay, () => workflow.parts.host.barrier());
+    this.#renameGuard = new RenameGuard(this, replay, () => workflow.parts.host.barrier());
     probe?.replaying?.(this, replay);
     return startBody(this, replay, branchFailureLogger(workflow, record));
   }
 
-  /** Blocks a run whose version is not hosted, unless it has been waiting to begin. */
-  #lackVersion(): boolean {
+  /** Blocks a run whose version is not hosted. One that has not begun takes the next higher version. */
+  #handleMissingVersion(): Next {
     const { record, workflow } = this;
     const isUnbegun = !hasBegun(record, this.steps);
     if (isUnbegun && record.ending !== undefined) {
       record.ending.isSettled = true;
-      return true;
+      return "continue";
     }
     const next = isUnbegun ? versionFrom(workflow.versions, record.version) : undefined;
     if (next !== undefined) {
       this.store.move(record, "running", { version: next });
-      return true;
+      return "continue";
     }
     const reason = `the node "${workflow.parts.node}" does not host version ${record.version}`;
-    return this.#rest("blocked", { reason });
+    return this.#stopRunning("blocked", { reason });
   }
 
-  /** Decides what follows once the body has got all outcomes. Returns false if nothing does. */
-  #plan(replay: Replay): Promise<void> | boolean {
+  /** Decides what follows once the body has got all outcomes. */
+  #plan(replay: Replay): Next {
     const { record } = this;
     const reason = unsafeChange(replay, record, this.steps);
-    if (reason !== undefined) return this.#rest("blocked", { reason });
-    const trial = this.#renames!.review();
+    if (reason !== undefined) return this.#stopRunning("blocked", { reason });
+    const trial = this.#renameGuard!.review();
     if (trial !== undefined) return trial;
     const end = record.ending === undefined ? replay.end : undefined;
     const hasReturned = end !== undefined && end.state !== "failed";
     if (hasReturned && !this.#knowsFailedBranches) return this.#learnFailedBranches(replay);
     const conclusion = end && endingOf(this.workflow, replay, end);
-    // Nothing of its last turn is stored, so that the fixed body can take that turn again.
+    // Nothing of the body's last turn is stored, so that the fixed body can take that turn again.
     if (conclusion?.bug !== undefined) {
       logBug(this, conclusion.error);
-      return this.#rest("blocked", { reason: conclusion.bug });
+      return this.#stopRunning("blocked", { reason: conclusion.bug });
     }
     for (const step of replay.revised.splice(0)) this.store.saveStep(record, step);
     // A step that a deploy has added may stand between the body and an undo.
-    const missed = replay.unreached.values().find(needsUndo);
-    this.#takeOpenedSteps(replay, record.ending === undefined || missed !== undefined);
+    const unreachedUndo = replay.unreached.values().find(needsUndo);
+    this.#takeOpenedSteps(replay, record.ending === undefined || unreachedUndo !== undefined);
     this.#applyEffects(replay);
     if (conclusion !== undefined) {
       if (conclusion.ending.state === "failed") logFailure(this, conclusion.error);
       this.end(conclusion.ending);
     }
     // One of the new steps has exceeded a limit.
-    if (record.ending === undefined && replay.end !== undefined) return true;
-    if (record.ending !== undefined && !this.#windDown(missed)) {
-      const reason = `the step "${missed!.name}" must be undone, but the body now waits before it`;
-      return this.#rest("blocked", { reason });
+    if (record.ending === undefined && replay.end !== undefined) return "continue";
+    if (record.ending !== undefined) {
+      const canReachUndos = this.#windDown(unreachedUndo);
+      if (!canReachUndos) {
+        const { name } = unreachedUndo!;
+        const reason = `the step "${name}" must be undone, but the body now waits before it`;
+        return this.#stopRunning("blocked", { reason });
+      }
     }
-    if (this.#idle.size > 0) return this.#runDueTasks();
-    if (this.#busy.size > 0) return false;
+    if (this.#waiting.size > 0) return this.#runDueTasks();
+    if (this.#inFlight.size > 0) return "pause";
     if (record.ending === undefined) replay.fail(endlessWait(replay));
     else if (isRollingBack(record)) return this.#rollBack(replay, record.ending);
     else record.ending.isSettled = true;
-    return true;
+    return "continue";
   }
 
-  /** The runtime reports a promise that nothing has awaited only after the body's turn. */
+  /**
+   * Waits until Deno has reported the body's unhandled rejections, which it does only after the
+   * turn.
+   */
   async #learnFailedBranches({ rejections }: Replay): Promise<void> {
     await this.store.beforeFlush();
-    // The last turn may have awaited it after all.
+    // The last turn may have handled a rejection that was reported earlier.
     if (rejections.unawaited.size > 0) await rejectionEventsFired(this.workflow.parts.host);
     this.#knowsFailedBranches = true;
   }
@@ -314,12 +355,12 @@ export class ActiveRun implements TaskOwner {
    * @param missed a step to undo that the body has not reached.
    * @returns false if no task can lead to that step.
    */
-  #windDown(missed: StepRecord | undefined): boolean {
-    for (const task of this.#idle) {
-      if (missed !== undefined) task.leadsToUndo = true;
-      else if (!outlastsBody(this.record, task)) this.#idle.delete(task);
+  #windDown(unreachedUndo: StepRecord | undefined): boolean {
+    for (const task of this.#waiting) {
+      if (unreachedUndo !== undefined) task.leadsToUndo = true;
+      else if (!outlastsBody(this.record, task)) this.#waiting.delete(task);
     }
-    return missed === undefined || this.#idle.values().some((it) => hasEffects(it.step));
+    return unreachedUndo === undefined || this.#waiting.values().some((it) => hasEffects(it.step));
   }
 
   /** Carries out what the body has done without a step. */
@@ -328,7 +369,7 @@ export class ActiveRun implements TaskOwner {
     const { workflow } = this;
     publish(this, replay);
     for (const task of effects.wantedWaits.splice(0)) {
-      if (task.step.index >= 0 && task.step.endedAt === undefined) this.#idle.add(task);
+      if (!isUnstored(task.step) && task.step.endedAt === undefined) this.#waiting.add(task);
     }
     for (const task of effects.cancelled.splice(0)) this.#interrupt(task);
     if (!effects.hasRacedSignals || workflow.hasWarnedOfSignals) return;
@@ -352,7 +393,7 @@ export class ActiveRun implements TaskOwner {
   #takeOpenedSteps(replay: Replay, takesNew: boolean): void {
     for (const task of replay.opened.splice(0)) {
       const { step } = task;
-      if (step.index < 0) {
+      if (isUnstored(step)) {
         if (!takesNew) continue;
         if (this.bytes > workflowLimits.historyBytes) {
           const message =
@@ -366,60 +407,70 @@ export class ActiveRun implements TaskOwner {
         this.steps.push(step);
         this.store.addStep(this.record, step);
       }
-      if (step.endedAt === undefined) this.#idle.add(task);
+      if (step.endedAt === undefined) this.#waiting.add(task);
     }
   }
 
   /** Acts on the due tasks in the order of their times, so that an outage changes no race. */
-  #runDueTasks(): boolean {
+  #runDueTasks(): Next {
     const { record, store: { time }, workflow: { parts } } = this;
-    if (parts.isDraining) return this.#rest("waiting", { wakesAt: time });
+    if (parts.isDraining) return this.#stopRunning("waiting", { wakesAt: time });
     const due: { readonly task: Task; readonly at: number }[] = [];
     let wakesAt = Infinity;
-    for (const task of this.#idle) {
+    for (const task of this.#waiting) {
       if (isNeedless(record, task)) {
-        this.#idle.delete(task);
+        this.#waiting.delete(task);
         continue;
       }
       const at = dueTime(record, task, time, this.#host);
       if (at <= time) due.push({ task, at });
       else wakesAt = Math.min(wakesAt, at);
     }
-    if (this.#idle.size === 0) return true;
+    if (this.#waiting.size === 0) return "continue";
     due.sort((a, b) => a.at - b.at);
+    // A timeout waits while a committed signal may still arrive, and an outcome while a job may have
+    // ended before it. See late_signals.ts and outcome_order.ts.
     const lateMs = due.length === 0 ? 0 : this.#host.lateSignalsMs(record.id);
-    const certain = lateMs === 0 ? due : withoutTimeouts(record, due, this.#idle);
-    if (certain.length < due.length) wakesAt = Math.min(wakesAt, time + Math.ceil(lateMs));
+    const runnable = lateMs === 0 ? due : withoutTimeouts(record, due, this.#waiting);
+    if (runnable.length < due.length) {
+      wakesAt = Math.min(wakesAt, time + Math.ceil(lateMs));
+    }
     let hasOutcome = false;
-    for (const { task } of this.#order.admit(certain, this.#idle)) {
-      // The body may end on that outcome, and leave the signal to the run that continues it.
+    for (const { task } of this.#outcomeOrder.admit(runnable, this.#waiting)) {
+      // The body may continue as new on the earlier outcome, and must then leave the signal in the
+      // inbox.
       if (hasOutcome && task.spec.kind === "signal") break;
-      // Later outcomes wait too, or they would win a race against the signal.
       const reason = this.#runTask(task);
-      if (reason !== undefined) return this.#rest("blocked", { reason });
-      hasOutcome ||= !this.#busy.has(task);
+      // An unreadable signal blocks the later outcomes too, or they would win a race against it.
+      if (reason !== undefined) return this.#stopRunning("blocked", { reason });
+      hasOutcome ||= !this.#inFlight.has(task);
     }
-    if (hasOutcome) return true;
-    if (this.#busy.size > 0 || this.#order.isWaiting) {
+    if (hasOutcome) return "continue";
+    if (this.#inFlight.size > 0 || this.#outcomeOrder.isWaiting) {
       this.#timer?.[Symbol.dispose]();
-      if (wakesAt === Infinity) return false;
+      if (wakesAt === Infinity) return "pause";
       this.#timer = parts.host.after(Math.min(wakesAt - time, maxSleepMs), () => this.wake());
-      return false;
+      return "pause";
     }
-    const stuck = this.#idle.values().find((it) => it.progress.isStuck);
-    if (stuck !== undefined) return this.#rest("stuck", { reason: stuckReason(stuck) });
+    const stuck = this.#waiting.values().find((it) => it.progress.isStuck);
+    if (stuck !== undefined) return this.#stopRunning("stuck", { reason: stuckReason(stuck) });
     if (this.#awaitsNewerHost()) wakesAt = Math.min(wakesAt, time + newerHostPollMs);
-    return this.#rest("waiting", { wakesAt: wakesAt === Infinity ? undefined : wakesAt });
+    return this.#stopRunning("waiting", { wakesAt: wakesAt === Infinity ? undefined : wakesAt });
   }
 
-  /** True if the run has a signal that only newer code knows. Nothing else would wake it there. */
+  /**
+   * Requests a move of the shard if the run has a signal that only newer code knows, and returns
+   * true if the shard will move. Nothing but its timer would wake the run on the new host.
+   */
   #awaitsNewerHost(): boolean {
     const { signals = {} } = this.#replay!.version.definition.workflow;
     const hasUnknown = this.record.inbox?.some(([name]) => !Object.hasOwn(signals, name));
     return hasUnknown === true && this.shard.requestNewerHost();
   }
 
-  /** Returns the reason if the task's signal cannot be read by this code. */
+  /**
+   * Starts or ends a due task. Returns why the run must block, if the task's signal cannot be read.
+   */
   #runTask(task: Task): string | undefined {
     const entry = isWithdrawn(this.record, task) ? undefined : signalFor(this.record, task);
     if (entry === undefined) {
@@ -427,7 +478,8 @@ export class ActiveRun implements TaskOwner {
       return undefined;
     }
     const { definition } = this.#replay!.version;
-    const signal = readSignal(definition, entry[0], this.store.signal(this.record, entry));
+    const [name] = entry;
+    const signal = readSignal(definition, name, this.store.signal(this.record, entry));
     if (typeof signal === "string") return signal;
     this.#takeSignal(task, entry, signal.bytes);
     return undefined;
@@ -435,7 +487,7 @@ export class ActiveRun implements TaskOwner {
 
   #startOrSettle(task: Task): void {
     const { spec: { kind }, step: { reply } } = task;
-    this.#idle.delete(task);
+    this.#waiting.delete(task);
     if (isWithdrawn(this.record, task)) {
       return this.settle(task, { error: storedError(cancelledError(task)) });
     }
@@ -449,13 +501,13 @@ export class ActiveRun implements TaskOwner {
     }
     if (reply || kind === "sleep" || kind === "signal") return this.settle(task, reply ?? {});
     const isRemote = kind === "job" || kind === "child";
-    this.#track(task, isRemote ? request(this, task) : attempt(this, task));
+    this.#track(task, isRemote ? sendRemoteRequest(this, task) : runAttempt(this, task));
   }
 
   #takeSignal(task: Task, entry: InboxEntry, value: Uint8Array): void {
     const { store } = this;
     const [name, , , ticket] = entry;
-    this.#idle.delete(task);
+    this.#waiting.delete(task);
     store.atomically(() => {
       store.removeSignal(this.record, entry);
       if (!task.spec.namesSignal) return this.settle(task, { value });
@@ -470,45 +522,47 @@ export class ActiveRun implements TaskOwner {
     task.step.reply = undefined;
     if (end.kind === "completed") return this.settle(task, { value: end.value });
     recordFailure(this, task, end);
-    if (task.step.isStuck) this.#idle.add(task);
+    if (task.step.isStuck) this.#waiting.add(task);
   }
 
   /** Counts a task as in flight until its work has ended. */
   #track(task: Task, work: Promise<void>): void {
-    this.#busy.add(task);
+    this.#inFlight.add(task);
     work.then(() => {
       task.abort = undefined;
-      this.#busy.delete(task);
-      if (task.progress.endedAt === undefined) this.#idle.add(task);
+      this.#inFlight.delete(task);
+      if (task.progress.endedAt === undefined) this.#waiting.add(task);
       this.wake();
     }, (error) => this.#tryLater(error));
   }
 
   /** Adds the next task of a rollback. */
-  #rollBack(replay: Replay, ending: Ending): boolean {
-    // These are children that the code no longer has.
+  #rollBack(replay: Replay, ending: Ending): Next {
+    // First cancel the running children that the code no longer has.
     for (const step of replay.unreached.values()) {
       if (step.kind !== "child" || !step.sent || step.endedAt !== undefined) continue;
-      this.#idle.add({ spec: { kind: step.kind, name: step.name }, step, progress: step });
+      this.#waiting.add({ spec: { kind: step.kind, name: step.name }, step, progress: step });
     }
-    if (this.#idle.size > 0) return true;
+    if (this.#waiting.size > 0) return "continue";
     if (this.#undos === undefined) {
       this.#undos = [...replay.reached.values()].filter((it) => needsUndo(it.step))
         .sort((a, b) => a.step.order! - b.step.order!);
-      // If that step has taken effect, undoing the earlier ones would be wrong, here or in a parent.
+      // If a failed step may have taken effect, undoing the earlier ones could be wrong, here or in
+      // a parent. So an operator decides.
       const step = unhandledFailures(this.record, this.steps).find((it) => it.isUncertain);
       ending.isUncertain = step && true;
       if (step && this.#undos.length > 0) {
-        return this.#rest("stuck", { reason: stuckReason({ step, progress: step }) });
+        return this.#stopRunning("stuck", { reason: stuckReason({ step, progress: step }) });
       }
     }
     if (this.#undos.length === 0) ending.isSettled = true;
-    else this.#idle.add(undoOf(this.#undos.pop()!));
-    return true;
+    else this.#waiting.add(undoOf(this.#undos.pop()!));
+    return "continue";
   }
 
+  /** Reports a settled ending to the parent and stores the final state, or continues as new. */
   async #finish(ending: Ending): Promise<void> {
-    const { state, value, fields, version, steps, error } = ending;
+    const { state, steps, error } = ending;
     const failedStep = steps?.[0];
     const { record, store } = this;
     this.#watch?.end();
@@ -517,23 +571,7 @@ export class ActiveRun implements TaskOwner {
     // A run that is continuing as new can still be cancelled.
     if (this.isClosed || record.ending !== ending) return;
     const abandoned = isRollingBack(record) ? undefined : reportAbandoned(this, this.#replay);
-    if (state === "continued") {
-      this.close();
-      store.discardSteps(record);
-      const next = {
-        number: store.nextNumber(),
-        seed: hashOf(record.seed),
-        ...inputOf({ bytes: value!, fields }),
-        version,
-        continuedAt: store.time,
-        retriedAfter: undefined,
-        publishedTurn: undefined,
-        redoneTurns: undefined,
-        emittingSteps: undefined,
-      };
-      this.#rest("waiting", { ...next, ending: undefined, wakesAt: store.time });
-      return;
-    }
+    if (state === "continued") return this.#continueAsNew(ending);
     if (record.parent !== undefined) {
       store.save(record);
       await notifyParent(this, record).catch((error) => {
@@ -545,20 +583,43 @@ export class ActiveRun implements TaskOwner {
       : `the step "${this.steps[failedStep].name}" failed: ${error!.message}`;
     if (this.isClosed) return;
     if (state === "completed") logUnreceived(this);
-    this.#rest(state, { reason });
+    this.#stopRunning(state, { reason });
+  }
+
+  /** Discards the steps, and lets the run start again with a new input and new idempotency keys. */
+  #continueAsNew({ value, fields, version }: Ending): void {
+    const { record, store } = this;
+    this.close();
+    store.discardSteps(record);
+    this.#stopRunning("waiting", {
+      number: store.nextNumber(),
+      seed: hashOf(record.seed),
+      ...inputOf({ bytes: value!, fields }),
+      version,
+      continuedAt: store.time,
+      retriedAfter: undefined,
+      publishedTurn: undefined,
+      redoneTurns: undefined,
+      emittingSteps: undefined,
+      ending: undefined,
+      wakesAt: store.time,
+    });
   }
 
   /** Leaves the state `running`, unless a task is in flight. */
-  #rest(state: RunState, fields: Partial<RunRecord>): false {
-    if (this.#busy.size > 0 && !this.isClosed) return false;
+  #stopRunning(state: RunState, fields: Partial<RunRecord>): "pause" {
+    if (this.#inFlight.size > 0 && !this.isClosed) return "pause";
     this.#timer?.[Symbol.dispose]();
     this.#watch?.end();
     this.store.move(this.record, state, fields);
-    this.#host.rested(this);
-    return false;
+    this.#host.stoppedRunning(this);
+    return "pause";
   }
 
-  /** A row could not be read, or the parent did not answer. */
+  /**
+   * Drops the run from memory and retries it later, as when a row is unreadable or the parent is
+   * down.
+   */
   #tryLater(error: unknown): void {
     if (this.isClosed) return;
     this.#watch?.end();
@@ -567,6 +628,6 @@ export class ActiveRun implements TaskOwner {
     this.workflow.report(
       `a run of "${this.workflow.name}" cannot go on; this node's log has the error`,
     );
-    this.#rest("waiting", { wakesAt: retryTime(this, 3) });
+    this.#stopRunning("waiting", { wakesAt: retryTime(this, assumedFailures) });
   }
 }

@@ -1,4 +1,11 @@
-/** The `run` object of a body. It checks the arguments, and describes each step to the replay. */
+/**
+ * The `run` object that a workflow's body gets. Its methods check their arguments, and describe
+ * each step to the replay (replay.ts), which returns a promise of the step's outcome.
+ *
+ * A body may call them only during a _turn_: while it runs on from an outcome that the replay has
+ * given it. A call at any other time could not be replayed, and blocks the run. Steps without a
+ * name of their own, such as waits for signals, are numbered: `@<kind>#<count>`.
+ */
 import { decode } from "@mycnet/protocols/codec";
 import {
   checkQueue,
@@ -83,13 +90,13 @@ export function startBody(
 function runApi(owner: BodyOwner, replay: Replay): WorkflowRun {
   const effects = new EffectCalls(replay, owner.record);
   const calls = new BodyCalls(owner, replay, effects);
-  const local =
+  const localStep =
     (kind: "step" | "transaction") => (name: string, work: () => unknown, options: Options) =>
       calls.reach(kind, name, options, () => {
         check(kind, name, "the second argument", work, option.function);
         return { kind, name, work, options, context: replay.rejections.stepContext() };
       });
-  const remote = (kind: "job" | "child") =>
+  const remoteStep = (kind: "job" | "child") =>
   (
     name: string,
     target: QueueDefinition & WorkflowDefinition,
@@ -103,10 +110,10 @@ function runApi(owner: BodyOwner, replay: Replay): WorkflowRun {
     });
   const api: Record<Exclude<keyof WorkflowRun, "log">, unknown> = {
     id: owner.record.id,
-    step: local("step"),
-    transaction: local("transaction"),
-    job: remote("job"),
-    child: remote("child"),
+    step: localStep("step"),
+    transaction: localStep("transaction"),
+    job: remoteStep("job"),
+    child: remoteStep("child"),
     sleep: (name: string, until: Until) =>
       calls.reach("sleep", name, undefined, () => {
         check("sleep", name, "the second argument", until, jobDelay);
@@ -114,13 +121,13 @@ function runApi(owner: BodyOwner, replay: Replay): WorkflowRun {
       }),
     signal: (name: string, options: Options) => calls.signal(name, options),
     receive: (names: readonly string[], options: Options) => calls.receive(names, options),
-    cancel: (name: string) => calls.act("cancel", () => effects.cancel(name)),
-    setStatus: (status: unknown) => calls.act("setStatus", () => effects.setStatus(status)),
-    emit: (event: unknown) => calls.act("emit", () => effects.emit(event)),
+    cancel: (name: string) => calls.runEffect("cancel", () => effects.cancel(name)),
+    setStatus: (status: unknown) => calls.runEffect("setStatus", () => effects.setStatus(status)),
+    emit: (event: unknown) => calls.runEffect("emit", () => effects.emit(event)),
     now: (name?: string) => calls.record("now", name),
     random: (name?: string) => calls.record("random", name),
     continueAsNew: (value: unknown, next = replay.version.definition) =>
-      calls.guard("continueAsNew", () => {
+      calls.guardPromise("continueAsNew", () => {
         checkWorkflow("run.continueAsNew", next);
         replay.continueAsNew(value, next);
       }),
@@ -128,6 +135,7 @@ function runApi(owner: BodyOwner, replay: Replay): WorkflowRun {
   return withLog(api, calls) as WorkflowRun;
 }
 
+/** Implements the methods of `run` for one replay. */
 class BodyCalls {
   readonly #owner: BodyOwner;
   readonly #replay: Replay;
@@ -148,12 +156,18 @@ class BodyCalls {
     return bodyLog(this.#owner, this.#replay);
   }
 
-  /** A mistake ends the body and is not thrown, since a loop that caught it would block the node. */
-  guard(method: string, call: () => Promise<unknown> | void): Promise<unknown> {
+  /**
+   * Runs a method that returns a promise. A mistake ends the body with a promise that never
+   * settles. It is not thrown, since a loop that caught it would block the node.
+   */
+  guardPromise(method: string, call: () => Promise<unknown> | void): Promise<unknown> {
     const { isInTurn, end } = this.#replay;
     if (!isInTurn) {
       this.#lateCalls++;
-      if (this.#lateCalls <= workflowLimits.steps) return Promise.reject(this.#late(method));
+      // A loop that catches these rejections is stopped in the same way after many calls.
+      if (this.#lateCalls <= workflowLimits.steps) {
+        return Promise.reject(this.#reportLateCall(method));
+      }
     }
     try {
       const promise = isInTurn && end === undefined ? call() : undefined;
@@ -164,34 +178,39 @@ class BodyCalls {
     return new Promise(() => {});
   }
 
+  /** Validates a step that the body has reached, and returns the promise of its outcome. */
   reach(
     kind: StepSpec["kind"],
     name: string,
     options: Options,
     describe: () => StepSpec,
   ): Promise<unknown> {
-    return this.guard(kind, () => {
-      // Arguments that are made of placeholders would fail the checks.
+    return this.guardPromise(kind, () => {
+      // In a dry run, the arguments may be made-up results (dry_run.ts), which would fail the
+      // checks.
       if (this.#replay.hasPlaceholders) {
-        return this.#reach({ kind, name: `${name}`, options });
+        return this.#addStep({ kind, name: `${name}`, options });
       }
       check(kind, name, "the name", name, userId);
       if (options !== undefined) {
         validateStrictly<object>(`run.${kind}("${name}")`, options, rules[kind]);
       }
-      return this.#reach(describe());
+      return this.#addStep(describe());
     });
   }
 
-  #reach(spec: StepSpec): Promise<unknown> {
+  #addStep(spec: StepSpec): Promise<unknown> {
     const { record, store } = this.#owner;
     const outcome = this.#replay.reach(spec, store.time);
     return hasOldRules(record) ? outcome : BodyPromise.ofStep(this.#replay.branches, outcome);
   }
 
-  /** A number may be `at - Date.now()`, so it counts from the time that the body has just seen. */
+  /**
+   * Returns the end of a wait. A number may be `at - Date.now()`, so it counts from the time that
+   * the body has seen.
+   */
   timeOf(until: Until): number {
-    if (until instanceof Date) return +until;
+    if (until instanceof Date) return until.getTime();
     const { time } = this.#owner.store;
     const isNumber = typeof until === "number";
     const start = isNumber ? this.#replay.shownTime ?? time : time;
@@ -200,22 +219,22 @@ class BodyCalls {
   }
 
   signal(signal: string, options: Options): Promise<unknown> {
-    return this.guard("signal", () => {
+    return this.guardPromise("signal", () => {
       check("signal", signal, "the name", signal, userId);
       return this.#awaitSignal("signal", [signal], options);
     });
   }
 
   receive(names: readonly string[], options: Options): Promise<unknown> {
-    return this.guard("receive", () => {
+    return this.guardPromise("receive", () => {
       check("receive", undefined, "the first argument", names, signalNames);
       return this.#awaitSignal("receive", [...names], options);
     });
   }
 
   /** Runs a method that returns nothing. A mistake ends the body, and is thrown too. */
-  act(method: string, call: () => void): void {
-    if (!this.#replay.isInTurn) throw this.#late(method);
+  runEffect(method: string, call: () => void): void {
+    if (!this.#replay.isInTurn) throw this.#reportLateCall(method);
     try {
       // The schema of an event may have a random id as a default, which the body never sees.
       if (this.#replay.end === undefined && !this.#replay.hasPlaceholders) detached(call);
@@ -245,6 +264,9 @@ class BodyCalls {
     return this.#waits.add(task, received, () => namesSignal ? received.then(named) : received);
   }
 
+  /**
+   * Returns the result of `run.receive`. If the code has changed to other signals, the run blocks.
+   */
   #received({ spec, step }: Task, { name, value }: StoredSignal): unknown {
     if (!spec.signals!.includes(name)) {
       this.#replay.mismatch ??=
@@ -255,13 +277,16 @@ class BodyCalls {
     return {
       name,
       value,
-      reply: (value: unknown) => this.act("reply", () => effects.reply(name, step.ticket, value)),
-      refuse: (reason: string) => this.act("refuse", () => effects.refuse(step.ticket, reason)),
+      reply: (value: unknown) =>
+        this.runEffect("reply", () => effects.reply(name, step.ticket, value)),
+      refuse: (reason: string) =>
+        this.runEffect("refuse", () => effects.refuse(step.ticket, reason)),
     };
   }
 
+  /** Implements `run.now` and `run.random`, whose values are stored for the replays. */
   record(kind: "now" | "random", name: string | undefined): number {
-    if (!this.#replay.isInTurn) throw this.#late(kind);
+    if (!this.#replay.isInTurn) throw this.#reportLateCall(kind);
     try {
       if (name !== undefined) check(kind, name, "the name", name, userId);
       name ??= this.#nextName(kind);
@@ -283,7 +308,8 @@ class BodyCalls {
     return `@${kind}#${count}`;
   }
 
-  #late(method: string): Error {
+  /** Logs a call outside a turn, blocks the run, and returns the error for the caller. */
+  #reportLateCall(method: string): Error {
     const { workflow, record } = this.#owner;
     const error = foreignAwait(
       `run.${method} was called inside a step, or after awaiting something else`,
@@ -303,7 +329,10 @@ function check(kind: string, name: unknown, what: string, value: unknown, rule: 
   throw invalidOption(`run.${kind}(${shown})`, `${what} must be ${rule.expected}`);
 }
 
-/** It is derived like the idempotency keys, so that a restored run repeats a step with the same values. */
+/**
+ * Returns a number in [0, 1) from 52 bits of a hash. Like the idempotency keys it is derived from
+ * the seed, so that a restored run repeats a step with the same values.
+ */
 function randomOf(seed: string, name: string): number {
   return parseInt(hashOf(seed, name).slice(0, 13), 16) / 16 ** 13;
 }

@@ -1,4 +1,10 @@
-/** One attempt of a step or undo on this node. It is stored before it runs, so that none is missed. */
+/**
+ * Runs one attempt of a step or an undo on this node.
+ *
+ * An attempt is committed to the log before its function is called (write-ahead). So a new primary
+ * knows of every attempt that may have taken effect: its `progress.node` is still set. An attempt
+ * that may have crashed earlier hosts first waits for a slot for such _suspects_.
+ */
 import { inContext, textOf } from "../../../../core/mod.ts";
 import { parseTraceparent } from "../../../shared/calls/tracing.ts";
 import type { Suspect, SuspectSlot } from "../../../shared/calls/suspects.ts";
@@ -13,13 +19,14 @@ import { isUnwanted } from "./cancellation.ts";
 import { probe } from "./probe.ts";
 import { holdAfterRestore } from "./restores.ts";
 import { RunningAttempt } from "./running_attempt.ts";
-import { releaseWhenCommitted, type Task, type TaskOwner } from "./task.ts";
+import { isUndo, releaseWhenCommitted, type Task, type TaskOwner } from "./task.ts";
 
 /** Runs a task's next attempt, and stores how it ended. */
-export async function attempt(owner: TaskOwner, task: Task): Promise<void> {
+export async function runAttempt(owner: TaskOwner, task: Task): Promise<void> {
   const { shard, store, workflow: { parts } } = owner;
   if (task.progress.node !== undefined) return recordInterruption(owner, task);
-  if (holdAfterRestore(owner, task)) return;
+  const isHeld = holdAfterRestore(owner, task);
+  if (isHeld) return;
   const isolation = isolationOfAttempt(task, task.progress.attempts + 1);
   let slot: SuspectSlot | undefined;
   if (isolation !== undefined) {
@@ -67,6 +74,10 @@ async function runStored(owner: TaskOwner, task: Task, slot?: SuspectSlot): Prom
   owner.settle(task, { value: end.value });
 }
 
+/**
+ * Describes an attempt to its slot. It stores when it lends the slot out, so that it is not blamed
+ * then.
+ */
 function suspectOf(owner: TaskOwner, task: Task): Suspect {
   const { store, record, workflow } = owner;
   const { step, progress, progress: { attempts } } = task;
@@ -93,7 +104,7 @@ export function traced<T extends AttemptEnd | undefined>(
   const work = (): Promise<T> => probe?.perform(owner, task, perform) ?? perform();
   const trace = record.trace === undefined ? undefined : parseTraceparent(record.trace);
   if (tracing.idle(trace)) return work();
-  const method = progress === step ? step.name : `undo ${step.name}`;
+  const method = isUndo(task) ? `undo ${step.name}` : step.name;
   const destination = `${name}/${method}`;
   const span = tracing.begin({ kind: "consumer", service: name, method, destination }, trace);
   span?.set({ "mycnet.run.id": record.id, "mycnet.attempt": progress.attempts });

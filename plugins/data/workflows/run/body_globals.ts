@@ -1,9 +1,13 @@
 /**
- * Wraps the globals through which a replay could differ from the first execution.
+ * Wraps the globals through which a replay could differ from the body's first execution.
  *
- * In a turn of a body, outside its steps and `detached`, the clock shows the run's recorded time, a
- * random number ends the body, and `Promise.race` tells the run who has lost. All other code gets the
- * originals' behaviour. The wrappers are never removed, since a library may have wrapped them in turn.
+ * A body is an ordinary function, without a sandbox. So the wrappers look at the async context.
+ * While a body itself is running (in a _turn_, outside its steps and `detached`), the clock shows
+ * the run's recorded time, a random number ends the body, and `Promise.race` tells the run which
+ * promises have lost. All other code gets the original behaviour.
+ *
+ * The wrappers are never removed, since a library may have wrapped them in turn.
+ * recorded_globals.ts has their behaviour in a body.
  */
 import { ChurnMap } from "@mycnet/protocols/churn-map";
 import { isDetached } from "../../../../core/mod.ts";
@@ -45,7 +49,9 @@ export function enterTurn(body: BodyRejections, globals: BodyGlobals): void {
   inTurn.set(body, globals);
 }
 
-/** A timer that the body has started, such as a logger's, gets the real globals from now on. */
+/**
+ * Ends a turn. A timer that the body has started, such as a logger's, then gets the real globals.
+ */
 export function leaveTurn(body: BodyRejections): void {
   inTurn.delete(body);
 }
@@ -84,7 +90,9 @@ function wrap(target: object, key: string, inBody: BodyMethod): void {
   Object.defineProperty(target, key, { value: wrapper, writable: true, configurable: true });
 }
 
-/** The value is a real one, because a library may keep it in a pool for other callers. */
+/**
+ * The call still returns a real random value, because a library may keep it in a pool for others.
+ */
 function wrapRandom(owner: "Math" | "crypto", key: string): void {
   wrap(globalThis[owner], key, (globals, original, args) => {
     globals.drewRandom(`${owner}.${key}()`);
@@ -103,8 +111,8 @@ function wrapTemporal(): void {
 }
 
 /**
- * Only a body sees another class. Libraries compare `value.constructor` with `Date`, so both must
- * agree in a body, and both must stay the original for those that have stored it.
+ * Replaces `Date` with a proxy, but only in bodies. Libraries compare `value.constructor` with
+ * `Date`, so both are replaced there, and both stay the original elsewhere.
  */
 function wrapDate(): void {
   const getter = Object.getOwnPropertyDescriptor(globalThis, "Date")?.get;

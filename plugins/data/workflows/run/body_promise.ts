@@ -1,13 +1,14 @@
 /**
- * The promises that a body gets from `run`, and those that it derives from them with `then`, `catch`,
- * `finally` or a combinator such as `Promise.race`. Each knows its sources, for two reasons.
+ * A promise that knows which promises it was derived from, its _sources_. A body gets these from
+ * `run`, and derives more with `then`, `catch`, `finally` or a combinator such as `Promise.race`.
+ * Plain promises would cause two problems:
  *
- * A wait that has lost a race would otherwise take the next signal, and nothing would see it. So a
- * wait is _wanted_ only while one of its consumers is. A consumer comes from `then`, which `await`
- * calls too, or from a combinator. It is wanted until it is decided, or until all of its own consumers
- * have given it up.
- *
- * And the loser of a race stands for its sources, whose steps end with the body (branches.ts).
+ * - A wait for a signal that has lost a race would still take the next signal, which nothing would
+ *   see. So a wait takes a signal only while it is _wanted_. That is reference counting: `then`
+ *   (which `await` calls too) and combinators add a _consumer_ to their sources, and a consumer
+ *   stops counting when its race is decided, or when none of its own consumers counts.
+ * - A step that has lost a race must not be retried after the body has returned (branches.ts). So
+ *   the end of a race marks all sources of its members as losers.
  */
 import type { Branches } from "./branches.ts";
 
@@ -17,13 +18,15 @@ type Handler<From, To> = ((value: From) => To | PromiseLike<To>) | null | undefi
 export class BodyPromise<T> implements Promise<T> {
   readonly [Symbol.toStringTag] = "Promise";
   readonly #branches: Branches;
-  /** Settles alike, but using it makes no wait wanted. */
-  #plain!: Promise<T>;
-  /** What it waits for. The result of a callback replaces the promise that has called it. */
+  /** The native promise with the same result. Using it adds no consumer. */
+  #native!: Promise<T>;
+  /**
+   * The promises that this one waits for. Once its callback has run, that is the callback's result.
+   */
   #sources: readonly unknown[] = [];
   #isStep = false;
-  /** Set for a wait. */
-  #onDemand: ((isWanted: boolean) => void) | undefined;
+  /** Set for a wait for a signal: it is told whether the wait is wanted. */
+  #onWantedChange: ((isWanted: boolean) => void) | undefined;
   /** True for a wait, and for a promise that was derived from one. */
   #followsWait = false;
   #isWanted = false;
@@ -31,7 +34,7 @@ export class BodyPromise<T> implements Promise<T> {
   #isLastConsumer = false;
   #wantedConsumers = 0;
   #isDecided = false;
-  /** The number of steps that the body had reached when it last lost a race. */
+  /** If this promise has lost a race: the number of steps that the body had reached then. */
   #lostAt: number | undefined;
 
   static {
@@ -45,31 +48,31 @@ export class BodyPromise<T> implements Promise<T> {
   /** Returns the promise of a step, which settles as `outcome` does. */
   static ofStep<T>(branches: Branches, outcome: Promise<T>): BodyPromise<T> {
     const promise = new BodyPromise<T>(branches);
-    promise.#plain = outcome;
+    promise.#native = outcome;
     promise.#isStep = true;
     return promise;
   }
 
   /**
    * Returns the promise of a wait for a signal.
-   * @param onDemand is called when it gets a consumer that wants it, and when it has none left.
+   * @param onWantedChange is called when it gets a consumer that wants it, and when it has none left.
    */
   static ofWait<T>(
     branches: Branches,
     result: Promise<T>,
-    onDemand: (isWanted: boolean) => void,
+    onWantedChange: (isWanted: boolean) => void,
   ): BodyPromise<T> {
     const promise = new BodyPromise<T>(branches);
-    promise.#plain = result;
-    promise.#onDemand = onDemand;
+    promise.#native = result;
+    promise.#onWantedChange = onWantedChange;
     promise.#followsWait = true;
     return promise;
   }
 
   /**
    * Returns the result of a combinator.
-   * @param combine the original, which gets plain promises.
-   * @param isRace true if a value leaves losers behind, as an error always does.
+   * @param combine the original combinator, which gets native promises.
+   * @param isRace true if the first value decides it. An error always does.
    */
   static combining(
     branches: Branches,
@@ -78,7 +81,7 @@ export class BodyPromise<T> implements Promise<T> {
     isRace: boolean,
   ): Promise<unknown> {
     const promise = new BodyPromise(branches);
-    promise.#plain = combine(members.map(BodyPromise.#unwrap)).then((value) => {
+    promise.#native = combine(members.map(BodyPromise.#unwrap)).then((value) => {
       promise.#decide(isRace);
       return value;
     }, (error) => {
@@ -91,7 +94,7 @@ export class BodyPromise<T> implements Promise<T> {
 
   then<A = T, B = never>(onValue?: Handler<T, A>, onError?: Handler<unknown, B>): Promise<A | B> {
     const next = new BodyPromise<A | B>(this.#branches);
-    next.#plain = this.#plain.then(next.#following(onValue), next.#following(onError));
+    next.#native = this.#native.then(next.#wrapCallback(onValue), next.#wrapCallback(onError));
     next.#consume([this], typeof onValue === "function");
     return next;
   }
@@ -102,29 +105,30 @@ export class BodyPromise<T> implements Promise<T> {
 
   finally(onEnd?: (() => void) | null): Promise<T> {
     const next = new BodyPromise<T>(this.#branches);
-    next.#plain = this.#plain.finally(next.#following<void, void>(onEnd));
+    next.#native = this.#native.finally(next.#wrapCallback<void, void>(onEnd));
     next.#consume([this], true);
     return next;
   }
 
   static #unwrap(value: unknown): unknown {
-    return value instanceof BodyPromise ? value.#plain : value;
+    return value instanceof BodyPromise ? value.#native : value;
   }
 
+  /** Makes this promise a consumer of its sources. @param wantsValue false for a `catch`. */
   #consume(sources: readonly unknown[], wantsValue: boolean): void {
     this.#sources = sources;
     this.#followsWait = sources.some((it) => it instanceof BodyPromise && it.#followsWait);
     this.#isLastConsumer = wantsValue;
-    this.#update();
+    this.#updateWanted();
     if (!wantsValue || !this.#followsWait) return;
-    // A wait that a newer one has replaced is needed after all.
+    // If a newer wait has replaced one of the sources (signal_waits.ts), that one is needed again.
     for (const it of this.#lineage()) {
-      if (it instanceof BodyPromise && it.#isWanted) it.#onDemand?.(true);
+      if (it instanceof BodyPromise && it.#isWanted) it.#onWantedChange?.(true);
     }
   }
 
   /** Wraps a callback, so that its result becomes the source of this promise. */
-  #following<From, To>(callback: Handler<From, To>): Handler<From, To> {
+  #wrapCallback<From, To>(callback: Handler<From, To>): Handler<From, To> {
     if (typeof callback !== "function") return undefined;
     return (value) => {
       const firstStep = this.#branches.reached;
@@ -133,29 +137,30 @@ export class BodyPromise<T> implements Promise<T> {
       const hasLost = this.#lostAt !== undefined;
       if (result instanceof BodyPromise && (this.#isWanted || hasLost)) {
         result.#countConsumer(this.#isWanted ? 1 : 0);
-        result.#update();
+        result.#updateWanted();
       }
       if (hasLost && result instanceof Promise) {
-        this.#lose(this.#lostAt!);
+        this.#markAsLoser(this.#lostAt!);
         this.#branches.continueLoser(firstStep);
       }
       return BodyPromise.#unwrap(result) as To;
     };
   }
 
-  /** Gives up what a combinator no longer needs. */
+  /** Called when a combinator has settled. It stops consuming its members. */
   #decide(hasLosers: boolean): void {
     this.#isDecided = true;
-    this.#update();
-    if (hasLosers) this.#lose(this.#branches.reached);
+    this.#updateWanted();
+    if (hasLosers) this.#markAsLoser(this.#branches.reached);
     this.#sources = [];
   }
 
-  #lose(reached: number): void {
+  /** Marks this promise and all its sources as losers of a race. */
+  #markAsLoser(reached: number): void {
     for (const it of this.#lineage()) {
       if (it instanceof BodyPromise) {
         it.#lostAt = reached;
-        if (it.#isStep) this.#branches.loseStep(it.#plain);
+        if (it.#isStep) this.#branches.loseStep(it.#native);
       } else if (it instanceof Promise) this.#branches.loseBranch(it, reached);
     }
   }
@@ -174,14 +179,17 @@ export class BodyPromise<T> implements Promise<T> {
     this.#wantedConsumers += change;
   }
 
-  /** Passes a change on to the sources. A chain may be too long for recursion. */
-  #update(): void {
+  /**
+   * Recomputes `#isWanted`, and passes a change on to the sources. A chain may be too long to
+   * recurse.
+   */
+  #updateWanted(): void {
     const changed: BodyPromise<unknown>[] = [this];
     for (const it of changed) {
       const isWanted = !it.#isDecided && (it.#isLastConsumer || it.#wantedConsumers > 0);
       if (isWanted === it.#isWanted) continue;
       it.#isWanted = isWanted;
-      it.#onDemand?.(isWanted);
+      it.#onWantedChange?.(isWanted);
       for (const source of it.#sources) {
         if (!(source instanceof BodyPromise)) continue;
         source.#countConsumer(isWanted ? 1 : -1);

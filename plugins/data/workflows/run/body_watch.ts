@@ -1,8 +1,10 @@
 /**
- * Finds a body that kills its process (plugins/shared/calls/suspects.ts).
+ * Finds a body that kills its process, such as by running out of memory.
  *
- * A body leaves no record before it runs. After a crash, its turns are therefore watched: the loss
- * that a crash would mean is stored before them, and erased after them.
+ * A body normally stores nothing before it runs, so a crash could not be blamed on it. After a
+ * crash, bodies are therefore _watched_: the run stores a raised count of `losses` before its body
+ * runs, and erases it afterwards. If the process dies in between, the count stays.
+ * plugins/shared/calls/suspects.ts says what follows from it.
  */
 import { isolationOf, lossesIfLost, type SuspectSlot } from "../../../shared/calls/suspects.ts";
 import { type StepRecord } from "../state/records.ts";
@@ -21,7 +23,7 @@ export class BodyWatch {
     this.#openSteps = steps.filter((it) => it.endedAt === undefined);
   }
 
-  /** True once those steps have ended. */
+  /** True once the steps that were open at the crash have ended. */
   get isComplete(): boolean {
     return this.#openSteps.every((it) => it.endedAt !== undefined);
   }

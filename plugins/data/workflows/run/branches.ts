@@ -1,17 +1,22 @@
 /**
- * Finds the steps that a body has returned without, and that its run must still see through.
+ * Decides which open steps a run must still finish after its body has returned.
  *
- * A step in a `forEach` is such a step. The loser of a race is not: after a deadline has won, a
- * payment must not be tried again. A loser may also be an async function, whose steps are unknown.
- * While one is pending, all steps from before the race's end, and those that follow from them, may be
- * its own. The run names such a step, since it may have been another branch's.
+ * A step that was started and not awaited, as in a `forEach`, must be finished. The loser of a
+ * `Promise.race` must not: after a deadline has won, a payment must not be tried again.
+ *
+ * A loser may also be an async function, a _branch_, and nothing shows which steps are its own. So
+ * while a losing branch is pending, a step counts as possibly its own if it was reached before the
+ * race ended, or follows from such a step. A step's _origin_ tracks that. Such steps are abandoned
+ * too, but are reported as _doubtful_, since they may belong to another branch.
  */
 import type { Task } from "./task.ts";
 
 /** A step whose outcome the body has not got. */
 interface OpenStep {
   readonly task: Task;
-  /** Its place among the reached steps, or that of the step from which a loser has got to it. */
+  /**
+   * Its number among the reached steps, or that of the possible loser's step from which it follows.
+   */
   origin: number;
   hasLostRace: boolean;
 }
@@ -28,10 +33,10 @@ export class Branches {
   /** The steps that were abandoned only because they may be those of a loser. */
   readonly doubtful: Task[] = [];
   readonly #open = new Map<Promise<unknown>, OpenStep>();
-  /** The latest one is last. */
+  /** In the order in which their races ended. */
   readonly #losers: LosingBranch[] = [];
   #reached = 0;
-  /** The origin of the step with whose outcome the latest turn began, if it may be a loser's. */
+  /** The origin of the step whose outcome the body got last, if that step may be a loser's. */
   #turnOrigin = Infinity;
 
   /** The number of steps that the body has reached. */
@@ -44,7 +49,9 @@ export class Branches {
     return this.#open.values().some(({ task }) => needsRun(task));
   }
 
-  /** Ends the losers and the waits of a body that has returned, while its other branches go on. */
+  /**
+   * Abandons the losers and the waits for signals, once the body has returned. Other steps go on.
+   */
   abandonLosers(): void {
     for (const [promise, { task, origin, hasLostRace }] of this.#open) {
       const isCertain = hasLostRace || task.spec.kind === "signal";
@@ -62,7 +69,7 @@ export class Branches {
     this.#open.set(promise, { task, origin, hasLostRace: false });
   }
 
-  /** A turn begins with the outcome of a step. */
+  /** Called when the body gets the outcome of a step. */
   deliver(promise: Promise<unknown>): void {
     const origin = this.#open.get(promise)?.origin ?? Infinity;
     this.#turnOrigin = this.#mayHaveLost(origin) ? origin : Infinity;
@@ -75,16 +82,23 @@ export class Branches {
     if (step !== undefined) step.hasLostRace = true;
   }
 
-  /** Notes another promise in a race, which has ended when the body had reached so many steps. */
+  /**
+   * Notes a branch in a race that has ended. @param reached the number of reached steps at that
+   * end.
+   */
   loseBranch(promise: Promise<unknown>, reached: number): void {
     const loser = { reached, isPending: true };
-    const end = (): void => void (loser.isPending = false);
+    const end = (): void => {
+      loser.isPending = false;
+    };
     promise.then(end, end);
     const previous = this.#losers.findLastIndex((it) => it.reached <= reached);
     this.#losers.splice(previous + 1, 0, loser);
   }
 
-  /** A loser's callback has run. The steps from `first` on count as from before its race's end. */
+  /**
+   * Called after a loser's callback has run. The steps from number `first` on may be that loser's.
+   */
   continueLoser(first: number): void {
     if (!this.#mayHaveLost(0)) return;
     this.#turnOrigin = 0;
@@ -93,6 +107,7 @@ export class Branches {
     }
   }
 
+  /** True if a step of this origin may belong to a losing branch that is still pending. */
   #mayHaveLost(origin: number): boolean {
     const losers = this.#losers;
     while (losers.at(-1)?.isPending === false) losers.pop();
@@ -100,6 +115,7 @@ export class Branches {
   }
 }
 
+/** True for a step that only this run can finish. */
 function needsRun({ spec: { kind }, isCancelled }: Task): boolean {
   return (kind === "step" || kind === "transaction") && !isCancelled;
 }

@@ -1,16 +1,21 @@
 /**
- * What a cancellation means for one task, whether it is of the whole run or from the body.
+ * What a cancellation means for one task (a step or its undo). The body may cancel a step with
+ * `run.cancel`, and a run that fails or is cancelled cancels all its steps.
  *
- * A cancelled task starts no attempt, unless it must find out whether an earlier one has taken
- * effect. Its attempt in flight is waited for, and is aborted first if the author has asked so.
+ * A cancelled task starts no further attempt, with one exception. If an earlier attempt may have
+ * taken effect, the run must find that out to know whether to undo it: it _needs certainty_. An
+ * attempt in flight is waited for. Its signal is aborted only by `run.cancel`, or if the step is
+ * `abortable`.
  */
 import { isRollingBack, mayHaveEffect, type RunRecord } from "../state/records.ts";
 import { MycnetError } from "../../../../core/mod.ts";
-import { type Task, taskLabel } from "./task.ts";
+import { isUndo, type Task, taskLabel } from "./task.ts";
 
-/** True if a task is no longer wanted. An undo always is, and so is a step on the way to one. */
+/**
+ * True if a task is cancelled. An undo never is, nor a step that the body must pass to reach one.
+ */
 export function isCancelled(run: RunRecord, task: Task): boolean {
-  if (task.progress !== task.step) return false;
+  if (isUndo(task)) return false;
   return task.isCancelled === true || (isRollingBack(run) && !task.leadsToUndo);
 }
 
@@ -21,7 +26,10 @@ export function isAborted(run: RunRecord, task: Task): boolean {
   return mayAbort && kind !== "transaction" && isCancelled(run, task);
 }
 
-/** False for an aborted task without an undo: whatever it has done needs no decision. */
+/**
+ * True if the run must learn whether a task took effect. Only an aborted one without an undo is
+ * exempt.
+ */
 export function needsCertainty(run: RunRecord, task: Task): boolean {
   return task.step.hasUndo === true || !isAborted(run, task);
 }
@@ -39,8 +47,8 @@ export function mustFinish(run: RunRecord, task: Task): boolean {
 }
 
 /**
- * True if a cancellation has arrived just before an attempt, which therefore need not start. A
- * failure of the body lets the steps that it has started run, unless it would abort them.
+ * True if an attempt that is about to start can be dropped, because its task was cancelled meanwhile.
+ * If the body has failed, the steps that it has started still run, unless they are `abortable`.
  */
 export function isUnwanted(run: RunRecord, task: Task): boolean {
   if (!isCancelled(run, task)) return false;

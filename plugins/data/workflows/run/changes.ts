@@ -1,10 +1,14 @@
 /**
- * Detects the changes of code that are unsafe for a run, from the stored steps that it has not
- * reached. Renames need a trial replay, and are left to renames.ts.
+ * Detects a deploy that has changed a body in a way that is unsafe for an existing run.
+ *
+ * A replay matches steps by name. After it, the stored steps that the body has not reached are the
+ * evidence of a change. Most are harmless, but not a step that may need its undo, a received signal
+ * that a new wait would miss, or an unnamed step whose outcome would go to another. Then the run
+ * blocks, and the functions here return the reason. Renames are left to renames.ts.
  */
 import { decode } from "@mycnet/protocols/codec";
 import { type OptionRule, textOf } from "../../../../core/mod.ts";
-import { needsUndo, type RunRecord, type StepRecord } from "../state/records.ts";
+import { isUnstored, needsUndo, type RunRecord, type StepRecord } from "../state/records.ts";
 import { LruCache } from "../../../shared/collections/lru_cache.ts";
 import { userId } from "../../shared/jobs.ts";
 import type { Replay } from "./replay.ts";
@@ -15,9 +19,12 @@ export const formerNames: OptionRule = {
   accepts: (value) => [value].flat().every((it) => userId.accepts(it)),
 };
 
-/** Returns `Version.countLiterals` for a body. */
+/**
+ * Returns a function that counts the calls in a body's source whose first argument is a given
+ * string.
+ */
 export function literalsOf(body: object): (text: string) => number {
-  // So that neither the kind of quotes nor a line break before the name matters.
+  // Normalize the quotes, and the space before a first argument.
   const source = `${body}`.replace(/['`]/g, '"').replace(/\(\s+"/g, '("');
   const counts = new LruCache<number>(1000);
   return (text) => {
@@ -29,7 +36,9 @@ export function literalsOf(body: object): (text: string) => number {
   };
 }
 
-/** Describes why a replay that has run out of outcomes must not go on, if it must not. */
+/**
+ * Returns why a run must block, or undefined. Call it when the body has got all stored outcomes.
+ */
 export function unsafeChange(
   replay: Replay,
   run: RunRecord,
@@ -68,7 +77,7 @@ function describeEarlyThrow(
 
 /** Detects a new wait for a signal that another wait, which is not reached, has received. */
 function describeLostSignal({ opened, unreached }: Replay): string | undefined {
-  const added = opened.filter(({ step }) => step.index < 0 && step.change === "added");
+  const added = opened.filter(({ step }) => isUnstored(step) && step.change === "added");
   const awaited = new Set(added.flatMap(({ spec }) => spec.signals ?? []));
   if (awaited.size === 0) return undefined;
   for (const step of unreached.values()) {

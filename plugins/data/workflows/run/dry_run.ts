@@ -1,5 +1,11 @@
-/** A replay on copies of a run's rows. It runs no step, and stores, sends and logs nothing. */
-import type { RunRecord, StepRecord } from "../state/records.ts";
+/**
+ * A replay on copies of a run's rows, to see which steps a changed body would reach. It runs no
+ * step, and stores, sends and logs nothing.
+ *
+ * A step without a stored outcome can be given a made-up result, a _placeholder_, so that the body
+ * goes on past it. renames.ts and ../check/ use this.
+ */
+import { isUnstored, type RunRecord, type StepRecord } from "../state/records.ts";
 import { startBody } from "./api.ts";
 import { type DryStep, Replay } from "./replay.ts";
 import type { BodyOwner, Version } from "./task.ts";
@@ -59,7 +65,7 @@ export class DryRun implements BodyOwner, StoredRun {
   takeOpenedSteps(): StepRecord[] {
     const opened = this.replay.opened.splice(0).map((it) => it.step);
     for (const step of opened) {
-      if (step.index >= 0) continue;
+      if (!isUnstored(step)) continue;
       step.index = this.steps.length;
       this.steps.push(step);
     }
@@ -75,7 +81,9 @@ export class DryRun implements BodyOwner, StoredRun {
     await this.#deliverOutcomes();
   }
 
-  /** A wait for several signals gets each of them in turn. */
+  /**
+   * Returns a step's made-up result. Successive waits for several signals get each name in turn.
+   */
   #resultOf({ kind, name, index }: StepRecord, placeholder: unknown): unknown {
     if (kind === "sleep" || placeholder === undefined) return undefined;
     const { signals, namesSignal } = this.replay.reached.get(name)?.spec ?? {};

@@ -1,4 +1,8 @@
-/** The methods of `run` that have no step. They check their arguments, and note their effects. */
+/**
+ * The methods of `run` that create no step: `cancel`, `setStatus`, `emit`, and a signal's `reply`
+ * and `refuse`. They check their arguments, and note their effects for the run to carry out
+ * (effects.ts).
+ */
 import { didYouMean, invalidOption } from "../../../../core/mod.ts";
 import type { RunRecord } from "../state/records.ts";
 import { encodeParsed, encodePublished, replySchema } from "../state/values.ts";
@@ -7,7 +11,7 @@ import type { Replay } from "./replay.ts";
 
 const maxReasonLength = 1000;
 
-/** The calls of one replay. See effects.ts. */
+/** The calls of one replay. */
 export class EffectCalls {
   readonly #replay: Replay;
   readonly #publishedTurn: number;
@@ -59,7 +63,11 @@ export class EffectCalls {
     if (ticket !== undefined) this.#replay.effects.replies.push({ ticket, refusal });
   }
 
-  /** The run has been past the place behind an added step, and has emitted its events there. */
+  /**
+   * True if the events of the body's current turn are not stored yet. They are if an earlier
+   * execution has published the turn, or if it follows a step that a deploy has added at a place
+   * that the run had passed. A retry makes the turns of undone steps new again.
+   */
   get #isNewTurn(): boolean {
     const { turn, followsAddition } = this.#replay;
     return (turn > this.#publishedTurn && !followsAddition) || this.#redoneTurns.has(turn);

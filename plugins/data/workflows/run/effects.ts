@@ -1,9 +1,11 @@
 /**
  * What a body does without a step: it sets its status, emits events, replies and cancels steps.
  *
- * A replay only collects these, and its run carries them out. Events belong to the turn in which the
- * body has emitted them. The run stores the last turn that it has published, so that a replay repeats
- * none. A status is stored whenever it differs from the stored one, and a reply only once.
+ * Every replay makes these calls again, but each must take effect once. So a replay only collects
+ * them, and its run carries them out (publishing.ts). Events belong to a _turn_, the body's
+ * execution from one outcome to its next wait. The run stores the last turn that it has published,
+ * and a replay skips the events up to it. A status is stored if it differs from the stored one, and
+ * a reply only once.
  */
 import { MycnetError, workflowLimits } from "../../../../core/mod.ts";
 import type { Task } from "./task.ts";
@@ -32,7 +34,7 @@ export class Effects {
   readonly cancelled: Task[] = [];
   /** The waits for signals that the body has begun to await, for the first time or again. */
   readonly wantedWaits: Task[] = [];
-  /** True once it has had two `run.signal` open for different names. */
+  /** True once the body has waited for two different signals at once with `run.signal`. */
   hasRacedSignals = false;
   /** The signal of the latest wait that a newer one has replaced. */
   replacedSignal: string | undefined;
@@ -41,13 +43,13 @@ export class Effects {
   addEvent(turn: number, event: Uint8Array): void {
     const { turnEvents, turnBytes } = workflowLimits;
     if (this.turns.at(-1)?.turn !== turn) this.turns.push({ turn, events: [], bytes: 0 });
-    const own = this.turns.at(-1)!;
-    if (own.events.length === turnEvents || own.bytes + event.length > turnBytes) {
+    const current = this.turns.at(-1)!;
+    if (current.events.length === turnEvents || current.bytes + event.length > turnBytes) {
       const message = `between two waits, a body may emit at most ${turnEvents} events with ` +
         `${turnBytes} bytes; emit more from a step`;
       throw new MycnetError("too_large", message);
     }
-    own.events.push(event);
-    own.bytes += event.length;
+    current.events.push(event);
+    current.bytes += event.length;
   }
 }

@@ -1,4 +1,12 @@
-/** Converts the end of a body to its stored form, and reports the failures that come with it. */
+/**
+ * Converts the end of a body to the run's stored `Ending`, and logs the problems that show at the
+ * end.
+ *
+ * A failed run undoes its steps, which would be the wrong answer to a typo in the body. So an error
+ * that looks like a _bug_ blocks the run instead, until a deploy fixes it, unless the workflow sets
+ * `blockOnBugs: false`. Bugs are the errors that the language throws, broken rules of `run`, an
+ * invalid result, and a failure that nothing has awaited.
+ */
 import {
   codeOf,
   errorFields,
@@ -33,15 +41,12 @@ export interface Conclusion {
   readonly bug?: string | undefined;
 }
 
-/** An invalid result or next input is a bug, and so is a failure that nothing has awaited. */
+/** Returns what the end of a body means for its run. */
 export function endingOf(workflow: Workflow, replay: Replay, end: BodyEnd): Conclusion {
   const { version } = replay;
   if (end.state === "failed") {
-    return failedWith(
-      version,
-      end.error,
-      !end.isThrown || isBug(end.error) || isBugOfStep(end.error),
-    );
+    const isMistake = !end.isThrown || isBug(end.error) || isBugOfStep(end.error);
+    return failedWith(version, end.error, isMistake);
   }
   const unawaited = replay.unawaitedErrors.filter((it) => codeOf(it) !== "cancelled");
   if (unawaited.length > 0 && version.definition.workflow.blockOnBugs !== false) {
@@ -101,17 +106,24 @@ function failedWith({ definition }: Version, error: unknown, isMistake: boolean)
 
 /** Returns where the language has thrown an error, for the end of a message. */
 function placeOf(error: unknown): string {
-  const [, frame] = isBug(error) ? /\n\s+(at .{1,300})/.exec(stackOf(error)) ?? [] : [];
+  if (!isBug(error)) return "";
+  const [, frame] = /\n\s+(at .{1,300})/.exec(stackOf(error)) ?? [];
   return frame === undefined ? "" : `, ${frame}`;
 }
 
-/** A subclass, or an error that passes a step's error on, is thrown on purpose. */
+/**
+ * True for an error that the language has thrown. A subclass, or a wrapped step error, is on
+ * purpose.
+ */
 function isBug(error: unknown): boolean {
   const errorClass = partsOf(error, "constructor").constructor;
   return bugClasses.some((it) => it === errorClass) && stepsOfError(error).length === 0;
 }
 
-/** A step's `TypeError` does not count, since that is also how `fetch` reports an outage. */
+/**
+ * True for a bug in a step's function. A `TypeError` is none, since `fetch` reports outages with
+ * it.
+ */
 function isBugOfStep(error: unknown): boolean {
   const { name, breaksRunRule } = partsOf(error, "name", "breaksRunRule");
   return stepsOfError(error).length > 0 && (name === "ReferenceError" || breaksRunRule === true);
@@ -164,7 +176,10 @@ export function reportUnawaited(
   });
 }
 
-/** Logs the steps that were given up although they may be no loser's, and describes the first. */
+/**
+ * Logs the steps that were abandoned as a race's possible losers (branches.ts), and describes the
+ * first.
+ */
 export function reportAbandoned(
   { workflow, record }: TaskOwner,
   replay: Replay | undefined,
@@ -180,7 +195,7 @@ export function reportAbandoned(
     "function that has lost a race";
 }
 
-/** True also for a step that was left in its backoff. */
+/** True if a step has failed for good, or was left waiting for its next attempt. */
 function hasFailed(step: StepRecord): boolean {
   if (!hasEffects(step)) return false;
   if (step.error !== undefined) return codeOf(restoredError(step.error)) !== "cancelled";

@@ -1,4 +1,11 @@
-/** Decides what follows a failed attempt: a retry, an error in the body, or an operator. */
+/**
+ * Decides what follows a failed attempt of a step or an undo:
+ *
+ * - A retry after a backoff, while attempts are left.
+ * - Then the error goes to the body.
+ * - But the task becomes _stuck_, and waits for an operator, if it is an undo, or if its effect is
+ *   _uncertain_ and matters: it has an undo, or is a transaction.
+ */
 import {
   errorFields,
   MycnetError,
@@ -18,7 +25,7 @@ import { shortageDelayMs, shortageRetryMs } from "../../../shared/node/memory_sh
 import { isCancelled, needsCertainty } from "./cancellation.ts";
 import { storedError } from "../state/values.ts";
 import { maxTime, type Progress } from "../state/records.ts";
-import type { Task, TaskOwner } from "./task.ts";
+import { isUndo, type Task, type TaskOwner } from "./task.ts";
 import { logProblem } from "./logging.ts";
 
 /**
@@ -55,6 +62,7 @@ export type AttemptEnd = Failure | {
 
 const stepAttempts = 5;
 const undoAttempts = 10;
+const defaultBackoffMs = 1000;
 /** How often a transaction that has no attempts left asks whether its last one has committed. */
 const commitChecks = 10;
 const maxFailures = 5;
@@ -69,11 +77,11 @@ export function failureOf(error: unknown): Failure {
 }
 
 /** Returns how often a task's function may run. */
-export function attemptsOf({ spec, step, progress }: Task): number {
-  return progress === step ? spec.options?.attempts ?? stepAttempts : undoAttempts;
+export function attemptsOf(task: Task): number {
+  return isUndo(task) ? undoAttempts : task.spec.options?.attempts ?? stepAttempts;
 }
 
-/** False for a step with one attempt, which never runs twice. */
+/** True if a task may run twice. A step with `attempts: 1` never does. */
 export function isRepeatable(task: Task): boolean {
   return task.spec.kind === "transaction" || attemptsOf(task) > 1;
 }
@@ -89,7 +97,8 @@ export function recordInterruption(owner: TaskOwner, task: Task): void {
   const { step, progress, progress: { node, attempts, isWaiting, isLost } } = task;
   const wasAlone = isolationOfAttempt(task, attempts) === "alone";
   if (isLost) progress.losses = (progress.losses ?? 0) + 1;
-  if (!isLost || !wasAlone || !isCulprit(progress.losses!, isWaiting)) {
+  const hasKilledHost = isLost && wasAlone && isCulprit(progress.losses!, isWaiting);
+  if (!hasKilledHost) {
     const message = `the attempt was interrupted, because "${node}" failed or gave up the run`;
     const error = new MycnetError("unavailable", message);
     const kind = !isLost && isRepeatable(task) ? "moved" : "interrupted";
@@ -100,7 +109,7 @@ export function recordInterruption(owner: TaskOwner, task: Task): void {
   progress.isStuck = true;
   store.saveStep(record, step);
   workflow.parts.host.log.error(
-    `${progress === step ? "A step" : "An undo"} keeps killing its host, and is set aside`,
+    `${isUndo(task) ? "An undo" : "A step"} keeps killing its host, and is set aside`,
     {
       workflow: workflow.name,
       id: record.id,
@@ -154,6 +163,16 @@ function postpone({ store, record }: TaskOwner, { step, progress }: Task, delayM
   store.saveStep(record, step);
 }
 
+/** True if a task may have taken effect after this failure, and the run needs to know. */
+function isUncertainAfter({ record }: TaskOwner, task: Task, kind: Failure["kind"]): boolean {
+  if (kind === "fatal" || !needsCertainty(record, task)) return false;
+  const hadNoEffect = kind === "failed" || kind === "postponed" || kind === "aborted";
+  if (!hadNoEffect) return true;
+  // A refused connection says nothing about an earlier attempt, whose effect would need its undo.
+  const { spec, step, progress } = task;
+  return Boolean(progress.isUncertain && step.hasUndo && spec.kind !== "transaction");
+}
+
 /** Stores a failed attempt and its consequence. */
 export function recordFailure(owner: TaskOwner, task: Task, { kind, error }: Failure): void {
   const { store, record, workflow: { parts: { host } } } = owner;
@@ -164,21 +183,19 @@ export function recordFailure(owner: TaskOwner, task: Task, { kind, error }: Fai
   if (isPostponed || (kind === "aborted" && !progress.isUncertain)) endAttempt(progress);
   else noteFailure(owner, task, error);
   if (kind !== "interrupted" && kind !== "moved") progress.losses = undefined;
-  // A refused connection says nothing about an earlier attempt, whose effect would need its undo.
-  const staysUncertain = progress.isUncertain && step.hasUndo && !isTransaction;
-  const hadNoEffect = kind === "failed" || kind === "postponed" || kind === "aborted";
-  const isUncertain = (hadNoEffect ? staysUncertain : kind !== "fatal") &&
-    needsCertainty(record, task);
+  const isUncertain = isUncertainAfter(owner, task, kind);
   progress.isUncertain = isUncertain || undefined;
   if (isPostponed) return postpone(owner, task, postponedMs);
   const limit = attemptsOf(task) + (isTransaction && isUncertain ? commitChecks : 0);
   if (kind !== "fatal" && kind !== "unrecorded" && progress.attempts < limit) {
-    const initial = parseDuration(spec.options?.backoff ?? 1000);
+    const initial = parseDuration(spec.options?.backoff ?? defaultBackoffMs);
     const waitMs = retryLaterOf(error, store.time)?.delayMs ??
       retryDelayMs(initial, progress.attempts, host.random());
     progress.dueAt = store.time + (kind === "interrupted" ? 0 : Math.ceil(waitMs));
-  } else if (progress !== step || (isUncertain && (step.hasUndo || isTransaction))) {
+  } else if (isUndo(task) || (isUncertain && (step.hasUndo || isTransaction))) {
     progress.isStuck = true;
-  } else return owner.settle(task, { error: storedError(error) });
+  } else {
+    return owner.settle(task, { error: storedError(error) });
+  }
   store.saveStep(record, step);
 }

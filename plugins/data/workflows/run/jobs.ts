@@ -1,4 +1,11 @@
-/** Steps that are jobs: the requests to their queues, and the outcomes that those report. */
+/**
+ * The steps of `run.job`: the request that adds a job to its queue, and the conversion of its
+ * outcome.
+ *
+ * The request registers a _watch_ with a tag that names the step. The queue reports the outcome
+ * with that tag, and the shard stores it in the step as its `reply` (../host/job_outcomes.ts). The
+ * same request is sent again to stop the job, and after a restore.
+ */
 import { decode, encode } from "@mycnet/protocols/codec";
 import {
   hasTrait,
@@ -40,14 +47,15 @@ export function parseJobTag(bytes: Uint8Array): JobTag | undefined {
   return { id: `${id}`, index: Number(index), retries: Number(retries) };
 }
 
-/** Adds a job, has it report its outcome, or stops it. */
-export async function askQueue(owner: TaskOwner, task: Task): Promise<undefined> {
+/** Adds a step's job, watches it again, or stops it. */
+export async function sendToQueue(owner: TaskOwner, task: Task): Promise<undefined> {
   const { record, shard, workflow, jobs } = owner;
   const { spec: { input, options: { key, priority } = {} }, step } = task;
   const { name, id } = step.target!;
   const epoch = jobs.epochOf(name);
   const feed = jobs.feedOf(name);
-  // Each run would keep its place in memory until its request times out.
+  // Fail at once while the queue is down. Otherwise each run would stay in memory until its
+  // timeout.
   if (feed.problem !== undefined) throw new MycnetError("unavailable", feed.problem);
   const tag = encode([record.id, step.index, step.retries ?? 0]);
   const stop = isCancelled(record, task)
@@ -55,7 +63,7 @@ export async function askQueue(owner: TaskOwner, task: Task): Promise<undefined>
     : undefined;
   const watch = {
     watcher: { type: workflow.name, shard: shard.number, tag },
-    // A job that a restore has taken is added again, unless it must not run again.
+    // A job that a restore has removed is added again, unless it is stopped or may run only once.
     wasAdded: step.sent !== undefined && (stop !== undefined || queueOf(task).queue.attempts === 1),
     // The job keeps its id when an operator retries the step, because that is its idempotency key.
     retries: step.sent === undefined && Boolean(step.retries),
@@ -115,7 +123,7 @@ export function endOfJob(task: Task): AttemptEnd | Promise<AttemptEnd> {
   }
 }
 
-/** A job stays in its queue when a deploy gives its step another. */
+/** Returns the queue of a step's job. A job stays in its queue even if a deploy names another. */
 function queueOf({ spec: { target }, step }: Task): QueueDefinition {
   const { name } = step.target!;
   return (name === target!.name ? target : { ...target, name }) as QueueDefinition;

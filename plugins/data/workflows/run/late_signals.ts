@@ -1,5 +1,10 @@
 /**
- * Keeps a timeout from winning against a signal that was committed in time, and is still on its way.
+ * Keeps a timeout from winning against a signal that was committed in time, but is still on its
+ * way.
+ *
+ * A signal from a transaction or from a session's handler reaches the run some time after its
+ * commit, and much later after an outage. While such a signal may arrive, a run that waits for a
+ * signal puts off its sleeps and timeouts.
  */
 import type { RunRecord } from "../state/records.ts";
 import { signalFor } from "./schedule.ts";

@@ -9,14 +9,14 @@ import {
 } from "../../../../core/mod.ts";
 import type { RunRecord } from "../state/records.ts";
 import type { Replay } from "./replay.ts";
-import type { BodyOwner, Task, TaskOwner } from "./task.ts";
+import { type BodyOwner, isUndo, type Task, type TaskOwner } from "./task.ts";
 
 /** What a line says about its run. */
 export type RunName = Pick<RunRecord, "id" | "requestId">;
 
 /**
- * Returns `run.log`. Outside a turn it is used by a step's function, which no replay runs. The body
- * of a run that is ending is replayed only to find its undos.
+ * Returns `run.log`. It is muted while the body repeats what it has done before, and while the body
+ * of an ending run is replayed to find its undos. It is never muted in a step's function.
  */
 export function bodyLog({ workflow, record }: BodyOwner, replay: Replay): Logger {
   const subject = { workflow: workflow.name, run: record.id, requestId: record.requestId };
@@ -41,7 +41,7 @@ export function stepLog({ workflow, record }: TaskOwner, task: Task, attempt: nu
     workflow: workflow.name,
     run: record.id,
     step: task.step.name,
-    undo: task.progress === task.step ? undefined : true,
+    undo: isUndo(task) ? true : undefined,
     attempt,
     requestId: record.requestId,
   });

@@ -1,8 +1,10 @@
 /**
- * Keeps an outcome from the body until no job can have ended before it.
+ * Delays an outcome until the run knows that none of its jobs has ended before it.
  *
  * A queue reports a job's end later than it happens, and much later after an outage. Without this,
- * a deadline could win a race against a job that was in time.
+ * a deadline could win a race against a job that was in time. So before a sleep, a signal or a
+ * reply goes to the body, the queues of the run's open jobs _catch up_ to its time
+ * (../host/job_feed.ts).
  */
 import { isOutcome } from "./late_signals.ts";
 import type { JobWatch, Task } from "./task.ts";
@@ -13,7 +15,7 @@ export class OutcomeOrder {
   isWaiting = false;
   readonly #jobs: JobWatch;
   readonly #wake: () => void;
-  /** The tasks that were due before the queues were last asked. */
+  /** The tasks for which the queues have caught up already. */
   #cleared: WeakSet<Task> | undefined;
 
   /** @param wake is called when the queues have answered. */
@@ -39,23 +41,23 @@ export class OutcomeOrder {
     }
     const first = outcomes.findIndex(({ task, at }) => this.#mayBeOvertaken(task, at, queues));
     if (first < 0) return due;
-    const held = new Set(outcomes.slice(first).map(({ task }) => task));
-    if (!this.isWaiting) void this.#catchUp(queues, held);
-    return due.filter(({ task }) => !held.has(task));
+    const delayed = new Set(outcomes.slice(first).map(({ task }) => task));
+    if (!this.isWaiting) void this.#catchUp(queues, delayed);
+    return due.filter(({ task }) => !delayed.has(task));
   }
 
   #mayBeOvertaken(task: Task, at: number, queues: ReadonlySet<string>): boolean {
     if (this.#cleared?.has(task)) return false;
     // One queue reports its outcomes in order.
-    const own = task.spec.kind === "job" ? task.step.target!.name : undefined;
-    return queues.values().some((it) => it !== own && this.#jobs.feedOf(it).needsCatchUp(at));
+    const ownQueue = task.spec.kind === "job" ? task.step.target!.name : undefined;
+    return queues.values().some((it) => it !== ownQueue && this.#jobs.feedOf(it).needsCatchUp(at));
   }
 
-  async #catchUp(queues: ReadonlySet<string>, held: ReadonlySet<Task>): Promise<void> {
+  async #catchUp(queues: ReadonlySet<string>, delayed: ReadonlySet<Task>): Promise<void> {
     this.isWaiting = true;
     await Promise.all(queues.values().map((it) => this.#jobs.feedOf(it).catchUp()));
     this.#cleared ??= new WeakSet();
-    for (const task of held) this.#cleared.add(task);
+    for (const task of delayed) this.#cleared.add(task);
     this.isWaiting = false;
     this.#wake();
   }

@@ -22,5 +22,9 @@ export let probe: Probe | undefined;
 /** Installs a probe until disposed. */
 export function installProbe(installed: Probe): Disposable {
   probe = installed;
-  return { [Symbol.dispose]: () => probe = undefined };
+  return {
+    [Symbol.dispose]() {
+      probe = undefined;
+    },
+  };
 }

@@ -1,4 +1,10 @@
-/** Stores what a run shows to its readers: its status, its events and its replies. */
+/**
+ * Stores what a run shows to its readers: its status, its events and its replies to signals.
+ *
+ * A body's calls are collected first, so that a replay does not repeat them (effects.ts). A step
+ * emits its events at once, and may be retried. So each attempt's events start with an `attempt`
+ * event, on which readers drop the events of the step's earlier attempts.
+ */
 import { Buffer } from "node:buffer";
 import { decode, encode } from "@mycnet/protocols/codec";
 import { CallError, type WorkflowDefinition } from "../../../../core/mod.ts";
@@ -6,7 +12,7 @@ import { isRollingBack } from "../state/records.ts";
 import type { Effects } from "./effects.ts";
 import { encodePublished } from "../state/values.ts";
 import type { Replay } from "./replay.ts";
-import type { Task, TaskOwner } from "./task.ts";
+import { isUndo, type Task, type TaskOwner } from "./task.ts";
 
 /** Stores the effects of a body's latest turns. */
 export function publish(owner: TaskOwner, replay: Replay): void {
@@ -16,7 +22,7 @@ export function publish(owner: TaskOwner, replay: Replay): void {
   if (isEmpty && effects.status === undefined) return;
   const replies = effects.replies.splice(0);
   const turns = effects.turns.splice(0);
-  // The body still gets the outcomes of steps that are about to be undone.
+  // In a rollback the body still gets outcomes, but must not publish what is about to be undone.
   if (isRollingBack(record)) return;
   for (const { ticket, ...reply } of replies) store.replies.update(ticket, reply);
   if (replies.length > 0) owner.replied();
@@ -28,7 +34,7 @@ export function publish(owner: TaskOwner, replay: Replay): void {
       store.save(record);
     });
   }
-  // Behind an added step, the body has not reached its present status yet.
+  // While the body waits at a step that a deploy has added, its status is an old one.
   if (!replay.isCatchingUp || replay.end !== undefined) publishStatus(owner, effects);
 }
 
@@ -65,8 +71,7 @@ export class StepEvents {
     this.#owner = owner;
     this.#task = task;
     // Readers must drop the events of an earlier attempt, even if this one has none.
-    const isStep = task.progress === task.step;
-    if (isStep && owner.record.emittingSteps?.includes(task.step.index)) this.#begin();
+    if (!isUndo(task) && owner.record.emittingSteps?.includes(task.step.index)) this.#begin();
   }
 
   /** @throws `invalid_argument`, `too_large`; `unavailable` while the shard refuses changes. */
@@ -84,10 +89,13 @@ export class StepEvents {
     store.addEvents(record, [encoded]);
   }
 
-  /** Drops later events, because a reader may already have those of the next attempt. */
+  /**
+   * Ends the attempt. Its later events are dropped, because readers may have the next attempt's.
+   */
   end(isCompleted: boolean): void {
     const { store, record, isClosed } = this.#owner;
     this.#hasEnded = true;
+    // A completed step without an undo never runs again, so the run need not remember it.
     if (!this.#hasBegun || !isCompleted || isClosed || this.#task.step.hasUndo) return;
     record.emittingSteps = record.emittingSteps?.filter((it) => it !== this.#task.step.index);
     store.save(record);

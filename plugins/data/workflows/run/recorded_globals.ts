@@ -1,4 +1,10 @@
-/** What the clock, randomness and races mean in the body of one run. See body_globals.ts. */
+/**
+ * What the clock, randomness and races do in the body of one run. body_globals.ts installs the
+ * wrappers.
+ *
+ * Every replay must see the same time at the same place. So the body's clock shows the end of the
+ * latest step whose outcome it has got, or else the run's start, and stands still in between.
+ */
 import { MycnetError } from "../../../../core/mod.ts";
 import type { BodyGlobals, Combinator, Combine } from "./body_globals.ts";
 import { BodyPromise } from "./body_promise.ts";

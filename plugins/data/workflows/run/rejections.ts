@@ -23,27 +23,28 @@ let isListening = false;
 
 /** The rejected promises of one execution of a body that nothing awaits. */
 export class BodyRejections {
-  /** Their errors. It is up to date after `rejectionEventsFired`. */
+  /** The error of each such promise. It is up to date after `rejectionEventsFired`. */
   readonly unawaited: Map<Promise<unknown>, unknown> = new Map();
   /** Takes the error of each such promise that is not a step's own. */
   onBranchFailure: (error: unknown) => void = () => {};
-  readonly #ofSteps = new Set<Promise<unknown>>();
-  /** The context in which the body has last started a step, and the one that its steps get. */
+  readonly #stepPromises = new Set<Promise<unknown>>();
+  /** The async context in which the body has last started a step. */
   #bodyContext: AsyncContext;
+  /** The same context without the body's marker, for its steps. */
   #stepContext: AsyncContext;
 
   /** Starts the body, in a context that holds nothing of any request. */
   start<T>(body: () => T): T {
     return inCleanContext(() => {
       this.#stepContext = currentContext();
-      return this.#inside(() => {
+      return this.#runAsBody(() => {
         this.#bodyContext = currentContext();
         return body();
       });
     });
   }
 
-  #inside<T>(body: () => T): T {
+  #runAsBody<T>(body: () => T): T {
     if (!isListening) listen();
     return bodies.run(this, body);
   }
@@ -61,14 +62,14 @@ export class BodyRejections {
 
   /** Rejects a step's promise, which the body may await many turns later. */
   rejectStep({ promise, reject }: PromiseWithResolvers<unknown>, error: unknown): void {
-    this.#ofSteps.add(promise);
-    this.#inside(() => reject(error));
+    this.#stepPromises.add(promise);
+    this.#runAsBody(() => reject(error));
   }
 
   /** Notes a rejection that has no handler yet. */
   add(promise: Promise<unknown>, error: unknown): void {
     this.unawaited.set(promise, error);
-    if (!this.#ofSteps.has(promise)) this.onBranchFailure(error);
+    if (!this.#stepPromises.has(promise)) this.onBranchFailure(error);
   }
 }
 

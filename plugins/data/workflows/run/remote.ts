@@ -1,4 +1,10 @@
-/** Steps that run elsewhere: jobs and child workflows. Each request is repeated until it is answered. */
+/**
+ * The steps that run elsewhere: jobs and child workflows.
+ *
+ * The step first commits its `target`, the id of the job or child, and then sends a request. The
+ * request is repeated with a backoff until it is accepted, which `sent` records. The target reports
+ * its end by itself, so the run can leave memory meanwhile. A later request may cancel it.
+ */
 import { crc32 } from "node:zlib";
 import { decode } from "@mycnet/protocols/codec";
 import {
@@ -14,7 +20,7 @@ import { nextRound, type RunRecord } from "../state/records.ts";
 import { idempotencyKeyOf, storedError } from "../state/values.ts";
 import { traced } from "./attempt.ts";
 import { isCancelled } from "./cancellation.ts";
-import { askQueue } from "./jobs.ts";
+import { sendToQueue } from "./jobs.ts";
 import { type AttemptEnd, noteFailure, recordFailure } from "./failures.ts";
 import { holdAfterRestore } from "./restores.ts";
 import { type Task, type TaskOwner } from "./task.ts";
@@ -23,32 +29,33 @@ const retries = { initial: 1000, cap: 10_000, least: 0.5 };
 const timeout = 10_000;
 
 /** Sends a task's next request, and stores its effect. */
-export async function request(owner: TaskOwner, task: Task): Promise<void> {
+export async function sendRemoteRequest(owner: TaskOwner, task: Task): Promise<void> {
   const { store, record, workflow } = owner;
   const { spec: { kind, target, options, input }, step } = task;
-  if (holdAfterRestore(owner, task)) return;
+  const isHeld = holdAfterRestore(owner, task);
+  if (isHeld) return;
   const stopping = new AbortController();
   const { signal } = stopping;
   task.abort = (reason) => stopping.abort(reason);
   if (step.attempts === 0) {
-    // In a retry, the undone steps before it may have other results.
+    // After a retry, the steps before this one may have other results. Another input needs a new
+    // target, since the old one would ignore it.
     const inputSum = crc32(input!);
-    Object.assign(step, step.target && step.inputSum !== inputSum && nextRound(step), { inputSum });
+    if (step.target && step.inputSum !== inputSum) Object.assign(step, nextRound(step));
+    step.inputSum = inputSum;
   }
   step.target ??= { name: target!.name, id: options?.id ?? idempotencyKeyOf(record, step) };
   if (step.sent === undefined) step.attempts++;
   store.saveStep(record, step);
   await store.committed();
   if (signal.aborted) return;
-  const end = await traced(
-    owner,
-    task,
-    () =>
-      (kind === "job" ? askQueue : askChild)(owner, task, signal).catch((error): AttemptEnd => {
-        const isRefused = step.sent === undefined && hasTrait(error, "badRequest");
-        return { kind: isRefused ? "fatal" : "failed", error };
-      }),
-  );
+  const send = kind === "job" ? sendToQueue : sendToChild;
+  const toFailure = (error: unknown): AttemptEnd => {
+    const isRefused = step.sent === undefined && hasTrait(error, "badRequest");
+    return { kind: isRefused ? "fatal" : "failed", error };
+  };
+  // Undefined if the target has accepted the request.
+  const end = await traced(owner, task, () => send(owner, task, signal).catch(toFailure));
   if (signal.aborted) return;
   if (end?.kind === "completed") return owner.settle(task, { value: end.value });
   if (end !== undefined && end.kind !== "failed") return recordFailure(owner, task, end);
@@ -70,7 +77,7 @@ export function retryTime({ store, workflow }: TaskOwner, failures: number): num
 }
 
 /** Starts or cancels a child, also once more after a restore. It reports its end by itself. */
-async function askChild(
+async function sendToChild(
   owner: TaskOwner,
   task: Task,
   signal: AbortSignal,
@@ -81,7 +88,7 @@ async function askChild(
   const cancels = step.sent !== undefined && isCancelled(record, task);
   if (cancels) {
     try {
-      await connection.ask(step.target!, "cancel", false, { signal, timeout });
+      await connection.request(step.target!, "cancel", false, { signal, timeout });
     } catch (error) {
       if (codeOf(error) !== "not_found") throw error;
       return { kind: "unrecorded", error };
@@ -111,7 +118,7 @@ async function startChild(
     ...requestFields(record.requestId),
   };
   const metadata = fieldMetadata(child, start);
-  await connection.ask(step.target!, "startChild", start, { signal, timeout, metadata });
+  await connection.request(step.target!, "startChild", start, { signal, timeout, metadata });
 }
 
 /** Tells a child's parent how it has ended. */
@@ -125,5 +132,10 @@ export async function notifyParent(
     : { value };
   await store.committed();
   const options = { signal: shard.signal, timeout };
-  await workflow.parts.connection.ask(parent!, "childEnded", { parent: parent!, outcome }, options);
+  await workflow.parts.connection.request(
+    parent!,
+    "childEnded",
+    { parent: parent!, outcome },
+    options,
+  );
 }

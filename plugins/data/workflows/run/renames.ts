@@ -6,11 +6,11 @@
  * - If "pay" was added, the body goes on to "charge". So "pay" may run.
  * - If "charge" was renamed, the body never reaches it. The run blocks instead of paying twice.
  *
- * Here "pay" is a _suspect_, and "charge" is _missing_: it has had an effect, and is not reached yet.
- * A step whose name is still in the body's source is not missing. For the others, a trial decides
- * (trial.ts).
+ * Here "pay" is a _candidate_ for a rename, and "charge" is _missing_: it has had an effect, and is not
+ * reached yet. A step whose name is still in the body's source is not missing. For the others, a
+ * _trial_ decides: a dry run that makes up the results of new steps (trial.ts).
  */
-import { mayHaveEffect, needsUndo, type StepRecord } from "../state/records.ts";
+import { isUnstored, mayHaveEffect, needsUndo, type StepRecord } from "../state/records.ts";
 import { describeLostUndo, hasEffects } from "./changes.ts";
 import { DryRun, type Pause, type StoredRun } from "./dry_run.ts";
 import type { Replay } from "./replay.ts";
@@ -52,10 +52,10 @@ export class RenameGuard {
       return Promise.resolve();
     }
 
-    const suspects = starting.filter((it) => this.#isSuspect(it));
-    if (suspects.length > 0) {
-      const missing = this.#missingSteps(suspects);
-      return missing.length > 0 ? this.#tryAdditions(suspects, missing) : undefined;
+    const candidates = starting.filter((it) => this.#isCandidate(it));
+    if (candidates.length > 0) {
+      const missing = this.#missingSteps(candidates);
+      return missing.length > 0 ? this.#tryAdditions(candidates, missing) : undefined;
     }
 
     // These have `isNew` or have passed a trial. The steps behind them get their own review.
@@ -71,7 +71,7 @@ export class RenameGuard {
   }
 
   /** True for a new step at a place that the run has passed, unless it is known to be an addition. */
-  #isSuspect({ step, spec }: Task): boolean {
+  #isCandidate({ step, spec }: Task): boolean {
     return step.change === "added" && !spec.options?.isNew && !this.#cleared.has(step.name);
   }
 
@@ -85,7 +85,10 @@ export class RenameGuard {
     });
   }
 
-  /** Nothing has taken the place of these steps, so later additions are not taken for them. */
+  /**
+   * Marks the stored steps that the body has passed over, so that no later addition counts as their
+   * rename.
+   */
   #markSkipped(): void {
     for (const step of this.#replay.unreached.values()) {
       if (step.change === "skipped" || needsUndo(step)) continue;
@@ -94,47 +97,47 @@ export class RenameGuard {
     }
   }
 
-  /** A retried step may lead to other steps, so only the source shows a rename behind it. */
+  /**
+   * Detects a rename from the source alone. After a retry, the body may rightly take another path.
+   */
   #describeRenameAfterRetry(starting: readonly Task[]): string | undefined {
     const { record, steps } = this.#run;
     const { unreached, version } = this.#replay;
-    const suspect = starting.find((it) => !it.spec.options?.isNew);
-    if (!record.retriedAfter || suspect === undefined) return undefined;
+    const candidate = starting.find((it) => !it.spec.options?.isNew);
+    if (!record.retriedAfter || candidate === undefined) return undefined;
     const lastReached = steps.findLastIndex((it) => !unreached.has(it.name));
     const gone = steps.slice(lastReached + 1).find((step) =>
       hasActed(step) && version.countLiterals(step.name) < (step.literals ?? 0)
     );
-    return gone && describeRename(gone, suspect.step.name);
+    return gone && describeRename(gone, candidate.step.name);
   }
 
   /** Returns the unreached steps whose effects a new step might repeat. */
-  #missingSteps(suspects: readonly Task[]): StepRecord[] {
+  #missingSteps(candidates: readonly Task[]): StepRecord[] {
     return [...this.#replay.unreached.values()].filter((step) =>
-      step.change !== "skipped" && hasActed(step) && !this.#isStillInSource(step, suspects)
+      step.change !== "skipped" && hasActed(step) && !this.#isStillInSource(step, candidates)
     );
   }
 
   /**
-   * True if the source has a step's name as often as when the step started. No placeholder passes
-   * a test such as `=== "ok"`, so that counts as evidence too.
+   * True if the source has a step's name as often as when the step started. That is needed beside
+   * the trial, whose made-up results pass no test such as `=== "ok"`.
    */
-  #isStillInSource({ name, literals }: StepRecord, suspects: readonly Task[]): boolean {
+  #isStillInSource({ name, literals }: StepRecord, candidates: readonly Task[]): boolean {
     const { countLiterals } = this.#replay.version;
     if (literals === undefined || countLiterals(name) < literals) return false;
     // A helper may now add a prefix or a suffix to the literal.
-    return !suspects.some(({ step }) => step.name.includes(name) && countLiterals(step.name) === 0);
+    return !candidates.some(({ step }) =>
+      step.name.includes(name) && countLiterals(step.name) === 0
+    );
   }
 
-  async #tryAdditions(suspects: readonly Task[], missing: readonly StepRecord[]): Promise<void> {
-    const names = suspects.map((it) => it.step.name);
+  async #tryAdditions(candidates: readonly Task[], missing: readonly StepRecord[]): Promise<void> {
+    const names = candidates.map((it) => it.step.name);
     const { missed, assumed } = await tryToReach(this.#newDryRun, missing);
     if (missed === undefined) this.#cleared = new Set([...names, ...assumed]);
     else this.#replay.mismatch ??= describeRename(missed, names[0]);
   }
-}
-
-function isUnstored(step: StepRecord): boolean {
-  return step.index < 0;
 }
 
 /** True if a step has had an effect, or may have. A repair's stand-in for a lost row has not. */

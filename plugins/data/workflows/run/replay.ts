@@ -1,8 +1,16 @@
 /**
  * Runs a workflow's body against its stored steps.
  *
- * The body advances in turns: it gets one outcome, and runs until its microtasks have ended. A
- * first run and a replay get the same decoded outcomes in the same order, so they cannot differ.
+ * The body advances in _turns_: it gets one outcome, and runs until its microtasks have ended. Each
+ * outcome has an _order_, its number in the run. A first execution and a replay get the same
+ * decoded outcomes in the same order, so they cannot differ, even in a race.
+ *
+ * The body _reaches_ a step when it calls `run.step` or a sibling. The step is then matched with a
+ * stored one by name, or else is new. After a deploy, a new step may be _added_ at a place that the
+ * run has passed, and a stored step may stay _unreached_. If the difference is unsafe, the replay
+ * stops with a `mismatch`.
+ *
+ * A replay runs no step. active_run.ts does that, and reports each outcome with `ended`.
  */
 import {
   microtasksEnded,
@@ -13,7 +21,7 @@ import {
   workflowLimits,
 } from "../../../../core/mod.ts";
 import { decode, encode } from "@mycnet/protocols/codec";
-import { countOutcomes, needsUndo, type StepRecord } from "../state/records.ts";
+import { countOutcomes, isUnstored, needsUndo, type StepRecord } from "../state/records.ts";
 import { type BodyGlobals, enterTurn, leaveTurn } from "./body_globals.ts";
 import { Branches } from "./branches.ts";
 import { Effects } from "./effects.ts";
@@ -29,7 +37,7 @@ export type BodyEnd =
   | { readonly state: "continued"; readonly value: unknown; readonly next: WorkflowDefinition };
 
 /** A step that the body has reached. */
-class Call implements Task {
+class ReachedStep implements Task {
   readonly spec: StepSpec;
   readonly step: StepRecord;
   readonly progress: StepRecord;
@@ -86,7 +94,7 @@ export function endlessWait({ effects: { replacedSignal } }: Replay): MycnetErro
 export class Replay {
   readonly version: Version;
   /** The steps that the body has reached, by name. */
-  readonly reached: Map<string, Call> = new Map();
+  readonly reached: Map<string, ReachedStep> = new Map();
   /** The stored steps that it has not reached, by name. */
   readonly unreached: Map<string, StepRecord> = new Map();
   /** The reached steps that are new or have no outcome, until the run takes them. */
@@ -96,7 +104,7 @@ export class Replay {
   /** The body's rejected promises that nothing has awaited. */
   readonly rejections: BodyRejections = new BodyRejections();
   readonly branches: Branches = new Branches();
-  /** The step whose end is the body's time. One that a deploy has added must not change that. */
+  /** The step whose end is the body's clock. A step that a deploy has added does not count. */
   latestStep: StepRecord | undefined;
   /** The time that `Date` has shown in this turn, unless the body has used `run.now` since. */
   shownTime: number | undefined;
@@ -114,28 +122,33 @@ export class Replay {
   /** The stored steps whose outcome the body has not got, by order. */
   readonly #undelivered = new Map<number, StepRecord>();
   /** The reached steps whose outcome it has not got, by order. */
-  readonly #ready = new Map<number, Call>();
+  readonly #ready = new Map<number, ReachedStep>();
   /** The orders of the outcomes of abandoned steps, which it never gets. */
   readonly #withheld = new Set<number>();
   /** The reached steps that a deploy has added, until the body gets their outcomes. */
-  readonly #added = new Set<Call>();
+  readonly #added = new Set<ReachedStep>();
   /** The reached steps that are stored under a former name, by that name. */
-  readonly #renamed = new Map<string, Call>();
-  /** The number of outcomes that earlier executions are known to have acted on. */
-  readonly #passed: number;
+  readonly #renamed = new Map<string, ReachedStep>();
+  /** The number of outcomes on which earlier executions of the body are known to have acted. */
+  readonly #actedOutcomes: number;
   /** True during a turn at a place that the run has been past, so that a new step is an addition. */
   #isRetracing = true;
   /** True if an earlier execution has stored a step, and so has taken the first turn. */
   readonly #hasRunBefore: boolean;
   /** See `RunRecord.retriedAfter`. */
   readonly #retriedAfter: number;
-  #outcomes: number;
+  /** The number of the run's outcomes, and so the order of the next. */
+  #outcomeCount: number;
   /** The highest order that the body has got. */
-  #highest = -1;
+  #highestDelivered = -1;
   /** No ready step has a lower order. */
-  #lowest = 0;
-  /** The method of an unnamed value that is new although the run has others. */
-  #extraValue: string | undefined;
+  #lowestReady = 0;
+  /**
+   * `now` or `random`, if the body has made a new unnamed call of it after a stored one. If a
+   * stored step follows, a deploy has added that call, and the stored values may go to the wrong
+   * calls.
+   */
+  #addedValueKind: string | undefined;
   /** Undefined for a run with the rules of release 9. */
   #globals: BodyGlobals | undefined;
   /** What the body has returned. It becomes `end` once the steps that it has left behind have ended. */
@@ -143,11 +156,11 @@ export class Replay {
 
   constructor(version: Version, steps: readonly StepRecord[], retriedAfter = 0) {
     this.#retriedAfter = retriedAfter;
-    this.#outcomes = countOutcomes(steps);
+    this.#outcomeCount = countOutcomes(steps);
     // A run without an open step was interrupted before its body could act on its last outcome.
     const hasOpenStep = steps.some((it) => it.endedAt === undefined);
     const lastStart = steps.reduce((last, it) => Math.max(last, it.after), 0);
-    this.#passed = hasOpenStep ? this.#outcomes : lastStart;
+    this.#actedOutcomes = hasOpenStep ? this.#outcomeCount : lastStart;
     this.#hasRunBefore = steps.length > 0;
     this.version = version;
     for (const step of steps) {
@@ -179,10 +192,12 @@ export class Replay {
   ): Promise<void> {
     this.#globals = globals;
     this.rejections.onBranchFailure = unhandled;
-    return this.#turn(() =>
+    return this.#runTurn(() =>
       Promise.try(() => this.rejections.start(body)).then(
         (value) => this.#complete(value),
-        (error) => void (this.end ??= { state: "failed", error, isThrown: true }),
+        (error) => {
+          this.end ??= { state: "failed", error, isThrown: true };
+        },
       )
     );
   }
@@ -190,32 +205,32 @@ export class Replay {
   /** Runs the next turn, or returns undefined if the body has to wait. */
   advance(): Promise<void> | undefined {
     if (this.end !== undefined || this.mismatch !== undefined) return undefined;
-    const call = this.#nextCall();
-    if (call === undefined) return undefined;
-    const step: DryStep = call.step;
+    const task = this.#nextToDeliver();
+    if (task === undefined) return undefined;
+    const step: DryStep = task.step;
     const order = step.order!;
-    this.#highest = Math.max(this.#highest, order);
+    this.#highestDelivered = Math.max(this.#highestDelivered, order);
     this.#ready.delete(order);
     this.#undelivered.delete(order);
-    this.#added.delete(call);
-    if (call.isAbandoned) {
+    this.#added.delete(task);
+    if (task.isAbandoned) {
       this.#withheld.add(order);
       return Promise.resolve();
     }
     this.turn = order;
     this.followsAddition = step.change === "added";
-    this.branches.deliver(call.outcome.promise);
+    this.branches.deliver(task.outcome.promise);
     const isLatest = step.endedAt! >= (this.latestStep?.endedAt ?? 0);
     if (isLatest && !this.followsAddition) this.latestStep = step;
-    this.#isRetracing = order < this.#passed || step.change === "added";
+    this.#isRetracing = order < this.#actedOutcomes || step.change === "added";
     if (step.error === undefined) {
-      return this.#turn(() =>
-        call.outcome.resolve(step.value ? decode(step.value) : step.placeholder)
+      return this.#runTurn(() =>
+        task.outcome.resolve(step.value ? decode(step.value) : step.placeholder)
       );
     }
     const error = restoredError(step.error);
     stepErrors.set(error, step);
-    return this.#turn(() => this.rejections.rejectStep(call.outcome, error));
+    return this.#runTurn(() => this.rejections.rejectStep(task.outcome, error));
   }
 
   /** Ends the body because it has broken a rule or a limit. */
@@ -236,52 +251,57 @@ export class Replay {
 
   /** Returns the promise of a step. @throws for a repeated name, and at the limit. */
   reach(spec: StepSpec, time: number): Promise<unknown> {
-    const call = this.#addCall(spec, time);
-    this.branches.add(call, call.outcome.promise);
-    if (call.step.change === "added") this.#added.add(call);
-    if (call.step.order !== undefined) this.#makeReady(call);
-    return call.outcome.promise;
+    const task = this.#match(spec, time);
+    this.branches.add(task, task.outcome.promise);
+    if (task.step.change === "added") this.#added.add(task);
+    if (task.step.order !== undefined) this.#makeReady(task);
+    return task.outcome.promise;
   }
 
   /** Returns the recorded value of a name, which is `value` the first time. */
   record(spec: StepSpec, time: number, value: number): number {
-    const { step } = this.#addCall(spec, time);
+    const { step } = this.#match(spec, time);
     if (step.endedAt !== undefined) return step.value ? decode(step.value) as number : value;
     step.value = encode(value);
     step.endedAt = time;
     if (spec.name.startsWith("@") && this.#retriedAfter === 0) {
       const first = this.reached.get(`@${spec.kind}#1`);
-      const hasStoredSibling = first !== undefined && first.step.index >= 0;
-      if (hasStoredSibling) this.#extraValue = spec.kind;
+      const hasStoredSibling = first !== undefined && !isUnstored(first.step);
+      if (hasStoredSibling) this.#addedValueKind = spec.kind;
     }
     return value;
   }
 
   /** Numbers a step's new outcome, and queues it for the body. */
   ended(step: StepRecord): void {
-    step.order ??= this.#outcomes++;
-    const call = this.#renamed.get(step.name) ?? this.reached.get(step.name);
-    if (call !== undefined) this.#makeReady(call);
+    if (step.order === undefined) {
+      step.order = this.#outcomeCount;
+      this.#outcomeCount++;
+    }
+    const task = this.#renamed.get(step.name) ?? this.reached.get(step.name);
+    if (task !== undefined) this.#makeReady(task);
   }
 
   /** Returns the step whose outcome the body gets next, if it may get one now. */
-  #nextCall(): Call | undefined {
+  #nextToDeliver(): ReachedStep | undefined {
     if (this.#ready.size === 0) return undefined;
-    while (!this.#ready.has(this.#lowest)) this.#lowest++;
-    const order = this.#lowest;
-    const call = this.#ready.get(order)!;
-    if (call.step.endedAt === undefined) return undefined;
-    const isParallelToPrevious = Math.max(call.step.after, this.#retriedAfter) < order;
+    while (!this.#ready.has(this.#lowestReady)) this.#lowestReady++;
+    const order = this.#lowestReady;
+    const task = this.#ready.get(order)!;
+    // A step that runs again after a retry has its order, but no outcome yet.
+    if (task.step.endedAt === undefined) return undefined;
+    const isParallelToPrevious = Math.max(task.step.after, this.#retriedAfter) < order;
     const overtaken = isParallelToPrevious ? this.#undelivered.get(order - 1) : undefined;
-    if (overtaken === undefined) return call;
-    // An added step may lead to the overtaken one. It goes first, so that a race keeps its winner.
+    if (overtaken === undefined) return task;
+    // A parallel step ended before this one, but the body has not reached it. An added step may
+    // lead there, so that goes first, and a race keeps its winner.
     const added = [...this.#added].filter((it) => !isIgnored(it));
-    if (added.length === 0) return call;
+    if (added.length === 0) return task;
     const ended = added.filter((it) => it.step.endedAt !== undefined);
     if (ended.length > 0) return ended.reduce((a, b) => a.step.order! < b.step.order! ? a : b);
     if (added.every(({ step }) => step.kind === "signal" && step.dueAt === undefined)) {
       this.mismatch =
-        `the step "${overtaken.name}" ended before the parallel step "${call.step.name}", ` +
+        `the step "${overtaken.name}" ended before the parallel step "${task.step.name}", ` +
         "but the body now waits for a signal before it reaches it";
     }
     return undefined;
@@ -304,12 +324,13 @@ export class Replay {
     this.end ??= this.#returned;
   }
 
-  #makeReady(call: Call): void {
-    this.#ready.set(call.step.order!, call);
-    this.#lowest = Math.min(this.#lowest, call.step.order!);
+  #makeReady(task: ReachedStep): void {
+    this.#ready.set(task.step.order!, task);
+    this.#lowestReady = Math.min(this.#lowestReady, task.step.order!);
   }
 
-  #addCall(spec: StepSpec, startedAt: number): Call {
+  /** Matches a reached step with its stored record, or creates a new record. */
+  #match(spec: StepSpec, startedAt: number): ReachedStep {
     const { name, kind, dueAt, options } = spec;
     if (this.reached.has(name)) {
       const message =
@@ -332,7 +353,7 @@ export class Replay {
         kind,
         index: -1,
         startedAt,
-        after: this.#outcomes,
+        after: this.#outcomeCount,
         attempts: 0,
         dueAt,
         literals,
@@ -344,16 +365,16 @@ export class Replay {
         step.change = undefined;
         this.revised.push(step);
       }
-      // A step that a deploy has added before it is not parallel to it.
-      if (step.order === undefined) step.after = Math.max(step.after, this.#highest + 1);
+      // This step follows all outcomes that the body has got, including those of added steps.
+      if (step.order === undefined) step.after = Math.max(step.after, this.#highestDelivered + 1);
       this.mismatch ??= this.#describeMismatch(step, spec);
     }
     if (this.mismatch === undefined) step.hasUndo = options?.undo && true;
-    const call = new Call(spec, step);
-    this.reached.set(name, call);
-    if (step.name !== name) this.#renamed.set(step.name, call);
-    if (step.endedAt === undefined) this.opened.push(call);
-    return call;
+    const task = new ReachedStep(spec, step);
+    this.reached.set(name, task);
+    if (step.name !== name) this.#renamed.set(step.name, task);
+    if (step.endedAt === undefined) this.opened.push(task);
+    return task;
   }
 
   /** A renamed step stays under its stored name, from which its idempotency key is derived. */
@@ -370,11 +391,11 @@ export class Replay {
     if (needsUndo(step) && options?.undo === undefined) {
       return `the step "${name}" has lost its undo`;
     }
-    if (this.#extraValue === undefined) return undefined;
-    return `a run.${this.#extraValue}() without a name was added before the step "${name}"`;
+    if (this.#addedValueKind === undefined) return undefined;
+    return `a run.${this.#addedValueKind}() without a name was added before the step "${name}"`;
   }
 
-  async #turn(resume: () => unknown): Promise<void> {
+  async #runTurn(resume: () => unknown): Promise<void> {
     this.isInTurn = true;
     this.shownTime = undefined;
     if (this.#globals !== undefined) enterTurn(this.rejections, this.#globals);

@@ -1,8 +1,15 @@
-/** Stops a transaction or child whose record a partial restore has separated from its effect. */
+/**
+ * Keeps a run from repeating an effect, or undoing it twice, after a partial restore.
+ *
+ * A transaction step takes effect once because its record commits with its changes. A restore of
+ * only the workflow, or of only the sessions, separates the two. A restored run could then commit a
+ * transaction or start a child again, and an undo could revert what the restore has reverted
+ * already. Such a task is _held_: it becomes stuck until an operator retries it.
+ */
 import { MycnetError } from "../../../../core/mod.ts";
 import type { Progress } from "../state/records.ts";
 import { noteFailure } from "./failures.ts";
-import type { Task, TaskOwner } from "./task.ts";
+import { isUndo, type Task, type TaskOwner } from "./task.ts";
 
 const repeatReason =
   "the run was restored without its sessions, or its shard has lost data, and it may have " +
@@ -10,7 +17,7 @@ const repeatReason =
 const undoneReason = "sessions were restored from a backup taken before the step, so its effect " +
   "may be gone already; a retry undoes it anyway";
 
-/** Leaves a task to an operator if it might repeat or undo an effect twice. Returns true then. */
+/** Makes a task stuck if it might repeat an effect or undo one twice. Returns true if it has. */
 export function holdAfterRestore(owner: TaskOwner, task: Task): boolean {
   const { spec, step, progress } = task;
   const startsChild = spec.kind === "child" && step.sent === undefined;
@@ -24,17 +31,18 @@ export function holdAfterRestore(owner: TaskOwner, task: Task): boolean {
   return true;
 }
 
-function reasonToHold(owner: TaskOwner, { step, progress }: Task): string | undefined {
+function reasonToHold(owner: TaskOwner, task: Task): string | undefined {
+  const { step, progress } = task;
   if (owner.record.mayRepeat) return repeatReason;
-  const isUndo = progress !== step;
-  if (!isUndo || hasFailedFor(progress, undoneReason)) return undefined;
+  // An undo is held only once, so that the operator's retry runs it.
+  if (!isUndo(task) || hasFailedFor(progress, undoneReason)) return undefined;
   const endedAt = step.endedAt!;
   const { undonePeriods } = owner.workflow.parts;
   const wasUndone = undonePeriods.some(([from, to]) => from <= endedAt && endedAt <= to);
   return wasUndone ? undoneReason : undefined;
 }
 
-/** True if a step waits for an operator because its run was restored alone. */
+/** True if a step is stuck because its run was restored without its sessions. */
 export function isHeldAsRepeat(progress: Progress): boolean {
   return hasFailedFor(progress, repeatReason);
 }

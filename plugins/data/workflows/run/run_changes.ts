@@ -1,4 +1,4 @@
-/** Lets held requests wait until something has happened to their runs. */
+/** Lets a long poll wait until its run changes, such as by replying to a signal or by ending. */
 import { onAbort } from "../../../../core/mod.ts";
 
 /** The waits of one shard. */

@@ -1,4 +1,11 @@
-/** Runs the user's function of a step, but not beyond its timeout or the run's stay on this node. */
+/**
+ * Calls the user's function of a step or an undo, and gives it its context.
+ *
+ * JavaScript cannot kill a function. So at a timeout, or when the run leaves this node, the attempt
+ * is _aborted_: it ends at once with an unknown outcome, although the function may go on. A
+ * cancellation only _interrupts_ it: the function's signal is aborted, and its end is still
+ * awaited.
+ */
 import {
   abortSafely,
   errorFields,
@@ -13,7 +20,7 @@ import { idempotencyKeyOf } from "../state/values.ts";
 import { cancelledError } from "./cancellation.ts";
 import { type AttemptEnd, failureOf } from "./failures.ts";
 import { StepEvents } from "./publishing.ts";
-import { encodeResult, type Task, taskLabel, type TaskOwner } from "./task.ts";
+import { encodeResult, isUndo, type Task, taskLabel, type TaskOwner } from "./task.ts";
 import { runTransaction } from "./transaction.ts";
 import { stepLog } from "./logging.ts";
 
@@ -27,7 +34,7 @@ const withGetters = lazyFields<Pick<StepContext, "idempotencyKey" | "signal" | "
 export class RunningAttempt {
   readonly #owner: TaskOwner;
   readonly #task: Task;
-  /** These three may change in the records while a function that was given up goes on. */
+  /** Copies, since the records may change while a function that was given up goes on. */
   readonly #seed: string;
   readonly #round: number | undefined;
   readonly #attempt: number;
@@ -48,9 +55,8 @@ export class RunningAttempt {
 
   /** See `StepContext`. */
   get idempotencyKey(): string {
-    const { step, progress } = this.#task;
-    const named = { name: step.name, round: this.#round };
-    return idempotencyKeyOf({ seed: this.#seed }, named, progress !== step);
+    const named = { name: this.#task.step.name, round: this.#round };
+    return idempotencyKeyOf({ seed: this.#seed }, named, isUndo(this.#task));
   }
 
   /** See `StepContext`. */

@@ -1,8 +1,11 @@
-/** Decides when a task of a run can go on. */
+/**
+ * The rules by which a run decides when each of its tasks (a step or its undo) is due, and which
+ * tasks it still needs once its body has ended. They are pure functions of the stored records.
+ */
 import { decode } from "@mycnet/protocols/codec";
 import { type InboxEntry, isRollingBack, mayHaveEffect, type RunRecord } from "../state/records.ts";
 import { isCancelled, mustFinish } from "./cancellation.ts";
-import { isIgnored, type JobWatch, type Task, taskLabel } from "./task.ts";
+import { isIgnored, isUndo, type JobWatch, type Task, taskLabel } from "./task.ts";
 
 /** Knows whether a step's job or child reports its end without another request. */
 export type StepWatch = Pick<JobWatch, "isWatched">;
@@ -13,28 +16,36 @@ export function signalFor({ inbox }: RunRecord, { spec, step }: Task): InboxEntr
   return spec.signals && inbox?.find(([name, , at]) => at <= dueAt && spec.signals!.includes(name));
 }
 
-/** True if the body has cancelled a task that has had no effect, so that it simply ends. */
+/** True if the body has cancelled a task that need not be finished, so that it ends at once. */
 export function isWithdrawn(run: RunRecord, task: Task): boolean {
   return task.isCancelled === true && !mustFinish(run, task);
 }
 
-/** Returns the time at which a task is due, or `Infinity` if it waits for a request. */
+/** Returns when a task is due, or `Infinity` if it waits for a signal, a reply or an operator. */
 export function dueTime(run: RunRecord, task: Task, now: number, shard: StepWatch): number {
   const { spec: { kind }, step, step: { reply, sent }, progress: { isStuck, dueAt } } = task;
   if (isStuck) return Infinity;
   if (isWithdrawn(run, task)) return now;
-  const arrivedAt = reply?.at ?? signalFor(run, task)?.[2];
+  const arrivedAt = reply?.at ?? signalTime(run, task);
   if (arrivedAt !== undefined) return Math.min(arrivedAt, now);
   if (kind === "signal") return dueAt ?? Infinity;
   const reportsItself = (kind === "job" || kind === "child") && shard.isWatched(step);
-  const hasRequest = sent === undefined || (sent === "start" && isCancelled(run, task));
-  return reportsItself && !hasRequest ? Infinity : dueAt ?? now;
+  const mustSend = sent === undefined || (sent === "start" && isCancelled(run, task));
+  if (reportsItself && !mustSend) return Infinity;
+  return dueAt ?? now;
 }
 
-/** True if a run whose body has ended must still see a task through. */
+function signalTime(run: RunRecord, task: Task): number | undefined {
+  const entry = signalFor(run, task);
+  if (entry === undefined) return undefined;
+  const [, , at] = entry;
+  return at;
+}
+
+/** True if a run whose body has ended must still finish a task. */
 export function outlastsBody(run: RunRecord, task: Task): boolean {
-  const { spec: { kind }, step, progress } = task;
-  if (progress !== step) return true;
+  const { spec: { kind }, step } = task;
+  if (isUndo(task)) return true;
   if (isRollingBack(run)) return mustFinish(run, task);
   const isRemote = kind === "job" || kind === "child";
   if (task.isCancelled) return mustFinish(run, task) && (!isRemote || step.sent !== "cancel");
@@ -44,14 +55,20 @@ export function outlastsBody(run: RunRecord, task: Task): boolean {
   return isUntried || mayHaveEffect(step);
 }
 
-/** True if a run need not go on with a task. A rollback would still cancel a job or child. */
+/**
+ * True if a run can drop a task whose outcome the body does not want. A job or a child is kept,
+ * because a rollback would have to cancel it.
+ */
 export function isNeedless(run: RunRecord, task: Task): boolean {
   const { kind } = task.spec;
   if (!isIgnored(task) || kind === "job" || kind === "child") return false;
   return kind === "signal" || !outlastsBody(run, task);
 }
 
-/** Returns the end of a new wait. A signal that is there is in time, whatever the clock says. */
+/**
+ * Returns the deadline of a new wait. It is extended so that a signal in the inbox counts as in
+ * time.
+ */
 export function deadlineOf({ inbox = [] }: RunRecord, { spec, step }: Task): number | undefined {
   if (spec.signals === undefined || step.dueAt === undefined) return step.dueAt;
   const arrived = inbox.filter(([name]) => spec.signals!.includes(name));
@@ -69,6 +86,6 @@ export function undoOf({ spec, step }: Task): Task {
 
 /** Says why a task needs an operator. */
 export function stuckReason(task: Pick<Task, "step" | "progress">): string {
-  const problem = task.progress === task.step ? "may or may not have taken effect" : "has failed";
+  const problem = isUndo(task) ? "has failed" : "may or may not have taken effect";
   return `${taskLabel(task)} ${problem}: ${task.progress.failures!.at(-1)!.reason}`;
 }

@@ -1,8 +1,12 @@
 /**
- * The waits of a body for signals. Only a wait that the body wants takes one (body_promise.ts).
+ * Decides which of a body's waits for signals may take a signal.
  *
- * A wait inside an async function stays wanted when that function loses a race. So a new wait for a
- * name also replaces those that are wanted at that moment, until the body awaits them again.
+ * A wait that has lost a race must not take the next signal, which nothing would see. So a wait
+ * takes one only while it is _wanted_: while the body awaits its promise (body_promise.ts).
+ *
+ * That misses a wait inside an async function that has lost a race, since the function still awaits
+ * it. So a new wait for a signal also _replaces_ the wanted waits for that signal, until the body
+ * awaits them again.
  */
 import { BodyPromise } from "./body_promise.ts";
 import type { Branches } from "./branches.ts";
@@ -64,6 +68,7 @@ export class SignalWaits {
   #want(task: Task): void {
     if (this.#wanted.has(task)) return;
     task.isReplaced = false;
+    // Two `run.signal` for different names may get their signals out of order, unlike `run.receive`.
     const isRaced = !task.spec.namesSignal &&
       this.#wanted.values().some(({ spec }) =>
         !spec.namesSignal && spec.signals![0] !== task.spec.signals![0]

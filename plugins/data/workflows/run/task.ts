@@ -1,4 +1,11 @@
-/** The types and helpers that the parts of an active run share. */
+/**
+ * The types and helpers that the parts of a running workflow share.
+ *
+ * A _task_ is the unit that a run schedules: a step that the body has reached, or the _undo_ of
+ * such a step in a rollback. It joins what the body says about the step (`StepSpec`) with what is
+ * stored (`StepRecord`). The other interfaces are the views that a task has of its run, shard and
+ * node.
+ */
 import type {
   AbortOptions,
   AsyncContext,
@@ -79,7 +86,9 @@ export interface QueueFeed {
 
 /** The jobs that the runs of a shard wait for. See host/job_outcomes.ts. */
 export interface JobWatch {
-  /** Returns a queue's epoch, and has the shard fetch its outcomes from now on. */
+  /**
+   * Returns a queue's epoch (host/sweep.ts). The shard fetches that queue's outcomes from now on.
+   */
   epochOf(queue: string): string;
   /** True if a step's job reports its outcome without another request. */
   isWatched(step: StepRecord): boolean;
@@ -88,7 +97,7 @@ export interface JobWatch {
 
 /** The children that the runs of a shard wait for. See host/child_epochs.ts. */
 export interface ChildWatch {
-  /** Returns the epoch of a child's workflow, and has the shard follow it from now on. */
+  /** Returns the epoch of a child's workflow (host/sweep.ts). The shard follows it from now on. */
   epochOf(workflow: string): string;
   /** True if a step's child reports its end without another request. */
   isWatched(step: StepRecord): boolean;
@@ -131,7 +140,7 @@ export interface WorkflowContext {
   readonly finished: Record<string, number>;
   /** True once the log has said that a body races signals. */
   hasWarnedOfSignals: boolean;
-  /** Has health report a failed request for a while. */
+  /** Shows a failed request in the node's health for a while. */
   report(problem: string): void;
 }
 
@@ -155,7 +164,7 @@ export interface TaskOwner extends BodyOwner {
   readonly workflow: WorkflowContext;
   readonly shard: EngineShard;
   readonly store: RunStore;
-  /** True once it has left this node's memory. Its tasks must store nothing then. */
+  /** True once the run has left this node's memory. Its tasks must store nothing then. */
   readonly isClosed: boolean;
   /** Waits for a suspect's slot, without holding up other runs. @throws the signal's reason. */
   acquireSlot(isolation: Isolation, signal: AbortSignal): Promise<SuspectSlot>;
@@ -176,9 +185,14 @@ export function versionFrom(
   return version === Infinity ? undefined : version;
 }
 
+/** True if a task is the undo of its step. */
+export function isUndo({ step, progress }: Pick<Task, "step" | "progress">): boolean {
+  return progress !== step;
+}
+
 /** Encodes a step's result. That of an undo is dropped. @throws as `encodeValue`. */
 export function encodeResult(task: Task, value: unknown): Uint8Array | undefined {
-  if (value === undefined || task.progress !== task.step) return undefined;
+  if (value === undefined || isUndo(task)) return undefined;
   return encodeValue(value, () => `the result of ${taskLabel(task)}`);
 }
 
@@ -188,8 +202,8 @@ export function isIgnored({ isReplaced, isUnawaited, isAbandoned }: Task): boole
 }
 
 /** Names a task in a message. */
-export function taskLabel({ step, progress }: Pick<Task, "step" | "progress">): string {
-  return `${progress === step ? "" : "the undo of "}the step ${JSON.stringify(step.name)}`;
+export function taskLabel(task: Pick<Task, "step" | "progress">): string {
+  return `${isUndo(task) ? "the undo of " : ""}the step ${JSON.stringify(task.step.name)}`;
 }
 
 /** Frees a suspect's slot once its outcome can no longer be lost to the next suspect's crash. */

@@ -1,8 +1,13 @@
 /**
- * A step that takes effect exactly once: its result is a session that commits with its changes.
+ * Runs a `run.transaction` step, which takes effect exactly once.
  *
- * Each attempt first locks that session, and so waits for an earlier one that is prepared. Only the
- * run's current host has the token for the lock, so a former host can start no further attempt.
+ * If the step's result were stored after its commit, a crash in between would repeat it. So the
+ * result is written inside the transaction, to a session of its own, the _commit row_. Each attempt
+ * first locks and reads that row. It thereby waits for an earlier attempt that is prepared, and
+ * returns the stored result if one has committed.
+ *
+ * The row accepts only calls with a fencing token that the run's current host has issued. So a
+ * former host can start no further attempt.
  */
 import {
   backOff,
@@ -25,7 +30,9 @@ import { encodeResult, type Task, type TaskOwner } from "./task.ts";
 const polls = { initial: 20, cap: 1000, least: 0.5 };
 const maxPolls = 40;
 
-/** The state of a step's session. The step and its undo differ in their idempotency key. */
+/**
+ * The commit row of a step. The step and its undo share it, and differ in their idempotency `key`.
+ */
 interface CommitRow {
   readonly key: string;
   readonly transaction: string;
@@ -53,7 +60,9 @@ export async function runTransaction(
     owner.workflow;
   const { spec, step, progress } = task;
   const token = host.id();
-  let { isUncertain } = progress;
+  /** True if an earlier attempt may have committed. Once the row is read, true if one has. */
+  let mayHaveCommitted = progress.isUncertain;
+  /** Stays true if the result cannot be encoded. */
   let isUnstorable = false;
   let storeError: unknown;
   const body = async (tx: TransactionBodyContext): Promise<CommitRow> => {
@@ -62,8 +71,8 @@ export async function runTransaction(
       owner.store.commitKey(owner.record, step.index),
     );
     const earlier = await commit({ token }) as CommitRow | null;
-    isUncertain = earlier?.key === key;
-    if (isUncertain) return earlier!;
+    mayHaveCommitted = earlier?.key === key;
+    if (mayHaveCommitted) return earlier!;
     if (progress.attempts > attemptsOf(task)) {
       throw new MycnetError("transaction_aborted", "the last attempt has not committed");
     }
@@ -73,7 +82,9 @@ export async function runTransaction(
     isUnstorable = false;
     // The transaction waits for this call. If the body did, a call that `work` has not awaited
     // could fail meanwhile and count as handled.
-    commit({ token, row }).catch((error: unknown) => storeError = error);
+    commit({ token, row }).catch((error: unknown) => {
+      storeError = error;
+    });
     return row;
   };
   commitTokens.add(token);
@@ -83,12 +94,12 @@ export async function runTransaction(
       throw missingPlugin("transactions", "the transactions plugin is not running");
     }
     const row = await transactions.run(body, { signal, timeout: spec.options?.timeout });
-    if (isUncertain) await untilApplied(host, transactions, row.transaction, signal);
+    if (mayHaveCommitted) await untilApplied(host, transactions, row.transaction, signal);
     return { kind: "completed", value: row.value };
   } catch (thrown) {
     const isStoreError = storeError !== undefined && partsOf(thrown, "cause").cause === storeError;
     const error = isStoreError ? storeError : thrown;
-    if (isUncertain || isCommitUnknown(codeOf(error))) return { kind: "unknown", error };
+    if (mayHaveCommitted || isCommitUnknown(codeOf(error))) return { kind: "unknown", error };
     const { kind } = failureOf(error);
     if (isUnstorable) return { kind: "fatal", error };
     // The transaction has not committed, whatever has become of a call in it.
@@ -107,7 +118,7 @@ async function untilApplied(
 ): Promise<void> {
   for (let tries = 0; tries < maxPolls && !signal.aborted; tries++) {
     const pending = (await transactions.pending()).find((it) => it.id === id);
-    // A session keeps its readers waiting by itself.
+    // A session makes its readers wait until it has applied the commit, so only databases matter.
     if (pending?.participants.every((it) => it.startsWith("session/")) ?? true) return;
     await backOff(host, polls, tries, signal);
   }

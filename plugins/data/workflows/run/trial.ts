@@ -1,15 +1,16 @@
 /**
- * A trial finds out whether a body still reaches some stored steps. It is a dry run in which each step
- * without an outcome gets a placeholder as its result.
+ * A _trial_ finds out whether a changed body still reaches some stored steps (see renames.ts). It
+ * is a dry run in which each step without an outcome gets a made-up result, a _placeholder_.
  */
 import type { StepRecord } from "../state/records.ts";
 import { hasEffects } from "./changes.ts";
 import { anyValue, DryRun } from "./dry_run.ts";
 
-/** One trial each, so that a condition on a new step's result goes both ways. */
+/** There is one trial with each, so that a condition on a new step's result goes both ways. */
 const placeholders: readonly (() => unknown)[] = [anyValue, () => undefined];
-/** A trial gives out this many placeholders, and ten more for each stored step. */
+/** A trial gives up after this many placeholders, plus some for each stored step. */
 const minPlaceholders = 1000;
+const placeholdersPerStep = 10;
 
 /** The outcome of a trial. */
 export interface Trial {
@@ -39,16 +40,16 @@ async function runTrial(
   placeholder: () => unknown,
 ): Promise<Trial> {
   const { replay } = dry;
-  const limit = minPlaceholders + 10 * dry.steps.length;
-  const left = wanted.toReversed();
+  const limit = minPlaceholders + placeholdersPerStep * dry.steps.length;
+  const remaining = wanted.toReversed();
   const assumed = new Set<string>();
   const open: StepRecord[] = [];
   await dry.start();
   while (true) {
-    while (left.length > 0 && !replay.unreached.has(left.at(-1)!.name)) left.pop();
+    while (remaining.length > 0 && !replay.unreached.has(remaining.at(-1)!.name)) remaining.pop();
     open.push(...dry.takeOpenedSteps());
     const isOver = replay.end !== undefined || open.length === 0 || assumed.size >= limit;
-    if (left.length === 0 || isOver) return { missed: left.at(-1), assumed };
+    if (remaining.length === 0 || isOver) return { missed: remaining.at(-1), assumed };
     const step = takeNext(open);
     assumed.add(step.name);
     await dry.assume(step, placeholder());

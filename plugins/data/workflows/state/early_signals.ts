@@ -1,12 +1,15 @@
 /**
- * Keeps committed signals whose run does not exist yet. Its start may still be in another shard's
- * outbox, and the sender can no longer be told of an error.
+ * Stores the committed signals whose run does not exist yet. The run's start may still be in
+ * another shard's outbox, and the signal's sender can no longer get an error.
  */
 import type { SentFields } from "../../../shared/fields/sent_fields.ts";
 import { ordered, type Table } from "../../shards/engines/table.ts";
 
 /** How long signals wait for their run, from the first one on, in ms. */
 const keepMs = 24 * 3_600_000;
+
+/** The estimated size of a stored signal, without its fields. */
+const signalBytes = 100;
 
 /** A signal that waits. Its value is in the row `signal/<row>`, as its sender has encoded it. */
 export interface EarlySignal {
@@ -24,7 +27,7 @@ export interface EarlyRow {
   readonly signals: readonly EarlySignal[];
 }
 
-/** Returns the key of the index row that has such signals deleted. */
+/** Returns the key of these signals' entry in the index by expiry. */
 export function unclaimedRowOf({ expiresAt, signals }: EarlyRow): string {
   return `unclaimed/${ordered(expiresAt)}${ordered(signals[0].row)}`;
 }
@@ -45,12 +48,12 @@ export class EarlySignals {
     const earlier = this.get(id);
     const signals = [...earlier?.signals ?? [], signal];
     const early = { id, expiresAt: earlier?.expiresAt ?? time + keepMs, signals };
-    const bytes = signals.reduce((sum, it) => sum + 100 + (it.fields?.length ?? 0), 0);
+    const bytes = signals.reduce((sum, it) => sum + signalBytes + (it.fields?.length ?? 0), 0);
     this.#table.set(`early/${id}`, early, bytes);
     if (earlier === undefined) this.#table.insert(unclaimedRowOf(early), id);
   }
 
-  /** Returns those that expire first. */
+  /** Returns the signals that expire first. */
   oldest(): EarlyRow | undefined {
     const [, id] = this.#table.first<string>("unclaimed/") ?? [];
     return id === undefined ? undefined : this.get(id);

@@ -1,4 +1,7 @@
-/** The stored fields of runs and steps. A new field takes the next bit. */
+/**
+ * The stored fields of runs and steps. Each field's number is its bit in the row's mask of present
+ * fields. The numbers never change, and a new field takes the next.
+ */
 import type { Bundling } from "../../shards/engines/engine.ts";
 import { RowLayout } from "../../shards/engines/row_layout.ts";
 import type { RunRecord, StepRecord } from "./records.ts";
@@ -73,9 +76,11 @@ export const stepLayout: RowLayout<StepRecord> = new RowLayout<StepRecord>("step
 });
 
 /**
- * Bundles ten steps of a run, the entries of the runs that began to run in the same 1.3 s, and those
- * of the runs that completed in the same 36 ms. Each new member rewrites its bundle, and the entries
- * of completed runs stay.
+ * A _bundle_ stores the rows that share a key prefix (the `stem`) as one row, which saves writes:
+ * - ten steps of a run;
+ * - the index entries of the runs that began to run in the same 1.3 s;
+ * - those of the runs that completed in the same 36 ms. This span is shorter because such entries
+ *   stay, and each new member rewrites its whole bundle.
  */
 export const runBundling: Bundling = {
   stem: /^\d+\/(?:step\/\d+\.\d*(?=.$)|running\/\w{9}|completed\/\w{10})/,

@@ -1,4 +1,9 @@
-/** Runs and their steps, as they are stored. Times are wall-clock milliseconds. */
+/**
+ * The stored records of runs and their steps. Times are wall-clock milliseconds.
+ *
+ * A replay has to give the body its outcomes in their original order. So each outcome of a run gets
+ * the next number, its step's `order`. store.ts lists the rows, and layouts.ts the stored fields.
+ */
 import type { RunState, StepInfo } from "../../../../core/mod.ts";
 import { lossLimits } from "../../../shared/calls/suspects.ts";
 import type { SentFields } from "../../../shared/fields/sent_fields.ts";
@@ -54,23 +59,23 @@ export interface Target {
 export interface StepRecord extends Progress {
   readonly name: string;
   readonly kind: StepInfo["kind"];
-  /** The number of its row. */
+  /** The number of its row, or -1 until it is stored. */
   index: number;
   readonly startedAt: number;
   /** The number of outcomes that the run had when it started. */
   after: number;
   /** The number of its outcome. A step that was undone keeps it while it runs again. */
   order?: number | undefined;
-  /** How often its name was a string literal in the body. See run/changes.ts. */
+  /** How many times its name was a string literal in the body's source. See run/renames.ts. */
   readonly literals?: number | undefined;
   /**
-   * What a deploy has done to it: `added` it at a place that the run had passed, or had the body
-   * go on without it (`skipped`). See run/renames.ts.
+   * `added` if a deploy has added it at a place that the run had passed, and `skipped` if the body
+   * has gone on without it since a deploy. See run/renames.ts.
    */
   change?: "added" | "skipped" | undefined;
   hasUndo?: boolean | undefined;
   undo?: Progress | undefined;
-  /** Its last run that was undone before a retry. Only the timeline needs it. */
+  /** Its last execution that was undone before a retry. Only the timeline needs it. */
   earlier?: { readonly startedAt: number; readonly undo: Progress } | undefined;
   /** Rises when the step must take effect again, and so needs another idempotency key. */
   round?: number | undefined;
@@ -88,7 +93,7 @@ export interface StepRecord extends Progress {
   reply?: (Outcome & { readonly at: number }) | undefined;
   /** The epoch in which its job or child was told to report its outcome. See host/sweep.ts. */
   watchEpoch?: string | undefined;
-  /** Names the reply that the sender of its signal waits for. */
+  /** The id of the reply that the sender of its signal waits for. */
   ticket?: string | undefined;
 }
 
@@ -110,13 +115,16 @@ export interface Ending extends Outcome {
   readonly fields?: SentFields | undefined;
   /** The indexes of the steps whose errors have failed the run. */
   readonly steps?: readonly number[] | undefined;
-  /** True once the body is no longer needed. */
+  /** True once no step is left to finish or undo, so that the body is no longer needed. */
   isSettled?: boolean | undefined;
   /** True if an operator has it finish even if its parent does not answer. */
   isDetached?: boolean | undefined;
 }
 
-/** A signal that a run has not received. It has a ticket if its sender waits for a reply. */
+/**
+ * A signal that a run has not received, as it is stored. Its value is in the row `signal/<row>`. It
+ * has a ticket if its sender waits for a reply.
+ */
 export type InboxEntry = readonly [
   name: string,
   row: number,
@@ -134,8 +142,9 @@ export interface RunRecord {
   seed: string;
   version: number;
   input: Uint8Array;
-  /** See sent_values.ts for these two. */
+  /** The fields of the input that its sender declares. See sent_values.ts. */
   inputFields?: SentFields | undefined;
+  /** True while the input is as it was sent, because no hosted code could read it. */
   isInputUnparsed?: true | undefined;
   /** A digest of the input that it was started with, as sent. Absent if release 9 wrote the row. */
   readonly startDigest?: string | undefined;
@@ -167,7 +176,10 @@ export interface RunRecord {
   retriedAfter?: number | undefined;
   /** How often in a row its host was lost during a turn of its body. See run/body_watch.ts. */
   losses?: number | undefined;
-  /** True if a restore or a loss has taken it back, but not the sessions that it may have changed. */
+  /**
+   * True if a restore or a loss has reverted the run, but not the sessions that it may have
+   * changed.
+   */
   mayRepeat?: boolean | undefined;
   /** True if it has lost the record of a step, until an operator has it go on. See host/repair.ts. */
   hasLostSteps?: true | undefined;
@@ -189,7 +201,7 @@ export function hasOldRules({ startDigest }: RunRecord): boolean {
   return startDigest === undefined;
 }
 
-/** False while a run waits for code that can read its input. */
+/** True unless a run still waits for code that can read its input. */
 export function hasBegun({ isInputUnparsed }: RunRecord, steps: readonly StepRecord[]): boolean {
   return !isInputUnparsed || steps.length > 0;
 }
@@ -213,6 +225,11 @@ export function isRollingBack({ ending }: RunRecord): boolean {
   return ending?.state === "failed" || ending?.state === "cancelled";
 }
 
+/** True for a step that the body has reached for the first time, until the run stores it. */
+export function isUnstored(step: StepRecord): boolean {
+  return step.index < 0;
+}
+
 /** True if a step has taken effect, or may have. */
 export function mayHaveEffect(step: StepRecord): boolean {
   if (step.endedAt !== undefined) return step.error === undefined;
@@ -234,13 +251,16 @@ export function hasTimedOut({ kind, endedAt, value, error }: StepRecord): boolea
   return kind === "signal" && endedAt !== undefined && !value && error === undefined;
 }
 
-/** Returns the failures and timeouts that the body has thrown, or after which it started no step. */
+/**
+ * Returns the failed or timed-out steps that the body has not handled: it has thrown their error,
+ * or has started no step after them.
+ */
 export function unhandledFailures(run: RunRecord, steps: readonly StepRecord[]): StepRecord[] {
   const thrown = new Set(run.ending?.steps);
   const lastStart = steps.findLast(({ kind }) => kind !== "now" && kind !== "random")?.after ?? 0;
   return steps.filter((step) => {
-    return (hasTimedOut(step) || step.error) &&
-      (thrown.has(step.index) || step.isLate || step.order! >= lastStart);
+    if (!hasTimedOut(step) && !step.error) return false;
+    return thrown.has(step.index) || step.isLate || step.order! >= lastStart;
   });
 }
 

@@ -1,6 +1,10 @@
 /**
- * The rows that remember a signal for a day: because its sender waits for a reply, or because its
- * idempotency key no longer fits into its run's row. They outlive their run.
+ * The rows that remember a signal for a day, even beyond the end of its run. A row has one of two
+ * uses:
+ *
+ * - It holds the reply to a signal. Its key is the _ticket_ with which the sender polls for it.
+ * - It holds a signal's idempotency key that no longer fits into the run's row
+ *   (../host/signal_keys.ts).
  */
 import { ordered, type Table } from "../../shards/engines/table.ts";
 
@@ -20,7 +24,7 @@ export interface Reply {
   readonly keyEntries?: readonly string[] | undefined;
 }
 
-/** Returns the key of the index row that has a reply deleted. */
+/** Returns the key of a reply's entry in the index by expiry. */
 export function expiryRowOf(ticket: string, { expiresAt }: Reply): string {
   return `replies/${ordered(expiresAt)}${ticket}`;
 }
@@ -31,7 +35,7 @@ export class Replies {
   readonly #time: () => number;
   readonly #changed: () => void;
 
-  /** @param changed has the table flushed. */
+  /** @param changed schedules a flush of the table. */
   constructor(table: Table, time: () => number, changed: () => void) {
     this.#table = table;
     this.#time = time;
@@ -57,7 +61,7 @@ export class Replies {
     this.#changed();
   }
 
-  /** Deletes the oldest reply if it has expired. Returns when it does or did. */
+  /** Deletes the oldest reply if it has expired. Returns that reply's expiry time. */
   expireOldest(): number {
     const first = this.#table.first<[ticket: string, expiresAt: number]>("replies/");
     if (first === undefined) return Infinity;

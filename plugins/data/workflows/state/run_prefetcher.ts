@@ -1,4 +1,7 @@
-/** Reads the rows of runs in the background. See `ShardRows.prefetch`. */
+/**
+ * Reads the rows of runs from disk in the background, before a request or a tick needs them. The
+ * code that uses them is synchronous, and would block the event loop. See `ShardRows.prefetch`.
+ */
 import type { RunState } from "../../../../core/mod.ts";
 import { allPrefetched } from "../../shards/engines/engine.ts";
 import type { Table } from "../../shards/engines/table.ts";
@@ -8,12 +11,15 @@ import type { RunRecord } from "./records.ts";
 const maxSignals = 16;
 /** Later steps are left to blocking reads, so that a long run does not hold up the others. */
 const maxSteps = 256;
-/** The same in bytes, for its steps and for its signals. */
+/** The limit in bytes for a run's steps, and again for its signals. */
 const maxBytes = 256 * 1024;
+
+/** An index entry's key ends with a time and a number, each of this length. */
+const numberDigits = 11;
 
 /** Returns when the run of an index entry entered its state, or will wake. */
 export function timeOfEntry(key: string): number {
-  return parseInt(key.slice(-22, -11), 36);
+  return parseInt(key.slice(-2 * numberDigits, -numberDigits), 36);
 }
 
 /** Its methods return no promise if the rows are in memory. */
@@ -34,7 +40,10 @@ export class RunPrefetcher {
     return this.#table.prefetchAfter(this.record(id), () => this.#rowsOf(id));
   }
 
-  /** Reads the first runs of a state, as far as their index has them at `time` or before. */
+  /**
+   * Reads up to `count` of the first runs of a state, whose index entries are not later than
+   * `time`.
+   */
   due(state: RunState, time: number, count: number): Promise<unknown> | undefined {
     return this.#table.prefetchFirst<string>(`${state}/`, count, (entries) => {
       const end = entries.findIndex(([key]) => timeOfEntry(key) > time);
@@ -48,10 +57,14 @@ export class RunPrefetcher {
     const run = table.get<RunRecord>(`run/${id}`);
     if (run === undefined) return undefined;
     const signals = (run.inbox ?? []).slice(0, maxSignals);
+    const signalKey = (index: number): string => {
+      const [, row] = signals[index];
+      return `signal/${row}`;
+    };
     return allPrefetched([
       table.prefetchSeries(maxSteps, (index) => `step/${run.number}.${index}`, maxBytes),
       run.hasEvents && table.prefetch(`status/${id}`),
-      table.prefetchSeries(signals.length, (index) => `signal/${signals[index][1]}`, maxBytes),
+      table.prefetchSeries(signals.length, signalKey, maxBytes),
     ]);
   }
 }

@@ -1,9 +1,13 @@
 /**
- * Stores a run's input and signals so that no version of the workflow reads them without a field.
+ * Stores a run's input and signals so that a deploy never drops one of their fields.
  *
- * A value is parsed when it arrives, unless the run's code lacks one of its fields. It is then
- * stored as it was sent, and parsed when code that has the field reads it. Either way its fields are
- * checked at each read, because a rollback or `continueAsNew` may have changed the run's code.
+ * A schema strips the fields that it does not know, and the sender may have newer code than the
+ * run. So each value comes with the `fields` that its sender declares. It is parsed on arrival only
+ * if the run's code has them all. Otherwise it is stored _unparsed_, and the run blocks when it
+ * needs the value, until code with those fields is hosted.
+ *
+ * The fields are checked again at each read, because a rollback or `continueAsNew` may have changed
+ * the run's code.
  */
 import { decode } from "@mycnet/protocols/codec";
 import { textOf, type WorkflowDefinition } from "../../../../core/mod.ts";

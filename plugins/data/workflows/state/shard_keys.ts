@@ -1,9 +1,11 @@
 /**
  * The keys that select a shard of a workflow. They depend on its number of shards, and are part of
- * the stored format.
+ * the stored format. `keyInShard` appends digits to a prefix until the key hashes to the wanted
+ * shard.
  *
- * Hosts take that number from their definition, and the replication log keeps out those that differ
- * from the first. Callers use the log's number, whatever their definition says.
+ * Hosts take the number of shards from their definition, and the replication log refuses a host
+ * whose number differs from the first host's. Callers use the log's number, whatever their
+ * definition says.
  */
 import { CallError, type WorkflowDefinition } from "../../../../core/mod.ts";
 import { keyInShard } from "../../../shared/shards/placement.ts";
@@ -20,7 +22,9 @@ export function shardsOf({ workflow }: WorkflowDefinition): number {
   return workflow.shards ?? defaultShards;
 }
 
-/** Returns the group of all rows of a shard. */
+/**
+ * Returns the _group_ of a shard's rows: the prefix of their keys, which places them in that shard.
+ */
 export function rowGroupOf(shard: number, shards: number): string {
   return keyInShard("", shard, shards);
 }
@@ -35,7 +39,7 @@ export function stagedKeyOf(shard: number, shards: number, transaction: string):
   return keyInShard(`${rowGroupOf(shard, shards)}/staged/${transaction}.`, shard, shards);
 }
 
-/** Returns the key of a request about a whole shard. It tells how many the caller expects. */
+/** Returns the key of a request about a whole shard. It includes the caller's number of shards. */
 export function wholeShardKeyOf(shard: number, shards: number): string {
   return keyInShard(shards === defaultShards ? "@shard" : `@shard/${shards}/`, shard, shards);
 }
@@ -58,7 +62,8 @@ export function isHistoryKey(key: string): boolean {
 export function checkWholeShardKey(workflow: string, key: string, shards: number): void {
   const match = /^@shard(?:\/(\d+)\/)?\d+$/.exec(key);
   if (match === null) return;
-  const expected = Number(match[1] ?? defaultShards);
+  const [, count = defaultShards] = match;
+  const expected = Number(count);
   if (expected === shards) return;
   const message = `"${workflow}" has ${shards} shards, but the calling node expects ${expected}`;
   throw new CallError("conflict", message, {

@@ -18,7 +18,9 @@
  * | `<state>/<time><number>`   | a run's id. The `waiting` ones are the timers           |
  * | `trash/<number>`           | the first step of a run that is still to delete         |
  *
- * Small steps and the entries under `running/` and `completed/` are stored in bundles (layouts.ts).
+ * Each run, signal and index entry takes a `<number>` from one counter. The rows `<state>/...` are the
+ * _index_ of that state. Small steps and the entries under `running/` and `completed/` are stored in
+ * bundles (layouts.ts).
  */
 import {
   type Host,
@@ -53,6 +55,9 @@ const checkpointBytes = 512 * 1024;
 const errorBytes = 25_000;
 /** The number of steps that are deleted at a time. */
 const trashSteps = 50;
+/** Upper estimates of the parts of a run's row, in bytes. */
+const bytesPer = { idCharacter: 12, inboxEntry: 100, signalKey: 40 } as const;
+/** The wake time of a run that waits without a deadline. */
 const never = Number.MAX_SAFE_INTEGER;
 
 /** The row `meta`. */
@@ -75,13 +80,13 @@ export interface Meta {
   missingVersions?: readonly number[] | undefined;
   /** True once a transaction has sent a message to the shard. */
   hasStaged?: true | undefined;
-  /** True once an outbox has. */
+  /** True once a session's outbox has delivered a message to the shard. */
   hasSenders?: true | undefined;
-  /** True once a run has waited for a job as a row. */
+  /** True once the shard has a row under `queue/`. */
   hasQueues?: true | undefined;
   /** True once a committed signal has come before its run. */
   hasEarlySignals?: true | undefined;
-  /** See host/sweep.ts for these three. */
+  /** True while a sweep is unfinished. host/sweep.ts explains this and the next two fields. */
   mustSweep?: true | undefined;
   history?: string | undefined;
   childEpochs?: readonly (readonly [workflow: string, epoch: string])[] | undefined;
@@ -115,7 +120,10 @@ export function newMeta(shard: number, shards: number): Meta {
   };
 }
 
-/** Reads throw if the copy is damaged, so read before you change anything. Writes never throw. */
+/**
+ * The rows of one shard's runs. A read throws if the disk is damaged, and a write never throws. So
+ * read all that you need before you change anything.
+ */
 export class RunStore {
   readonly meta: Meta;
   readonly replies: Replies;
@@ -127,13 +135,17 @@ export class RunStore {
   readonly #backlog: WriteBacklog;
   readonly #table: Table;
   readonly #early: EarlySignals;
+  /** The scheduled flush of the buffered changes. */
   #flushing: Promise<void> | undefined;
-  /** The barrier that `flushing` still waits for, and whether `beforeFlush` has given it out. */
+  /**
+   * The turn of the event loop that `#flushing` waits for. If `beforeFlush` has shared it, the
+   * flush also waits for the microtasks of those who await it.
+   */
   #barrier: { readonly passed: Promise<void>; isShared: boolean } | undefined;
   /** The commit of `flushing`, once somebody waits for it. */
   #committing: Promise<void> | undefined;
   #isAtomic = false;
-  /** True if the buffered writes delete a row with events, which nothing may follow in one flush. */
+  /** True if the buffered writes delete a row with events. No later write may share their flush. */
   #mustFlush = false;
 
   constructor(host: Host, shard: EngineShard, shardCount: number) {
@@ -171,7 +183,11 @@ export class RunStore {
   }
 
   *steps(run: Pick<RunRecord, "number">, from = 0): Generator<StepRecord> {
-    for (let step; (step = this.step(run, from++));) yield step;
+    for (let index = from;; index++) {
+      const step = this.step(run, index);
+      if (step === undefined) return;
+      yield step;
+    }
   }
 
   /** Returns the key of a transaction step's session. Calls to it reach this shard. */
@@ -194,7 +210,8 @@ export class RunStore {
 
   nextNumber(): number {
     this.#table.set("meta", this.meta);
-    return this.meta.number += this.#shardCount;
+    this.meta.number += this.#shardCount;
+    return this.meta.number;
   }
 
   saveMeta(change: Partial<Meta>): void {
@@ -202,7 +219,7 @@ export class RunStore {
     this.#changed();
   }
 
-  /** Stores a run in a state. */
+  /** Stores a run in a state, and moves its index entry there. */
   move(run: RunRecord, state: RunState, fields: Partial<RunRecord> = {}): void {
     const { meta, time } = this;
     if (run.entry !== undefined) this.#unlist(run);
@@ -213,8 +230,12 @@ export class RunStore {
     Object.assign(run, fields);
     let at = state === "waiting" ? run.wakesAt ?? never : time;
     // Blocked runs are tried in turn, so one that is blocked again must come last on any clock.
-    if (state === "blocked") at = meta.blockedAt = Math.max(meta.blockedAt, time);
-    this.#table.insert(run.entry = `${state}/${ordered(at)}${ordered(this.nextNumber())}`, run.id);
+    if (state === "blocked") {
+      meta.blockedAt = Math.max(meta.blockedAt, time);
+      at = meta.blockedAt;
+    }
+    run.entry = `${state}/${ordered(at)}${ordered(this.nextNumber())}`;
+    this.#table.insert(run.entry, run.id);
     this.#count(run, 1);
     this.save(run);
   }
@@ -222,8 +243,9 @@ export class RunStore {
   save(run: RunRecord): void {
     const { id, input, ending, inbox, signalKeys, inputFields = "", signalFields = [] } = run;
     const fieldBytes = signalFields.reduce((sum, [, it]) => sum + it.length, inputFields.length);
-    const bytes = 12 * id.length + input.length + fieldBytes + (ending ? sizeOf(ending) : 0) +
-      100 * (inbox?.length ?? 0) + 40 * (signalKeys?.length ?? 0);
+    const bytes = bytesPer.idCharacter * id.length + input.length + fieldBytes +
+      (ending ? sizeOf(ending) : 0) + bytesPer.inboxEntry * (inbox?.length ?? 0) +
+      bytesPer.signalKey * (signalKeys?.length ?? 0);
     this.#table.set(`run/${id}`, run, bytes);
     this.#changed();
   }
@@ -303,7 +325,7 @@ export class RunStore {
     return hasEvents && this.#table.get(`status/${id}`);
   }
 
-  /** Its event must follow at once. */
+  /** Stores a run's status. The caller must add the status event next. */
   saveStatus({ id }: RunRecord, status: Uint8Array): void {
     this.#table.set(`status/${id}`, status, status.length);
   }
@@ -356,7 +378,7 @@ export class RunStore {
     this.saveMeta({ hasSenders: true });
   }
 
-  /** Has a run's steps deleted in the background. Its `move` or deletion must follow at once. */
+  /** Queues a run's steps for deletion. The caller must `move` or delete the run next. */
   discardSteps({ number }: RunRecord): void {
     this.#table.insert(`trash/${ordered(number)}`, [number, 0]);
   }
@@ -376,7 +398,7 @@ export class RunStore {
 
   /** Deletes some discarded steps. Returns false if there are none. */
   emptyTrash(): boolean {
-    const entry = this.#table.first<[number, number]>("trash/");
+    const entry = this.#table.first<[run: number, firstStep: number]>("trash/");
     if (entry === undefined) return false;
     const [key, [number, from]] = entry;
     const steps = [...this.steps({ number }, from).take(trashSteps)];
@@ -406,7 +428,9 @@ export class RunStore {
     return result;
   }
 
-  /** Resolves in a later turn of the event loop. The changes that follow at once cost no further append. */
+  /**
+   * Resolves in a later turn of the event loop, just before the flush. So the next changes join it.
+   */
   beforeFlush(): Promise<void> {
     if (this.#flushing === undefined) this.#flushSoon();
     if (this.#barrier === undefined) return this.#host.barrier();
@@ -431,7 +455,7 @@ export class RunStore {
     await this.#shard.committed();
   }
 
-  /** Returns the number of its row. */
+  /** Stores a signal's value, and returns the number of its row. */
   #addSignalValue(bytes: Uint8Array): number {
     const row = this.nextNumber();
     this.#table.set(`signal/${row}`, bytes, bytes.length);
@@ -488,7 +512,10 @@ function addToInbox(run: RunRecord, entry: InboxEntry, fields: SentFields | unde
 }
 
 function signalFieldsOf({ signalFields }: RunRecord, name: string): SentFields | undefined {
-  return signalFields?.find(([other]) => other === name)?.[1];
+  const entry = signalFields?.find(([other]) => other === name);
+  if (entry === undefined) return undefined;
+  const [, fields] = entry;
+  return fields;
 }
 
 function setSignalFields(run: RunRecord, name: string, fields: SentFields | undefined): void {

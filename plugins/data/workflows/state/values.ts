@@ -104,7 +104,7 @@ export function encodePublished(
   throw new CallError("too_large", `${what} has ${bytes.length} bytes; the limit is ${limit}`);
 }
 
-/** Keeps an error's name, message and first causes, and those of its own fields that are small plain data. */
+/** Returns the stored form of an error: its name, message, first causes, and small plain fields. */
 export function storedError(error: unknown, causes = 2): StoredError {
   const { name, message, cause } = partsOf(error, "name", "message", "cause");
   const fields: Record<string, unknown> = {};
@@ -113,7 +113,8 @@ export function storedError(error: unknown, causes = 2): StoredError {
     try {
       const value = (error as typeof fields)[key];
       if (value === undefined || ["name", "message", "stack", "cause"].includes(key)) continue;
-      // The error outlasts the shortage, and work that throws it again would wait for ever.
+      // Drop the mark of a memory shortage. Work that rethrows the stored error would otherwise be
+      // postponed for ever.
       if (key === "details" && statesShortage(error)) continue;
       const bytes = encode({ [key]: value });
       if (bytes.length > room) continue;
@@ -147,7 +148,7 @@ export function hashOf(...parts: unknown[]): string {
   return hash("sha256", JSON.stringify(parts)).slice(0, 32);
 }
 
-/** It is derived and not stored, so that a run that is restored from a backup has the same keys. */
+/** Returns a step's idempotency key. It is derived, so that a restored run has the same keys. */
 export function idempotencyKeyOf(
   run: Pick<RunRecord, "seed">,
   step: Pick<StepRecord, "name" | "round">,

@@ -1,10 +1,18 @@
-/** Keeps the writes that a shard refuses, because a step's outcome cannot be made again. */
+/**
+ * Buffers the writes that a shard refuses, as when its disk is full, and retries them in order.
+ *
+ * A step that has run cannot be taken back, so the write of its outcome must not fail. Reads of
+ * single rows see the buffered writes.
+ */
 import type { Host } from "../../../../core/mod.ts";
 import type { CallResult, EngineShard, RowWrite, ShardRows } from "../../shards/engines/engine.ts";
 
 const retryMs = 100;
 
-/** A shard whose `write` never throws. It is bounded since no work starts while it has a backlog. */
+/**
+ * A shard whose `write` never throws. No work starts while it has a backlog, which bounds the
+ * backlog.
+ */
 export class WriteBacklog implements ShardRows {
   /** The shard's last error, while there is a backlog. */
   refusal: unknown;
@@ -12,7 +20,9 @@ export class WriteBacklog implements ShardRows {
   written: Promise<void> | undefined;
   readonly #host: Pick<Host, "sleep">;
   readonly #shard: EngineShard;
-  readonly #changes: (readonly [rows: RowWrite[], call: CallResult | undefined])[] = [];
+  /** The writes that the shard has not taken, oldest first. */
+  readonly #changes: { readonly rows: RowWrite[]; readonly call: CallResult | undefined }[] = [];
+  /** The latest value of each row in the backlog. */
   readonly #rows = new Map<string, Uint8Array | undefined>();
 
   constructor(host: Pick<Host, "sleep">, shard: EngineShard) {
@@ -44,22 +54,31 @@ export class WriteBacklog implements ShardRows {
 
   write(writes: Iterable<RowWrite>, call?: CallResult): void {
     const rows = [...writes];
-    this.#changes.push([rows, call]);
-    if (this.refusal === undefined && this.#tryAll()) return;
+    this.#changes.push({ rows, call });
+    const isWritten = this.refusal === undefined && this.#tryWriteAll();
+    if (isWritten) return;
     for (const [key, value] of rows) this.#rows.set(key, value);
-    (this.written ??= this.#retry()).catch(() => {});
+    this.written ??= this.#retry();
+    this.written.catch(() => {});
   }
 
   async #retry(): Promise<void> {
-    do await this.#host.sleep(retryMs, this.#shard.signal); while (!this.#tryAll());
+    let isWritten = false;
+    while (!isWritten) {
+      await this.#host.sleep(retryMs, this.#shard.signal);
+      isWritten = this.#tryWriteAll();
+    }
     this.#rows.clear();
-    this.refusal = this.written = undefined;
+    this.refusal = undefined;
+    this.written = undefined;
   }
 
-  #tryAll(): boolean {
+  #tryWriteAll(): boolean {
     try {
-      for (; this.#changes.length > 0; this.#changes.shift()) {
-        this.#shard.write(...this.#changes[0]);
+      while (this.#changes.length > 0) {
+        const { rows, call } = this.#changes[0];
+        this.#shard.write(rows, call);
+        this.#changes.shift();
       }
       return true;
     } catch (error) {
