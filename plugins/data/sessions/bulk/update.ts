@@ -1,5 +1,9 @@
 /**
- * Runs the callback of `updateMany`, and catches the mistakes of a script that has no type check.
+ * Runs the callback of `updateMany` on one state, and turns the result into a write.
+ *
+ * Such a script often has no type check, and its mistake would be stored in every session. So this
+ * refuses a callback that returns a copy instead of changing the state, one that adds a field which
+ * the schema does not declare, and a result that does not match the schema.
  */
 import { sameBytes } from "@mycnet/protocols/bytes";
 import { decode, encodeShared } from "@mycnet/protocols/codec";
@@ -54,6 +58,7 @@ export async function planUpdate(
   const before = encodeState(state);
   const session = { key, state };
   const result = await update(state, session);
+  // A table's record keeps the stored fields that this schema does not declare, unless retired.
   const isRetired = retiredIn("update", definition.retiredFields);
   const updated = isTable(definition)
     ? await withUnretiredFields(schema, session.state, decode(before), isRetired)
@@ -63,8 +68,7 @@ export async function planUpdate(
     if (!isCopyOf(session.state, result)) return undefined;
     return { key, reason: "update returned a copy; change the state in place instead" };
   }
-  // Only newly added unknown fields are mistakes. For an invalid state, `unknownFieldsOf` cannot
-  // tell.
+  // Other code may have stored unknown fields, so only a newly added one is a mistake.
   const unknownAfter = await unknownFieldsOf(schema, session.state);
   if (unknownAfter?.size) {
     const unknownBefore = await unknownFieldsOf(schema, decode(before));

@@ -47,6 +47,7 @@ export class Reads {
     try {
       const stored = term.copy.get(recordRow(key));
       let record = stored && viewRecord(stored);
+      // A gateway may have authorized the call for another state than this one (permits.ts).
       if (permit?.covers(record?.state) === false) {
         record = await this.#calls.permittedRecord(context);
       }
@@ -58,10 +59,13 @@ export class Reads {
       const outcome = this.#calls.run(invocation, context);
       result = (outcome instanceof Promise ? await outcome : outcome).result;
     } catch (error) {
+      // An error may also come from a stale state, so it needs the confirmation too.
       await term.confirmRead();
       throw error;
     }
-    const confirming = this.#calls.touch(key) ? term.answer(null) : term.confirmRead();
+    // A read that has deferred the session's expiry waits for that commit, which confirms it too.
+    const hasWritten = this.#calls.touch(key);
+    const confirming = hasWritten ? term.answer(null) : term.confirmRead();
     if (confirming !== undefined) await confirming;
     return result;
   }

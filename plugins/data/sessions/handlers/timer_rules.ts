@@ -1,4 +1,10 @@
-/** The rules of stored timers: when they are first due, and what follows a run. */
+/**
+ * The rules of stored timers: when they are first due, and what follows a run.
+ *
+ * A timer is stored in its session's record, as the tuple `StoredTimer`. Its optional policy has an
+ * interval, if it repeats, and a limit on attempts. A timer that keeps crashing its host is parked,
+ * and runs again only when an operator says so.
+ */
 import type { SessionRecord, StoredTimer, TimerPolicy } from "@mycnet/protocols/sessions";
 import {
   option,

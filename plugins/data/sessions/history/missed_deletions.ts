@@ -37,6 +37,10 @@ export function missedDeletionsPart(history: ShardHistory, consumers: ShardConsu
   };
 }
 
+/**
+ * Searches the changes after a consumer's cursor for deletions, and says if it may have missed
+ * some.
+ */
 function unhandledDeletions(
   history: ShardHistory,
   consumers: ShardConsumers,

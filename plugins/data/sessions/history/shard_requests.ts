@@ -1,4 +1,7 @@
-/** Answers the requests about a history on a shard's primary. */
+/**
+ * The handlers of the requests about a history, on a shard's primary. requests.ts describes each
+ * request. Those of the change feed are in shard_feed.ts, and those of undo in shard_undo.ts.
+ */
 import { recordRow } from "@mycnet/protocols/sessions";
 import { z } from "zod";
 import { untilCurrent } from "../../shards/primary/primary.ts";

@@ -78,7 +78,7 @@ export const shardUndo: HistoryHandlers<"undo" | "revert"> = {
   async revert(primary, { id, key, position, before }, { by }) {
     const { type, term, history } = primary;
     using _lock = await lockKey(primary, key);
-    await term.answer(null);
+    await term.answer(null); // Waits for the commit of the session's earlier changes.
     checkServing(primary);
     history.checkKept();
     const isRetry = changesBelow(primary, key, endPosition).take(laterChanges).some((it) =>

@@ -1,4 +1,9 @@
-/** A background task on a shard's primary that deletes the history's expired and erased changes. */
+/**
+ * Deletes old changes from a shard's history, in a background task on its primary.
+ *
+ * Each step first works on erasures (eraser.ts). If there are none, it deletes the oldest changes
+ * that have outlived the retention (ages.ts), and advances the history's low-water mark, `expired`.
+ */
 import { textOf } from "../../../../core/mod.ts";
 import { deletionOf } from "../../shards/rows/row_order.ts";
 import { BackgroundTask } from "../../shards/term/background_task.ts";
@@ -9,6 +14,8 @@ import type { ShardHistory } from "./shard_history.ts";
 
 /** The pause once nothing is left to delete, in ms. */
 const pauseMs = 30_000;
+/** How much later the next pass may start, in ms. */
+const slackMs = pauseMs / 10;
 
 /**
  * The trimmer of one shard, on its primary. Each step waits for its commit, so it never floods the
@@ -43,14 +50,14 @@ export class Trimmer {
         await term.copy.prefetchRange(changeRow(history.settings.expired), trimLimits.rows);
       }
     } catch (error) {
-      // The shard reports why it takes no changes.
+      // Health already says why the shard refuses writes.
       type.host.log.debug("Could not trim a history; retrying.", {
         type: type.name,
         error: textOf(error),
       });
     }
     const mayExpire = history.isKept || history.committed > history.settings.expired;
-    if (mayExpire) this.#task.wake(pauseMs, pauseMs / 10);
+    if (mayExpire) this.#task.wake(pauseMs, slackMs);
   }
 
   /** Returns false if nothing is left to delete. */
@@ -67,9 +74,10 @@ export class Trimmer {
     const { expired } = history.settings;
     const oldestRows = history.changesAfter(expired, trimLimits.rows, trimLimits.bytes);
     const changes = oldestRows.map(viewChange);
-    const kept = changes.find((it) => !this.#ages.hasExpired(it));
-    const old = changes.filter((it) => kept === undefined || it.position < kept.position);
+    const firstKept = changes.findIndex((it) => !this.#ages.hasExpired(it));
+    const old = firstKept === -1 ? changes : changes.slice(0, firstKept);
     if (old.length === 0) return false;
+    // A head row points to the last change of a deleted session, and goes with that change.
     const heads = old.map((it) => headRow(it.key, it.position))
       .filter((it) => history.term.peek(it) !== undefined);
     const rows = [...old.map((it) => changeRow(it.position)), ...heads];

@@ -7,9 +7,11 @@
  *    (projector.ts);
  * 3. for a unique index, the claims and releases of its values, called terms (claim_updates.ts).
  *
- * It then deletes the rows of dropped indexes, and collects the problems that health reports.
+ * It then deletes the rows of dropped indexes.
+ *
+ * The catalog replaces an index's object whenever the index changes. So after each await, comparing
+ * it with `indexes.current` shows whether the work still applies.
  */
-import { decode } from "@mycnet/protocols/codec";
 import { textOf } from "../../../../core/mod.ts";
 import { recordRows } from "../../shards/rows/row_order.ts";
 import { BackgroundTask } from "../../shards/term/background_task.ts";
@@ -23,17 +25,17 @@ import {
 } from "./backfill.ts";
 import type { ShardIndex } from "./catalog.ts";
 import { claimFound, updateClaims } from "./claim_updates.ts";
-import { type Projection, projectionAt } from "./projections.ts";
+import { IndexHealth } from "./health.ts";
 import { Projector, type ProjectorDependencies } from "./projector.ts";
 import type { IndexHosts } from "./requests.ts";
 import { indexRows, rowsOfKind } from "./rows.ts";
 import type { ShardIndexes } from "./shard_indexes.ts";
-import { labelOf, levelIn } from "./spec.ts";
+import { labelOf } from "./spec.ts";
 import type { UniqueTerms } from "./unique_terms.ts";
 
-/** The delay before work whose session or term is in use, in ms. */
+/** The delay before a claim is tried again, because a change of its value is undecided, in ms. */
 const busyMs = 250;
-/** The delay before work that has failed, or that only a change elsewhere can end, in ms. */
+/** The delay after a failure, and between two rechecks of duplicates, in ms. */
 const retryMs = 2000;
 const requestMs = 5000;
 
@@ -51,10 +53,9 @@ export class Builder {
   problem: string | undefined;
   /** A problem that should not stop a deploy or a rollback, because stopping would not help. */
   warning: string | undefined;
-  /** By the id of an index: the last logged session that contradicts its `unchangedSince`. */
-  readonly #loggedCounterexamples = new Map<ShardIndex["id"], string>();
   readonly #dependencies: BuilderDependencies;
   readonly #indexes: ShardIndexes;
+  readonly #health: IndexHealth;
   readonly #task: BackgroundTask;
   /** By the id of an index: the row of the duplicate after which the next recheck continues. */
   readonly #lastDuplicate = new Map<string, string>();
@@ -65,6 +66,7 @@ export class Builder {
     this.#dependencies = dependencies;
     this.#indexes = dependencies.indexes;
     this.projector = new Projector(dependencies);
+    this.#health = new IndexHealth(this.#indexes, this.projector);
     this.#task = new BackgroundTask(this.#indexes.type.host, this.#indexes.term, () => this.#run());
   }
 
@@ -91,8 +93,8 @@ export class Builder {
     for (const { spec } of indexes.catalog.active) {
       await attempt(labelOf(indexes.type.name, spec), async () => {
         await this.#build(spec.signature);
-        problems.push(...this.#problemsOf(spec.signature));
-        warnings.push(...this.#warningsOf(spec.signature));
+        problems.push(...this.#health.problemsOf(spec.signature));
+        warnings.push(...this.#health.warningsOf(spec.signature));
       });
     }
     await attempt(label, () => this.#sweep());
@@ -116,6 +118,7 @@ export class Builder {
     this.wake(delayMs);
     const index = indexes.current(signature);
     if (!unique || index?.round === undefined) return;
+    // In a round, each shard claims all its terms again by a backfill. See coordinator.ts.
     const endsRound = index.position === undefined && index.round !== index.claimedRound;
     await this.#updateClaims(index, endsRound ? { claimedRound: index.round } : undefined);
     for (const projection of index.projections.filter((it) => it.phase === "filled")) {
@@ -149,7 +152,8 @@ export class Builder {
   }
 
   /**
-   * Converts what the step has marked. The index answers meanwhile, and a backlog would delay that.
+   * Follows a step of the backfill that adds sessions to an index which already answers. It
+   * converts those sessions at once, because queries would have to wait for a backlog.
    */
   async #afterCompletingStep(index: ShardIndex, { position }: Partial<ShardIndex>): Promise<void> {
     if (position === undefined) this.#indexes.notifyWatchers();
@@ -174,8 +178,10 @@ export class Builder {
     }
     const now = indexes.current(index.spec.signature);
     if (now?.id !== index.id) return;
-    if (roundEnd && now === index) indexes.catalog.update(now, roundEnd);
-    else if (roundEnd) this.wake();
+    if (roundEnd !== undefined) {
+      if (now === index) indexes.catalog.update(now, roundEnd);
+      else this.wake();
+    }
     // A duplicate may end by a change in another shard, so each is rechecked in turn.
     const [first, end] = rowsOfKind(index, "duplicate");
     const after = this.#lastDuplicate.get(index.id) ?? first;
@@ -192,64 +198,6 @@ export class Builder {
     });
   }
 
-  #problemsOf(signature: string): string[] {
-    const { type } = this.#indexes;
-    const index = this.#indexes.current(signature);
-    if (index === undefined) return [];
-    const label = labelOf(type.name, index.spec);
-    const remedy = remedyFor(type.name);
-    const problem = this.#indexes.firstProblem(index);
-    if (problem !== undefined) {
-      return [`${label} cannot hold a session: ${decode(problem.value!)}; ${remedy}`];
-    }
-    const own = projectionAt(index, levelIn(type.definition, index.spec));
-    return own === undefined ? [] : this.#faultsOf(index, own);
-  }
-
-  #faultsOf(index: ShardIndex, projection: Projection): string[] {
-    const { name } = this.#indexes.type;
-    const { stateVersion, unchangedSince, counterexample } = projection;
-    const faults = this.projector.failuresOf(index, projection, 1).map(() =>
-      `a session of "${name}" cannot be migrated to state version ` +
-      `${stateVersion}; ${remedyFor(name)}`
-    );
-    if (counterexample === undefined) return faults;
-    this.#logCounterexample(index, counterexample);
-    const misdeclared = `${labelOf(name, index.spec)} has unchangedSince: ${unchangedSince}, but ` +
-      "migrate changes its values for a session that this node's log names; correct one of the two";
-    return [...faults, misdeclared];
-  }
-
-  /** Logs the session's key once. Health must not name keys. */
-  #logCounterexample({ id, spec }: ShardIndex, key: string): void {
-    if (this.#loggedCounterexamples.get(id) === key) return;
-    this.#loggedCounterexamples.set(id, key);
-    const { host, name } = this.#indexes.type;
-    const fields = { index: labelOf(name, spec), key };
-    host.log.error("A migration changes the values of an index despite unchangedSince", fields);
-  }
-
-  #warningsOf(signature: string): string[] {
-    const { type, term } = this.#indexes;
-    const index = this.#indexes.current(signature);
-    if (index === undefined) return [];
-    const label = labelOf(type.name, index.spec);
-    const remedy = remedyFor(type.name);
-    const own = projectionAt(index, levelIn(type.definition, index.spec));
-    const newer = index.projections.filter((it) =>
-      it !== own && it.stateVersion >= type.stateVersion
-    );
-    const faults = newer.flatMap((it) => this.#faultsOf(index, it));
-    if (faults.length > 0) return faults;
-    const newest = this.#indexes.newestVersion(index);
-    if (newest > type.stateVersion) {
-      return [`${label} has sessions of state version ${newest}, which this code lacks; ${remedy}`];
-    }
-    const hasDuplicates = index.spec.unique &&
-      !term.isEmpty(rowsOfKind(index, "duplicate"));
-    return hasDuplicates ? [`${label} is unique, but has duplicates; ${remedy}`] : [];
-  }
-
   /** Deletes the rows of the indexes and projections that no longer exist. */
   async #sweep(): Promise<void> {
     const indexes = this.#indexes;
@@ -260,11 +208,13 @@ export class Builder {
     if (indexes.catalog.hasUnsavedConversion) return;
     // Pending rows of an index that has just been given up are garbage too.
     await indexes.term.pause();
-    let [after]: readonly (string | undefined)[] = indexRows;
+    const [indexesStart] = indexRows;
+    let after: string | undefined = indexesStart;
     while (after !== undefined) {
       using _step = await this.#dependencies.steps.acquire();
       // Building comes first. The next pass goes on with the garbage.
-      if (!indexes.isWritable || indexes.catalog.active.some((it) => !ids.includes(it.id))) return;
+      const hasNewIndex = indexes.catalog.active.some((it) => !ids.includes(it.id));
+      if (!indexes.isWritable || hasNewIndex) return;
       after = deleteSomeGarbage(indexes, after);
       if (after !== undefined) await indexes.term.pause();
       const isOtherWorkLate = this.#task.dueSinceMs + retryMs < indexes.type.host.now();
@@ -278,8 +228,4 @@ export class Builder {
     }
     this.#sweptIds = ids;
   }
-}
-
-function remedyFor(type: string): string {
-  return `see \`mycnet sessions indexes ${type}\``;
 }

@@ -45,7 +45,9 @@ const [recordsStart] = recordRows;
 export interface ShardIndex extends RowSpace {
   readonly spec: IndexSpec;
   readonly projections: readonly Projection[];
-  /** The record after which the backfill continues. Undefined once it has ended. */
+  /**
+   * The row after which the backfill of existing sessions continues. Undefined once it has ended.
+   */
   readonly position: string | undefined;
   /** The number of sessions that the backfill has read. */
   readonly sessionsRead: number;

@@ -12,13 +12,13 @@
 import { encode } from "@mycnet/protocols/codec";
 import { decodeRecord, recordRow, type Row, viewRecord } from "@mycnet/protocols/sessions";
 import { decodeState } from "../../../shared/encoding/stored_state.ts";
-import type { ConvertedState, KeyedState } from "../requests/states.ts";
+import { type ConvertedState, isSameState, type KeyedState } from "../requests/states.ts";
 import { entriesIn, type ShardIndex } from "./catalog.ts";
 import { type Entries, haveSamePlaces } from "./entries.ts";
 import { placesIn } from "./projected_entries.ts";
 import { needsConversion, type Projection } from "./projections.ts";
 import { type ProjectionMark, projectionMark, writeOf } from "./rows.ts";
-import { entriesOfRow, haveSameState, type ShardIndexes } from "./shard_indexes.ts";
+import { entriesOfRow, type ShardIndexes } from "./shard_indexes.ts";
 
 /** The longest reason that is stored for a failure. */
 const maxReasonLength = 500;
@@ -59,7 +59,7 @@ export class ConversionStep {
     const failed = this.#markOf("failed", key);
     const isMarked = term.peek(changed) !== undefined;
     const hasFailed = term.peek(failed) !== undefined;
-    const isCurrent = haveSameState(viewRecord(value!), given);
+    const isCurrent = isSameState(viewRecord(value!), given);
     if (!isCurrent && !isMarked) return; // The session has changed, and was converted again already.
     const rows: Row[] = isMarked && isCurrent ? [writeOf(changed, undefined)] : [];
     const time = type.host.wallTime();

@@ -1,4 +1,10 @@
-/** Selects the sessions of a bulk operation by an index. */
+/**
+ * Selects the sessions of a bulk operation by conditions on an index.
+ *
+ * `pages` finds them with an index query. If a call changes one before it is written, `matches`
+ * tests its new state against the same conditions, by deriving the index entries that it would
+ * have.
+ */
 import { indexLimits, type SessionDefinition } from "../../../../core/mod.ts";
 import { eachPage } from "../../../shared/shards/paging.ts";
 import { partitionOf } from "../../../shared/shards/placement.ts";

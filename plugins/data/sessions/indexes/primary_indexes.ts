@@ -1,4 +1,10 @@
-/** Puts together the parts that serve the indexes of one shard, while this node is its primary. */
+/**
+ * Puts together the parts that serve the indexes of one shard, while this node is its primary.
+ *
+ * As a `TermPart`, it also follows the shard's life cycle: a restore calls `clear`, a resharding
+ * calls `leave` on the old shards and `inherit` on the new ones, and `resume` restarts the
+ * background work.
+ */
 import type { ReadRow, Row } from "@mycnet/protocols/sessions";
 import type { Semaphore } from "../../../shared/collections/semaphore.ts";
 import { followsLoss } from "../../../shared/shards/lineage.ts";

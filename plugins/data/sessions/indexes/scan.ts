@@ -1,6 +1,8 @@
 /**
- * The types of a query's reading on one shard: the range that it scans, and the entries that it
- * finds.
+ * The types with which a host reads an index for a query.
+ *
+ * A part is one shard's share of the query. A scan reads a range of that part's entries, and each
+ * entry stands for one session. A term is one of the values that the query asks for.
  */
 import type { RowRange } from "../../shards/rows/row_order.ts";
 import { restOfRange } from "./conditions.ts";

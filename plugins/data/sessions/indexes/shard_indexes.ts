@@ -25,6 +25,7 @@ import { decodeState } from "../../../shared/encoding/stored_state.ts";
 import type { LiveRow, RowRange } from "../../shards/rows/row_order.ts";
 import { scanInSteps, type StepLimits } from "../../shards/term/scan.ts";
 import type { SessionType } from "../handlers/session_type.ts";
+import { isSameState } from "../requests/states.ts";
 import type { PendingChange } from "../../shards/store/mod.ts";
 import type { Term } from "../../shards/term/term.ts";
 import { Catalog, type CatalogDependencies, entriesIn, type ShardIndex } from "./catalog.ts";
@@ -401,7 +402,7 @@ export class ShardIndexes {
     const stored = this.term.read(row.key);
     const oldRecord = stored && viewRecord(stored);
     const newRecord = row.value && viewRecord(row.value);
-    if (haveSameState(oldRecord, newRecord)) return;
+    if (isSameState(oldRecord, newRecord)) return;
     const key = sessionOfRow(row.key)!;
     const before = this.derive(oldRecord);
     const after = this.derive(newRecord);
@@ -456,12 +457,6 @@ export function entriesOfRow(index: ShardIndex, value: Uint8Array | undefined): 
   if (value === undefined) return noEntries;
   const record = viewRecord(value);
   return entriesIn(index, decodeOrNothing(record.state), record.stateVersion);
-}
-
-/** True if two records have the same state, or neither exists. */
-export function haveSameState(a: StoredState | undefined, b: StoredState | undefined): boolean {
-  if (a === undefined || b === undefined) return a === b;
-  return a.stateVersion === b.stateVersion && sameBytes(a.state, b.state);
 }
 
 /** Treats an undecodable state as one without fields, so that its session can still be deleted. */

@@ -1,4 +1,10 @@
-/** What declared indexes add to the checks and conversions of states. */
+/**
+ * What a session type's indexes add to the handling of its states: a check that every index can
+ * hold a state, and the conversion of an older state for an index.
+ *
+ * A conversion migrates the state in memory, so that the index can be built without storing it
+ * (projections.ts). That works only if the same state always gives the same indexed values.
+ */
 import { encode } from "@mycnet/protocols/codec";
 import { inCleanContext, sessionLimits } from "../../../../core/mod.ts";
 import { decodeState } from "../../../shared/encoding/stored_state.ts";

@@ -1,4 +1,7 @@
-/** Passes a supplied state through this host's `migrate` and schema. */
+/**
+ * Passes an operator's state, as from an import or an undo, through this host's `migrate` and
+ * schema.
+ */
 import { inCleanContext, MycnetError, raceTimeout, textOf } from "../../../../core/mod.ts";
 import { decodeState } from "../../../shared/encoding/stored_state.ts";
 import { unknownFieldsOf } from "../../../shared/records/unknown_fields.ts";

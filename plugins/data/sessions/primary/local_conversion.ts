@@ -1,4 +1,9 @@
-/** Converts stored states in memory with this host's code. */
+/**
+ * Converts stored states in memory with this host's code, for a reader or a primary that lacks it.
+ *
+ * The application's `migrate` may throw or hang. So each state has its own result, and one that is
+ * late gets the text of an error.
+ */
 import { inCleanContext, raceTimeout, textOf } from "../../../../core/mod.ts";
 import type { SessionType, StateConverter } from "../handlers/session_type.ts";
 import type { ConvertedState, ConvertInput } from "../requests/states.ts";
@@ -22,14 +27,16 @@ export async function convertHere(
   const all = states.map(async (it, at) => {
     results[at] = await convert(it).catch(textOf);
   });
-  const trusted = all.filter((_, at) => !states[at].hasFailed);
+  const withFullTime = all.filter((_, at) => !states[at].hasFailed);
   await Promise.all([
-    raceTimeout(type.host, migrateMs, Promise.all(trusted), () => []),
+    raceTimeout(type.host, migrateMs, Promise.all(withFullTime), () => []),
     raceTimeout(type.host, retryMs, Promise.all(all), () => []),
   ]);
+  // A conversion that ends later must not change the answer.
   return [...results];
 }
 
+/** Returns the conversion for an operator's states, for an index, or for a plain read. */
 function converterOf(type: SessionType, input: ConvertInput): StateConverter | undefined {
   if (input.isSupplied) {
     return (given) => checkHere(type, given.key, given, true, given.basis !== undefined);

@@ -1,4 +1,7 @@
-/** Answers an operator's requests about single sessions. */
+/**
+ * Answers an operator's requests about single sessions: delete one, restore one from a backup, and
+ * retry its parked timers. An image is a whole session as a backup holds it.
+ */
 import { decode, encode } from "@mycnet/protocols/codec";
 import { restoreEventFloor } from "@mycnet/protocols/coordination";
 import {

@@ -78,7 +78,7 @@ export const shardSteps: ShardHandlers<Primary, ReshardRequests> = {
       if (waitsFor !== undefined) return { waitsFor };
       if (phaseIn(primary, plan) === "closed") term.setRestore({ phase: "frozen" });
     }
-    await term.answer(null);
+    await term.answer(null); // Waits for the commit.
     return {
       inheritance: Object.assign({}, ...term.parts.map((it) => it.leave?.())),
       receipts: term.copy.receipts.save(),

@@ -1,4 +1,7 @@
-/** Registers the check of a changed schema, and the migration of stored states. */
+/**
+ * Registers two things with the shard runtime: the check of stored states against a changed schema
+ * (deploy_check.ts), and their migration on command (shard_migration.ts).
+ */
 import type { HealthReport, Holding } from "../../../../core/mod.ts";
 import { SessionType } from "../handlers/session_type.ts";
 import type { SessionPrimary } from "../primary/session_runner.ts";

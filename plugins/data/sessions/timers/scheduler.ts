@@ -182,6 +182,7 @@ export class Scheduler implements TermPart {
     return Math.max(0, maxActive - this.#active.size + this.#waiting);
   }
 
+  /** Handles one due row, which is a session or the stored result of an idempotency key. */
   async #handle(row: string): Promise<void> {
     const { term, suspects } = this.#dependencies;
     this.#active.add(row);
@@ -196,6 +197,7 @@ export class Scheduler implements TermPart {
       if (slot !== undefined) next = await this.#handleSession(key!, slot);
       if (next?.overrun !== undefined) await this.#waitAside(next.overrun);
       if (next?.awaitsDeletion) await this.#untilMayDelete();
+      // The row stays active until its change is committed, or the next scan would find it again.
       await term.answer(null);
     } catch (error) {
       if (term.isOpen) this.#report(error);
@@ -343,7 +345,11 @@ export class Scheduler implements TermPart {
     return { overrun: losses.eraseAfter(key, timer, unfinished) };
   }
 
-  /** Runs a timer's handler. Returns true if it has stored the outcome. */
+  /**
+   * Runs a timer's handler, and stores its changes or the timer's retry. Returns false if this node
+   * has stopped being the primary. If newer code has set the timer, and this host cannot read it,
+   * the shard moves to a newer host.
+   */
   async #fire(
     key: string,
     record: SessionRecord,
