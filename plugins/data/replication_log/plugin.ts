@@ -23,7 +23,7 @@ import { FollowedLogs } from "./routing/followed_logs.ts";
 import { config, isPersistent } from "./settings/config.ts";
 import { needs } from "./needs.ts";
 
-/** The unreachable logs that health names. */
+/** The most unreachable logs that a health report names. */
 const maxReasons = 8;
 
 /** The capability, with a view of the hosted logs for the checks of simulations. */

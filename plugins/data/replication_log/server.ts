@@ -22,7 +22,7 @@ import {
   unavailableShards,
 } from "./node/reports.ts";
 
-/** Starts the part. */
+/** Creates the node's `Logs`, and contributes their health, metrics, routes and drain hooks. */
 export function startServer(scope: LogScope, config: LogConfig, followed: FollowedLogs): Logs {
   const { host, needs, own, contribute } = scope;
   const memoryLimitBytes = needs.settings?.memoryLimitBytes;

@@ -1,4 +1,9 @@
-/** Asks the hosts of a log which copies they have. It works on a node that does not host the log. */
+/**
+ * Asks the hosts of a log which copies they have. This node need not host the log.
+ *
+ * Messages between hosts are one-way and may be lost, so an _inquiry_ is repeated until its answer,
+ * a _report_, has arrived.
+ */
 import type { Principal } from "@mycnet/protocols/identity";
 import type { ShardReport } from "@mycnet/protocols/replication";
 import type { Host } from "../../../../core/mod.ts";
@@ -16,7 +21,7 @@ export interface InquiryDependencies {
   readonly self: Principal;
   readonly channel: Channel;
   readonly hosted: ReadonlyMap<string, LogGenerations>;
-  /** Functions that get the reports that arrive. */
+  /** The listeners for incoming reports. Each running inquiry adds one. */
   readonly inquirers: Set<(log: string, node: string, report: ShardReport) => void>;
   readonly signal: AbortSignal;
 }
@@ -30,7 +35,10 @@ export interface Question {
 /** Returns the id of a node's copy of a shard: 0 if it has none, and undefined if it is silent. */
 export type CopyOf = (node: string, shard: number) => number | undefined;
 
-/** @param openQuestions returns what is still to be asked, given the answers so far. */
+/**
+ * Asks until no question is open or the attempts are used up, and returns the answers.
+ * @param openQuestions returns the unanswered questions, given the answers so far.
+ */
 export async function inquire(
   { host, self, channel, hosted, inquirers, signal }: InquiryDependencies,
   records: LogRecords,

@@ -1,8 +1,10 @@
 /**
- * Changes a log's layout. `plugins/data/sessions/reshard` copies the data between these steps.
+ * Changes a log's _layout_: its number of shards, and whether it is partitioned.
  *
- * A plan in the log's drop record has the hosts open a second generation. Switching to it and
- * cancelling it both replace that record, so exactly one of them happens.
+ * The new shards form a new generation of the log. `propose` stores a _plan_ in the log's drop
+ * record (records/generations.ts), which makes the hosts open that generation beside the old one.
+ * `plugins/data/sessions/reshard` copies the data, and `settle` then switches to the plan or
+ * cancels it. Both outcomes are a compare-and-set of the same record, so exactly one happens.
  */
 import { type Coordination, type Host, MycnetError } from "../../../../core/mod.ts";
 import type { LayoutChanges } from "../../../shared/shards/layout.ts";
@@ -20,7 +22,7 @@ export interface LayoutDependencies {
   readonly signal: AbortSignal;
 }
 
-/** Returns the changes that any node can make. */
+/** Returns the operations on layouts. They work on any node. */
 export function layoutChanges(dependencies: LayoutDependencies): LayoutChanges {
   const { host, followed, signal } = dependencies;
   const read = async (name: string): Promise<LogRecords> => {

@@ -1,4 +1,10 @@
-/** Operator commands on replication logs, from any node: listing them, and accepting a loss. */
+/**
+ * Operator commands on replication logs, from any node: listing the logs, and accepting a loss.
+ *
+ * A shard whose in-sync copies are all gone stays out of service, because any other copy may lack
+ * acknowledged writes. Accepting the loss marks its record as `abandoned`. The host with the most
+ * recent remaining copy then restarts the shard (placement/recovery.ts).
+ */
 import {
   type Coordination,
   type CopyStatus,
@@ -15,7 +21,9 @@ import type { LogRecords } from "../records/records.ts";
 import { copiesOf, shardProblem } from "../records/status.ts";
 import { type CopyOf, inquire, type InquiryDependencies, type Question } from "./inquiry.ts";
 
-/** Keeps an abandoned record above any that a member still knows from before a restore. */
+/**
+ * Added to an abandoned record's version, to exceed any that a host knows from before a restore.
+ */
 const versionGap = 1_000_000;
 const remedy = "`mycnet sessions` lists the names and their shards.";
 
@@ -82,9 +90,8 @@ function shardStatus(records: LogRecords, shard: number, log: LogHost | undefine
   if (leader?.epoch !== epoch) return { shard, epoch, copies, problem };
   const { commit, log: { last } } = placer!.shard.copy;
   const lagOf = (node: string) => last - (leader.progressOf(node)?.matched ?? last);
-  const learners = [...leader.followers].filter(({ node }) =>
-    !copies.some((it) => it.node === node)
-  )
+  const learners = [...leader.followers]
+    .filter(({ node }) => !copies.some((it) => it.node === node))
     .map(({ node }): CopyStatus => ({ node, role: "catching up" }));
   const all = [...copies, ...learners].map((it) => ({ ...it, lag: lagOf(it.node) }));
   return { shard, epoch, copies: all, committed: commit, problem };
@@ -94,25 +101,29 @@ function shardStatus(records: LogRecords, shard: number, log: LogHost | undefine
 export async function acceptLoss(
   dependencies: OperationDependencies,
   name: string,
-  only: number | undefined,
+  onlyShard: number | undefined,
 ): Promise<number[]> {
   if (dependencies.self.type !== "sclerotia") {
-    const message = `only a full node can accept a loss, and this is a ${dependencies.self.type}`;
+    const message =
+      `onlyShard a full node can accept a loss, and this is a ${dependencies.self.type}`;
     throw new MycnetError("permission_denied", message);
   }
   const records = await readLog(dependencies, name);
-  if (only !== undefined && records.get(only) === undefined) {
-    const message = `"${name}" has no shard ${only}; it has 0 to ${records.shards! - 1}`;
+  if (onlyShard !== undefined && records.get(onlyShard) === undefined) {
+    const message = `"${name}" has no shard ${onlyShard}; it has 0 to ${records.shards! - 1}`;
     throw new MycnetError("not_found", message, { remedy });
   }
-  const asked = only === undefined
+  const candidates = onlyShard === undefined
     ? Array.from({ length: records.shards! }, (_, at) => at)
-    : [only];
-  const stuck = await findStuck(dependencies, records, asked.filter((it) => records.get(it)));
+    : [onlyShard];
+  const stuck = await findStuck(dependencies, records, candidates.filter((it) => records.get(it)));
   return await abandonShards(dependencies, records, stuck);
 }
 
-/** Has shards start a new history from their most recent running copy. Returns those that will. */
+/**
+ * Marks shards as abandoned, so that each restarts from its most recent running copy.
+ * @returns the shards whose records were written.
+ */
 export async function abandonShards(
   dependencies: OperationDependencies,
   records: LogRecords,
@@ -142,8 +153,10 @@ export async function abandonShards(
 }
 
 /**
- * Returns the shards with no member that has its copy, or only an unverified primary. After a restore,
- * one member without its copy is enough.
+ * Returns the shards that cannot get a primary without an operator. That is the case if:
+ * - no member answers that it has its copy;
+ * - only a restarted primary does, which needs a second copy to verify its log; or
+ * - the coordination store was restored, and not all members have their copies.
  */
 async function findStuck(
   dependencies: OperationDependencies,

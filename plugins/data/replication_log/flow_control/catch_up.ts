@@ -1,11 +1,15 @@
 /**
- * Sends the entries that learners have missed through their hosts' windows. They keep the priority of
- * commits, since the later entries of their shard must not overtake them.
+ * Flow control for _learners_: copies that catch up from the primary's log before they join the
+ * in-sync members.
+ *
+ * A learner's backlog could fill the link and delay commits, so each append first needs a grant
+ * from the window towards its host (window.ts). Unlike snapshot chunks, these appends keep the
+ * priority of commits, since later entries of the shard must not overtake them.
  */
 import type { CopyWindows, Grant } from "./window.ts";
 
 interface Learner {
-  /** The room for its next append. */
+  /** The grant for the learner's next append. */
   next: Grant | "requested" | undefined;
   /** The unacknowledged appends, by the sequence number that precedes each. */
   readonly sent: Map<number, Grant>;
@@ -33,7 +37,9 @@ export class CatchUp {
     return true;
   };
 
-  /** Call this after each flush. A learner may have gone while it waited. */
+  /**
+   * Returns the grants that a flush has not used, as when a learner was removed while it waited.
+   */
   releaseUnused(): void {
     if (this.#learners.size === 0) return;
     for (const [node, learner] of this.#learners) {
@@ -44,6 +50,7 @@ export class CatchUp {
     }
   }
 
+  /** Confirms the grants of the appends that a node has stored, up to the entry `matched`. */
   handleAck(node: string, matched: number): void {
     const sent = this.#learners.get(node)?.sent;
     if (sent === undefined) return;
@@ -54,7 +61,7 @@ export class CatchUp {
     }
   }
 
-  /** Frees the room of appends that a node has refused, or that its link has lost. */
+  /** Frees the grants of appends that a node has refused, or that its link has lost. */
   handleLoss(node: string): void {
     const sent = this.#learners.get(node)?.sent;
     sent?.forEach((it) => it[Symbol.dispose]());

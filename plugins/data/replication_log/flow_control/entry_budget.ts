@@ -1,4 +1,8 @@
-/** Bounds the applied entries that all shards of a node keep in memory for other hosts. */
+/**
+ * Bounds the memory that all shards of a node use for entries that are already applied.
+ *
+ * A shard retains such entries so that an absent or new copy can catch up without a snapshot.
+ */
 
 /** One shard's part of an {@linkcode EntryBudget}. */
 export class BudgetShare {
@@ -9,12 +13,12 @@ export class BudgetShare {
     this.#budget = budget;
   }
 
-  /** The most that the shard may hold: what it has, and what no other shard has. */
+  /** The most that the shard may retain: its present share, plus the budget's free bytes. */
   get maxBytes(): number {
     return Math.max(0, this.#bytes + this.#budget.freeBytes);
   }
 
-  /** Notes how much the shard holds now. */
+  /** Records how many bytes the shard retains now. */
   hold(bytes: number): void {
     this.#budget.freeBytes += this.#bytes - bytes;
     this.#bytes = bytes;

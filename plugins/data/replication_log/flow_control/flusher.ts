@@ -16,7 +16,9 @@ export interface Flushable {
 export class Flusher {
   readonly #host: Host;
   readonly #send: () => void;
+  /** The logs to flush when the disk has finished its write. */
   #waiting = new Set<Flushable>();
+  /** The logs to flush at the end of this turn. */
   #due = new Set<Flushable>();
 
   /** @param send writes and sends what the logs have collected. */

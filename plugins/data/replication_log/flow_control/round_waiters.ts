@@ -1,4 +1,10 @@
-/** Those who wait for a primary's rounds to be confirmed. */
+/**
+ * Callers that wait until a primary has committed its entries and confirmed that it still leads.
+ *
+ * A _round_ is one exchange with all backups, which proves that no other primary has taken over.
+ * The callers of one turn share a promise, a _batch_. A batch is open until the flush _seals_ it
+ * with the last entry and the round that it must wait for.
+ */
 
 /** Beyond this many batches, waiters join the latest one. */
 const maxBatches = 1024;
@@ -29,7 +35,9 @@ export class RoundWaiters {
     return this.#open.promise;
   }
 
-  /** Has the open batch, if there is one, wait for an entry and a round. */
+  /**
+   * Closes the open batch, if any. It resolves once this entry is applied and this round confirmed.
+   */
   seal(sequence: number, round: number): void {
     const batch = this.#open;
     if (batch === undefined) return;

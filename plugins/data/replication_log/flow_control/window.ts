@@ -31,13 +31,14 @@ interface Request {
 export class CopyWindow {
   readonly #host: Pick<Host, "now">;
   readonly #requests = new Set<Request>();
-  /** When each grant was made. */
+  /** The outstanding grants, oldest first, each with the time at which it was made. */
   readonly #grants = new Map<Grant, number>();
   #usedBytes = 0;
   #windowBytes = minWindowBytes;
+  /** The shortest time from a grant to its confirmation so far. */
   #lowestMs = Infinity;
   #snapshots = 0;
-  /** Wakes the logs that wait for a snapshot to end. */
+  /** Callbacks of the logs that wait for a snapshot to end. */
   readonly #waiting = new Set<() => void>();
 
   constructor(host: Pick<Host, "now">) {
@@ -73,7 +74,7 @@ export class CopyWindow {
     this.#grantRequests();
   }
 
-  /** Like `request`. @throws the signal's reason. */
+  /** Waits for a grant, in the same queue as `request`. @throws the signal's reason. */
   async take(bytes: number, signal: AbortSignal): Promise<Grant> {
     signal.throwIfAborted();
     const { promise, resolve, reject } = Promise.withResolvers<Grant>();

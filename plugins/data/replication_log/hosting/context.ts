@@ -1,4 +1,7 @@
-/** What the parts of a hosted log share. */
+/**
+ * The dependencies of a hosted log (hosted_log.ts), and the interface through which its parts use
+ * it.
+ */
 import type { ShardHost } from "@mycnet/protocols/replication";
 import type { Host, RateLimitedLogger } from "../../../../core/mod.ts";
 import type { OpenState, ShardLayout } from "../../../shared/shards/layout.ts";
@@ -43,11 +46,11 @@ export interface LogHostDependencies {
   readonly isCopying: () => boolean;
   /** Returns the number of logs that this node hosts. */
   readonly hostedLogs: () => number;
-  /** Returns the number of their shards. */
+  /** Returns the number of shards in all logs that this node hosts. */
   readonly hostedShards: () => number;
   /**
-   * Returns the generation to open, given the latest of which this node has a journal. Undefined
-   * closes the log.
+   * Returns the generation to open, or undefined to close the log.
+   * @param stored the latest generation of which this node has a journal.
    */
   readonly chooseGeneration: (stored: number) => Promise<number | undefined> | number | undefined;
   /** Called once the log is closed. It closes by itself if the records name another generation. */

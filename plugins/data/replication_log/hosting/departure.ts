@@ -1,11 +1,17 @@
-/** Moves a log's shards away when this node stops or drains. */
+/**
+ * Moves a log's shards away when this node stops or drains, so that callers need not wait for a
+ * failover.
+ *
+ * The node only announces its intent, and ordinary placement makes the moves. This file waits for
+ * them, within the time that the stop allows.
+ */
 import type { LogContext } from "./context.ts";
 import type { Offer } from "./offer.ts";
 import type { Planner } from "./planner.ts";
 
 /** How long a node that stops waits for its shards to move, unless work delays them, in ms. */
 const stopMs = 3000;
-/** The end of a drain's time, which is kept for the handover, in ms. */
+/** The last part of a drain's time is reserved for the handover itself, in ms. */
 const handOverMs = 250;
 
 /** This node's departure from one log. */
@@ -24,8 +30,9 @@ export class Departure {
   }
 
   /**
-   * Hands this node's primaries over, and if it does not return, its copies too.
-   * @param workMs how long work in progress may put the moves off.
+   * Hands this node's primaries over.
+   * @param returns true if the node is expected back. Otherwise its backup copies move too.
+   * @param workMs how long work in progress may postpone the moves.
    */
   async leave(timeoutMs: number, returns: boolean, workMs: number): Promise<void> {
     const { intent } = this.#offer;
@@ -44,9 +51,9 @@ export class Departure {
         // A shard that has no other host to move to finishes its work here.
         !it.moveWait.isPostponed()
       );
-    using _lastCall = this.#log.host.after(waitMs, () => this.#log.planLater());
+    using _stepAtDeadline = this.#log.host.after(waitMs, () => this.#log.planLater());
     const leftMs = () => sinceMs + timeoutMs - this.#log.host.now();
-    // A node that returns does not wait long for moves that fail, only for those that work delays.
+    // A node that returns gives up after `stopMs`, unless running work is what delays the moves.
     const isDelayed = () => this.#log.placers.some((it) => it.moveWait.wasPostponed);
     do {
       await this.#planner.until(isDone, Math.min(leftMs(), returns ? stopMs : Infinity));
@@ -54,7 +61,7 @@ export class Departure {
     this.#hasLeft = true;
   }
 
-  /** After `leave`, has the shards that found no other host take work again. */
+  /** After `leave`, lets the shards that found no other host accept work again. */
   cancelMoves(): void {
     if (!this.#hasLeft) return;
     for (const { shard, canHandOver } of this.#log.placers) {

@@ -1,4 +1,9 @@
-/** What the free space of the hosts' disks means for their shards. */
+/**
+ * Decides when low disk space stops a shard from growing.
+ *
+ * Each host keeps a _reserve_ of free space. A host is _short_ while its free space is below that
+ * reserve, and reports so in its pings.
+ */
 import type { HealthReport } from "../../../../core/mod.ts";
 import { type Disk, isNearReserve, megabytes } from "../../../shared/storage/disk_reserve.ts";
 import type { LogContext } from "./context.ts";
@@ -7,8 +12,10 @@ import { spansMachines } from "../placement/machines.ts";
 import type { Shard } from "../shard/shard.ts";
 
 /**
- * See `ShardPrimary.diskShortage`. One disk must not stop the cluster, so a shard grows for as long
- * as it could answer without the copies that are short of space, and need not end up on one machine.
+ * Returns why a shard must not grow, if it must not. See `ShardPrimary.diskShortage`.
+ *
+ * One full disk must not stop the cluster. So a shard may grow as long as it could commit without
+ * the copies on short hosts, and losing those would not leave all its copies on one machine.
  */
 export function diskShortage(
   log: LogContext,
@@ -59,7 +66,9 @@ export function isDiskShort({ dependencies }: LogContext, node: string): boolean
   return node === self.node ? monitor.isOwnDiskShort : monitor.isDiskShort(node);
 }
 
-/** Warns from twice the reserve on. A deploy may be the remedy, so it is not held up. */
+/**
+ * Reports degraded health below twice the reserve. Deploys stay allowed, as one may be the remedy.
+ */
 export function diskHealth(disk: Disk | undefined): HealthReport {
   if (!isNearReserve(disk)) return { status: "healthy" };
   const freeBytes = disk?.freeBytes?.() ?? 0;

@@ -1,9 +1,13 @@
 /**
- * Hosts the generations of one log that its records name: the one that serves, and that of a plan.
+ * Opens and closes the generations of one log on this node.
  *
- * The _defined_ generation has the shards of the log's definition. It opens before the records are
- * known, and closes by itself if they name a later one. This class opens and closes those that
- * resharding has made.
+ * A _generation_ is a set of shards with its own files and records. A drop or a resharding starts a
+ * new one. During a resharding two are open: the one that serves, and the planned one that is being
+ * filled.
+ *
+ * The _defined_ generation has the shards that the program's definition asks for. It has no layout,
+ * so its `layoutId` is 0. It opens before the records are known, and closes by itself if they name
+ * a later generation. This class opens and closes the generations that resharding has made.
  */
 import {
   errorFields,
@@ -39,7 +43,7 @@ export interface GenerationsDependencies {
   readonly store: Store | undefined;
   /** The view that follows the generation that serves. */
   readonly records: LogRecords;
-  /** The record by which this node has deleted older copies, if it has. */
+  /** The drop record according to which sweeper.ts has deleted older copies here, if it has. */
   readonly swept: DropRecord | undefined;
   readonly retire: ReshardableLog["retire"];
   /** Returns a view of one generation, which is watched until the signal aborts. */
@@ -54,27 +58,29 @@ export class LogGenerations implements HostedLog {
   readonly definition: CompleteDefinition;
   readonly #dependencies: GenerationsDependencies;
   readonly #log: RateLimitedLogger;
-  /** By `layoutId`. */
+  /** The open generations, by `layoutId`. */
   readonly #open = new Map<number, LogHost>();
   readonly #stopped = new AbortController();
   readonly #following: Disposable;
   #serving: LogHost;
   /** The latest layout that this node has seen serve. */
-  #known: ShardLayout | undefined;
-  /** The generation of the layout that is noted on the disk. */
-  #noted = 0;
+  #knownLayout: ShardLayout | undefined;
+  /** The generation of the layout in this node's layout file (journal/layout_file.ts). */
+  #storedGeneration = 0;
   #isWriting = false;
 
   constructor(dependencies: GenerationsDependencies) {
     this.#dependencies = dependencies;
     this.definition = dependencies.definition;
     this.#log = new RateLimitedLogger(dependencies.host);
-    this.#known = dependencies.swept?.layout;
+    this.#knownLayout = dependencies.swept?.layout;
     this.#serving = this.#start(undefined, (stored) => this.#firstGeneration(stored));
-    this.#following = dependencies.records.onChange(() => this.#review());
+    this.#following = dependencies.records.onChange(() => this.#reconcile());
   }
 
-  /** The generation that serves. While the next one has yet to open, it is the one before. */
+  /**
+   * The generation that serves. After a switch, that is the old one until the new one has opened.
+   */
   get serving(): LogHost {
     return this.#serving;
   }
@@ -89,26 +95,27 @@ export class LogGenerations implements HostedLog {
     await Promise.all(Array.from(this.#open.values(), (it) => it[Symbol.asyncDispose]()));
   }
 
-  /** The layout that serves. This node's knowledge counts while the records are behind it. */
+  /** The layout that serves. If the records are older than `#knownLayout`, that one counts. */
   get #layout(): ShardLayout | undefined {
     const { drop } = this.#dependencies.records;
-    return layoutId(this.#known) > drop.generation ? this.#known : drop.layout;
+    return layoutId(this.#knownLayout) > drop.generation ? this.#knownLayout : drop.layout;
   }
 
   /** Returns the defined generation to open, or undefined if a layout has replaced it. */
   async #firstGeneration(stored: number): Promise<number | undefined> {
     const { store, records, swept } = this.#dependencies;
     const noted = store && await readLayout(store, this.definition.name);
-    this.#noted = layoutId(noted);
-    if (layoutId(noted) > layoutId(this.#known)) this.#known = noted;
+    this.#storedGeneration = layoutId(noted);
+    if (layoutId(noted) > layoutId(this.#knownLayout)) this.#knownLayout = noted;
     const defined = [records.drop, swept].filter((it) => it?.layout === undefined);
     const latest = Math.max(stored, ...defined.map((it) => it?.generation ?? 0));
     if (layoutId(this.#layout) > latest) return undefined;
-    this.#known = undefined; // The log has been dropped since.
+    this.#knownLayout = undefined; // The log has been dropped since.
     return latest;
   }
 
-  #review(): void {
+  /** Opens the generations that the records name, and closes the resharded ones that have ended. */
+  #reconcile(): void {
     const { records, isClosing } = this.#dependencies;
     if (this.#stopped.signal.aborted || isClosing()) return;
     const layout = this.#layout;
@@ -124,7 +131,7 @@ export class LogGenerations implements HostedLog {
     if (isPlanned && !this.#open.has(plan.generation) && !this.#serving.hasOtherDefinition) {
       this.#start(plan, () => undefined);
     }
-    if (this.#open.has(layoutId(layout))) this.#known = layout;
+    if (this.#open.has(layoutId(layout))) this.#knownLayout = layout;
     this.#writeIfDue();
   }
 
@@ -135,7 +142,7 @@ export class LogGenerations implements HostedLog {
   ): LogHost {
     const { definition, records, follow, start, retire } = this.#dependencies;
     const watched = new AbortController();
-    // The defined generation has kept that view fit for writing, and each later one takes over.
+    // Writes through `records` need a watch on recoveries. The defined generation runs its own.
     if (layout !== undefined) records.watchAsWriter(watched.signal);
     const log = start({
       definition: layout === undefined ? definition : withLayout(definition, layout),
@@ -145,8 +152,8 @@ export class LogGenerations implements HostedLog {
       closed: () => {
         watched.abort();
         this.#open.delete(layoutId(layout));
-        if (!this.#stopped.signal.aborted) retire?.(layout).catch((it) => this.#failed(it));
-        this.#review();
+        if (!this.#stopped.signal.aborted) retire?.(layout).catch((it) => this.#logFailure(it));
+        this.#reconcile();
       },
     });
     this.#open.set(layoutId(layout), log);
@@ -160,11 +167,11 @@ export class LogGenerations implements HostedLog {
     const { host } = this.#dependencies;
     this.#isWriting = true;
     // The pause also gives the watch time to show the write.
-    void write.catch((error) => this.#failed(error))
+    void write.catch((error) => this.#logFailure(error))
       .then(() => host.sleep(retryMs, this.#stopped.signal))
       .then(() => {
         this.#isWriting = false;
-        this.#review();
+        this.#reconcile();
       }, () => {});
   }
 
@@ -172,10 +179,10 @@ export class LogGenerations implements HostedLog {
   #nextWrite(): Promise<unknown> | undefined {
     const { store, records } = this.#dependencies;
     const { signal } = this.#stopped;
-    const layout = this.#known;
-    if (store !== undefined && layout !== undefined && layout.generation > this.#noted) {
+    const layout = this.#knownLayout;
+    if (store !== undefined && layout !== undefined && layout.generation > this.#storedGeneration) {
       return writeLayout(store, this.definition.name, layout)
-        .then(() => this.#noted = layout.generation);
+        .then(() => this.#storedGeneration = layout.generation);
     }
     if (!records.isLoaded) return undefined;
     // A restore of the coordination store has undone the switch, unless this view is just stale.
@@ -185,7 +192,7 @@ export class LogGenerations implements HostedLog {
     return records.hasEndedGenerations ? records.deleteEndedGenerations(signal) : undefined;
   }
 
-  #failed(error: unknown): void {
+  #logFailure(error: unknown): void {
     if (this.#stopped.signal.aborted) return;
     const fields = { log: this.definition.name, ...errorFields(error) };
     this.#log.say("warn", "Could not clean up after a change of a log's shards.", fields);

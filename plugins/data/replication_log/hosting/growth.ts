@@ -1,21 +1,22 @@
 /**
  * Tells whether a log's copies are what fills a disk that is below its reserve.
  *
- * Only a state knows its size, so this takes two signs together. The log has taken data, which rules
- * out another program or log. And the free space has fallen, which rules out updates in place.
+ * The log does not know the size of its shards' states, so it requires two signs together:
+ * - The log has received data. That rules out another program or log as the cause.
+ * - The free space has fallen. That rules out updates in place.
  */
 import type { Shard } from "../shard/shard.ts";
 import type { LogContext } from "./context.ts";
 
-/** The part of the free space that must have gone. */
+/** The fraction of the free space that must have been used up. */
 const lostShare = 1 / 4;
-/** The part that all logs may take. It is smaller, since stored rows outweigh their entries. */
+/** The fraction that all logs together may receive. Stored rows are larger than their entries. */
 const writtenShare = 1 / 16;
 
 /** The growth of one log on this node, since its disk fell below the reserve. */
 export class Growth {
   readonly #log: LogContext;
-  /** The most free space since then. Undefined above the reserve. */
+  /** The highest free space since the disk fell below the reserve. Undefined above the reserve. */
   #mostFreeBytes: number | undefined;
 
   constructor(log: LogContext) {
@@ -30,12 +31,12 @@ export class Growth {
     return replicator.shards.reduce((sum, it) => sum + it.addedBytes, 0) > this.#allowedBytes;
   }
 
-  /** True if a copy has taken more than its part of what the log may take. */
+  /** True if a shard's copy has received more than its even share of the log's allowance. */
   hasGrown(shard: Shard): boolean {
     return shard.addedBytes > this.#allowedBytes / this.#log.definition.shards;
   }
 
-  /** Follows the free space. */
+  /** Samples the free space. The count of received bytes restarts when the disk becomes short. */
   review(): void {
     const { replicator, dependencies: { monitor } } = this.#log;
     if (!monitor.isOwnDiskShort) {

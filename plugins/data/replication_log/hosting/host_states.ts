@@ -1,4 +1,10 @@
-/** The states and the ranking of a log's hosts, as this node sees them. */
+/**
+ * The states (up, away, gone and so on) and the ranking of a log's hosts, as this node sees them.
+ *
+ * A shard's placement step (planner.ts) depends on those states, but repeating every step at each
+ * tick would be costly. So this class remembers the states that the steps have read, and a tick
+ * only checks whether one has changed.
+ */
 import {
   type HostState,
   rankHostsEvenly,
@@ -14,10 +20,10 @@ interface Ranking {
   readonly byShard: readonly ShardHost[][];
 }
 
-/** Remembers the states that placement has used, so that a tick can tell whether one has changed. */
+/** The host states of one log. */
 export class HostStates {
   readonly #log: LogContext;
-  /** The state of each host that the steps have used, since all shards last had one. */
+  /** The states that steps have read since `forgetUsed`. "several" if a host's state has varied. */
   readonly #usedStates = new Map<string, HostState | "several">();
   #ranking: Ranking | undefined;
 
@@ -52,7 +58,7 @@ export class HostStates {
     return (node) => states.getOrInsertComputed(node, lookUp);
   }
 
-  /** True if every host has the state that the steps have used. Asking keeps it monitored. */
+  /** True if every host still has the state that the steps read. The check keeps it monitored. */
   areUnchanged(nowMs: number): boolean {
     for (const [node, was] of this.#usedStates) {
       if (this.stateOf(node, nowMs) !== was) return false;
@@ -67,8 +73,9 @@ export class HostStates {
   }
 
   /**
-   * An outdated host counts as gone, and gets no entries. Its own entries are still accepted, so that
-   * a shard that it has created in an engine without write checks can be taken over.
+   * True if a host's release is too old for the cluster's format. It counts as gone, and is sent no
+   * entries. Its own entries are still accepted: a coordination engine without write checks may
+   * have let it create a shard, which another host must be able to take over.
    */
   isOutdated(node: string): boolean {
     return isOutdated(this.#log.dependencies.monitor.releaseOf(node), this.#log.records.format);

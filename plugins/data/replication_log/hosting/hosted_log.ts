@@ -1,4 +1,14 @@
-/** A log on a node that hosts it. It joins the parts in hosting/, and reports their state. */
+/**
+ * One generation of a log, on a node that hosts it.
+ *
+ * `LogHost` wires the parts together, passes messages to them, and derives the log's status for
+ * health reports and drains:
+ * - `LocalCopies` opens this node's copies, and `Replicator` moves their entries.
+ * - A `ShardPlacer` for each shard decides which hosts hold it, and `Planner` schedules the
+ *   placers.
+ * - `Offer` decides whether this node wants shards, and `Registration` lists it as a host.
+ * - `Departure` hands the shards over when the node stops.
+ */
 import { answersShardProbe, isRunning, type ShardMessage } from "@mycnet/protocols/replication";
 import {
   errorFields,
@@ -118,7 +128,7 @@ export class LogHost implements LogContext {
 
   /** Why this node cannot host the log for now, if it cannot. */
   get problem(): string | undefined {
-    // A journal with more shards cannot be opened, and only the mismatch has their number.
+    // The mismatch comes first: it explains why a journal with more shards cannot be opened.
     return formatProblem(this.records) ?? this.#copies.mismatch ?? this.#copies.problem ??
       this.replicator.problem;
   }
@@ -164,7 +174,8 @@ export class LogHost implements LogContext {
   /** True until this node has the copies that it should have, and its shards have theirs. */
   get isCatchingUp(): boolean {
     if (this.records.awaitsRaise) return true;
-    // Only the records show whether the cause is a changed definition, which must stop a deploy.
+    // The problem may be a changed definition, which must stop a deploy. Only the records show
+    // that.
     if (this.problem !== undefined) return !this.records.isLoaded;
     if (!this.#planner.knowsHosts) return true;
     // A drained node does not register again until it has restarted.
@@ -266,7 +277,7 @@ export class LogHost implements LogContext {
 
   /** Handles a batch from another host. */
   receive(node: string, messages: readonly ShardMessage[]): void {
-    // The first plan informs all shards.
+    // Until the first plan has loaded the records into all shards, stale epochs cannot be refused.
     if (!this.#copies.takesMessages || !this.placers[0].isInformed) return;
     for (const message of messages) {
       const shard = this.replicator.shards[message.shard];
@@ -304,7 +315,7 @@ export class LogHost implements LogContext {
     if (this.state === "up") this.#offer.holdDown.handleDropped(this.host.now());
   }
 
-  /** A primary has found this node's copies slow. Copying explains that, and ends by itself. */
+  /** Handles a primary's report that this node's copies are slow, unless copying is the cause. */
   handleSlowCopy(): void {
     if (this.state !== "up" || this.dependencies.isCopying()) return;
     this.#offer.handleSlowCopy();
@@ -338,9 +349,11 @@ export class LogHost implements LogContext {
   }
 
   /**
-   * True if a shard is out of service until a member is repaired or given up. Waiting for its copy
-   * would block the rollout that repairs it, and the other types too. This node may be cut off from a
-   * silent member, so that counts only for a shard in memory, and if gossip has lost it as well.
+   * True if a shard is out of service until a member is repaired or given up. `isCatchingUp`
+   * ignores such a shard, because waiting for it would block the very rollout that repairs it.
+   *
+   * A member that answers without the log needs repair. A silent member may only be cut off from
+   * this node, so it counts only for a memory-only shard, and only if gossip has lost it too.
    */
   #awaitsRepair({ shard, health }: ShardPlacer): boolean {
     if (!health.awaitsAbsentMember) return false;
@@ -351,6 +364,7 @@ export class LogHost implements LogContext {
     return members.every((it) => it.lost || !channel.isAlive(it.node));
   }
 
+  /** Scores the copies by one timed commit, and notifies the hosts that have proved slow. */
   #judgeCopies(sample: CommitSample): void {
     const { self, channel, monitor } = this.dependencies;
     const copies: CopyDelay[] = [];
@@ -367,7 +381,7 @@ export class LogHost implements LogContext {
   }
 
   #closeAbandoned(): Promise<void> {
-    // At once, so that no change in flight is written among the other generation's records.
+    // Abort first, so that no change in flight is written among the next generation's records.
     this.#stopped.abort(new MycnetError("closed", "the log was dropped or resharded"));
     return this[Symbol.asyncDispose]();
   }
@@ -385,7 +399,7 @@ export class LogHost implements LogContext {
     this.dependencies.closed();
   }
 
-  /** The other hosts remove only a host that ranks high for some shard, since they watch no others. */
+  /** Removes this node from the hosts. The others would do so only if it ranks high for a shard. */
   async #unregister(): Promise<void> {
     if (!this.#registration.isListed || !this.#copies.isCurrent) return;
     await this.#planner.until(() => this.heldShards === 0, unregisterMs);

@@ -14,12 +14,12 @@ const reopenMs = 1000;
 export class LocalCopies {
   readonly #log: LogContext;
   readonly #closeDropped: () => Promise<void>;
-  /** Undefined until it is chosen. */
+  /** The generation of the copies. Undefined until `open` has chosen it. */
   generation: number | undefined;
   isOpen = false;
-  /** Why they cannot be opened or closed. */
+  /** Why the copies cannot be opened or closed. */
   problem: string | undefined;
-  /** True if the records had another definition when they last changed. Each batch asks. */
+  /** Caches whether `mismatch` is set, because `takesMessages` is read for every batch. */
   #isMismatched = false;
   #isAnsweringDrop = false;
 
@@ -58,7 +58,8 @@ export class LocalCopies {
     const { shards } = this.#log.replicator;
     const { storage, layout, chooseGeneration } = this.#log.dependencies;
     const states: ShardState[] = [];
-    for (let hasJournal = false; !this.#log.signal.aborted;) {
+    let hasJournal = false;
+    while (!this.#log.signal.aborted) {
       try {
         // The journal is read without waiting for the records, which rarely name another generation.
         this.generation ??= await chooseGeneration(
@@ -98,7 +99,7 @@ export class LocalCopies {
     const generation = this.generation;
     if (!records.isLoaded || generation === undefined || signal.aborted) return;
     const { drop } = records;
-    // generations.ts closes what resharding has made.
+    // generations.ts closes the generations that resharding has made.
     if (this.#log.dependencies.layout !== undefined && drop.generation !== generation) return;
     if (drop.generation > generation) return this.abandonGeneration();
     if (this.#isAnsweringDrop || (drop.generation === generation && !drop.phase)) return;

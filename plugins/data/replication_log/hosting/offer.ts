@@ -1,4 +1,10 @@
-/** Decides whether this node asks for shards of a log, or wants to be rid of them. */
+/**
+ * Decides whether this node asks for shards of a log, or wants to be rid of them.
+ *
+ * A host that is slow, flapping or out of disk space would hold up every shard that it has. It
+ * therefore takes itself out for a while, as a _hold-down_ does in routing: it reports "stopping"
+ * although it keeps running. The hold-down ends early if the other hosts cannot do without it.
+ */
 import { HoldDown } from "@mycnet/protocols/replication";
 import { hostsWithRoom, isDiskShort, isSecondMachine } from "./disk_space.ts";
 import type { OwnState } from "../hosts/own_status.ts";
@@ -24,8 +30,9 @@ export class Offer {
 
   /** A host that is held down looks like one that restarts: it keeps its place and its data. */
   get current(): OwnState {
-    if (this.intent === "up" && this.#log.handoverWorkMs !== undefined) return "leaving";
-    return this.intent === "up" && this.holdDown.reason !== undefined ? "stopping" : this.intent;
+    if (this.intent !== "up") return this.intent;
+    if (this.#log.handoverWorkMs !== undefined) return "leaving";
+    return this.holdDown.reason === undefined ? "up" : "stopping";
   }
 
   /**
@@ -49,21 +56,21 @@ export class Offer {
     const nowMs = this.#log.host.now();
     this.growth.review();
     if (this.#isOutgrown()) this.holdDown.handleFullDisk(nowMs);
-    const before = this.holdDown.reason;
+    const previousReason = this.holdDown.reason;
     const stateOf = (node: string) => this.#hosts.stateOf(node, nowMs);
     const others = () => this.#log.records.hosts.values().filter(({ node }) => node !== self.node);
     const isNeeded = () => {
       if (this.#isNeededForRoom(nowMs)) return true;
-      const found = new Set<string>();
+      const datacenters = new Set<string>();
       return config.minDatacenters > 1 && !others().some(({ node, datacenter }) => {
-        if (datacenter !== undefined && stateOf(node) === "up") found.add(datacenter);
-        return found.size >= config.minDatacenters;
+        if (datacenter !== undefined && stateOf(node) === "up") datacenters.add(datacenter);
+        return datacenters.size >= config.minDatacenters;
       });
     };
     const required = Math.max(2, Math.min(config.copies, config.minCopies));
     this.holdDown.handleTick(nowMs, others().map(({ node }) => stateOf(node)), required, isNeeded);
     const { reason } = this.holdDown;
-    if (reason === undefined || before !== undefined) return;
+    if (reason === undefined || previousReason !== undefined) return;
     const fields = { log: this.#log.definition.name, reason };
     this.#log.logger.say(
       "warn",

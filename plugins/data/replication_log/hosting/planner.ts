@@ -1,4 +1,11 @@
-/** Decides when each shard of a log gets a placement step. A _plan_ is one round of steps. */
+/**
+ * Decides when each shard of a log gets a placement step.
+ *
+ * A _step_ (placement/placer.ts) compares a shard's record with the states of the hosts, and starts
+ * at most one change. A _plan_ is one round of steps. Stepping every shard at every tick would be
+ * most of an idle host's work, so a plan skips the shards whose inputs are unchanged. When all
+ * shards are _at rest_, with nothing to do or wait for, the log _sleeps_ and skips most ticks.
+ */
 import type { PlacementView, ShardHost, ShardRecord } from "@mycnet/protocols/replication";
 import { Condition, withoutCallContext } from "../../../../core/mod.ts";
 import type { Shard } from "../shard/shard.ts";
@@ -9,9 +16,9 @@ import type { LocalCopies } from "./local_copies.ts";
 import type { Offer } from "./offer.ts";
 import type { Registration } from "./registration.ts";
 
-/** Even a shard at rest gets a step once in so many ticks. */
+/** Every shard gets a step at this interval, even at rest, in ticks. */
 const fullPlanTicks = 2000;
-/** A log that sleeps gets one in so many ticks, which is enough to keep the other hosts monitored. */
+/** A sleeping log runs only every tenth tick, which is enough to keep the other hosts monitored. */
 const sleepTicks = 10;
 
 /** Runs the plans and the ticks of one log. */
@@ -27,7 +34,7 @@ export class Planner {
   #isPlanDue = false;
   /** The inputs that all steps share, as of the last plan. */
   #planInputs: readonly unknown[] = [];
-  /** The hosts that the placers know. Records arrive at least a turn before their plan. */
+  /** The hosts as of the last plan. A change of the records reaches the placers a turn later. */
   #plannedHosts: readonly ShardHost[] | undefined;
   #ticks = 0;
   /** True if the last tick left nothing to do, and nothing has asked for a step since. */
@@ -64,10 +71,10 @@ export class Planner {
     this.#log.replicator.tick();
     const nowMs = this.#log.host.now();
     if (this.#log.replicator.takeSlowness()) this.#handleSlowDisk(nowMs);
-    const isCalm = this.#ticks % fullPlanTicks !== 0 && this.#hosts.areUnchanged(nowMs);
-    if (isCalm && this.#isAsleep && this.#hosts.wereAllUp) return;
+    const areHostsUnchanged = this.#ticks % fullPlanTicks !== 0 && this.#hosts.areUnchanged(nowMs);
+    if (areHostsUnchanged && this.#isAsleep && this.#hosts.wereAllUp) return;
     this.#offer.reviewHoldDown();
-    this.#wakeShards(isCalm);
+    this.#wakeShards(areHostsUnchanged);
     this.#plan(true);
     this.#isAtRest = this.#log.state === "up" && this.#registration.isListed &&
       this.#log.placers.every((it) => it.isAtRest);
@@ -75,7 +82,7 @@ export class Planner {
 
   /** Schedules a step for one shard, or for all. */
   planLater(shard?: Shard): void {
-    if (shard === undefined) this.#forgetSteps();
+    if (shard === undefined) this.#invalidateSteps();
     else this.#stepped.delete(shard.number);
     this.schedulePlan();
   }
@@ -93,16 +100,16 @@ export class Planner {
     this.#isAtRest = false;
   }
 
-  /** Like `schedulePlan`, at once. */
+  /** Runs a plan at once. */
   planNow(): void {
     this.#plan(false);
   }
 
   /** Waits until a condition holds after a plan, or for `ms`. */
-  async until(holds: () => boolean, ms: number): Promise<void> {
-    const late = new AbortController();
-    using _timer = this.#log.host.after(Math.max(0, ms), () => late.abort());
-    await this.#planned.until(holds, late.signal).catch(() => {});
+  async until(condition: () => boolean, ms: number): Promise<void> {
+    const timeout = new AbortController();
+    using _timer = this.#log.host.after(Math.max(0, ms), () => timeout.abort());
+    await this.#planned.until(condition, timeout.signal).catch(() => {});
   }
 
   get #isAsleep(): boolean {
@@ -131,7 +138,7 @@ export class Planner {
     const stateOf = this.#hosts.forPlan(nowMs, this.#offer.current);
     const { copies, minDatacenters } = config;
     const minCopies = Math.min(copies, config.minCopies);
-    const works = this.#log.state !== undefined;
+    const isWorking = this.#log.state !== undefined;
     if (formatProblem(records) === undefined) replicator.useFormat(records.format);
     const isEmpty = records.get(0) === undefined;
     this.#noteInputs([
@@ -151,23 +158,23 @@ export class Planner {
       if (isEmpty && placers[shard].awaitsFirstShard) return;
       const view = { self: self.node, ranked, copies, minCopies, minDatacenters, stateOf };
       placers[shard].refresh(view satisfies PlacementView);
-      if (works || this.#isNeededToRead(shard)) placers[shard].step(view, nowMs, isTick);
+      if (isWorking || this.#isNeededToRead(shard)) placers[shard].step(view, nowMs, isTick);
     });
-    this.#plannedHosts = works ? records.hosts : undefined;
-    if (!works) return;
+    this.#plannedHosts = isWorking ? records.hosts : undefined;
+    if (!isWorking) return;
     if (this.#offer.intent === "up") this.#registration.addSelf();
     if (isTick && this.#registration.isListed) this.#registration.removeGoneHost(stateOf);
   }
 
   /** Gives every shard a step if an input that they share has changed. */
   #noteInputs(inputs: readonly unknown[]): void {
-    if (inputs.some((it, at) => it !== this.#planInputs[at])) this.#forgetSteps();
+    if (inputs.some((it, at) => it !== this.#planInputs[at])) this.#invalidateSteps();
     this.#planInputs = inputs;
   }
 
   /**
-   * True if a shard has moved here just as the disk became full. This node starts the term all the
-   * same: if the other hosts are full too, nobody else could read the shard, not even for a backup.
+   * True if a shard has moved here just as the disk became full. This node then starts the term
+   * anyway: if the other hosts are full too, the shard could not be read at all, even for a backup.
    */
   #isNeededToRead(shard: number): boolean {
     const isFull = this.#log.replicator.isWaitingForRoom &&
@@ -180,15 +187,15 @@ export class Planner {
    * Chooses the shards for a tick's steps. Steps for all would be most of an idle host's work, and
    * their garbage would keep V8 from shrinking the heap.
    */
-  #wakeShards(isCalm: boolean): void {
-    if (!isCalm) this.#forgetSteps();
+  #wakeShards(areHostsUnchanged: boolean): void {
+    if (!areHostsUnchanged) this.#invalidateSteps();
     for (const placer of this.#log.placers) {
       if (placer.handleTick()) this.#stepped.delete(placer.shard.number);
     }
   }
 
   /** Gives every shard a step in the next plan. */
-  #forgetSteps(): void {
+  #invalidateSteps(): void {
     this.#stepped.clear();
     this.#hosts.forgetUsed();
   }

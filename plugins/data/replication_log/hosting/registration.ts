@@ -1,4 +1,7 @@
-/** Keeps the list of a log's hosts in its records up to date. */
+/**
+ * Keeps the list of a log's hosts in the coordination store up to date. Shards are placed only on
+ * listed hosts. Each node adds itself, and primaries remove the hosts that are gone.
+ */
 import { coordinationLimits } from "@mycnet/protocols/coordination";
 import { type HostState, isRunning, type ShardHost } from "@mycnet/protocols/replication";
 import { raceTimeout } from "../../../../core/mod.ts";
@@ -8,7 +11,9 @@ import type { HostStates } from "./host_states.ts";
 
 /** How long the removal of its registration may take, in ms. It has to outlast a Raft election. */
 const removalMs = 5000;
-/** Hosts with many logs register them at different times. A new log waits so long for each five, in ms. */
+/**
+ * A new log waits this long per five hosted logs, so that other hosts can register first, in ms.
+ */
 const registerMs = 300;
 const maxRegisterMs = 3000;
 /** The time that the watch gets to show a change, in ms. */
@@ -20,7 +25,10 @@ const bootId = /^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$/;
 export class Registration {
   readonly #log: LogContext;
   readonly #hosts: HostStates;
-  /** Only until the records have listed it does this node rename its rebooted neighbours. */
+  /**
+   * "joined" once the records have listed this node. Only before that does it update its
+   * neighbours.
+   */
   #phase: "joining" | "joined" = "joining";
   /** Set from the start of a change until the watch has had time to show it. */
   #change: Promise<void> | undefined;
@@ -38,7 +46,7 @@ export class Registration {
       own.machine === machine && own.ephemeral === ephemeral;
   }
 
-  /** The first host would otherwise create all shards, only to hand most of them over. */
+  /** How long a new log waits for more hosts. Otherwise the first would create all shards alone. */
   get awaitHostsMs(): number {
     const { config, channel, hostedLogs } = this.#log.dependencies;
     const waitMs = Math.min(maxRegisterMs, registerMs * Math.floor(hostedLogs() / 5));
@@ -54,11 +62,11 @@ export class Registration {
     if (isListed) this.#phase = "joined";
     if (isListed || this.#change !== undefined) return;
     const others = this.#phase === "joining" ? this.#rebootedNeighbours() : [];
-    // Asking starts a host's timeout, so all are asked at once.
+    // Reading a host's state starts its failure timeout, so all are read, not just the first.
     const awaited = others.filter((it) => this.#mayStillAnswer(it.node));
     if (awaited.length > 0) return;
     const { node, ...place } = this.#log.dependencies.self;
-    this.#pauseDuring(this.#log.records.setHost(node, place, this.#log.signal, others));
+    this.#trackChange(this.#log.records.setHost(node, place, this.#log.signal, others));
   }
 
   /** Removes this node from the hosts. It never rejects. */
@@ -77,15 +85,21 @@ export class Registration {
       .map(({ shard }) => this.#hosts.rankings()[shard.number][0].node)
       // An outdated host that runs would only register again.
       .filter((it) => !(this.#hosts.isOutdated(it) && dependencies.channel.isLinked(it)))
-      .find((it) => stateOf(it) === "gone" && !this.#holdsCopy(it) && !this.#isMissed(it, stateOf));
-    if (gone !== undefined) this.#pauseDuring(records.setHost(gone, undefined, signal));
+      .find((it) =>
+        stateOf(it) === "gone" && !this.#holdsCopy(it) && !this.#isLastSpare(it, stateOf)
+      );
+    if (gone !== undefined) this.#trackChange(records.setHost(gone, undefined, signal));
   }
 
   /**
-   * Returns the hosts that shared this node's previous boot id, with the present one. If each renamed
-   * only itself, the machine would count as two until the last is back, and copies would move.
-   * This node has moved instead if one of them runs elsewhere, or a host is listed on the
-   * present machine. After a wrong guess, the others correct their own entries.
+   * After a reboot, returns the other hosts on this machine, relabelled with the new boot id.
+   *
+   * A reboot changes the default name of a machine. If each host updated only its own entry, the
+   * machine would count as two until the last host is back, and copies would move needlessly.
+   *
+   * The result is empty if this node seems to have moved instead: a former neighbour runs
+   * elsewhere, or the present machine is already listed. After a wrong guess, each host corrects
+   * its own entry.
    */
   #rebootedNeighbours(): ShardHost[] {
     const { records: { hosts }, dependencies: { self: { node, machine = "" } } } = this.#log;
@@ -105,14 +119,18 @@ export class Registration {
     return !channel.isLinked(node) && this.#hosts.stateOf(node, host.now()) === "unknown";
   }
 
-  #pauseDuring(change: Promise<void>): void {
+  /** Blocks further changes until this one has ended and the watch has had time to show it. */
+  #trackChange(change: Promise<void>): void {
     this.#change = change.catch((error) => this.#log.failed(error))
       .then(() => this.#log.host.sleep(watchDelayMs, this.#log.signal)).catch(() => {})
       .then(() => this.#change = undefined);
   }
 
-  /** Such a host stays listed. That tells a log that has lost a host from one that has shrunk. */
-  #isMissed(node: string, stateOf: (node: string) => HostState): boolean {
+  /**
+   * True if a gone host is the log's last spare. It stays listed, so that a rolling restart can
+   * tell a log with a host down from one that has fewer hosts.
+   */
+  #isLastSpare(node: string, stateOf: (node: string) => HostState): boolean {
     const { records, dependencies: { config } } = this.#log;
     const host = records.hosts.find((it) => it.node === node);
     if (host === undefined || this.#log.isRetired(node)) return false;

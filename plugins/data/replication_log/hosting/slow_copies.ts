@@ -24,13 +24,13 @@ export interface CopyDelay {
 
 interface History {
   score: number;
-  /** The lowest round-trip time so far. The present one includes a slow CPU or network card. */
+  /** The lowest round-trip time so far. The current one would excuse a slow CPU or network card. */
   distanceMs: number;
 }
 
 /** One primary's scores of the hosts of a log. */
 export class SlowCopies {
-  /** A host's entry goes with its registration. */
+  /** Weak, so that a host's history is forgotten when its registration is replaced. */
   readonly #histories = new WeakMap<ShardHost, History>();
 
   /**

@@ -17,7 +17,10 @@ import {
 } from "../../../../core/mod.ts";
 import { HostLinks } from "./host_links.ts";
 
-/** The frame type of a batch of shard messages. Its route names the log's generation, unless it is a host batch. */
+/**
+ * The frame type of a batch of shard messages. The route names the log's generation. A _host batch_
+ * has no route, and carries the batches of several logs.
+ */
 export const batchType: number = messageTypes["shards.batch"];
 /** A batch ends with the message that takes it beyond this size, in bytes. */
 const batchBytes = 512 * 1024;
@@ -26,7 +29,10 @@ const batchBytes = 512 * 1024;
 export class Channel extends HostLinks {
   readonly #peers: Peers;
   readonly #log: RateLimitedLogger;
-  /** The messages for each node's next host batch. A cleared map would keep them alive: see `ChurnMap`. */
+  /**
+   * Each node's next host batch. `flush` replaces the map, as clearing it retains memory (see
+   * `ChurnMap`).
+   */
   #queued = new Map<string, { readonly logs: LogMessages[]; bytes: number }>();
 
   constructor(host: Host, peers: Peers, signal: AbortSignal) {
@@ -82,7 +88,9 @@ export class Channel extends HostLinks {
 
   /** Sends messages about the shards of a log, in as few batches as possible. */
   sendBatch(node: string, log: string, messages: readonly ShardMessage[]): void {
-    for (let start = 0, end = 0; start < messages.length; start = end) {
+    let end = 0;
+    while (end < messages.length) {
+      const start = end;
       for (let bytes = 0; end < messages.length && bytes < batchBytes; end++) {
         bytes += shardMessageBytes(messages[end]);
       }
@@ -90,7 +98,7 @@ export class Channel extends HostLinks {
     }
   }
 
-  /** Sends a chunk of a snapshot, which commits and calls overtake. */
+  /** Sends a chunk of a snapshot at low priority, so that commits and calls overtake it. */
   sendChunk(node: string, log: string, message: ShardMessage): void {
     this.send(node, batchType, log, encodeShardMessages([message]), "low");
   }
@@ -120,7 +128,7 @@ export class Channel extends HostLinks {
     else this.send(node, batchType, logs[0].log, encodeShardMessages(logs[0].messages));
   }
 
-  /** Sends an empty request, until disposed. Its answer is undefined if it fails. */
+  /** Sends an empty request. Disposal cancels it. `answer` resolves with undefined if it fails. */
   request(link: PeerLink, type: number): Disposable & { answer: Promise<Uint8Array | undefined> } {
     const { promise: answer, resolve } = Promise.withResolvers<Uint8Array | undefined>();
     let exchange: Exchange | undefined;

@@ -10,7 +10,10 @@ import {
 } from "../../../../core/mod.ts";
 import { LruCache } from "../../../shared/collections/lru_cache.ts";
 
-/** Each ping of a dead host asks for a dial, which also tries relays. One that returns dials in. */
+/**
+ * The backoff between dials. Without it, every ping of a dead host would dial it and try relays. A
+ * host that comes back dials this node itself, so the backoff does not delay it.
+ */
 const redials: BackoffConfig = { initial: 100, cap: 2000, least: 0.5 };
 const maxFailingNodes = 1024;
 
@@ -57,7 +60,7 @@ export class HostLinks {
       this.#failed.delete(node);
     } catch {
       const count = this.#failed.get(node)?.count ?? 0;
-      // A dial that has timed out was a pause in itself.
+      // The backoff counts from the start of the dial, so a timeout is not followed by a pause.
       const retryAtMs = sinceMs + backoffMs(redials, count, this.#host.random());
       this.#failed.set(node, { count: count + 1, retryAtMs });
     } finally {

@@ -1,10 +1,18 @@
 /**
- * Tracks which logs other nodes are hosting right now.
+ * The failure detector: tracks which logs other nodes are hosting right now. Its verdicts only
+ * start failovers, and safety never depends on them.
  *
- * A node pings only the hosts whose state a placement has asked for. Each ping and reply lists the
- * sender's working logs, or repeats the last list by its checksum. A host is down once it is silent
- * for `failureTimeout`, a dial to it has failed, or it no longer lists the log. This only starts
- * failovers; safety never depends on it.
+ * A node pings only the hosts whose state placement has recently asked for. A host is down for a
+ * log once it is silent for `failureTimeout`, a dial to it has failed, or it no longer lists the
+ * log. Only the silence of _watched_ hosts is timed (see ping_schedule.ts).
+ *
+ * The messages are:
+ * - A _status_ (own_status.ts), which lists the sender's working logs. With `ping`, it asks for a
+ *   status in return.
+ * - `checksum`: a ping that is the same as the last one.
+ * - `repeat`: a request for the whole status.
+ * - `silent`: an alert that the sender has not heard from a host.
+ * - `slow`: a report that the receiver's copies of a log hold up commits.
  */
 import { crc32 } from "node:zlib";
 import { decode, encode } from "@mycnet/protocols/codec";
@@ -26,7 +34,7 @@ import type { Channel } from "./channel.ts";
 import { type OwnState, OwnStatus, type ReportedLog } from "./own_status.ts";
 import { PingSchedule, rareTicks } from "./ping_schedule.ts";
 
-/** The frame type of pings. As a request, it is the question of a stopping node. */
+/** The frame type of these messages. Sent as a request, it asks for a node's stop report. */
 export const statusType: number = messageTypes["shards.status"];
 /** How long a host is still tracked after the last question about it or message from it, in ms. */
 const interestMs = 5000;
@@ -42,6 +50,7 @@ const statusSchema = z.lazy(() =>
   })
 );
 
+/** What this node knows about another host. */
 interface Tracked {
   /** When a placement last asked about it. */
   askedMs: number;
@@ -49,7 +58,7 @@ interface Tracked {
   heardMs: number;
   /** Since when its silence counts. Infinite while it is not watched. */
   watchedSinceMs: number;
-  /** True if the other hosts know of its present silence. */
+  /** True if this node has already raised the alert for the host's current silence. */
   isReported: boolean;
   /** Undefined before the first status. */
   logs: ReadonlyMap<string, OwnState> | undefined;
@@ -60,7 +69,7 @@ interface Tracked {
   isDown: boolean;
   /** True if silence was the first sign that it is down. */
   isSilent: boolean;
-  /** Its last ping, if no other status has followed, and the revision of the policy at that time. */
+  /** Its last status, if that was a ping, and the revision of the policy that filtered its logs. */
   lastPing?: { readonly checksum: number; readonly policy: number } | undefined;
   /** When each log was first found not to work there. */
   readonly downSince: Map<string, number>;
@@ -118,38 +127,42 @@ export class HostMonitor implements Disposable {
 
   /** Returns a host's state for a log, and keeps tracking that host. */
   stateOf(node: string, log: string, nowMs: number): HostState {
-    const it = this.#track(node, nowMs);
-    const isNew = nowMs - it.askedMs > interestMs;
-    it.askedMs = nowMs;
+    const tracked = this.#track(node, nowMs);
+    const isNew = nowMs - tracked.askedMs > interestMs;
+    tracked.askedMs = nowMs;
     if (isNew) {
-      it.watchedSinceMs = nowMs;
+      tracked.watchedSinceMs = nowMs;
       this.#send(node, this.#status.encode(true));
     }
-    const state = it.isDown ? undefined : it.logs === undefined ? "unknown" : it.logs.get(log);
+    let state: HostState | undefined;
+    if (!tracked.isDown) state = tracked.logs === undefined ? "unknown" : tracked.logs.get(log);
     if (state !== undefined) {
-      it.downSince.delete(log);
+      tracked.downSince.delete(log);
       return state;
     }
-    const sinceMs = it.downSince.getOrInsert(log, nowMs);
+    const sinceMs = tracked.downSince.getOrInsert(log, nowMs);
     return nowMs - sinceMs < this.#dependencies.config.replaceAfter ? "away" : "gone";
   }
 
-  /** True if a host has left, has closed its links and takes no new one, or does not list the log. */
+  /**
+   * True if a host has certainly stopped hosting a log: it has left, cannot be dialled, or no
+   * longer lists the log. Mere silence does not count.
+   */
   hasEnded(node: string, log: string): boolean {
-    const it = this.#tracked.get(node);
-    return it?.isDown ? !it.isSilent : it?.logs?.has(log) === false;
+    const tracked = this.#tracked.get(node);
+    return tracked?.isDown ? !tracked.isSilent : tracked?.logs?.has(log) === false;
   }
 
   /** True if a host answers, but does not list the log. */
   answersWithout(node: string, log: string): boolean {
-    const it = this.#tracked.get(node);
-    return it?.isDown === false && it.logs?.has(log) === false;
+    const tracked = this.#tracked.get(node);
+    return tracked?.isDown === false && tracked.logs?.has(log) === false;
   }
 
   /** True if a host answers, and its program does not even try to host the log. */
   hasRetired(node: string, log: string): boolean {
-    const it = this.#tracked.get(node);
-    return it?.isDown === false && it.versions?.has(log) === false;
+    const tracked = this.#tracked.get(node);
+    return tracked?.isDown === false && tracked.versions?.has(log) === false;
   }
 
   /** Returns the release that a host named in its last status. */
@@ -164,12 +177,12 @@ export class HostMonitor implements Disposable {
 
   /** Returns the read options of a log that works on a host, if it has sent a status. */
   readOptionsOf(node: string, log: string): string | undefined {
-    const it = this.#tracked.get(node);
-    if (it?.readOptions === undefined || !it.logs?.has(log)) return undefined;
-    return it.readOptions.get(log) ?? "";
+    const tracked = this.#tracked.get(node);
+    if (tracked?.readOptions === undefined || !tracked.logs?.has(log)) return undefined;
+    return tracked.readOptions.get(log) ?? "";
   }
 
-  /** Notes that work waits for a host. */
+  /** Watches a host closely for a while, because work depends on it. */
   watch(node: string): void {
     this.#schedule.watch(node);
   }
@@ -179,7 +192,7 @@ export class HostMonitor implements Disposable {
     return this.#tracked.get(node)?.isDiskShort === true;
   }
 
-  /** The same for this node, as of the last tick. */
+  /** True if this node's free space was below the reserve at the last tick. */
   get isOwnDiskShort(): boolean {
     return this.#status.isDiskShort;
   }
@@ -196,8 +209,8 @@ export class HostMonitor implements Disposable {
 
   /** Notes any message from a host, which may have overtaken its pings. */
   heard(node: string): void {
-    const it = this.#tracked.get(node);
-    if (it !== undefined) it.heardMs = this.#dependencies.host.now();
+    const tracked = this.#tracked.get(node);
+    if (tracked !== undefined) tracked.heardMs = this.#dependencies.host.now();
   }
 
   /** Tells the other hosts that this node's logs have changed, once for all that change together. */
@@ -229,28 +242,24 @@ export class HostMonitor implements Disposable {
     this.#isNearlyFull = this.#status.isDiskShort && isNearlyFull(this.#dependencies.disk);
     if (this.#status.isDiskShort) this.#freeBytes = this.#dependencies.disk?.freeBytes?.() ?? 0;
     const overdueMs = (rareTicks + 2) * periodMs;
-    const asked: [string, Tracked][] = [];
-    for (const [node, it] of this.#tracked) {
-      it.heardMs = Math.min(nowMs, it.heardMs + stalledMs);
-      it.watchedSinceMs += stalledMs;
-      if (nowMs - it.askedMs - stalledMs <= interestMs) asked.push([node, it]);
-      else if (nowMs - it.heardMs > Math.max(overdueMs, config.failureTimeout)) {
+    const pinged: [string, Tracked][] = [];
+    for (const [node, tracked] of this.#tracked) {
+      tracked.heardMs = Math.min(nowMs, tracked.heardMs + stalledMs);
+      tracked.watchedSinceMs += stalledMs;
+      if (nowMs - tracked.askedMs - stalledMs <= interestMs) pinged.push([node, tracked]);
+      else if (nowMs - tracked.heardMs > Math.max(overdueMs, config.failureTimeout)) {
         this.#tracked.delete(node);
       }
     }
-    if (asked.length === 0) return;
-    this.#schedule.tick(
-      asked.filter(([, it]) => !it.isDown && hasAnswered(it)).map(([node, it]) => ({
-        node,
-        logs: it.logs!,
-      })),
-    );
+    if (pinged.length === 0) return;
+    const running = pinged.filter(([, it]) => !it.isDown && hasAnswered(it));
+    this.#schedule.tick(running.map(([node, it]) => ({ node, logs: it.logs! })));
     const ping = this.#status.periodicPing();
-    for (const [node, it] of asked) {
-      if (nowMs - it.heardMs > overdueMs) this.#schedule.watch(node);
+    for (const [node, tracked] of pinged) {
+      if (nowMs - tracked.heardMs > overdueMs) this.#schedule.watch(node);
       if (this.#schedule.isDue(node)) this.#send(node, ping);
-      if (this.#schedule.isWatched(node)) this.#judge(node, it, periodMs);
-      else it.watchedSinceMs = Infinity;
+      if (this.#schedule.isWatched(node)) this.#checkSilence(node, tracked, periodMs);
+      else tracked.watchedSinceMs = Infinity;
     }
   }
 
@@ -258,31 +267,37 @@ export class HostMonitor implements Disposable {
     this.#owned.dispose();
   }
 
-  #judge(node: string, it: Tracked, periodMs: number): void {
+  /**
+   * Raises the alert after half the timeout of silence, and marks the host down after all of it.
+   */
+  #checkSilence(node: string, tracked: Tracked, periodMs: number): void {
     const { failureTimeout } = this.#dependencies.config;
     const nowMs = this.#tickMs;
-    it.watchedSinceMs = Math.min(it.watchedSinceMs, nowMs);
-    // The host may not watch this node in turn.
-    if (nowMs - it.heardMs > 1.5 * periodMs && hasAnswered(it)) this.#askForStatus(node);
-    const silentMs = nowMs - Math.max(it.heardMs, it.watchedSinceMs);
+    tracked.watchedSinceMs = Math.min(tracked.watchedSinceMs, nowMs);
+    // The host may not be watching this node, and then sends no frequent pings by itself.
+    if (nowMs - tracked.heardMs > 1.5 * periodMs && hasAnswered(tracked)) this.#askForStatus(node);
+    const silentMs = nowMs - Math.max(tracked.heardMs, tracked.watchedSinceMs);
     const isOverdue = silentMs > failureTimeout / 2;
-    const isNews = isOverdue && !it.isReported && hasAnswered(it) && it.logs!.size > 0;
+    const isNews = isOverdue && !tracked.isReported && hasAnswered(tracked) &&
+      tracked.logs!.size > 0;
     if (isNews && this.#schedule.isNeighbour(node)) {
       for (const other of this.#schedule.audience) this.#send(other, encode({ silent: node }));
     }
-    it.isReported = isOverdue;
+    tracked.isReported = isOverdue;
     if (silentMs > failureTimeout) this.#setDown(node, true);
   }
 
-  /** Gives a host that an observer has found silent the rest of the timeout to answer. */
-  #takeAlert(observer: string, node: string): void {
+  /**
+   * Starts to watch a host that an observer found silent. Half of its timeout has already passed.
+   */
+  #handleAlert(observer: string, node: string): void {
     const { host, config } = this.#dependencies;
-    const it = this.#tracked.get(node);
-    const isOfHost = (this.#tracked.get(observer)?.logs?.size ?? 0) > 0;
-    if (it === undefined || !isOfHost) return;
+    const tracked = this.#tracked.get(node);
+    const isFromHost = (this.#tracked.get(observer)?.logs?.size ?? 0) > 0;
+    if (tracked === undefined || !isFromHost) return;
     this.#schedule.watch(node);
-    if (it.watchedSinceMs !== Infinity) return;
-    it.watchedSinceMs = host.now() - config.failureTimeout / 2;
+    if (tracked.watchedSinceMs !== Infinity) return;
+    tracked.watchedSinceMs = host.now() - config.failureTimeout / 2;
     this.#askForStatus(node);
   }
 
@@ -308,10 +323,10 @@ export class HostMonitor implements Disposable {
   }
 
   #setDown(node: string, isSilent = false): void {
-    const it = this.#tracked.get(node);
-    if (it === undefined || it.isDown) return;
-    it.isDown = true;
-    it.isSilent = isSilent;
+    const tracked = this.#tracked.get(node);
+    if (tracked === undefined || tracked.isDown) return;
+    tracked.isDown = true;
+    tracked.isSilent = isSilent;
     this.#dependencies.changed();
   }
 
@@ -321,34 +336,38 @@ export class HostMonitor implements Disposable {
 
   #receive(link: PeerLink, body: Uint8Array): void {
     const node = link.peer.id;
-    if (this.#takeRepeat(node, crc32(body))) return;
+    if (this.#acceptRepeatedPing(node, crc32(body))) return;
     const message = decode(body) as Readonly<Record<string, unknown>>;
     if (message.repeat === true) this.#send(node, this.#status.encode(true));
-    else if (typeof message.silent === "string") this.#takeAlert(node, message.silent);
-    else if (typeof message.slow === "string") this.#takeSlowReport(link, message.slow);
-    else if (message.checksum === undefined) this.#read(link, message, crc32(body));
-    else if (!this.#takeRepeat(node, message.checksum)) this.#askForStatus(node);
+    else if (typeof message.silent === "string") this.#handleAlert(node, message.silent);
+    else if (typeof message.slow === "string") this.#handleSlowReport(link, message.slow);
+    else if (message.checksum === undefined) this.#handleStatus(link, message, crc32(body));
+    else if (!this.#acceptRepeatedPing(node, message.checksum)) this.#askForStatus(node);
   }
 
-  #takeSlowReport({ peer }: PeerLink, log: string): void {
+  #handleSlowReport({ peer }: PeerLink, log: string): void {
     const { policy, reportedSlow } = this.#dependencies;
     if (!policy.refusal(peer, "host", logOf(log))) reportedSlow(log);
   }
 
-  /** Handles a ping that says the same as the last one. Returns false for any other checksum. */
-  #takeRepeat(node: string, checksum: unknown): boolean {
+  /** Returns true, and notes the sign of life, if a checksum is that of the host's last ping. */
+  #acceptRepeatedPing(node: string, checksum: unknown): boolean {
     const { host, policy } = this.#dependencies;
-    const it = this.#tracked.get(node);
-    if (it?.lastPing === undefined || it.isDown) return false;
-    if (it.lastPing.checksum !== checksum || it.lastPing.policy !== policy.revision) return false;
-    it.heardMs = host.now();
+    const tracked = this.#tracked.get(node);
+    if (tracked?.lastPing === undefined || tracked.isDown) return false;
+    if (tracked.lastPing.checksum !== checksum || tracked.lastPing.policy !== policy.revision) {
+      return false;
+    }
+    tracked.heardMs = host.now();
     // A host that this node pings hears from it anyway.
-    if (it.heardMs - it.askedMs > interestMs) this.#send(node, this.#status.encode(false));
+    if (tracked.heardMs - tracked.askedMs > interestMs) {
+      this.#send(node, this.#status.encode(false));
+    }
     return true;
   }
 
   /** Handles a status that may say something new. */
-  #read({ peer }: PeerLink, status: unknown, checksum: number): void {
+  #handleStatus({ peer }: PeerLink, status: unknown, checksum: number): void {
     const { host, policy, changed } = this.#dependencies;
     const { ping, release, logs, versions, readOptions, isDiskShort } = statusSchema.parse(status);
     const nowMs = host.now();
@@ -356,22 +375,23 @@ export class HostMonitor implements Disposable {
       if (ping) this.#send(peer.id, this.#status.encode(false));
       return;
     }
-    const it = this.#track(peer.id, nowMs);
-    const hasChanged = it.isDown || it.release !== release || it.isDiskShort !== isDiskShort;
-    const before = hasChanged ? undefined : it.logs;
+    const tracked = this.#track(peer.id, nowMs);
+    const hasChanged = tracked.isDown || tracked.release !== release ||
+      tracked.isDiskShort !== isDiskShort;
+    const before = hasChanged ? undefined : tracked.logs;
     const after = new Map(logs.filter(([name]) => !policy.refusal(peer, "host", logOf(name))));
-    it.heardMs = nowMs;
-    it.isDown = false;
-    it.release = release;
-    it.isDiskShort = isDiskShort;
-    it.versions = new Map(versions);
-    it.readOptions = new Map(readOptions);
-    it.logs = after;
-    it.lastPing = ping ? { checksum, policy: policy.revision } : undefined;
+    tracked.heardMs = nowMs;
+    tracked.isDown = false;
+    tracked.release = release;
+    tracked.isDiskShort = isDiskShort;
+    tracked.versions = new Map(versions);
+    tracked.readOptions = new Map(readOptions);
+    tracked.logs = after;
+    tracked.lastPing = ping ? { checksum, policy: policy.revision } : undefined;
     const names = new Set([...before?.keys() ?? [], ...after.keys()]);
     const differing = [...names].filter((name) => before?.get(name) !== after.get(name));
     const isNews = before === undefined || differing.length > 0;
-    if (ping && (isNews || nowMs - it.askedMs > interestMs)) {
+    if (ping && (isNews || nowMs - tracked.askedMs > interestMs)) {
       this.#send(peer.id, this.#status.encode(false));
     }
     if (before === undefined) changed();

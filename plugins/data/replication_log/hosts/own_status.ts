@@ -1,4 +1,7 @@
-/** What a node tells the other hosts about its logs. */
+/**
+ * The status that a node sends in its pings: its release, its disk and its logs. See
+ * host_monitor.ts.
+ */
 import { crc32 } from "node:zlib";
 import { encode } from "@mycnet/protocols/codec";
 import { currentRelease } from "../../../shared/node/release.ts";
@@ -24,7 +27,7 @@ export class OwnStatus {
   isDiskShort = false;
   readonly #hosted: ReadonlyMap<string, ReportedLog>;
   /** The last periodic ping, and the version of each log at that time. */
-  #periodic: { readonly body: Uint8Array; readonly inputs: readonly number[] } | undefined;
+  #periodic: { readonly body: Uint8Array; readonly versions: readonly number[] } | undefined;
 
   constructor(hosted: ReadonlyMap<string, ReportedLog>) {
     this.#hosted = hosted;
@@ -40,7 +43,7 @@ export class OwnStatus {
     this.#periodic = undefined;
   }
 
-  /** Returns the whole status. @param ping asks for the same in return. */
+  /** Returns the whole status. @param ping asks the receiver for its own status. */
   encode(ping: boolean): Uint8Array {
     const hosted = [...this.#hosted];
     const logs = hosted.flatMap(([name, it]) => it.announced ? [[name, it.announced]] : []);
@@ -54,15 +57,18 @@ export class OwnStatus {
 
   /** Returns the ping of a tick. A receiver that does not know its checksum asks for all of it. */
   periodicPing(): Uint8Array {
-    const inputs: number[] = [];
-    for (const it of this.#hosted.values()) inputs.push(it.definition.version);
+    const versions: number[] = [];
+    for (const it of this.#hosted.values()) versions.push(it.definition.version);
     const last = this.#periodic;
-    if (last?.inputs.length === inputs.length && last.inputs.every((it, at) => it === inputs[at])) {
+    if (
+      last?.versions.length === versions.length &&
+      last.versions.every((it, at) => it === versions[at])
+    ) {
       return last.body;
     }
     const whole = this.encode(true);
-    const isShort = whole.length > maxPingBytes;
-    this.#periodic = { body: isShort ? encode({ checksum: crc32(whole) }) : whole, inputs };
+    const isTooLong = whole.length > maxPingBytes;
+    this.#periodic = { body: isTooLong ? encode({ checksum: crc32(whole) }) : whole, versions };
     return this.#periodic.body;
   }
 }

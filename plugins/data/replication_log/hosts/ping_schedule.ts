@@ -23,9 +23,10 @@ export interface RingMember {
 /** The hosts that get a ping at each tick. */
 export class PingSchedule {
   readonly #self: string;
-  /** The last tick of each watch that has another reason than the ring. */
+  /** For the distant hosts that are watched temporarily, the last tick of each watch. */
   readonly #watchedUntil = new Map<string, number>();
   #hosts: readonly RingMember[] = [];
+  /** The hosts that are not this node's neighbours on any ring. */
   #distant: ReadonlySet<string> = new Set();
   #ticks = 0;
 
@@ -38,7 +39,9 @@ export class PingSchedule {
     return this.#hosts.length <= 2 * reach ? [] : this.#hosts.map((it) => it.node);
   }
 
-  /** Starts a tick. @param hosts the running hosts that take part. All others are always watched. */
+  /**
+   * Starts a tick. @param hosts the running hosts, which form the rings. Others are always watched.
+   */
   tick(hosts: readonly RingMember[]): void {
     this.#ticks++;
     for (const [node, last] of this.#watchedUntil) {

@@ -1,9 +1,11 @@
 /**
- * The files that belong to one generation of a log. Its writes are in `<name>.parked` if that exists,
- * and otherwise in the shared journal.
+ * The names of a log's files. Each generation of a log has its own `<name>` (see `journalName`).
  *
- * The marker, `<name>-00000000.journal`, shows that this node has a copy, without the shared journal
- * being read.
+ * - `<name>.parked` holds the log's writes while the log is outside the shared journal (parked.ts).
+ *   If it exists, it overrides the journal.
+ * - `<name>-00000000.journal` is the _marker_. It shows that this node has a copy of the log, so
+ *   that the shared journal need not be read to find out.
+ * - `<name>.layout` names the shards after a resharding (layout_file.ts).
  */
 import { hashText } from "@mycnet/protocols/balancing";
 import type { Store } from "../../../../core/mod.ts";
@@ -14,12 +16,15 @@ import { damagedPrefix, keepDamaged } from "../../../shared/storage/damaged_file
 export const sharedName = "shards";
 
 /**
- * The version of markers and parked files. It is never raised, so that they never prevent a rollback:
- * the journal itself shuts a release out.
+ * The version of markers and parked files. It is never raised, so these files never prevent a
+ * rollback. The version of the shared journal is what keeps an older release out.
  */
 export const logFileVersion = 3;
 
-/** File names have no capitals, so the hash keeps "Cart" and "cart" apart. */
+/**
+ * Returns the base name of a generation's files. It is in lower case, so a hash keeps "Cart" and
+ * "cart" apart.
+ */
 export function journalName(log: string, generation: number, isResharded = false): string {
   const suffix = generation === 0 ? "" : `.${isResharded ? "r" : "g"}${generation}`;
   return `shards-${log.toLowerCase()}-${hashText(log).toString(16)}${suffix}`;
@@ -60,7 +65,7 @@ export async function removeDamagedJournal(store: Store, name: string): Promise<
   for (const file of await store.list()) if (pattern.test(file)) await store.remove(file);
 }
 
-/** A file of some log. Its name does not tell the capitals of the log's name. */
+/** A file of some log. The log's name cannot be recovered from the file's, so use `isOf`. */
 export interface JournalFile {
   readonly name: string;
   readonly generation: number;

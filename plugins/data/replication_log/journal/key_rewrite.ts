@@ -1,9 +1,12 @@
-/** Keeps a former state key from being needed for ever by a journal that the program never opens. */
+/**
+ * Re-encrypts the journal after a rotation of the state key. Opening the journal does that, but a
+ * program may never open it, and the former key could then never be removed.
+ */
 import { errorFields, type Host, withoutCallContext } from "../../../../core/mod.ts";
 import { configuredKeys } from "../../../shared/storage/sealing.ts";
 import type { SharedJournal } from "./shared_journal.ts";
 
-/** The time that the program gets to open the journal itself, which saves a reading of it, in ms. */
+/** The program gets this long to open the journal itself, which saves reading it twice, in ms. */
 const delayMs = 1000;
 
 /** Rewrites the journal soon, if the node has state keys. */

@@ -1,6 +1,9 @@
 /**
- * A host's note that a log has switched to a layout. With it, the host opens the right number of
- * shards before it has the records, and repeats a switch that a restore of the records has undone.
+ * A file in which a host notes that resharding has switched a log to a new layout (its number of
+ * shards, and whether it is partitioned).
+ *
+ * The coordination store has the same fact. The file lets the host open the right shards before
+ * that store answers, and repeat the switch if a restore of the store has undone it.
  */
 import { encode } from "@mycnet/protocols/codec";
 import { z } from "zod";
@@ -19,7 +22,9 @@ export function writeLayout(store: Store, log: string, layout: ShardLayout): Pro
   return store.write(layoutFile(log, layout.generation), encode({ version, ...layout }));
 }
 
-/** Returns the latest noted layout. A damaged note is left to the records. @throws `format_too_new`. */
+/**
+ * Returns the latest noted layout, or undefined if its file is damaged. @throws `format_too_new`.
+ */
 export async function readLayout(store: Store, log: string): Promise<ShardLayout | undefined> {
   const files = (await journalFiles(store))
     .filter((it) => it.name === layoutFile(log, it.generation))

@@ -1,8 +1,10 @@
 /**
- * Makes the writes of one log durable, as a member of the shared journal.
+ * Makes the writes of one log durable, as a member of the shared journal (shared_journal.ts).
  *
- * A log that cannot resume its membership joins with a summary and a checkpoint, and takes no writes
- * until then. A step that fails, as on a full disk, is repeated.
+ * If the journal's last segment has the log's summary, the log _resumes_ its membership at once.
+ * Otherwise it must _join_: it writes a summary of its shards and, if the journal lacks its earlier
+ * writes, stores a checkpoint. It takes no writes until then. A step that fails, as on a full disk,
+ * is repeated.
  */
 import type { CopyWrite } from "@mycnet/protocols/replication";
 import {
@@ -26,7 +28,7 @@ const retryMs = 1000;
  * A log's place in the shared journal.
  * - `outside`: it has yet to join.
  * - `joined`: the journal has all that the log needs, and no parked file overrides it.
- * - `evicted`: it is `outside` again after its next checkpoint.
+ * - `evicted`: its checkpoint was overdue. It may join again once a checkpoint has succeeded.
  */
 type Phase = "outside" | "joined" | "evicted";
 
@@ -62,14 +64,16 @@ export class LogDisk implements AsyncDisposable {
   readonly #stopped = new AbortController();
   #hasMarker = false;
   #phase: Phase = "outside";
-  /** Set while a join waits for its checkpoint. It ends that wait. */
+  /** Set while a join waits for its checkpoint. An eviction aborts the wait. */
   #joinWait: AbortController | undefined;
   #isStarted = false;
   /** The cluster's format, once the records are known to describe this generation. */
   #format: number | undefined;
-  #settling: Promise<void> | undefined;
-  #settleProblem: string | undefined;
+  /** The attempt in progress to join the journal and write the marker. */
+  #setup: Promise<void> | undefined;
+  #setupProblem: string | undefined;
   #retryAtMs = -Infinity;
+  /** The journal's `slowSpells` at the last call of `takeSlowness`. */
   #seenSpells: { readonly journal: ShardJournal | undefined; count: number } | undefined;
   #closing: Promise<void> | undefined;
 
@@ -104,12 +108,12 @@ export class LogDisk implements AsyncDisposable {
       host.log.error(line, { log, ...errorFields(this.damage) });
     }
     this.#isStarted = true;
-    this.#settle();
+    this.#ensureSetUp();
   }
 
   /** Why the disk takes no more entries for now, if it does not. */
   get problem(): string | undefined {
-    return this.#phase === "joined" ? this.#journal?.problem : this.#settleProblem;
+    return this.#phase === "joined" ? this.#journal?.problem : this.#setupProblem;
   }
 
   /** Returns true if the disk has been slow since the last call. */
@@ -145,7 +149,7 @@ export class LogDisk implements AsyncDisposable {
   /** Follows the cluster's format. @throws if the journal cannot be written, which is final. */
   async useFormat(format: number): Promise<void> {
     this.#format = format;
-    this.#settle();
+    this.#ensureSetUp();
     await this.#journal?.useFormat(format);
   }
 
@@ -157,7 +161,7 @@ export class LogDisk implements AsyncDisposable {
     } catch (error) {
       if (this.#shared.isCheckpointDue(this.#name, evictSegments)) this.#evict();
       // The caller reports the exact cause.
-      if (this.#phase === "evicted") this.#settleProblem = undefined;
+      if (this.#phase === "evicted") this.#setupProblem = undefined;
       throw error;
     }
     if (this.#phase === "evicted") this.#phase = "outside";
@@ -165,7 +169,7 @@ export class LogDisk implements AsyncDisposable {
 
   /** Call this a few times a second. */
   tick(): void {
-    this.#settle();
+    this.#ensureSetUp();
   }
 
   [Symbol.asyncDispose](): Promise<void> {
@@ -175,7 +179,7 @@ export class LogDisk implements AsyncDisposable {
   async #close(): Promise<void> {
     this.#stopped.abort(new MycnetError("closed", "this node stopped hosting the log"));
     await using _use = this.#use;
-    await this.#settling;
+    await this.#setup;
     this.#shared.leave(this.#name);
   }
 
@@ -192,24 +196,24 @@ export class LogDisk implements AsyncDisposable {
   }
 
   /** Joins the journal and writes the marker, unless that is done or in progress. */
-  #settle(): void {
+  #ensureSetUp(): void {
     if (this.#phase === "joined" && this.#hasMarker) return;
-    if (this.#phase === "evicted" || this.#settling !== undefined) return;
+    if (this.#phase === "evicted" || this.#setup !== undefined) return;
     const { host, log, contents } = this.#dependencies;
     if (!this.#isStarted || this.#stopped.signal.aborted || host.now() < this.#retryAtMs) return;
     // A new log creates no file before the records have confirmed its generation.
     if (!this.#hasMarker && this.#format === undefined) return;
-    this.#settling = this.#joinAndMark().then(() => {
-      this.#settleProblem = undefined;
+    this.#setup = this.#joinAndMark().then(() => {
+      this.#setupProblem = undefined;
     }, (error) => {
       // The shards stop before their disk does.
       if (this.#stopped.signal.aborted || codeOf(error) === "closed") return;
-      this.#settleProblem = `its journal cannot be written: ${textOf(error)}`;
+      this.#setupProblem = `its journal cannot be written: ${textOf(error)}`;
       this.#retryAtMs = host.now() + retryMs;
       const fields = { log, ...errorFields(error) };
       this.#log.say("warn", "Could not set up the journal of a replication log; retrying.", fields);
     }).finally(() => {
-      this.#settling = undefined;
+      this.#setup = undefined;
       contents.written();
     });
   }
@@ -226,8 +230,8 @@ export class LogDisk implements AsyncDisposable {
     const isContinued = this.damage === undefined;
     try {
       const joining = this.#shared.join(this.#name, this.#member, { isContinued, signal });
-      const isWhole = await orAborted(joining, signal);
-      if (!isWhole) {
+      const hasEarlierWrites = await orAborted(joining, signal);
+      if (!hasEarlierWrites) {
         await this.#checkpointUnlessEvicted();
         await this.#shared.unpark(this.#name);
       }
@@ -235,7 +239,7 @@ export class LogDisk implements AsyncDisposable {
       this.#shared.leave(this.#name);
       throw error;
     }
-    // Before the first entry. This may wait for disk space. If it fails, so does the next write.
+    // The version must precede the first entry. A failure here fails the next write too.
     if (this.#format !== undefined) this.#journal?.useFormat(this.#format).catch(() => {});
     this.#phase = "joined";
     this.#dependencies.contents.written();
@@ -252,15 +256,15 @@ export class LogDisk implements AsyncDisposable {
     }
   }
 
-  /** Keeps a state that cannot be stored from filling the disk with the writes of other logs. */
+  /** Leaves the journal. A log that cannot checkpoint would keep every log's segments on disk. */
   #evict(): void {
     // On a full disk the journal does not grow, and the log may still be needed for reads.
     if (this.#journal?.problem !== undefined) return;
     // The other steps of a join wait only for the disk.
-    if (this.#settling !== undefined && this.#joinWait === undefined) return;
+    if (this.#setup !== undefined && this.#joinWait === undefined) return;
     const reason = "a checkpoint is overdue";
     this.#joinWait?.abort(new MycnetError("timeout", reason));
-    this.#settleProblem = `its state cannot be stored: ${reason}`;
+    this.#setupProblem = `its state cannot be stored: ${reason}`;
     this.#shared.leave(this.#name);
     this.#phase = "evicted";
   }

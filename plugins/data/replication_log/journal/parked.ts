@@ -1,6 +1,9 @@
 /**
- * A file with all writes of a log that is not open, so that the shared journal can drop them. It has one
- * group with one record, and is replaced atomically.
+ * The _parked_ file of a log that is not open.
+ *
+ * Such a log makes no checkpoints, so its writes would keep segments of the shared journal from
+ * being deleted. They move to this file instead. It has the journal's encoding, with one group of
+ * one record, and is replaced atomically.
  */
 import type { CopyWrite } from "@mycnet/protocols/replication";
 import { errorFields, type Host, MycnetError, type Store } from "../../../../core/mod.ts";
@@ -24,7 +27,7 @@ export async function isParked(store: Store, name: string): Promise<boolean> {
   return await store.read(parkedFile(name), { offset: 0, length: 1 }) !== undefined;
 }
 
-/** Parks a log, unless it is parked: the shared journal may then have only the last of its writes. */
+/** Parks a log. An existing file is kept, since the journal may lack the writes that it holds. */
 export async function park(
   host: Host,
   store: Store,
@@ -52,8 +55,8 @@ export async function writeParked(
 }
 
 /**
- * Brings the parked files among these under the current state key. Their logs may never be opened
- * again. A file that cannot be read is left for its log to report.
+ * Re-encrypts the parked files among `files` with the current state key, as their logs may never be
+ * opened again. An unreadable file is skipped, and its log reports the damage when it opens.
  */
 export async function reencodeParked(
   host: Host,

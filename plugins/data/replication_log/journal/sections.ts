@@ -1,9 +1,13 @@
 /**
- * The records of the shared journal. Each has a section for some of the host's logs.
+ * Encodes the records of the shared journal. A record has one _section_ for each log that it
+ * covers.
  *
- * A record is the version byte, the length of its index (4 bytes), the index, and the writes of all
- * sections (`encodeCopyWrites`). The index has a kind byte, the number of writes (4), the length of
- * the log's name (1) and that name for each section. A record of only the version byte is empty.
+ * A record consists of:
+ * - the version (1 byte). A record may end here, and is then empty.
+ * - the length of the index (4 bytes).
+ * - the index. For each section, it has the kind (1 byte), the number of writes (4 bytes), the
+ *   length of the log's name (1 byte), and that name.
+ * - the writes of all sections (`encodeCopyWrites`).
  */
 import { type CopyWrite, decodeCopyWrites, encodeCopyWrites } from "@mycnet/protocols/replication";
 import { allocate } from "../../../../core/mod.ts";
@@ -16,7 +20,9 @@ import { allocate } from "../../../../core/mod.ts";
  */
 const kinds = ["writes", "summary", "start", "salvage"] as const;
 const indexStart = 5;
-/** The bytes of a section in the index, besides its name. */
+/** The offsets of the fields within a section's index entry. The name follows at `fixedBytes`. */
+const countOffset = 1;
+const nameLengthOffset = 5;
 const fixedBytes = 6;
 
 /** The part of a record that belongs to one log. */
@@ -42,8 +48,8 @@ export function encodeSections(version: number, sections: readonly Section[]): U
   let at = indexStart;
   for (const { kind, name, writes } of sections) {
     head[at] = kinds.indexOf(kind);
-    view.setUint32(at + 1, writes.length);
-    head[at + 5] = name.length;
+    view.setUint32(at + countOffset, writes.length);
+    head[at + nameLengthOffset] = name.length;
     at += fixedBytes;
     for (let letter = 0; letter < name.length; letter++) head[at++] = name.charCodeAt(letter);
   }
@@ -59,8 +65,8 @@ export function decodeSections(record: Uint8Array): Section[] {
   const sections: Section[] = [];
   let taken = 0;
   for (let at = indexStart; at < indexEnd;) {
-    const count = view.getUint32(at + 1);
-    const end = at + fixedBytes + record[at + 5];
+    const count = view.getUint32(at + countOffset);
+    const end = at + fixedBytes + record[at + nameLengthOffset];
     const name = String.fromCharCode(...record.subarray(at + fixedBytes, end));
     sections.push({ kind: kinds[record[at]], name, writes: writes.slice(taken, taken + count) });
     taken += count;

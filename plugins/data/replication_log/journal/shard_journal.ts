@@ -1,4 +1,7 @@
-/** The journal of the shards' writes: its version, its backlog and its disk's speed. */
+/**
+ * Wraps the segment files of the shared journal (a write-ahead log) with three things: the version
+ * byte of its records, a limit on the bytes in flight, and the detection of a slow or stalled disk.
+ */
 import type { Host, Store } from "../../../../core/mod.ts";
 import { Journal, type JournalOptions, maxWaitingBytes } from "../../../shared/journal/journal.ts";
 import { currentRelease } from "../../../shared/node/release.ts";
@@ -6,16 +9,19 @@ import { checkFormat, formatVersions } from "../../../shared/storage/formats.ts"
 import { RecordCipher } from "../../../shared/storage/record_cipher.ts";
 
 /**
- * The version of the previous release, which is written until the upgrade is finalized. All versions
- * have one layout. A higher one keeps out an older release, which would replay the journal before it
- * learns the cluster's format.
+ * The previous release's version, which is written until the upgrade is finalized. All versions
+ * have the same layout. A higher number only keeps out an older release, which would otherwise
+ * replay the journal before it learns that the cluster no longer admits it.
  */
 const previousVersion = 7;
 /** A checkpoint is due once this many segments are full. */
 export const checkpointSegments = 4;
 /** A write that takes longer counts as a stalled disk, in ms. */
 const stalledMs = 10_000;
-/** A disk is slow once it has spent `stalledMs` on consecutive writes that each took this long, in ms. */
+/**
+ * A write that takes this long is slow, in ms. A run of them that lasts `stalledMs` is a slow
+ * spell.
+ */
 const slowWriteMs = 1000;
 /** Time beyond this since the last tick is a pause of the process, not the disk's delay, in ms. */
 const maxTickGapMs = 600;
@@ -32,7 +38,7 @@ export interface ShardJournalOptions
 export class ShardJournal implements AsyncDisposable {
   /** The files. Append only through this class. */
   readonly segments: Journal;
-  /** How often the disk has been slow for a while. */
+  /** The number of slow spells so far. See `slowWriteMs`. */
   slowSpells = 0;
   readonly #host: Host;
   readonly #onWritten: () => void;
@@ -102,7 +108,9 @@ export class ShardJournal implements AsyncDisposable {
     return maxWaitingBytes / 4 - this.#waitingBytes;
   }
 
-  /** True if enough segments are full, from this one on. On a full disk, one is enough. */
+  /**
+   * True if `enough` segments are full, starting at segment `from`. On a full disk, one suffices.
+   */
   isCheckpointDue(from: number, enough: number = checkpointSegments): boolean {
     return this.segments.segment - from >= (this.segments.lacksRoom ? 1 : enough);
   }

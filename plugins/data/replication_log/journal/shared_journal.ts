@@ -1,13 +1,15 @@
 /**
- * The journal that all logs of a host share, so that their writes share each fdatasync.
+ * The write-ahead log that all logs of a host share, so that their writes share each fdatasync.
  *
- * An open log is a *member*. Every segment starts with a summary of each member, so after a checkpoint
- * a member needs no older segment, however long it has been idle. A log that is not open can make
- * neither. With the next segment it is *parked* instead: its writes go to a file of their own, until it
- * joins again. A member whose checkpoint is overdue is *evicted*, and then parked too.
+ * The difficulty is deleting old segments, since any one log could keep them all alive:
+ * - An open log is a _member_. Every segment starts with a _summary_ of each member: its positions
+ *   and unapplied entries. After a checkpoint of its states, a member needs no older segment.
+ * - A _closed_ log makes neither summaries nor checkpoints. When the next segment starts it is
+ *   _parked_: its writes move to a file of their own (parked.ts), until it joins again.
+ * - A member whose checkpoint is overdue is _evicted_, and then parked too.
  *
- * If the journal is damaged, every log is parked with what was readable, and a new journal starts.
- * Each log then repairs itself when it is next opened, which may be much later.
+ * If the journal is damaged, every log is parked with its readable writes, and a new journal
+ * starts. Each log repairs itself when it is next opened, which may be much later.
  */
 import { type CopyWrite, copyWriteBytes } from "@mycnet/protocols/replication";
 import {
@@ -45,7 +47,10 @@ const maxSegmentBytes = 32 * 1024 * 1024;
 const pieceBytes = 4 * 1024 * 1024;
 /** A member is evicted once it holds up this many segments, if its checkpoint fails or is overdue. */
 export const evictSegments: number = 3 * checkpointSegments;
-/** A checkpoint is overdue after this long, in ms. Under load, segments alone fill too fast to tell. */
+/**
+ * A checkpoint is overdue after this long, in ms. Under load, even a prompt one spans many
+ * segments.
+ */
 const overdueMs = 10_000;
 /** How long a drop waits for the next segment, and then for the checkpoints, in ms. */
 const eraseWaitMs = 30_000;
@@ -65,7 +70,7 @@ export interface JournalMember {
 
 /** Options of {@linkcode SharedJournal.join}. */
 export interface JoinOptions {
-  /** True if the log has gone on from what `read` has returned, and that was whole. */
+  /** True if the log continues from the writes that `read` returned, and those were undamaged. */
   readonly isContinued: boolean;
   readonly signal: AbortSignal;
 }
@@ -83,7 +88,7 @@ interface Membership {
 /** A log that has writes in the journal, but is not a member. */
 interface ClosedLog {
   readonly neededFrom: number;
-  /** False once a segment lacks its summary, or it may have been parked. */
+  /** False once a segment lacks the log's summary, or the log may have been parked. */
   canResume: boolean;
   /** Resolves once its last writes have ended. */
   readonly written?: Promise<void> | undefined;
@@ -105,15 +110,18 @@ export class SharedJournal implements AsyncDisposable {
   readonly #store: Store;
   readonly #written: () => void;
   readonly #log: RateLimitedLogger;
-  /** Runs all that opens, reads or removes files, one at a time. */
-  readonly #turns = new SerialQueue(4096, "operations are waiting for the journal of the shards");
+  /** Serializes the operations that open, read or remove files. */
+  readonly #fileOperations = new SerialQueue(
+    4096,
+    "operations are waiting for the journal of the shards",
+  );
   readonly #members = new Map<string, Membership>();
   readonly #closed = new Map<string, ClosedLog>();
   /** The logs whose parked file may return after a crash, since its removal has failed. */
   readonly #unparking = new Set<string>();
   /**
-   * The store's files at the first use, and the parked files since. Each look at the disk takes a
-   * turn of the event loop, so the logs would otherwise open one after another.
+   * The store's files at the first use, plus the files parked since. Each look at the disk takes a
+   * turn of the event loop, so without this list the logs would open one after another.
    */
   #knownFiles: Set<string> | undefined;
   /** Lets logs that open together share one reading of the journal. */
@@ -152,7 +160,7 @@ export class SharedJournal implements AsyncDisposable {
 
   /** Returns the writes of a log that is not a member, if it has any. @throws as `ShardJournal.open`. */
   read(name: string): Promise<StoredLog | undefined> {
-    return this.#turns.take(async () => {
+    return this.#fileOperations.take(async () => {
       await this.#openExisting();
       const parked = this.#mayBeParked(name)
         ? await readParked(this.#host, this.#store, name)
@@ -162,21 +170,23 @@ export class SharedJournal implements AsyncDisposable {
     });
   }
 
-  /** Brings the journal and the parked files under the current state key, as opening them does. */
+  /** Opens the journal, which re-encrypts it and the parked files with the current state key. */
   async rewrite(): Promise<void> {
     await using _use = this.use();
-    await this.#turns.take(() => this.#openExisting());
+    await this.#fileOperations.take(() => this.#openExisting());
   }
 
   /** Durably replaces all writes of a log that is not a member. */
   replace(name: string, log: StoredLog): Promise<void> {
-    return this.#turns.take(() => {
+    return this.#fileOperations.take(() => {
       this.#knownFiles?.add(parkedFile(name));
       return writeParked(this.#host, this.#store, name, log);
     });
   }
 
-  /** Makes a log a member again, if it can simply go on from what {@linkcode read} has returned. */
+  /**
+   * Makes a closed log a member again without any write. Returns false if it must `join` instead.
+   */
   resume(name: string, member: JournalMember): boolean {
     const closed = this.#closed.get(name);
     if (!closed?.canResume || this.#unparking.has(name)) return false;
@@ -194,31 +204,31 @@ export class SharedJournal implements AsyncDisposable {
    */
   async join(name: string, member: JournalMember, options: JoinOptions): Promise<boolean> {
     const { isContinued, signal } = options;
-    const { journal, membership, isWhole } = await this.#turns.take(async () => {
+    const { journal, membership, hasEarlierWrites } = await this.#fileOperations.take(async () => {
       signal.throwIfAborted();
       const journal = await this.#open();
       const { segments } = journal;
-      // The rest of the segment lets a log start a term on a full disk, so that it can be read.
+      // On a full disk, the summary may still fit in the open segment. The log can then be read.
       const fits = isContinued && summaryBytes(member) < segments.freeBytes;
       if (!fits) await segments.checkRoom();
       const closed = this.#closed.get(name);
       const mayBeParked = this.#unparking.has(name) || await this.#isParked(name);
-      const isWhole = closed !== undefined && isContinued && !mayBeParked;
-      if (closed !== undefined && !isWhole) await this.#park(name);
+      const hasEarlierWrites = closed !== undefined && isContinued && !mayBeParked;
+      if (closed !== undefined && !hasEarlierWrites) await this.#park(name);
       signal.throwIfAborted();
-      const neededFrom = isWhole ? closed.neededFrom : segments.segment;
+      const neededFrom = hasEarlierWrites ? closed.neededFrom : segments.segment;
       const membership: Membership = { member, neededFrom, isSummarized: false };
       this.#closed.delete(name);
       this.#cache.delete(name);
       this.#members.set(name, membership);
-      return { journal, membership, isWhole };
+      return { journal, membership, hasEarlierWrites };
     });
-    for (const section of summarySections(name, member, isWhole)) {
+    for (const section of summarySections(name, member, hasEarlierWrites)) {
       signal.throwIfAborted();
       await journal.append(encodeSections(journal.version, [section]));
     }
     membership.isSummarized = true;
-    return isWhole;
+    return hasEarlierWrites;
   }
 
   /** Removes the parked file of a member, if it has one. */
@@ -284,22 +294,22 @@ export class SharedJournal implements AsyncDisposable {
   /** Removes all writes of dropped logs from the disk, by replacing every segment. */
   async erase(names: readonly string[]): Promise<void> {
     await using _use = this.use();
-    const journal = await this.#turns.take(async () => {
+    const journal = await this.#fileOperations.take(async () => {
       await this.#openExisting();
       for (const name of names) this.#closed.delete(name);
-      // First all that needs no room, since the disk may be full.
+      // The steps that need no free space come first, since the disk may be full.
       await removeDamagedJournal(this.#store, sharedName);
-      if (this.journal !== undefined) await this.#dropUnneeded();
+      if (this.journal !== undefined) await this.#deleteUnneededSegments();
       return this.journal;
     });
     if (journal === undefined) return;
-    await this.#limitWait(journal.segments.endSegment());
-    await this.#limitWait(journal.append(Uint8Array.of(journal.version)));
+    await this.#withEraseTimeout(journal.segments.endSegment());
+    await this.#withEraseTimeout(journal.append(Uint8Array.of(journal.version)));
     const { segment } = journal.segments;
     await Promise.all([...this.#members.keys()].map((it) => this.#compactOrEvict(it)));
-    await this.#turns.take(async () => {
+    await this.#fileOperations.take(async () => {
       await this.#parkAll((it) => it.neededFrom < segment);
-      await this.#dropUnneeded();
+      await this.#deleteUnneededSegments();
     });
     if (journal.segments.firstSegment >= segment) return;
     throw new MycnetError("conflict", "a log still needs the older segments");
@@ -322,10 +332,10 @@ export class SharedJournal implements AsyncDisposable {
   }
 
   async #close(): Promise<void> {
-    // Not in turn, because an earlier turn may be waiting for disk space until this.
+    // Closing starts outside the queue: a queued operation may wait for disk space until then.
     const { journal } = this;
     const closing = journal?.[Symbol.asyncDispose]();
-    await this.#turns.take(async () => {
+    await this.#fileOperations.take(async () => {
       await (this.journal === journal ? closing : this.journal?.[Symbol.asyncDispose]());
       this.journal = undefined;
       this.#knownFiles = undefined;
@@ -334,19 +344,19 @@ export class SharedJournal implements AsyncDisposable {
     });
   }
 
-  async #limitWait(work: Promise<void>): Promise<void> {
-    const late = new AbortController();
+  async #withEraseTimeout(work: Promise<void>): Promise<void> {
+    const timeout = new AbortController();
     const message = `the journal of the shards has waited for ${eraseWaitMs / 1000} s`;
     using _timer = this.#host.after(
       eraseWaitMs,
-      () => late.abort(new MycnetError("timeout", message)),
+      () => timeout.abort(new MycnetError("timeout", message)),
     );
-    await orAborted(work, late.signal);
+    await orAborted(work, timeout.signal);
   }
 
   async #compactOrEvict(name: string): Promise<void> {
     try {
-      await this.#limitWait(this.compact(name));
+      await this.#withEraseTimeout(this.compact(name));
     } catch {
       this.#members.get(name)?.member.evict(); // The log tries again, and reports the error.
     }
@@ -406,7 +416,7 @@ export class SharedJournal implements AsyncDisposable {
   #openFiles(logs: Map<string, ReadLog>): Promise<ShardJournal> {
     return ShardJournal.open(this.#host, this.#store, {
       name: sharedName,
-      replay: (record, segment) => collect(logs, decodeSections(record), segment),
+      replay: (record, segment) => addSections(logs, decodeSections(record), segment),
       summary: (version) => this.#summarize(version),
       nextSegmentBytes: () => {
         const shards = this.#members.values().reduce((sum, it) => sum + it.member.shards, 0);
@@ -443,7 +453,7 @@ export class SharedJournal implements AsyncDisposable {
     await Promise.all(closed.values().map((it) => it.written));
     try {
       await segments.reread((record, segment) => {
-        collect(logs, decodeSections(record).filter((it) => logs.has(it.name)), segment);
+        addSections(logs, decodeSections(record).filter((it) => logs.has(it.name)), segment);
       });
     } catch (error) {
       if (codeOf(error) !== "corrupted") throw error;
@@ -474,7 +484,7 @@ export class SharedJournal implements AsyncDisposable {
   #trimSoon(): void {
     if (this.#isTrimDue) return;
     this.#isTrimDue = true;
-    this.#turns.take(() => this.#trim()).catch((error) => {
+    this.#fileOperations.take(() => this.#trim()).catch((error) => {
       if (codeOf(error) === "closed") return;
       const line = "Could not shorten the journal of this node's shards; retrying.";
       this.#log.say("warn", line, errorFields(error));
@@ -485,17 +495,17 @@ export class SharedJournal implements AsyncDisposable {
     this.#isTrimDue = false;
     const { journal } = this;
     if (journal === undefined) return;
-    await this.#dropUnneeded();
+    await this.#deleteUnneededSegments();
     // Parking would wait for a write that has no room, and hold up the removals that make room.
     if (journal.segments.lacksRoom && journal.isBusy) return;
-    // Early, while the disk has room for the file.
+    // Closed logs are parked early, while the disk has room for their files.
     await this.#parkAll((it) =>
       !it.canResume || journal.isCheckpointDue(it.neededFrom, evictSegments)
     );
-    await this.#dropUnneeded();
+    await this.#deleteUnneededSegments();
   }
 
-  #dropUnneeded(): Promise<void> {
+  #deleteUnneededSegments(): Promise<void> {
     const { segments } = this.journal!;
     const needed = [...this.#members.values(), ...this.#closed.values()].map((it) => it.neededFrom);
     return segments.drop(Math.min(segments.segment, ...needed));
@@ -509,15 +519,15 @@ function summaryBytes(member: JournalMember): number {
 }
 
 /**
- * Splits the summary of a log that joins. If it follows the earlier writes, only the last section
- * counts as a summary, because a crash may cut off the rest.
+ * Splits the summary of a joining log into sections of bounded size. If the journal has the log's
+ * earlier writes, only the last section is marked as a summary, since a crash may cut it off.
  */
 function* summarySections(
   name: string,
   member: JournalMember,
-  follows: boolean,
+  hasEarlierWrites: boolean,
 ): Generator<Section> {
-  let kind: Section["kind"] = follows ? "writes" : "start";
+  let kind: Section["kind"] = hasEarlierWrites ? "writes" : "start";
   let writes: CopyWrite[] = [];
   let bytes = 0;
   for (const write of member.summary()) {
@@ -529,7 +539,7 @@ function* summarySections(
     writes = [];
     bytes = 0;
   }
-  yield { kind: follows ? "summary" : kind, name, writes };
+  yield { kind: hasEarlierWrites ? "summary" : kind, name, writes };
 }
 
 function emptyLog(): ReadLog {
@@ -537,7 +547,11 @@ function emptyLog(): ReadLog {
 }
 
 /** Adds the sections of a record to their logs. */
-function collect(logs: Map<string, ReadLog>, sections: readonly Section[], segment: number): void {
+function addSections(
+  logs: Map<string, ReadLog>,
+  sections: readonly Section[],
+  segment: number,
+): void {
   for (const { kind, name, writes } of sections) {
     const log = logs.getOrInsertComputed(name, emptyLog);
     if (kind === "start") log.writes = [];

@@ -1,4 +1,9 @@
-/** Tells a stop of several nodes whether this node's holders have work that still has time. */
+/**
+ * Tells joint_stop.ts whether this node still runs work that needs the cluster.
+ *
+ * A _holder_ is a plugin's registration of work or data that a drain must hand over, such as
+ * running jobs. A busy holder counts only until its time in the drain is up.
+ */
 import {
   type Holder,
   type Host,
@@ -8,14 +13,14 @@ import {
   textOf,
 } from "../../../../core/mod.ts";
 
-/** What the `work` stage tells its holders. */
+/** The arguments with which a drain calls the holders of its `work` stage. */
 interface WorkRequest {
   readonly workMs: number;
   /** True if the drain was given a timeout, which replaces those of the holders. */
   readonly isExplicit?: boolean | undefined;
 }
 
-/** Reads `Holder.isBusy`. It is a holder itself, to learn when the time for work begins. */
+/** Polls the node's holders. It is a holder itself only to learn when a drain begins. */
 export class BusyHolders implements Holder {
   readonly stage = "work";
   readonly #host: Host;
@@ -37,30 +42,32 @@ export class BusyHolders implements Holder {
     this.#drain = { sinceMs: this.#host.now(), workMs, isExplicit };
   }
 
-  /** True if any holder is busy. */
+  /** True if any holder is busy and still has time. */
   hasWork(): boolean {
     // Every holder is asked, because one may remember what it sees for its later answers.
-    const answers = this.#holders.entries().map((it) => this.#ask(it) && this.#hasTime(it.value));
+    const answers = this.#holders.entries().map((it) =>
+      this.#isTrue(it) && this.#hasTime(it.value)
+    );
     return answers.includes(true);
   }
 
   /** True if any holder is needed. See `Holder.isNeeded`. */
   isNeeded(): boolean {
-    return this.#holders.entries().some((it) => it.value !== this && this.#ask(it, "isNeeded"));
+    return this.#holders.entries().some((it) => it.value !== this && this.#isTrue(it, "isNeeded"));
   }
 
-  /** True if a busy holder has a longer timeout than the node's, and that has not passed. */
+  /** True if a busy holder is still within its own timeout, which is longer than the node's. */
   hasLongWork(): boolean {
     const drain = this.#drain;
     if (drain === undefined || drain.isExplicit) return false;
     return this.#holders.entries().some((it) => {
       const { stage = "data", drainTimeoutMs = 0 } = it.value;
       const isLong = stage !== "data" && drainTimeoutMs > drain.workMs;
-      return isLong && this.#hasTime(it.value) && this.#ask(it);
+      return isLong && this.#hasTime(it.value) && this.#isTrue(it);
     });
   }
 
-  #ask(
+  #isTrue(
     { plugin, value: holder }: LiveEntry<Holder>,
     question: "isBusy" | "isNeeded" = "isBusy",
   ): boolean {
@@ -74,7 +81,7 @@ export class BusyHolders implements Holder {
   }
 
   #hasTime({ stage = "data", drainTimeoutMs = 0 }: Holder): boolean {
-    // Work on data is handed back after its timeout. Those who wait for it set the limit.
+    // Work on data has no limit here. The nodes that wait for it apply their own.
     if (this.#drain === undefined || stage === "data") return true;
     const { sinceMs, workMs } = this.#drain;
     return this.#host.now() - sinceMs < Math.max(workMs, drainTimeoutMs);

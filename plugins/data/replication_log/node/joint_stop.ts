@@ -1,9 +1,12 @@
 /**
  * Keeps a stopping node in service while running work needs it, as when a whole cluster stops.
  *
- * One node may always go if other hosts carry its shards. Every further one may be a backup, a Raft
- * voter or the host of a session that the work needs, so it stays until no work runs. A node says
- * that it is stopping before it asks the others, so two that stop together never both go first.
+ * If all nodes stopped at once, jobs and requests that are finishing would lose the shards and the
+ * Raft quorum that they need. So a stopping node polls its peers, and stays while any has work. The
+ * exception is a node that stops alone and whose shards other hosts carry: it goes at once.
+ *
+ * A node reports that it is stopping before it polls, so two that stop together cannot both
+ * conclude that they are alone.
  */
 import { decode } from "@mycnet/protocols/codec";
 import { z } from "zod";
@@ -49,7 +52,7 @@ const reportSchema = z.lazy(() =>
 /** A node's answer. */
 type StopReport = z.infer<typeof reportSchema>;
 
-/** Stands for a node that has never answered in time. A job may be blocking its event loop. */
+/** The report assumed for a node that has never answered in time. A job may be blocking it. */
 const unheard: StopReport = { isStopping: false, hasWork: true };
 
 /** The dependencies of {@linkcode JointStop}. */
@@ -70,7 +73,7 @@ export class JointStop implements Disposable {
   /** When each full node that is not linked again has gone, the earliest first. */
   readonly #departedMs = new Map<string, number>();
   #reports = new Map<string, StopReport>();
-  /** When a node last failed to answer. A blocked one handles its signal only afterwards. */
+  /** When a node last failed to answer. A blocked node may not have seen its stop signal yet. */
   #silenceMs = -Infinity;
   #phase: "running" | "stopping" | "closingPorts" = "running";
 
@@ -103,17 +106,17 @@ export class JointStop implements Disposable {
     const finished = moved.then(() => void (hasMoved = true));
     while (host.now() < untilMs && !this.#owned.disposed) {
       const own = this.#ownReport();
-      await this.#askPeers();
+      await this.#refreshReports();
       const busy = [own, this.#ownReport(), ...this.#reports.values()].filter((it) => it.hasWork);
       if (busy.length === 0) return;
-      const seenMs = Math.min(host.now(), sinceMs + maxClosingMs);
-      // Such a node's drain has yet to start.
-      if (busy.some((it) => it.isClosingPorts)) untilMs = seenMs + limitMs;
-      if (busy.some((it) => it.hasLongWork)) untilMs = Math.max(untilMs, seenMs + handBackMs);
+      const extendFromMs = Math.min(host.now(), sinceMs + maxClosingMs);
+      // A node that is still closing its ports has not started its drain, so the limit restarts.
+      if (busy.some((it) => it.isClosingPorts)) untilMs = extendFromMs + limitMs;
+      if (busy.some((it) => it.hasLongWork)) untilMs = Math.max(untilMs, extendFromMs + handBackMs);
       for (const log of hosted.values()) log.cancelMoves();
       if (!hasMoved) await raceTimeout(host, pollMs, finished, () => {});
       if (!hasMoved) continue;
-      // A node that keeps running starts new work forever.
+      // Only wait for nodes that stop too, or may be about to. Others start new work forever.
       const mayGetSignal = host.now() - Math.max(sinceMs, this.#silenceMs) < signalSpreadMs;
       const mayEnd = mayGetSignal || busy.some((it) => it.isStopping);
       if (!mayEnd || !this.#isNeeded()) return;
@@ -152,10 +155,10 @@ export class JointStop implements Disposable {
     );
   }
 
-  async #askPeers(): Promise<void> {
+  async #refreshReports(): Promise<void> {
     const { host, peers, channel } = this.#dependencies;
     const reports = new Map<string, StopReport>();
-    const ask = async (link: PeerLink): Promise<void> => {
+    const requestReport = async (link: PeerLink): Promise<void> => {
       const { id } = link.peer;
       using request = channel.request(link, statusType);
       const answered = request.answer.then(readReport);
@@ -170,7 +173,7 @@ export class JointStop implements Disposable {
       );
       if (report !== undefined) reports.set(id, report);
     };
-    await Promise.all(peers.links().filter((it) => it.peer.type !== "hyphae").map(ask));
+    await Promise.all(peers.links().filter((it) => it.peer.type !== "hyphae").map(requestReport));
     this.#reports = reports;
   }
 

@@ -1,4 +1,10 @@
-/** The replication logs that a node hosts, and operators' commands on any log. */
+/**
+ * All replication logs that a node hosts.
+ *
+ * `Logs` owns what they share: the channel to other hosts, the failure detector, the journal, flow
+ * control and the periodic tick. It routes incoming batches to their logs, and is the entry point
+ * for operators' commands on any log.
+ */
 import { encode } from "@mycnet/protocols/codec";
 import { isAssembled } from "@mycnet/protocols/frame";
 import {
@@ -134,22 +140,25 @@ export class Logs implements AsyncDisposable {
   readonly #sweeper: Sweeper;
   #hostedShards = 0;
   #isClosing = false;
+  /** Set during a leave that may still be cancelled. See `PlacementContext.handoverWorkMs`. */
   #handoverWorkMs: number | undefined;
   /** The settings that placement depends on, as of the last tick. */
-  #settings = "";
+  #lastSettings = "";
   /** The state of the shared journal at the last tick. */
-  #disk = "";
+  #lastDiskState = "";
   #ticks: Disposable | undefined;
   #drain: { readonly returns: boolean } | undefined;
 
   constructor(dependencies: LogsDependencies) {
     this.#dependencies = dependencies;
     const { host, policy, peers, config, store } = dependencies;
-    const channel = this.#channel = new Channel(host, peers, this.#stopped.signal);
-    const flusher = this.#flusher = new Flusher(host, () => {
+    const channel = new Channel(host, peers, this.#stopped.signal);
+    const flusher = new Flusher(host, () => {
       this.#storage?.shared.commit();
       channel.flush();
     });
+    this.#channel = channel;
+    this.#flusher = flusher;
     this.layouts = layoutChanges({ ...dependencies, signal: this.#stopped.signal });
     this.#budgets = entryBudgets(dependencies.memoryLimitBytes);
     this.#windows = new CopyWindows(host);
@@ -211,10 +220,7 @@ export class Logs implements AsyncDisposable {
     return this.#sweeper.unhosted;
   }
 
-  host(
-    definition: ReshardableLog,
-    open: OpenState,
-  ): HostedLog {
+  host(definition: ReshardableLog, open: OpenState): HostedLog {
     const { policy, identity: { self } } = this.#dependencies;
     validateStrictly("host", { ...definition, name: definition?.name ?? "" }, definitionRules);
     const { name, shards = defaultShards, durability = "disk", ifLost = "fail" } = definition;
@@ -237,7 +243,7 @@ export class Logs implements AsyncDisposable {
       ifLost,
       partitioned: definition.partitioned ?? false,
       keepsEpochs: definition.keepsEpochs ?? false,
-      // It rises when a node adds a version of its engine's code.
+      // A getter, because the version rises when the node adds a version of its engine's code.
       get version() {
         return definition.version ?? 0;
       },
@@ -383,7 +389,7 @@ export class Logs implements AsyncDisposable {
       hostedLogs: () => this.hosted.size,
       hostedShards: () => this.#hostedShards,
       closed: () => {
-        this.#closed(log);
+        this.#handleClosed(log);
         parts.closed();
       },
     });
@@ -403,7 +409,8 @@ export class Logs implements AsyncDisposable {
     const { host, coordination, identity: { self } } = this.#dependencies;
     const hosted = this.#logs;
     const { signal } = this.#stopped;
-    const [channel, inquirers] = [this.#channel, this.#inquirers];
+    const channel = this.#channel;
+    const inquirers = this.#inquirers;
     const isRemoved = (node: string): boolean => isRemovedNode(this.#dependencies, node);
     return { host, self, coordination, channel, hosted, inquirers, isRemoved, signal };
   }
@@ -415,18 +422,18 @@ export class Logs implements AsyncDisposable {
   #tick(): void {
     const { copies, minCopies, minDatacenters } = this.#dependencies.config;
     const settings = `${copies} ${minCopies} ${minDatacenters}`;
-    if (settings !== this.#settings) this.hosted.forEach((it) => it.planLater());
-    this.#settings = settings;
+    if (settings !== this.#lastSettings) this.hosted.forEach((it) => it.planLater());
+    this.#lastSettings = settings;
     this.#monitor.tick(this.#tickMs);
     this.#windows.tick();
     this.#storage?.shared.tick();
     const journal = this.#storage?.shared.journal;
     const disk = `${journal?.segments.segment} ${journal?.problem} ${journal?.slowSpells}`;
-    for (const log of this.hosted.values()) log.tick(disk !== this.#disk);
-    this.#disk = disk;
+    for (const log of this.hosted.values()) log.tick(disk !== this.#lastDiskState);
+    this.#lastDiskState = disk;
   }
 
-  #closed(log: LogHost): void {
+  #handleClosed(log: LogHost): void {
     this.#hostedShards -= log.placers.length;
     this.hosted.delete(log.id);
     this.#sweeper.restart();
@@ -438,9 +445,11 @@ export class Logs implements AsyncDisposable {
   #receive(link: PeerLink, route: string, body: Uint8Array): void {
     const batches = route === "" ? splitHostBatch(body) : [[route, body] as const];
     let isHeard = false;
-    for (const [log, batch] of batches) isHeard = this.#receiveBatch(link, log, batch) || isHeard;
+    for (const [log, batch] of batches) {
+      if (this.#receiveBatch(link, log, batch)) isHeard = true;
+    }
     if (isHeard) this.#monitor.heard(link.peer.id);
-    this.#channel.flush(); // Reads wait for these answers.
+    this.#channel.flush(); // Reads on other hosts wait for the answers about their leases.
   }
 
   /** Returns false if the batch is ignored or refused. */

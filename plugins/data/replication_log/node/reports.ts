@@ -52,7 +52,7 @@ export function logHealth(logs: Logs, { copies }: LogConfig): HealthReport {
 /** True if a shard that exists is out of service, and no failover is about to end that. */
 function hasOutage(log: LogHost): boolean {
   if (log.problem === undefined) return log.placers.some((it) => it.health.isOutage);
-  // This node judges no shard now, and the other hosts may have the same problem.
+  // This node cannot assess its shards now, so it checks whether any member's host still serves.
   const { self, monitor } = log.dependencies;
   const serves = (node: string): boolean =>
     node !== self.node && isRunning(monitor.stateOf(node, log.id, log.host.now()));
@@ -61,12 +61,12 @@ function hasOutage(log: LogHost): boolean {
   );
 }
 
-/** Reports the logs that take no more data. A deploy may be the remedy, so it is not held up. */
+/** Reports the logs that take no more data. Deploys stay allowed, as one may be the remedy. */
 export function growthHealth(logs: Logs): HealthReport {
   const reasons = [...logs.serving].flatMap(([name, { placers, replicator }]) => {
     const shortages = placers.flatMap(({ shard }) => replicator.diskShortage(shard) ?? []);
     if (shortages.length === 0) return [];
-    return `"${name}" takes no more data in ${count(shortages.length)}: ${shortages[0]}`;
+    return `"${name}" takes no more data in ${countShards(shortages.length)}: ${shortages[0]}`;
   });
   if (reasons.length === 0) return { status: "healthy" };
   const reason = reasons.slice(0, maxReasons).join("; ");
@@ -89,7 +89,9 @@ function problemsOf(name: string, log: LogHost): string[] {
   const describe = (placers: ShardPlacer[], state: string, why: string | undefined) => {
     const numbers = placers.map((it) => it.shard.number);
     const list = numbers.slice(0, maxNamed).join(", ") + (numbers.length > maxNamed ? ", ..." : "");
-    return `"${name}" has ${count(numbers.length)} ${state} (${list}); shard ${numbers[0]}: ${why}`;
+    return `"${name}" has ${countShards(numbers.length)} ${state} (${list}); shard ${
+      numbers[0]
+    }: ${why}`;
   };
   const problems: string[] = [];
   if (log.holdDownReason !== undefined) {
@@ -113,7 +115,7 @@ function problemsOf(name: string, log: LogHost): string[] {
   return problems;
 }
 
-/** One reason for all logs, since on a single host it is true of each. */
+/** Returns one warning for all logs with single copies, since on a lone host each log has them. */
 function singleCopyProblem(logs: Logs): string[] {
   const names: string[] = [];
   let shards = 0;
@@ -125,15 +127,16 @@ function singleCopyProblem(logs: Logs): string[] {
   if (names.length === 0) return [];
   if (names.length === 1) {
     return [
-      `${names[0]} has only one copy of ${count(shards)}; in production, host it on more nodes`,
+      `${names[0]} has only one copy of ${
+        countShards(shards)
+      }; in production, host it on more nodes`,
     ];
   }
   const more = names.length > maxReasons ? ` and ${names.length - maxReasons} more` : "";
   const list = names.slice(0, maxReasons).join(", ") + more;
+  const total = countShards(shards);
   return [
-    `this node has only one copy of ${
-      count(shards)
-    } (${list}); in production, host them on more nodes`,
+    `this node has only one copy of ${total} (${list}); in production, host them on more nodes`,
   ];
 }
 
@@ -147,12 +150,12 @@ function countSingleCopies(log: LogHost): number {
 
 function isUnavailable(log: LogHost, { shard, health }: ShardPlacer): boolean {
   if (log.problem === undefined) return log.lacksRecords || health.problem !== undefined;
-  // This node judges no shard now, and no other host may exist to do it.
+  // This node cannot assess its shards now. It counts those that no other host could report.
   const members = log.records.get(shard.number)?.members ?? [];
   return members.every((it) => it.lost || it.node === log.replicator.self);
 }
 
-function count(shards: number): string {
+function countShards(shards: number): string {
   return shards === 1 ? "1 shard" : `${shards} shards`;
 }
 
@@ -179,7 +182,7 @@ function restartHoldings(name: string, log: LogHost): Holding[] {
   if (log.state === undefined) return []; // No shard answers from this node's copies.
   const needed = log.placers.filter((it) => it.dependence !== undefined);
   return Array.from(Map.groupBy(needed, (it) => it.redundancy), ([redundancy, placers]) => {
-    const shards = `${count(placers.length)} of "${name}"`;
+    const shards = `${countShards(placers.length)} of "${name}"`;
     return {
       name: shards,
       redundancy,
@@ -192,7 +195,7 @@ function hostedHoldings(logs: Logs): Holding[] {
   return [...logs.serving].filter(([, log]) => log.heldShards > 0).map(([name, log]) => {
     const transfers = logs.transfers.of(name);
     return {
-      name: `${count(log.heldShards)} of "${name}"${progressOf(transfers)}`,
+      name: `${countShards(log.heldShards)} of "${name}"${progressOf(transfers)}`,
       obstacle: obstacleOf(name, log) ?? failureOf(transfers),
       blocker: blockerOf(name, log),
     };
@@ -213,7 +216,7 @@ function failureOf(transfers: readonly Transfer[]): string | undefined {
 
 function blockerOf(name: string, { dependentShards }: LogHost): string | undefined {
   if (dependentShards === 0) return undefined;
-  return `${count(dependentShards)} of "${name}" would have too few copies to answer; ` +
+  return `${countShards(dependentShards)} of "${name}" would have too few copies to answer; ` +
     "host it on another node, or lower plugins.replication-log.minCopies " +
     "(or minDatacenters) on all hosts";
 }

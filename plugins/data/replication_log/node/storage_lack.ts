@@ -12,7 +12,7 @@ export interface NodeStorage {
   readonly disk: Pick<Databases, "unavailable"> | undefined;
 }
 
-/** Returns why a copy on this node would not outlive the process, if it would not. */
+/** Returns why a copy on this node would not survive a restart, or undefined if it may hold one. */
 export function storageLack(node: NodeStorage, log: ReshardableLog): StorageLack | undefined {
   const { config, identity: { self }, store, disk } = node;
   const remedy = "host it on nodes that keep their state folder, such as the full nodes";
@@ -21,7 +21,7 @@ export function storageLack(node: NodeStorage, log: ReshardableLog): StorageLack
     return { reason: "plugins.replication-log.persistent is false", remedy, isIntended: true };
   }
   if (store === undefined) return undefined;
-  // On a server, a store in memory was asked for. The client of a script has one by default.
+  // A server has an in-memory store only on purpose, so it may host. A client has one by default.
   if (store.isInMemory && self.type !== "hyphae") return undefined;
   if (!log.usesDatabases || disk?.unavailable === undefined) return undefined;
   return {

@@ -1,9 +1,12 @@
 /**
- * Deletes this node's copies of generations that are over, and finds the logs that wait for this node's code.
+ * Deletes this node's copies of generations that a drop or a resharding has ended. It also finds
+ * the logs of which this node still has needed copies, although its program no longer hosts them.
  *
- * It watches the coordination store only while the node has a journal that it does not use. The
- * journal is deleted after the states, so a sweep that a crash interrupts is repeated. The log's own
- * files go before its writes in the shared journal, whose removal needs room on the disk.
+ * It watches the coordination store only while the node has files of a log that is not open. A
+ * sweep deletes in this order:
+ * 1. The shards' states, and the log's own files except its marker. That frees disk space.
+ * 2. The log's writes in the shared journal, which needs free space.
+ * 3. The marker. It goes last, so that a sweep that a crash interrupts is repeated.
  */
 import { encode } from "@mycnet/protocols/codec";
 import {
@@ -53,11 +56,13 @@ interface DroppedLog {
 /** The garbage collector of old generations. */
 export class Sweeper implements Disposable {
   readonly erasers: Set<EraseStates> = new Set();
-  /** For each log that was swept, the record that says which generations are still whole. */
+  /** For each log that was swept, the drop record that the sweep followed. */
   readonly swept: Map<string, DropRecord> = new Map();
   readonly #dependencies: SweeperDependencies;
   readonly #log: RateLimitedLogger;
-  /** This node's role in the shards whose records count on an unused journal, by their keys. */
+  /**
+   * By record key: this node's role in the shards that are not open here, but list it as a member.
+   */
   readonly #roles = new Map<string, "primary" | "backup">();
   #pass: DisposableStack | undefined;
   #isStopped = false;
@@ -94,7 +99,8 @@ export class Sweeper implements Disposable {
     const { host, storage } = this.#dependencies;
     if (storage === undefined || this.#isStopped) return;
     this.#pass?.dispose();
-    const pass = this.#pass = new DisposableStack();
+    const pass = new DisposableStack();
+    this.#pass = pass;
     pass.defer(() => this.#roles.clear());
     const { signal } = pass.adopt(new AbortController(), (it) => it.abort());
     const run = () =>
@@ -125,18 +131,20 @@ export class Sweeper implements Disposable {
       const dropped: DroppedLog[] = [];
       for (const { key, value } of entries) {
         const [log] = key.split("/");
-        const record = value && unused.values().some((it) => it.isOf(log)) && decodeRecord(value);
-        const place = record ? record.members.findIndex((it) => it.node === node) : -1;
+        const isUnusedLog = value !== undefined && unused.values().some((it) => it.isOf(log));
+        const record = isUnusedLog ? decodeRecord(value) : undefined;
+        const place = record?.members.findIndex((it) => it.node === node) ?? -1;
         if (place >= 0) this.#roles.set(key, place === 0 ? "primary" : "backup");
         else this.#roles.delete(key);
-        if (record && record.unrecorded && !claimed.has(log)) {
+        if (record?.unrecorded && !claimed.has(log)) {
           claimed.add(log);
           await this.#registerAsHost(log, signal);
         }
         if (key !== dropKey(log)) continue;
         const drop = decodeDrop(value);
         const files = [...unused].filter((it) => it.isOf(log) && isOver(drop, it));
-        // A host of an old generation is about to close it, which starts another pass.
+        // If an ended generation is still open here, it is about to close, which starts another
+        // pass.
         const isOpen = this.#openOf(log).some(({ generation }) =>
           generation !== undefined && hasEnded(drop, generation)
         );

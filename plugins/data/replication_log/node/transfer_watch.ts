@@ -1,4 +1,7 @@
-/** Follows the copies that a leave waits for. Their primaries send them, so it asks the hosts. */
+/**
+ * Collects the progress of the snapshot transfers that a leaving node waits for, to show it to the
+ * operator. Each shard's primary sends its own transfers, so all hosts are polled.
+ */
 import { decode } from "@mycnet/protocols/codec";
 import { z } from "zod";
 import { type Host, type Peers, raceTimeout } from "../../../../core/mod.ts";
@@ -32,7 +35,7 @@ export interface TransferWatchDependencies {
 /** The transfers of this node's logs, on all their hosts. */
 export class TransferWatch {
   readonly #dependencies: TransferWatchDependencies;
-  #seen: readonly Transfer[] = [];
+  #latest: readonly Transfer[] = [];
 
   constructor(dependencies: TransferWatchDependencies) {
     this.#dependencies = dependencies;
@@ -47,7 +50,7 @@ export class TransferWatch {
 
   /** Lists a log's transfers as of the last round. Empty unless {@linkcode follow} runs. */
   of(log: string): Transfer[] {
-    return this.#seen.filter((it) => it.log === log);
+    return this.#latest.filter((it) => it.log === log);
   }
 
   /** Asks the hosts until the signal aborts. */
@@ -59,14 +62,16 @@ export class TransferWatch {
       const others = hosted.values().flatMap(({ records, replicator }) =>
         records.hosts.map((it) => it.node).filter((it) => it !== replicator.self)
       );
-      const answers = await Promise.all(Array.from(new Set(others), (it) => this.#ask(it)));
-      this.#seen = [...this.own(), ...answers.flat()];
+      const answers = await Promise.all(
+        Array.from(new Set(others), (it) => this.#fetchTransfers(it)),
+      );
+      this.#latest = [...this.own(), ...answers.flat()];
     }
-    this.#seen = [];
+    this.#latest = [];
   }
 
-  /** A host that is silent names none. */
-  async #ask(node: string): Promise<Transfer[]> {
+  /** Returns a host's transfers, or none if it does not answer. */
+  async #fetchTransfers(node: string): Promise<Transfer[]> {
     const { host, peers, channel } = this.#dependencies;
     const link = peers.link(node);
     if (link === undefined) return [];

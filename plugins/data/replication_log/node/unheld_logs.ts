@@ -1,16 +1,19 @@
-/** The durable logs that this node's program hosts, but of which the node may hold no copy. */
+/**
+ * Durable logs that this node's program asks to host, although the node has no persistent storage
+ * (storage_lack.ts). The node holds no copy of them, and relies on other hosts.
+ */
 import type { HealthReport, Host, HostedLog } from "../../../../core/mod.ts";
 import { unplaced } from "../records/status.ts";
 import type { FollowedLogs } from "../routing/followed_logs.ts";
 
-/** The logs that health names. */
+/** The most logs that a health report names. */
 const maxReasons = 8;
 
 /** Why a node holds no durable copies. */
 export interface StorageLack {
   readonly reason: string;
   readonly remedy: string;
-  /** False if the configuration does not ask for it. */
+  /** True if the configuration asks for it. Otherwise health reports it as a mistake. */
   readonly isIntended: boolean;
 }
 
@@ -50,7 +53,7 @@ export class UnheldLogs {
     };
   }
 
-  /** The next node of a deploy may bring the missing host, so the deploy goes on. */
+  /** Deploys stay allowed, because the next node of a deploy may be the missing host. */
   health(): HealthReport {
     const reasons = [...this.#logs].flatMap((log) =>
       log.lack.isIntended ? this.#problemOf(log) ?? [] : describe(log)

@@ -5,12 +5,15 @@ import { describeLayout } from "../../../shared/shards/layout.ts";
 import type { LogRecords } from "../records/records.ts";
 import type { CompleteDefinition } from "./context.ts";
 
-/** Up to so many hosts are there for the copies, not to share the work. */
+/** Up to this many hosts are needed for redundancy alone, so they may outnumber the shards. */
 const redundantHosts = 3;
-/** With so many shards for each host, the hosts' shares differ by at most a quarter. */
+/** With this many shards per host, the hosts' shares differ by at most a quarter. */
 const shardsPerHost = 4;
 
-/** Returns advice for the status. None of it is a fault. @param definition this node's, if it hosts the log. */
+/**
+ * Returns advice for a log's status. None of it is a fault.
+ * @param definition this node's definition of the log, if it hosts it.
+ */
 export function placementAdvice(records: LogRecords, definition?: CompleteDefinition): string[] {
   const outdated = definition && outdatedDefinition(records, definition);
   return [tooFewShards(records), outdated, missingLabel(records.hosts)]

@@ -18,13 +18,13 @@ export interface PlacementContext {
   readonly definition: CompleteDefinition;
   readonly records: LogRecords;
   readonly replicator: Replicator;
-  /** True while this node is held down, and its disk is nearly full. */
+  /** True while this node is in a hold-down (hosting/offer.ts), and its disk is nearly full. */
   readonly isOutOfRoom: boolean;
   /** Aborts when this node stops hosting the log. */
   readonly signal: AbortSignal;
-  /** Set in a drain: the time at which its shards move, whatever their work. */
+  /** Set during a drain: the time at which shards move, even if they still have work. */
   readonly moveByMs: number | undefined;
-  /** Set while this node hands its copies over, but may yet stay: how long work may delay a move. */
+  /** Set during a leave that may still be cancelled: how long work may delay a move, in ms. */
   readonly handoverWorkMs: number | undefined;
   /** How long a new log should wait for further hosts to register, in ms. */
   readonly awaitHostsMs: number;
@@ -40,8 +40,11 @@ export interface PlacementContext {
   versionOf(node: string): number;
   /** Schedules a placement step. */
   planLater(shard?: Shard): void;
-  /** Notes that a shard which should have a copy on this node has dropped it, or is likely to. */
+  /**
+   * Notes that a shard has dropped this node's wanted copy, or is likely to. Repeats start a
+   * hold-down.
+   */
   dropped(): void;
-  /** Logs a change that failed. */
+  /** Logs a change that failed, and returns false as the result of that change. */
   failed(error: unknown): false;
 }

@@ -1,11 +1,14 @@
 /**
- * Marks a shard's copies as lost when they were all in the memory of nodes that will not return.
+ * Marks a memory-only shard's copies as lost when all were on nodes that will not return.
  *
- * A restarted member marks its own copy. An ephemeral one, such as a replaced pod, never does, so the
- * shard would wait for ever. Another host does it instead. But that host may merely be cut off from
- * the members, so it first asks them through the record: it sets `doubted`, which a running member
- * clears. A member that was cut off from the coordination store takes its mark back when it returns,
- * unless the shard has started again by then.
+ * A member that restarts marks its own copy as lost. An ephemeral member, such as a replaced pod,
+ * never restarts, so the shard would wait forever. Another host marks the copies instead. That host
+ * may merely be cut off from the members, so it takes two steps:
+ * 1. It sets `doubted` in the shard's record. Any running member clears that flag.
+ * 2. If the flag stays, it marks all copies as lost.
+ *
+ * A member that was cut off from the coordination store removes its mark when it returns, unless
+ * the shard has been restarted by then.
  */
 import type { PlacementView, ShardRecord } from "@mycnet/protocols/replication";
 import type { PlacementChange, PlacementContext } from "./context.ts";

@@ -1,18 +1,20 @@
 /**
- * Lets an idle primary drop a dead backup later, or at its next entry or read.
+ * Postpones the removal of a dead backup from an idle shard, until a timeout or the shard's next
+ * entry or read.
  *
- * So the shards that have work or need a new primary do not queue behind the idle ones, and a host
- * that restarts in time stays a member. A drop needs the coordination store, which may fail next, so
- * nothing waits on a host that can write all its records in a few transactions.
+ * When a host dies, all its shards change their records at once. With the wait, busy shards and
+ * failovers do not queue behind idle shards, and a host that restarts in time stays a member. The
+ * risk is that the coordination store fails meanwhile, since the removal needs it. So a host with
+ * few shards, whose records fit in a few transactions, does not wait.
  */
 import type { ShardMember } from "@mycnet/protocols/replication";
 import type { PlacementContext } from "./context.ts";
 import { maxBatchRecords } from "../records/record_batch.ts";
 import type { Shard } from "../shard/shard.ts";
 
-/** A drop waits between one and two times this, and for the shard's next step. In ms. */
+/** The shortest wait, in ms. Shards with higher numbers wait up to twice as long. */
 const waitMs = 1800;
-/** On a host with at most so many shards, no drop waits. */
+/** On a host with at most this many shards, nothing is postponed. */
 const fewShards = 4 * maxBatchRecords;
 
 /** The wait of one shard for a moment to drop backups. */
@@ -26,7 +28,9 @@ export class DropWait {
     this.#shard = shard;
   }
 
-  /** Call this before each step. A wait that the step does not renew is over. */
+  /**
+   * Call this before each placement step. The wait ends unless the step calls `isPostponed` again.
+   */
   beginStep(): void {
     if (!this.#shard.plansOnWork) this.#sinceMs = undefined;
     this.#shard.plansOnWork = false;
@@ -40,7 +44,7 @@ export class DropWait {
     const { members, shards } = shard.record!;
     const dropped = members.filter((it) => !next.some(({ copy }) => copy === it.copy));
     const isAdding = next.length + dropped.length > members.length;
-    // One that is only silent may be running, and would take the shard over meanwhile.
+    // A backup that is merely silent may be running, and would take the shard over meanwhile.
     if (isAdding || !dropped.every((it) => context.hasEnded(it.node))) return false;
     const nowMs = context.host.now();
     this.#sinceMs ??= nowMs;

@@ -1,8 +1,9 @@
 /**
- * A new shard does not answer from one copy while its first backups are on their way.
+ * Keeps a new shard from answering from a single copy while its first backups are being made.
  *
- * Its record says `unused` meanwhile, and the primary clears that before it answers. So if that one
- * copy is lost or down, the others know that no data was, and create the shard again without an operator.
+ * Meanwhile its record has the flag `unused`, which the primary clears before it first answers. If
+ * the single copy is lost or down, the flag proves that it had no data, so the other hosts can
+ * create the shard again without an operator.
  */
 import {
   isRunning,
@@ -11,7 +12,7 @@ import {
   wantedHosts,
 } from "@mycnet/protocols/replication";
 
-/** True unless a new shard must wait for backups before it answers. */
+/** True if a shard has been used before, or has had as many copies as it can get to start with. */
 export function hasFirstBackups(
   view: PlacementView,
   { epoch, peak, unused }: Pick<ShardRecord, "epoch" | "peak" | "unused">,

@@ -1,4 +1,7 @@
-/** Lets a shard's state put off a planned move while slow work finishes, within a bound. */
+/**
+ * Postpones a planned move of a shard's primary while its state has slow work in progress, which
+ * the move would abort. The wait is bounded by a drain's deadline, or else by `maxPostponeMs`.
+ */
 import type { PlacementContext } from "./context.ts";
 import type { Shard } from "../shard/shard.ts";
 
@@ -6,15 +9,18 @@ import type { Shard } from "../shard/shard.ts";
 const maxPostponeMs = 5 * 60_000;
 /** How long before that limit the move becomes urgent, in ms. */
 const urgentMs = 2 * 60_000;
-/** More than a tick and a handover take, in ms. */
+/** A postponement is recent for this long, in ms. It exceeds a tick plus a handover. */
 const recentMs = 1500;
 
 /** The wait of one shard for a moment to move. */
 export class MoveWait {
   readonly #context: PlacementContext;
   readonly #shard: Shard;
+  /** Since when a move has been wanted. */
   #sinceMs: number | undefined;
+  /** Since when work has been waiting for the move. */
   #awaitedSinceMs: number | undefined;
+  /** When the move was last postponed. */
   #postponedMs = -Infinity;
 
   constructor(context: PlacementContext, shard: Shard) {
@@ -37,11 +43,11 @@ export class MoveWait {
     const nowMs = host.now();
     this.#sinceMs ??= nowMs;
     if (isAwaited) this.#awaitedSinceMs ??= nowMs;
-    // A drain gives running work the time that it is configured with.
-    const awaitedSinceMs = (moveByMs ?? handoverWorkMs) === undefined
-      ? this.#awaitedSinceMs
-      : undefined;
-    const leftMs = (moveByMs ?? this.#sinceMs + (handoverWorkMs ?? maxPostponeMs)) - nowMs;
+    // In a drain, running work gets its configured time, however long other work has waited.
+    const isDraining = moveByMs !== undefined || handoverWorkMs !== undefined;
+    const awaitedSinceMs = isDraining ? undefined : this.#awaitedSinceMs;
+    const deadlineMs = moveByMs ?? this.#sinceMs + (handoverWorkMs ?? maxPostponeMs);
+    const leftMs = deadlineMs - nowMs;
     if (leftMs <= 0) return false;
     const isBusy = this.#shard.state.postponeMove?.({
       isUrgent: isAwaited || moveByMs !== undefined || leftMs <= urgentMs,
@@ -52,7 +58,7 @@ export class MoveWait {
     return isBusy;
   }
 
-  /** No move is wanted, so the next one gets the whole time. */
+  /** Call this when no move is wanted, so that the next one may wait for the whole time. */
   reset(): void {
     this.#sinceMs = undefined;
     this.#awaitedSinceMs = undefined;

@@ -1,8 +1,9 @@
 /**
- * Decides when a host deletes a copy that its shard has dropped.
+ * Decides when a host deletes its copy of a shard of which it is no longer a member.
  *
- * Such a copy is what is left after the loss of all members. This node's record may be old, so the
- * members themselves must report that they have their copies, and know no later record.
+ * The copy is out of date, but it would be the only data left if all members were lost. This node's
+ * view of the record may be stale too. So before the deletion, the members themselves must report
+ * that they have their copies and know no later record.
  */
 import {
   datacenterCount,
@@ -69,8 +70,10 @@ export class OutdatedCopy {
   }
 
   /**
-   * True if the members can commit, this copy grows or has been replaced, and it is not the only one
-   * outside their machine or datacenter.
+   * True if this copy may be deleted to free disk space. All of these must hold:
+   * - The members can commit without it.
+   * - It has been replaced, or it is one of the copies that fill the disk.
+   * - It is not the only copy outside the members' machine or datacenter.
    */
   #mayEvict(view: PlacementView, members: readonly ShardMember[]): boolean {
     const nodes = members.map((it) => it.node);

@@ -1,9 +1,15 @@
 /**
- * Keeps one shard's record up to date, as far as that is this node's task.
+ * Decides which hosts hold one shard, by changing the shard's record in the coordination store.
  *
- * The primary adds and drops backups and hands the shard over. A backup takes over from a failed
- * primary. Each step looks at the present state and proposes at most one change, so a lost race or a
- * failed write needs no handling beyond the next step.
+ * The record lists the _members_, which are the in-sync copies with the primary first, and the
+ * _epoch_ of the primary's term. Every host runs a placer for every shard, and acts by its role:
+ * - The primary adds and drops backups, and hands the shard over to a better-ranked host.
+ * - A backup takes over from a failed primary.
+ * - Any host may create or recover a shard that has no usable record (recovery.ts).
+ *
+ * This is a reconciliation loop. Each _step_ looks at the present state and starts at most one
+ * change, by compare-and-set. A lost race or a failed write needs no handling beyond the next step.
+ * The `#plan...` methods return that change as a function, or undefined if there is nothing to do.
  */
 import {
   canCommit,
@@ -38,9 +44,11 @@ import { ShardVerifier } from "./verifier.ts";
 
 /** How much longer each further backup waits before it takes over, in ms. */
 const takeoverStaggerMs = 500;
-/** The same while any log's records are changing: the first backup's write may be in a queue. */
+/**
+ * The stagger while records are changing, when the first backup's write may be stuck in a queue.
+ */
 const busyStaggerMs = 3000;
-/** The fewest epochs that are skipped, and the range of the random number that is added. */
+/** See `#epochAfter`: it skips `least` epochs, plus a random number below `range`. */
 const skippedEpochs = { least: 16, range: 256 };
 /** How long a shard's first backup waits for the others, so that one write adds all, in ms. */
 const gatherMs = 2000;
@@ -50,7 +58,10 @@ const quiesceMs = 2000;
 const refuseAfterMs = 3000;
 /** How long a request for a newer host stands, in ms. The work that waits repeats it. */
 const requestMs = 1000;
-/** A shard that only waits for an event gets a step once in so many ticks, to keep its health current. */
+/**
+ * A shard that only waits for an event still gets a step at this interval, for its health, in
+ * ticks.
+ */
 const slowTicks = 4;
 /** The bytes of applied entries that a log keeps while it expects a host back. */
 const retainedBytes = 32 * 1024 * 1024;
@@ -69,24 +80,30 @@ export class ShardPlacer {
   isShort = false;
   /** True while this node is the primary and another host could take over. */
   canHandOver = false;
-  /** Set while the shard needs this node's copy: whether other hosts could replace it. */
+  /**
+   * Set while the shard cannot commit without this node's copy. Says if another host could take it.
+   */
   dependence: "replaceable" | "irreplaceable" | undefined;
   readonly #context: PlacementContext;
   readonly #dropWait: DropWait;
-  #previous: { node: string; planned: boolean } | undefined;
+  /** The primary before this node, and whether it handed the shard over. For the next term. */
+  #previousPrimary: { node: string; planned: boolean } | undefined;
   /** The condition that this node is waiting on, and since when. */
   #waiting: { readonly what: string; readonly sinceMs: number } | undefined;
-  #isBusy = false;
+  #isChangeInFlight = false;
   #isFirstRefresh = true;
   /** The view of the last step, without the record's preference. */
   #view: PlacementView | undefined;
-  #requestedMs = -Infinity;
+  #newerHostRequestedMs = -Infinity;
   /** The record on which a change has failed since the last tick. */
   #failedOn: { readonly record: ShardRecord | undefined } | undefined;
   /** The copy and term at the last step. */
   #steppedCopy: number | undefined;
   #steppedLeader: ShardLeader | undefined;
-  /** What the last step has left to do: nothing, to wait for an event, or to look again at each tick. */
+  /**
+   * When the next step is needed: "complete" for never, "waiting" for an event, "polling" for each
+   * tick.
+   */
   #rest: "complete" | "waiting" | "polling" = "polling";
   #ticksSinceStep = 0;
   /** The commit position at the last tick. */
@@ -175,15 +192,14 @@ export class ShardPlacer {
     this.#isFirstRefresh = false;
     if (stored === undefined || stored.version <= (known?.version ?? 0)) return;
     const former = known?.members[0];
-    if (stored.members[0].node !== self) this.#previous = undefined;
+    if (stored.members[0].node !== self) this.#previousPrimary = undefined;
     else if (former !== undefined && former.node !== self) {
-      this.#previous = { node: former.node, planned: stored.handover === stored.epoch };
+      this.#previousPrimary = { node: former.node, planned: stored.handover === stored.epoch };
     }
     const wasMember = this.#isMember(self);
     shard.adopt(stored);
-    if (
-      wasMember && !this.#isMember(self) && wantedHosts(withPreference(view, stored)).includes(self)
-    ) {
+    const wasDropped = wasMember && !this.#isMember(self);
+    if (wasDropped && wantedHosts(withPreference(view, stored)).includes(self)) {
       this.#context.dropped();
     }
   }
@@ -196,20 +212,20 @@ export class ShardPlacer {
     const isPossible = newerHost(view, record, this.#context) !== undefined ||
       view.ranked.some(({ node }) => view.stateOf(node) === "unknown");
     if (!isPossible) return false;
-    this.#requestedMs = this.#context.host.now();
+    this.#newerHostRequestedMs = this.#context.host.now();
     this.#context.planLater(this.shard);
     return true;
   }
 
   /** Takes the next step. A change that failed is tried again at a tick or for a new record. */
-  step(usual: PlacementView, nowMs: number, isTick: boolean): void {
+  step(baseView: PlacementView, nowMs: number, isTick: boolean): void {
     const { shard } = this;
-    this.#view = usual;
-    const view = withWantedHosts(withPreference(usual, shard.record));
+    this.#view = baseView;
+    const view = withWantedHosts(withPreference(baseView, shard.record));
     const { records } = this.#context;
     const waiting = this.#waiting;
     this.#waiting = undefined;
-    /** Returns for how long the same thing has been waited for, in ms. */
+    /** Returns for how long consecutive steps have waited for `what`, in ms. */
     const waited = (what: string) => {
       this.#waiting = waiting?.what === what ? waiting : { what, sinceMs: nowMs };
       return nowMs - this.#waiting.sinceMs;
@@ -218,30 +234,31 @@ export class ShardPlacer {
     if (isTick || this.#failedOn?.record !== stored) this.#failedOn = undefined;
     this.health.review(view, shardProblem(records, shard.number), nowMs);
     this.#dropWait.beginStep();
-    this.isShort = this.canHandOver = false;
+    this.isShort = false;
+    this.canHandOver = false;
     this.dependence = undefined;
-    const isSettled = recordProblem(records, shard.number) === undefined &&
+    const hasUsableRecord = recordProblem(records, shard.number) === undefined &&
       stored!.version === shard.record?.version;
-    if (shard.leader !== undefined) this.#tend(view, shard.leader, waited);
-    const change = isSettled
-      ? this.#plan(view, shard.record!, waited, isTick) ?? this.#renewRecord(shard.record!)
-      : this.recovery.plan(view, waited, isTick) ?? this.#markCopy(view);
-    this.isAnswering = isSettled && this.#isAnswering(view, shard.record!);
+    if (shard.leader !== undefined) this.#configureLeader(view, shard.leader, waited);
+    const change = hasUsableRecord
+      ? this.#plan(view, shard.record!, waited, isTick) ?? this.#planRenewal(shard.record!)
+      : this.recovery.plan(view, waited, isTick) ?? this.#planLostMark(view);
+    this.isAnswering = hasUsableRecord && this.#isAnswering(view, shard.record!);
     if (!this.canHandOver) this.moveWait.reset();
     this.#steppedCopy = shard.copy.id;
     this.#steppedLeader = shard.leader;
     this.#ticksSinceStep = 0;
-    this.#rest = this.#restAfter(change !== undefined, isSettled, nowMs);
-    if (change === undefined || this.#isBusy || this.#failedOn !== undefined) return;
-    this.#isBusy = true;
+    this.#rest = this.#restAfter(change !== undefined, hasUsableRecord, nowMs);
+    if (change === undefined || this.#isChangeInFlight || this.#failedOn !== undefined) return;
+    this.#isChangeInFlight = true;
     change().catch((error) => this.#context.failed(error)).then((isDone) => {
-      this.#isBusy = false;
+      this.#isChangeInFlight = false;
       if (!isDone) this.#failedOn = { record: stored };
       this.#context.planLater(shard);
     });
   }
 
-  /** Has a primary's state take no more work, and waits briefly until its work is committed. */
+  /** Stops a primary's state from taking work, and waits briefly until its work is committed. */
   async finishWork(): Promise<void> {
     const { state, primary } = this.shard;
     if (primary === undefined) return this.shard.withholdTerm();
@@ -253,16 +270,18 @@ export class ShardPlacer {
     await raceTimeout(this.#context.host, quiesceMs, finished.catch(() => {}), () => {});
   }
 
-  /** A shard is complete if it answers from the hosts that should have it. */
-  #restAfter(hasChange: boolean, isSettled: boolean, nowMs: number) {
+  /**
+   * Returns the next `#rest`. A shard is complete if it answers from the hosts that should have it.
+   */
+  #restAfter(hasChange: boolean, hasUsableRecord: boolean, nowMs: number) {
     const { shard, health } = this;
     if (this.#failedOn !== undefined) return "polling";
-    // The end of a change asks for a step, and so does a new record. Shard 0 is created first.
+    // These need no polling: the end of a change and a new record both schedule a step.
     const awaitsRecord = shard.record === undefined && shard.number > 0;
-    if (hasChange || this.#isBusy || awaitsRecord) return "waiting";
-    const isTimed = this.#waiting !== undefined || nowMs - this.#requestedMs < requestMs;
+    if (hasChange || this.#isChangeInFlight || awaitsRecord) return "waiting";
+    const isTimed = this.#waiting !== undefined || nowMs - this.#newerHostRequestedMs < requestMs;
     const mayMove = this.canHandOver || shard.record?.preferred !== undefined;
-    if (!isSettled || isTimed || mayMove) return "polling";
+    if (!hasUsableRecord || isTimed || mayMove) return "polling";
     const isShort = this.isShort || health.lacksCopies || shard.retainBytes > 0;
     return this.isAnswering && health.problem === undefined && !isShort ? "complete" : "waiting";
   }
@@ -278,6 +297,7 @@ export class ShardPlacer {
     return this.shard.record?.members.some((it) => it.node === self) ?? false;
   }
 
+  /** Plans the next change of a shard that has a usable record. */
   #plan(
     view: PlacementView,
     record: ShardRecord,
@@ -294,9 +314,10 @@ export class ShardPlacer {
         this.outdatedCopy.plan(view, record, waited);
     }
     if (own.copy !== copy.id || own.lost) {
-      return this.#markCopy(view) ??
+      return this.#planLostMark(view) ??
         planForDepartedMembers(this.#context, shard.number, view, record, waited);
     }
+    // Any write clears `doubted`, which shows that a member is alive (departed_members.ts).
     if (record.doubted) return () => this.#write(record, { unverified: record.unverified });
     const wanted = wantedHosts(view);
     const missing = wanted.filter((node) => !record.members.some((it) => it.node === node));
@@ -305,47 +326,65 @@ export class ShardPlacer {
       wanted.filter((node) => view.stateOf(node) === "up").length;
     this.dependence = dependenceOn(view, record);
     const running = record.members.filter((it) => isRunning(view.stateOf(it.node)));
-    // A node that is cut off may be a member again before it learns that it was dropped.
+    // If all others seem down, this node may be the one that is cut off. It could be dropped and
+    // added again without ever seeing that record, so the drop is counted here.
     if (running.length === 1 && record.members.length > 2) this.#context.dropped();
     if (own !== record.members[0]) return this.#planAsBackup(view, record, own, waited);
-    if (shard.leader === undefined) {
-      if (this.#isBusy) return undefined;
-      const used = Math.max(copy.epoch, shard.seenEpoch);
-      if (record.epoch <= used) {
-        return () => this.#write(record, { epoch: this.#epochAfter(used, view, record) });
-      }
-      const best = this.verifier.choose(record, isTick);
-      if (best === undefined) {
-        const isOverdue = waited("verify") >= refuseAfterMs && !record.unverified;
-        return isOverdue ? () => this.#write(record, { unverified: true }) : undefined;
-      }
-      if (best !== own) {
-        return () => this.#write(record, { epoch: record.epoch + 1, members: ledBy(best, record) });
-      }
-      const leasedMs = this.#leasedMs();
-      if (leasedMs > 0) return () => this.#pause(leasedMs);
-      shard.lead(record, this.#previous);
-      this.#previous = undefined;
-      this.#tend(view, shard.leader!, waited);
+    if (shard.leader === undefined) return this.#planTermStart(view, record, waited, isTick);
+    return this.#planAsPrimary(view, record, shard.leader, waited);
+  }
+
+  /**
+   * Starts this node's term, which the record names, or plans the change that must come first.
+   */
+  #planTermStart(
+    view: PlacementView,
+    record: ShardRecord,
+    waited: (what: string) => number,
+    isTick: boolean,
+  ) {
+    if (this.#isChangeInFlight) return undefined;
+    const { shard } = this;
+    const usedEpoch = Math.max(shard.copy.epoch, shard.seenEpoch);
+    if (record.epoch <= usedEpoch) {
+      return () => this.#write(record, { epoch: this.#epochAfter(usedEpoch, view, record) });
     }
+    const best = this.verifier.choose(record, isTick);
+    if (best === undefined) {
+      const isOverdue = waited("verify") >= refuseAfterMs && !record.unverified;
+      return isOverdue ? () => this.#write(record, { unverified: true }) : undefined;
+    }
+    if (best !== record.members[0]) {
+      return () => this.#write(record, { epoch: record.epoch + 1, members: ledBy(best, record) });
+    }
+    const leaseWaitMs = this.#leaseWaitMs();
+    if (leaseWaitMs > 0) return () => this.#pause(leaseWaitMs);
+    shard.lead(record, this.#previousPrimary);
+    this.#previousPrimary = undefined;
+    this.#configureLeader(view, shard.leader!, waited);
     return this.#planAsPrimary(view, record, shard.leader!, waited);
   }
 
-  /** Returns for how much longer a host may read without hearing of a term that starts now, in ms. */
-  #leasedMs(): number {
+  /** Returns how long a new term must wait until other hosts' read leases have expired, in ms. */
+  #leaseWaitMs(): number {
     const { host, replicator } = this.#context;
     return replicator.reads.leases.termWaitMs(this.shard.number, host.now());
   }
 
-  /** After a change of members that has failed, only a new record lets this node vouch again. */
-  #renewRecord(record: ShardRecord) {
+  /**
+   * Rewrites the record after a change of members has failed. That change might still take effect,
+   * so this node confirms no other host's reads until there is a newer record.
+   */
+  #planRenewal(record: ShardRecord) {
     const { leases } = this.#context.replicator.reads;
     if (!leases.isChanging(this.shard.number)) return undefined;
     return () => this.#write(record, { unverified: record.unverified });
   }
 
-  /** Tells the others whether this node still has the copy that the record names. */
-  #markCopy({ self }: PlacementView) {
+  /**
+   * Sets or clears the `lost` mark of this node's member, by whether the node still has that copy.
+   */
+  #planLostMark({ self }: PlacementView) {
     const { records } = this.#context;
     const record = records.get(this.shard.number);
     if (record === undefined || record.abandoned || records.isUnconfirmed(record)) return undefined;
@@ -374,25 +413,31 @@ export class ShardPlacer {
     const members = this.shard.copy.isVerified
       ? nextShardMembers(view, record, own, others, [])
       : ledBy(own, record);
-    const used = Math.max(record.epoch, this.shard.copy.epoch);
-    return () => this.#write(record, { epoch: this.#epochAfter(used, view, record), members });
+    const usedEpoch = Math.max(record.epoch, this.shard.copy.epoch);
+    return () => this.#write(record, { epoch: this.#epochAfter(usedEpoch, view, record), members });
   }
 
   /**
-   * Returns the epoch for this node's next term. After a restart, this copy and the record may both
-   * come from an old disk, and an absent member may know the epochs that they have forgotten. If one
-   * were used again, two different logs would seem to match. So it then skips some at random.
+   * Returns the epoch for this node's next term, normally the next one.
+   *
+   * After a restart, both this copy and the record may come from an old disk, and an absent member
+   * may know later epochs. Reusing one would make two different logs seem to match. In that case, a
+   * random number of epochs is skipped.
    */
-  #epochAfter(used: number, view: PlacementView, { members }: ShardRecord): number {
+  #epochAfter(usedEpoch: number, view: PlacementView, { members }: ShardRecord): number {
     const isAbsent = ({ node }: ShardMember): boolean =>
       node !== view.self && view.stateOf(node) !== "up";
-    if (this.shard.copy.isVerified || !members.some(isAbsent)) return used + 1;
-    return used + skippedEpochs.least +
+    if (this.shard.copy.isVerified || !members.some(isAbsent)) return usedEpoch + 1;
+    return usedEpoch + skippedEpochs.least +
       Math.floor(this.#context.host.random() * skippedEpochs.range);
   }
 
   /** Gives a running primary its learners and limits. This needs no write. */
-  #tend(view: PlacementView, leader: ShardLeader, waited: (what: string) => number): void {
+  #configureLeader(
+    view: PlacementView,
+    leader: ShardLeader,
+    waited: (what: string) => number,
+  ): void {
     const { shard } = this;
     const record = shard.record!;
     const wanted = wantedHosts(view);
@@ -439,7 +484,7 @@ export class ShardPlacer {
       members.length <= [...leader.followers].length;
     if (isGathering && waited("backups") < gatherMs) return undefined;
     const isUrgent = leader.hasProposal || record.unverified || this.canHandOver ||
-      this.#isRequested || view.stateOf(view.self) !== "up";
+      this.#wantsNewerHost || view.stateOf(view.self) !== "up";
     if (!isSame && !isUrgent && this.#dropWait.isPostponed(members)) return undefined;
     if (!isSame || leader.hasProposal || record.unverified) {
       return () => {
@@ -449,27 +494,28 @@ export class ShardPlacer {
       };
     }
     if (record.unused && hasFirstBackups(view, record)) return () => this.#write(record, {});
-    // An offset takes effect with the next term.
+    // A restore has raised the epoch floor. That needs a new term, so the node hands over to
+    // itself.
     const isBelowFloor = (record.epochOffset ?? 0) < this.#context.records.epochFloor;
     if (isBelowFloor) return () => this.#handOver(record, own);
-    const preferred = this.#preferred(record);
+    const preferred = this.#preferredHost(record);
     if (preferred !== record.preferred) return () => this.#write(record, { preferred });
     if (successor === undefined || this.shard.copy.commit < leader.start) return undefined;
     if (leader.progressOf(successor.node)?.copy !== successor.copy) return undefined;
-    if (this.moveWait.isPostponed(this.#isRequested)) return undefined;
+    if (this.moveWait.isPostponed(this.#wantsNewerHost)) return undefined;
     return () => this.#handOver(record, successor);
   }
 
   /** True while work waits for a newer host. */
-  get #isRequested(): boolean {
-    return this.#context.host.now() - this.#requestedMs < requestMs;
+  get #wantsNewerHost(): boolean {
+    return this.#context.host.now() - this.#newerHostRequestedMs < requestMs;
   }
 
   /** Returns the host that the record should prefer. */
-  #preferred(record: ShardRecord): string | undefined {
+  #preferredHost(record: ShardRecord): string | undefined {
     const context = this.#context;
     const view = this.#view!;
-    const newer = this.#isRequested ? newerHost(view, record, context) : undefined;
+    const newer = this.#wantsNewerHost ? newerHost(view, record, context) : undefined;
     const preferred = newer ?? record.preferred;
     const isKept = preferred && keepsPreference(view, { ...record, preferred }, context);
     return isKept ? preferred : undefined;
@@ -501,7 +547,10 @@ export class ShardPlacer {
     return stored?.version === version && !records.isUnconfirmed(stored);
   }
 
-  /** Returns for how long a change of the members must wait for read leases, in ms. */
+  /**
+   * Announces a change of members to the read leases. Returns how long it must wait for them, in
+   * ms.
+   */
   #beginChange({ members }: Partial<ShardRecord>): number {
     const { host, replicator } = this.#context;
     const { number, record } = this.shard;
@@ -509,6 +558,7 @@ export class ShardPlacer {
     return replicator.reads.leases.beginChange(number, members, host.now());
   }
 
+  /** Stores a changed record, with its transient flags cleared. Returns false if it is outdated. */
   async #write(record: ShardRecord, change: Partial<ShardRecord>): Promise<boolean> {
     const { records, signal } = this.#context;
     // A timer may fire early.
@@ -540,7 +590,9 @@ function ledBy(primary: ShardMember, { members }: ShardRecord): ShardMember[] {
   return [primary, ...members.filter((it) => it !== primary)];
 }
 
-/** Returns whether a shard would have too few copies without this node. */
+/**
+ * Returns `ShardPlacer.dependence`: undefined if the other members can commit without this node.
+ */
 function dependenceOn(view: PlacementView, record: ShardRecord): ShardPlacer["dependence"] {
   const sufficeWithoutSelf = (hosts: readonly { node: string }[]) => {
     const nodes: string[] = [];

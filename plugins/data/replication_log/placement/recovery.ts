@@ -1,10 +1,13 @@
 /**
- * Gives a shard a usable record: when it is new, after a restore of the coordination store, and after
- * the loss of all its copies.
+ * Gives a shard a usable record in three cases: the shard is new, all its copies are lost, or the
+ * coordination store was restored from a backup.
  *
- * A restored store may name members that are no longer in sync. But each record was written by a member
- * of the one before it, which stored it before acting on it. So a host that knows a later record puts
- * it back, and a record is the latest once all its members report that they know no later one.
+ * A restored record may name members that are no longer in sync. But every record was written by a
+ * member of the previous record, which saved it on its own disk before acting on it. So:
+ * - A host that knows a later record writes that one back.
+ * - A restored record is confirmed once all its members report that they know no later one.
+ *
+ * A shard that restarts without its members begins a new _history_, identified by its `lineage`.
  */
 import {
   isRunning,
@@ -27,12 +30,12 @@ const restartStaggerMs = 1000;
 /** After a restore, the time that hosts get to put a missing record back, in ms. */
 const restoreMs = 3000;
 /**
- * The sequence numbers that a history skips for each epoch before it. A stored state has only its
- * number to show, so one from before an accepted loss must not have any that is used afterwards.
+ * After an accepted loss, the new history skips this many sequence numbers per epoch. A stored
+ * state is identified only by its sequence number, so the new history must reuse none of the old.
  */
 const historyGap = 1_000_000_000;
 
-/** True if the store lacks a record that a host knows. */
+/** True if the record that a host knows is later than the one in the coordination store. */
 function isLater(known: ShardRecord, stored: ShardRecord | undefined): boolean {
   if (stored?.unrecorded) return !known.unrecorded;
   return known.version > (stored?.version ?? 0);
@@ -44,7 +47,7 @@ export class ShardRecovery {
   readonly #shard: Shard;
   readonly #reports = new Map<string, ShardReport>();
   /** The record that the reports were asked for. */
-  #asked: ShardRecord | undefined;
+  #inquiredRecord: ShardRecord | undefined;
   /** The copy with which this node last tried to create the shard. */
   #createdCopy: number | undefined;
 
@@ -55,7 +58,7 @@ export class ShardRecovery {
 
   /** Takes a host's answer to an inquiry. */
   handleReport(node: string, report: ShardReport): void {
-    if (this.#asked === undefined) return;
+    if (this.#inquiredRecord === undefined) return;
     this.#reports.set(node, report);
     this.#context.planLater(this.#shard);
   }
@@ -72,22 +75,22 @@ export class ShardRecovery {
     if (known !== undefined && isLater(known, stored)) {
       return () => records.write(number, { ...known, restored: true }, signal);
     }
-    if (stored?.abandoned) return this.#claim(view, stored, isTick);
+    if (stored?.abandoned) return this.#planClaim(view, stored, isTick);
     if (view.stateOf(view.self) !== "up") return undefined;
     if (stored === undefined) {
       // Shard 0 fixes the number of shards.
       if (number > 0 && records.get(0) === undefined) return undefined;
       const awaitHostsMs = number === 0 ? this.#context.awaitHostsMs : 0;
       const delayMs = records.recovery > 0 ? restoreMs : awaitHostsMs;
-      const isDue = this.#isDue(view, waited("create") - delayMs, createStaggerMs);
+      const isDue = this.#isOwnTurn(view, waited("create") - delayMs, createStaggerMs);
       return isDue ? () => this.#create(view) : undefined;
     }
     if (stored.unrecorded) return undefined;
-    if (records.isUnconfirmed(stored)) return this.#confirm(view, stored, isTick);
+    if (records.isUnconfirmed(stored)) return this.#planConfirmation(view, stored, isTick);
     const own = stored.members.find((it) => it.node === view.self);
     const mayRestart = definition.ifLost === "empty" || stored.unused;
     if (!mayRestart || own?.copy === this.#shard.copy.id) return undefined;
-    const isDue = this.#isDue(view, waited("empty"), restartStaggerMs);
+    const isDue = this.#isOwnTurn(view, waited("empty"), restartStaggerMs);
     return isDue ? () => this.#restart(view) : undefined;
   }
 
@@ -102,12 +105,12 @@ export class ShardRecovery {
   ): PlacementChange | undefined {
     if (!unused || view.stateOf(view.self) !== "up") return undefined;
     if (members.some((it) => isRunning(view.stateOf(it.node)))) return undefined;
-    const isDue = this.#isDue(view, waited("unused") - restartStaggerMs, restartStaggerMs);
+    const isDue = this.#isOwnTurn(view, waited("unused") - restartStaggerMs, restartStaggerMs);
     return isDue ? () => this.#restart(view) : undefined;
   }
 
   /** True if the hosts that rank higher have had their time to act. */
-  #isDue(view: PlacementView, waitedMs: number, staggerMs: number): boolean {
+  #isOwnTurn(view: PlacementView, waitedMs: number, staggerMs: number): boolean {
     let dueMs = 0;
     for (const { node } of view.ranked) {
       if (node === view.self) return waitedMs >= dueMs;
@@ -118,13 +121,18 @@ export class ShardRecovery {
     return false;
   }
 
-  #confirm(view: PlacementView, stored: ShardRecord, isTick: boolean): PlacementChange | undefined {
+  /** Confirms a restored record, once no member knows a later one. */
+  #planConfirmation(
+    view: PlacementView,
+    stored: ShardRecord,
+    isTick: boolean,
+  ): PlacementChange | undefined {
     const { records, signal, definition } = this.#context;
     const members = stored.members.filter((it) => !it.lost);
-    const reports = this.#collect(view, stored, members.map((it) => it.node), isTick);
+    const reports = this.#collectReports(view, stored, members.map((it) => it.node), isTick);
     const isLatest = reports?.every((it, at) =>
       it.version <= stored.version &&
-      // A node that lost its disk cannot tell.
+      // A member that has lost its disk may have forgotten a later record.
       (it.version > 0 || it.copy === members[at].copy || definition.durability === "memory")
     );
     if (!isLatest) return undefined;
@@ -133,20 +141,26 @@ export class ShardRecovery {
   }
 
   /** Restarts an abandoned shard here, if no running host has a more recent copy. */
-  #claim(view: PlacementView, stored: ShardRecord, isTick: boolean): PlacementChange | undefined {
+  #planClaim(
+    view: PlacementView,
+    stored: ShardRecord,
+    isTick: boolean,
+  ): PlacementChange | undefined {
     const nodes = this.#claimants(view);
-    const reports = this.#collect(view, stored, nodes, isTick);
+    const reports = this.#collectReports(view, stored, nodes, isTick);
     if (reports === undefined || reports.length === 0) return undefined;
-    const best = reports.reduce((a, b) =>
-      (b.lastEpoch - a.lastEpoch || b.last - a.last) > 0 ? b : a
-    );
+    const best = reports.reduce((a, b) => {
+      const isAhead = b.lastEpoch === a.lastEpoch ? b.last > a.last : b.lastEpoch > a.lastEpoch;
+      return isAhead ? b : a;
+    });
     if (nodes[reports.indexOf(best)] !== view.self) return undefined;
     return () => this.#restart(view, best.copy !== 0);
   }
 
   /**
-   * Returns the hosts that may restart an abandoned shard; the first wins a tie. One that is held down
-   * or drained may have the latest copy, so it counts too, provided that it can hand the shard over.
+   * Returns the hosts that may restart an abandoned shard. The first wins a tie. A stopping or
+   * leaving host may have the latest copy, so it counts too, provided that some host stays to take
+   * over.
    */
   #claimants(view: PlacementView): string[] {
     const nodes = view.ranked.map((it) => it.node);
@@ -157,16 +171,16 @@ export class ShardRecovery {
   }
 
   /** Returns the reports of all these nodes, or undefined while some are missing. */
-  #collect(
+  #collectReports(
     { self }: PlacementView,
     stored: ShardRecord,
     nodes: readonly string[],
     isTick: boolean,
   ): ShardReport[] | undefined {
     const { records, replicator } = this.#context;
-    const isNew = this.#asked !== stored;
+    const isNew = this.#inquiredRecord !== stored;
     if (isNew) this.#reports.clear();
-    this.#asked = stored;
+    this.#inquiredRecord = stored;
     this.#reports.set(self, this.#shard.report(records.recovery));
     if (isNew || isTick) {
       for (const node of nodes) {
@@ -208,7 +222,7 @@ export class ShardRecovery {
     // An abandoned record may be from an old backup of the store, and the shard used since.
     const wasUsed = stored !== undefined && (!stored.unused || stored.abandoned === true);
     const isUnused = !wasUsed && !hasFirstBackups(view, { epoch, peak: 1, unused: true });
-    // A write that failed may still take effect. With another copy, the new shard would be lost.
+    // An earlier write that failed may still take effect, so a retry must name the same copy.
     const isRetry = stored === undefined && shard.copy.id === this.#createdCopy;
     const { id, lineage } = isRetry
       ? shard.copy

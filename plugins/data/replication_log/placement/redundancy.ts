@@ -1,4 +1,7 @@
-/** Tells redundancy that a shard can regain from redundancy that it never had. */
+/**
+ * Tells a shard that has temporarily lost its spare copy from one that never had any. A _spare_ is
+ * a copy beyond those needed to commit. A rolling restart waits only for spares that can return.
+ */
 import {
   canCommit,
   type HostState,
@@ -26,7 +29,7 @@ export function canRegainSpare(
   return canCommit(view, record, others);
 }
 
-/** True if one of the `others` can be spared only with the help of `host`. */
+/** True if `host` is needed so that one of the `others` can stop without the shards stopping. */
 export function isLastSpare(
   host: ShardHost,
   others: readonly ShardHost[],

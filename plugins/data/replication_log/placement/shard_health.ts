@@ -1,6 +1,8 @@
 /**
- * Judges one shard from one host. Every host judges every shard, since none of a shard's own members
- * may be left to report it.
+ * Assesses the health of one shard, as one host sees it. Every host assesses every shard, since
+ * none of a shard's own members may be left to report a problem.
+ *
+ * Failovers and restarts cause brief problems, so most are reported only after they have lasted.
  */
 import {
   datacenterCount,
@@ -60,25 +62,41 @@ export class ShardHealth {
     this.isOutage = false;
     if (record === undefined) return;
     const running = runningMembers(view, record);
+    this.#reviewAvailability(view, record, running, nowMs);
+    this.#reviewCopies(view, record, running, nowMs);
+    this.lastingSlowdown = this.#reviewSlowdown(record, nowMs);
+  }
+
+  #reviewAvailability(
+    view: PlacementView,
+    record: ShardRecord,
+    running: string[],
+    nowMs: number,
+  ): void {
     const tooFew = shortage(view, record);
     const stall = tooFew ?? this.#stall(view, record, running);
-    this.#stalledSinceMs = stall === undefined ? undefined : this.#stalledSinceMs ?? nowMs;
+    if (stall === undefined) this.#stalledSinceMs = undefined;
+    else this.#stalledSinceMs ??= nowMs;
+    // A member reports too few copies at once. Any other stall must have lasted.
     if (record.members.some((it) => it.node === view.self)) this.problem ??= tooFew;
     if (nowMs - (this.#stalledSinceMs ?? nowMs) >= stalledAfterMs) this.problem ??= stall;
-    this.#problemSinceMs = this.problem === undefined ? undefined : this.#problemSinceMs ?? nowMs;
+    if (this.problem === undefined) this.#problemSinceMs = undefined;
+    else this.#problemSinceMs ??= nowMs;
     this.isOutage = nowMs - (this.#problemSinceMs ?? nowMs) >= shortAfterMs;
     const hasNoneToCompare = record.unverified === true && running.length === 1;
     const needsAbsentMember = running.length === 0 || hasNoneToCompare;
     this.awaitsAbsentMember = needsAbsentMember && this.problem !== undefined;
+  }
 
+  #reviewCopies(view: PlacementView, record: ShardRecord, running: string[], nowMs: number): void {
     const expected = Math.min(view.copies, Math.max(record.peak, view.ranked.length));
     this.lacksCopies = running.length < expected;
     if (this.lacksCopies) this.#shortSinceMs ??= nowMs;
     else if (!running.some((it) => view.stateOf(it) === "unknown")) this.#shortSinceMs = undefined;
-    this.lastingLack = !this.lacksCopies || nowMs - this.#shortSinceMs! < shortAfterMs
-      ? undefined
-      : `it has ${running.length} of ${expected} in sync; ` + this.#lackRemedy(view, running);
-    this.lastingSlowdown = this.#reviewSlowdown(record, nowMs);
+    const hasLasted = this.lacksCopies && nowMs - this.#shortSinceMs! >= shortAfterMs;
+    this.lastingLack = hasLasted
+      ? `it has ${running.length} of ${expected} in sync; ` + this.#lackRemedy(view, running)
+      : undefined;
   }
 
   #lackRemedy(view: PlacementView, running: readonly string[]): string {

@@ -1,5 +1,6 @@
 /**
- * Keeps a shard's number of copies while a host that should get one has no room for it.
+ * Keeps up a shard's number of copies while a host that should get one has no disk space for it.
+ * The next host in the ranking gets a copy as a _substitute_.
  *
  * Only the primary knows the substitutes. The ranking stays the same on all hosts, and ordinary
  * placement drops a substitute once the wanted host has caught up.
@@ -14,13 +15,13 @@ import {
 import type { Replicator } from "../replication/replicator.ts";
 import type { Shard } from "../shard/shard.ts";
 
-/** True if the members that stay are too few to commit. The record keeps failed ones until then. */
+/** True if the shard needs a new copy to commit, counting only the members that are staying. */
 export function needsCopy(view: PlacementView, record: ShardRecord): boolean {
   const staying = stayingMembers(view, record);
   return staying.length < view.minCopies || !spansDatacenters(view, staying);
 }
 
-/** Returns the hosts that should get the copies which wait for room on the wanted ones. */
+/** Returns the hosts that should stand in for the wanted hosts that lack disk space. */
 export function substituteHosts(
   view: PlacementView,
   shard: Shard,
@@ -31,6 +32,7 @@ export function substituteHosts(
   if (waiting.length === 0) return [];
   const members = stayingMembers(view, shard.record!);
   const expected = new Set([...members, ...wanted.filter((it) => !waiting.includes(it))]);
+  // Rank again as if the hosts without space were gone, unless their copies have begun.
   const stateOf = (node: string): HostState => {
     const hasBegun = expected.has(node) || shard.snapshots.has(node) ||
       Boolean(shard.leader?.progressOf(node)?.copy);

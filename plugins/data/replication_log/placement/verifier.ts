@@ -1,4 +1,10 @@
-/** Keeps a restarted primary from leading until it has compared its log with another member's. */
+/**
+ * Keeps a restarted primary from leading until it has compared its log with another member's.
+ *
+ * Its disk may have lost acknowledged entries, and leading would then erase them on the backups
+ * too. So it sends the members a _probe_ for the end of their logs, and one that is ahead leads
+ * instead.
+ */
 import {
   isAheadOfCopy,
   type ShardMember,

@@ -1,5 +1,10 @@
 /**
- * Confirms the reads of one log's copies on this host, and vouches for the other hosts' copies.
+ * Lets any in-sync copy of a log serve linearizable reads.
+ *
+ * A copy may have been dropped from its shard without knowing it. So before a read, the other
+ * members must vouch that it is still a member: either in a _round_ of questions and answers, or in
+ * advance through a read lease. The read then waits until the copy has applied the entries that it
+ * had received.
  *
  * `ReadLeases` has the rules. This class sends its messages, which wait for no disk, and renews the
  * leases while there are reads. A log that nobody reads sends nothing.
@@ -21,7 +26,7 @@ import { ReadPacer } from "./pacer.ts";
 import { WaitingReads } from "./waiting_reads.ts";
 
 const renewMs = readLeaseMs / 2;
-/** Leases are renewed for so long after a read, so that sparse reads find them valid, in ms. */
+/** Leases are renewed for this long after a read, so that sparse reads find them valid, in ms. */
 const lingerMs = 2000;
 
 /** What the reads of a log depend on. */
@@ -52,10 +57,12 @@ export class LocalReads implements Flushable, Disposable {
   readonly #dependencies: LocalReadDependencies;
   readonly #pacer: ReadPacer;
   readonly #waiting: WaitingReads;
-  /** Until when each host that reads its backups is told of commits at once. */
+  /**
+   * The hosts that read from their backup copies, and until when each gets prompt commit notices.
+   */
   readonly #readers = new Map<string, number>();
   /** The shards whose commit position those hosts may lack. */
-  readonly #committed = new Set<Shard>();
+  readonly #shardsWithNewCommits = new Set<Shard>();
   #isRoundDue = false;
   #renewal: Timer | undefined;
   #lastReadMs = -Infinity;
@@ -82,7 +89,7 @@ export class LocalReads implements Flushable, Disposable {
     if (read === undefined) return false;
     if (needsNoWait(read, shard)) return this.pace()?.then(() => true) ?? true;
     if (read.round > 0 && !this.#canAskMembers(shard)) return false;
-    if (read.round > 0 || this.#lastReadMs >= this.#getsCommitsUntilMs) this.#askSoon();
+    if (read.round > 0 || this.#lastReadMs >= this.#getsCommitsUntilMs) this.#scheduleRound();
     return this.#waiting.add(read, this.#lastReadMs);
   }
 
@@ -106,7 +113,7 @@ export class LocalReads implements Flushable, Disposable {
   handleProgress(shard: Shard): void {
     this.#waiting.settle(shard.number);
     if (this.#readers.size === 0 || !shard.leader?.hasUnsentCommit(this.#isReading)) return;
-    this.#committed.add(shard);
+    this.#shardsWithNewCommits.add(shard);
     this.#dependencies.flusher.flushSoon(this);
   }
 
@@ -126,9 +133,12 @@ export class LocalReads implements Flushable, Disposable {
     this.#waiting.settleAll();
   }
 
-  /** Call this when `isStaying` has changed. Returning the leases spares their grantors a wait. */
+  /**
+   * Call this when `isStaying` has changed. A departing host returns its leases, so nobody waits
+   * for them.
+   */
   reviewLeases(): void {
-    if (this.#renewal !== undefined) this.#askSoon();
+    if (this.#renewal !== undefined) this.#scheduleRound();
   }
 
   collect(): void {
@@ -137,10 +147,10 @@ export class LocalReads implements Flushable, Disposable {
     const { host, queue } = this.#dependencies;
     const nowMs = host.now();
     for (const [node, untilMs] of this.#readers) if (nowMs >= untilMs) this.#readers.delete(node);
-    for (const { leader } of this.#committed) {
+    for (const { leader } of this.#shardsWithNewCommits) {
       leader?.takeCommits(this.#isReading, (node, notice) => queue(node, [notice]));
     }
-    this.#committed.clear();
+    this.#shardsWithNewCommits.clear();
   }
 
   apply(): void {}
@@ -182,7 +192,7 @@ export class LocalReads implements Flushable, Disposable {
     return record!.members.every(({ node }) => node === self || canAsk(node));
   }
 
-  #askSoon(): void {
+  #scheduleRound(): void {
     this.#isRoundDue = true;
     this.#dependencies.flusher.flushSoon(this);
   }
@@ -200,7 +210,7 @@ export class LocalReads implements Flushable, Disposable {
     const nowMs = this.#dependencies.host.now();
     this.#renewal = undefined;
     if (nowMs - this.#lastReadMs >= lingerMs) return;
-    this.#askSoon();
+    this.#scheduleRound();
     if (this.#usesLeases) this.#renewLater(nowMs);
   }
 

@@ -9,7 +9,7 @@ import { yieldToEventLoop } from "../../../shared/network/input_budget.ts";
 
 /** Reads pause once they have kept one turn of the event loop busy for this long, in ms. */
 const sliceMs = 2;
-/** They pause for a millisecond after so many that took no time, which only virtual time allows. */
+/** Reads pause for 1 ms after this many at the same instant, which only happens in virtual time. */
 const maxInstantReads = 8;
 
 /** Paces the reads of one log. */
@@ -25,7 +25,7 @@ export class ReadPacer {
     this.#host = host;
   }
 
-  /** Counts a read, and returns a promise if it has to wait. That never rejects. */
+  /** Counts a read, and returns a promise if the read has to wait. The promise never rejects. */
   admit(nowMs: number): Promise<void> | undefined {
     if (this.#pause !== undefined) return this.#pause;
     this.#instantReads = nowMs === this.#lastReadMs ? this.#instantReads + 1 : 0;

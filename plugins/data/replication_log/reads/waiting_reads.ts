@@ -1,8 +1,11 @@
-/** The local reads of one log that wait for a round or for entries. */
+/**
+ * The local reads of one log that cannot be answered yet (see local_reads.ts). A read waits for the
+ * other members to confirm this copy in a _round_, or for the copy to apply entries.
+ */
 import type { LocalRead } from "@mycnet/protocols/replication";
 import { type Host, type Timer, withoutCallContext } from "../../../../core/mod.ts";
 
-/** A read that waits so long for a commit goes to the primary, which need not wait, in ms. */
+/** After waiting this long for a commit, a read is left to the primary, in ms. */
 const entryWaitMs = 25;
 /** How long a read waits for the other members, in ms. A question or an answer may be lost. */
 const roundWaitMs = 1000;

@@ -1,6 +1,9 @@
 /**
- * The record `<log>/drop`, which says which generations of a log exist. commands/drop.ts and
- * commands/layouts.ts change it.
+ * The _drop record_ `<log>/drop`, which says which generations of a log exist.
+ *
+ * A _generation_ is a set of shards with its own files and records. Dropping a log starts an empty
+ * one (commands/drop.ts). Resharding first stores a _plan_ for a new generation, fills that, and
+ * then switches to it (commands/layouts.ts).
  */
 import { z } from "zod";
 import { boundedInt, logLimits } from "../../../../core/mod.ts";
@@ -47,15 +50,20 @@ export function decodeDrop(bytes: Uint8Array | undefined): DropRecord {
 
 /** True if a generation serves, or is being filled. */
 export function isLive(drop: DropRecord, generation: number | undefined): boolean {
-  return generation === drop.generation || (generation ?? -1) === drop.plan?.generation;
+  if (generation === undefined) return false;
+  return generation === drop.generation || generation === drop.plan?.generation;
 }
 
-/** True if a generation that resharding has made is over. A later one may be news to the record. */
+/**
+ * True if a resharded generation is over. One that is newer than the record knows has not ended.
+ */
 export function hasEnded(drop: DropRecord, generation: number): boolean {
   return !isLive(drop, generation) && generation <= Math.max(drop.generation, drop.planned ?? 0);
 }
 
-/** The clock keeps a number from being used again after a restore of the coordination store. */
+/**
+ * Returns an unused generation. The clock prevents reuse after a restore of the coordination store.
+ */
 export function nextGeneration({ generation, planned = 0 }: DropRecord, wallTime: number): number {
   return Math.max(generation + 1, planned + 1, Math.floor(wallTime));
 }

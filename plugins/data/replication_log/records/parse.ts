@@ -1,4 +1,4 @@
-/** Decodes what the coordination store holds. */
+/** Decodes and validates a value from the coordination store. */
 import { decode } from "@mycnet/protocols/codec";
 import type { z } from "zod";
 import { parseValue, type SchemaResult } from "../../../../core/mod.ts";

@@ -1,4 +1,7 @@
-/** Changes the records of many shards, of any logs, in one transaction of the coordination store. */
+/**
+ * Changes the records of many shards, of any logs, in one transaction of the coordination store. A
+ * failover changes hundreds of records, and one transaction for each would be slow.
+ */
 import {
   codeOf,
   type CommitResult,
@@ -7,9 +10,9 @@ import {
   type TableComparison,
 } from "../../../../core/mod.ts";
 
-/** The records that one transaction changes. */
+/** The most records that one transaction changes. */
 export const maxBatchRecords = 64;
-/** The comparisons of one transaction. That is etcd's default limit. */
+/** The most comparisons in one transaction. That is etcd's default limit. */
 const maxComparisons = 128;
 
 /** A compare-and-set of one record. */
@@ -18,7 +21,7 @@ export interface RecordWrite {
   /** The revision that the record must have. */
   readonly revision: number;
   readonly value: Uint8Array;
-  /** Further comparisons that must hold. */
+  /** Comparisons of other keys that must hold too, which fence off a writer with a stale view. */
   readonly fences: readonly TableComparison[];
   /** If it has aborted before the batch is sent, the write fails. */
   readonly signal: AbortSignal;
@@ -73,7 +76,7 @@ export class RecordBatch {
     }
     try {
       const result = queued.length > 1 ? await this.#commitAll(queued) : undefined;
-      // The store does not say which write it has refused, and that must not fail the others.
+      // The store does not say which comparison failed, so each write is then retried alone.
       if (result?.held) queued.forEach((it) => it.resolve(result));
       else await Promise.all(queued.map((it) => this.#commitOne(it)));
     } catch (error) {

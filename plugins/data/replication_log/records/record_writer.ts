@@ -5,8 +5,8 @@ import { RecordBatch, type RecordWrite } from "./record_batch.ts";
 /** The most batches in flight. */
 const maxInFlight = 8;
 /**
- * A batch that is not full gathers writes while so many are in flight. With 1, a single slow
- * transaction would hold up every log.
+ * While this many batches are in flight, a batch that is not full waits for more writes. With 1, a
+ * single slow transaction would hold up every log.
  */
 const gatherInFlight = 2;
 

@@ -1,11 +1,15 @@
 /**
- * A log's records in the coordination store: one for each shard, and one for each host.
+ * This node's view of a log's records in the coordination store. A watch keeps it current.
  *
- * Keys are `<log>/<shard>` and `<log>/@<node>`, and `<log>/drop` for generations.ts. The shards that
- * resharding has made are `<log>/<generation>.<shard>`. A watch keeps this node's
- * view current. Every write compares the record's revision, the drop record, the latest recovery and
- * the cluster's format, so a stale view changes nothing. The log's user may add other keys, such as
- * `<log>/schemas`, which a drop deletes too.
+ * The keys are:
+ * - `<log>/<shard>`: a shard's members and epoch. After a resharding, `<log>/<generation>.<shard>`.
+ * - `<log>/@<node>`: a host and its location.
+ * - `<log>/drop`: the log's generations (generations.ts).
+ * - Other keys of the log's user, such as `<log>/schemas`. A drop deletes them too.
+ *
+ * The view may be stale, so a shard's record is written by compare-and-set. The write is also
+ * _fenced_: it fails if this node has missed a change of the drop record, a new cluster format, or
+ * a _recovery_, which is a restore of the coordination store from a backup.
  */
 import { defined, encode } from "@mycnet/protocols/codec";
 import { recoveryMark } from "@mycnet/protocols/coordination/commands";
@@ -79,7 +83,7 @@ const hostSchema = z.object({
   ephemeral: z.boolean().optional(),
 });
 
-/** The bytes of the records in use. A host stores each record that it reads or writes. */
+/** Caches each record's encoding, because a host also saves every record in its journal. */
 const encodings = new WeakMap<ShardRecord, Uint8Array>();
 
 /** Decodes a shard's record. Returns undefined for anything else. */
@@ -91,19 +95,19 @@ export function decodeRecord(bytes: Uint8Array): ShardRecord | undefined {
 
 /** Encodes a shard's record. */
 export function encodeRecord(record: ShardRecord): Uint8Array {
-  return encodings.getOrInsertComputed(
-    record,
-    () => {
-      const { partitioned, shards, ...rest } = record;
-      return encode(defined(partitioned ? { ...rest, partitionedShards: shards } : record));
-    },
-  );
+  return encodings.getOrInsertComputed(record, () => {
+    const { partitioned, shards, ...rest } = record;
+    return encode(defined(partitioned ? { ...rest, partitionedShards: shards } : record));
+  });
 }
 
 /** The records of one generation's shards, by their numbers. */
 type ShardEntries = Map<number, { record: ShardRecord | undefined; revision: number }>;
 
-/** This node's view of one log's records. Its shards are those that serve, unless it is pinned. */
+/**
+ * One log's records. It shows the shards of the serving generation, unless it is pinned to a
+ * layout.
+ */
 export class LogRecords implements LayoutRoutes {
   readonly name: string;
   partitioned = false;
@@ -116,12 +120,12 @@ export class LogRecords implements LayoutRoutes {
   readonly #listeners = new Set<() => void>();
   #shards: ShardEntries;
   #hosts: readonly ShardHost[] = [];
-  #count: number | undefined;
+  #shardCount: number | undefined;
   #drop = neverDropped;
   #dropRevision = 0;
   #isChangeDue = false;
   #isWatched = false;
-  #isLoaded = false;
+  #hasView = false;
   #recovery: number | undefined;
   /** Undefined until its watch has answered. */
   #epochFloor: number | undefined = 0;
@@ -145,13 +149,13 @@ export class LogRecords implements LayoutRoutes {
 
   /** True once the records, the latest recovery and the cluster's format are known. */
   get isLoaded(): boolean {
-    return this.#isLoaded && this.#recovery !== undefined && this.#format !== undefined &&
+    return this.#hasView && this.#recovery !== undefined && this.#format !== undefined &&
       this.#epochFloor !== undefined;
   }
 
   /** True once it is known which hosts and shards the log has. */
   get hasView(): boolean {
-    return this.#isLoaded;
+    return this.#hasView;
   }
 
   /** The number above which a restore has raised the epochs; 0 if none has. */
@@ -180,7 +184,7 @@ export class LogRecords implements LayoutRoutes {
   }
 
   get shards(): number | undefined {
-    return this.#count;
+    return this.#shardCount;
   }
 
   get drop(): DropRecord {
@@ -230,7 +234,9 @@ export class LogRecords implements LayoutRoutes {
   }
 
   shardOf(key: string): number | undefined {
-    return this.#count === undefined ? undefined : shardIn(key, this.#count, this.partitioned);
+    return this.#shardCount === undefined
+      ? undefined
+      : shardIn(key, this.#shardCount, this.partitioned);
   }
 
   owner(shard: number): string | undefined {
@@ -262,7 +268,7 @@ export class LogRecords implements LayoutRoutes {
   }
 
   describe(shard: number | undefined): string {
-    return describeShard(this, this.#isLoaded, shard);
+    return describeShard(this, this.#hasView, shard);
   }
 
   onChange(listener: () => void): Disposable {
@@ -294,7 +300,7 @@ export class LogRecords implements LayoutRoutes {
     this.#epochFloor = undefined;
     void this.#follow(floorRecord.table, { key: floorRecord.key }, signal, ({ entries }) => {
       this.#epochFloor = Math.max(this.epochFloor, decodeFloor(entries[0]?.value));
-      this.#changed();
+      this.#notifyListeners();
       onChange();
     });
   }
@@ -302,14 +308,14 @@ export class LogRecords implements LayoutRoutes {
   /** Notes a recovery. An answer from a Raft group that predates it changes nothing. */
   setRecovery(revision: number): void {
     this.#recovery = Math.max(this.recovery, revision);
-    this.#changed();
+    this.#notifyListeners();
   }
 
   /** Notes the cluster's format record, or that there is none. */
   setFormat(entry: TableChanges["entries"][number] | undefined): void {
     const revision = entry?.value === undefined ? 0 : entry.revision;
     this.#format = { value: decodeFormat(entry?.value), revision };
-    this.#changed();
+    this.#notifyListeners();
   }
 
   /** Applies a snapshot of the table, or a change. */
@@ -317,7 +323,7 @@ export class LogRecords implements LayoutRoutes {
     if (kind === "view") {
       this.#generations.clear();
       this.#hosts = [];
-      this.#isLoaded = true;
+      this.#hasView = true;
       this.#setDrop(neverDropped, 0);
     }
     const prefix = `${this.name}/`;
@@ -336,7 +342,7 @@ export class LogRecords implements LayoutRoutes {
     if (this.#drop.phase === "deleting") this.#generations.clear();
     this.#shards = this.#entriesOf(layoutId(this.layout));
     this.#noteLayout();
-    this.#changed();
+    this.#notifyListeners();
   }
 
   /**
@@ -360,7 +366,7 @@ export class LogRecords implements LayoutRoutes {
     }
     this.#set(this.#shards, shard, record, revision);
     this.#noteLayout();
-    this.#changedSoon();
+    this.#notifyListenersSoon();
     return true;
   }
 
@@ -371,7 +377,8 @@ export class LogRecords implements LayoutRoutes {
 
   /** Deletes the other records during the phase `deleting`, and ends it, unless another node does. */
   async finishDrop(signal: AbortSignal): Promise<void> {
-    const [{ generation }, fences] = [this.#drop, this.#fences];
+    const { generation } = this.#drop;
+    const fences = this.#fences;
     const { entries } = await this.#engine.read(table, { prefix: `${this.name}/`, signal });
     const keys = entries.map((it) => it.key).filter((it) => it !== dropKey(this.name));
     await this.#delete(keys, fences, signal);
@@ -388,7 +395,10 @@ export class LogRecords implements LayoutRoutes {
     return Math.max(record?.version ?? 0, this.recovery) + 1;
   }
 
-  /** Registers a host, or without `place` removes it. @param others are updated in the same commit. */
+  /**
+   * Registers a host, or removes it if `place` is undefined.
+   * @param others further hosts to update in the same commit.
+   */
   async setHost(
     node: string,
     place: Omit<ShardHost, "node"> | undefined,
@@ -399,7 +409,8 @@ export class LogRecords implements LayoutRoutes {
       { table, key: `${this.name}/@${node}`, value: place && encode(defined(place)) }
     );
     const writes = [writeOf(node, place), ...others.map(({ node, ...it }) => writeOf(node, it))];
-    // It is written in any format. The comparison only tells the Raft leader that this node is new.
+    // Both branches write. The comparison only shows the Raft leader that this node's release knows
+    // about cluster formats.
     const compared = [{ ...formatRecord, revision: 0 }];
     await this.#engine.commit({ if: compared, then: writes, else: writes }, { signal });
   }
@@ -479,26 +490,28 @@ export class LogRecords implements LayoutRoutes {
     this.#writer.noteChange();
   }
 
-  /** A log whose records are missing after a restore of the store keeps its number of shards. */
+  /**
+   * Updates the number of shards. If a restore has lost all their records, the last number stays.
+   */
   #noteLayout(): void {
     const known = this.layout ?? this.#shards.values().find((it) => it.record)?.record;
     if (known !== undefined) {
-      this.#count = known.shards;
+      this.#shardCount = known.shards;
       this.partitioned = known.partitioned === true;
-    } else if (this.#drop.generation > 0) this.#count = undefined;
+    } else if (this.#drop.generation > 0) this.#shardCount = undefined;
   }
 
-  #changed(): void {
+  #notifyListeners(): void {
     for (const listener of [...this.#listeners]) listener();
   }
 
   /** Tells the listeners once for all writes of a batch. */
-  #changedSoon(): void {
+  #notifyListenersSoon(): void {
     if (this.#isChangeDue) return;
     this.#isChangeDue = true;
     queueMicrotask(() => {
       this.#isChangeDue = false;
-      this.#changed();
+      this.#notifyListeners();
     });
   }
 
@@ -506,11 +519,11 @@ export class LogRecords implements LayoutRoutes {
     table: string,
     range: TableRange,
     signal: AbortSignal,
-    take: (changes: TableChanges) => void,
+    onChanges: (changes: TableChanges) => void,
   ): Promise<void> {
     for (let failures = 0; !signal.aborted; failures++) {
       try {
-        for await (const changes of this.#engine.watch(table, signal, range)) take(changes);
+        for await (const changes of this.#engine.watch(table, signal, range)) onChanges(changes);
       } catch (error) {
         this.#host.log.debug("Watch on the shard records failed; retrying.", errorFields(error));
       }

@@ -18,10 +18,10 @@ export function nodesOf({ members }: ShardRecord): string {
 
 /** Returns the copies that a record names. */
 export function copiesOf({ members }: ShardRecord): CopyStatus[] {
-  return members.map(({ node, lost }, at) => ({
-    node,
-    role: lost ? "lost" : at === 0 ? "primary" : "backup",
-  }));
+  return members.map(({ node, lost }, at) => {
+    if (lost) return { node, role: "lost" };
+    return { node, role: at === 0 ? "primary" : "backup" };
+  });
 }
 
 /**
@@ -62,9 +62,8 @@ export function recordProblem(view: RecordView, shard: number): string | undefin
       `put back the state folder, or ${lossRemedy(view.name, "--lost")}`;
   }
   if (!view.isUnconfirmed(record)) return undefined;
-  return `the coordination store was restored, and it waits for its copies on ${
-    nodesOf(record)
-  }; ` +
+  const nodes = nodesOf(record);
+  return `the coordination store was restored, and it waits for its copies on ${nodes}; ` +
     `if one of them is gone for good, ${lossRemedy(view.name)}`;
 }
 

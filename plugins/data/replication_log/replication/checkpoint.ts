@@ -1,6 +1,7 @@
 /**
- * Stores the shards of a log in rounds. All at once, they would block the event loop for hundreds of
- * milliseconds. Strictly in turn, they would take so long on a slow disk that the log is evicted.
+ * Checkpoints the shards of a log in rounds. Storing all at once would block the event loop for
+ * hundreds of milliseconds. Storing one at a time would take so long on a slow disk that the shared
+ * journal would evict the log.
  */
 import { type Host, raceTimeout } from "../../../../core/mod.ts";
 

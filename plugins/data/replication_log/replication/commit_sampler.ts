@@ -1,11 +1,14 @@
-/** Times one entry of a log at a time on all its copies. */
+/**
+ * Measures how long each copy of a shard takes to store the same entry, one sampled entry at a
+ * time. hosting/slow_copies.ts uses the samples to find slow hosts.
+ */
 import type { ShardLeader, ShardRecord } from "@mycnet/protocols/replication";
 import type { Host, Timer } from "../../../../core/mod.ts";
 import type { Shard } from "../shard/shard.ts";
 
 /** The least time from one sample to the next, in ms. */
 const periodMs = 600;
-/** A timer of half this length that takes this long shows a stall of this process, in ms. */
+/** If a timer of half this length has not fired in this time, this process has stalled, in ms. */
 const stallMs = 100;
 
 /** The time that each member took to store an entry, in ms by node, the primary first. */
@@ -26,7 +29,7 @@ export class CommitSampler {
   #entry: TimedEntry | undefined;
   #startedMs = -Infinity;
   #isDue = true;
-  /** Set until this process has proved that it runs while it waits for the copies. */
+  /** The timer that detects a stall during a sample. It is cleared if it fires on time. */
   #stallCheck: Timer | undefined;
 
   constructor(host: Host, report: (sample: CommitSample) => void) {

@@ -1,6 +1,10 @@
 /**
  * The data path of one log on one node: entries go to the disk and to the followers, and
- * acknowledgements come back. flusher.ts does that for all logs together.
+ * acknowledgements come back.
+ *
+ * Nothing is written or sent at once. An event only marks its shard as _dirty_. At the end of the
+ * turn, flow_control/flusher.ts calls `collect`, which gathers the writes and messages of all dirty
+ * shards, and then `apply`, which applies what is committed.
  */
 import {
   type CopyWrite,
@@ -87,29 +91,33 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
   readonly #dependencies: ReplicatorDependencies;
   readonly #log: RateLimitedLogger;
   readonly #stopped = new AbortController();
-  /** The same as the signal says, which is too slow to ask for each message. */
+  /** Mirrors `#stopped.signal.aborted`, which is too slow to read for each message. */
   #isStopped = false;
   readonly #writes = new Condition();
   /** The number of writes in flight, by shard. */
   readonly #writing: number[];
-  /** The ticks that each shard still gets. */
+  /** By shard: the ticks left until it sleeps. See `awakeTicks`. */
   readonly #ticksLeft: number[];
   #isAsleep = false;
-  /** Nothing is flushed meanwhile, since the journal takes no writes yet. */
+  /** True during `attach`. Nothing is flushed then, since the journal takes no writes yet. */
   #isAttaching = false;
   /** The shards for the next flush, each once. */
   #dirty: Shard[] = [];
   readonly #isDirty: boolean[];
   /** The shards of the flush in progress. */
   #collected: readonly Shard[] = [];
-  /** Not a map, because a log has few hosts, and many logs may each send one message in a flush. */
+  /**
+   * The messages of the next flush. An array is cheaper than a map here, as a log has few hosts.
+   */
   #outbox: { readonly node: string; readonly messages: ShardMessage[] }[] = [];
   /** The name of this generation in messages. */
   #route = "";
   #disk: LogDisk | undefined;
   #compacting: Promise<void> | undefined;
   #checkpointProblem: string | undefined;
+  /** Why this node has stopped hosting the log for good. */
   #failure: string | undefined;
+  /** The error for appends while there is a `problem`. */
   #refusal: MycnetError | undefined;
 
   constructor(dependencies: ReplicatorDependencies) {
@@ -299,8 +307,8 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
     if (!this.#isAsleep) this.#tickShards();
     this.#dependencies.sampler.tick();
     this.#disk?.tick();
-    this.#checkDisk();
-    this.#compact();
+    this.#updateRefusal();
+    this.#checkpointIfDue();
   }
 
   collect(): void {
@@ -322,7 +330,7 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
       sampler.handleSending(shard);
       shard.leader?.takeAppends(canSend, this.#queue, shard.catchUp.admit);
       shard.catchUp.releaseUnused();
-      // Its acknowledgement may make it the primary, which must not begin with a backlog.
+      // The acknowledgement may make a learner the primary, so it applies its backlog first.
       if (shard.isCatchingUp) this.#advance(shard);
       const ack = shard.isBacklogged ? undefined : shard.copy.takeAck();
       if (ack !== undefined) this.#queue(shard.primaryNode!, ack);
@@ -431,7 +439,7 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
       (leader ?? copy).handleTick();
       if (copy.hasWrite || leader?.hasAppends || wasPaced) this.flushLater(shard);
     }
-    // Even if the disk has stalled.
+    // Shards that wait for a stalled disk write must still send their messages.
     if (this.#dirty.length > 0) this.#dependencies.flusher.flushSoon(this);
   }
 
@@ -469,8 +477,8 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
     }
     this.#dependencies.flusher.flushSoon(this);
     this.#writes.changed();
-    this.#checkDisk();
-    if (this.#checkpointProblem === undefined) this.#compact();
+    this.#updateRefusal();
+    if (this.#checkpointProblem === undefined) this.#checkpointIfDue();
   }
 
   #advance(shard: Shard): void {
@@ -500,7 +508,8 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
     this.planLater(shard);
   }
 
-  #checkDisk(): void {
+  /** Sets or clears `#refusal` when a problem has begun or ended. */
+  #updateRefusal(): void {
     const { problem } = this;
     if ((problem === undefined) === (this.#refusal === undefined)) return;
     this.#refusal = problem === undefined ? undefined : new MycnetError(
@@ -511,7 +520,7 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
     this.planLater();
   }
 
-  #compact(): void {
+  #checkpointIfDue(): void {
     const disk = this.#disk;
     if (!disk?.wantsCheckpoint || this.#compacting || this.#isStopped) return;
     this.#compacting = disk.compact().then(() => {

@@ -1,9 +1,13 @@
 /**
  * Copies a shard's state to a host that the log alone cannot catch up.
  *
- * A transfer has one chunk in flight at a time, within its receiver's window (flow_control/window.ts).
- * A transfer that stalls is abandoned, and the primary starts again
- * by asking what the follower has. An empty state takes a single step, and waits for no other transfer.
+ * A transfer is a series of numbered _steps_, each of which the receiver confirms before the next
+ * is sent. Step 0 discards the receiver's old copy. The following steps each carry a chunk, within
+ * the receiver's window (flow_control/window.ts). A final empty step installs the new copy. An
+ * empty state needs only one step, and waits for no other transfer.
+ *
+ * A transfer that stalls is abandoned, and the primary starts again by asking what the follower
+ * has.
  */
 import type { FollowerProgress, ShardLoaded, ShardSnapshot } from "@mycnet/protocols/replication";
 import {
@@ -29,12 +33,14 @@ const maxFailures = 3;
 const refusedStep = 2 ** 31 - 1;
 /** The only step of the transfer of an empty state. */
 const emptyStep = 2 ** 31 - 2;
-const end = new Uint8Array(0);
+const noChunk = new Uint8Array(0);
 
 interface Outgoing {
   readonly node: string;
   readonly cancel: AbortController;
+  /** The step that is being sent. */
   step: number;
+  /** Called when the receiver has confirmed that step. */
   loaded: () => void;
 }
 
@@ -97,17 +103,21 @@ export class Snapshots {
 
   /** Abandons the transfers to a node, whose link was lost. */
   cancel(node: string): void {
-    for (const it of this.#outgoing.values()) {
-      if (it.node === node) it.cancel.abort(new MycnetError("link_lost", "the link was lost"));
+    for (const outgoing of this.#outgoing.values()) {
+      if (outgoing.node === node) {
+        outgoing.cancel.abort(new MycnetError("link_lost", "the link was lost"));
+      }
     }
   }
 
   /** Handles a receiver's confirmation. */
   handleLoaded(node: string, { copy, step }: ShardLoaded): void {
-    const it = this.#outgoing.get(copy);
-    if (it?.node !== node) return;
-    if (step === it.step) it.loaded();
-    if (step === refusedStep) it.cancel.abort(new MycnetError("conflict", "the copy has changed"));
+    const outgoing = this.#outgoing.get(copy);
+    if (outgoing?.node !== node) return;
+    if (step === outgoing.step) outgoing.loaded();
+    if (step === refusedStep) {
+      outgoing.cancel.abort(new MycnetError("conflict", "the copy has changed"));
+    }
   }
 
   /** True while the shard loads a snapshot. */
@@ -185,15 +195,15 @@ export class Snapshots {
     const leader = shard.leader!;
     const follower = leader.progressOf(node)!;
     const copy = randomId(host);
-    const it: Outgoing = { node, cancel: new AbortController(), step, loaded() {} };
-    const signal = AbortSignal.any([it.cancel.signal, shard.term!.signal]);
-    this.#outgoing.set(copy, it);
+    const outgoing: Outgoing = { node, cancel: new AbortController(), step, loaded() {} };
+    const signal = AbortSignal.any([outgoing.cancel.signal, shard.term!.signal]);
+    this.#outgoing.set(copy, outgoing);
     shard.snapshots.set(node, shard.applied);
     try {
       using _counted = step === emptyStep
         ? undefined
         : this.#owner.windows.to(node).countSnapshot();
-      const sequence = await this.#transfer(shard, it, copy, signal);
+      const sequence = await this.#transfer(shard, outgoing, copy, signal);
       this.#failures.delete(follower);
       leader.handleInstalled(node, copy, sequence);
       // Otherwise the follower's next acknowledgement asks for a step.
@@ -223,10 +233,15 @@ export class Snapshots {
   }
 
   /** Sends all steps, and returns the snapshot's sequence number. */
-  async #transfer(shard: Shard, it: Outgoing, copy: number, signal: AbortSignal): Promise<number> {
+  async #transfer(
+    shard: Shard,
+    outgoing: Outgoing,
+    copy: number,
+    signal: AbortSignal,
+  ): Promise<number> {
     const { host, windows } = this.#owner;
     const { epoch } = shard.leader!;
-    const follower = shard.leader!.progressOf(it.node)!;
+    const follower = shard.leader!.progressOf(outgoing.node)!;
     const replaces = follower.copy ?? 0;
     let sentBytes = 0;
     const { lineage, log } = shard.copy;
@@ -240,35 +255,39 @@ export class Snapshots {
     } as const;
     const send = async (chunk: Uint8Array, sequence: number, sequenceEpoch: number) => {
       const hasData = chunk.length > 0;
-      using grant = hasData ? await windows.to(it.node).take(chunk.length, signal) : undefined;
+      using grant = hasData
+        ? await windows.to(outgoing.node).take(chunk.length, signal)
+        : undefined;
       signal.throwIfAborted();
-      shard.snapshotBytes.set(follower, sentBytes += chunk.length);
-      const loaded = new Promise<void>((resolve) => it.loaded = resolve);
-      const message = { ...header, step: it.step, sequence, sequenceEpoch, chunk };
-      if (hasData) this.#owner.sendChunk(it.node, message);
-      else this.#owner.send(it.node, message);
+      sentBytes += chunk.length;
+      shard.snapshotBytes.set(follower, sentBytes);
+      const loaded = new Promise<void>((resolve) => outgoing.loaded = resolve);
+      const message = { ...header, step: outgoing.step, sequence, sequenceEpoch, chunk };
+      if (hasData) this.#owner.sendChunk(outgoing.node, message);
+      else this.#owner.send(outgoing.node, message);
       await raceTimeout(host, stepMs, orAborted(loaded, signal), () => {
         throw new MycnetError("timeout", `no confirmation within ${stepMs / 1000} s`);
       });
       grant?.confirm();
-      it.step++;
+      outgoing.step++;
     };
-    if (it.step === emptyStep) {
+    if (outgoing.step === emptyStep) {
       const { applied } = shard;
-      await send(end, applied, log.epochAt(applied)!);
+      await send(noChunk, applied, log.epochAt(applied)!);
       return applied;
     }
-    await send(end, 0, 0);
+    await send(noChunk, 0, 0);
     let sequence = 0;
     let sequenceEpoch = 0;
-    const advance = (): void => {
+    // The state calls this whenever its snapshot has caught up with the entries applied so far.
+    const markPosition = (): void => {
       signal.throwIfAborted();
       sequence = shard.applied;
       sequenceEpoch = log.epochAt(sequence)!;
-      shard.snapshots.set(it.node, sequence);
+      shard.snapshots.set(outgoing.node, sequence);
     };
-    advance();
-    for await (const chunk of shard.state.snapshot(advance)) {
+    markPosition();
+    for await (const chunk of shard.state.snapshot(markPosition)) {
       if (chunk.length > logLimits.entryBytes) {
         const message = `a chunk is ${chunk.length} bytes; the limit is ${logLimits.entryBytes}`;
         throw new MycnetError("too_large", message);
@@ -278,7 +297,7 @@ export class Snapshots {
       }
       if (chunk.length > 0) await send(chunk, sequence, sequenceEpoch);
     }
-    await send(end, sequence, sequenceEpoch);
+    await send(noChunk, sequence, sequenceEpoch);
     return sequence;
   }
 }

@@ -15,9 +15,9 @@ import { RecordWriter } from "../records/record_writer.ts";
 import { LogRecords } from "../records/records.ts";
 import { Reachability } from "./reachability.ts";
 
-/** The logs whose records one node follows. */
+/** The most logs whose records one node follows. */
 const maxFollowed = 1024;
-/** The hosts that a health report names. */
+/** The most hosts that a health report names. */
 const maxNamed = 32;
 
 /** The dependencies of {@linkcode FollowedLogs}. */
@@ -52,7 +52,7 @@ export class FollowedLogs implements Disposable {
     });
   }
 
-  /** The samples of the hosted logs for {@linkcode metric}. */
+  /** Supplies the hosted logs' samples for {@linkcode metric}. server.ts sets it. */
   hostedSamples: () => MetricSample[] = () => [];
 
   /** Counts the shards that do not answer, of hosted and of unreachable logs. */

@@ -14,6 +14,7 @@ export class Reachability implements Disposable {
   readonly #host: Host;
   readonly #links: HostLinks;
   readonly #isHosted: (name: string) => boolean;
+  /** For each log, the number of checks in a row that found no link to a host. */
   readonly #misses = new Map<LogRecords, number>();
   #timer: Disposable | undefined;
 
@@ -50,7 +51,9 @@ export class Reachability implements Disposable {
       this.#misses.set(records, isCutOff ? misses + 1 : 0);
       if (!isCutOff) continue;
       const { hosts } = records;
-      for (let at = 0; at < Math.min(misses === 0 ? 1 : maxDials, hosts.length); at++) {
+      // One dial usually suffices. Later checks try several hosts, in rotation.
+      const dials = Math.min(misses === 0 ? 1 : maxDials, hosts.length);
+      for (let at = 0; at < dials; at++) {
         this.#links.dial(hosts[(misses * maxDials + at) % hosts.length].node);
       }
     }

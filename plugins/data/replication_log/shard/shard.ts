@@ -1,4 +1,13 @@
-/** One shard on one host: it connects the copy and the leader to the application's state. */
+/**
+ * One shard on one host. It joins three things:
+ * - the _copy_ (`ShardCopy`): this host's log of entries, and how far they are committed;
+ * - the _state_ (`ShardState`): the application's state machine, which applies committed entries;
+ * - on the primary only, the _leader_, which tracks the followers, and the _term_ (term.ts),
+ *   through which the state appends entries.
+ *
+ * A follower is either a _backup_, which is in sync and counts for commits, or a _learner_, which
+ * is still catching up.
+ */
 import {
   type FollowerProgress,
   ShardCopy,
@@ -55,11 +64,13 @@ export interface ShardOwner {
   refusal(): MycnetError | undefined;
 }
 
-/** The bytes that a shard keeps in memory for a learner, besides the size of its snapshot. */
+/**
+ * The applied entries that a shard keeps for a learner, in bytes, plus the size of its snapshot.
+ */
 const learnerBytes = 32 * 1024 * 1024;
 /** The most that a snapshot's size adds to that. */
 const maxSnapshotCredit = 224 * 1024 * 1024;
-/** A follower whose state has delayed more entries stops acknowledging, in bytes. */
+/** A follower stops acknowledging once its state has delayed this many bytes of entries. */
 const maxDelayedBytes = 1024 * 1024;
 
 /** A shard's copy, state and term. */
@@ -78,7 +89,9 @@ export class Shard {
   seenEpoch = 0;
   /** False while a new shard waits for its first backups. */
   mayLead = false;
-  /** True if the primary's next entry or read needs a placement step. */
+  /**
+   * True if the primary's next entry or read needs a placement step. See placement/drop_wait.ts.
+   */
   plansOnWork = false;
   /** Why the primary refuses appends, if it does. */
   refusal: MycnetError | undefined;
@@ -86,17 +99,22 @@ export class Shard {
   readonly snapshots: Map<string, number> = new Map();
   /** The bytes sent of each follower's latest snapshot. */
   readonly snapshotBytes: WeakMap<FollowerProgress, number> = new WeakMap();
-  /** True while the primary cannot do without a further copy, which may then use a disk's reserve. */
+  /**
+   * True while the shard cannot commit without a further copy. That copy may use a disk's reserve.
+   */
   needsCopy = false;
   /** The size of the entries and chunks that this copy has taken. `Growth` resets it. */
   addedBytes = 0;
   readonly catchUp: CatchUp;
   readonly #owner: ShardOwner;
   /** Runs `checkpoint`, `clear` and `load` one at a time. */
-  readonly #turns = new SerialQueue(64, "operations are waiting for the state of a shard");
+  readonly #stateOperations = new SerialQueue(
+    64,
+    "operations are waiting for the state of a shard",
+  );
   readonly #absentShare: BudgetShare;
   readonly #learnerShare: BudgetShare;
-  /** True if the shares count applied entries. */
+  /** True if applied entries are retained, and counted in the two shares. */
   #holdsEntries = false;
   #retainBytes = 0;
   #state: ShardState | undefined;
@@ -124,7 +142,7 @@ export class Shard {
   }
 
   set retainBytes(bytes: number) {
-    // An idle shard too must give its entries up, for other shards to keep theirs.
+    // Even an idle shard must release its entries, to free the budget for other shards.
     if (bytes < this.#retainBytes) this.#owner.flushLater(this);
     this.#retainBytes = bytes;
   }
@@ -150,7 +168,10 @@ export class Shard {
     return this.#applied < applicable && !this.record?.members.some((it) => it.copy === id);
   }
 
-  /** True if the primary should neither send more nor count on this copy, until the state has caught up. */
+  /**
+   * True while the state lags so far that this copy withholds acknowledgements, to slow its
+   * primary.
+   */
   get isBacklogged(): boolean {
     const { log, applicable } = this.copy;
     if (!this.isDelayed) return false;
@@ -179,24 +200,26 @@ export class Shard {
     return this.leader?.pacedBy;
   }
 
-  /** Keeps a term that has not begun to lead from doing so, because it is about to end. */
+  /** Keeps a term from starting to serve, if it has not yet, because the shard is about to move. */
   withholdTerm(): void {
     if (this.#term !== undefined && !this.#isLeading) this.#term.isEnding = true;
   }
 
-  /** Reads the record that the journal held. */
+  /** Sets `record` to the one that the journal has stored. */
   recall(): void {
     this.record = this.copy.record.length === 0 ? undefined : decodeRecord(this.copy.record);
   }
 
-  /** Connects the state. One that does not fit the journal is no longer in sync. */
+  /** Connects the state. If it does not match the journal, the copy is no longer in sync. */
   attach(state: ShardState): void {
     const { copy } = this;
-    const { sequence } = this.#state = state;
-    // With a journal that says so, the state is the remains of a copy that was being replaced.
+    const { sequence } = state;
+    this.#state = state;
+    // Without a copy, a state is either empty or left over from an interrupted replacement.
     if (copy.id === 0 && (sequence === 0 || copy.epoch > 0 || copy.record.length > 0)) return;
+    this.#applied = sequence;
+    this.#checkpointed = sequence;
     if (copy.id !== 0 && sequence >= copy.log.base && sequence <= copy.log.last) {
-      this.#applied = this.#checkpointed = sequence;
       copy.commitTo(sequence);
       return;
     }
@@ -206,7 +229,6 @@ export class Shard {
       state: sequence,
       journal: `${copy.log.base} to ${copy.log.last}`,
     });
-    this.#applied = this.#checkpointed = sequence;
     this.disown();
   }
 
@@ -219,7 +241,9 @@ export class Shard {
     this.copy.replace(id, id, this.#applied, 0);
   }
 
-  /** Adopts a later record. The term ends unless the record names it. */
+  /**
+   * Adopts a later record. A running term ends unless the record has its epoch and this primary.
+   */
   adopt(record: ShardRecord): void {
     this.record = record;
     this.remember();
@@ -230,7 +254,10 @@ export class Shard {
     this.#owner.flushLater(this);
   }
 
-  /** Stores the record, if this node has or had a copy. After a restore it may be the only one. */
+  /**
+   * Saves the record in the journal, if this node has or had a copy. If the coordination store is
+   * restored from a backup, the saved records are the only way to find the latest one.
+   */
   remember(): void {
     const { copy, record } = this;
     if (record === undefined) return;
@@ -241,7 +268,8 @@ export class Shard {
   /** Starts a term as the primary that the record names. */
   lead(record: ShardRecord, previous: ShardPrimary["previous"]): void {
     const { copy, label } = this;
-    const leader = this.leader = new ShardLeader(copy, record.epoch, record.lineage);
+    const leader = new ShardLeader(copy, record.epoch, record.lineage);
+    this.leader = leader;
     leader.setBackups(record.members.slice(1));
     if (previous?.planned === false) this.#owner.host.mark?.("shard.takenOver");
     this.#term = new Term({
@@ -278,14 +306,21 @@ export class Shard {
   resign(reason: string): void {
     const term = this.#term;
     if (term === undefined) return;
-    this.leader = this.#term = this.refusal = undefined;
-    this.#isLeading = this.mayLead = false;
+    this.leader = undefined;
+    this.#term = undefined;
+    this.refusal = undefined;
+    this.#isLeading = false;
+    this.mayLead = false;
     this.snapshots.clear();
     term.end(reason);
     this.#owner.planLater(this);
   }
 
-  /** Applies what is committed, answers the waiters and releases entries. @throws what the state does. */
+  /**
+   * Applies the committed entries, answers their waiters, and releases the entries. A new primary
+   * starts to serve once it has applied all entries of earlier terms.
+   * @throws whatever the state throws.
+   */
   advance(): void {
     const { copy, leader } = this;
     leader?.advance();
@@ -347,11 +382,14 @@ export class Shard {
       if (position >= needed) continue;
       const bytes = log.bytesBetween(position, this.#applied);
       if (bytes > this.#learnerShare.maxBytes) continue;
-      // Entries that are smaller than the snapshot are cheaper to send than another one.
+      // Keeping entries is cheaper than sending another snapshot, up to that snapshot's size.
       if (bytes > learnerBytes && bytes > learnerBytes + this.#creditOf(follower)) continue;
       needed = Math.min(needed, position);
     }
-    log.trim(needed, this.#retainBytes && Math.min(this.#retainBytes, this.#absentShare.maxBytes));
+    const retainBytes = this.#retainBytes > 0
+      ? Math.min(this.#retainBytes, this.#absentShare.maxBytes)
+      : 0;
+    log.trim(needed, retainBytes);
     const heldEntries = this.#holdsEntries;
     this.#holdsEntries = log.base < this.#applied;
     if (!heldEntries && !this.#holdsEntries) return;
@@ -386,9 +424,10 @@ export class Shard {
 
   /** Stores the state, so that the journal may drop what it has applied. */
   async checkpoint(): Promise<void> {
-    // Not in turn: a copy that is being replaced waits for the journal, which may wait for this.
+    // Checked before queueing, to avoid a deadlock: a queued replacement of the copy waits for the
+    // journal, which may be waiting for this checkpoint.
     if (!this.#needsCheckpoint) return;
-    await this.#turns.take(async () => {
+    await this.#stateOperations.take(async () => {
       if (!this.#needsCheckpoint) return;
       const sequence = this.#applied;
       await this.state.checkpoint(sequence);
@@ -400,13 +439,15 @@ export class Shard {
     return this.copy.id !== 0 && this.#applied !== this.#checkpointed;
   }
 
-  /** Deletes the copy: first from the journal, so that a crash never leaves half a state in use. */
+  /**
+   * Deletes the copy. The journal forgets it first, so a crash never leaves half a state in use.
+   */
   discard(): Promise<void> {
     this.resign("its copy is being replaced");
     if (this.copy.id !== 0) this.copy.replace(0, 0, 0, 0);
     this.#applied = 0;
     this.#delay = undefined;
-    return this.#turns.take(async () => {
+    return this.#stateOperations.take(async () => {
       await this.#owner.written(this);
       await this.state.clear();
       this.addedBytes = 0;
@@ -416,7 +457,7 @@ export class Shard {
 
   /** Adds a chunk of a snapshot after {@linkcode discard}. */
   load(chunk: Uint8Array): Promise<void> {
-    return this.#turns.take(async () => {
+    return this.#stateOperations.take(async () => {
       this.#isEmpty = false;
       this.addedBytes += chunk.length;
       await this.state.load(chunk);
@@ -428,12 +469,13 @@ export class Shard {
     copy: { id: number; lineage: number; sequence: number; epoch: number },
     isWanted: () => boolean,
   ): Promise<void> {
-    return this.#turns.take(async () => {
+    return this.#stateOperations.take(async () => {
       if (this.#owner.isDurable) await this.state.checkpoint(copy.sequence);
       this.#owner.host.mark?.("shard.snapshotLoaded");
       if (!isWanted()) return;
       this.copy.replace(copy.id, copy.lineage, copy.sequence, copy.epoch);
-      this.#applied = this.#checkpointed = copy.sequence;
+      this.#applied = copy.sequence;
+      this.#checkpointed = copy.sequence;
       this.remember();
       await this.#owner.written(this);
     });
@@ -441,7 +483,7 @@ export class Shard {
 
   /** Resolves when the state has no operation in progress. */
   idle(): Promise<unknown> {
-    return this.#turns.idle;
+    return this.#stateOperations.idle;
   }
 }
 

@@ -1,4 +1,10 @@
-/** One term of this node as a shard's primary, as the shard's state sees it. */
+/**
+ * One term of this node as a shard's primary. It implements `ShardPrimary`, through which the
+ * shard's state appends entries and waits for their commit.
+ *
+ * To batch many small changes, the state can _reserve_ room instead of appending. Its encoder is
+ * then called once, at the next flush, and all reserved changes become one entry.
+ */
 import type { ShardCopy, ShardLeader } from "@mycnet/protocols/replication";
 import { bindMethods, logLimits, MycnetError, type ShardPrimary } from "../../../../core/mod.ts";
 import { RoundWaiters } from "../flow_control/round_waiters.ts";
@@ -40,11 +46,12 @@ export class Term implements ShardPrimary {
   readonly lineage: number;
   readonly previous: ShardPrimary["previous"];
   readonly signal: AbortSignal;
-  /** True once a planned move waits for the last commit. A later one might be rejected. */
+  /** True once a planned move waits for the last commit. Callers are no longer given this term. */
   isEnding = false;
   readonly #dependencies: TermDependencies;
   readonly #ended = new AbortController();
   readonly #commits = new RoundWaiters();
+  /** Encodes the reserved entry, if there is one. */
   #encode: ((sequence: number) => Uint8Array) | undefined;
   #reservedBytes = 0;
   #error: MycnetError | undefined;
@@ -137,7 +144,9 @@ export class Term implements ShardPrimary {
     return this.#dependencies.diskShortage();
   }
 
-  /** Closes this turn's batch. Call it before the turn's messages are sent. */
+  /**
+   * Closes this turn's batch of `committed` waiters. Call it before the turn's messages are sent.
+   */
   seal(): void {
     const { copy, leader } = this.#dependencies;
     if (this.#commits.unsealed !== undefined) this.#commits.seal(copy.log.last, leader.nextRound());
@@ -152,9 +161,10 @@ export class Term implements ShardPrimary {
   /** Ends the term and rejects all waiters. */
   end(reason: string): void {
     const message = `this node is no longer the primary of ${this.#dependencies.label}: ${reason}`;
-    const error = this.#error = new MycnetError("lease_lost", message, {
+    const error = new MycnetError("lease_lost", message, {
       remedy: "Retry on the shard's current primary.",
     });
+    this.#error = error;
     this.#encode = undefined;
     this.#ended.abort(error);
     this.#commits.rejectAll(error);

@@ -1,10 +1,13 @@
 /**
- * Converts the journal that a log had to itself in releases 3 and 4, before the log opens.
+ * Converts the separate journal that each log had in releases 3 and 4, before the log opens.
  *
- * Its writes become the log's parked file, from which the log joins the shared journal as any other.
- * The old segments count until the marker exists. So a crash or a full disk before the marker only
- * repeats the conversion, and after it only their removal is left. Releases 5 to 7 follow the same
- * rule, so a move that one of them has begun is simply done again.
+ * 1. The old journal's writes are stored as the log's parked file (../parked.ts), from which the
+ * log later joins the shared journal.
+ * 2. The marker (../files.ts) is written. This is the commit point.
+ * 3. The old segments are removed.
+ *
+ * A crash or a full disk before the marker repeats the conversion, and after it only the removal.
+ * Releases 5 to 7 use the same commit point, so a conversion that they began is simply redone.
  */
 import { type CopyWrite, copyWriteBytes, decodeCopyWrites } from "@mycnet/protocols/replication";
 import { codeOf, type Host, MycnetError, type Store, textOf } from "../../../../../core/mod.ts";
