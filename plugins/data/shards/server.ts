@@ -28,7 +28,9 @@ import { isRunning } from "./requests/requests.ts";
 import type { OpenShards } from "./requests/type_shards.ts";
 import type { ShardsScope } from "./needs.ts";
 
-/** Starts the part. */
+/**
+ * Creates the node's `ShardHost`, and contributes its request handler, health, routes and metrics.
+ */
 export function startServer(scope: ShardsScope, open: OpenShards): ShardHost {
   const { needs, host, signal, own, contribute } = scope;
   const { log, identity, control, engines } = needs;

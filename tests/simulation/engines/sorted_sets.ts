@@ -53,7 +53,7 @@ function startEngine(shard: EngineShard) {
         rows.set(scoreRow(member), encode(score));
       }
       if (from !== undefined) rows.set(senderRow, encode(from[1]));
-      shard.write(rows, { context, result: null });
+      shard.write(Array.from(rows, ([key, value]) => ({ key, value })), { context, result: null });
       return null;
     });
   };

@@ -104,8 +104,7 @@ export async function acceptLoss(
   onlyShard: number | undefined,
 ): Promise<number[]> {
   if (dependencies.self.type !== "sclerotia") {
-    const message =
-      `onlyShard a full node can accept a loss, and this is a ${dependencies.self.type}`;
+    const message = `only a full node can accept a loss, and this is a ${dependencies.self.type}`;
     throw new MycnetError("permission_denied", message);
   }
   const records = await readLog(dependencies, name);

@@ -67,6 +67,7 @@ export class BusyHolders implements Holder {
     });
   }
 
+  /** Calls one of a holder's two methods. One that is absent or throws counts as false. */
   #isTrue(
     { plugin, value: holder }: LiveEntry<Holder>,
     question: "isBusy" | "isNeeded" = "isBusy",

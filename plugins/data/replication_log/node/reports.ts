@@ -89,9 +89,8 @@ function problemsOf(name: string, log: LogHost): string[] {
   const describe = (placers: ShardPlacer[], state: string, why: string | undefined) => {
     const numbers = placers.map((it) => it.shard.number);
     const list = numbers.slice(0, maxNamed).join(", ") + (numbers.length > maxNamed ? ", ..." : "");
-    return `"${name}" has ${countShards(numbers.length)} ${state} (${list}); shard ${
-      numbers[0]
-    }: ${why}`;
+    const total = countShards(numbers.length);
+    return `"${name}" has ${total} ${state} (${list}); shard ${numbers[0]}: ${why}`;
   };
   const problems: string[] = [];
   if (log.holdDownReason !== undefined) {
@@ -125,16 +124,12 @@ function singleCopyProblem(logs: Logs): string[] {
     shards += single;
   }
   if (names.length === 0) return [];
+  const total = countShards(shards);
   if (names.length === 1) {
-    return [
-      `${names[0]} has only one copy of ${
-        countShards(shards)
-      }; in production, host it on more nodes`,
-    ];
+    return [`${names[0]} has only one copy of ${total}; in production, host it on more nodes`];
   }
   const more = names.length > maxReasons ? ` and ${names.length - maxReasons} more` : "";
   const list = names.slice(0, maxReasons).join(", ") + more;
-  const total = countShards(shards);
   return [
     `this node has only one copy of ${total} (${list}); in production, host them on more nodes`,
   ];

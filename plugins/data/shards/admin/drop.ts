@@ -44,20 +44,23 @@ async function dropType(
   const { log, audits, identity: { self: { id: node, type } } } = dependencies;
   const hosts = await reachableHosts(dependencies, name);
   if (hosts.length > 0) throw stillHosted(name, hosts);
-  const note = (reason: string): void => {
+  const audit = (reason: string): void => {
     const what = `sessions/${name}`;
     for (const it of audits) {
       it.note({ node, type, act: "write", what, reason, allowed: true, token });
     }
   };
   await log.drop(name).catch((error) => {
-    if (unknownOutcomes.includes(codeOf(error))) note("may have dropped a session type");
+    if (unknownOutcomes.includes(codeOf(error))) audit("may have dropped a session type");
     throw error;
   });
-  note("dropped a session type");
+  audit("dropped a session type");
 }
 
-/** The directory also shows a host that is paused or has lost the Raft group, and so cannot veto. */
+/**
+ * Returns the reachable nodes that the service directory lists as hosts of a type. Such a host
+ * would normally veto the drop, but cannot if it is paused or has lost the Raft group.
+ */
 async function reachableHosts(
   { services, peers, signal, identity: { self } }: DropDependencies,
   name: string,

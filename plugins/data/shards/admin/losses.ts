@@ -12,7 +12,7 @@ const query = z.lazy(() =>
   z.strictObject({ shard: z.coerce.number().int().min(0).optional().describe("Default: all.") })
 );
 
-/** Returns the route. */
+/** Returns the route `GET /api/v1/sessions/:type/losses`. */
 export function lossRoutes(open: OpenShards) {
   const path = "/api/v1/sessions";
   return typedGroup(path, [
@@ -22,14 +22,17 @@ export function lossRoutes(open: OpenShards) {
       query,
       async handler({ params, query: { shard }, visitor, request: { signal } }) {
         const shards = await open(params.type, { signal, by: visitor.name, timeoutMs });
-        const asked = shards.all.filter((it) => shard === undefined || it === shard);
-        return { losses: await Promise.all(asked.map((it) => lossOf(shards, it))) };
+        const wanted = shards.all.filter((it) => shard === undefined || it === shard);
+        return { losses: await Promise.all(wanted.map((it) => lossOf(shards, it))) };
       },
     }),
   ]);
 }
 
-/** A shard that does not answer must not hide the reports of the others. */
+/**
+ * Returns a shard's report. A failure becomes "unknown", so that it does not hide the other
+ * reports.
+ */
 async function lossOf(shards: TypeShards, shard: number): Promise<ShardLoss> {
   try {
     return { shard, ...await shards.ask(shard, "lossReport", null) };

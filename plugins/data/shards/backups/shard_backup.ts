@@ -1,4 +1,14 @@
-/** A shard's part in a backup. `plugins/data/backups/cut.ts` explains why the cuts are consistent. */
+/**
+ * The requests with which a backup reads one shard as of a single point in time, its _cut_.
+ * `plugins/data/backups/cut.ts` explains why the cuts of all shards are consistent.
+ *
+ * A backup sends:
+ * 1. `hold`, which marks the cut and pauses the effects of later entries. If the disks are full, it
+ *    sends `holdInMemory` instead, which writes nothing.
+ * 2. `release`, once all shards hold. The shard then goes on changing.
+ * 3. `read`, repeatedly, for the cut's sessions in blocks.
+ * 4. `endCut`, which frees the old rows that the cut has saved.
+ */
 import { eventFloor } from "@mycnet/protocols/sessions";
 import { MycnetError, raceTimeout } from "../../../../core/mod.ts";
 import {
@@ -9,7 +19,7 @@ import {
 } from "../../../shared/backup/blocks.ts";
 import type { ShardHandlers } from "../primary/feature.ts";
 import { checkServing, type Primary } from "../primary/primary.ts";
-import { eventBytesOf, imageOf, resultOf } from "../records/images.ts";
+import { eventBytesOf, eventsOf, imageOf, resultOf } from "../records/images.ts";
 import type { BackupRequests } from "../requests/requests.ts";
 import { resultRows } from "../rows/row_keys.ts";
 import { recordRows } from "../rows/row_order.ts";
@@ -18,16 +28,17 @@ import { decodeWork, slotRows } from "../transactions/prepared_store.ts";
 
 /** The most sessions in a block, which bounds the time that a read blocks the event loop. */
 const blockSessions = 1024;
-/** A session with events takes as long to read as this many without. */
+/** Reading a session with events costs as much as reading this many without. */
 const eventsCost = 16;
 
 /** How long a shard may take to commit a change and still count as writable, in ms. */
 const probeMs = 3000;
-/** How long the entries on their way get to commit before a cut in memory, in ms. */
+/** Before a cut in memory, entries in flight get this long to commit, in ms. */
 const settleMs = 200;
 /** A cut in memory ends after this time, in case its backup has failed, in ms. */
 const memoryCutMs = 12 * 3_600_000;
 
+/** The hold of each primary. It is disposed on release, or when it has lasted too long. */
 const holds = new WeakMap<Primary, DisposableStack>();
 
 /** The requests of a backup. */
@@ -57,11 +68,15 @@ export const shardBackup: ShardHandlers<Primary, BackupRequests> = {
     startHold(primary, settleMs + input.holdMs);
     await host.sleep(settleMs);
     checkServing(primary);
-    const own = cut.inMemory = new MemoryCut(input, term);
+    const memoryCut = new MemoryCut(input, term);
+    cut.inMemory = memoryCut;
     expireLater(primary, input);
-    const slots = own.scan(slotRows).map((it) => decodeWork(it.value));
     const ids = { prepared: [] as string[], decided: [] as string[] };
-    for (const { id, others } of slots) ids[others === undefined ? "prepared" : "decided"].push(id);
+    for (const slot of memoryCut.scan(slotRows)) {
+      const { id, others } = decodeWork(slot.value);
+      if (others === undefined) ids.prepared.push(id);
+      else ids.decided.push(id);
+    }
     return { ...ids, epoch: term.primary.epoch };
   },
 
@@ -73,30 +88,35 @@ export const shardBackup: ShardHandlers<Primary, BackupRequests> = {
       throw new MycnetError("timeout", "a shard could not pause its writes for long enough");
     }
     hold.dispose();
-    if (!(cut instanceof MemoryCut)) await term.answer(null);
-    else if (cut.sequence !== term.copy.applied) {
+    if (!(cut instanceof MemoryCut)) {
+      await term.answer(null);
+    } else if (cut.sequence !== term.copy.applied) {
       throw new MycnetError("timeout", "a shard was still committing earlier changes");
     }
   },
 
   async read(primary, input) {
-    // A cut in memory has only committed rows, and later entries may be waiting for room.
-    const stored = () => primary.cut.inMemory?.is(input) ? undefined : primary.term.answer(null);
+    // A cut in memory needs no commit, and on a full disk the wait might never end.
+    const untilCommitted = () =>
+      primary.cut.inMemory?.is(input) ? undefined : primary.term.answer(null);
     if (input.after === "" && input.committed.length > 0) {
-      // One transaction at a time, because each may have megabytes of changes.
-      for (let [after] = slotRows;;) {
+      // Before the first block, the prepared transactions that count as committed are applied to
+      // the cut. One at a time, because each may have megabytes of changes.
+      const [firstSlot, endOfSlots] = slotRows;
+      let after = firstSlot;
+      while (true) {
         const cut = cutOf(primary, input);
-        const { value: slot } = cut.scan([after, slotRows[1]]).next();
+        const { value: slot } = cut.scan([after, endOfSlots]).next();
         if (slot === undefined) break;
         after = slot.key;
         const { id, rows } = decodeWork(slot.value);
         if (!input.committed.includes(id)) continue;
         for (const { key, value } of rows) cut.set(key, value);
-        await stored();
+        await untilCommitted();
       }
     }
     await primary.term.copy.prefetchRange(input.after, blockSessions);
-    await stored();
+    await untilCommitted();
     checkServing(primary);
     return readBlock(primary, cutOf(primary, input), input.after);
   },
@@ -119,7 +139,7 @@ function startHold(primary: Primary, holdMs: number): void {
   holds.set(primary, hold);
 }
 
-/** A backup without a lock leaves no sign of its failure. */
+/** Ends a cut in memory eventually. Its backup holds no lock, so a failure cannot be detected. */
 function expireLater({ type, term, cut }: Primary, id: Cut): void {
   type.host.sleep(memoryCutMs, term.primary.signal).then(() => {
     if (cut.inMemory?.is(id)) cut.inMemory = undefined;
@@ -133,6 +153,7 @@ function cutOf({ cut }: Primary, id: Cut): CutRows | MemoryCut {
   return found;
 }
 
+/** Reads the cut's next sessions, and then its idempotency results, up to the size of a block. */
 function readBlock(
   { type, term, runner }: Primary,
   cut: CutRows | MemoryCut,
@@ -150,18 +171,22 @@ function readBlock(
     };
   };
   for (const range of [recordRows, resultRows]) {
-    for (const row of cut.scan([after > range[0] ? after : range[0], range[1]])) {
+    const [start, end] = range;
+    for (const row of cut.scan([after > start ? after : start, end])) {
       bytes += row.key.length + row.value.length;
-      if (range === resultRows) results.push(resultOf(row));
-      else {
+      if (range === resultRows) {
+        results.push(resultOf(row));
+        cost++;
+      } else {
         const image = imageOf(row, cut);
         const images = runner.imagesOf?.(image) ?? [image];
         sessions.push(...images);
-        cost += images.length - 1;
+        cost += images.length;
         bytes += eventBytesOf(image);
-        if (image[6] !== undefined) cost += eventsCost + image[6][2].length;
+        const events = eventsOf(image);
+        if (events !== undefined) cost += eventsCost + events.length;
       }
-      if (++cost >= blockSessions || bytes >= blockBytes) return pack(row.key);
+      if (cost >= blockSessions || bytes >= blockBytes) return pack(row.key);
     }
   }
   return pack();

@@ -1,4 +1,15 @@
-/** A shard's part in a restore. */
+/**
+ * The requests with which a restore replaces one shard's data by that of a backup.
+ *
+ * A restore sends:
+ * 1. `close`: the shard stops serving, and waits for its running handlers.
+ * 2. `clear`, repeatedly, until all old rows are deleted. The shard is then _loading_.
+ * 3. `load`, for each block of the backup.
+ * 4. `open`: the shard serves again.
+ *
+ * The phase is a replicated row (term/restore_state.ts), so it survives a failover. Requests carry
+ * their _run_, the fencing token of the restore's lock, so a superseded restore changes nothing.
+ */
 import { encode } from "@mycnet/protocols/codec";
 import { restoreEventFloor } from "@mycnet/protocols/coordination";
 import {
@@ -21,16 +32,21 @@ import { deletionOf, groupRows, recordRows, type RowRange } from "../rows/row_or
 import type { RestoreState } from "../term/restore_state.ts";
 import { deletionLimits, readStep } from "../term/scan.ts";
 
-/** The rows of idempotency results around those of the empty key, which are undelivered messages. */
+const [resultsStart, resultsEnd] = resultRows;
+const [outboxStart, outboxEnd] = outboxRowsAfter(undefined);
+/** The rows of idempotency results, except the outbox, which is stored among them. */
 const resultsWithoutOutbox: readonly RowRange[] = [
-  [resultRows[0], outboxRowsAfter(undefined)[0]],
-  [outboxRowsAfter(undefined)[1], resultRows[1]],
+  [resultsStart, outboxStart],
+  [outboxEnd, resultsEnd],
 ];
 const pageRows = 1024;
 const entryBytes = 1024 * 1024;
-/** How much a shard loads while it flushes, so that the disk and the CPU work at the same time. */
+/** How much a shard may load during a flush, so that the disk and the CPU work in parallel. */
 const loadedAheadBytes = 2 * entryBytes;
-/** Exists while all sessions come from an unfinished restore, so that no subscriber has seen them. */
+/**
+ * This row exists while all sessions come from an unfinished restore. No subscriber has seen their
+ * events, so deleting them need not raise the event floor.
+ */
 const unservedRow = "m.unserved";
 
 /** The requests of a restore. */
@@ -51,8 +67,9 @@ export const shardRestore: ShardHandlers<Primary, RestoreRequests> = {
     const page = recordsAfter(term.copy, { prefix, after, limit: pageRows, maxBytes: entryBytes });
     const rows = page.rows.map((
       { key, value },
-    ): [string, Uint8Array] => [sessionOfRow(key)!, viewRecord(value).state]);
-    return { rows, next: page.hasMore ? rows.at(-1)![0] : undefined };
+    ): [key: string, state: Uint8Array] => [sessionOfRow(key)!, viewRecord(value).state]);
+    const next = page.hasMore ? sessionOfRow(page.rows.at(-1)!.key) : undefined;
+    return { rows, next };
   },
 
   async clear(primary, { run, keptReceivers = [] }) {
@@ -60,11 +77,7 @@ export const shardRestore: ShardHandlers<Primary, RestoreRequests> = {
     await untilIdle(primary);
     if (phaseOf(primary, run) !== "closed") return await term.answer(true);
     for (const part of term.parts) part.clear?.();
-    if (
-      deleteRecords(primary) ||
-      [eventRows, ...resultsWithoutOutbox].some((it) => term.deleteSome(it)) ||
-      deleteMessages(primary, keptReceivers)
-    ) {
+    if (deleteSomeRows(primary, keptReceivers)) {
       await term.answer(null);
       await term.copy.checkpoint(0);
       return false;
@@ -92,7 +105,7 @@ export const shardRestore: ShardHandlers<Primary, RestoreRequests> = {
 
   open(primary, { run, isPaused = primary.term.restore.isPaused, lastEvent = 0 }) {
     const { term } = primary;
-    // A restore that gives up before it has deleted anything also opens what an earlier one closed.
+    // Any phase opens: a restore that gives up early also opens what an earlier restore has closed.
     if (term.restore.phase !== "open") {
       if (term.restore.run > run) throw superseded();
       const floor = encode(
@@ -101,7 +114,8 @@ export const shardRestore: ShardHandlers<Primary, RestoreRequests> = {
       const row = { key: eventFloorRow, value: floor, due: 0 };
       setState(primary, { run, phase: "open", isPaused }, row, deletionOf(unservedRow));
     } else if (term.restore.run < run) {
-      setState(primary, { run }); // Its `close` may still be in flight, and must have no effect.
+      // This run's `close` may still be in flight. Recording the run makes that a no-op.
+      setState(primary, { run });
     }
     return term.answer(undefined);
   },
@@ -112,7 +126,19 @@ export const shardRestore: ShardHandlers<Primary, RestoreRequests> = {
   },
 };
 
-/** Like `Term.deleteSome` for records, but keeps their event numbers from being used again. */
+/** Deletes the next batch of old rows. Returns false if none were left. */
+function deleteSomeRows(primary: Primary, keptReceivers: readonly string[]): boolean {
+  if (deleteRecords(primary)) return true;
+  for (const range of [eventRows, ...resultsWithoutOutbox]) {
+    if (primary.term.deleteSome(range)) return true;
+  }
+  return deleteMessages(primary, keptReceivers);
+}
+
+/**
+ * Like `Term.deleteSome` for records. It raises the event floor, so their event numbers are not
+ * reused.
+ */
 function deleteRecords({ term }: Primary): boolean {
   const records = readStep(term.copy, recordRows, deletionLimits).rows;
   const lastEvent = Math.max(0, ...records.map((it) => viewRecord(it.value).events?.last ?? 0));
@@ -125,7 +151,8 @@ function deleteRecords({ term }: Primary): boolean {
 }
 
 function setState(primary: Primary, change: Partial<RestoreState>, ...rows: Row[]): void {
-  // A restore holds the lock that a resharding needs, so such a shard is about to open by itself.
+  // A shard that resharding has closed refuses for now. The resharding has lost its lock to this
+  // restore, so the shard is about to open by itself.
   if (primary.term.restore.resharding !== undefined) checkServing(primary);
   primary.term.setRestore(change, rows);
   primary.repair.restart();

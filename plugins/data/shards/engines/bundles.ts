@@ -2,13 +2,15 @@
  * Stores small rows with neighbouring keys as one row, a _bundle_.
  *
  * Replicating and storing a small row costs nearly the same whatever its size, and neighbours such
- * as the entries of an index mostly change together. An engine names the _stem_ that their keys
- * share, and otherwise reads and writes them as single rows.
+ * as the entries of an index mostly change together. An engine names the _stem_, the prefix that
+ * such keys share, and otherwise reads and writes them as single rows.
  *
- * A bundle's key is its stem and `*`. Its value is a list with the rest of each member's key,
- * followed by that member's value. A row is either in its bundle or on its own. It joins only when
- * it is created, and never returns once it has left. So no write has to look for an earlier row,
- * and rows of earlier releases need no conversion. A backup file has single rows only.
+ * A bundle's key is its stem and `*`. Its value is a flat list in which each _member_ has its
+ * _name_, the rest of its key, followed by its value.
+ *
+ * A row is either in its bundle or on its own. It joins only when it is created, and never returns
+ * once it has left. So no write has to look for an earlier row, and rows of earlier releases need
+ * no conversion. A backup file has single rows only.
  */
 import { decodeViews, encodeShared } from "@mycnet/protocols/codec";
 import { copyOf } from "../../../../core/mod.ts";
@@ -33,6 +35,10 @@ const memberHeaderBytes = 3;
 const cachedBundles = 128;
 
 type StoredRow = readonly [key: string, value: Uint8Array];
+
+function keyOf(row: StoredRow): string {
+  return row[0];
+}
 
 /** True if a stored row is a bundle. */
 export function isBundle(bundling: Bundling, key: string): boolean {
@@ -99,7 +105,10 @@ class Bundle {
   }
 }
 
-/** The rows of a shard as its engine sees them. Nobody else may write rows that have a stem. */
+/**
+ * A shard's rows as single rows, over the stored bundles. All rows with a stem must be written
+ * here.
+ */
 export class BundledRows implements ShardRows {
   readonly #stored: ShardRows;
   readonly #bundling: Bundling;
@@ -118,7 +127,7 @@ export class BundledRows implements ShardRows {
     const stem = this.#stemOf(key);
     if (stem === undefined) return this.#stored.get(key);
     const name = key.slice(stem.length);
-    // The key may come from a user, as a job's id does.
+    // The key may come from a user, as a job's id does, and must not reveal the bundle itself.
     if (name === marker) return undefined;
     return this.#read(stem).get(name) ?? this.#stored.get(key);
   }
@@ -126,14 +135,16 @@ export class BundledRows implements ShardRows {
   *scan(prefix: string, after: string): Generator<StoredRow> {
     const start = this.#stemOf(after) ?? after;
     const isWanted = ([key]: StoredRow): boolean => key > after && key.startsWith(prefix);
-    /** The members that are still to come, the next one last. Single rows may lie between them. */
+    // Members that are not yielded yet, in reverse order. Single rows may sort between them.
     let members: StoredRow[] = [];
     for (const row of this.#stored.scan(prefix, start)) {
       const [key] = row;
-      while (members.length > 0 && members.at(-1)![0] < key) yield members.pop()!;
+      while (members.length > 0 && keyOf(members.at(-1)!) < key) yield members.pop()!;
       if (isBundle(this.#bundling, key)) {
         members = unbundle(this.#bundling, row).filter(isWanted).reverse();
-      } else if (start === after || isWanted(row)) yield row;
+      } else if (start === after || isWanted(row)) {
+        yield row;
+      }
     }
     yield* members.reverse();
   }
@@ -162,25 +173,31 @@ export class BundledRows implements ShardRows {
     }
   }
 
+  /** Translates writes of single rows into writes of stored rows. */
   #storedWrites(writes: Iterable<RowWrite>): RowWrite[] {
     const rows: RowWrite[] = [];
     const byStem = new Map<string, RowWrite[]>();
     for (const write of writes) {
-      const stem = this.#stemOf(write[0]);
-      const others = stem === undefined ? rows : byStem.get(stem);
-      if (others === undefined) byStem.set(stem!, [write]);
-      else others.push(write);
+      const stem = this.#stemOf(write.key);
+      if (stem === undefined) {
+        rows.push(write);
+        continue;
+      }
+      const stemWrites = byStem.get(stem);
+      if (stemWrites === undefined) byStem.set(stem, [write]);
+      else stemWrites.push(write);
     }
     let rewrittenBytes = 0;
-    for (const [stem, own] of byStem) {
-      const [key, , , isNew] = own[0];
-      const isAbsent = isNew === true && this.#bundling.first?.test(key) === true;
-      const bundle = isAbsent ? this.#cache.set(stem, new Bundle()) : this.#read(stem);
+    for (const [stem, stemWrites] of byStem) {
+      const { key, isNew } = stemWrites[0];
+      const isNewBundle = isNew === true && this.#bundling.first?.test(key) === true;
+      const bundle = isNewBundle ? this.#cache.set(stem, new Bundle()) : this.#read(stem);
       rewrittenBytes += bundle.bytes;
-      if (rewrittenBytes <= bundleLimits.rewrittenBytes) this.#change(stem, bundle, own, rows);
-      else {
-        this.#moveOut(stem, bundle, own);
-        rows.push(...own);
+      if (rewrittenBytes <= bundleLimits.rewrittenBytes) {
+        this.#change(stem, bundle, stemWrites, rows);
+      } else {
+        this.#moveOut(stem, bundle, stemWrites);
+        rows.push(...stemWrites);
       }
     }
     return rows;
@@ -190,7 +207,7 @@ export class BundledRows implements ShardRows {
   #change(stem: string, bundle: Bundle, writes: readonly RowWrite[], rows: RowWrite[]): void {
     let hasChanged = false;
     for (const write of writes) {
-      const [key, value, , isNew] = write;
+      const { key, value, isNew } = write;
       const name = key.slice(stem.length);
       const wasMember = bundle.get(name) !== undefined;
       const mayBeMember = wasMember || isNew === true;
@@ -200,20 +217,21 @@ export class BundledRows implements ShardRows {
       if (needsOwnRow) rows.push(write);
       hasChanged ||= wasMember || isMember;
     }
-    if (hasChanged) rows.push([stem + marker, bundle.encode()]);
+    if (hasChanged) rows.push({ key: stem + marker, value: bundle.encode() });
   }
 
   /**
-   * Gives the members that are about to change rows of their own. That changes no value, so it
-   * need not share the entry of a write that would be too large with all its bundles.
+   * Moves the members that are about to change into rows of their own, when a write would be too
+   * large with all its bundles. The move changes no value, so it may be a separate log entry.
    */
   #moveOut(stem: string, bundle: Bundle, writes: readonly RowWrite[]): void {
     const rows: RowWrite[] = [];
-    for (const [key] of writes) {
+    for (const { key } of writes) {
       const value = bundle.take(key.slice(stem.length));
-      if (value !== undefined) rows.push([key, value]);
+      if (value !== undefined) rows.push({ key, value });
     }
-    if (rows.length > 0) this.#stored.write([...rows, [stem + marker, bundle.encode()]]);
+    if (rows.length === 0) return;
+    this.#stored.write([...rows, { key: stem + marker, value: bundle.encode() }]);
   }
 
   #stemOf(key: string): string | undefined {

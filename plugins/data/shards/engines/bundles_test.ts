@@ -7,12 +7,11 @@ import { FakeShardRows } from "./fakes.ts";
 const bundling = { stem: /^index\/\d+(?=.$)/ };
 const keyOf = (number: number) => `index/${`${number}`.padStart(4, "0")}`;
 const valueOf = (length: number, fill = 1) => new Uint8Array(length).fill(fill);
-const created = (number: number, length = 1): RowWrite => [
-  keyOf(number),
-  valueOf(length),
-  undefined,
-  true,
-];
+const created = (number: number, length = 1): RowWrite => ({
+  key: keyOf(number),
+  value: valueOf(length),
+  isNew: true,
+});
 
 /** Stored rows that record their reads and the size of each write, and can refuse writes. */
 class WatchedRows extends FakeShardRows {
@@ -29,7 +28,7 @@ class WatchedRows extends FakeShardRows {
   override write(rows: RowWrite[]): void {
     if (this.room === 0) throw new Error("refused");
     this.room--;
-    this.writtenBytes.push(rows.reduce((sum, [, value]) => sum + (value?.length ?? 0), 0));
+    this.writtenBytes.push(rows.reduce((sum, { value }) => sum + (value?.length ?? 0), 0));
     super.write(rows);
   }
 }
@@ -55,7 +54,7 @@ Deno.test("bundled rows read like single ones, whatever their sizes", () => {
       const writes = step.changes.map(({ number, length, isDeletion, saysNew }): RowWrite => {
         const key = keyOf(number);
         const isNew = saysNew && model.get(key) === undefined;
-        return [key, isDeletion ? undefined : valueOf(length, round), undefined, isNew];
+        return { key, value: isDeletion ? undefined : valueOf(length, round), isNew };
       });
       stored.room = step.event === "refusal" ? 0 : Infinity;
       if (step.event === "refusal") assert.throws(() => rows.write(writes), /refused/);
@@ -103,7 +102,10 @@ Deno.test("a write to very many bundles stays small, and takes effect whole or n
   const stored = new WatchedRows();
   const rows = new BundledRows(stored, bundling);
   for (let at = 0; at < 5000; at++) rows.write([created(at, 300)]);
-  const deletions = Array.from({ length: 500 }, (_, at): RowWrite => [keyOf(10 * at), undefined]);
+  const deletions = Array.from(
+    { length: 500 },
+    (_, at) => ({ key: keyOf(10 * at), value: undefined }),
+  );
   const count = () => [...rows.scan("index/", "index/")].length;
   stored.room = 100;
   assert.throws(() => rows.write(deletions), /refused/);

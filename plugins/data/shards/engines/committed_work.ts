@@ -1,17 +1,19 @@
 /**
- * Keeps a request from overtaking work that its caller has committed.
+ * Keeps a request to an engine from overtaking work that its caller has already committed, so that
+ * the caller reads its own writes.
  *
- * Such work can reach an engine after the caller has its answer, in two ways:
+ * Such work can reach the engine after the caller has its answer, in two ways:
  *
- * - A transaction is answered once it is decided, when the engine's shard may only have prepared it.
- * - A handler is answered before its messages are delivered if the engine's shard is down. They then
- *   arrive together with the requests that have waited for the shard.
+ * - A transaction is answered once it is decided, when the engine's shard may only have prepared
+ *   it. Requests therefore wait for the prepared transactions that concern them.
+ * - If the engine's shard is down, a handler is answered before its outbox has delivered. After an
+ *   outage, requests therefore give the outboxes a head start.
  */
 import { viewRecord } from "@mycnet/protocols/sessions";
 import { type Host, raceTimeout } from "../../../../core/mod.ts";
 import type { PendingOutcome, PendingOutcomes } from "../transactions/pending_outcomes.ts";
 
-/** Nothing waits for a transaction that was prepared this long ago, in ms. It may be in doubt. */
+/** A transaction prepared longer ago may be in doubt, and requests stop waiting for it, in ms. */
 const preparedMs = 5000;
 /** How long requests let outboxes go first after an outage, in ms. */
 const headStartMs = 1000;
@@ -41,7 +43,7 @@ export class CommittedWork {
     this.#outageEndedMs = followsOutage ? host.now() : -Infinity;
   }
 
-  /** For how much longer outboxes may deliver what they have kept during an outage, in ms. */
+  /** How much longer outboxes may still deliver the backlog of an outage, in ms. */
   get redeliveryLeftMs(): number {
     return this.#leftOf(redeliveryMs);
   }
@@ -52,7 +54,7 @@ export class CommittedWork {
   }
 
   /**
-   * Returns a promise if a request must wait. It keeps half of its time.
+   * Returns a promise if a request must wait. The wait takes at most half of the request's time.
    * @param test selects the rows of the request's own queue or run.
    * @param hasSenders true if the request must let outboxes go first.
    */
@@ -76,7 +78,7 @@ export class CommittedWork {
     return waits.length === 0 ? undefined : Promise.all(waits);
   }
 
-  /** Returns them oldest first. */
+  /** Returns the recently prepared rows that pass the test, oldest first. */
   #prepared(test: PreparedRowTest): PendingOutcome[] {
     return this.#outcomes.filter((it) => test(it) && this.#host.now() - it.sinceMs < preparedMs);
   }

@@ -1,4 +1,7 @@
-/** Presents a damaged shard to its engine. */
+/**
+ * Presents a shard to its engine for the repair after an accepted loss. It translates stored rows
+ * into the engine's keys, and expands bundles into their members.
+ */
 import { sessionOfRow, viewRecord } from "@mycnet/protocols/sessions";
 import { type DamagedRows, namesIn } from "../repair/damaged_rows.ts";
 import { rowPrefix } from "../rows/row_keys.ts";

@@ -1,10 +1,13 @@
 /**
- * The contract of an engine: the code of a built-in plugin that keeps its data in shards of its own.
- * The plugin declares a type (`PlacedType`), hosts it with `Shards.hostEngine`, and reaches it with an
- * `EngineClient` or the outbox. It is not public.
+ * The contract of an _engine_: the code of a built-in plugin that keeps its data in shards of its
+ * own. It is not public.
  *
- * Its rows are stored as records, so replication, repair, encryption and backups need nothing new.
- * The group of each row's key must belong to the engine's shard.
+ * The plugin declares a type (`PlacedType`), hosts an {@linkcode EngineDefinition} with
+ * `Shards.hostEngine`, and reaches it with an `EngineClient` or through the outbox. On each shard's
+ * primary, the runtime starts a {@linkcode ShardEngine} and gives it an {@linkcode EngineShard}.
+ *
+ * An engine's rows are stored like sessions, so replication, repair, encryption and backups need
+ * nothing new. An engine may only write keys that the type's placement assigns to its shard.
  */
 import type {
   ChangesInput,
@@ -23,23 +26,25 @@ export interface CallResult {
   readonly result: unknown;
 }
 
-/**
- * A write of a row, or its deletion. A row that has events, which subscribers follow as those of a
- * session, must always be written with a list of new ones, even an empty one.
- */
-export type RowWrite = readonly [
-  key: string,
-  value: Uint8Array | undefined,
-  events?: readonly Uint8Array[] | undefined,
+/** A write of a row, or its deletion. */
+export interface RowWrite {
+  readonly key: string;
+  /** Undefined deletes the row. */
+  readonly value: Uint8Array | undefined;
+  /**
+   * New events for the row's subscribers. A row that has any events always needs a list, even an
+   * empty one.
+   */
+  readonly events?: readonly Uint8Array[] | undefined;
   /** True if the row is known not to exist. Only such a row may join a bundle. */
-  isNew?: boolean,
-];
+  readonly isNew?: boolean;
+}
 
 /** Which of an engine's rows share a stored row. It is part of the stored format. See bundles.ts. */
 export interface Bundling {
   /**
-   * Matches the start that the keys of a bundle share, whatever follows. The rest of each key must be
-   * digits and letters. Scans are in order if no stem is the start of another.
+   * Matches the prefix that the keys of a bundle share. The rest of each key must be digits and
+   * letters. For scans to be in order, no stem may be a prefix of another.
    */
   readonly stem: RegExp;
   /** Matches the keys that are created before all others of their bundles, which saves a read. */
@@ -51,8 +56,10 @@ export interface ShardRows {
   /** Aborts when the rows may no longer be read. */
   readonly signal?: AbortSignal;
   get(key: string): Uint8Array | undefined;
-  /** Reads the rows after `after` that have a prefix, in order. Take them before the next write. */
-  scan(prefix: string, after: string): Iterable<readonly [string, Uint8Array]>;
+  /**
+   * Reads the rows with a prefix that follow `after`, in order. Consume them before the next write.
+   */
+  scan(prefix: string, after: string): Iterable<readonly [key: string, value: Uint8Array]>;
   /** Appends writes that commit together. @throws if the shard refuses them all. */
   write(rows: Iterable<RowWrite>, call?: CallResult): void;
   /**
@@ -60,7 +67,7 @@ export interface ShardRows {
    * no promise if there is nothing to read. It never rejects: `get` reports the errors.
    */
   prefetch?(key: string): Promise<unknown> | undefined;
-  /** Like `prefetch`, for a `scan` of about so many rows after a key. */
+  /** Like `prefetch`, for a `scan` of about `expected` rows after a key. */
   prefetchRange?(after: string, expected: number): Promise<unknown> | undefined;
 }
 
@@ -80,7 +87,9 @@ export function allPrefetched(
 /** A shard, for as long as one engine runs on it. */
 export interface EngineShard extends ShardRows {
   readonly number: number;
-  /** Aborts when the shard moves or is restored. Its reason has a caller retry. */
+  /**
+   * Aborts when the shard moves or is restored. Its reason is an error that makes callers retry.
+   */
   readonly signal: AbortSignal;
   /** True after `mycnet restore --paused`. */
   readonly isPaused: boolean;
@@ -91,8 +100,8 @@ export interface EngineShard extends ShardRows {
   /**
    * Brings rows into memory, and then calls `decide`, whose `get` finds them there. Other calls may
    * run meanwhile, so read and write only in `decide`, which must be synchronous.
-   * @param call the call that this is for. If a retry has stored its result meanwhile, that is
-   * returned instead.
+   * @param call the call that needs the rows. If a retry of it has stored a result meanwhile, that
+   * result is returned and `decide` is not called.
    */
   load<T>(
     keys: Iterable<string>,
@@ -105,12 +114,13 @@ export interface EngineShard extends ShardRows {
    * @throws as `QueryScheduler.run`.
    */
   query<T>(kind: string, call: SessionCallContext, read: () => T): Promise<Awaited<T>>;
-  /** The work that other shards have committed for this one, and that it does not have yet. */
+  /** Work that callers have committed elsewhere, and that has yet to reach this shard. */
   readonly incoming: CommittedWork;
   /** Resolves when all writes so far are committed. */
   committed(): Promise<unknown>;
   /**
-   * Lets a pending move go first if it can, and then postpones planned moves until disposed.
+   * Registers long work, which postpones planned moves of the shard until it is disposed. If a move
+   * is already pending, this first waits briefly for it.
    * @param isRepeatable true if the next primary can run the work again.
    */
   startWork(isRepeatable: boolean): Promise<Disposable>;
@@ -120,7 +130,7 @@ export interface EngineShard extends ShardRows {
   requestNewerHost(): boolean;
 }
 
-/** A shard that serves nobody until it is repaired. */
+/** A shard after an accepted loss. It serves no calls until its engine has repaired it. */
 export interface DamagedShard extends ShardRows {
   readonly number: number;
   /** The wall-clock time at which the repair started, in whole milliseconds. */
@@ -131,7 +141,9 @@ export interface DamagedShard extends ShardRows {
   keys(prefix: string): Iterable<string>;
   /** Like `keys`, for the rows that a damaged disk is known to have had. A bundle is one row. */
   lostKeys(prefix: string): Iterable<string>;
-  /** Tells the operator of a loss, once for each text. Call it before the write that hides it. */
+  /**
+   * Reports a loss to the operator, once for each text. Call it before the write that repairs it.
+   */
   report(text: string): void;
 }
 

@@ -1,4 +1,11 @@
-/** Runs a {@linkcode ShardEngine} during a term, and again after each restore. */
+/**
+ * Adapts an engine (engine.ts) to the shard runtime.
+ *
+ * Towards the runtime, it is the `CallRunner` of a primary: it orders each key's calls, answers
+ * retries from stored results, and holds answers until they are committed. Towards the engine, it
+ * provides the `EngineShard`. The engine is restarted after each restore or repair, because its
+ * memory would be out of date.
+ */
 import { decode, encode } from "@mycnet/protocols/codec";
 import {
   appendEvents,
@@ -75,8 +82,9 @@ export class EngineRunner implements CallRunner, TermPart {
   readonly #subscriptions: Subscriptions;
   readonly #definition: EngineDefinition;
   readonly #queries: QueryScheduler;
+  /** The engine's own uncommitted changes, of which `committed` need not notify it. */
   readonly #ownWrites = new WeakSet<readonly Row[]>();
-  /** By key, the turn of the latest call that waits for the disk, or behind one that does. */
+  /** By key: resolves when the key's last waiting call may run. Calls wait for rows to be read. */
   readonly #turns = new Map<string, Promise<unknown>>();
   #running: { readonly engine: ShardEngine; readonly stopping: AbortController } | undefined;
   /** True if the shard has been out of service, other than for a handover. */
@@ -152,7 +160,7 @@ export class EngineRunner implements CallRunner, TermPart {
     return this.#runLater(Promise.all([previous, read]), name, input, context);
   }
 
-  /** Accepted work goes on while a disk is short of space, and so does a retry. */
+  /** Refuses new work while disk space is short. Critical calls and retries with a result pass. */
   #checkRoom(method: string, { priority, sessionCall }: SessionCallContext): void {
     const term = this.#term;
     if (priority === "critical" || !this.#definition.newWork?.includes(method)) return;
@@ -232,7 +240,9 @@ export class EngineRunner implements CallRunner, TermPart {
     return this.#running?.engine.followedRow?.(key);
   }
 
-  /** Notes the rows of a committed change. */
+  /**
+   * Notifies the engine of committed rows that it has not written itself, as from a transaction.
+   */
   committed(rows: readonly Row[]): void {
     if (this.#ownWrites.delete(rows)) return;
     for (const row of rows) {
@@ -326,10 +336,10 @@ export class EngineRunner implements CallRunner, TermPart {
     const time = this.#type.host.wallTime();
     const rows: Row[] = [];
     const notifications: (() => void)[] = [];
-    for (const [key, state, events] of writes) {
-      if (events !== undefined) notifications.push(this.#addWithEvents(key, state, events, rows));
-      else if (state === undefined) rows.push({ key: recordRow(key), value: undefined, due: 0 });
-      else rows.push(this.#rowOf(key, state, undefined));
+    for (const { key, value, events } of writes) {
+      if (events !== undefined) notifications.push(this.#addWithEvents(key, value, events, rows));
+      else if (value === undefined) rows.push({ key: recordRow(key), value: undefined, due: 0 });
+      else rows.push(this.#rowOf(key, value, undefined));
     }
     this.#ownWrites.add(rows);
     this.#term.append({

@@ -20,7 +20,7 @@ export class FakeShardRows implements ShardRows {
   }
 
   write(rows: Iterable<RowWrite>): void {
-    for (const [key, value] of rows) {
+    for (const { key, value } of rows) {
       if (value === undefined) this.#rows.delete(key);
       else this.#rows.set(key, value);
     }

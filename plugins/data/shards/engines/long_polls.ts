@@ -20,7 +20,9 @@ const answerMs = 2000;
 /** The longest time for which a draining node holds a request, in ms. */
 const drainingMs = 400;
 
-/** One long poll. Its call cancels it like a nested call, since a signal is slow to create. */
+/**
+ * One long poll. It registers as a nested call to be cancelled, since a signal is slow to create.
+ */
 class Hold implements NestedCall, Disposable {
   readonly cancel: () => void;
   readonly #all: ChurnSet<Hold>;
@@ -57,13 +59,15 @@ export class LongPolls implements Disposable {
     return this.#maxMs !== Infinity;
   }
 
-  /** Calls `expire` after `ms`, before the call's deadline, or when its caller has gone. */
+  /**
+   * Calls `expire` after `ms`, or earlier if the call's deadline is near or its caller has gone.
+   */
   hold(context: SessionCallContext, ms: number, expire: () => void): Disposable {
     const deadlineMs = context.isAborted ? 0 : context.deadline();
     const leftMs = Math.max(deadlineMs / 2, deadlineMs - answerMs);
     const deadline = this.#deadlines.add(Math.min(ms, leftMs, this.#maxMs), expire);
     const hold = new Hold(this.#holds, expire, deadline, context.ambient);
-    // An aborted call would cancel it at once, before the caller has it to dispose of.
+    // Adopting into an aborted call would expire the hold before it is returned. Its deadline is 0.
     if (!context.isAborted) context.ambient.adopt(hold);
     return hold;
   }
@@ -74,7 +78,7 @@ export class LongPolls implements Disposable {
     for (const hold of this.#holds) hold.cancel();
   }
 
-  /** Ends all waits, and the timer that outlasts them, which would keep the process alive. */
+  /** Ends all waits, and stops their shared timer, which would keep the process alive. */
   [Symbol.dispose](): void {
     this.drain();
     this.#deadlines[Symbol.dispose]();

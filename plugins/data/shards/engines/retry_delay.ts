@@ -2,7 +2,7 @@
 import { backoffMs } from "../../../../core/mod.ts";
 
 const maxDelayMs = 3_600_000;
-/** Further doublings change nothing, and would end at infinity. */
+/** Keeps the exponent from overflowing. The delay has reached its cap long before. */
 const maxDoublings = 64;
 
 /**

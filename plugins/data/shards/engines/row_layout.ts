@@ -1,9 +1,10 @@
 /** Stores objects without their field names, which would be half of a small row. */
 
-/** Converts an object to an array: a bit for each field that is defined, and then their values. */
+/** Converts between an object and an array: a bit mask of the defined fields, then their values. */
 export class RowLayout<T> {
   /** The start of the keys of its rows. */
   readonly prefix: string;
+  /** The name of each bit's field, and the reverse. */
   readonly #names: string[] = [];
   readonly #bits = new Map<string, number>();
 
@@ -21,7 +22,7 @@ export class RowLayout<T> {
     const fields = object as Record<string, unknown>;
     let mask = 0;
     let length = 1;
-    // Most fields are absent, and looking one of those up costs far more than this loop.
+    // Looping over the present fields is far cheaper than looking up all names, as most are absent.
     for (const name in fields) {
       const bit = fields[name] === undefined ? undefined : this.#bits.get(name);
       if (bit === undefined) continue;

@@ -8,7 +8,9 @@ import type { ShardType } from "../term/shard_type.ts";
 import type { Staging } from "../transactions/staging.ts";
 import type { TransactionHandler } from "./engine.ts";
 
-/** Calls the engine's handler with a key's row, and stages the row if that has changed it. */
+/**
+ * Calls the engine's handler with a key's state, and stages the row if the handler has changed it.
+ */
 export async function stageRow(
   type: ShardType,
   handler: TransactionHandler<unknown>,

@@ -1,4 +1,9 @@
-/** An engine's rows under one prefix, with buffered writes and ordered indexes. */
+/**
+ * An engine's rows under one prefix, as decoded values. It adds two things to the shard's raw rows:
+ * - A write buffer. Reads see the buffered writes, and `flush` appends them as one atomic change.
+ * - Ordered indexes. An _index_ is the set of keys that are equal up to their last slash. Its first
+ *   entries, the _head_, are cached, so that taking the first entry rarely reads the store.
+ */
 import { decodeViews, encodeShared } from "@mycnet/protocols/codec";
 import { copyOf, shortLived } from "../../../../core/mod.ts";
 import type { RowLayout } from "./row_layout.ts";
@@ -15,10 +20,10 @@ const rowBytes = 300;
 /** A row, by its key within the table. */
 export type TableRow<T> = readonly [key: string, value: T];
 
-/** The first rows under a prefix, in order. */
+/** The cached first entries of an index, in order. */
 interface IndexHead {
-  rows: TableRow<unknown>[];
-  /** All rows up to this key are in `rows`. Undefined if there are no others. */
+  readonly rows: TableRow<unknown>[];
+  /** All entries up to this key are in `rows`. Undefined if `rows` has the whole index. */
   last: string | undefined;
 }
 
@@ -32,12 +37,19 @@ interface BufferedRow {
   events: Uint8Array[] | undefined;
 }
 
+function keyOfRow(row: TableRow<unknown>): string {
+  return row[0];
+}
+
 /** Returns a string of fixed length that sorts like the number. */
 export function ordered(number: number): string {
   return Math.ceil(Math.max(0, number)).toString(36).padStart(11, "0");
 }
 
-/** A part of a shard. If a method throws, its memory is out of date: use a new one. */
+/**
+ * The rows under one prefix. After any method has thrown, its caches are unreliable: use a new
+ * table.
+ */
 export class Table {
   /** The estimated size of the buffered writes. */
   bufferedBytes = 0;
@@ -85,12 +97,12 @@ export class Table {
     this.create(key, value, extraBytes);
     const head = this.#headOf(key);
     if (head === undefined) return;
-    const at = head.rows.findLastIndex((it) => it[0] < key) + 1;
+    const at = head.rows.findLastIndex((it) => keyOfRow(it) < key) + 1;
     if (at === head.rows.length) head.rows.push([key, value]);
     else head.rows.splice(at, 0, [key, value]);
     if (head.rows.length <= 2 * pageRows) return;
     head.rows.pop();
-    head.last = head.rows.at(-1)![0];
+    head.last = keyOfRow(head.rows.at(-1)!);
   }
 
   /** Removes an entry from its index. */
@@ -98,7 +110,7 @@ export class Table {
     if (this.#writes.get(key)?.isNew) this.#writes.delete(key);
     else this.set(key, undefined);
     const rows = this.#headOf(key)?.rows;
-    const at = rows?.findIndex((it) => it[0] === key) ?? -1;
+    const at = rows?.findIndex((it) => keyOfRow(it) === key) ?? -1;
     if (at === 0) rows!.shift();
     else if (at > 0) rows!.splice(at, 1);
   }
@@ -136,8 +148,9 @@ export class Table {
   }
 
   /**
-   * Like `prefetch`, for rows of any size. It ends at the first one that is missing, or once they
-   * add up to `maxBytes`: more would only push each other out of the cache.
+   * Like `prefetch`, for the rows `keyOf(0)`, `keyOf(1)` and so on, which may be large. It reads
+   * them in small groups. It stops at the first missing row, or once they add up to `maxBytes`,
+   * since more would only push each other out of the cache.
    */
   prefetchSeries(
     count: number,
@@ -146,6 +159,7 @@ export class Table {
   ): Promise<unknown> | undefined {
     let index = 0;
     let bytes = 0;
+    // The rows before this index have been requested already.
     let readEnd = 0;
     const proceed = (): Promise<unknown> | undefined => {
       for (; index < count && bytes < maxBytes; index++) {
@@ -167,7 +181,9 @@ export class Table {
     return proceed();
   }
 
-  /** Starts a prefetch that depends on the rows of another. Its promise never rejects either. */
+  /**
+   * Runs `next`, a prefetch that needs the rows of `reading`, once that has ended. Never rejects.
+   */
   prefetchAfter(
     reading: Promise<unknown> | undefined,
     next: () => Promise<unknown> | undefined,
@@ -176,7 +192,10 @@ export class Table {
     return reading.then(() => this.#rows.signal?.aborted ? undefined : next()).catch(() => {});
   }
 
-  /** Yields the stored rows under a prefix, without the buffered writes. Take them before a flush. */
+  /**
+   * Yields the stored rows under a prefix, without the buffered writes. Consume them before a
+   * flush.
+   */
   *stored<T>(prefix: string): Generator<TableRow<T>> {
     const start = this.#prefix + prefix;
     for (const [path, bytes] of this.#rows.scan(start, start)) {
@@ -188,17 +207,17 @@ export class Table {
   /** Reads up to `limit` rows after a key. It is slow, so it is for pages and rare cases. */
   scan<T>(prefix: string, after: string, limit: number): TableRow<T>[] {
     const rows: TableRow<unknown>[] = [];
-    for (
-      const [path, bytes] of this.#rows.scan(this.#prefix + prefix, this.#prefix + after)
-    ) {
+    for (const [path, bytes] of this.#rows.scan(this.#prefix + prefix, this.#prefix + after)) {
       const key = path.slice(this.#prefix.length);
-      if (!this.#writes.has(key) && rows.push([key, this.#decode(key, bytes)]) === limit) break;
+      if (this.#writes.has(key)) continue;
+      rows.push([key, this.#decode(key, bytes)]);
+      if (rows.length === limit) break;
     }
-    const stored = rows.length;
+    const storedCount = rows.length;
     for (const [key, { value }] of this.#writes) {
       if (value !== undefined && key.startsWith(prefix) && key > after) rows.push([key, value]);
     }
-    if (rows.length > stored) rows.sort((a, b) => a[0] < b[0] ? -1 : 1);
+    if (rows.length > storedCount) rows.sort((a, b) => keyOfRow(a) < keyOfRow(b) ? -1 : 1);
     return rows.slice(0, limit) as TableRow<T>[];
   }
 
@@ -207,7 +226,7 @@ export class Table {
     const rows: RowWrite[] = [];
     this.#writes.forEach(({ value, events, isNew }, key) => {
       const bytes = value === undefined ? value : this.#encode(key, value);
-      rows.push([this.#prefix + key, bytes, events, isNew]);
+      rows.push({ key: this.#prefix + key, value: bytes, events, isNew });
     });
     this.#rows.write(rows, call);
     this.#writes = new Map();
@@ -257,10 +276,10 @@ export class Table {
     if (head.last === undefined) return;
     const page = this.scan(index, head.last, pageRows);
     head.rows.push(...page);
-    head.last = page[pageRows - 1]?.[0];
+    head.last = page.length === pageRows ? keyOfRow(page.at(-1)!) : undefined;
   }
 
-  /** Returns the head whose range has this key. */
+  /** Returns the cached head of a key's index, if the key falls within that head. */
   #headOf(key: string): IndexHead | undefined {
     const head = this.#heads.get(key.slice(0, key.lastIndexOf("/") + 1));
     return head?.last === undefined || key <= head.last ? head : undefined;

@@ -41,7 +41,7 @@ const runtime: ShardFeature<Primary> = {
   },
 };
 
-/** Keeps features from sharing a request or a row. */
+/** The registered features. It refuses one whose requests or row prefix are already taken. */
 export class FeatureRegistry {
   readonly #features = new Set<ShardFeature>();
   readonly #byRequest = new Map<string, ShardFeature>();
@@ -64,7 +64,7 @@ export class FeatureRegistry {
   register<Part, Hosted extends HostedFeature<Part>>(
     given: ShardFeature<Part, Hosted>,
   ): Disposable {
-    // A feature is only ever passed the parts that it has made itself.
+    // The cast is safe: a feature's handlers only get the parts that it has created itself.
     const feature = given as unknown as ShardFeature;
     const requests = Object.keys({ ...feature.handlers, ...feature.hostHandlers });
     this.#checkFree(feature, requests);

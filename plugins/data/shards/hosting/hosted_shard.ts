@@ -22,9 +22,8 @@ import {
 } from "../transactions/shard_participant.ts";
 
 /**
- * How long a new primary keeps its shard after the previous one has crashed, in ms. It needs that
- * time to record which work was running in the crash. After a handover, the next primary would not
- * know that there was one.
+ * After a crash, a new primary postpones planned moves for this long, in ms. It needs the time to
+ * record which work was running in the crash. Its successor would see only a clean handover.
  */
 const recoveryMs = 1000;
 

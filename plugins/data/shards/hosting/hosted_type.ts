@@ -1,4 +1,10 @@
-/** A type on this node: its service, its replication log, and the shards between them. */
+/**
+ * One session type or engine type on this node.
+ *
+ * It registers the type twice: as a service, whose calls it routes to the shard of their key, and
+ * as a replication log, for which it opens the shards (hosted_shard.ts). A call that this node
+ * cannot answer gets a `notOwner` error, which makes the caller retry on the right host.
+ */
 import { recordRow, viewRecord } from "@mycnet/protocols/sessions";
 import { type HotKey, HotKeys } from "@mycnet/protocols/sessions";
 import {
@@ -48,7 +54,7 @@ import { type Control, controlMethod, withControlMethod } from "../transactions/
 import type { HostedShard, LedShard, ShardDependencies } from "./hosted_shard.ts";
 import { ShardGenerations } from "./shard_generations.ts";
 
-/** Makes a host with `authorize` newer than one without, by less than any change of version. */
+/** Added to the version of a host that has `authorize`, so that it counts as slightly newer. */
 const authorizeStep = 2 ** -24;
 const reportedHotKeys = 10;
 
@@ -90,7 +96,7 @@ export class HostedType implements StoredType, AsyncDisposable {
   readonly #routes: LogRoutes;
   readonly #served: AsyncDisposable & ReadinessProbe;
   readonly #hostLog: () => HostedLog;
-  /** What is needed until the shards are closed. */
+  /** Resources that must outlive the shards. They are disposed after the log has closed. */
   readonly #owned = new AsyncDisposableStack();
   readonly #routesWatch: Disposable;
   #hosted: HostedLog;
@@ -302,6 +308,7 @@ export class HostedType implements StoredType, AsyncDisposable {
     }
   }
 
+  /** Returns the service's handlers: the type's own methods, and the runtime's internal ones. */
   #handlers(): Record<string, unknown> {
     const admission: SessionAdmission = {
       isPipelined: (method, call) => this.#code.isPipelined?.(method, call) ?? false,
@@ -325,18 +332,19 @@ export class HostedType implements StoredType, AsyncDisposable {
     }
     if (this.type.definition.session.events !== undefined) {
       handlers.subscribe = (input: SubscribeInput, { sessionCall }: SessionCallContext) => {
-        const { subscriptions, runner } = this.#primaryFor(sessionCall);
+        const { subscriptions, runner } = this.#servingPrimary(sessionCall);
         const { key, permit } = sessionCall;
         const events = subscriptions.open(key, input?.after, runner.followedRow?.(key));
         return permit ? permittedEvents(events, permit, () => this.#stateOf(key)) : events;
       };
     }
     handlers[changesMethod] = (input: ChangesInput, context: SessionCallContext) =>
-      this.#primaryFor(context.sessionCall).runner.changes!(input, context);
+      this.#servingPrimary(context.sessionCall).runner.changes!(input, context);
     handlers[controlMethod] = (input: Control, context: SessionCallContext) => {
       const { term, participant } = this.#primaryOf(context.sessionCall.key);
-      if (input[0] !== "move") return participant.control(input, context);
-      const isNeeded = Number(input[1]) > this.type.definition.version;
+      const [verb, neededVersion] = input;
+      if (verb !== "move") return participant.control(input, context);
+      const isNeeded = Number(neededVersion) > this.type.definition.version;
       return isNeeded && term.primary.requestNewerHost();
     };
     return handlers;
@@ -351,7 +359,10 @@ export class HostedType implements StoredType, AsyncDisposable {
     return stored && viewRecord(stored).state;
   }
 
-  /** A retry gets its stored result, and a call to a former owner is sent on to the next. */
+  /**
+   * True if a call adds work here. A retry with a stored result does not, nor does a misrouted
+   * call.
+   */
   #isNewWork(method: string, call: SessionCall): boolean {
     if (!this.#code.addsWork(method, call)) return false;
     const term = this.#findPrimary(call.key)?.term;
@@ -377,7 +388,7 @@ export class HostedType implements StoredType, AsyncDisposable {
     }
     const fromBackup = isRead ? this.#readBackup(method, input, context) : undefined;
     if (fromBackup !== undefined) return fromBackup;
-    const { term, runner, participant } = this.#primaryFor(context.sessionCall);
+    const { term, runner, participant } = this.#servingPrimary(context.sessionCall);
     // The term in which the call was admitted may have ended while middleware ran.
     if (!term.isInOrder(context.sessionCall)) throw outOfTurn();
     this.#hotKeys.count(key, this.#clock.now());
@@ -385,6 +396,9 @@ export class HostedType implements StoredType, AsyncDisposable {
     return participant.call(runner, method, input, context);
   }
 
+  /**
+   * Runs a read-only call on this node's backup copy. Returns undefined if it needs the primary.
+   */
   #readBackup(
     method: string,
     input: unknown,
@@ -406,8 +420,12 @@ export class HostedType implements StoredType, AsyncDisposable {
     return found;
   }
 
-  /** A caller that did not know this host's version learns it from the directory, and retries. */
-  #primaryFor({ key, chain, version = 1 }: SessionCall): Primary {
+  /**
+   * Returns the primary that may run a call now.
+   * @throws `notOwner` if the shard is elsewhere or closed, or if the caller has a newer version of
+   * the type. The caller then retries.
+   */
+  #servingPrimary({ key, chain, version = 1 }: SessionCall): Primary {
     const own = this.type.definition.version;
     if (version > own) {
       const message = `this node hosts version ${own}, but the caller has version ${version}`;

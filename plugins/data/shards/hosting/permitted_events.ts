@@ -1,9 +1,11 @@
 /**
- * Keeps a gateway's subscription from getting the events of a session that `authorize` has not seen.
+ * Keeps a subscription through a gateway from seeing events that `authorize` has not approved.
  *
- * A rule may allow everyone to follow a free key, which another user then takes. So such a
- * subscription is interrupted in place of its first event, and its caller subscribes again, which
- * asks the rule. Deleting a session ends its subscriptions anyway.
+ * `authorize` decides by the session's state, and a _permit_ records its decision. A rule may let
+ * anyone follow a _free_ key, which has no session yet. Another user may then create that session.
+ * So a subscription to a free key fails instead of delivering its first event. Its caller
+ * subscribes again, which runs the rule on the new state. Deleting a session ends its subscriptions
+ * anyway.
  */
 import {
   CancellableIterator,
@@ -22,16 +24,20 @@ export function permittedEvents(
   const items = events[Symbol.asyncIterator]();
   let isFree = false;
 
+  /**
+   * Checks the permit against the state at the subscription's start, which its marker announces.
+   */
   async function start(marker: SubscriptionMarker): Promise<SubscriptionMarker> {
     const state = await readState();
     isFree = state === undefined;
     if (!permit.covers(state)) {
       await permit.renew(state);
-      // The next attempt reports a refusal or a failure as any request does.
+      // The caller's retry then gets the refusal in the usual way.
       if (permit.refusal !== undefined) throw notOwner("the session has changed", false);
       isFree ||= await readState() === undefined;
     }
-    // A gateway must not serve it from a feed that is not interrupted.
+    // A gateway shares one feed among subscribers. This one needs a feed that fails at the first
+    // event.
     return isFree && marker.feed ? { ...marker, feed: `${marker.feed}/free` } : marker;
   }
 

@@ -1,4 +1,12 @@
-/** Authorizes, audits and answers requests for the data of this node's shards. */
+/**
+ * Authorizes, audits and answers requests for the data of this node's shards (requests/wire.ts).
+ *
+ * A request is passed to the feature that has registered its name. The handler's _target_ depends
+ * on the kind of request:
+ * - For shards: the feature's part of each named primary, one call for each.
+ * - For the host: all those parts, in one call.
+ * - With `anyCopy`: this node's copies, once they are confirmed to be in sync.
+ */
 import { decodeViews, encode } from "@mycnet/protocols/codec";
 import { isAssembled } from "@mycnet/protocols/frame";
 import type { Principal } from "@mycnet/protocols/identity";
@@ -55,7 +63,7 @@ const requestSchema = z.lazy(() =>
     input: z.record(z.string(), z.unknown()).nullable(),
     anyCopy: z.boolean().default(false),
     by: z.string().max(255).optional(),
-    // An inspection of a host has none.
+    // An `inspect` request carries no timeout.
     timeoutMs: z.number().min(0).default(15_000),
     client: z.string().max(512).optional(),
   })
@@ -137,13 +145,13 @@ export async function resultsOf(
   }
 
   const rule = feature.rules?.[name] ?? {};
-  const isOfHost = isHostsCheck(dependencies, from, request, rule);
-  if (!isOfHost) authorize(dependencies.policy, from, request, rule);
+  const isFromHost = isCheckByHost(dependencies, from, request, rule);
+  if (!isFromHost) authorize(dependencies.policy, from, request, rule);
   const hostedType = findHosted(dependencies, type);
   const targets = request.anyCopy
     ? [await copiesTarget(hostedType, feature, request, rule)]
     : primaryTargets(hostedType, feature, request);
-  if (!isOfHost) audit(dependencies.audits, from, request, rule);
+  if (!isFromHost) audit(dependencies.audits, from, request, rule);
   if (!hostedType.features.has(feature)) {
     if (rule.otherwise === undefined) throw holdsOwnRows(type);
     return targets.map(() => rule.otherwise!(type));
@@ -161,8 +169,8 @@ export async function resultsOf(
   const results = await Promise.all(
     targets.map(async (it) => await handler(it as never, request.input as never, context)),
   );
-  // A watch waits for changes, and may lose its permission meanwhile.
-  const mayBeWithdrawn = !isOfHost && !rule.writes && dependencies.policy.revision !== revision;
+  // A watch may wait long for changes, and the policy may withdraw its permission meanwhile.
+  const mayBeWithdrawn = !isFromHost && !rule.writes && dependencies.policy.revision !== revision;
   if (mayBeWithdrawn) authorize(dependencies.policy, from, request, rule);
   return results;
 }
@@ -189,15 +197,18 @@ async function copiesTarget(
 
 function inspect(dependencies: ServerDependencies, from: Sender, request: Request): HostFacts {
   const { policy, databases } = dependencies;
-  if (!isHostsCheck(dependencies, from, request, inspectRule)) {
+  if (!isCheckByHost(dependencies, from, request, inspectRule)) {
     authorize(policy, from, request, inspectRule);
   }
   const { facts } = findHosted(dependencies, request.type);
   return { ...facts, freeBytes: databases.freeBytes?.(), reserveBytes: databases.reserveBytes?.() };
 }
 
-/** A host, which may be a worker, can check the states of which it would be sent copies anyway. */
-function isHostsCheck(
+/**
+ * True if another host of the type asks for something that `isOpenToHosts`. That needs no right to
+ * read sessions, since a host is sent copies of the data anyway.
+ */
+function isCheckByHost(
   { hosting, log, policy }: ServerDependencies,
   from: Sender,
   { type, shards, input }: Request,
@@ -248,7 +259,10 @@ function audit(
   }
 }
 
-/** A node that stops may have lost the feature together with the type, which is worth a retry. */
+/**
+ * Returns the error for an unknown request. It throws a retryable one instead if the type is not
+ * hosted, since a stopping node may have lost the feature together with the type.
+ */
 function unknownRequest(dependencies: ServerDependencies, type: string, name: string): MycnetError {
   findHosted(dependencies, type);
   return new MycnetError("invalid_argument", `no plugin answers the request "${name}"`, {

@@ -26,9 +26,8 @@ export class ShardGenerations {
 
   /** The shards of all generations. */
   get all(): HostedShard[] {
-    return [...this.#generations.values()].flatMap((it) => it.shards).filter((it) =>
-      it !== undefined
-    );
+    const shards = [...this.#generations.values()].flatMap((it) => it.shards);
+    return shards.filter((it) => it !== undefined);
   }
 
   /** Returns the shards of a layout, by their numbers. @param layout a `layoutId`. */
@@ -40,7 +39,9 @@ export class ShardGenerations {
     const name = generationName(this.#dependencies.code.type.name, generation);
     const { shards } = this.#generations.getOrInsert(layoutId(layout), { name, shards: [] });
     const copy = await this.#copies.open(name, number);
-    return shards[number] = new HostedShard(this.#dependencies, copy, layout);
+    const shard = new HostedShard(this.#dependencies, copy, layout);
+    shards[number] = shard;
+    return shard;
   };
 
   /** See `ReshardableLog.retire`. */
@@ -52,10 +53,11 @@ export class ShardGenerations {
     await this.#copies.release(generation.name);
   };
 
-  /** Stops the primaries of the generations before a layout, whose names new shards now take. */
+  /** Stops the primaries of the generations that a layout has replaced. */
   stopBefore(layout: number): void {
     for (const [id, { shards }] of this.#generations) {
-      if (id < layout) { for (const shard of shards) void shard?.quiesce(); }
+      if (id >= layout) continue;
+      for (const shard of shards) void shard?.quiesce();
     }
   }
 

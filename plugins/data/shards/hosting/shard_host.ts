@@ -26,7 +26,9 @@ import {
   type ServerDependencies,
 } from "./request_server.ts";
 
-/** How long a program gets to host a type, after it has started or stopped hosting one, in ms. */
+/**
+ * After a start, or after a type has stopped, a missing type may still return for this long, in ms.
+ */
 const settleMs = 20_000;
 
 /** The dependencies of {@linkcode ShardHost}. */
@@ -52,7 +54,7 @@ export class ShardHost implements AsyncDisposable {
   /** Answers a request for the data of this node's shards. */
   readonly answer: AnswerRequest;
   readonly readDirectly: ReadDirectly;
-  /** True while the sessions plugin reports `health` under its own name, where programs look for it. */
+  /** True while the sessions plugin reports `health` under its own name, which programs rely on. */
   isReportedBySessions = false;
   #closed = false;
   #settlesAtMs: number;
@@ -108,7 +110,9 @@ export class ShardHost implements AsyncDisposable {
     return this.host(engineCode({ definition, host }, engine, queries), options);
   }
 
-  /** Stops some types at the same time, or all. */
+  /**
+   * Stops the selected types at the same time. It waits for all, and then throws the first failure.
+   */
   async stop(isStopped: (type: ShardType) => boolean = () => true): Promise<void> {
     const stopping = [...this.#hosted].filter(([{ type }]) => isStopped(type))
       .map(([, hosting]) => hosting[Symbol.asyncDispose]());

@@ -1,9 +1,9 @@
 /**
- * Holds the answers of calls back until their messages are delivered.
+ * Holds the answer of a call back until the outbox has delivered the call's messages.
  *
- * Otherwise a caller's next request could overtake them: a signal would find no run, or a job would
- * start before an earlier one of its key. A receiver's outage must not fail those calls, though. So
- * once a delivery fails or stalls, no answer waits for it until it works again.
+ * Otherwise the caller's next request could overtake them: a signal would find no run, or
+ * a job would start before an earlier one of its key. But a receiver's outage must not fail the
+ * senders' calls. So once a delivery fails or stalls, no answer waits until delivery works again.
  */
 import type { Deadline, Deadlines } from "../../../../core/mod.ts";
 
@@ -41,13 +41,15 @@ export class DeliveryWaits {
     return promise;
   }
 
-  /** A batch is about to be sent. @param first the oldest row that is not delivered. */
+  /**
+   * Call this before a batch is sent. @param first its oldest row. All earlier rows are delivered.
+   */
   sending(first: string): void {
     for (const { row, end } of this.#waits) if (row < first) end();
     this.#stall = this.#deadlines.add(stallMs, () => this.giveUp());
   }
 
-  /** The batch has arrived. */
+  /** Call this when the batch has arrived. */
   delivered(): void {
     this.#stall?.cancel();
     this.#isStalled = false;

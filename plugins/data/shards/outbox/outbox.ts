@@ -1,9 +1,14 @@
 /**
- * Delivers the messages that a shard's handlers have sent: in order, and exactly once.
+ * A transactional outbox: delivers the messages that a shard's handlers have sent, in order and
+ * exactly once. A handler's messages are rows of its own commit (outbox_rows.ts).
  *
- * The first rows of a destination are replaced by one numbered batch. That is committed, sent
- * until the destination has it, and deleted. Numbering them any earlier would not work, because
- * transactions commit in another order than their handlers ran.
+ * Each destination has a delivery loop:
+ * 1. It replaces the destination's oldest rows by one numbered batch, and waits for that commit.
+ * 2. It sends the batch until the destination has it. The number lets the receiver skip repeats.
+ * 3. It deletes the batch.
+ *
+ * Messages cannot be numbered when they are sent, because transactions may commit in another order
+ * than their handlers ran.
  */
 import { decode, encode } from "@mycnet/protocols/codec";
 import type { Row } from "@mycnet/protocols/sessions";
@@ -33,6 +38,7 @@ import {
   receiverOf,
 } from "./receiver.ts";
 
+/** The row that stores the shard's {@linkcode Sender}. */
 const senderRow = "o";
 const retries = { initial: 100, cap: 5000, least: 0.5 };
 /** With this many calls' messages undelivered, handlers cannot send more to that destination. */
@@ -41,7 +47,10 @@ const maxBacklog = 10_000;
 /** The sequence numbers that a sender may use in one ms, without overtaking the clock. */
 const sequencesPerMs = 1000;
 
-/** A restore or a loss of data starts a new `history`, in which the sequence may repeat. */
+/**
+ * The shard's identity as a sender, and the number of its last batch. A restore or a loss of data
+ * starts a new `history`, in which numbers could repeat, so the shard then takes a new `id`.
+ */
 type Sender = [history: string, id: string, sequence: number];
 
 interface Delivery {
@@ -79,14 +88,15 @@ export class Outbox implements TermPart {
   /** Delivers the rows of an earlier term or a backup. */
   resume(): void {
     try {
-      for (let name: string | undefined = undefined; this.#term.deliversMessages;) {
+      let name: string | undefined;
+      while (this.#term.deliversMessages) {
         const [row]: Iterable<Row> = this.#term.copy.scan(outboxRowsAfter(name));
         if (row === undefined) return;
-        this.#note(row);
+        this.#handleRow(row);
         name = destinationOfRow(row.key);
       }
     } catch {
-      // A damaged copy reports itself, and the next primary delivers.
+      // The copy is damaged, which it reports itself. Retry until the shard moves or is readable.
       this.#type.host.sleep(retries.cap, this.#term.primary.signal).then(
         () => this.resume(),
         () => {},
@@ -95,7 +105,7 @@ export class Outbox implements TermPart {
   }
 
   committed(rows: readonly Row[]): void {
-    for (const row of rows) this.#note(row);
+    for (const row of rows) this.#handleRow(row);
   }
 
   /** @throws `overloaded` if too many earlier messages are undelivered. */
@@ -110,7 +120,10 @@ export class Outbox implements TermPart {
     }
   }
 
-  /** Returns the last row of each destination. They stand for the rows of an unknown change. */
+  /**
+   * Returns the last row of each destination. A caller that does not know its own rows waits for
+   * these.
+   */
   lastRows(): string[] {
     return [...this.#deliveries.keys()].flatMap((name) => {
       const [last] = this.#term.scanBackward(outboxRowsOf(name));
@@ -120,7 +133,7 @@ export class Outbox implements TermPart {
 
   /**
    * Waits until committed rows are delivered. See delivery_waits.ts for when it gives up.
-   * @param deadlineMs the time that the waiting call has left. It keeps half of it.
+   * @param deadlineMs the time that the waiting call has left. The wait takes at most half of it.
    * @throws if the shard moves meanwhile. The call's retry then waits on the next primary.
    */
   async untilDelivered(rows: readonly string[], deadlineMs: number): Promise<void> {
@@ -132,22 +145,24 @@ export class Outbox implements TermPart {
     if (!this.#term.isOpen) throw this.#term.notOwner(true);
   }
 
-  /** Notes a committed row of any kind. */
-  #note({ key, value }: Row): void {
+  /**
+   * Counts a committed outbox row, and starts its destination's loop if needed. Ignores other rows.
+   */
+  #handleRow({ key, value }: Row): void {
     const name = destinationOfRow(key);
     if (name === undefined) return;
     const known = this.#deliveries.get(name);
     if (known !== undefined) known.backlog = Math.max(0, known.backlog + (value ? 1 : -1));
-    else if (value !== undefined) void withoutCallContext(() => this.#run(name));
+    else if (value !== undefined) void withoutCallContext(() => this.#runDelivery(name));
   }
 
-  async #run(name: string): Promise<void> {
+  async #runDelivery(name: string): Promise<void> {
     const { host } = this.#type;
     const term = this.#term;
     const waits = new DeliveryWaits(term.deadlines);
     const delivery: Delivery = { backlog: 1, waits };
     this.#deliveries.set(name, delivery);
-    await host.barrier(); // The log is applying an entry.
+    await host.barrier(); // The log is applying an entry now, during which nothing may be appended.
     let failures = 0;
     while (term.deliversMessages) {
       const startedMs = host.now();
@@ -168,7 +183,8 @@ export class Outbox implements TermPart {
       } catch (error) {
         waits.giveUp();
         delivery.problem = this.#reportFailure(name, error, failures === 0);
-        // A request that has waited in vain is repeated at once, to be there when the receiver is.
+        // After a long attempt there is no backoff, so that one is waiting when the receiver
+        // returns.
         const backoffs = host.now() - startedMs > retries.cap ? 0 : failures;
         failures++;
         await backOff(host, retries, backoffs, term.primary.signal);
@@ -199,7 +215,9 @@ export class Outbox implements TermPart {
     return receiverOf(this.#receivers, parseDestination(name));
   }
 
-  /** Returns the numbered batch, which it appends if there is none. */
+  /**
+   * Returns the destination's numbered batch. If there is none, it builds one from the oldest rows.
+   */
   #firstBatch(name: string): Batch | undefined {
     let limit: BatchLimit<object> | undefined;
     const messages: StoredMessage[] = [];
@@ -214,10 +232,10 @@ export class Outbox implements TermPart {
     }
     if (messages.length === 0) return undefined;
     const sender = this.#nextSender();
-    const [, ...from] = sender;
+    const [, senderId, sequence] = sender;
     const merged = this.#receiverOf(name).merge(messages);
-    // The exclamation mark sorts first.
-    const batch = outboxRow(name, `!${from[0]}`, { ...merged, from });
+    // The exclamation mark sorts the batch before the destination's other rows.
+    const batch = outboxRow(name, `!${senderId}`, { ...merged, from: [senderId, sequence] });
     writes.push(batch, { key: senderRow, value: encode(sender), due: 0 });
     this.#term.write(writes);
     return { row: batch, first: writes[0].key };
@@ -232,10 +250,9 @@ export class Outbox implements TermPart {
     const { host } = this.#type;
     const history = `${term.primary.lineage}/${term.restore.run}`;
     const stored = term.read(senderRow);
-    const last = stored && decode(stored) as Sender;
+    const [lastHistory, id, lastSequence] = stored ? decode(stored) as Sender : [];
     const byClock = Math.floor(host.wallTime()) * sequencesPerMs;
-    return last?.[0] === history
-      ? [history, last[1], Math.max(last[2] + 1, byClock)]
-      : [history, host.id(), byClock];
+    if (lastHistory !== history) return [history, host.id(), byClock];
+    return [history, id!, Math.max(lastSequence! + 1, byClock)];
   }
 }

@@ -1,8 +1,9 @@
 /**
- * The rows of messages that handlers have sent, and that their destinations do not have yet.
+ * The rows of the outbox: messages that handlers have sent, and that are not delivered yet.
  *
- * They have the form of idempotency results of the empty key, which no session can have. So they
- * outlive their session and are part of backups, and a restore keeps them together and in order.
+ * They are stored as idempotency results of the empty session key, which no session can have. That
+ * way they outlive their session, are part of backups, and stay together and in order in a restore.
+ * The idempotency key is `<destination>/<position>`, and positions rise with time.
  */
 import { decode, encode } from "@mycnet/protocols/codec";
 import { idempotencyRow, type ReadRow, type Row } from "@mycnet/protocols/sessions";
@@ -22,6 +23,7 @@ const clockRow = "o.clock";
 
 /** The messages of one handler, or a numbered batch. */
 export interface StoredMessage {
+  /** Set on a batch. */
   readonly from?: BatchNumber | undefined;
 }
 
@@ -56,7 +58,8 @@ export function outboxRow(destination: string, position: string, message: Stored
 
 /** Decodes the value of an outbox row. */
 export function messageOf(value: Uint8Array): StoredMessage {
-  return decode((decode(value) as Uint8Array[])[1]) as StoredMessage;
+  const [, message] = decode(value) as Uint8Array[];
+  return decode(message) as StoredMessage;
 }
 
 /** The messages that one handler sends. */

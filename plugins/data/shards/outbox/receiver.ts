@@ -14,7 +14,10 @@ export interface Destination {
   readonly key: string;
 }
 
-/** Numbers a batch, with gaps. Its receiver must ignore one that is not above that sender's last. */
+/**
+ * Numbers a batch. Numbers have gaps. A receiver must ignore one that is not above the sender's
+ * last.
+ */
 export type BatchNumber = readonly [sender: string, sequence: number];
 
 /** Counts messages against the size of one delivery. */
@@ -25,10 +28,10 @@ export interface BatchLimit<Message> {
   add(message: Message): void;
 }
 
-/** Takes the messages for one type. A message is an object without a field `from`. */
+/** Receives the messages for one type. A message is an object that has no field `from`. */
 export interface OutboxReceiver<Message extends object = object> {
   readonly type: string;
-  /** For the plugin of many types: true if a destination is one of theirs. */
+  /** For a plugin that receives for several types: true if it takes this destination. */
   accepts?(destination: Destination): boolean;
   /** A handler's messages to this type must fit one limit, and so does each batch. */
   newLimit(): BatchLimit<Message>;
@@ -78,7 +81,7 @@ export function receiverOf(
   throw missingPlugin(type, `${itemsOf(type)} need the ${type} plugin on this node`);
 }
 
-/** Returns the stored name of a destination. It has no slash. It may leave out the type. */
+/** Returns the stored name of a destination, which has no slash. One type is implied if absent. */
 export function formatDestination({ type, key }: Destination): string {
   return type === unnamedDestinationType ? key : `${type}:${encodeURIComponent(key)}`;
 }
@@ -95,7 +98,7 @@ export function itemsOf(type: string): string {
   return internalTypes.get(type)?.nouns?.items ?? "messages";
 }
 
-/** Names a destination in health. A queue is named, and a run or a session only by its type. */
+/** Names a destination for health reports, which may show a queue's name but no user's key. */
 export function keylessLabel(destination: Destination): string {
   const isGroup = internalTypes.get(destination.type)?.nouns?.group !== undefined;
   return isGroup ? destinationLabel(destination) : `"${destination.type}"`;

@@ -19,16 +19,17 @@ export interface RequestRule {
   readonly access?: "operate" | "read" | "host" | "read or host";
   /** The reason in the audit log's line, for a request that reads users' data. */
   readonly reads?: string;
-  /** The same, for one that changes it. */
+  /** The reason in the audit log's line, for a request that changes users' data. */
   readonly writes?: string;
   /**
-   * The rows whose answered changes a copy must have before the handler starts. The handler calls
-   * `ConfirmedCopy.untilCurrent` for the others that it reads. Default: all rows.
+   * For a read from any copy: selects the rows whose acknowledged changes the copy must have
+   * applied before the handler starts. For other rows, the handler calls
+   * `ConfirmedCopy.untilCurrent`. Default: all rows.
    */
   readonly waitsFor?: RowFilter;
   /** True if it changes nothing when its input has `dryRun`. */
   readonly hasDryRun?: boolean;
-  /** True for an input with which another host checks what it would be sent a copy of anyway. */
+  /** True if the type's other hosts may send this input without the right to read sessions. */
   isOpenToHosts?(input: unknown): boolean;
   /** Answers for a type that the feature is not part of. Default: `invalid_argument`. */
   otherwise?(type: string): unknown;
@@ -108,14 +109,18 @@ export interface ShardFeature<
   readonly name: string;
   /** The start of the keys of its own rows, if it has any. It is part of the stored format. */
   readonly rowPrefix?: string;
-  /** Called when a type is hosted, which it may refuse. Returns undefined to stay out of the type. */
+  /**
+   * Called when a type is hosted. Returns undefined to stay out of the type, or throws to refuse
+   * it.
+   */
   host(context: TypeContext<Part>): Hosted | undefined;
-  /** By request. See `ShardAsker`. */
+  /** Handlers that answer for one shard's primary, by request name. See `ShardAsker`. */
   readonly handlers?: Readonly<Record<string, Handler<Part>>>;
-  /** By request. See `HostAsker`. */
+  /** Handlers that answer once for several primaries of this host. See `HostAsker`. */
   readonly hostHandlers?: Readonly<Record<string, Handler<HostTarget<Part, Hosted>>>>;
-  /** For those of these requests that any in-sync copy can answer. */
+  /** Second handlers for those of the above requests that any in-sync copy can answer. */
   readonly copyHandlers?: Readonly<Record<string, Handler<CopiesTarget<Hosted>>>>;
+  /** By request name. */
   readonly rules?: Readonly<Record<string, RequestRule>>;
 }
 

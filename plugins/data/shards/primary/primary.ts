@@ -1,4 +1,10 @@
-/** The state that exists only while this node is a shard's primary, and the waits that requests share. */
+/**
+ * The contract between the runtime and the code of a type ({@linkcode TypeCode}), which is either
+ * sessions or an engine. When this node becomes a shard's primary, the runtime builds a {@linkcode
+ * PrimaryBase}, and the type's code returns a {@linkcode CallRunner} for that term.
+ *
+ * The file also has the checks and waits that the handlers of requests share.
+ */
 import type { SessionRecord } from "@mycnet/protocols/sessions";
 import {
   CallError,
@@ -24,7 +30,9 @@ import type { TransactionRunner } from "../transactions/staging.ts";
 
 /** How long one request waits for a handler or transaction, in ms. Its sender asks again. */
 export const lockWaitMs = 5000;
-/** How long a read waits for prepared transactions, in ms. One in doubt must not block it. */
+/**
+ * How long a read waits for prepared transactions, in ms. One that is in doubt must not block it.
+ */
 const outcomesMs = 5000;
 
 /** What the runtime gives every primary. */
@@ -102,7 +110,9 @@ export function checkServing({ type, term, repair }: Primary): void {
   throw new MycnetError("unavailable", restoreProblem(type.name, term.restore)!);
 }
 
-/** Like `checkServing`, but lets the handlers that a resharding waits for read. */
+/**
+ * Like `checkServing`, but allows reads while a resharding waits for the shard's handlers to end.
+ */
 export function checkReadable(primary: Primary): void {
   if (!primary.term.isDraining) checkServing(primary);
 }
@@ -121,7 +131,9 @@ export function busy(what: string): CallError {
   return new CallError("unavailable", message);
 }
 
-/** Waits in line with a session's calls. @throws `unavailable` after {@linkcode lockWaitMs}. */
+/**
+ * Takes a key's lock, in line with its calls. @throws `unavailable` after {@linkcode lockWaitMs}.
+ */
 export async function lockKey({ term }: Primary, key: string): Promise<Disposable> {
   const release = (): void => term.locks.release(key);
   const turn = term.locks.acquire(key);

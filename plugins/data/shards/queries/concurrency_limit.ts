@@ -1,22 +1,24 @@
 /**
  * An adaptive concurrency limit, in the manner of TCP Vegas (Brakmo and Peterson, 1995).
  *
- * Work that takes much longer than it does alone has been queued somewhere. By Little's law, its
- * duration then falls in proportion to the concurrency, at the same throughput. Work that is slow
- * in any case, as between datacenters, keeps the full limit. Durations are averaged, because one
- * kind may ask both near and distant shards.
+ * It learns the _base_ duration of work when little else runs. Work that takes much longer has been
+ * queued somewhere. By Little's law, less concurrency then shortens it at the same throughput, so
+ * the limit falls. Work that is slow in any case, as between datacenters, has a high base and keeps
+ * the full limit. Durations are averaged, because one kind of work may ask both near and distant
+ * shards.
  */
 
 /** With two, one long piece of work does not hold up all others. */
 const minLimit = 2;
 const maxLimit = 1024;
 /**
- * Work may be delayed by its longest usual duration, up to a quarter of its timeout, within these
- * bounds, in ms. Longer queues cost throughput: the garbage collector copies their partial results.
+ * The bounds of the tolerated queueing delay, in ms. Within them, it is the longest usual duration,
+ * or a quarter of the timeout if that is less. Longer queues cost throughput, because the garbage
+ * collector copies their partial results.
  */
 const minDelayMs = 25;
 const maxDelayMs = 200;
-/** About so many durations make up the average. */
+/** The moving averages cover about this many durations. */
 const maxSamples = 16;
 
 /** The limit for one kind of work. It starts at its maximum. */
@@ -46,8 +48,10 @@ export class ConcurrencyLimit {
     const longestMs = this.#baseMs + 4 * this.#baseDeviationMs;
     const delayMs = Math.max(minDelayMs, Math.min(longestMs, timeoutMs / 4, maxDelayMs));
     const allowedMs = this.#baseMs + delayMs;
+    // The concurrency at which this work would have taken `allowedMs`.
     const fitting = concurrency * allowedMs / tookMs;
-    // One outlier must not leave the hosts idle. If all work is slow, each round halves the limit.
+    // One sample lowers the limit by at most 0.5, so an outlier does little, and a slow round
+    // halves it.
     const lowest = Math.min(this.#limit, concurrency) - 0.5;
     if (Math.min(tookMs, this.#meanMs) > allowedMs) this.#lowerTo(Math.max(fitting, lowest));
     else if (fitting >= this.#limit + 1) this.#limit = Math.min(maxLimit, this.#limit + 1);
@@ -56,8 +60,8 @@ export class ConcurrencyLimit {
   /** Records work that has started, and then failed because of overload. */
   recordOverload(concurrency: number): void {
     this.#lowerTo(concurrency / 2);
-    // A kind that was busy from its start has queueing in its base, so the limit would rise again.
-    // A base that is too low is corrected at the lowest limit.
+    // If the work was overloaded from the start, its base includes queueing, and the limit would
+    // rise again. So the base is halved. If that is too low, it is measured again at `minLimit`.
     this.#baseMs /= 2;
   }
 

@@ -2,9 +2,10 @@
  * Admission control for queries, counts and listings: only as many run as can finish in time.
  *
  * The others wait in the order of `protocols/balancing/work_queue.ts`, and are refused after half
- * of their time, like calls. A host admits each request, which protects it from all callers. A
- * caller admits each whole query, because that needs the answers of all hosts. If each host shed
- * other requests, hardly any query would be complete.
+ * of their timeout, like calls. Admission happens at both ends:
+ * - A host admits each request, which protects it from all callers.
+ * - A caller admits each whole query. A query needs the answers of all hosts, so if only the hosts
+ *   shed load, each would refuse different queries and hardly any would complete.
  */
 import { WorkQueue } from "@mycnet/protocols/balancing";
 import type { Priority } from "@mycnet/protocols/frame";
@@ -25,7 +26,7 @@ import { ConcurrencyLimit } from "./concurrency_limit.ts";
 
 /** The most waiting queries of one caller. The total for all callers is twice this. */
 export const maxWaiting = 32_768;
-/** Beyond this many kinds, the least busy one starts again with the full limit. */
+/** Beyond this many kinds, the least recently used one is forgotten, along with its limit. */
 const maxKinds = 1024;
 /** A query without progress for this long frees its slot, in ms. It may be waiting for a failover. */
 const stalledMs = 1000;
@@ -61,7 +62,8 @@ interface Gate {
 }
 
 /**
- * Returns the request for a query of this node's program. A handler's query is cancelled with it.
+ * Returns the request for a query of this node's program. Inside a handler, the query is cancelled
+ * with the handler's call.
  * @param isContinued true for a later page. It goes first, or the earlier pages would be wasted.
  */
 export function ownQuery(
@@ -153,7 +155,7 @@ export class QueryAdmission {
   }
 }
 
-/** A query's part of `Gate.running`. */
+/** A running query's place in `Gate.running`. Releasing it admits the next waiting queries. */
 class Slot implements AdmittedQuery, Disposable {
   readonly leftMs: number;
   readonly #gate: Gate;

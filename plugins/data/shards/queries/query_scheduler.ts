@@ -1,7 +1,8 @@
 /**
- * Runs the queries, counts and listings of a host in short steps, so that its calls go on.
+ * Runs the queries, counts and listings of a host in short steps, so that they do not block its
+ * calls.
  *
- * A query ends at its first step after its deadline or its cancellation.
+ * Each step first checks the query's deadline and cancellation.
  */
 import { abortedError, CallError, type Host } from "../../../../core/mod.ts";
 import { TimeSlicer } from "../../../shared/node/time_slicer.ts";
@@ -47,12 +48,12 @@ export class QueryScheduler {
     const host = this.#host;
     const { caller, client = "", kind, priority, timeoutMs, signal } = request;
     const untilMs = host.now() + timeoutMs;
-    // A page does not wait behind the steps of its own client's counts.
+    // Each kind has its own share, so a client's page does not wait behind that client's counts.
     const share = { caller, client: `${client} ${kind}`, priority };
     let queuedMs = 0;
     const checkWanted = (nowMs: number): void => {
       if (nowMs < untilMs && !signal?.aborted) return;
-      // A caller cancels at its own deadline, so the wait tells whether overload is the cause.
+      // A caller cancels at its own deadline. Only the time spent in the queue reveals overload.
       if (queuedMs > timeoutMs / 4) throw tooManyQueries(request, "did not finish in time");
       if (signal?.aborted) throw abortedError(signal);
       throw new CallError("unavailable", `the query did not finish within ${timeoutMs} ms`);

@@ -1,8 +1,10 @@
 /**
  * Reads the committed rows of this node's copy of a shard, whether it is the primary or a backup.
  *
- * A copy only answers what needs no decision. For the rest it _declines_, and the caller asks the
- * primary: a restore, a resharding, a repair, or a record that a prepared transaction changes.
+ * A read first _confirms_ the copy: it waits until the copy is known to be in sync and has applied
+ * the acknowledged entries that matter to the read. A copy _declines_ a read that only the primary
+ * can decide, and the caller then asks the primary. That is the case during a restore, a resharding
+ * or a repair, and for a record that a prepared transaction changes.
  */
 import { type CallError, notOwner } from "../../../../core/mod.ts";
 import type { ShardLayout } from "../../../shared/shards/layout.ts";
@@ -13,7 +15,7 @@ import { readRestoreState } from "../term/restore_state.ts";
 import { type PreparedWork, readPreparedWork } from "../transactions/prepared_store.ts";
 import { entriesWith, isRuntimeRow } from "./pending_entries.ts";
 
-/** What the runtime's own rows say of a copy. */
+/** The copy's condition, as derived from the runtime's own rows. */
 interface Status {
   readonly isServing: boolean;
   readonly prepared: readonly PreparedWork[];
@@ -76,9 +78,9 @@ export class CopyReader {
   }
 
   /**
-   * Call this after `confirm`, in each turn that reads rows. It merges the applied entries into them.
+   * Applies the deferred entries, and returns false if the copy declines. Call it after `confirm`,
+   * in each turn that reads rows.
    * @param id the copy's `id` before `confirm`.
-   * @returns false if the copy declines.
    */
   canRead(id: number, row?: string): boolean {
     if (id !== this.#local.id) return false;
@@ -87,8 +89,9 @@ export class CopyReader {
   }
 
   /**
-   * Returns a function that gives what `read` derives from some rows. It reads them again when one has
-   * changed, or the copy has another id or history: an accepted loss may change nothing else.
+   * Memoizes `read`, which derives a value from the rows that `isSource` selects. The value is
+   * computed again when one of them has changed, or when the copy has another id or lineage, since
+   * an accepted loss may change nothing else.
    */
   derived<T>(isSource: (row: string) => boolean, read: () => T): () => T {
     const watch = this.copy.watchRows(isSource);
@@ -129,7 +132,10 @@ export class CopyReader {
 /** Selects rows by their keys. */
 export type RowFilter = (row: string) => boolean;
 
-/** A copy that was a member when a request began, and has the answered changes that it must. */
+/**
+ * A copy that is confirmed for one request. To save waiting, the confirmation may skip unapplied
+ * entries. The handler then calls `untilCurrent` for the rows that it turns out to read.
+ */
 export class ConfirmedCopy {
   readonly reader: CopyReader;
   readonly #id: number;
@@ -143,9 +149,8 @@ export class ConfirmedCopy {
 
   /**
    * Confirms some copies for one request.
-   * @param waitsFor the rows whose changes they must have. See `untilCurrent` for the others.
-   * Default: all.
-   * @throws if one of them declines.
+   * @param waitsFor selects the rows whose acknowledged changes must be applied. Default: all.
+   * @throws if one of the copies declines.
    */
   static async all(readers: readonly CopyReader[], waitsFor?: RowFilter): Promise<ConfirmedCopy[]> {
     const copies = readers.map((it) => new ConfirmedCopy(it));
@@ -157,14 +162,14 @@ export class ConfirmedCopy {
     return copies;
   }
 
-  /** True if some of its rows may lack an answered change. */
+  /** True if the confirmation has skipped an entry, so that some rows may be out of date. */
   get hasSkipped(): boolean {
     return this.#skipped.length > 0;
   }
 
   /**
-   * Returns a promise if some rows may have lacked an answered change. Read them after it.
-   * It rejects if the copy declines.
+   * Returns a promise if a skipped entry changes a row that `isRead` selects. Read those rows only
+   * after it resolves. It rejects if the copy declines.
    */
   untilCurrent(isRead: RowFilter): Promise<void> | undefined {
     if (!this.#skipped.some((rows) => rows.some(isRead))) return undefined;

@@ -1,22 +1,31 @@
-/** Tells which log entries a read must wait for, of those that its copy has yet to apply. */
+/**
+ * Tells which unapplied log entries a read must wait for.
+ *
+ * A copy may hold entries that are acknowledged to their writers, but that it has not applied yet.
+ * Waiting for all of them would slow every read of a busy shard. So a read decodes them, and waits
+ * only for those that change its rows or the runtime's own.
+ */
 import type { EntryFilter } from "../../../shared/shards/local_reads.ts";
 import { changedKeys, isBulkEntry } from "../store/mod.ts";
 
-/** A read decodes so many bytes of entries that no other has inspected, and waits for the rest. */
+/** The most bytes of entries that one read decodes. It simply waits for any further entries. */
 const maxDecodedBytes = 32 * 1024;
 
 /** The keys of the rows that an entry changes. Undefined if every read has to wait for it. */
 type ChangedRows = readonly string[] | undefined;
 
-/** By the entry's own bytes, and not by its number, which a truncation gives to another. */
+/** Caches the decoded keys. Entry numbers would be no cache key, since a truncation reuses them. */
 const knownEntries = new WeakMap<Uint8Array, ChangedRows>();
 
-/** True for the rows of a repair, a restore and prepared transactions. */
+/** True for the rows of a repair (`l`), a restore (`m`) and prepared transactions (`t`). */
 export function isRuntimeRow(key: string): boolean {
   return key[0] === "l" || key[0] === "m" || key[0] === "t";
 }
 
-/** Returns the filter of one read. @param matters gets the keys of the rows of an entry. */
+/**
+ * Returns the filter of one read. @param matters tells by an entry's row keys whether to wait for
+ * it.
+ */
 export function entriesWith(matters: (rows: readonly string[]) => boolean): EntryFilter {
   let decodedBytes = 0;
   return (entry) => {

@@ -1,4 +1,7 @@
-/** Converts between the rows of a session and its form in a backup. */
+/**
+ * Converts between the rows of a session and its _image_, the self-contained tuple that a backup
+ * file holds. An image includes the session's events, which are separate rows in the shard.
+ */
 import { decode } from "@mycnet/protocols/codec";
 import {
   type EventRange,
@@ -16,6 +19,10 @@ import type { KeyedResult } from "../rows/row_keys.ts";
 import type { LiveRow, RowRange } from "../rows/row_order.ts";
 import { isParked, withLosses } from "../rows/stored_timers.ts";
 import type { ShardType } from "../term/shard_type.ts";
+
+/** Positions within a `SessionImage`, and within its events. */
+const imageFields = { events: 6 } as const;
+const eventFields = { values: 2 } as const;
 
 /** A shard's present rows, or those of a cut. */
 export interface RowSource {
@@ -38,22 +45,30 @@ export function imageOf(row: LiveRow, source: RowSource): SessionImage {
     { length: last - dropped },
     (_, at) => found.get(eventRow(key, dropped + 1 + at))!,
   );
-  // A file has consecutive numbers. Restored events keep their old ones if no others follow.
+  // An image numbers its events consecutively. If all are restored ones, they keep their old
+  // numbers.
   const shift = last - publishedNumber(events, last);
   const stored = [start - shift, dropped - shift, values] as const;
   return [key, stateVersion, state, changedAt, usedAt, timers, stored];
 }
 
+/** Returns the values of a session's retained events, if it has ever had any. */
+export function eventsOf(image: SessionImage): readonly Uint8Array[] | undefined {
+  return image[imageFields.events]?.[eventFields.values];
+}
+
 /** Returns the size of a session's events, in bytes. */
 export function eventBytesOf(image: SessionImage): number {
-  return image[6]?.[2].reduce((sum, it) => sum + it.length, 0) ?? 0;
+  return eventsOf(image)?.reduce((sum, it) => sum + it.length, 0) ?? 0;
 }
 
 /**
  * Adds the writes that store a session to `rows`.
- * @param usedEvents the highest event number that its key may have used since. Its events are
- * renumbered to follow that, so that no subscriber resumes in another history.
- * @param floor a number above all that a lost cluster has used. Later events follow that.
+ *
+ * Its events are renumbered above all numbers that may have been used since the backup. Otherwise a
+ * subscriber could resume at a number that now means another event.
+ * @param usedEvents the highest event number that the key may have used in this shard.
+ * @param floor a number above all that a lost cluster has used.
  */
 export function addSession(
   type: ShardType,
@@ -69,7 +84,10 @@ export function addSession(
     const lastInFile = dropped + values.length;
     const shift = Math.max(usedEvents, floor, lastInFile) + 1 - start;
     let last = dropped + shift;
-    for (const value of values) rows.push({ key: eventRow(key, ++last), value, due: 0 });
+    for (const value of values) {
+      last++;
+      rows.push({ key: eventRow(key, last), value, due: 0 });
+    }
     const moved = {
       start: start + shift,
       dropped: dropped + shift,
@@ -78,7 +96,7 @@ export function addSession(
     };
     events = usedEvents > lastInFile ? moved : { ...moved, restored: { last, shift } };
   }
-  // The backup may have caught a suspect while it ran, which was no loss.
+  // A timer that was running during the backup must not count as having crashed its host.
   const timers = storedTimers.map((it) => isParked(it) ? it : withLosses(it, undefined));
   rows.push(type.write(key, { stateVersion, state, usedAt, timers, events, changedAt }, allocate));
 }
@@ -86,7 +104,8 @@ export function addSession(
 /** Returns the result in an idempotency key's row. */
 export function resultOf({ key: row, value }: LiveRow): ResultImage {
   const [key, idempotencyKey] = row.match(/"(?:[^"\\]|\\.)*"/g)!.map((it) => JSON.parse(it));
-  return [key, idempotencyKey, (decode(value) as KeyedResult)[2], value];
+  const [, , expires] = decode(value) as KeyedResult;
+  return [key, idempotencyKey, expires, value];
 }
 
 /** Reverses {@linkcode resultOf}. */

@@ -1,4 +1,9 @@
-/** Lists, counts and shows the committed sessions of a shard, without caching them. */
+/**
+ * The requests that list, count and show a shard's committed sessions. They bypass the row cache.
+ *
+ * Most can be answered by the primary or by any in-sync copy. {@linkcode RecordSource} hides the
+ * difference, so each is implemented once.
+ */
 import {
   recordRow,
   sessionOfRow,
@@ -34,7 +39,7 @@ const countedRows = 256;
 /** An answer for several shards takes no further page once its states have this size. */
 const maxAnswerBytes = 2 * 1024 * 1024;
 
-/** The bounds of a page, which nodes other than full nodes may ask for too. */
+/** The bounds of a page. They are checked, since workers and clients may ask for pages too. */
 const pageSchema = z.lazy(() =>
   z.object({ limit: z.int().min(1).max(4096), maxBytes: z.int().max(1024 * 1024) })
 );
@@ -152,7 +157,7 @@ async function total(
   return total;
 }
 
-/** It scans, because `total` first stores a checkpoint of the whole shard. */
+/** Counts a partition by scanning it. `total` would first store a checkpoint of the whole shard. */
 async function countPartition(
   source: RecordSource,
   partition: string,
@@ -162,7 +167,8 @@ async function countPartition(
   await source.untilCurrent(rowPrefix(`${partition}/`), true);
   const before = rowPrefix(`${partition}0`); // The character after the slash.
   let total = 0;
-  for (let after = rowPrefix(`${partition}/`);;) {
+  let after = rowPrefix(`${partition}/`);
+  while (true) {
     await copy.prefetchRange(after, countedRows, before);
     const keys = await step(() => {
       source.check();
@@ -205,7 +211,7 @@ function listPages(
 function rowsOfQuery({ prefix, after }: Pick<PageQuery, "prefix" | "after">): RowRange {
   const start = rowPrefix(prefix);
   const from = keyOrder(after) > sortable(start) ? rowPrefix(after) : start;
-  // The end follows the prefix's first ASCII characters, whose successors are easy to tell.
+  // The end is the successor of the prefix's leading ASCII characters. The range may be too wide.
   const ascii = /^[ -~]*/.exec(start)![0];
   const end = ascii.slice(0, -1) + String.fromCharCode(ascii.charCodeAt(ascii.length - 1) + 1);
   return [from, end];
@@ -247,14 +253,17 @@ function recordOf(copy: ShardCopy, key: string): LiveRow | undefined {
 }
 
 /**
- * Returns the next records in key order. That differs from the order of their rows, which end with
- * a quotation mark: the row of `a` follows those of `a b` and `a!`.
+ * Returns the next records in key order.
+ *
+ * That differs from the order of their rows, because a row's key ends with a quotation mark, which
+ * sorts after a space and `!`. So the row of `a` follows those of `a b` and `a!`.
  */
 export function recordsAfter(
   copy: ShardCopy,
   { prefix, after, limit, maxBytes }: Pick<PageQuery, "prefix" | "after" | "limit" | "maxBytes">,
 ): { rows: LiveRow[]; hasMore: boolean } {
-  const [start, least] = [rowPrefix(prefix), keyOrder(after)];
+  const start = rowPrefix(prefix);
+  const least = keyOrder(after);
   const found: { order: string; row: LiveRow }[] = [];
   let bytes = 0;
   let hasMore = false;
@@ -267,6 +276,7 @@ export function recordsAfter(
     hasMore = found.length >= limit || bytes >= maxBytes;
     if (hasMore) break;
   }
+  // If the page's last key is `a b`, the key `a` may exist beyond the scanned rows. It comes first.
   const last = hasMore ? sessionOfRow(found.at(-1)!.row.key)! : "";
   for (const { index } of last.matchAll(/[ !]/g)) {
     const key = last.slice(0, index);

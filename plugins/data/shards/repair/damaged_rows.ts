@@ -1,4 +1,7 @@
-/** A shard's rows during one attempt to repair them. */
+/**
+ * The view of a shard's rows that a repair (shard_repair.ts) works with. It counts the bytes read,
+ * so that the repair can pause in time, and collects the report of what was lost.
+ */
 import type { Row } from "@mycnet/protocols/sessions";
 import { deletionOf, type RowRange } from "../rows/row_order.ts";
 import { reportRow, unreadablePrefix } from "../store/mod.ts";
@@ -49,7 +52,9 @@ export class DamagedRows {
     }
   }
 
-  /** Returns the keys of a range that were unreadable, and that the journal has not written again. */
+  /**
+   * Returns the keys in a range whose rows were unreadable, and have not been written again since.
+   */
   lostKeys([after, before]: RowRange): IteratorObject<string> {
     return this.keys([unreadablePrefix + after, unreadablePrefix + before])
       .map((it) => it.slice(unreadablePrefix.length))

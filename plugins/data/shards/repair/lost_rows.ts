@@ -1,4 +1,7 @@
-/** Names the lost rows that no engine owns. */
+/**
+ * Turns the notes that a salvage has left (store/repair/loss_rows.ts) into lines of the loss
+ * report, which tell the operator what is lost or may be out of date.
+ */
 import { sessionOfRow } from "@mycnet/protocols/sessions";
 import { destinationOfRow } from "../outbox/outbox_rows.ts";
 import { destinationLabel, itemsOf, parseDestination } from "../outbox/receiver.ts";
@@ -6,7 +9,9 @@ import { recordRows, type RowRange } from "../rows/row_order.ts";
 import { outdatedNotes, rangeOfNote, unnamedRows } from "../store/mod.ts";
 import { type DamagedRows, namesIn, type RepairSteps } from "./damaged_rows.ts";
 
-/** A range with more sessions is reported by its bounds alone, to leave room for certain losses. */
+/**
+ * A range with more sessions is reported only by its bounds, so that it does not flood the report.
+ */
 const maxNamedSessions = 100;
 
 /** Reports the rows that were unreadable. An engine reports its records by itself. */
@@ -39,15 +44,14 @@ function describeRange(range: RowRange, hasEngine: boolean): string {
   return `each ${hasSessions ? "session" : "row"} between ${first} and ${last}`;
 }
 
-/** Returns undefined for events, which their record names, and for rows that nothing depends on. */
+/** Describes a lost row. Returns undefined for an event, or for a row whose loss has no effect. */
 function describeRow(row: string): string | undefined {
   const [key = "", idempotencyKey = ""] = namesIn(row);
   const name = destinationOfRow(row);
   if (name !== undefined) {
     const destination = parseDestination(name);
-    return `${itemsOf(destination.type)} that handlers had added for ${
-      destinationLabel(destination)
-    }`;
+    const label = destinationLabel(destination);
+    return `${itemsOf(destination.type)} that handlers had added for ${label}`;
   }
   if (row.startsWith('"')) return sessionLabel(key);
   if (row.startsWith('i"')) {

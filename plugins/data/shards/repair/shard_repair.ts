@@ -1,11 +1,13 @@
 /**
  * Makes a shard's rows consistent after an accepted loss, before the shard serves again.
  *
- * The repair goes through the log in small changes. It keeps no position: each step is safe to
- * repeat, and the next primary starts from the beginning unless the repair is recorded as done.
+ * The remaining copy may lack rows that others depend on, such as a session's events or the job
+ * behind an index entry. The repair reports what was lost, and has the type's code fix the rest. It
+ * goes through the log in small changes and keeps no position: each step is safe to repeat, and the
+ * next primary starts from the beginning unless the repair is recorded as done.
  *
- * A restore gives up a lost shard before it can close it. The repair then waits, or the shard would
- * answer as empty in between.
+ * A restore must accept a shard's loss before it can close that shard. The repair waits for such a
+ * restore, or the shard would answer as empty in between.
  */
 import { encode } from "@mycnet/protocols/codec";
 import { restoreEventFloor } from "@mycnet/protocols/coordination";
@@ -77,11 +79,14 @@ export class ShardRepair {
   restart(): void {
     this.#running?.abort();
     if (this.#parts.term.restore.phase !== "open") return;
-    const { signal } = this.#running = new AbortController();
-    void withoutCallContext(() => this.#run(signal));
+    const running = new AbortController();
+    this.#running = running;
+    void withoutCallContext(() => this.#run(running.signal));
   }
 
-  /** Records the repair as done, because a restore has deleted all that it would look at. */
+  /**
+   * Records the repair as done. Call it when a restore has deleted all rows that it would repair.
+   */
   skip(): void {
     if (this.#parts.term.needsRepair) this.#finish();
   }
@@ -110,9 +115,9 @@ export class ShardRepair {
           await this.#untilNoRestore(signal);
           await this.#inSlices(this.#repair(signal), signal);
         }
-        // Also without a loss: the journal may have restored what salvage could not read.
-        const isUntidy = this.#rows.keys(unreadableRows).some(() => true);
-        if (isUntidy) await this.#inSlices(this.#rows.deleteAll(unreadableRows), signal);
+        // A salvage may have left notes without any loss, if the journal has rewritten those rows.
+        const hasNotes = this.#rows.keys(unreadableRows).some(() => true);
+        if (hasNotes) await this.#inSlices(this.#rows.deleteAll(unreadableRows), signal);
         return;
       } catch (error) {
         this.#failure = textOf(error);
@@ -121,7 +126,9 @@ export class ShardRepair {
     }
   }
 
-  /** Waits while a restore replaces the type. That aborts `signal` once it closes the shard. */
+  /**
+   * Waits while a restore replaces the type. `signal` aborts when the restore closes this shard.
+   */
   async #untilNoRestore(signal: AbortSignal): Promise<void> {
     const { type, term, isBeingLoaded } = this.#parts;
     while (await isBeingLoaded(type.name, term.primary.signal)) {
@@ -171,7 +178,8 @@ export class ShardRepair {
     const state = readRepairState(term.read);
     const wasEmpty = state?.lineage === lineage && state.wasEmpty;
     participant.restoreHeader();
-    // The numbers that the lost changes have used are unknown.
+    // The lost changes may have published events, so new ones start above any number they could
+    // have used.
     const unused = restoreEventFloor(type.host.wallTime());
     if (type.definition.session.events !== undefined) {
       const floor = Math.max(eventFloor(term.read), unused);

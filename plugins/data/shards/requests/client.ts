@@ -1,4 +1,10 @@
-/** Sends requests for data to the primaries of a type's shards. */
+/**
+ * Sends requests to the shards of a type. type_shards.ts documents the interface.
+ *
+ * A request normally goes to its shard's _owner_, the primary. It is retried until its timeout, and
+ * follows the shard through failovers and moves. A read may instead go to the nearest host that has
+ * in-sync copies, and falls back to the owners if that host declines.
+ */
 import { decodeViews, encode } from "@mycnet/protocols/codec";
 import {
   abortedError,
@@ -44,9 +50,14 @@ import {
 export const defaultTimeoutMs = 30_000;
 /** The timeout of one attempt, in ms. */
 const attemptMs = 15_000;
-/** The requests that carry a backup's blocks, or rows to new shards. They must not delay calls or lease renewals. */
+/** An attempt gets at least this long, even just before the request's deadline, in ms. */
+const minAttemptMs = 1000;
+/** Requests that carry the blocks of a backup or a resharding. They are sent at low priority. */
 const bulkRequests: readonly string[] = ["read", "load", "readRows", "loadRows"];
-/** Their timeout, in ms. On a slow link they queue, and a retry would only add to the queue. */
+/**
+ * The timeout of those requests, in ms. On a slow link they queue, and a retry would only add to
+ * that.
+ */
 const bulkMs = 120_000;
 const inspectMs = 5000;
 const retries = { initial: 20, cap: 500, least: 0.5 };
@@ -55,7 +66,7 @@ export const concurrentShards = 32;
 
 const shardNumbers = Array.from({ length: logLimits.shards }, (_, at) => at);
 
-/** For each type: the host that has last given `askAnyHost` its answer. */
+/** For each type: the host that last answered `askAnyHost`. */
 const lastAnswering = new WeakMap<LogRoutes, string>();
 
 /** The dependencies of {@linkcode shardOpener}. */
@@ -76,14 +87,16 @@ export interface ClientDependencies {
 /** Returns the function that finds the shards of a type. */
 export function shardOpener(dependencies: ClientDependencies): OpenAnyShards {
   const { log } = dependencies;
-  // A mistyped name must not start a watch, which would last until the node stops.
+  // Types known to exist. Only those are watched: a watch lasts until the node stops, even for a
+  // typo.
   const existing = new Set<string>();
   return async (type, options = {}) => {
     const isFollowed = existing.has(type) || log.hosts(type);
     const routes = options.planned ?? (isFollowed ? log.routes(type) : undefined);
     const layout = (routes && layoutIn(routes)) ?? await findLayout(log, type);
     existing.add(type);
-    // It sends any request by its name. Only the caller knows the types of a feature's requests.
+    // The client sends any request by name. Only the caller knows the types of a feature's
+    // requests.
     return new ShardClient(dependencies, type, layout, options) as never;
   };
 }
@@ -264,6 +277,7 @@ class ShardClient {
       const likely = [options.preferred, self.id, lastAnswering.get(this.#routes), ...all]
         .filter((it) => it !== undefined)
         .filter((it) => all.includes(it) && peers.link(it) !== undefined);
+      // True while every host has answered that it has nothing.
       let isCertain = all.length > 0;
       for (const node of new Set([...likely, ...all])) {
         const result = await this.askNode(node, request, input).catch(() => this.#checkWanted());
@@ -284,19 +298,23 @@ class ShardClient {
     if (shards.every((it) => readableCopies(this.#routes, it).includes(self.id))) return self.id;
     const [first, ...others] = shards.map((it) => readableCopies(this.#routes, it));
     const hosts = first.filter((node) => others.every((it) => it.includes(node)));
-    // Primaries spread the reads of single shards, and chance spreads the others.
+    // A single shard prefers its primary, since primaries are spread evenly. Others start at
+    // random.
     const start = others.length === 0 ? 0 : Math.floor(host.random() * hosts.length);
     return nearestHost([...hosts.slice(start), ...hosts.slice(0, start)], self.id, peers);
   }
 
-  /** Asks one host for its copies. If that fails, the primaries answer, or say what is wrong. */
+  /** Reads from one host's copies. If that fails, it asks the owners. */
   async #read(shards: readonly number[], requestFor: RequestFor): Promise<HostAnswer<unknown>[]> {
     const sinceMs = this.#dependencies.host.now();
     const answer = await this.#askCopies(shards, requestFor);
     return answer ? [answer] : await this.#askOwners(shards, requestFor, "read", sinceMs);
   }
 
-  /** Asks the nearest host that has all the shards, and the next if that cannot be reached. */
+  /**
+   * Asks the nearest host that has copies of all the shards, or the next one if that is
+   * unreachable. Returns undefined if the owners should be asked instead.
+   */
   async #askCopies(
     shards: readonly number[],
     requestFor: RequestFor,
@@ -318,7 +336,8 @@ class ShardClient {
     } catch (error) {
       // Asking all primaries instead would only add to the load.
       if (codeOf(error) === "overloaded" && query !== undefined) throw error;
-      // That host knows the answer to be wrong, which a primary with older code may not.
+      // The host has found that the answer would be wrong. A primary with older code may not
+      // notice.
       if (codeOf(error) === "conflict") throw error;
       this.#checkWanted();
       if (host.now() >= untilMs) throw this.#unanswered(shards, timeoutMs, error);
@@ -338,7 +357,9 @@ class ShardClient {
     return answers.filter((it) => it !== undefined);
   }
 
-  /** Like `#send`. It need not watch the routes, since a copy declines once it is out of date. */
+  /**
+   * Like `#send`, for this node's copies. It need not watch the routes: an outdated copy declines.
+   */
   async #readOwnCopies(
     shards: readonly number[],
     { request, operation, input }: Request,
@@ -380,7 +401,11 @@ class ShardClient {
     const { timeoutMs = kind === "bulk" ? bulkMs : defaultTimeoutMs } = this.#options;
     const untilMs = sinceMs + timeoutMs;
     const answers: HostAnswer<unknown>[] = [];
-    const ask = async (node: string | undefined, shards: readonly number[], failures: number) => {
+    const askOwner = async (
+      node: string | undefined,
+      shards: readonly number[],
+      failures: number,
+    ) => {
       if (kind === "read" && node !== undefined && !isReachable(this.#dependencies, node)) {
         const ofCopies = await this.#askStandIns(shards, requestFor, sinceMs);
         answers.push(...ofCopies);
@@ -390,32 +415,42 @@ class ShardClient {
       try {
         this.#checkWanted();
         if (node === undefined) throw noOwner();
-        const leftMs = Math.max(Math.min(timeoutMs, 1000), untilMs - host.now());
+        const leftMs = Math.max(Math.min(timeoutMs, minAttemptMs), untilMs - host.now());
         const limitMs = Math.min(kind === "bulk" ? bulkMs : attemptMs, leftMs);
         const [result] = await this.#send(node, shards, requestFor(shards, node), limitMs, kind);
         answers.push({ node, shards, result });
       } catch (error) {
-        this.#checkWanted();
-        if (!hasTrait(error, "nodeFailure", "closed") || this.#options.isOnce) throw error;
-        if (statedReason(error) === "newer_state") throw error;
-        // No retry reaches these shards again.
-        if (isReplaced(this.#routes, this.layout)) throw resharded(this.type);
-        // A host refuses after half of the time, and a retry would then only add to its load.
-        const isShed = codeOf(error) === "overloaded" && untilMs - host.now() < 0.6 * timeoutMs;
-        if (isShed && this.#options.query !== undefined) throw error;
-        if (host.now() >= untilMs) throw this.#unanswered(shards, timeoutMs, error);
+        this.#throwUnlessRetryable(error, shards, timeoutMs, untilMs);
         const hasMoved = (): boolean => shards.some((it) => this.ownerOf(it) !== node);
         await this.#pause(failures, hasMoved);
-        await askAll(shards, hasMoved() ? 0 : failures + 1);
+        await askByOwner(shards, hasMoved() ? 0 : failures + 1);
       }
     };
-    const askAll = (shards: readonly number[], failures: number): Promise<unknown> => {
-      if (shards.length === 1) return ask(this.ownerOf(shards[0]), shards, failures);
+    const askByOwner = (shards: readonly number[], failures: number): Promise<unknown> => {
+      if (shards.length === 1) return askOwner(this.ownerOf(shards[0]), shards, failures);
       const groups = Map.groupBy(shards, (it) => this.ownerOf(it));
-      return Promise.all(Array.from(groups, ([node, own]) => ask(node, own, failures)));
+      return Promise.all(Array.from(groups, ([node, own]) => askOwner(node, own, failures)));
     };
-    await askAll(shards, 0);
+    await askByOwner(shards, 0);
     return answers;
+  }
+
+  /** Throws the error for the caller, unless a failed attempt should be repeated. */
+  #throwUnlessRetryable(
+    error: unknown,
+    shards: readonly number[],
+    timeoutMs: number,
+    untilMs: number,
+  ): void {
+    const { host } = this.#dependencies;
+    this.#checkWanted();
+    if (!hasTrait(error, "nodeFailure", "closed") || this.#options.isOnce) throw error;
+    if (statedReason(error) === "newer_state") throw error;
+    if (isReplaced(this.#routes, this.layout)) throw resharded(this.type);
+    // A host sheds a query after half of its timeout. A retry would then only add to the load.
+    const isShed = codeOf(error) === "overloaded" && untilMs - host.now() < 0.6 * timeoutMs;
+    if (isShed && this.#options.query !== undefined) throw error;
+    if (host.now() >= untilMs) throw this.#unanswered(shards, timeoutMs, error);
   }
 
   /** Waits before a retry. The failures of a former owner do not delay the attempt on a new one. */
@@ -430,7 +465,7 @@ class ShardClient {
     await backOff(host, retries, hasMoved() ? 0 : failures, ended.signal);
   }
 
-  /** Makes one attempt on the owner of some shards. It ends as soon as they have another. */
+  /** Makes one attempt on a host. It fails early if the host loses one of the shards. */
   async #send(
     owner: string,
     shards: readonly number[],
@@ -500,7 +535,8 @@ class ShardClient {
   #unanswered(shards: readonly number[], timeoutMs: number, cause: unknown): MycnetError {
     const shard = shards.find((it) => this.#routes.isLost(it)) ?? shards[0];
     const { remedy = errorCodes.unavailable } = partsOf(cause, "remedy");
-    // A host that names a remedy has answered, and knows better what is wrong.
+    // An error with its own remedy comes from a host that has answered, so it is the more exact
+    // one.
     if (codeOf(cause) === "unavailable" && remedy !== errorCodes.unavailable) {
       const message = `${textOf(cause)}; waited for ${timeoutMs} ms`;
       return new MycnetError("unavailable", message, { remedy: String(remedy) });

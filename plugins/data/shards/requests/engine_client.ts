@@ -20,7 +20,7 @@ export type OpenSession = Sessions["session"];
 export class EngineClient<Requests> {
   readonly type: PlacedType;
   readonly #openSession: OpenSession;
-  /** By request, the type with only that method. A session's client binds all its methods. */
+  /** By request: the type reduced to that one method, since opening a client binds every method. */
   readonly #narrowTypes = new Map<string, PlacedType>();
 
   constructor(type: PlacedType, openSession: OpenSession) {
@@ -66,7 +66,7 @@ export class EngineClient<Requests> {
 
   /**
    * Asks every shard, and returns the answers in the order of the shards.
-   * @param keys one of each shard, for a type whose definition may have another number of them.
+   * @param keys one key in each shard. Pass them if the definition's number of shards may be wrong.
    */
   async askAll<Name extends keyof Requests & string>(
     request: Name,

@@ -25,12 +25,16 @@ export function transactionClient<D extends SessionDefinition>(
   key: string,
   transaction: string | undefined,
 ): SessionClient<D> {
-  let known = clients.get(services);
-  if (known === undefined) clients.set(services, known = new WeakMap());
-  let client = known.get(definition);
+  let ofServices = clients.get(services);
+  if (ofServices === undefined) {
+    ofServices = new WeakMap();
+    clients.set(services, ofServices);
+  }
+  let client = ofServices.get(definition);
   if (client === undefined) {
     checkSessionType("session", definition);
-    known.set(definition, client = services.client(definition, keyed) as KeyedClient);
+    client = services.client(definition, keyed) as KeyedClient;
+    ofServices.set(definition, client);
   }
   return bindSession(client, { key, transaction }) as SessionClient<D>;
 }

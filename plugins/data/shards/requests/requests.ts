@@ -1,4 +1,7 @@
-/** The requests that the shards of every type answer. Each can be repeated. */
+/**
+ * The inputs and answers of the requests that the runtime sends to shards. Each method of the
+ * interfaces below is one request. A request is sent again after a failover, so all are idempotent.
+ */
 import type { Coordination, SessionLayout } from "../../../../core/mod.ts";
 import type { PackedBlock, ResultImage, SessionImage } from "../../../shared/backup/blocks.ts";
 import type { Cut } from "../store/mod.ts";
@@ -59,7 +62,10 @@ export interface Page {
 
 /** The request by which a listing asks a host for several shards. Release 9 does not know it. */
 export interface ListingRequests {
-  /** Takes a query for each named shard. A full answer has pages only for the first of them. */
+  /**
+   * Takes a query for each named shard. If the answer grows too large, the later pages are left
+   * out.
+   */
   listShards(input: { queries: readonly PageQuery[] }): Page[];
 }
 
@@ -73,7 +79,7 @@ export interface HostFacts {
   readonly hasMismatch?: boolean;
   /** The free space of its disk in bytes, if that is known. */
   readonly freeBytes: number | undefined;
-  /** The part of that which data must not grow into. */
+  /** The part of the free space that data must not grow into. */
   readonly reserveBytes?: number | undefined;
   /** The number of shards that it leads and that no restore or repair keeps closed. */
   readonly openShards: number;
@@ -162,11 +168,11 @@ export interface SessionRequests {
       eraseHistory?: boolean;
     },
   ): boolean;
-  /** Has a session's parked timers run again, and returns their names. */
+  /** Makes a session's parked timers run again, and returns their names. */
   retryTimers(input: { key: string }): string[];
 }
 
-/** All of them. */
+/** All requests of `TypeShards`. */
 export interface ShardRequests
   extends RecordReads, BackupRequests, RestoreRequests, SessionRequests {
   lossReport(input: null): LossReport;

@@ -1,4 +1,7 @@
-/** Tells when a read should leave a host that cannot be reached, and ask another in-sync copy. */
+/**
+ * Tells when a read should give up on an unreachable host, and ask a _stand-in_: another host with
+ * an in-sync copy. The read then need not wait for the failover.
+ */
 import {
   type Deadlines,
   type Identity,
@@ -22,7 +25,9 @@ export function isReachable({ identity, peers }: StandInDependencies, node: stri
   return node === identity.self.id || peers.link(node)?.usable === true;
 }
 
-/** Calls `giveUp` once a host cannot be reached, and each of its shards has a copy that can. */
+/**
+ * Calls `giveUp` once the read's host is unreachable, and each shard has a copy that is reachable.
+ */
 export function watchForStandIns(
   dependencies: StandInDependencies,
   read: { readonly routes: LogRoutes; readonly node: string; readonly shards: readonly number[] },

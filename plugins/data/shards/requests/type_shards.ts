@@ -108,11 +108,14 @@ export interface TypeShards extends ShardAsker<ShardRequests> {
   /** Returns the shard of a session's key, or of the group of an engine's row. */
   shardOf(key: string): number;
   readonly isPartitioned: boolean;
-  /** Returns the shards that have keys of a partition, or all shards. @throws `conflict` if the type was created without partitions. */
+  /**
+   * Returns the shards that may have keys of a partition. Without a partition, returns all.
+   * @throws `conflict` if the type was created without partitions.
+   */
   shardsOf(partition: string | undefined): readonly number[];
   ownerOf(shard: number): string | undefined;
   readonly routes: LogRoutes;
-  /** The `lossesOf` all shards, as far as this node knows. */
+  /** Identifies the shards' accepted losses, as far as this node knows. See `lossesOf`. */
   readonly losses: string;
   /** Asks one host, once. @throws `unavailable`. */
   inspect(node: string): Promise<HostFacts>;
@@ -132,7 +135,7 @@ export interface ShardsOptions {
   readonly query?: { readonly client?: string | undefined } | undefined;
   /** The slot of that query on this node. Reads of this node's own copies run within it. */
   readonly admitted?: AdmittedQuery | undefined;
-  /** Reaches the shards of a plan instead of those that serve. */
+  /** Addresses the new shards of a resharding, instead of those that serve. */
   readonly planned?: LayoutRoutes | undefined;
   /** The admin token on whose behalf this node asks, for the audit log. */
   readonly by?: string | undefined;

@@ -2,7 +2,7 @@
 import type { ErrorCode, ErrorReason } from "../../../../core/mod.ts";
 import type { AdmittedQuery } from "../queries/query_admission.ts";
 
-/** The name under which every request of a `HostAsker` is sent. */
+/** The `request` of everything that a `HostAsker` sends. The actual name is in `operation`. */
 export const hostRequest = "index";
 /** The request for a host's `HostFacts`. */
 export const inspectRequest = "inspect";
@@ -35,7 +35,9 @@ export interface DirectRequest extends DataRequest {
   readonly admitted: AdmittedQuery | undefined;
 }
 
-/** Returns the results of a direct request. They may be views of rows, which nobody may change. */
+/**
+ * Returns the results of a direct request. They may be views of stored rows, so do not change them.
+ */
 export type ReadDirectly = (
   request: DirectRequest,
   signal: AbortSignal | undefined,

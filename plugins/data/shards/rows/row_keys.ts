@@ -1,11 +1,11 @@
 /** Where the rows of sessions are among a shard's keys. */
 import { type RowRange, sortable } from "./row_order.ts";
 
-/** The rows of sessions' events, and of their idempotency keys. */
+/** The rows of sessions' events, and of the results stored under idempotency keys. */
 export const eventRows: RowRange = ['e"', "e#"];
 export const resultRows: RowRange = ['i"', "i#"];
 
-/** Returns the start of a session's row, with which the rows of all longer keys start too. */
+/** Returns the prefix of the rows of all session keys that start with `key`. */
 export function rowPrefix(key: string): string {
   return JSON.stringify(key).slice(0, -1);
 }
@@ -16,8 +16,9 @@ export function keyOrder(key: string): string {
 }
 
 /**
- * The value of an idempotency key's row. A repeat matches either fingerprint. That of the parsed
- * input changes with the schema, but is the only one that older rows have.
+ * The value of an idempotency key's row. A repeated call must match one of two fingerprints.
+ * `fingerprint` is of the parsed input, and changes with the schema. `sentFingerprint` is of the
+ * input as it was sent, but older rows lack it.
  */
 export type KeyedResult = [
   fingerprint: Uint8Array,

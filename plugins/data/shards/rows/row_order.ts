@@ -1,4 +1,10 @@
-/** Sorts, merges and groups rows. Their order is SQLite's: by Unicode code point. */
+/**
+ * Sorts, merges and groups rows.
+ *
+ * Stored rows are ordered by Unicode code point, which is the order of their UTF-8 bytes.
+ * JavaScript compares UTF-16 units instead, which differs for characters from U+D800 on. So keys in
+ * memory are compared through {@linkcode sortable}.
+ */
 import type { Row } from "@mycnet/protocols/sessions";
 
 /** The keys between two bounds, which are both left out. */
@@ -21,8 +27,8 @@ export const recordRows: RowRange = ['"', "#"];
 export const archivedRowsMark = "h";
 
 /**
- * If rows start with this letter, their first characters are their _group_. Memtables
- * and Bloom filters know the groups, so a scan within one skips most of them.
+ * A row that starts with this letter belongs to a _group_, which is its first `groupLength`
+ * characters. Memtables and Bloom filters track groups, so a scan within one skips most SSTables.
  */
 export const groupedRowsMark = "x";
 export const groupLength = 24;
@@ -41,7 +47,9 @@ export function groupOfRange([after, before]: RowRange): string | undefined {
 
 const highUnit = /[\ud800-\uffff]/;
 
-/** Returns a string that `<` orders by code point. JavaScript puts surrogates before U+E000. */
+/**
+ * Returns a string that `<` orders by code point, by moving the surrogates above U+E000 to U+FFFF.
+ */
 export function sortable(text: string): string {
   if (!highUnit.test(text)) return text;
   return text.replace(new RegExp(highUnit, "g"), (unit) => {
@@ -55,7 +63,7 @@ export function hasPlainOrder(text: string): boolean {
   return !highUnit.test(text);
 }
 
-/** Returns how many of some sorted keys come before a text. They must all have plain order. */
+/** Returns how many of the sorted keys come before a text. All must pass `hasPlainOrder`. */
 export function placeAmong(keys: readonly string[], text: string): number {
   let low = 0;
   let high = keys.length;
@@ -79,7 +87,7 @@ export function sortedKeys(keys: Iterable<string>, range: RowRange): string[] {
   let shared = 0;
   while (shared < after.length && after[shared] === before[shared]) shared++;
   const prefix = range[0].slice(0, shared);
-  // Most rows of other kinds are told by their first character, if the range ends with an ASCII one.
+  // A cheap filter: if the range's end starts with ASCII, a higher first character is beyond it.
   const lastStart = before < "\x80" ? before.charCodeAt(0) : Infinity;
   for (const key of keys) {
     if (key.charCodeAt(0) > lastStart || !key.startsWith(prefix)) continue;
@@ -92,7 +100,7 @@ export function sortedKeys(keys: Iterable<string>, range: RowRange): string[] {
 /** Returns rows with distinct keys in order. */
 export function inKeyOrder<T extends Row>(rows: readonly T[]): T[] {
   if (!rows.some((it) => highUnit.test(it.key))) {
-    // Some kinds of rows are written in order, which a sort exploits only if they are together.
+    // Some kinds of rows are already in order. Sorting each kind by itself takes advantage of that.
     const kinds = [...Map.groupBy(rows, (it) => it.key.charAt(0)).values()];
     for (const kind of kinds) kind.sort(byKey);
     return new Array<T>().concat(...kinds.sort((a, b) => byKey(a[0], b[0])));
@@ -109,7 +117,9 @@ export function byOrder(a: { readonly order: string }, b: { readonly order: stri
   return a.order < b.order ? -1 : 1;
 }
 
-/** Applies ordered writes to rows in the same order. */
+/**
+ * Yields the rows as they are after the writes. Both must be sorted in the direction of the scan.
+ */
 export function* overlay(
   rows: Iterable<LiveRow>,
   writes: Iterable<Row>,
@@ -148,7 +158,8 @@ export function* groupRows<T extends Row>(rows: Iterable<T>, bytes: number): Gen
   let size = 0;
   for (const row of rows) {
     group.push(row);
-    if ((size += sizeOfRow(row)) < bytes) continue;
+    size += sizeOfRow(row);
+    if (size < bytes) continue;
     yield group;
     group = [];
     size = 0;

@@ -1,4 +1,10 @@
-/** Describes a value by the parts that it shares with another, its base. */
+/**
+ * A binary diff: describes a new value as ranges of an old one, the _base_, and new bytes.
+ *
+ * It strips the prefix and suffix that both share. For the rest, it takes a sample of the new
+ * value, an _anchor_, and searches the base for it. If the anchor is found, both sides of it are
+ * compared in the same way.
+ */
 import { Buffer } from "node:buffer";
 import { joinBytes } from "@mycnet/protocols/bytes";
 
@@ -15,36 +21,51 @@ export function joinParts(base: Uint8Array, parts: readonly Part[]): Uint8Array 
   return joinBytes(parts.map((it) => Array.isArray(it) ? base.subarray(...it) : it));
 }
 
-/** Copies the ends that two ranges share, and splits the rest at a sample that both contain. */
+/** Returns the parts from which {@linkcode joinParts} rebuilds `value`. */
 export function partsOf(base: Uint8Array, value: Uint8Array): Part[] {
   const parts: Part[] = [];
   let searches = 0;
   let baseText: string | undefined;
-  const compare = (start: number, end: number, from: number, to: number): void => {
-    const first = start;
-    const last = end;
-    for (; start < end && from < to && base[start] === value[from]; from++) start++;
-    for (; start < end && from < to && base[end - 1] === value[to - 1]; to--) end--;
-    if (start > first) parts.push([first, start]);
-    const split = to - from < 4 * anchorBytes ? undefined : findAnchor(start, end, from, to);
-    if (split !== undefined) {
-      compare(start, split[0], from, split[1]);
-      compare(split[0], end, split[1], to);
-    } else if (to > from) parts.push(value.subarray(from, to));
-    if (end < last) parts.push([end, last]);
+
+  /** Adds the parts of `value[from..to]`, by comparing it with `base[baseStart..baseEnd]`. */
+  const compare = (baseStart: number, baseEnd: number, from: number, to: number): void => {
+    let start = baseStart;
+    let end = baseEnd;
+    while (start < end && from < to && base[start] === value[from]) {
+      start++;
+      from++;
+    }
+    while (start < end && from < to && base[end - 1] === value[to - 1]) {
+      end--;
+      to--;
+    }
+    if (start > baseStart) parts.push([baseStart, start]);
+    const anchor = to - from < 4 * anchorBytes ? undefined : findAnchor(start, end, from, to);
+    if (anchor !== undefined) {
+      compare(start, anchor.inBase, from, anchor.inValue);
+      compare(anchor.inBase, end, anchor.inValue, to);
+    } else if (to > from) {
+      parts.push(value.subarray(from, to));
+    }
+    if (end < baseEnd) parts.push([end, baseEnd]);
   };
+
+  /** Returns the positions of a sample of `value[from..to]` that `base[start..end]` has too. */
   const findAnchor = (start: number, end: number, from: number, to: number) => {
     for (const fraction of [0.5, 0.25, 0.75]) {
-      if (++searches > maxSearches) return undefined;
+      searches++;
+      if (searches > maxSearches) return undefined;
       const offset = Math.floor((to - from) * fraction);
-      const anchor = textOfBytes(value.subarray(from + offset, from + offset + anchorBytes));
-      // Data may repeat, so the search starts where insertions alone would have left the sample.
-      const earliest = Math.max(0, offset - Math.max(0, to - from - (end - start)));
+      const sample = textOfBytes(value.subarray(from + offset, from + offset + anchorBytes));
+      // Data may repeat, so the search starts where the sample would be after insertions alone.
+      const insertedBytes = Math.max(0, to - from - (end - start));
+      const earliest = Math.max(0, offset - insertedBytes);
       baseText ??= textOfBytes(base);
-      const found = baseText.slice(start, end).indexOf(anchor, earliest);
-      if (found >= 0) return [start + found, from + offset] as const;
+      const found = baseText.slice(start, end).indexOf(sample, earliest);
+      if (found >= 0) return { inBase: start + found, inValue: from + offset };
     }
   };
+
   compare(0, base.length, 0, value.length);
   return parts;
 }

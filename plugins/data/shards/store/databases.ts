@@ -1,4 +1,10 @@
-/** The databases that hold a node's copies of shards: one file, and memory for types that ask for it. */
+/**
+ * Owns the databases that hold a node's copies of shards, and opens those copies.
+ *
+ * Durable types share the file `sessions.db`. On a node without a state folder, an in-memory
+ * _stand-in_ takes its place. Each memory-only type has an in-memory database of its own. Before a
+ * copy opens, the file is converted from an older format and re-encrypted, if necessary.
+ */
 import type { Databases, Host } from "../../../../core/mod.ts";
 import { isNearReserve } from "../../../shared/storage/disk_reserve.ts";
 import { configuredKeys } from "../../../shared/storage/sealing.ts";
@@ -38,7 +44,10 @@ export interface StoredType {
 export interface CopySource extends AsyncDisposable {
   /** Waits until the file is converted. @throws `unavailable` while there is no database. */
   open(name: string, shard: number): Promise<ShardCopy>;
-  /** Deletes the closed copies of a name, if they are in memory. The log's sweeper erases others. */
+  /**
+   * Deletes the closed copies of a name if they are in memory. The log's sweeper erases those on
+   * disk.
+   */
   release(name: string): Promise<void>;
 }
 
@@ -47,7 +56,7 @@ export class ShardDatabases implements AsyncDisposable {
   readonly #node: DatabaseDependencies;
   readonly #budget: RowBudget;
   readonly #shrinker: Shrinker;
-  /** Apart from the other, so that changes in memory do not keep the disk from counting as idle. */
+  /** A separate shrinker, so that changes in memory do not keep the disk from counting as idle. */
   readonly #memoryShrinker: Shrinker;
   readonly #durable = new Set<StoredType>();
   /** The database of each memory-only type. */
@@ -100,19 +109,21 @@ export class ShardDatabases implements AsyncDisposable {
     return this.#standIn?.reason;
   }
 
-  /** Makes room for a type's copies. */
+  /** Registers a type, and returns the source of its copies. */
   add(type: StoredType): CopySource {
     const { host } = this.#node;
-    const own = type.isInMemory
+    const memoryFile = type.isInMemory
       ? new MemoryFile(this.#budget.bytes, () => type.reopen())
       : undefined;
-    const current = own ? () => own.current() : this.#openDurable();
-    const changed = own || this.#standIn ? this.#memoryShrinker.changed : this.#shrinker.changed;
-    if (own === undefined) this.#durable.add(type);
-    else this.#memoryFiles.set(type, own);
+    const current = memoryFile ? () => memoryFile.current() : this.#openDurable();
+    const changed = memoryFile || this.#standIn
+      ? this.#memoryShrinker.changed
+      : this.#shrinker.changed;
+    if (memoryFile === undefined) this.#durable.add(type);
+    else this.#memoryFiles.set(type, memoryFile);
     return {
       open: async (name, shard) => {
-        const file = own === undefined ? this.#file : undefined;
+        const file = memoryFile === undefined ? this.#file : undefined;
         const database = await file?.whenConverted(type.stopping) ?? current();
         if (file !== undefined) await this.#whenRewritten(database);
         const stored = new DecryptedRows(database, name, shard);
@@ -120,13 +131,13 @@ export class ShardDatabases implements AsyncDisposable {
         return new ShardCopy(stored, await stored.open(), host, this.#budget, changed);
       },
       release: async (name) => {
-        if (own === undefined && this.#standIn === undefined) return;
+        if (memoryFile === undefined && this.#standIn === undefined) return;
         await eraseIn(current(), (it) => it === name, changed);
       },
       [Symbol.asyncDispose]: async () => {
         this.#durable.delete(type);
         this.#memoryFiles.delete(type);
-        await own?.[Symbol.asyncDispose]();
+        await memoryFile?.[Symbol.asyncDispose]();
       },
     };
   }
@@ -147,7 +158,7 @@ export class ShardDatabases implements AsyncDisposable {
     await conversion?.attempted;
     if (conversion?.isDone === false) return await conversion.erase(isErased);
     const database = current();
-    if (this.#file) await this.#whenRewritten(database); // It would write rows back.
+    if (this.#file) await this.#whenRewritten(database); // A rewrite would write the rows back.
     await eraseIn(database, isErased, this.#shrinker.changed);
   }
 
@@ -163,20 +174,26 @@ export class ShardDatabases implements AsyncDisposable {
     await using _database = this.#file ?? this.#standIn?.database;
   }
 
+  /**
+   * Opens the file or its stand-in, if necessary. Returns a function that gets the current
+   * database.
+   */
   #openDurable(): () => ShardDatabase {
     const { host, databases } = this.#node;
     const reason = this.#file ? undefined : this.#standIn?.reason ?? databases.unavailable;
     if (reason !== undefined) {
-      const { database } = this.#standIn ??= { database: openInMemory(this.#budget.bytes), reason };
+      this.#standIn ??= { database: openInMemory(this.#budget.bytes), reason };
+      const { database } = this.#standIn;
       return () => database;
     }
-    const file = this.#file ??= new DiskFile({
+    this.#file ??= new DiskFile({
       host,
       databases,
       cacheBytes: this.#budget.cacheBytes,
       converted: this.#shrinker.changed,
       release: () => Promise.allSettled([...this.#durable].map((it) => it.reopen())),
     });
+    const file = this.#file;
     this.#shrinker.changed(); // An earlier process may have left free space.
     return () => file.current();
   }
@@ -193,7 +210,7 @@ export class ShardDatabases implements AsyncDisposable {
     // A repair writes a compact file anyway.
     if (this.#file?.problem !== undefined || !this.#file?.conversion?.isDone) return;
     const database = this.#file.current();
-    await this.#whenRewritten(database); // It needs the file to itself.
+    await this.#whenRewritten(database); // The rewrite needs the file to itself.
     for (const type of this.#durable) await type.flushDeletions();
     try {
       const isThorough = isIdle || isNearReserve(this.#node.databases);

@@ -4,7 +4,7 @@ import type { Term } from "./term.ts";
 
 /** Background work that ends with its term. */
 export class BackgroundTask {
-  /** When the next pass became due, if that was during this one. Monotonic, in ms. */
+  /** Set if the next pass has become due while one is running: when that was, in monotonic ms. */
   dueSinceMs = Infinity;
   readonly #host: Host;
   readonly #term: Term;
@@ -19,7 +19,7 @@ export class BackgroundTask {
     term.primary.signal.addEventListener("abort", () => this.#timer[Symbol.dispose]());
   }
 
-  /** Makes sure of a pass within some time, or as soon after that as the running one has ended. */
+  /** Schedules a pass within `delayMs`. If one is running by then, the next starts after it. */
   wake(delayMs = 0, slackMs = 0): void {
     if (!this.#term.isOpen || delayMs === Infinity || this.dueSinceMs < Infinity) return;
     this.#timer.by(this.#host.now() + delayMs, slackMs);

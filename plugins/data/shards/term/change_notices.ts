@@ -1,9 +1,13 @@
-/** The host's side of a watch (core/kit/watch.ts): it says when something may have changed. */
+/**
+ * The host's side of a watch (core/kit/watch.ts). It sends _notices_, which carry no data and only
+ * tell a watcher to read again. Changes in quick succession are coalesced into one notice.
+ */
 import { CancellableIterator, Condition, type Host } from "../../../../core/mod.ts";
 
 /** The shortest time between two notices to one watcher, in ms. It reads once for each. */
 const minPauseMs = 50;
 
+/** The stream has the form of a subscription, which starts with a marker. */
 const marker = { sequence: 0, marker: true };
 const notice = { sequence: 0, value: null };
 

@@ -4,7 +4,7 @@ import { CallError, sessionLimits } from "../../../../core/mod.ts";
 
 /** One first-in, first-out lock for each key. A key that is not locked takes no memory. */
 export class KeyLocks {
-  /** The waiters of each locked key. */
+  /** The waiters of each locked key. Undefined until it has had one. */
   readonly #held = new ChurnMap<string, (() => void)[] | undefined>();
   readonly #type: string;
   #idle: PromiseWithResolvers<void> | undefined;
@@ -19,7 +19,10 @@ export class KeyLocks {
    * @throws `overloaded` if too many are waiting.
    */
   acquire(key: string): Promise<void> | undefined {
-    if (!this.#held.has(key)) return void this.#held.set(key, undefined);
+    if (!this.#held.has(key)) {
+      this.#held.set(key, undefined);
+      return undefined;
+    }
     const waiters = this.#held.get(key) ?? [];
     if (waiters.length >= sessionLimits.queuedCalls) {
       const message = `${waiters.length} calls are already waiting for ${this.#type}/${key}`;
@@ -48,6 +51,7 @@ export class KeyLocks {
   /** Resolves when no key is locked. */
   idle(): Promise<void> {
     if (this.#held.size === 0) return Promise.resolve();
-    return (this.#idle ??= Promise.withResolvers()).promise;
+    this.#idle ??= Promise.withResolvers();
+    return this.#idle.promise;
   }
 }

@@ -1,4 +1,7 @@
-/** The stored results by which retries are answered. */
+/**
+ * A _receipt_ is a call's result, stored with its changes. A retry gets it instead of running
+ * again.
+ */
 import type { Receipt } from "@mycnet/protocols/sessions";
 import { type SessionCallContext, sessionLimits } from "../../../../core/mod.ts";
 import { checkLimit } from "../rows/limits.ts";

@@ -13,14 +13,15 @@ export interface RestoreState {
   /** Requests of any other run are refused. */
   readonly run: number;
   /**
-   * A restore only moves forward: closed, loading, open. Resharding takes the old shards from
-   * closed to frozen, where they take no change of any kind, and starts the new ones as loading.
+   * A restore goes from "closed" through "loading" to "open". Resharding takes the old shards from
+   * "closed" to "frozen", where they accept no change of any kind, and starts the new ones as
+   * "loading".
    */
   readonly phase: "closed" | "frozen" | "loading" | "open";
-  /** The generation of the plan that has closed it, if no restore has. */
+  /** Set if resharding, and not a restore, has closed the shard: the generation of its plan. */
   readonly resharding?: number | undefined;
   readonly isPaused: boolean;
-  /** The number above which events continue. It is fixed before the load, which may be repeated. */
+  /** New events are numbered above this. It is fixed before loading, so repeated loads agree. */
   readonly eventFloor?: number;
 }
 

@@ -1,13 +1,16 @@
 /**
- * The asynchronous handlers that run on a shard's primary. It gives them up at their deadline or
- * when the term ends, and finds a moment without any for a planned move.
+ * Tracks the asynchronous handlers that run on a shard's primary. It aborts them at their deadline,
+ * or when the term ends.
  *
- * While a move is pending, new asynchronous handlers wait briefly, so that the running ones can
- * finish. Behind a slow handler that would be useless, so they then start as usual. Only an urgent
- * move holds slow handlers back, for as long as their deadlines allow.
+ * A planned move of the shard would abort them too, so it waits for a moment without any. A busy
+ * shard might never have one, so while a move is pending:
+ * - New asynchronous handlers wait briefly, to let the running ones finish.
+ * - If a slow handler is running, a brief wait is useless, and new handlers start as usual.
+ * - If the move is urgent, handlers that are likely to be slow wait as long as their deadlines
+ *   allow.
  *
- * Repeatable work is never held back like that, since the next primary can simply run it again. For
- * the same reason it delays a move only briefly if other work waits for that move.
+ * _Repeatable_ work, which the next primary can simply run again, never waits that long. It also
+ * delays a move only briefly if other work needs that move.
  */
 import {
   type CallContext,
@@ -20,14 +23,17 @@ import { ChurnSet } from "../../../shared/collections/churn_set.ts";
 
 /** The longest time for which a handler may hold its key, whatever its deadline, in ms. */
 const maxHandlerMs = 10 * 60_000;
-/** A handler that has run for this long is slow. Others wait for a move no longer, in ms. */
+/** A handler that has run for this long is slow, in ms. It is also the limit of a brief wait. */
 const slowMs = 2000;
 /** A move that the log has not asked about for this long is no longer pending, in ms. */
 const pendingMs = 1000;
-/** How long repeatable work may put off a move that other work waits for, in ms. As in a stop. */
+/**
+ * How long repeatable work may postpone a move that other work needs, in ms. A stop allows the
+ * same.
+ */
 const graceMs = 5000;
 
-/** A method, or an engine's own work. */
+/** A kind of handler: a method, or an engine's own work. */
 export interface Work {
   readonly readOnly: boolean;
   /** True if it has no caller, and the next primary runs it again when it is given up. */
@@ -43,7 +49,9 @@ interface Run extends Pick<CallContext, "service" | "deadline"> {
   abort(reason: unknown): void;
 }
 
-/** A class, because each step has one, and an object literal with a computed key is slow to create. */
+/**
+ * A running handler. It is a class because an object literal with a symbol key is slow to create.
+ */
 class Running implements Disposable {
   readonly method: Work;
   readonly sinceMs: number;
@@ -75,7 +83,7 @@ export class RunningHandlers {
   readonly #writers = new ChurnSet<Running>();
   /** Read-only handlers, which may run twice and so do not delay a move. */
   readonly #readers = new ChurnSet<Running>();
-  /** Releases each handler that waits for the move. */
+  /** For each handler that waits for the move, the function that lets it start. */
   readonly #held = new Set<() => void>();
   #pending: { readonly move: PendingMove; readonly askedMs: number } | undefined;
 
@@ -106,13 +114,15 @@ export class RunningHandlers {
   /** Counts a handler as running until disposed. */
   track(method: Work, giveUp: (error: unknown) => void): Disposable {
     const running = new Running(method, this.#host.now(), giveUp, this.#ended);
-    (method.readOnly ? this.#readers : this.#writers).add(running);
+    if (method.readOnly) this.#readers.add(running);
+    else this.#writers.add(running);
     return running;
   }
 
   readonly #ended = (running: Running): void => {
     const { method, sinceMs } = running;
-    (method.readOnly ? this.#readers : this.#writers).delete(running);
+    if (method.readOnly) this.#readers.delete(running);
+    else this.#writers.delete(running);
     method.recentMs = Math.max(0.9 * method.recentMs, this.#host.now() - sinceMs);
     if (this.#writers.size === 0) this.#move?.retry();
   };
@@ -136,8 +146,8 @@ export class RunningHandlers {
   }
 
   /**
-   * Returns a promise if a handler should wait for a pending move before it starts. The wait leaves
-   * it time to run on either owner.
+   * Returns a promise if a handler should wait for a pending move before it starts. The wait takes
+   * at most half of its spare time, so that it can still run here or on the next primary.
    */
   hold(method: Work, deadlineMs: number): Promise<void> | undefined {
     const move = this.#move;
@@ -177,11 +187,12 @@ export class RunningHandlers {
     for (const release of this.#held) release();
   }
 
+  /** The pending move, unless the log has stopped asking about it. */
   get #move(): PendingMove | undefined {
     const pending = this.#pending;
-    if (pending === undefined || this.#host.now() - pending.askedMs < pendingMs) {
-      return pending?.move;
-    }
-    return this.#pending = undefined;
+    if (pending === undefined) return undefined;
+    if (this.#host.now() - pending.askedMs < pendingMs) return pending.move;
+    this.#pending = undefined;
+    return undefined;
   }
 }

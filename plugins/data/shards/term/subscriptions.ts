@@ -1,4 +1,11 @@
-/** The subscribers of a shard's sessions. They only ever see committed events. */
+/**
+ * Streams the events of a shard's sessions to their subscribers, who only ever see committed
+ * events.
+ *
+ * A stream starts with a _marker_, which gives its position. The retained events after that
+ * position follow, and then the new ones. A subscriber that falls too far behind is ended with an
+ * error.
+ */
 import { decode } from "@mycnet/protocols/codec";
 import {
   decodeRecord,
@@ -23,7 +30,7 @@ type Item = { sequence: number; value: unknown } | SubscriptionMarker;
 /** The row whose events a subscriber gets. */
 export interface FollowedRow {
   readonly key: string;
-  /** Called once it has subscribed. True if no event will follow the committed ones. */
+  /** Called once the subscriber is registered. True if no event will follow the committed ones. */
   hasEnded(): Promise<boolean>;
 }
 
@@ -45,7 +52,8 @@ class Subscriber {
 
   push(sequence: number, value: Uint8Array): void {
     if (this.#end !== undefined) return;
-    const count = this.#queue.push({ sequence, value });
+    this.#queue.push({ sequence, value });
+    const count = this.#queue.length;
     this.#bytes += value.length;
     this.#wake?.();
     const { retainedEvents, retainedEventBytes } = sessionLimits;
@@ -81,7 +89,9 @@ export class Subscriptions {
   readonly #type: string;
   readonly #term: Term;
   readonly #subscribers = new Map<string, Set<Subscriber>>();
-  /** See `SubscriptionMarker.feed`. A key has one while it has subscribers that have not ended. */
+  /**
+   * By key: the id of its live stream, by which gateways share it. See `SubscriptionMarker.feed`.
+   */
   readonly #feeds = new Map<string, string>();
   readonly #host: Host;
 
@@ -122,7 +132,8 @@ export class Subscriptions {
       next: async () => {
         if (!isStarted) return await start();
         const item = await subscriber.next();
-        if (item.done) this.#remove(key, subscriber); // An iterator that has ended is not closed.
+        // The consumer of a finished iterator does not call `close`.
+        if (item.done) this.#remove(key, subscriber);
         return item;
       },
       close: () => {
@@ -143,7 +154,7 @@ export class Subscriptions {
 
   /** Ends the subscriptions of a deleted session. */
   end(key: string): void {
-    if (this.#subscribers.size === 0) return; // Each run asks, and a new key is slow to hash.
+    if (this.#subscribers.size === 0) return; // The common case, which saves hashing the key.
     this.#feeds.delete(key);
     for (const subscriber of this.#subscribers.get(key) ?? []) subscriber.end();
   }
@@ -161,7 +172,10 @@ export class Subscriptions {
     this.#feeds.delete(key);
   }
 
-  /** Queues the retained events and registers the subscriber, in one step. */
+  /**
+   * Queues the retained events and registers the subscriber, atomically. Returns the marker's
+   * position.
+   */
   #add(key: string, after: number | undefined, subscriber: Subscriber): number {
     const { copy } = this.#term;
     const stored = copy.get(recordRow(key));

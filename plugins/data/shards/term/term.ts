@@ -1,6 +1,10 @@
 /**
- * This node's term as a shard's primary: the changes that are appended but not yet committed, over
- * the committed copy. All of it is dropped when the term ends.
+ * This node's term as a shard's primary: the changes that are appended to the log but not yet
+ * committed, as an overlay on the committed copy. All of it is dropped when the term ends.
+ *
+ * Reads see uncommitted changes, so the next call need not wait for a commit. In return, no result
+ * may leave the node until everything that it could have seen is committed. `answer` and `fail`
+ * wait for that, and `answer(null)` is the usual way to wait for all changes so far.
  */
 import { ChurnMap } from "@mycnet/protocols/churn-map";
 import {
@@ -86,13 +90,17 @@ export class Term implements PrimaryTerm {
   readonly #type: string;
   readonly #host: Host;
   readonly #parts: TermPart[] = [];
-  /** Those that follow commits, apart because each change calls them. */
-  readonly #followers: TermPart[] = [];
+  /**
+   * The parts that have a `committed` hook. They are listed apart, since each change calls them.
+   */
+  readonly #commitListeners: TermPart[] = [];
+  /** The uncommitted changes, by the number of their log entry. */
   readonly #changes = new ChurnMap<number, readonly PendingChange[]>();
+  /** The latest uncommitted write of each row. */
   readonly #rows = new ChurnMap<string, Row>();
   /** The uncommitted results, by call number. */
   readonly #receipts = new ChurnMap<number, Receipt[]>();
-  /** The changes that the log has not asked for yet. */
+  /** The changes that will share the log's next entry. */
   #batch: ChangeBatch | undefined;
 
   constructor(
@@ -126,7 +134,7 @@ export class Term implements PrimaryTerm {
   /** Adds a part for the rest of the term. Call it before the term's first `resume`. */
   add<Part extends TermPart>(part: Part): Part {
     this.#parts.push(part);
-    if (part.committed !== undefined) this.#followers.push(part);
+    if (part.committed !== undefined) this.#commitListeners.push(part);
     return part;
   }
 
@@ -137,13 +145,13 @@ export class Term implements PrimaryTerm {
 
   /** Applies a committed entry to the copy, and tells the parts of its changes. */
   apply(entry: Uint8Array, sequence: number): void {
-    // A restore's rows need no attention here, since all of the shard is looked at when it opens.
+    // The parts are not told of a restore's rows, since they rescan the shard when it opens.
     if (isBulkEntry(entry)) return this.copy.applyBulk(entry, sequence);
     const changes: readonly PendingChange[] = this.take(sequence) ??
       [this.copy.decode(entry, sequence)];
     this.copy.applyAll(changes, sequence);
     for (const { rows, onCommit } of changes) {
-      for (const part of this.#followers) part.committed!(rows);
+      for (const part of this.#commitListeners) part.committed!(rows);
       onCommit?.();
     }
   }
@@ -212,12 +220,14 @@ export class Term implements PrimaryTerm {
       !this.restore.isPaused;
   }
 
-  /** True unless the shard is new or was handed over. A node's own restart counts too. */
+  /** True if the previous term may have ended in a crash or restart, and not in a handover. */
   get mayFollowCrash(): boolean {
     return this.primary.epoch > 1 && !this.primary.previous?.planned;
   }
 
-  /** The number up to which events may have been published that the shard has lost since. */
+  /**
+   * Events up to this number may have been published and then lost, so new ones must be above it.
+   */
   get lostEventFloor(): number {
     // A recovery's revision is a `restoreFloor`, of which `restoreEventFloor` is a quarter.
     return Math.max(Math.floor(this.primary.recovery / 4), this.repairedEventFloor);
@@ -247,10 +257,10 @@ export class Term implements PrimaryTerm {
   }
 
   /**
-   * True unless a call is sent ahead of a predecessor that has no stored outcome.
+   * True if a pipelined call may run: it has no predecessor, or the predecessor's result is stored.
    *
-   * A stored outcome is earlier in the log, so no owner can run the predecessor again behind this
-   * call. Any other outcome must reach the caller first.
+   * A stored result is earlier in the log, so no primary can run the predecessor again after this
+   * call. Without one, the predecessor's outcome must reach the caller first.
    */
   isInOrder({ client, after }: SessionCall): boolean {
     return after === undefined || this.resultOf(client, after) !== undefined;
@@ -264,12 +274,14 @@ export class Term implements PrimaryTerm {
     const bytes = sizeOf(change);
     this.#checkRoom(change, bytes);
     const { primary } = this;
-    if (this.#toLog(() => primary.reserve(entryBytesOf(change), this.#takeBatch))) {
+    const isBatched = this.#callLog(() => primary.reserve(entryBytesOf(change), this.#takeBatch));
+    if (isBatched) {
       this.#batch ??= new ChangeBatch();
       this.#batch.add(change, this.read);
     } else {
       const entry = encodeWithDifferences(change, this.read);
-      this.#changes.set(this.#toLog(() => primary.append(copyOf(entry))), [change]);
+      const sequence = this.#callLog(() => primary.append(copyOf(entry)));
+      this.#changes.set(sequence, [change]);
     }
     for (const row of change.rows) this.#rows.set(row.key, row);
     this.pendingBytes += bytes;
@@ -283,12 +295,12 @@ export class Term implements PrimaryTerm {
   load(rows: readonly Row[], time: number): void {
     if (this.hooks.saveForCut !== undefined) return this.append({ time, rows });
     this.#checkRoom({ time, rows }, 0);
-    this.#toLog(() => this.primary.append(encodeBulk(rows)));
+    this.#callLog(() => this.primary.append(encodeBulk(rows)));
   }
 
   /** Like `load`, for a chunk from `ReceiptTable.save`. */
   loadReceipts(chunk: Uint8Array): void {
-    this.#toLog(() => this.primary.append(encodeReceipts(chunk)));
+    this.#callLog(() => this.primary.append(encodeReceipts(chunk)));
   }
 
   /** Changes `restore` in one entry with other writes, and tells the parts. */
@@ -331,13 +343,13 @@ export class Term implements PrimaryTerm {
     return this.pendingBytes > busyLogBytes;
   }
 
-  /** Calls `append` as soon as the log is not busy, before another waiter can see the same room. */
+  /** Calls `append` once the log is not busy. The check and the call are atomic among waiters. */
   async whenLogHasRoom<T>(append: () => T): Promise<T> {
     for (let waits = 0; waits < maxLogWaits && this.isLogBusy; waits++) await this.answer(null);
     return append();
   }
 
-  /** Removes and returns the changes that have been committed under this number, if they are ours. */
+  /** Removes and returns the changes of a committed entry, if this term has appended it. */
   take(sequence: number): readonly PendingChange[] | undefined {
     const changes = this.#changes.get(sequence);
     if (changes === undefined) return undefined;
@@ -356,21 +368,21 @@ export class Term implements PrimaryTerm {
 
   /** Resolves with a result once everything that it may depend on is committed. */
   answer<T>(result: T): Promise<T> {
-    return this.primary.committed().then(() => result, this.#lost);
+    return this.primary.committed().then(() => result, this.#throwCallError);
   }
 
   /** Returns a promise if a read of committed rows must wait before it is answered. */
   confirmRead(): Promise<void> | undefined {
-    return this.primary.confirmed()?.catch(this.#lost);
+    return this.primary.confirmed()?.catch(this.#throwCallError);
   }
 
-  /** Marks an error as a refusal: the change was fine, but cannot be taken for now. */
+  /** Marks an error as a _refusal_: the change was valid, but the shard cannot take it for now. */
   refuse(error: CallError): CallError {
     refusals.add(error);
     return error;
   }
 
-  /** True for an error of `refuse`, or if `append` threw it because the shard takes no changes now. */
+  /** True for an error that `refuse` has marked, or with which the log has refused an append. */
   isRefusal(error: unknown): boolean {
     return refusals.has(error as object);
   }
@@ -379,7 +391,7 @@ export class Term implements PrimaryTerm {
   fail(error: unknown): Promise<never> {
     // A shard that refuses appends cannot commit either, and the refusal depends on no state.
     if (this.isRefusal(error)) return Promise.reject(error);
-    return this.primary.committed().then(() => Promise.reject(error), this.#lost);
+    return this.primary.committed().then(() => Promise.reject(error), this.#throwCallError);
   }
 
   /** Waits for `work`, but fails just before the deadline, so that the caller learns the reason. */
@@ -396,12 +408,13 @@ export class Term implements PrimaryTerm {
     });
   }
 
-  /** Returns the error that has the caller retry on the next primary. */
+  /** Returns the error that makes the caller retry on the next primary. */
   notOwner(mayHaveRun: boolean): CallError {
     const shard = `shard ${this.primary.shard} of ${this.#type}`;
     return notOwner(`this node is no longer the primary of ${shard}`, mayHaveRun);
   }
 
+  /** The log calls this to encode the entry for which `append` has reserved room. */
   readonly #takeBatch = (sequence: number): Uint8Array => {
     const batch = this.#batch!;
     this.#batch = undefined;
@@ -409,7 +422,8 @@ export class Term implements PrimaryTerm {
     return batch.encode();
   };
 
-  #toLog<T>(append: () => T): T {
+  /** Runs an append, and converts the log's errors into those of a call. */
+  #callLog<T>(append: () => T): T {
     try {
       return append();
     } catch (error) {
@@ -419,7 +433,7 @@ export class Term implements PrimaryTerm {
     }
   }
 
-  readonly #lost = (error: unknown): never => {
+  readonly #throwCallError = (error: unknown): never => {
     throw this.#callErrorOf(error);
   };
 

@@ -1,4 +1,7 @@
-/** How the runtime's own parts and those of features follow a primary's term. */
+/**
+ * The lifecycle hooks with which a component, such as the outbox or an index, follows a primary's
+ * term.
+ */
 import type { ReadRow, Row } from "@mycnet/protocols/sessions";
 import type { ChangeCause } from "../../../../core/mod.ts";
 
@@ -8,7 +11,10 @@ export interface Cause extends ChangeCause {
   readonly erased?: readonly string[] | undefined;
 }
 
-/** Small values that the codec can encode, by name. One that is undefined is left out. */
+/**
+ * Small values by name, which a resharding passes from old shards to new. Undefined ones are
+ * omitted.
+ */
 export type Inheritance = Readonly<Record<string, unknown>>;
 
 /** A part of a term. See `Term.add`. */
@@ -25,11 +31,14 @@ export interface TermPart {
    * @param staged the transaction's earlier writes, which `read` includes.
    */
   derivedBytes?(rows: readonly Row[], staged: ReadonlyMap<string, Row>, read: ReadRow): number;
-  /** Gives up its rows, because a restore is about to replace all records. It may be called again. */
+  /**
+   * Deletes its rows, because a restore is about to replace all records. It may be called
+   * repeatedly.
+   */
   clear?(): void;
   /**
-   * Returns what the shards that replace this one by resharding need of it, under a name of the
-   * part's own. They get the records, but none of a feature's rows.
+   * Returns the values that this part needs in the new shards of a resharding, under a name of its
+   * own. The new shards get the records, but none of a feature's rows.
    */
   leave?(): Inheritance;
   /**

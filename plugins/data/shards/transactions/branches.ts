@@ -1,4 +1,10 @@
-/** The coordinator's side of `tx.session`: one branch for each shard that a transaction calls. */
+/**
+ * The coordinator's side of `tx.session`.
+ *
+ * A _branch_ is the part of one transaction attempt that runs on one shard. It sends the body's
+ * calls to that shard one at a time, and later the steps of two-phase commit as _control_ calls
+ * (wire.ts). shard_participant.ts is the other side.
+ */
 import type { Priority } from "@mycnet/protocols/frame";
 import {
   anySignal,
@@ -51,15 +57,20 @@ import {
   withControlMethod,
 } from "./wire.ts";
 
-/** How often a branch's first call follows a change of the shard's term. */
+/** How often a branch's first call is repeated because the shard has a new term. */
 const maxRestarts = 3;
-/** How long the abort may take that follows an unconfirmed decision, in ms. */
+/** The timeout of the abort that is tried after an unconfirmed decision, in ms. */
 const abortMs = 1000;
-/** The wait for a placement ends just before the transaction does, so that its error names the type. */
+/**
+ * The share of the transaction's time that it may wait for a type's placement. It ends just before
+ * the transaction's own timeout, so that the error names the type.
+ */
 const placementWaitShare = 0.99;
 /** A call with a shorter timeout still waits this long for a placement, as after a start, in ms. */
 const minPlacementWaitMs = 5000;
-/** An overloaded host refuses new transactions first. Refusing later calls would waste earlier ones. */
+/**
+ * The priority once a transaction holds locks, so that an overloaded host refuses new ones first.
+ */
 const lockHolderPriority: Priority = "high";
 const keyed: ProgramClientOptions = { keyed: true };
 
@@ -70,7 +81,7 @@ export interface BranchDependencies {
   readonly log: ReplicationLog;
 }
 
-/** A call of the body. */
+/** A call that the transaction's body makes. */
 interface BodyCall {
   readonly definition: SessionDefinition;
   readonly client: KeyedClient;
@@ -149,7 +160,7 @@ async function callBranch(
   return await branch.call(sent, ambient);
 }
 
-/** Counts a call's key towards the limit, and returns the ambient call to make it in. */
+/** Checks a call against the transaction's limits and for cycles, and returns its parent call. */
 function admit(
   context: RemoteBranchContext,
   session: string,
@@ -163,13 +174,10 @@ function admit(
   }
   const { keys } = transactionLimits;
   if (context.sessions.size >= keys && !context.sessions.has(session)) {
-    throw new CallError(
-      "too_large",
-      `${session} exceeds the limit of ${keys} keys per transaction`,
-      {
-        remedy: "Split the work into several transactions.",
-      },
-    );
+    const message = `${session} exceeds the limit of ${keys} keys per transaction`;
+    throw new CallError("too_large", message, {
+      remedy: "Split the work into several transactions.",
+    });
   }
   const sessions = context.chain(session);
   if (sessions.includes(session)) {
@@ -182,7 +190,9 @@ function admit(
   return new AttemptCall(context, sessions);
 }
 
-/** An attempt as the parent of one of its calls, which it cancels when it fails. */
+/**
+ * The parent of a call in a transaction. It has the attempt's deadline, and is cancelled with it.
+ */
 class AttemptCall extends BackgroundCall {
   readonly sessions: readonly string[] | undefined;
   readonly #context: RemoteBranchContext;
@@ -239,19 +249,20 @@ async function awaitShard(
 /** An attempt's calls to one shard. */
 class ShardBranch implements RemoteBranch, DecidingBranch {
   readonly #context: RemoteBranchContext;
-  /** Its key routes the control calls. */
+  /** The branch's first call. Its key routes the control calls to the shard. */
   readonly #first: BodyCall;
-  /** The first call's metadata, which takes the control calls through middleware. */
+  /** The first call's metadata. Control calls carry it too, to pass the same middleware. */
   readonly #metadata: ParentCall["metadata"];
   /** Settles when all calls so far have ended. */
   #latest: Promise<unknown> | undefined;
+  /** These four go into each call's header. See `CallHeader`. */
   #number = 0;
   #previous = 0;
   #succeeded = 0;
   #term: string | undefined;
-  /** The rows that its commit adds to the shard's outbox. */
-  #sent: readonly string[] = [];
-  /** Its commit, unless its shard has decided. */
+  /** The rows that the branch's commit adds to the shard's outbox. */
+  #outboxRows: readonly string[] = [];
+  /** The `commit` call. The deciding shard has none. */
   #committing: Promise<void> | undefined;
 
   /** @param term the shard's term as this node knows it, if it does. */
@@ -281,12 +292,13 @@ class ShardBranch implements RemoteBranch, DecidingBranch {
 
   call(call: BodyCall, ambient: ParentCall): Promise<unknown> {
     const send = () => this.#send(call, ambient);
-    return this.#latest = this.#latest?.then(send, send) ?? send();
+    this.#latest = this.#latest === undefined ? send() : this.#latest.then(send, send);
+    return this.#latest;
   }
 
   async prepare(xid: string): Promise<void> {
     try {
-      await this.#confirmed(["prepare", xid], Math.max(1, this.#context.deadline()));
+      await this.#sendStep(["prepare", xid], Math.max(1, this.#context.deadline()));
     } catch (error) {
       if (isBranchLost(error) || codeOf(error) === "link_lost") this.#context.retry(error);
       throw error;
@@ -294,28 +306,28 @@ class ShardBranch implements RemoteBranch, DecidingBranch {
   }
 
   commit(xid: string): Promise<void> {
-    this.#committing = this.#confirmed(["commit", xid], defaultTimeoutMs);
+    this.#committing = this.#sendStep(["commit", xid], defaultTimeoutMs);
     return this.#committing;
   }
 
   delivered(): Promise<unknown> | undefined {
-    if (this.#sent.length === 0) return undefined;
-    const control: Control = ["await", "", this.#sent as string[]];
+    if (this.#outboxRows.length === 0) return undefined;
+    const control: Control = ["await", "", this.#outboxRows as string[]];
     return Promise.resolve(this.#committing)
-      .then(() => this.#control(control, Math.max(1, this.#context.deadline())));
+      .then(() => this.#sendControl(control, Math.max(1, this.#context.deadline())));
   }
 
   async abort(): Promise<boolean> {
-    return await this.#control(["abort", ""], defaultTimeoutMs) === true;
+    return await this.#sendControl(["abort", ""], defaultTimeoutMs) === true;
   }
 
   async decide(xid: string, others: readonly string[], timeoutMs: number): Promise<void> {
     try {
-      await this.#confirmed(["decide", xid, others as string[]], timeoutMs);
+      await this.#sendStep(["decide", xid, others as string[]], timeoutMs);
     } catch (error) {
       if (isBranchLost(error)) this.#context.retry(error);
-      // A branch that is still there to be aborted has not committed.
-      const abort = () => this.#control(["abort", ""], abortMs).catch(() => false);
+      // The outcome is unknown. But if an abort still finds the branch, it has not committed.
+      const abort = () => this.#sendControl(["abort", ""], abortMs).catch(() => false);
       if (isAborted(error) || await abort() === true) throw error;
       const message = `its deciding shard did not confirm the commit (${textOf(error)})`;
       throw new MycnetError("transaction_unknown", message, { cause: error });
@@ -323,13 +335,14 @@ class ShardBranch implements RemoteBranch, DecidingBranch {
   }
 
   async forget(ids: readonly string[]): Promise<void> {
-    await this.#control(["forget", "", ids as string[]], defaultTimeoutMs);
+    await this.#sendControl(["forget", "", ids as string[]], defaultTimeoutMs);
   }
 
   async #send(call: BodyCall, ambient: ParentCall, restarts = 0): Promise<unknown> {
     const { client, method, key, input, options } = call;
     const context = this.#context;
-    const number = ++this.#number;
+    this.#number++;
+    const number = this.#number;
     // The wait for the lock is part of the call, so by default it may last the whole transaction.
     const timeout = timeoutOf(call) ?? Math.max(1, context.deadline());
     const own = options === undefined ? { timeout } : { ...options, timeout };
@@ -351,17 +364,24 @@ class ShardBranch implements RemoteBranch, DecidingBranch {
     }
   }
 
-  /** Middleware may have turned a failure into a fallback value. */
-  async #confirmed(control: Control, timeout: number): Promise<void> {
-    const answer = await this.#control(control, timeout);
+  /**
+   * Sends a step of the commit, and checks its answer: middleware may hide a failure behind a
+   * fallback.
+   */
+  async #sendStep(control: Control, timeout: number): Promise<void> {
+    const answer = await this.#sendControl(control, timeout);
     if (answer === true) return;
-    if (Array.isArray(answer) && answer.length > 0) return void (this.#sent = answer);
-    const message = `a middleware replaced the answer to the transaction's ${control[0]}`;
+    if (Array.isArray(answer) && answer.length > 0) {
+      this.#outboxRows = answer;
+      return;
+    }
+    const [verb] = control;
+    const message = `a middleware replaced the answer to the transaction's ${verb}`;
     const remedy = `Let the results and errors of the method ${controlMethod} pass unchanged.`;
     throw new CallError("internal", message, { remedy });
   }
 
-  #control(control: Control, timeout: number): Promise<ControlAnswer> {
+  #sendControl(control: Control, timeout: number): Promise<ControlAnswer> {
     const { client, key } = this.#first;
     const priority = this.hasSucceeded ? lockHolderPriority : "normal";
     const own = { timeout, priority, metadata: this.#metadata };

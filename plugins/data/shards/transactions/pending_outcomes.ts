@@ -1,4 +1,10 @@
-/** Keeps reads waiting for the sessions that prepared transactions change. */
+/**
+ * Makes reads wait for the sessions that prepared transactions change.
+ *
+ * A transaction may be answered as committed while this shard has only prepared it. Reading the old
+ * state would then miss an acknowledged write. So the read waits until the outcome is committed
+ * here.
+ */
 import { recordRow, type Row, sessionOfRow } from "@mycnet/protocols/sessions";
 import type { Host, ShardPrimary } from "../../../../core/mod.ts";
 import type { PreparedWork } from "./prepared_store.ts";
@@ -47,7 +53,7 @@ export class PendingOutcomes {
     return Promise.all(this.#outcomes.values().map((it) => it.committed.promise));
   }
 
-  /** Has reads wait for work that is now prepared. */
+  /** Makes reads wait for work that is now prepared. */
   add(work: PreparedWork): void {
     const committed = Promise.withResolvers<void>();
     const sinceMs = this.#host.now();
@@ -56,7 +62,9 @@ export class PendingOutcomes {
     }
   }
 
-  /** Releases the reads that wait for work whose outcome has just been appended. */
+  /**
+   * Call this when the work's outcome is appended. Its reads are released once that is committed.
+   */
   release(work: PreparedWork): void {
     const rows = recordsOf(work);
     const outcome = rows.length === 0 ? undefined : this.#outcomes.get(rows[0].key)?.committed;

@@ -1,9 +1,11 @@
 /**
- * A shard's prepared transactions, as rows beside its sessions.
+ * Stores a shard's part of two-phase commit as replicated rows, so that the next primary finds it.
  *
- * Rows cannot be listed, so each transaction takes a numbered slot, and a header row holds the
- * number of slots. A decision that other shards may still need takes a slot too. A ring of rows
- * holds the ids of the latest commits that Raft has decided, as evidence after a restore.
+ * - `t<n>` is a numbered _slot_. It holds either a transaction's prepared work, or a _decision_ to
+ *   commit that this shard has made and that other shards may still ask for.
+ * - `t` is the header. It has the number of slots, so that all can be read by key.
+ * - `c<n>` is a ring with the ids of the latest commits that Raft has decided. They are the
+ *   evidence of those commits if the coordination store is restored from a backup.
  */
 import { decode, encode } from "@mycnet/protocols/codec";
 import { eventFloorRow, type ReadRow, type Receipt, type Row } from "@mycnet/protocols/sessions";
@@ -36,14 +38,25 @@ export interface PreparedWork {
   readonly keys: readonly string[];
   readonly rows: readonly Row[];
   readonly notices: readonly Notice[];
-  /** Set if this is a decision to commit, whose changes are applied: the other participants. */
+  /**
+   * Set if this is a decision to commit, whose changes are already applied: the other participants.
+   */
   readonly others?: readonly string[] | undefined;
   /** Set if the shard keeps a history. */
   readonly cause?: Cause | undefined;
 }
 
 type StoredRow = [key: string, value: Uint8Array | null, due: number];
-type StoredWork = [string, string, string, string[], StoredRow[], Notice[], string[]?, Cause?];
+type StoredWork = [
+  id: string,
+  xid: string,
+  coordinator: string,
+  keys: string[],
+  rows: StoredRow[],
+  notices: Notice[],
+  others?: string[],
+  cause?: Cause,
+];
 
 /** The prepared transactions of one term. Writes throw as `Term.append`, and change nothing then. */
 export class PreparedStore {
@@ -51,7 +64,9 @@ export class PreparedStore {
   readonly decisions: Map<string, PreparedWork> = new Map();
   readonly #term: Term;
   readonly #host: Pick<Host, "wallTime">;
+  /** The slot of each transaction, by its id. */
   readonly #slots = new Map<string, number>();
+  /** The unused slots. */
   readonly #free: number[] = [];
   #slotCount = 0;
   #commits = 0;
@@ -106,7 +121,7 @@ export class PreparedStore {
     if (this.#slotCount > 0 || this.#commits > 0) this.create();
   }
 
-  /** Applies unprepared rows, in one entry with the result of their call and with the decision. */
+  /** Commits on the deciding shard: the rows, the call's result and the decision are one entry. */
   decide(
     rows: readonly Row[],
     decision: PreparedWork | undefined,
@@ -120,14 +135,14 @@ export class PreparedStore {
     this.decisions.set(decision.id, decision);
   }
 
-  /** Deletes those of the decisions that exist. */
+  /** Deletes decisions. Unknown ids are ignored. */
   forget(ids: readonly string[]): void {
     const known = [...new Set(ids)].filter((id) => this.decisions.has(id));
     if (known.length > 0) this.#finish(known, [], undefined);
     for (const id of known) this.decisions.delete(id);
   }
 
-  /** True while the header is not committed for the first time. */
+  /** True while the shard's first header is appended, but not committed. */
   get isCreating(): boolean {
     return this.#header === "appended";
   }
@@ -146,7 +161,8 @@ export class PreparedStore {
   /** Applies prepared work and frees its slot, in one entry. */
   commit(work: PreparedWork, onCommit: (() => void) | undefined): void {
     const { id, xid, rows, cause = { kind: "transaction", id } } = work;
-    // No restore can lose the decision of a shard, so its commits need no evidence.
+    // A decision that a shard has made survives a restore of Raft, so it needs no entry in the
+    // ring.
     if (hasDecider(xid)) return this.#finish([id], this.#applicable(rows), onCommit, cause);
     const writes = [
       ...this.#applicable(rows),
@@ -164,14 +180,14 @@ export class PreparedStore {
 
   /** Checks whether a transaction is among the latest that have committed. */
   hasCommitted(id: string): boolean {
-    for (let count = Math.min(this.#commits, rememberedCommits); count-- > 0;) {
+    for (let count = Math.min(this.#commits, rememberedCommits) - 1; count >= 0; count--) {
       const value = this.#term.read(commitRow(count));
       if (value !== undefined && decode(value) === id) return true;
     }
     return false;
   }
 
-  /** Returns a header that covers the rows that a loss has left, if there are any. */
+  /** Rebuilds a lost header from the remaining slots and commits, if there are any. */
   #deriveHeader(): Uint8Array | undefined {
     let slots = 0;
     for (const { key } of this.#term.scan(slotRows)) {
@@ -187,7 +203,8 @@ export class PreparedStore {
     change.rows.push({ key: slotRow(slot), value: encodeWork(work), due: 0 });
     if (slot === this.#slotCount) change.rows.push(header(slot + 1, this.#commits));
     this.#term.append(change, cause);
-    if (this.#free.pop() === undefined) this.#slotCount++;
+    if (this.#free.length > 0) this.#free.pop();
+    else this.#slotCount++;
     this.#slots.set(work.id, slot);
   }
 
@@ -204,6 +221,7 @@ export class PreparedStore {
     this.#free.push(...slots);
   }
 
+  /** Leaves out a write that would lower the event floor. */
   #applicable(rows: readonly Row[]): Row[] {
     return rows.filter((it) => it.key !== eventFloorRow || this.#raisesFloor(it));
   }
@@ -224,7 +242,7 @@ function encodeWork(
   return encode(others === undefined ? fields : [...fields, others]);
 }
 
-/** Returns the work that is prepared and undecided, by some rows. @throws `format_too_new`. */
+/** Returns the work that is prepared and undecided, without a term. @throws `format_too_new`. */
 export function readPreparedWork(read: ReadRow): PreparedWork[] {
   const header = read(headerRow);
   if (header === undefined) return [];

@@ -1,9 +1,12 @@
 /**
- * The lineages of the shards that resharding has replaced, in a row of each new shard.
+ * Lets the new shards of a resharding answer for transactions that the old shards were to decide.
  *
- * A shard is replaced only once it holds no decision. But a participant elsewhere may still wait to
- * hear from it that a transaction was aborted, because that is not stored. And a coordinator may
- * ask for a commit late. A new shard has all results of the replaced ones, so it knows if none was made.
+ * Each new shard stores the _lineages_ (history ids) of the shards that were replaced. Two
+ * questions may still arrive for those:
+ * - A participant elsewhere asks for a decision. Aborts are not stored, and a shard is replaced
+ *   only once it holds no decision to commit, so the answer is "aborted".
+ * - A coordinator repeats its request to commit. The new shards have all call results of the old
+ *   ones, so a missing result proves that there was no commit.
  */
 import { decode, encode } from "@mycnet/protocols/codec";
 import type { Term } from "../term/term.ts";
@@ -12,7 +15,7 @@ import { lineageOf, termId } from "./wire.ts";
 
 const row = "m.replaced";
 const inheritance = "replaced shards";
-/** The lineages of the last few reshardings. */
+/** The most lineages that are kept. That covers the last few reshardings. */
 const maxLineages = 4096;
 
 /** The replaced shards that one term knows. */
@@ -41,7 +44,7 @@ export class ReplacedShards implements TermPart {
   leave(): Inheritance {
     if (!this.#hasTransactions() && this.isEmpty) return {};
     const { primary } = this.#term;
-    // All shards have the same earlier ones.
+    // All shards have the same list of earlier lineages, so only shard 0 passes it on.
     const earlier = primary.shard === 0 ? this.#lineages : [];
     return { [inheritance]: [lineageOf(termId(primary)), ...earlier] };
   }

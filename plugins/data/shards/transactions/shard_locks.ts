@@ -1,16 +1,20 @@
 /**
- * The locks of a shard's transactions. They compete by wound-wait, and the winner then queues for
- * the key together with plain calls and timers.
+ * The locks of a shard's transactions. Taking a key has two stages:
+ * 1. Transactions compete in a `LockTable` by wound-wait, which prevents deadlocks: an older
+ *    transaction aborts a younger unprepared holder, and a younger one waits.
+ * 2. The winner queues for the key in `KeyLocks`, together with plain calls and timers.
  */
 import { LockTable } from "@mycnet/protocols/transactions";
 import { kindOfWork, RecentDurations } from "../../../shared/calls/recent_durations.ts";
 import type { KeyLocks } from "../term/key_locks.ts";
 
+/** A transaction that holds or wants locks. */
 interface Owner {
   /** The keys that it holds in `KeyLocks`. */
   readonly keys: Set<string>;
-  /** When it got its first key after a wait, and the kind of work that it did there. */
+  /** Set after its first wait: the kind of work that it waited to do, and when the wait ended. */
   waited?: { readonly kind: string; readonly untilMs: number };
+  /** Its present wait for a key. */
   waiter?: PromiseWithResolvers<void> | undefined;
 }
 
@@ -33,35 +37,42 @@ export class ShardLocks {
     return [...this.#owners.get(id)?.keys ?? []];
   }
 
-  /** Locks a key. Returns undefined if there is no wait, or a promise that `release` rejects. */
+  /**
+   * Locks a key. Returns a promise if the transaction must wait. `release` rejects that promise.
+   */
   acquire(id: string, key: string): Promise<void> | undefined {
     const owner = this.#owners.get(id) ?? { keys: new Set() };
     this.#owners.set(id, owner);
     if (owner.keys.has(key)) return undefined;
     const decision = this.#table.request(id, key);
-    if (decision.kind === "granted" && this.#take(id, key)) return undefined;
-    const { promise } = owner.waiter ??= Promise.withResolvers();
+    if (decision.kind === "granted" && this.#queueForKey(id, key)) return undefined;
+    owner.waiter ??= Promise.withResolvers();
+    const { promise } = owner.waiter;
     if (decision.kind === "wound") this.#abort(decision.holder, "an older one needed them");
     return promise;
   }
 
-  /** Call it after a wait. @throws `overloaded` if the transaction could not finish any more. */
+  /**
+   * Call this after a wait. It sheds a transaction that, judging by recent ones, has too little
+   * time left to finish, and would hold a contended key in vain.
+   * @throws `overloaded`.
+   */
   checkTimeLeft(id: string, method: string, key: string, leftMs: number, nowMs: number): void {
     const owner = this.#owners.get(id);
     if (owner === undefined || owner.waited !== undefined) return;
     const kind = kindOfWork(method, key);
     const refusal = this.#durations.refusal(kind, leftMs, nowMs);
     if (refusal !== undefined) {
-      // Otherwise the key would be idle until the coordinator's abort arrives.
+      // Release the key at once, or it would be idle until the coordinator's abort arrives.
       owner.keys.delete(key);
       this.#keys.release(key);
-      for (const grant of this.#table.releaseKey(id, key)) this.#take(grant.id, grant.key);
+      for (const grant of this.#table.releaseKey(id, key)) this.#queueForKey(grant.id, grant.key);
       throw refusal;
     }
     owner.waited = { kind, untilMs: nowMs };
   }
 
-  /** Notes how long a transaction that has reached its end has held its locks. */
+  /** Records how long a finished transaction has held its locks, for `checkTimeLeft`. */
   recordEnd(id: string, nowMs: number): void {
     const waited = this.#owners.get(id)?.waited;
     if (waited !== undefined) this.#durations.record(waited.kind, waited.untilMs, nowMs);
@@ -79,11 +90,11 @@ export class ShardLocks {
     this.#owners.delete(id);
     owner.waiter?.reject(reason());
     for (const key of owner.keys) this.#keys.release(key);
-    for (const grant of this.#table.release(id)) this.#take(grant.id, grant.key);
+    for (const grant of this.#table.release(id)) this.#queueForKey(grant.id, grant.key);
   }
 
-  /** Queues for the key itself. Returns true if it was free. */
-  #take(id: string, key: string): boolean {
+  /** The second stage: queues for the key in `KeyLocks`. Returns true if it was free. */
+  #queueForKey(id: string, key: string): boolean {
     const owner = this.#owners.get(id)!;
     const taken = (): void => {
       if (this.#owners.get(id) !== owner) return this.#keys.release(key);

@@ -1,12 +1,15 @@
 /**
- * A shard's primary as a participant in transactions.
+ * A shard's primary as a participant in two-phase commit. branches.ts is the coordinator's side.
  *
- * Until it is prepared, a branch exists only in this term's memory: its locks, and its changes
- * over the shard's rows. Prepare replicates both, so that the next primary can restore them. The
- * deciding shard skips the prepare: its changes and the decision are one entry.
+ * A _branch_ is one transaction's work on this shard. Until it is prepared, it exists only in this
+ * term's memory: its locks, and its changes as an overlay on the shard's rows. Preparing replicates
+ * both (prepared_store.ts), so that the next primary can restore them. One shard may be the
+ * transaction's _decider_. It skips the prepare: its changes and the decision are one log entry.
  *
  * A branch starts at most once, or a late duplicate of its first call could start it again and read
- * other data. So a branch that has ended without a decision can never commit.
+ * other data. So a branch that has ended without a decision can never commit. To ensure that, the
+ * first call leaves a _mark_, an empty call result. The mark is in memory if the call is bound to
+ * this term, and otherwise in the log.
  */
 import { encode } from "@mycnet/protocols/codec";
 import { ReceiptTable, type Row } from "@mycnet/protocols/sessions";
@@ -59,6 +62,10 @@ import {
 export const maxBranchBytes = 3 * 1024 * 1024;
 /** How long the mark of a branch's first call outlives the transaction's deadline, in ms. */
 const markGraceMs = 10_000;
+/**
+ * A branch outlives its deadline by this long, so that the coordinator reports the timeout, in ms.
+ */
+const deadlineGraceMs = 50;
 const noResult = new Uint8Array();
 const committed = encode(true);
 
@@ -92,9 +99,11 @@ interface Branch {
   cause?: Cause | undefined;
   /** The number of the latest call. */
   number: number;
+  /** The number of calls that have succeeded. */
   succeeded: number;
   /** The result of the latest call, if it has succeeded. */
   result?: { readonly value: unknown } | undefined;
+  /** Set while a call runs. It never rejects. */
   running?: Promise<unknown> | undefined;
 }
 
@@ -109,14 +118,15 @@ export class ShardParticipant {
   readonly #replaced: ReplacedShards;
   readonly #branches = new Map<string, Branch>();
   readonly #prepared = new Map<string, PreparedWork>();
-  /** The first calls of the branches that may start only in this term. */
+  /** The marks of the branches that are bound to this term. */
   readonly #started = new ReceiptTable();
-  /** Exists from the shard's first transaction on, so that other shards cost nothing. */
+  /** The registration with transaction recovery. Shards that never had a transaction have none. */
   #recovery: DisposableStack | undefined;
 
   /** Locks the keys of prepared work. Call it before the term serves. */
   constructor(dependencies: ParticipantDependencies) {
-    const { type, term } = this.#dependencies = dependencies;
+    this.#dependencies = dependencies;
+    const { type, term } = dependencies;
     this.#name = participantName(type.name, term.primary.shard);
     this.outcomes = new PendingOutcomes(term.primary, type.host);
     this.#termId = termId(term.primary);
@@ -136,7 +146,8 @@ export class ShardParticipant {
       this.#addPrepared(work);
       type.host.mark?.("transaction.branchInherited");
     }
-    // An earlier term may have seen a first transaction that never prepared, but has a record.
+    // An earlier term may have run the shard's first transaction without storing anything, and its
+    // coordinator may have recorded this shard. So even an unused shard registers once.
     if (found !== undefined || term.primary.epoch > 1) this.#startRecovery();
     if (found === undefined) {
       this.#recovery?.dispose();
@@ -160,7 +171,7 @@ export class ShardParticipant {
       if (!term.isOpen) throw term.notOwner(false);
     }
     const branch = this.#branchOf(header, context) ?? this.#begin(header, context);
-    // This is a retry, or the coordinator has given up the earlier call.
+    // An earlier call still runs if this is its retry, or if the coordinator has given up on it.
     while (branch.running !== undefined) await branch.running;
     this.#checkLive(branch);
     if (header.number === branch.number && branch.result !== undefined) {
@@ -174,7 +185,7 @@ export class ShardParticipant {
     const ended = () => branch.running = undefined;
     branch.running = result.then(ended, ended);
     const value = await result.catch((error) => term.fail(error));
-    // The commit or abort confirms the term, so only uncommitted changes are waited for.
+    // The commit or abort will confirm the term, so the answer only waits for uncommitted changes.
     const isCommitted = !term.isChanging(context.sessionCall.key) && !this.#store.isCreating;
     return header.term !== undefined && isCommitted ? value : await term.answer(value);
   }
@@ -188,22 +199,28 @@ export class ShardParticipant {
     const work = this.#prepared.get(header.id);
     if (verb === "decide") return this.#decide(branch, header, xid, names, context);
     if (verb === "forget") {
-      this.#store.forget(
-        names.filter((id) => this.#store.decisions.get(id)?.coordinator === context.caller.id),
-      );
-    } else if (verb === "prepare") {
+      const isCallers = (id: string) =>
+        this.#store.decisions.get(id)?.coordinator === context.caller.id;
+      this.#store.forget(names.filter(isCallers));
+      return term.answer(true);
+    }
+    if (verb === "prepare") {
       if (work === undefined) this.#prepare(branch, header, xid);
-      return term.answer(
-        success(messageRowsIn(this.#prepared.get(header.id)?.rows ?? []), context),
-      );
-    } else if (verb === "abort") {
+      const sent = messageRowsIn(this.#prepared.get(header.id)?.rows ?? []);
+      return term.answer(success(sent, context));
+    }
+    if (verb === "abort") {
       this.#drop(header.id, "its coordinator aborted it");
       this.#finish(work, false);
-    } else if (branch !== undefined) {
+      const hadLostLocks = (branch ?? work) === undefined && header.previous > 0;
+      return term.answer(!hadLostLocks);
+    }
+    // The verb is "commit".
+    if (branch !== undefined) {
       throw new CallError("invalid_argument", `transaction ${header.id} is not prepared`);
-    } else this.#finish(work, true);
-    const isLost = verb === "abort" && (branch ?? work) === undefined && header.previous > 0;
-    return term.answer(!isLost);
+    }
+    this.#finish(work, true);
+    return term.answer(true);
   }
 
   /** Returns the transactions that are prepared here, and those whose commit this shard holds. */
@@ -290,8 +307,9 @@ export class ShardParticipant {
     const time = type.host.wallTime();
     const expires = time + leftMs + markGraceMs;
     const receipt = { client, sequence, acknowledged, expires, result: noResult };
-    if (header.term === undefined) term.append({ time, rows: [], receipt });
-    else {
+    if (header.term === undefined) {
+      term.append({ time, rows: [], receipt });
+    } else {
       this.#store.create();
       this.#started.add(receipt);
       this.#started.expire(time);
@@ -300,9 +318,11 @@ export class ShardParticipant {
     const branch: Branch = {
       id,
       coordinator: context.caller.id,
-      // The coordinator's own deadline passes first, so that it reports the timeout.
-      deadline: term.deadlines.add(leftMs + 50, () => this.#drop(id, "its deadline has passed")),
-      endsAtMs: this.#dependencies.type.host.now() + leftMs,
+      deadline: term.deadlines.add(
+        leftMs + deadlineGraceMs,
+        () => this.#drop(id, "its deadline has passed"),
+      ),
+      endsAtMs: type.host.now() + leftMs,
       rows: new Map(),
       notices: [],
       bytes: 0,
@@ -362,7 +382,10 @@ export class ShardParticipant {
     branch.result = { value: result };
   }
 
-  /** After resharding, a coordinator may take two shards for one, or one for two. */
+  /**
+   * Refuses a coordinator that still uses the old shards of a resharding. Its branches would not
+   * match.
+   */
   #checkNotResharded(header: CallHeader): void {
     if (this.#dependencies.term.layout === undefined) return;
     if (lineageOf(header.term ?? this.#termId) === lineageOf(this.#termId)) return;
@@ -373,6 +396,7 @@ export class ShardParticipant {
     if (this.#branches.get(branch.id) !== branch) throw branchLost("it has ended on this shard");
   }
 
+  /** Throws unless the coordinator and this shard agree on which of the branch's calls have run. */
   #checkCalls(branch: Branch, { previous, succeeded }: CallHeader): void {
     if (branch.number >= previous && branch.succeeded === succeeded && !branch.running) return;
     throw branchLost("the outcome of one of its calls is unknown");
@@ -382,7 +406,7 @@ export class ShardParticipant {
     const { id } = header;
     this.#checkNotResharded(header);
     this.#checkXid(xid, id);
-    // All its calls were refused before they ran. Recovery will still wait for this shard.
+    // All the branch's calls were refused before they ran. Recovery will still wait for this shard.
     if (branch === undefined && header.previous === 0) {
       this.#store.create();
       return this.#startRecovery();
@@ -399,7 +423,10 @@ export class ShardParticipant {
     branch.deadline.cancel();
   }
 
-  /** The branch ends in any case, so that no duplicate of a failed call can commit it. */
+  /**
+   * Commits as the decider. The branch ends even on failure, so that no duplicate can commit it
+   * later.
+   */
   #decide(
     branch: Branch | undefined,
     header: CallHeader,
@@ -463,8 +490,10 @@ export class ShardParticipant {
     const { id, history } = this.#fieldsOf(xid)!;
     if (aborts) this.#drop(id, "another shard could not wait for its decision any longer");
     const isIntact = deciderOf(history)?.lineage === lineageOf(this.#termId);
-    return this.#store.decisions.get(id)?.others ??
-      (isIntact && !this.#branches.has(id) ? "aborted" : undefined);
+    const decision = this.#store.decisions.get(id);
+    if (decision !== undefined) return decision.others;
+    // Aborts are not stored. If no data was lost, an ended branch without a decision has aborted.
+    return isIntact && !this.#branches.has(id) ? "aborted" : undefined;
   }
 
   #fieldsOf(xid: string): GlobalXid | undefined {
@@ -485,6 +514,7 @@ export class ShardParticipant {
     }
   }
 
+  /** Commits or aborts prepared work, and releases its locks. */
   #finish(work: PreparedWork | undefined, commit: boolean): void {
     if (work === undefined) return;
     const { counters } = this.#dependencies;
@@ -507,9 +537,12 @@ export class ShardParticipant {
     this.#locks.release(id, () => branchLost(why));
   }
 
+  /**
+   * Registers this shard with transaction recovery, which finishes the work of failed coordinators.
+   */
   #startRecovery(): void {
     const { type: { host }, term, transactions } = this.#dependencies;
-    // Until the switch, an old shard has this one's name.
+    // A new shard of a resharding must wait: until the switch, an old shard has the same name.
     const isPlanned = term.restore.phase === "loading" && term.restore.resharding !== undefined;
     if (this.#recovery !== undefined || isPlanned) return;
     const idOf = (xid: string) => this.#fieldsOf(xid)?.id ?? "";
@@ -529,14 +562,15 @@ export class ShardParticipant {
       hasReplaced: (lineage) => this.#replaced.has(lineage),
       hasCommitted: (xid) => this.#store.hasCommitted(idOf(xid)),
     };
-    const stack = this.#recovery = new DisposableStack();
+    const stack = new DisposableStack();
+    this.#recovery = stack;
     stack.use(host.on(peerDown, ({ peer }) => {
       for (const { id, coordinator } of [...this.#branches.values()]) {
         if (coordinator === peer.id) this.#drop(id, "the link to its coordinator was lost");
       }
     }));
     if (this.#dependencies.signal.aborted) return;
-    // Unregistered at once, because the next term may start before the subscription has ended.
+    // `stack` unregisters synchronously. `each` ends later, when the next term may have registered.
     const each = transactions.each((it) => {
       return stack.disposed ? undefined : stack.use(it.register(participant));
     });
@@ -549,6 +583,7 @@ function success(sent: readonly string[], { metadata }: SessionCallContext): Con
   return sent.length > 0 && metadata[awaitsDelivery] !== undefined ? sent : true;
 }
 
+/** Returns an upper bound of a row's encoded size. A character of its key may take three bytes. */
 function sizeOf(row: Row | undefined): number {
   return row === undefined ? 0 : 32 + 3 * row.key.length + (row.value?.length ?? 0);
 }

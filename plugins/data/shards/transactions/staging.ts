@@ -1,4 +1,7 @@
-/** How a type's code runs the calls that transactions make. */
+/**
+ * The contract by which a type's code runs a call inside a transaction. The call's writes are
+ * _staged_: kept in the transaction's branch, and stored only if it commits.
+ */
 import type { ReadRow, Row } from "@mycnet/protocols/sessions";
 import type { SessionCallContext } from "../../../../core/mod.ts";
 import type { Cause } from "../term/term_part.ts";

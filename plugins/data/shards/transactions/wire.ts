@@ -30,9 +30,13 @@ const controlInput = z.tuple([
 ]);
 
 /**
- * A verb and its xid, which is empty for an abort. `decide` adds the other participants, and
- * `forget` the ids of transactions. `move` has the version that a call needs. `await` adds rows of
- * the outbox, and is answered when they are delivered.
+ * The input of a control call: `[verb, argument, names]`.
+ * - `prepare`, `commit`: the argument is the branch's xid.
+ * - `decide`: the same, and `names` has the other participants.
+ * - `abort`: has no arguments.
+ * - `forget`: `names` has the ids of decisions that are no longer needed.
+ * - `await`: `names` has rows of the outbox. It is answered when they are delivered.
+ * - `move`: the argument is the version of the type that a call needs.
  */
 export type Control = z.infer<typeof controlInput>;
 
@@ -105,7 +109,7 @@ export function participantName(type: string, shard: number): string {
   return `session/${type}/${shard}`;
 }
 
-/** Returns the error that has the coordinator abort the attempt and run the body again. */
+/** Returns the error that makes the coordinator abort the attempt and run the body again. */
 export function branchLost(why: string): CallError {
   return new CallError("conflict", `the transaction has lost its locks: ${why}`, {
     details: { branchLost: true },
@@ -117,7 +121,7 @@ export function isBranchLost(error: unknown): boolean {
   return partsOf(partsOf(error, "details").details, "branchLost").branchLost === true;
 }
 
-/** Returns the error that has the coordinator start the branch again in the primary's term. */
+/** Returns the error that makes the coordinator start the branch again in the primary's term. */
 export function wrongTerm(term: string): CallError {
   return new CallError("conflict", "the shard has another primary than the transaction expected", {
     details: { branchLost: true, term },

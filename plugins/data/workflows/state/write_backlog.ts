@@ -57,7 +57,7 @@ export class WriteBacklog implements ShardRows {
     this.#changes.push({ rows, call });
     const isWritten = this.refusal === undefined && this.#tryWriteAll();
     if (isWritten) return;
-    for (const [key, value] of rows) this.#rows.set(key, value);
+    for (const { key, value } of rows) this.#rows.set(key, value);
     this.written ??= this.#retry();
     this.written.catch(() => {});
   }

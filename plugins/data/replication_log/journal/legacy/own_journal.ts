@@ -2,7 +2,7 @@
  * Converts the separate journal that each log had in releases 3 and 4, before the log opens.
  *
  * 1. The old journal's writes are stored as the log's parked file (../parked.ts), from which the
- * log later joins the shared journal.
+ *    log later joins the shared journal.
  * 2. The marker (../files.ts) is written. This is the commit point.
  * 3. The old segments are removed.
  *

@@ -1,14 +1,18 @@
 /**
- * Remembers how many rows the parts of a large group have, so that a count reads only the parts that
- * have changed. A stored counter would need a read for each write, to tell a new row from a known one.
+ * Caches row counts for ranges within a _group_ (see rows/row_order.ts), such as one value of an
+ * index. A write drops the cached range that contains its key, so a count rereads only what has
+ * changed.
+ *
+ * A stored counter would instead need a read for each write, to tell a new row from an existing
+ * one.
  */
 import { groupOfRow, isBelow, type RowRange } from "../../rows/row_order.ts";
 
-/** The rows of a range that is remembered. A change has them all read again. */
+/** The most rows in a cached range. One change makes all of them be read again. */
 const rangeRows = 256;
 /** Fewer rows are not worth their memory. */
 const minRangeRows = 64;
-/** With these, a copy knows about a million rows, in less than 1 MiB. */
+/** This many ranges cover about a million rows, in less than 1 MiB. */
 const maxRanges = 4096;
 /** The rows that one call reads at most. */
 const stepRows = 4096;
@@ -27,7 +31,7 @@ export interface CountableRows {
   has(key: string): boolean;
 }
 
-/** The number of a range's first rows. */
+/** The result of counting the start of a range. */
 export interface PartialCount {
   readonly rows: number;
   /** The key after which the count goes on, or undefined if it is complete. */
@@ -37,7 +41,7 @@ export interface PartialCount {
 /** The known ranges of one copy. */
 export class CountedRanges {
   readonly #rows: CountableRows;
-  /** The ranges of a group are in order, and do not overlap. The last group was counted last. */
+  /** By group, least recently counted first. A group's ranges are in order, and do not overlap. */
   readonly #groups = new Map<string, CountedRange[]>();
   #size = 0;
 
@@ -63,15 +67,16 @@ export class CountedRanges {
     this.#size = 0;
   }
 
-  /** Counts the rows of a range within a group, as far as a short time allows. */
+  /** Counts the rows of a range within a group. It stops after reading about `stepRows` rows. */
   count(group: string, [start, before]: RowRange): PartialCount {
     const ranges = this.#groups.get(group) ?? [];
     let at = placeOf(ranges, start);
     let after = start;
     let rows = 0;
-    this.#groups.delete(group);
+    this.#groups.delete(group); // It is added again as the most recent group.
     try {
-      for (let reads = 0; reads < stepRows / rangeRows;) {
+      let reads = 0;
+      while (reads < stepRows / rangeRows) {
         // A range that starts too early or ends too late is of no use.
         while (at < ranges.length && isBelow(ranges[at].after, after)) at++;
         const next = at < ranges.length && isBelow(ranges[at].last, before)
@@ -82,6 +87,7 @@ export class CountedRanges {
           after = next.last;
           continue;
         }
+        // Read up to the next cached range, or else to the end.
         const read = next === undefined
           ? this.#read([after, before])
           : this.#readThrough(after, next.after);
@@ -117,11 +123,12 @@ export class CountedRanges {
     return { rows: read.rows + (this.#rows.has(last) ? 1 : 0), last };
   }
 
-  /** Remembers the last rows of a count, which are fewer than those of a whole range. */
+  /** Caches the tail of a count, which has fewer rows than a full range. */
   #rememberEnd(ranges: CountedRange[], at: number, range: RowRange, rows: number): void {
     if (rows < minRangeRows) return;
-    const [lastRow] = Iterator.from(this.#rows.scan(range, true)).map((it) => it.key);
-    this.#remember(ranges, at, { after: range[0], last: lastRow, rows });
+    const [after] = range;
+    const [lastKey] = Iterator.from(this.#rows.scan(range, true)).map((it) => it.key);
+    this.#remember(ranges, at, { after, last: lastKey, rows });
   }
 
   /** Inserts a range at its place, unless it is small, overlaps another or finds no room. */

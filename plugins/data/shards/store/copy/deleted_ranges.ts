@@ -1,8 +1,9 @@
 /**
- * Remembers where a group has only deleted rows, so that later scans jump over them.
+ * Remembers runs of tombstones within a _group_ (see rows/row_order.ts), so that scans skip them.
  *
- * Tombstones stay until a flush and a merge remove them. In an index of open tasks they gather
- * at the start, where every query would pass them again. This memory needs no write to the disk.
+ * A tombstone stays until a flush and a merge remove it. In an index of open tasks, tombstones
+ * gather at the start, where every query would read them again. Scans record the runs that they
+ * pass, in memory only, and a write of a live row splits the run that contains it.
  */
 import { groupOfRow, isBelow, type RowRange } from "../../rows/row_order.ts";
 import { isTombstone, type ScannedRow } from "./group_rows.ts";
@@ -24,6 +25,7 @@ interface DeletedRange {
 export class DeletedRanges {
   /** The ranges of a group are in order, and do not overlap. */
   readonly #groups = new Map<string, readonly DeletedRange[]>();
+  /** Counts writes, so that a scan can tell whether the runs that it has seen are still valid. */
   #changes = 0;
 
   /** Call this for each row that gets a value. */
@@ -54,31 +56,31 @@ export class DeletedRanges {
   ): Generator<ScannedRow> {
     const changes = this.#changes;
     const pieces = piecesOf(range, this.#groups.get(group) ?? []);
-    let passed: DeletedRange | undefined;
-    const pass = (next: DeletedRange): void => {
-      if (passed === undefined) passed = next;
-      else passed = isBackward ? join(next, passed) : join(passed, next);
+    let run: DeletedRange | undefined;
+    const extendRun = (next: DeletedRange): void => {
+      if (run === undefined) run = next;
+      else run = isBackward ? join(next, run) : join(run, next);
     };
-    const remember = (): void => {
-      if (passed !== undefined && changes === this.#changes) this.#add(group, passed);
-      passed = undefined;
+    const endRun = (): void => {
+      if (run !== undefined && changes === this.#changes) this.#add(group, run);
+      run = undefined;
     };
     for (const piece of isBackward ? pieces.reverse() : pieces) {
       if ("tombstones" in piece) {
-        pass(piece);
+        extendRun(piece);
         continue;
       }
       for (const row of read(piece)) {
         if (isTombstone(row)) {
           const { key } = row;
-          pass({ first: key, last: key, tombstones: 1 });
+          extendRun({ first: key, last: key, tombstones: 1 });
         } else {
-          remember();
+          endRun();
           yield row;
         }
       }
     }
-    remember();
+    endRun();
   }
 
   #add(group: string, added: DeletedRange): void {
@@ -119,7 +121,9 @@ function piecesOf(
   return pieces;
 }
 
-/** Returns what is left of a range on both sides of a key. */
+/**
+ * Returns what is left of a range on both sides of a key. The bounds are just below and above it.
+ */
 function split({ first, last, tombstones }: DeletedRange, key: string): DeletedRange[] {
   const half = tombstones / 2;
   const shorter = key.replace(/.$/su, "");

@@ -1,4 +1,7 @@
-/** Merges a group's stored rows with its unwritten ones, and decodes neither keys nor values. */
+/**
+ * Merges a group's stored rows with the writes in a memtable. Stored rows stay undecoded cursors
+ * into their blocks, so a scan pays only for the rows that its caller reads.
+ */
 import type { Row } from "@mycnet/protocols/sessions";
 import { keyBytes, RowCursor } from "../lsm/block.ts";
 import { sortable } from "../../rows/row_order.ts";
@@ -11,7 +14,9 @@ export function isTombstone(row: ScannedRow): boolean {
   return row instanceof RowCursor ? row.isDeleted : row.value === undefined;
 }
 
-/** Like `overlay`, but also yields the tombstones. */
+/**
+ * Merges two sorted sequences, of which `writes` wins. Unlike `overlay`, it yields tombstones too.
+ */
 export function* newestRows(
   older: Iterable<ScannedRow>,
   writes: Iterator<Row, undefined>,
@@ -21,7 +26,10 @@ export function* newestRows(
   let write = writes.next().value;
   let encodedKey: Uint8Array | undefined;
   const compareWithWrite = (row: ScannedRow, key: string): number => {
-    if (row instanceof RowCursor) return row.compareKey(encodedKey ??= keyBytes(key));
+    if (row instanceof RowCursor) {
+      encodedKey ??= keyBytes(key);
+      return row.compareKey(encodedKey);
+    }
     if (row.key === key) return 0;
     return sortable(row.key) < sortable(key) ? -1 : 1;
   };

@@ -1,11 +1,17 @@
 /**
- * The committed state of one copy of a shard: recent writes in memory, over the stored rows.
+ * The committed rows of one copy of a shard. This is the entry point of the storage engine.
  *
- * Rows move from `dirty` to `flushing` to the database. A failed flush moves them back.
+ * A read looks at these layers, newest first:
+ * 1. `#dirty`, the memtable that takes new writes.
+ * 2. `#flushing`, the previous memtable, while it is being stored. If that fails, its rows become
+ *    dirty again.
+ * 3. The stored rows, an LSM tree in SQLite, through the host's row cache.
  *
- * A snapshot of release 4 may hold rows of later entries, which the new copy then applies again. It
- * skips a difference whose base it lacks, because its row is already newer. The snapshot says up to
- * which entry that can be so; beyond that, a missing base means that the copy has diverged.
+ * Memtables need not be durable, because the replication log keeps every entry until a _checkpoint_
+ * has stored its rows. A backup copy _defers_ entries: it buffers them undecoded, and `catchUp`
+ * moves them into the memtable when a read or a flush needs them.
+ *
+ * Besides rows, a copy holds _receipts_: the results of recent calls, which answer their retries.
  */
 import { decode } from "@mycnet/protocols/codec";
 import {
@@ -30,17 +36,30 @@ import { CountedRanges, type PartialCount } from "./counted_ranges.ts";
 import { DeletedRanges } from "./deleted_ranges.ts";
 import { newestRows, type ScannedRow } from "./group_rows.ts";
 
+/** The pause after a failed flush, in ms. */
 const retryMs = 1000;
 /** A flush that takes longer counts as hung, so that waiting calls do not pile up, in ms. */
 const hungFlushMs = 30_000;
+/** The most bytes of entries that a backup defers. */
 const deferredBytes = 128 * 1024;
-/** The row that holds the last entry whose changes a loaded snapshot may have included. */
+/**
+ * The row that holds the last entry whose changes a loaded snapshot may have included.
+ *
+ * A snapshot of release 4 may hold rows of later entries, which the new copy then applies again. Up
+ * to this entry, a difference whose base is missing is skipped, because its row is already newer.
+ * Beyond it, a missing base means that the copy has diverged.
+ */
 const snapshotEndRow = "s";
-/** Bounds the work of a restart, which rebuilds a whole row from each small difference. */
+/**
+ * Forces a flush, to bound the work of a restart, which rebuilds a whole row from each difference.
+ */
 const maxReplayBytes = 64 * 1024 * 1024;
 /** With this much unwritten data, changes wait for the flush, or are refused if it fails or hangs. */
 const backlogBytes = 16 * 1024 * 1024;
-/** With this much, changes that cannot wait are refused. Those in flight add up to `backlogBytes`. */
+/**
+ * With this much, all changes are refused. It allows for changes in flight, and those that cannot
+ * wait.
+ */
 const refusingBytes = 3 * backlogBytes;
 /** With this much, a copy that cannot write fails rather than exhaust the node's memory. */
 const maxBacklogBytes = 4 * backlogBytes;
@@ -51,9 +70,9 @@ export interface DueRows {
   readonly next: number;
 }
 
-/** Tells when to read some rows again. */
+/** Tells a reader when rows that it has cached may be out of date. */
 export interface RowWatch {
-  /** Set when one of them may have changed. Its reader clears it. */
+  /** Set when a matching row may have changed. The reader clears it. */
   hasChanged: boolean;
   readonly matches: (key: string) => boolean;
 }
@@ -89,11 +108,14 @@ export class ShardCopy implements Disposable {
   });
   /** True if a call has asked for a row since the last flush, which then keeps its rows cached. */
   #isInUse = false;
-  /** The stored rows do not count, and the next flush deletes them. */
+  /** True if the stored rows are obsolete. Reads ignore them, and the next flush deletes them. */
   #storedIsStale: boolean;
+  /** The entry that the stored rows reflect, or -1 if they are only part of a snapshot. */
   #storedSequence = 0;
+  /** The snapshots that are being sent to new copies. */
   readonly #snapshots = new Set<Snapshot>();
   readonly #watches: RowWatch[] = [];
+  /** The number of flushes that are running or queued. */
   #flushes = 0;
   #flushStartedMs = 0;
   #lastFlush: Promise<unknown> = Promise.resolve();
@@ -162,7 +184,10 @@ export class ShardCopy implements Disposable {
     return this.#snapshots.values().map((it) => it.untilRoom(key)).find(Boolean);
   }
 
-  /** Returns a promise if a backup should wait with an entry until rows are written. */
+  /**
+   * Returns a promise if a backup should delay an entry until rows are flushed. See
+   * expanded_rows.ts.
+   */
   untilRoomFor(entry: Uint8Array): Promise<unknown> | undefined {
     return hasDifferences(entry) ? this.#budget.expanded.untilRoom() : undefined;
   }
@@ -191,8 +216,9 @@ export class ShardCopy implements Disposable {
    * and copy it to keep it for long.
    */
   get(key: string): Uint8Array | undefined {
-    const known = this.#unwritten(key);
-    return known !== undefined || this.#storedIsStale ? known?.value : this.#cached.get(key);
+    const unwritten = this.#unwritten(key);
+    if (unwritten !== undefined) return unwritten.value;
+    return this.#storedIsStale ? undefined : this.#cached.get(key);
   }
 
   /**
@@ -205,7 +231,7 @@ export class ShardCopy implements Disposable {
     return this.#cached.prefetch(key);
   }
 
-  /** Like `prefetch`, for a `scan` of about so many rows after a key, and before another. */
+  /** Like `prefetch`, for a `scan` of about `rows` rows between two keys. */
   async prefetchRange(after: string, rows: number, before = "\u{10ffff}"): Promise<void> {
     if (!this.#storedIsStale) await this.#stored.prefetch([after, before], rows).catch(() => {});
   }
@@ -218,13 +244,14 @@ export class ShardCopy implements Disposable {
 
   /** Like `get`, but does not cache the row. */
   peek(key: string): Uint8Array | undefined {
-    const known = this.#unwritten(key);
-    return known !== undefined || this.#storedIsStale ? known?.value : this.#cached.peek(key);
+    const unwritten = this.#unwritten(key);
+    if (unwritten !== undefined) return unwritten.value;
+    return this.#storedIsStale ? undefined : this.#cached.peek(key);
   }
 
   /**
-   * Reads a range in order, without caching it. Take the rows before the next change is applied,
-   * and those of a group before the next `await`.
+   * Reads a range in order, without caching it. Consume the rows before the next change is applied.
+   * If the range is within one group, consume them before the next `await`.
    */
   scan(range: RowRange): Generator<LiveRow> {
     if (groupOfRange(range)) return this.#decoded(this.#scanGroup(range, false));
@@ -239,7 +266,7 @@ export class ShardCopy implements Disposable {
     return this.#withUnwritten(stored, range, true);
   }
 
-  /** Like `scan`, within one group. It decodes only the keys that are read before the next row. */
+  /** Like `scan`, for the keys within one group. Read each key before advancing to the next row. */
   scanKeys(
     range: RowRange,
     isBackward: boolean,
@@ -306,7 +333,8 @@ export class ShardCopy implements Disposable {
   }
 
   #applyBlock(block: Uint8Array, sequence: number): void {
-    // Rows take several times the memory of their block, which the budget must see in time.
+    // Snapshots and encryption need single rows. Those take several times the memory of their
+    // block, so they are decoded at once, for the budget to see them.
     if (this.#snapshots.size > 0 || !this.#stored.takesBlocks) {
       return this.apply({ time: 0, rows: [...rowsOf(block)] }, sequence);
     }
@@ -394,12 +422,12 @@ export class ShardCopy implements Disposable {
   /** Durably stores everything that has been applied, as of at least this sequence number. */
   checkpoint(sequence: number): Promise<void> {
     this.applied = Math.max(this.applied, sequence);
-    return this.#inOrder(() => this.#flush());
+    return this.#afterFlushes(() => this.#flush());
   }
 
   /** Deletes everything. */
   clear(): Promise<void> {
-    return this.#inOrder(() => {
+    return this.#afterFlushes(() => {
       const reason = "the shard was deleted while its snapshot was being read";
       for (const it of this.#snapshots) {
         it.fail(new MycnetError("aborted", reason));
@@ -462,9 +490,13 @@ export class ShardCopy implements Disposable {
     for (const [key, due] of this.#flushing?.dueTimes() ?? []) {
       if (!this.#dirty.has(key)) consider(key, due);
     }
-    for (let count = 4, seen = 0; !this.#storedIsStale; count *= 4) {
+    // Stored rows come in order of their due times, but memtables may have replaced any of them. So
+    // ever more are read, until a further one could change neither result.
+    let seen = 0;
+    for (let count = 4; !this.#storedIsStale; count *= 4) {
       const rows = this.#stored.earliest(count);
       for (const { key, due } of rows.slice(seen)) {
+        // A row without a key ends the read early. No unread row is due before its time.
         if (key === undefined) return { keys, next: Math.min(next, due) };
         if (!this.#dirty.has(key) && !this.#flushing?.has(key)) consider(key, due);
       }
@@ -526,7 +558,8 @@ export class ShardCopy implements Disposable {
     if (grown > 0) this.#budget.grew(grown);
   }
 
-  #inOrder(work: () => Promise<void>): Promise<void> {
+  /** Runs `work` after all earlier flushes. */
+  #afterFlushes(work: () => Promise<void>): Promise<void> {
     this.#flushes++;
     const done = this.#lastFlush.then(work).finally(() => this.#flushes--);
     this.#lastFlush = done.catch(() => {});
@@ -554,7 +587,8 @@ export class ShardCopy implements Disposable {
       this.#budget.expanded.release(this, expandedBytes);
       this.#isInUse = false;
       this.#storedIsStale = false;
-      this.#storedSequence = sequence || (isEmpty ? 0 : -1);
+      const isPartOfSnapshot = sequence === 0 && !isEmpty;
+      this.#storedSequence = isPartOfSnapshot ? -1 : sequence;
       this.problem = undefined;
     } catch (error) {
       memtable.addAll(this.#dirty);

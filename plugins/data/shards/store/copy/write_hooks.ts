@@ -1,15 +1,16 @@
-/** The one place where rows are derived from the changes of a shard's primary. */
+/** Write hooks let features, such as indexes, add their own rows to each change of a primary. */
 import type { PendingChange } from "../replication/change_batch.ts";
 
 /**
- * Returns a change together with the rows that follow from it, so that both commit in one entry.
+ * Returns a change together with the rows that are derived from it, so that both commit in one
+ * entry.
  *
- * It runs before the change is appended, so reads still give the old values. It may throw to refuse
- * the change. The log may refuse it too, so an effect that needs the change belongs in `onCommit`.
+ * It runs before the change is appended, so reads still return the old values. It may throw to
+ * refuse the change. The log may refuse the change too, so side effects belong in `onCommit`.
  */
 export type WriteHook<Cause> = (change: PendingChange, cause?: Cause) => PendingChange;
 
-/** The hooks of one term of a primary. A writer may tell them a change's `Cause`. */
+/** The hooks of one term. A writer may pass them the `Cause` of its change. */
 export class WriteHooks<Cause = never> {
   /** Set while the shard has a backup's cut. It saves the old value of a row that will change. */
   saveForCut: ((key: string) => void) | undefined;

@@ -1,8 +1,9 @@
 /**
- * Keeps a shard readable as of one log entry, the cut of a backup, while it goes on changing.
+ * Keeps a shard readable as of one log entry, the _cut_ of a backup, while it goes on changing.
  *
  * Before a row first changes after the cut, its old value is saved as another row (copy-on-write).
- * Those rows are replicated like any other, so they need no memory and survive a failover.
+ * A _marker_ row says which cut is active. All these rows are replicated like any other, so they
+ * need no memory and survive a failover.
  */
 import { hashText } from "@mycnet/protocols/balancing";
 import { decode, encode } from "@mycnet/protocols/codec";
@@ -15,7 +16,7 @@ import type { PrimaryTerm } from "./primary_term.ts";
 
 const markerRow = "b";
 const savedRows: RowRange = ["b", "c"];
-/** Records, events, idempotency keys and prepared transactions. */
+/** The rows that a backup reads: records, events, idempotency keys and prepared transactions. */
 const rowsOfCut = /^["eit]/;
 /** The saved value of a row that did not exist. No row has this value. */
 const absent = Uint8Array.of(0xc1);
@@ -41,8 +42,11 @@ export class CutRows {
   readonly #term: PrimaryTerm;
   readonly #isRunning: (run: number) => Promise<boolean>;
   #marker: Marker | undefined;
+  /** The prefix of the cut's saved rows. */
   #prefix = "";
-  /** A Bloom filter of the saved rows, if this term has saved them all. It spares a disk read. */
+  /**
+   * A Bloom filter of the saved rows, which spares a disk read. Only the cut's first term has one.
+   */
   #filter: Uint8Array | undefined;
   #inMemory: MemoryCut | undefined;
 
@@ -55,20 +59,22 @@ export class CutRows {
     if (stored !== undefined) this.#adopt(decode(stored) as Marker);
   }
 
-  /** The cut of a backup that cannot write, which may exist beside the stored one. */
+  /** The cut of a backup that cannot write (memory_cut.ts). It may exist beside the stored one. */
   get inMemory(): MemoryCut | undefined {
     return this.#inMemory;
   }
 
   set inMemory(cut: MemoryCut | undefined) {
     this.#inMemory = cut;
-    this.#followWrites();
+    this.#updateWriteHook();
   }
 
   /** Makes the changes so far a cut, which replaces an earlier one. */
   start({ run, attempt }: Cut): void {
     const last = this.#marker;
-    if (last && !last.hasEnded && (last.run - run || last.attempt - attempt) >= 0) {
+    const isOutdated = last !== undefined &&
+      (last.run === run ? last.attempt >= attempt : last.run > run);
+    if (isOutdated && !last.hasEnded) {
       throw new MycnetError("unavailable", "a later backup has started");
     }
     const { lineage } = this.#term.primary;
@@ -109,8 +115,10 @@ export class CutRows {
   }
 
   #markerOf({ run, attempt }: Cut): Marker | undefined {
-    const it = this.#marker;
-    return it?.run === run && it.attempt === attempt && !it.hasEnded ? it : undefined;
+    const marker = this.#marker;
+    return marker?.run === run && marker.attempt === attempt && !marker.hasEnded
+      ? marker
+      : undefined;
   }
 
   #store(marker: Marker | undefined): void {
@@ -121,7 +129,7 @@ export class CutRows {
   #adopt(marker: Marker | undefined): void {
     this.#marker = marker;
     this.#filter = undefined;
-    this.#followWrites();
+    this.#updateWriteHook();
     if (marker === undefined) return;
     this.#prefix = `${markerRow}${marker.run.toString(36)}.${marker.attempt}:`;
     void withoutCallContext(() => this.#cleanUp(marker));
@@ -131,7 +139,7 @@ export class CutRows {
     return this.#marker !== undefined && !this.#marker.hasEnded;
   }
 
-  #followWrites(): void {
+  #updateWriteHook(): void {
     this.#term.hooks.saveForCut = this.#isSaving || this.#inMemory ? this.#save : undefined;
   }
 
@@ -148,15 +156,23 @@ export class CutRows {
     const filter = this.#filter;
     const hash = hashText(key);
     const at = (hash >>> 3) % filterBytes;
-    return filter !== undefined && filter[at] !== (filter[at] |= 1 << (hash & 7));
+    if (filter === undefined) return false;
+    const bit = 1 << (hash & 7);
+    const isNew = (filter[at] & bit) === 0;
+    filter[at] |= bit;
+    return isNew;
   }
 
-  /** Ends the cut of a backup whose node has failed, and deletes the rows of one that has ended. */
+  /**
+   * Runs for as long as a marker is current. For an active cut, it polls whether the backup still
+   * runs, and ends the cut if not. For an ended cut, it deletes the saved rows.
+   */
   async #cleanUp(marker: Marker): Promise<void> {
     const term = this.#term;
     const { host } = this.#type;
     const isCurrent = () => this.#marker === marker && term.isOpen;
-    for (let waits = !marker.hasEnded; isCurrent();) {
+    let waits = !marker.hasEnded;
+    while (isCurrent()) {
       try {
         if (waits) await host.sleep(checkMs, term.primary.signal);
         if (!marker.hasEnded) {

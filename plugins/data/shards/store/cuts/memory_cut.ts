@@ -1,8 +1,8 @@
 /**
- * The cut of a backup that writes nothing, for a cluster whose disks are full.
+ * The _cut_, or point in time, of a backup that writes nothing, for a cluster whose disks are full.
  *
- * It is the shard's committed state, so it has every acknowledged change. If the shard changes after
- * all, the old rows are kept in memory. Unlike the cut of cut_rows.ts, it ends with the term.
+ * The cut is the shard's committed state, so it has every acknowledged change. If a row changes
+ * later, its old value is kept in memory. Unlike the cut of cut_rows.ts, it ends with the term.
  */
 import type { Row } from "@mycnet/protocols/sessions";
 import { MycnetError } from "../../../../../core/mod.ts";

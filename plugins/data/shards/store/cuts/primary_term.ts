@@ -1,4 +1,4 @@
-/** What a cut needs of the store's user, which appends the shard's changes to its log. */
+/** The part of `Term` (shards/term/term.ts) that cuts use. The store may not import that class. */
 import type { ReadRow, Row } from "@mycnet/protocols/sessions";
 import type { ShardPrimary } from "../../../../../core/mod.ts";
 import type { RowRange } from "../../rows/row_order.ts";

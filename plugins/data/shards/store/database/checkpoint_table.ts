@@ -1,9 +1,13 @@
-/** A shard's checkpoint. It is a row of the table `shards`. */
+/**
+ * Stores a shard's _checkpoint_ in the SQLite table `shards`: the last log entry that its stored
+ * rows reflect, and its saved call results. A checkpoint is read in the shape of a `StoredRow`, so
+ * that it can share the code for checksums and encryption.
+ */
 import type { SqlBatch } from "../../../../../core/mod.ts";
 import type { StoredRow } from "./checksums.ts";
 import { type CheckedRow, joinChecksum, type ShardSql } from "./shard_sql.ts";
 
-/** One statement, so that no write can fall between the checkpoint and its checksum. */
+/** Reads a checkpoint with its checksum. One statement, so that no write falls between the two. */
 const select = `SELECT iif(s.type IS NULL, NULL, '') AS key, sequence AS due, sealed,
     receipts AS value, key_id, sum, c.key AS summed FROM (SELECT 1)
     LEFT JOIN shards s ON s.type = ?1 AND s.shard = ?2 ${joinChecksum("''")}`;

@@ -1,8 +1,8 @@
 /**
- * The checksums of checkpoints. SQLite has none of its own.
+ * The checksums of checkpoints, and of rows in the old plain table. SQLite has none of its own.
  *
- * They are in a second table, under the empty key, so a checkpoint that has vanished is noticed too.
- * A trigger clears the checksum of whatever is written.
+ * They are in a second table, so a checkpoint that has vanished is noticed too. A trigger clears
+ * the checksum of whatever is written, and the writer then sets it.
  */
 import { crc32 } from "node:zlib";
 import { hashText } from "@mycnet/protocols/balancing";
@@ -12,6 +12,7 @@ import type { SqlRow, SqlValue } from "../../../../../core/mod.ts";
 export interface StoredRow {
   readonly key: string;
   readonly due: number;
+  /** 1 if the value is encrypted, or else 0. */
   readonly sealed: number;
   readonly value: Uint8Array;
 }
@@ -22,10 +23,11 @@ export interface StoredWrite extends Omit<StoredRow, "value"> {
 }
 
 /**
- * V8 keeps arrays up to this size in its heap. Passing one to native code moves it to a buffer of
- * its own, which takes several times its size until a full collection, so a copy is passed.
+ * Small values are copied here for `crc32`. V8 keeps arrays up to this size in its heap, and
+ * passing one to native code would move it to a buffer of its own, which takes far more memory.
  */
 const scratch = new Uint8Array(64);
+/** The seed for the common case of a row without a due time. */
 const neverDue = hashText("0");
 
 /** Returns a row's checksum. */

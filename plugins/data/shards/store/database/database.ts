@@ -1,4 +1,9 @@
-/** The SQLite databases that hold the stored rows: one on disk, and one in memory. */
+/**
+ * Wraps a SQLite database of the store, on disk or in memory.
+ *
+ * It also detects damage. An error that shows a corrupt file aborts the `damage` signal, upon which
+ * the database's owner (files/disk_file.ts or files/memory_file.ts) replaces it.
+ */
 import { DatabaseSync } from "node:sqlite";
 import {
   type BackgroundDatabase,
@@ -58,7 +63,7 @@ export class ShardDatabase implements AsyncDisposable {
   readonly keyId: string;
   /** The shards whose rows are intact but do not fit their log, as `type/shard`. */
   readonly diverged: Set<string> = new Set();
-  /** The size from which those of the caches are derived, in bytes. */
+  /** The base size for the caches of its blocks, in bytes. */
   readonly cacheBytes: number;
   /** True once it is disposed. */
   isClosed = false;
@@ -93,7 +98,7 @@ export class ShardDatabase implements AsyncDisposable {
     return Number(this.all(`PRAGMA ${name}`)[0][name]);
   }
 
-  /** Gives some free pages of an in-memory database to the allocator. Returns true if more are left. */
+  /** Releases some free pages of an in-memory database. Returns true if more are left. */
   releasePages(): boolean {
     this.all(`PRAGMA incremental_vacuum(${releasedPages})`);
     return this.all("PRAGMA freelist_count")[0].freelist_count !== 0;
@@ -106,7 +111,7 @@ export class ShardDatabase implements AsyncDisposable {
       database.exec(`BEGIN IMMEDIATE; ${statements} COMMIT`);
     } catch (error) {
       rollBack(database);
-      throw this.#noted(error);
+      throw this.#translateError(error);
     }
   }
 
@@ -120,7 +125,7 @@ export class ShardDatabase implements AsyncDisposable {
 
   /** As `BackgroundDatabase.write`. */
   write(batches: readonly SqlBatch[]): Promise<void> {
-    return this.file.write(batches).catch((error) => Promise.reject(this.#noted(error)));
+    return this.file.write(batches).catch((error) => Promise.reject(this.#translateError(error)));
   }
 
   /** Returns the result of a query, which runs on the event loop. */
@@ -128,21 +133,23 @@ export class ShardDatabase implements AsyncDisposable {
     try {
       return this.statement(sql).all(...values);
     } catch (error) {
-      throw this.#noted(error);
+      throw this.#translateError(error);
     }
   }
 
   /** Like `all`, but in the background if the database can do that. */
   async read(sql: string, values: readonly SqlValue[]): Promise<SqlRow[]> {
     if (this.file.read === undefined) return this.all(sql, ...values);
-    return await this.file.read(sql, values).catch((error) => Promise.reject(this.#noted(error)));
+    return await this.file.read(sql, values).catch((error) =>
+      Promise.reject(this.#translateError(error))
+    );
   }
 
   /** As `BackgroundDatabase.lookUp`. */
   async lookUp(sql: string, keys: readonly number[], visitor: BlobVisitor): Promise<void> {
     if (this.file.lookUp !== undefined) {
       const visited = this.file.lookUp(sql, keys, visitor);
-      return await visited.catch((error) => Promise.reject(this.#noted(error)));
+      return await visited.catch((error) => Promise.reject(this.#translateError(error)));
     }
     await Promise.all(keys.map(async (key) => {
       const [row] = await this.read(sql, [key]);
@@ -160,7 +167,8 @@ export class ShardDatabase implements AsyncDisposable {
     await this.file[Symbol.asyncDispose]();
   }
 
-  #noted(error: unknown): unknown {
+  /** Returns the error to throw, after noting any damage that it shows. */
+  #translateError(error: unknown): unknown {
     return isDamage(error) ? this.damaged(textOf(error)) : error;
   }
 }

@@ -1,11 +1,15 @@
 /**
- * The tables of `sessions.db`. The text of each definition is a part of the format: a release takes
- * a file that lacks one for damaged. So `rows` and its triggers exist too, although they stay unused.
+ * The tables of `sessions.db`.
+ *
+ * The exact text of each definition is part of the format: a release treats a file that lacks one
+ * as damaged. That is why the old table `rows` and its triggers are still created, although unused.
  */
 import type { SqlDatabase } from "../../../../../core/mod.ts";
 import { formatVersions } from "../../../../shared/storage/formats.ts";
 
-/** The checkpoints. A shard's `key_id` is a note of its state keys, as in `database_keys.ts`. */
+/**
+ * The checkpoints, and the old table. `key_id` lists a shard's state keys (see `database_keys.ts`).
+ */
 const baseSchema = `
   CREATE TABLE shards (
     type TEXT, shard INTEGER, sequence INTEGER, key_id TEXT, receipts BLOB, sealed INTEGER,
@@ -61,7 +65,7 @@ export function schemaPartsOf(database: SqlDatabase): (keyof typeof schema)[] {
   return hasChecksums ? ["base", "checksums"] : ["base"];
 }
 
-/** SQLite keeps the definitions as text, and accepts many damaged ones. */
+/** True if the file has the expected definitions. SQLite itself accepts many damaged ones. */
 export function isSchemaIntact(database: SqlDatabase): boolean {
   const stored = definitionsOf(database).map((it) => `${it};`);
   const expected = schemaPartsOf(database).map((it) => schema[it]).join("");

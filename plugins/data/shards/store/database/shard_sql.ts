@@ -52,7 +52,10 @@ export class ShardSql implements ShardName {
     }));
   }
 
-  /** Checks the result of a query with `joinChecksum`. Returns undefined if it found no row. */
+  /**
+   * Checks a result of a query with `joinChecksum`, whose `summed` is the checksum's key. Returns
+   * undefined if the query found no row.
+   */
   checked(found: SqlRow): CheckedRow | undefined {
     if (found.key !== found.summed) throw this.damaged("a row or its checksum is missing");
     if (found.key === null) return undefined;
@@ -75,7 +78,9 @@ export class ShardSql implements ShardName {
   }
 }
 
-/** Returns the shards that any table knows. A table that cannot be read is reported as damage. */
+/**
+ * Returns the shards that appear in any of the tables. It skips a damaged table, after noting that.
+ */
 export function storedShardsOf(
   database: ShardDatabase,
   tables: readonly string[] = ["shards", "checksums", "trees", "sstables"],
@@ -86,7 +91,7 @@ export function storedShardsOf(
       ORDER BY type, shard LIMIT 1`;
     const after = (type: SqlValue, shard: SqlValue): SqlRow | undefined =>
       unlessDamaged(() => database.all(next, type, shard)[0]);
-    // Damaged keys can lead in a circle.
+    // Damaged keys could make the loop return to an earlier shard forever.
     const seen = new Set<string>();
     for (let it = after("", 0); it !== undefined; it = after(it.type, it.shard)) {
       const key = `${it.type}/${it.shard}`;

@@ -1,8 +1,9 @@
 /**
  * Frees the space of deleted and replaced rows, before a database shrinks.
  *
- * The merges that follow a flush count rows, since a write does not read the row that it replaces.
- * So they miss a few large rows among many small ones. Partitions that may hide some are read here.
+ * A write does not know the size of the row that it replaces, so the merges after a flush go by
+ * numbers of rows. They miss a few large dead rows among many small live ones. This pass measures
+ * the partitions that may be _sparse_ in that way, and merges those that are.
  */
 import type { Host } from "../../../../../core/mod.ts";
 import type { ShardDatabase } from "../database/database.ts";
@@ -28,7 +29,8 @@ export async function compact(
 ): Promise<boolean> {
   const shards = StoredRows.openedOf(database);
   for (const rows of shards) await rows.merge();
-  // The longest unchanged come first, since further writes get a partition merged anyway.
+  // Partitions that have long been unchanged come first. Further writes get the others merged
+  // anyway.
   const candidates = shards.flatMap(candidatesOf).sort((a, b) => a.newestSstable - b.newestSstable);
   let missesLeft: number = isIdle ? maxMisses.idle : maxMisses.busy;
   for (const { rows, low } of candidates) {

@@ -1,4 +1,10 @@
-/** The life of `sessions.db`: opening, converting and scrubbing it, and replacing it when it is damaged. */
+/**
+ * Manages the file `sessions.db`.
+ *
+ * It opens the file, has an older format converted, and _scrubs_ it daily: it reads every row to
+ * find damage early. When damage is found, it closes all shards, copies the intact rows to a new
+ * file, and swaps the files. The replication log then rebuilds the damaged shards.
+ */
 import {
   backOff,
   type Databases,
@@ -23,7 +29,7 @@ const retries = { initial: 1000, cap: 60_000, least: 0.5 } as const;
 /** The dependencies of {@linkcode DiskFile}. */
 export interface DiskFileDependencies extends ConversionDependencies {
   readonly databases: Databases;
-  /** The size from which those of the caches are derived, in bytes. */
+  /** The base size for the caches of the database's blocks, in bytes. */
   readonly cacheBytes: number;
   /** Resolves once no shard uses the present database any more. */
   release(): Promise<unknown>;
@@ -94,7 +100,10 @@ export class DiskFile implements AsyncDisposable {
   async #run(): Promise<void> {
     const { host, release } = this.#dependencies;
     const { signal } = this.#stopped;
-    for (let failures = 0, damage = ""; !signal.aborted;) {
+    let failures = 0;
+    // The original cause. `problem` also gets the errors of failed repairs.
+    let damage = "";
+    while (!signal.aborted) {
       if (this.problem === undefined) {
         await this.#scrubUntilDamaged(this.#database!);
         if (signal.aborted) return;

@@ -10,7 +10,10 @@ import { eraseOldData } from "../../../../shared/storage/erase_old_data.ts";
 import { fileName, type ShardDatabase } from "../database/database.ts";
 import { DecryptedRows } from "../stored/decrypted_rows.ts";
 
-/** A page is written and then merged, each time to the write-ahead log and to the file. */
+/**
+ * A rewritten page takes this many times its size: a write and a merge, each in the WAL and the
+ * file.
+ */
 const copiesOfPage = 4;
 
 /**
@@ -47,7 +50,7 @@ export class KeyRewrite {
     if (opener === undefined) return;
     const isCurrent = shardKeyNotes(database).every((it) => it === keyId);
     if (isCurrent && !hasOldShardData(database, keyId)) return;
-    // The mark of a former key would be wrong if the rotation were called off.
+    // Clear the mark that old data is erased. It would be wrong if the rotation were called off.
     markShardDataErased(database, "");
     await this.#rewriteShards();
     if (keyId === "") return;

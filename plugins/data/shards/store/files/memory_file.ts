@@ -30,7 +30,7 @@ export class MemoryFile implements AsyncDisposable {
       this.#database = this.#open();
       await this.#release();
     };
-    // Not at once: the shard that has found the damage is still on the stack.
+    // The replacement is deferred, since the shard that has found the damage is still on the stack.
     const replaceSoon = (): void => void Promise.resolve().then(replace).catch(() => {});
     database.damage.addEventListener("abort", replaceSoon, { once: true });
     return database;

@@ -47,7 +47,10 @@ export class Shrinker implements Disposable {
     try {
       await this.#shrink(isIdle);
       this.#pauseMs = pauseMs;
-      if (isIdle && !this.#hasChanged) return void (this.#timer = undefined);
+      if (isIdle && !this.#hasChanged) {
+        this.#timer = undefined;
+        return;
+      }
     } catch (error) {
       if (this.#isStopped) return;
       this.#pauseMs = Math.min(maxPauseMs, 2 * this.#pauseMs);

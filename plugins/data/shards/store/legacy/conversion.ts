@@ -1,10 +1,11 @@
 /**
- * Converts a `sessions.db` of version 1 before its shards open, and finishes the conversion that an
+ * Converts a `sessions.db` of version 1 before its shards open, or finishes a conversion that an
  * earlier release has begun. It converts all shards, also those of types that are not hosted.
  *
- * A shard's rows are copied from the plain table to an LSM tree, page by page and as they are stored,
- * so no state key is needed. The table stays the truth until the last write marks the tree as complete.
- * After a crash or a full disk, that shard therefore only starts again.
+ * Version 1 has its rows in a plain SQL table (plain_table.ts). Each shard's rows are copied to an
+ * LSM tree, page by page and still encrypted, so no state key is needed. The table remains
+ * authoritative until a last write marks the tree as complete. After a crash or a full disk, that
+ * shard's copying simply starts again.
  */
 import {
   backOff,
@@ -155,12 +156,15 @@ export class Conversion {
     if (!parts.includes("trees")) database.changeSchema(schema.trees);
   }
 
-  /** The table keeps its rows until the tree has all of them, so a shard needs its size again. */
+  /**
+   * Checks that the disk can hold a shard twice, since the table keeps its rows until the tree is
+   * done.
+   */
   async #makeRoom(shard: ShardSql, table: PlainTable, tree: StoredTree): Promise<void> {
     // An earlier release may have changed the table since it copied these rows.
     if (tree.version.sstables.length > 0) await tree.erase();
     if (!table.hasRows()) return;
-    // Adding up the rows reads them, which a disk with plenty of room is spared.
+    // The estimate reads all rows, so it is skipped if the disk clearly has room.
     if (spareBytes(this.#dependencies.databases) > 2 * this.#database.liveBytes) return;
     const bytes = this.#neededBytes.get(shard.label) ?? await this.#estimateTreeBytes(table);
     this.#neededBytes.set(shard.label, bytes);
@@ -176,7 +180,7 @@ export class Conversion {
     return pageOverhead * total;
   }
 
-  /** @throws `unavailable` if writing so much would use the disk's reserve. */
+  /** @throws `unavailable` if writing `bytes` would use the disk's reserve. */
   #checkRoom({ label }: ShardSql, bytes: number): void {
     const roomBytes = spareBytes(this.#dependencies.databases) + this.#database.unusedBytes;
     if (bytes <= roomBytes) return;

@@ -14,7 +14,9 @@ const pageBytes = 512 * 1024;
 const pageRows = 1024;
 /** Larger values are read one at a time, because each may hold a megabyte. */
 const inlineBytes = 2048;
-/** The keys that a salvage lists at once. It loses the rest of the shard with such a list. */
+/**
+ * The keys that a salvage lists at once. Few, since a damaged list ends the salvage of its shard.
+ */
 const listedKeys = 32;
 /** The rows that one statement measures or deletes. */
 const stepRows = 2048;
@@ -23,7 +25,7 @@ const range = `WHERE ${ofShard} AND key > ?3 ORDER BY key LIMIT ?4`;
 const sql = {
   row: `SELECT r.key, due, sealed, value, sum, c.key AS summed FROM (SELECT 1)
     LEFT JOIN rows r ON r.type = ?1 AND r.shard = ?2 AND r.key = ?3 ${joinChecksum("?3")}`,
-  // One result row, since each costs more than the stored row's other work. No key has a line break.
+  // Concatenates a page into one result row, since result rows are costly. No key has a line break.
   page: `SELECT * FROM (
       SELECT group_concat(key, char(10)) AS keys, group_concat(length(value)) AS lengths,
         group_concat(iif(due, due, 0)) AS dues, group_concat(sealed, '') AS sealed,
@@ -91,7 +93,7 @@ export class PlainTable {
     return this.#sql.all(sql.unlisted).length > 0;
   }
 
-  /** Deletes the first rows, and at last the checksums of vanished ones. */
+  /** Deletes the first rows. Once none is left, it also deletes the checksums of vanished rows. */
   deleteSome(): Promise<void> {
     const { database, type, shard } = this.#sql;
     const statements = [sql.deleteSome, sql.deleteOrphans];
@@ -120,7 +122,7 @@ export class PlainTable {
   }
 }
 
-/** Parses a list of numbers. That of damaged rows may be malformed, and is then empty. */
+/** Parses a comma-separated list of numbers. Returns none if damage has made it malformed. */
 function numbersOf(list: SqlValue): number[] {
   try {
     return JSON.parse(`[${list}]`);

@@ -1,4 +1,7 @@
-/** Salvages a database whose conversion has found damage, so that some shards are in the plain table. */
+/**
+ * Salvages a database that turned out to be damaged during its conversion (conversion.ts). Each
+ * shard is then either in the old plain table or in its new tree. See repair/salvage.ts.
+ */
 import type { StoredRow } from "../database/checksums.ts";
 import { type ShardDatabase, unlessDamaged } from "../database/database.ts";
 import { schemaPartsOf } from "../database/schema.ts";
@@ -18,7 +21,8 @@ export async function salvageUnconverted(
   signal: AbortSignal,
 ): Promise<string[] | "all"> {
   const parts = schemaPartsOf(from.file.database);
-  // The damage has kept the rows from being listed, so nothing tells which are missing.
+  // Without the list of keys in `checksums`, missing rows cannot be detected. All shards count as
+  // lost.
   if (!parts.includes("checksums")) return "all";
   const sources = parts.includes("trees")
     ? storedShardsOf(from).map(sourceOf)
@@ -60,16 +64,15 @@ function tableSource(shard: ShardSql): ShardSource {
 /** Reads the rows one by one, and replaces each damaged one by a note of its key. */
 function* readableRows(table: PlainTable): Generator<StoredRow> {
   const starts = new Set<string>();
-  // Damaged keys can lead in a circle.
-  for (let after: string | undefined = ""; after !== undefined && !starts.has(after);) {
-    const start: string = after;
-    starts.add(start);
-    const keys = unlessDamaged(() => table.keysAfter(start));
+  let after = "";
+  // Damaged keys could make the loop return to an earlier start forever.
+  while (!starts.has(after)) {
+    starts.add(after);
+    const keys = unlessDamaged(() => table.keysAfter(after));
     if (keys === undefined) yield unreadableNote(unnamedRows);
-    for (const key of keys ?? []) {
-      yield unlessDamaged(() => table.row(key)) ?? unreadableNote(key);
-    }
-    after = keys?.at(-1);
+    if (keys === undefined || keys.length === 0) break;
+    for (const key of keys) yield unlessDamaged(() => table.row(key)) ?? unreadableNote(key);
+    after = keys.at(-1)!;
   }
   // A row whose checksum has vanished is in none of those pages.
   if (unlessDamaged(() => table.hasUnlistedRows()) !== false) {

@@ -13,6 +13,11 @@ import type { Row } from "@mycnet/protocols/sessions";
 import { allocate, copyOf } from "../../../../../core/mod.ts";
 import type { StoredRow } from "../database/checksums.ts";
 
+/** The offsets of the fields in a row's header. The checksum is at 0. */
+const hashOffset = 4;
+const valueLengthOffset = 8;
+const keyLengthOffset = 12;
+const flagsOffset = 14;
 const headerBytes = 15;
 const dueBytes = 8;
 const flags = { deleted: 1, sealed: 2, hasDue: 4 } as const;
@@ -27,7 +32,9 @@ export interface SearchKey {
   readonly hash: number;
 }
 
-/** Encodes a key for one search. It is in a slab, since a buffer would cost more than the search. */
+/**
+ * Encodes a key for one search. It shares a slab, since allocating would cost more than the search.
+ */
 export function keyBytes(key: string): Uint8Array {
   const bytes = allocate(utf8Length(key));
   writeUtf8(bytes, 0, key);
@@ -61,17 +68,17 @@ export function encodeRows(
     if (keyLength > 0xffff) {
       throw new RangeError(`a row's key has ${keyLength} bytes`);
     }
-    view.setUint32(start + 4, hashText(key), true);
-    view.setUint32(start + 8, value?.length ?? 0, true);
-    view.setUint16(start + 12, keyLength, true);
-    if (sealed) block[start + 14] |= flags.sealed;
-    if (value === undefined) block[start + 14] |= flags.deleted;
+    view.setUint32(start + hashOffset, hashText(key), true);
+    view.setUint32(start + valueLengthOffset, value?.length ?? 0, true);
+    view.setUint16(start + keyLengthOffset, keyLength, true);
+    if (sealed) block[start + flagsOffset] |= flags.sealed;
+    if (value === undefined) block[start + flagsOffset] |= flags.deleted;
     else block.set(value, keyStart + keyLength);
     if (due > 0) {
-      block[start + 14] |= flags.hasDue;
+      block[start + flagsOffset] |= flags.hasDue;
       view.setFloat64(start + headerBytes, due, true);
     }
-    view.setUint32(start, crc32(block.subarray(start + 4, end)), true);
+    view.setUint32(start, crc32(block.subarray(start + hashOffset, end)), true);
     start = end;
   }
   return block;
@@ -133,11 +140,14 @@ export class RowCursor {
       this.blockNumber++;
       this.end = 0;
     }
+    // The next row starts where the current one ends.
     const { block, end: start } = this;
     this.start = start;
-    this.keyStart = start + headerBytes + (block[start + 14] & flags.hasDue ? dueBytes : 0);
-    this.keyEnd = this.keyStart + (block[start + 12] | block[start + 13] << 8);
-    this.end = this.keyEnd + uint32At(block, start + 8);
+    this.keyStart = start + headerBytes +
+      (block[start + flagsOffset] & flags.hasDue ? dueBytes : 0);
+    this.keyEnd = this.keyStart +
+      (block[start + keyLengthOffset] | block[start + keyLengthOffset + 1] << 8);
+    this.end = this.keyEnd + uint32At(block, start + valueLengthOffset);
     return true;
   }
 
@@ -146,17 +156,17 @@ export class RowCursor {
   }
 
   get hash(): number {
-    return uint32At(this.block, this.start + 4);
+    return uint32At(this.block, this.start + hashOffset);
   }
 
   /** True if the row is a tombstone, which hides the older versions of its key. */
   get isDeleted(): boolean {
-    return (this.block[this.start + 14] & flags.deleted) !== 0;
+    return (this.block[this.start + flagsOffset] & flags.deleted) !== 0;
   }
 
   get due(): number {
     const { block, start } = this;
-    if ((block[start + 14] & flags.hasDue) === 0) return 0;
+    if ((block[start + flagsOffset] & flags.hasDue) === 0) return 0;
     for (let at = 0; at < dueBytes; at++) {
       scratch.setUint8(at, block[start + headerBytes + at]);
     }
@@ -166,7 +176,8 @@ export class RowCursor {
   /** True if the row matches its checksum. */
   get isIntact(): boolean {
     const { block, start, end } = this;
-    return end <= block.length && crc32(block.subarray(start + 4, end)) === uint32At(block, start);
+    return end <= block.length &&
+      crc32(block.subarray(start + hashOffset, end)) === uint32At(block, start);
   }
 
   /** Returns a copy of the row, or undefined for a tombstone. */
@@ -196,7 +207,7 @@ export class RowCursor {
   }
 
   #rowWith(key: string, value: Uint8Array): StoredRow {
-    const sealed = this.block[this.start + 14] & flags.sealed ? 1 : 0;
+    const sealed = this.block[this.start + flagsOffset] & flags.sealed ? 1 : 0;
     return { key, due: this.due, sealed, value };
   }
 }
@@ -222,6 +233,7 @@ export class BackwardCursor extends RowCursor {
       const rows = RowCursor.over(this.block);
       while (rows.next()) this.#starts.push(rows.start);
     }
+    // The base class reads the row that starts at `end`.
     this.end = this.#starts.pop()!;
     return super.next();
   }

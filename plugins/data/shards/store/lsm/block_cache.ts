@@ -1,10 +1,10 @@
-/** A cache of blocks, which forgets the oldest first. */
+/** A cache of SSTable blocks. It evicts in the order of insertion (FIFO). */
 import { ChurnMap } from "@mycnet/protocols/churn-map";
 
 /** The estimated memory of an entry besides its bytes. */
 const overheadBytes = 256;
 
-/** A cached block. Its holder needs no further lookup, and does not keep the block in memory. */
+/** A cache slot. Keeping it saves later lookups, but does not keep an evicted block in memory. */
 export interface CacheEntry {
   readonly id: number;
   /** Undefined once it has left the cache. */
@@ -34,7 +34,7 @@ export class BlockCache {
     this.#entries.set(id, { id, block });
     this.#bytes += block.length + overheadBytes;
     if (this.#bytes <= this.#maxBytes) return;
-    // Several at once, since finding the oldest entry takes a while after many deletions.
+    // Evict an eighth at once, since finding the oldest entry is slow after many deletions.
     for (const oldest of this.#entries.values()) {
       if (this.#bytes <= this.#maxBytes * 7 / 8) break;
       this.delete(oldest.id);

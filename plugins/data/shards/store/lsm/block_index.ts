@@ -7,7 +7,10 @@
 import { crc32 } from "node:zlib";
 import { compareBytes, uint32At } from "./block.ts";
 
+const countBytes = 4;
+/** A block's entry is its checksum, and then the position at which its last key ends. */
 const entryBytes = 8;
+const keyEndOffset = 4;
 /** With these, a filter passes 0.3% of the absent keys. */
 const filterBitsPerKey = 12;
 const filterProbes = 8;
@@ -23,7 +26,7 @@ export function encodeIndex(
   blocks: readonly IndexedBlock[],
   hashes: readonly number[],
 ): Uint8Array {
-  let keyEnd = 4 + blocks.length * entryBytes;
+  let keyEnd = entryStart(blocks.length);
   const filterStart = blocks.reduce((sum, it) => sum + it.lastKey.length, keyEnd);
   const filterBytes = Math.ceil(hashes.length * filterBitsPerKey / 8) + 8;
   const index = new Uint8Array(filterStart + filterBytes);
@@ -32,8 +35,8 @@ export function encodeIndex(
   blocks.forEach(({ bytes, lastKey }, at) => {
     index.set(lastKey, keyEnd);
     keyEnd += lastKey.length;
-    view.setUint32(4 + at * entryBytes, crc32(bytes), true);
-    view.setUint32(8 + at * entryBytes, keyEnd, true);
+    view.setUint32(entryStart(at), crc32(bytes), true);
+    view.setUint32(entryStart(at) + keyEndOffset, keyEnd, true);
   });
   for (const hash of hashes) {
     for (let probe = 0; probe < filterProbes; probe++) {
@@ -46,7 +49,7 @@ export function encodeIndex(
 
 /** Returns the checksum of a block. */
 export function checksumAt(index: Uint8Array, block: number): number {
-  return uint32At(index, 4 + block * entryBytes);
+  return uint32At(index, entryStart(block));
 }
 
 /** Returns the position of the Bloom filter. */
@@ -72,15 +75,20 @@ export function blockFor(index: Uint8Array, count: number, key: Uint8Array): num
     const middle = (low + high) >>> 1;
     const start = keyStartOf(index, middle);
     const end = keyStartOf(index, middle + 1);
-    if (compareBytes(index, start, end, key, 0, key.length) < 0) {
-      low = middle + 1;
-    } else high = middle;
+    if (compareBytes(index, start, end, key, 0, key.length) < 0) low = middle + 1;
+    else high = middle;
   }
   return low;
 }
 
+function entryStart(block: number): number {
+  return countBytes + block * entryBytes;
+}
+
+/** The first key follows the entries. Each other key starts where the previous one ends. */
 function keyStartOf(index: Uint8Array, block: number): number {
-  return block === 0 ? 4 + uint32At(index, 0) * entryBytes : uint32At(index, block * entryBytes);
+  if (block === 0) return entryStart(uint32At(index, 0));
+  return uint32At(index, entryStart(block - 1) + keyEndOffset);
 }
 
 /** Double hashing (Kirsch and Mitzenmacher, 2006), with the rotated hash as the second one. */

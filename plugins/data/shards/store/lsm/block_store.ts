@@ -1,4 +1,9 @@
-/** The table of blocks that all shards of a database share, with its caches. It checks nothing. */
+/**
+ * Reads and caches the blocks of SSTables, which all shards of a database keep in one SQLite table.
+ *
+ * `read` blocks the event loop. The other reads run on a background thread. Checksums are verified
+ * by the caller, sstable.ts.
+ */
 import type { SqlBatch, SqlRow, SqlValue } from "../../../../../core/mod.ts";
 import { Semaphore } from "../../../../shared/collections/semaphore.ts";
 import type { ShardDatabase } from "../database/database.ts";
@@ -6,15 +11,16 @@ import { BlockCache } from "./block_cache.ts";
 
 /** The most blocks that one background read fetches for lookups. */
 const batchBlocks = 64;
-/** A merge holds its input and its output in memory. */
+/** The most merges at a time. Each holds its input and its output in memory. */
 const maxMerges = 2;
-/** Counts and scrubs hold a whole partition each. */
+/** The most calls of `borrow` at a time. Counts and scrubs hold a whole partition each. */
 const maxLoans = 2;
 
 const sql = {
   one: "SELECT data FROM blocks WHERE id = ?",
-  // One result row, since each costs more than reading a block. The subquery looks each block up from
-  // the root as `one` does, so a scrub finds the same damage. OFFSET keeps it from running twice.
+  // Concatenates the blocks into one result row, since a result row costs more than reading a
+  // block. The subquery looks each block up from the root as `one` does, so a scrub finds the same
+  // damage. OFFSET keeps SQLite from running the subquery twice.
   many: `SELECT group_concat(id) AS ids, group_concat(length(data)) AS lengths,
       CAST(group_concat(data, '') AS BLOB) AS data
     FROM (
@@ -139,14 +145,17 @@ function blocksOf([found]: readonly SqlRow[]): Map<number, Uint8Array> {
   return blocks;
 }
 
-/** Frees the buffer of these views, unless it holds more. */
+/** Frees the buffer behind these views, unless other data shares it. */
 function free(blocks: readonly Uint8Array[]): void {
   const buffer = blocks[0]?.buffer;
   const bytes = blocks.reduce((sum, it) => sum + it.length, 0);
   if (buffer instanceof ArrayBuffer && buffer.byteLength === bytes) buffer.transfer(0);
 }
 
-/** Returns the statement that stores blocks, each as its id, type, shard and bytes. It takes their buffers. */
+/**
+ * Returns the statement that stores blocks. It takes ownership of their buffers.
+ * @param values the id, type, shard and bytes of each block.
+ */
 export function insertBlocks(values: readonly SqlValue[]): SqlBatch {
   return { sql: "INSERT INTO blocks VALUES (?, ?, ?, ?)", width: 4, values, isGiven: true };
 }

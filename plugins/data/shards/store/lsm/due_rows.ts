@@ -1,4 +1,9 @@
-/** Reads a tree's rows in the order of their due times, by merging the lists of its SSTables. */
+/**
+ * Reads a tree's rows in the order of their _due times_, at which their timers or expiry must fire.
+ *
+ * Each SSTable lists its keys by due time. This is a k-way merge of those lists, which skips the
+ * rows that a newer SSTable has replaced.
+ */
 import { type RowCursor, searchKey } from "./block.ts";
 import type { Partition } from "./partition.ts";
 import type { Sstable } from "./sstable.ts";
@@ -6,15 +11,17 @@ import type { Sstable } from "./sstable.ts";
 /** The most replaced rows that are skipped at once, since their reads block the event loop. */
 const maxSkipped = 512;
 
-/** A row that has a due time. Without a key, it is a pause: no further row is due earlier. */
+/**
+ * A row that has a due time. Without a key it is a _pause_, after which no row is due before `due`.
+ */
 export interface DueRow {
   readonly key: string | undefined;
   readonly due: number;
 }
 
-/** The due rows of one SSTable. Most are never read, since their first row is due later. */
+/** A cursor over one SSTable's due rows. It reads no block until its first row is needed. */
 class DueList {
-  /** That of the current row. */
+  /** The due time of the current row. */
   due: number;
   /** True once the current row is known not to be replaced. */
   isLive = false;
@@ -33,7 +40,7 @@ class DueList {
     return this.#cursor.key;
   }
 
-  /** Looks whether a newer SSTable has replaced the current row. */
+  /** Sets `isLive`, by whether a newer SSTable has replaced the current row. */
   check(): void {
     const key = searchKey(this.key);
     this.isLive = !this.#newer.some((it) => it.find(key) !== undefined);
@@ -46,7 +53,7 @@ class DueList {
     this.#hasPassedLiveRow ||= this.isLive;
     this.isLive = false;
     this.due = hasMore ? cursor.due : Infinity;
-    // A replaced row stays replaced, so later versions of the tree need not check it again.
+    // Replaced rows at the start stay replaced, so later versions of the tree can begin after them.
     if (this.#hasPassedLiveRow) return;
     const position = { due: this.due, block: cursor.blockNumber, offset: cursor.start };
     this.#sstable.firstDue = hasMore ? position : undefined;
@@ -57,11 +64,14 @@ class DueList {
   }
 }
 
-/** Yields the live rows that have a due time, the earliest first, with pauses between them. */
+/**
+ * Yields the live rows that have a due time, earliest first. It yields a pause after many skips.
+ */
 export function* dueRows(partitions: readonly Partition[]): Generator<DueRow> {
   const lists = partitions.flatMap(({ sstables }) =>
     sstables.flatMap((it, at) => it.firstDue ? [new DueList(it, sstables.slice(0, at))] : [])
   );
+  // The list with the earliest row is kept last.
   lists.sort((a, b) => b.due - a.due);
   let skipped = 0;
   while (lists.length > 0) {

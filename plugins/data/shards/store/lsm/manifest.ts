@@ -1,8 +1,9 @@
 /**
- * The tables that say which SSTables a shard has.
+ * The manifest of an LSM tree: the two SQLite tables that say which SSTables a shard has.
  *
- * `sstables` has the summary of each. `trees` has a digest of those summaries, which shows one that
- * has vanished. A tree is incomplete while a conversion fills it.
+ * `sstables` has the summary of each. `trees` has a digest, the XOR of the summaries' checksums,
+ * which reveals a summary that has vanished. The digest also says whether the tree is _complete_,
+ * which it is not while a conversion fills it.
  */
 import { crc32 } from "node:zlib";
 import { decode, encode } from "@mycnet/protocols/codec";
@@ -11,7 +12,7 @@ import type { ShardDatabase } from "../database/database.ts";
 import type { ShardName } from "../database/shard_sql.ts";
 import type { SstableSummary } from "./sstable.ts";
 
-/** The part of the digest that protects the mark of a complete tree. */
+/** XORed into the digest of a complete tree. A plain flag could be flipped by damage unnoticed. */
 const completeMark = 0x5bd1e995;
 const ofShard = "WHERE type = ? AND shard = ?";
 
@@ -70,11 +71,11 @@ export class Manifest {
     });
     const deleted = removed.flatMap(({ id }) => [...this.#key, id]);
     const tree = [...this.#key, isComplete ? digest ^ completeMark : digest];
-    return [{ sql: `DELETE FROM sstables ${ofShard} AND id = ?`, width: 3, values: deleted }, {
-      sql: "INSERT INTO sstables VALUES (?, ?, ?, ?, ?)",
-      width: 5,
-      values: inserted,
-    }, { sql: "INSERT OR REPLACE INTO trees VALUES (?, ?, ?)", width: 3, values: tree }];
+    return [
+      { sql: `DELETE FROM sstables ${ofShard} AND id = ?`, width: 3, values: deleted },
+      { sql: "INSERT INTO sstables VALUES (?, ?, ?, ?, ?)", width: 5, values: inserted },
+      { sql: "INSERT OR REPLACE INTO trees VALUES (?, ?, ?)", width: 3, values: tree },
+    ];
   }
 
   /** Returns the statement that deletes an empty tree. */

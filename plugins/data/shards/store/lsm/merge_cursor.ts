@@ -1,4 +1,4 @@
-/** Reads several sorted runs as one. */
+/** A k-way merge of sorted runs. Where several runs have a key, the newest one wins. */
 import { keyBytes, type RowCursor } from "./block.ts";
 import type { Sstable } from "./sstable.ts";
 
@@ -33,6 +33,7 @@ export class MergeCursor {
     const sources = this.#sources;
     if (this.#hasStarted && sources.length > 0) {
       const { cursor } = sources[0];
+      // Skip the older versions of the key that was just returned.
       while (sources.length > 1 && sources[1].cursor.compare(cursor) === 0) {
         this.#advance(1);
       }
@@ -49,16 +50,20 @@ export class MergeCursor {
     return row;
   }
 
+  /** Moves a source to its next row, and restores the order of the sources. */
   #advance(from: number): void {
     const sources = this.#sources;
     const source = sources[from];
-    if (!source.cursor.next()) return void sources.splice(from, 1);
+    if (!source.cursor.next()) {
+      sources.splice(from, 1);
+      return;
+    }
     const place = this.#placeOf(source, from);
     for (let at = from; at < place; at++) sources[at] = sources[at + 1];
     sources[place] = source;
   }
 
-  /** Returns the last position from `first` on whose source is not after this one. */
+  /** Finds the new position of the source at `first`, by a binary search among the later ones. */
   #placeOf(source: Source, first: number): number {
     const sources = this.#sources;
     let low = first;

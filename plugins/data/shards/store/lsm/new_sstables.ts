@@ -1,4 +1,8 @@
-/** Builds the SSTables of a flush and of a merge. */
+/**
+ * Builds the SSTables that a flush or a merge adds to a tree. Rows are copied as bytes, without
+ * being decoded. An SSTable never spans partitions (partition.ts), so the rows are cut at their
+ * bounds.
+ */
 import { hashText } from "@mycnet/protocols/balancing";
 import { encodeUtf8 } from "@mycnet/protocols/utf8";
 import type { StoredWrite } from "../database/checksums.ts";
@@ -13,7 +17,7 @@ import type { LsmTree } from "./tree.ts";
  * Returns the SSTables that add writes with distinct keys to a tree.
  * @param blocks sorted rows that are newer than the writes, the oldest first.
  */
-export function flushed(
+export function buildFlush(
   tree: LsmTree,
   writes: Iterable<StoredWrite>,
   blocks: readonly Uint8Array[] = [],
@@ -21,12 +25,9 @@ export function flushed(
   // A row that was created and deleted between two flushes needs no tombstone.
   const needed = [...writes].filter((it) => it.value !== undefined || mayHave(tree, it.key));
   const written = encodeRows(inKeyOrder(needed));
-  const built = Array.from(
-    byPartition(tree, oneRun([written, ...blocks])),
-    (it) => flushedTo(...it),
-  )
-    .flat();
-  // The rows are copied by now. The garbage collector would let many such buffers pile up.
+  const parts = byPartition(tree, oneRun([written, ...blocks]));
+  const built = [...parts].flatMap(([partition, rows]) => buildForPartition(partition, rows));
+  // Free the buffer now that its rows are copied. The garbage collector would let many pile up.
   if (written.buffer instanceof ArrayBuffer) written.buffer.transfer(0);
   return built;
 }
@@ -36,7 +37,10 @@ function mayHave(tree: LsmTree, key: string): boolean {
   return tree.partitions[tree.partitionAt(key)].sstables.some((it) => it.mayHave(hash));
 }
 
-/** Returns the newest version of each row, as blocks that follow each other. @param blocks the oldest first. */
+/**
+ * Returns the newest version of each row, as blocks in key order that do not overlap.
+ * @param blocks the oldest first.
+ */
 function oneRun(blocks: readonly Uint8Array[]): Uint8Array[] {
   const filled = blocks.filter((it) => it.length > 0);
   if (filled.length < 2) return filled;
@@ -51,7 +55,9 @@ function boundsOf(block: Uint8Array): { first: RowCursor; last: RowCursor } {
   const first = RowCursor.over(block);
   first.next();
   const last = RowCursor.over(block);
-  while (last.next());
+  while (last.next()) {
+    // At the end, the cursor stays on the last row.
+  }
   return { first, last };
 }
 
@@ -84,30 +90,36 @@ function byPartition(tree: LsmTree, blocks: readonly Uint8Array[]): Map<Partitio
 
 function* partsOf(tree: LsmTree, block: Uint8Array): Generator<[Partition, Uint8Array]> {
   const cursor = RowCursor.over(block);
-  for (let hasRow = cursor.next(); hasRow;) {
+  let hasRow = cursor.next();
+  while (hasRow) {
     const { start, key } = cursor;
     const at = tree.partitionAt(key);
     const following = tree.partitions.at(at + 1);
-    if (following === undefined) return yield [tree.partitions[at], block.subarray(start)];
+    if (following === undefined) {
+      yield [tree.partitions[at], block.subarray(start)];
+      return;
+    }
     const end = encodeUtf8(following.low);
     while (hasRow && cursor.compareKey(end) < 0) hasRow = cursor.next();
     yield [tree.partitions[at], block.subarray(start, hasRow ? cursor.start : block.length)];
   }
 }
 
-function flushedTo(partition: Partition, blocks: readonly Uint8Array[]): NewSstable[] {
+/** Returns the SSTables for the new rows of one partition. */
+function buildForPartition(partition: Partition, blocks: readonly Uint8Array[]): NewSstable[] {
   const cursor = new RowCursor((at) => blocks[at], 0, blocks.length);
   const next = () => cursor.next() ? cursor : undefined;
   const first = RowCursor.over(blocks[0]);
   first.next();
   if (sortable(first.key) <= partition.lastOrder) return build(partition.low, next, Infinity);
-  // Rows that are loaded in order become new partitions, and are never merged.
+  // These rows follow all older ones, as in a bulk load. They form new partitions, and need no
+  // merge.
   const low = partition.bytes >= partitionBytes / 2 ? first.key : partition.low;
   return build(low, next, evenShare(totalLength(blocks)));
 }
 
 /** Returns the output of a merge. Its input should be pinned. */
-export function merged(merge: Merge): NewSstable[] {
+export function buildMerge(merge: Merge): NewSstable[] {
   const { partition, count } = merge;
   const rows = new MergeCursor(inputOf(merge), "");
   if (count < partition.sstables.length) {
@@ -125,7 +137,7 @@ function split(sstable: NewSstable): NewSstable[] {
   return build(summary.low, () => cursor.next() ? cursor : undefined, evenShare(summary.bytes));
 }
 
-/** Returns the size of the fewest equal partitions that hold so many bytes. */
+/** Returns the size of each part, when `bytes` are divided evenly into the fewest partitions. */
 function evenShare(bytes: number): number {
   return bytes / Math.max(1, Math.ceil(bytes / partitionBytes));
 }

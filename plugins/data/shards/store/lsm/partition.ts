@@ -1,11 +1,16 @@
 /**
- * A range of a shard's keys with its stack of SSTables, and the rules for merging them.
+ * A _partition_ is a range of a shard's keys with its own stack of SSTables. This file decides when
+ * they are merged (the compaction policy).
  *
- * A merge never leaves its partition. So it takes a few megabytes at any size of the shard, and
- * a range that does not change is not written again. Within a partition, the policy is size-tiered.
+ * A merge never leaves its partition. So it takes a few megabytes at any size of the shard, and a
+ * range that does not change is not written again. The policy is size-tiered:
+ * - The newest SSTables are merged once enough of them have a similar size. They form a _tier_.
+ * - All are merged if there are too many, or if they hold much garbage. Garbage is estimated by
+ *   comparing the _base_, the SSTables whose keys follow all older ones, with the _overlapping_
+ *   rest.
  *
- * A scan reads a block of every SSTable, but a read by key skips most by their filters. So a
- * partition that is read by key may have more SSTables, and is rewritten less often.
+ * A scan reads a block of every SSTable, but a read by key skips most through their Bloom filters.
+ * So a partition that is read by key may have more SSTables, and is rewritten less often.
  */
 import { score } from "@mycnet/protocols/balancing";
 import { recordRows, sortable } from "../../rows/row_order.ts";
@@ -13,9 +18,13 @@ import type { Sstable } from "./sstable.ts";
 
 /** A partition with more live rows than this is split when it is merged, in bytes. */
 export const partitionBytes: number = 2 * 1024 * 1024;
-/** The fewest SSTables of similar size that are merged. More would slow reads, and fewer writes. */
+/**
+ * The fewest SSTables in a tier that is merged. A higher number slows reads, a lower one writes.
+ */
 const tierWidth = 10;
-/** A tier with more of its partition may wait for the merge of all, which would soon rewrite it. */
+/**
+ * A tier with more than this share of its partition may wait for the next merge of all SSTables.
+ */
 const maxTierShare = 1 / 4;
 /** Fewer outdated bytes are not worth a merge. */
 const minGarbageBytes = 64 * 1024;
@@ -23,24 +32,28 @@ const minGarbageBytes = 64 * 1024;
 const maxDeletions = 2048;
 /** With this many SSTables, all are merged whatever their sizes. */
 const maxSstables = { scanned: 20, readByKey: 45 } as const;
-/** Rows with less than this part of their former size have shrunk. */
+/** Rows have shrunk if they have less than this fraction of their former size. */
 const shrunkShare = 3 / 4;
-/** Updates that keep the size of their rows never leave less of a partition live. */
+/**
+ * Updates that keep the size of their rows always leave at least this fraction of a partition live.
+ */
 const minLiveShare = 1 / 3;
+/** The partitions that start before this key hold the records. */
+const [, endOfRecords] = recordRows;
 
-/** An immutable stack of SSTables. It reaches from `low` to the next partition. */
+/** An immutable stack of SSTables. Its keys range from `low` to the next partition's `low`. */
 export class Partition {
   readonly low: string;
-  /** `low` as it is compared. */
+  /** `sortable(low)`. */
   readonly order: string;
   /** The newest first. */
   readonly sstables: readonly Sstable[];
   readonly bytes: number = 0;
-  /** Its last key as it is compared, or "". */
+  /** `sortable` of its last key, or "" if it is empty. */
   readonly lastOrder: string = "";
   /** The size of its live rows, once they have been measured. */
   liveBytes: number | undefined;
-  /** Fewer live bytes are worth a merge. */
+  /** With fewer live bytes than this, a merge is worthwhile. */
   readonly #minLiveBytes: number;
   /** The rows and tombstones that may each replace an older row. */
   readonly #overlappingRows: number;
@@ -78,8 +91,8 @@ export class Partition {
   }
 
   /**
-   * True if so little of it may be live that a merge pays. That is certain once `liveBytes` is known.
-   * Until then, each newer row is assumed to have replaced one of the largest.
+   * True if so little of the partition may be live that a merge pays. Until `liveBytes` is
+   * measured, it assumes the worst: that each overlapping row has replaced one of the largest.
    */
   get mayBeSparse(): boolean {
     if (this.liveBytes !== undefined) return this.liveBytes < this.#minLiveBytes;
@@ -96,7 +109,7 @@ export class Partition {
    */
   dueMerge(isReadByKey: boolean): number {
     const all = this.sstables.length;
-    const use = isReadByKey && this.order < recordRows[1] ? "readByKey" : "scanned";
+    const use = isReadByKey && this.order < endOfRecords ? "readByKey" : "scanned";
     if (this.#hasMuchGarbage || all >= maxSstables[use]) return all;
     const { count, bytes } = this.#tier;
     const waits = use === "readByKey" && count < all && bytes > maxTierShare * this.bytes;
@@ -138,14 +151,15 @@ export function urgentMerges(partitions: readonly Partition[], isReadByKey: bool
 }
 
 /**
- * Returns the newer bytes that a partition may have for each of its base, from 1 to 2. With one
- * value for all, random updates would make all partitions of a host due at the same moment.
+ * Returns the ratio of overlapping to base bytes at which a partition is merged. It is a
+ * pseudo-random number from 1 to 2, or uniform updates would make all partitions due at the same
+ * moment.
  */
 function allowanceOf(sstables: readonly Sstable[]): number {
   return 1 + score(sstables.at(-1)?.id ?? 0, 0) / 2 ** 32;
 }
 
-/** True if the newest SSTables have as many rows as the base, and much smaller ones than the rest. */
+/** True if the latest `baseRows` rows are on average much smaller than the older ones. */
 function hasShrunk(sstables: readonly Sstable[], baseRows: number): boolean {
   const newer = { bytes: 0, rows: 0 };
   const older = { bytes: 0, rows: 0 };

@@ -1,8 +1,9 @@
 /**
  * Counts a partition's live rows without reading most of them.
  *
- * A write does not know whether its row is new, so no counter is stored. But SSTables never change.
- * The count of a stack therefore stays true, and only the keys of newer SSTables are looked up in it.
+ * A write does not know whether its row is new, so no counter is stored. But SSTables never change,
+ * so a count of an SSTable together with all older ones stays true, and is cached. The next count
+ * only looks up the keys of the newer SSTables, to see which of them add or remove a row.
  */
 import { Partition } from "./partition.ts";
 import type { Sstable } from "./sstable.ts";
@@ -41,7 +42,10 @@ export async function countRows({ sstables }: Partition, reader: CountReader): P
   return count;
 }
 
-/** An SSTable that starts after all older ones replaces none of their rows. */
+/**
+ * Fills in the counts that need no read: an SSTable that starts after all older ones only adds
+ * rows.
+ */
 function countFromSummaries(sstables: readonly Sstable[]): void {
   let older: number | undefined = 0;
   let lastOrder: string | undefined;
@@ -60,7 +64,10 @@ function areLookupsCheaper(newer: readonly Sstable[], older: readonly Sstable[])
   return lookups < older.reduce((sum, it) => sum + it.summary.rowBlocks, 0);
 }
 
-/** Returns undefined if a block is damaged, which a read of the whole partition reports. */
+/**
+ * Returns by how much the writes change the count of `older`. Returns undefined if a block is
+ * damaged. The caller then reads the whole partition, which reports the damage.
+ */
 async function changeOfCount(
   writes: readonly KeyWrite[],
   older: readonly Sstable[],

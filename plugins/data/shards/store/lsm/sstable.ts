@@ -1,9 +1,12 @@
 /**
- * An SSTable: sorted rows that never change, in blocks with consecutive ids. The rows come first,
- * then the keys of those with a due time in that order, and last the index.
+ * An SSTable (sorted string table): sorted rows that never change, in blocks with consecutive ids.
+ * The blocks are, in this order:
+ * 1. The rows (block.ts).
+ * 2. The keys of the rows that have a due time, sorted by that time.
+ * 3. The index, with a Bloom filter (block_index.ts).
  *
- * The summary has the index's checksum, and the index has those of the blocks. So a block that is
- * damaged, missing or outdated is noticed.
+ * The summary has the index's checksum, and the index has those of the other blocks. So a block
+ * that is damaged, missing or outdated is noticed.
  */
 import { crc32 } from "node:zlib";
 import { encodeUtf8 } from "@mycnet/protocols/utf8";
@@ -20,11 +23,13 @@ export interface SstableSummary {
   /** Its first and last key. */
   readonly first: string;
   readonly last: string;
-  /** The number of its blocks besides the index, and of those among them with rows. */
+  /** The number of its blocks, without the index. */
   readonly blocks: number;
+  /** The number of its blocks that hold rows. */
   readonly rowBlocks: number;
-  /** The number of its rows, and of the tombstones among them. */
+  /** The number of its rows, including tombstones. */
   readonly rows: number;
+  /** The number of its tombstones. */
   readonly deletions: number;
   readonly bytes: number;
   /** The earliest due time of a row, or 0. */
@@ -40,8 +45,8 @@ export interface DuePosition {
 }
 
 /**
- * Gets the result of a background read, which is valid only during the call. That is "unknown" if a
- * block is damaged, or has been merged away meanwhile.
+ * Receives the result of a background read, which is valid only during the call. The result is
+ * undefined if the key is absent, and "unknown" if a block is damaged or was merged away meanwhile.
  */
 export type TakeFound<Found> = (found: Found | "unknown" | undefined) => Promise<void> | void;
 
@@ -50,17 +55,21 @@ export class Sstable {
   /** The id of its index. A newer SSTable has a higher one. */
   readonly id: number;
   readonly summary: SstableSummary;
-  /** Its first and last key, as they are compared. */
+  /** `sortable` of its first and last key. */
   readonly firstOrder: string;
   readonly lastOrder: string;
-  /** The due rows before this are known to be replaced by newer SSTables. */
+  /** Its first due row that may be live. Newer SSTables have replaced the earlier ones. */
   firstDue: DuePosition | undefined;
-  /** It is not stored, so it is unknown after a restart, until `measureRows`. */
+  /** The size of its largest row. After a restart, it is unknown until `measureRows`. */
   largestRowBytes: number | undefined;
   readonly #store: BlockStore;
   readonly #owner: string;
+  /** Blocks that were read in advance, by id. See `pin`. */
   #pinned: ReadonlyMap<number, Uint8Array> | undefined;
-  /** These are kept here, since finding them would triple the cache misses of a look at the filter. */
+  /**
+   * These two are cached here, since looking them up would triple the CPU cache misses of a filter
+   * check.
+   */
   #indexEntry: CacheEntry | undefined;
   #filterStart: number | undefined;
 
@@ -91,7 +100,10 @@ export class Sstable {
     return this.#cachedIndex !== undefined;
   }
 
-  /** False if it has no key with this hash, as far as can be told without a read. */
+  /**
+   * False if it certainly has no key with this hash. It reads nothing, so it is true without the
+   * index.
+   */
   mayHave(hash: number): boolean {
     const index = this.#cachedIndex;
     return index === undefined || this.#passesFilter(index, hash);
@@ -103,7 +115,9 @@ export class Sstable {
     return number === undefined ? undefined : findInBlock(this.#block(number), key);
   }
 
-  /** Like `find`, but reads in the background and caches no rows. `take` is never called at once. */
+  /**
+   * Like `find`, but reads in the background and caches no rows. It calls `take` asynchronously.
+   */
   fetch(key: SearchKey, take: TakeFound<RowCursor>): Promise<void> {
     const index = this.#cachedIndex;
     if (index !== undefined) return this.#fetchRow(index, key, take);
@@ -115,7 +129,10 @@ export class Sstable {
     if (this.#cachedIndex === undefined) void this.#fetchIndex();
   }
 
-  /** Caches a share of its blocks within a range, in the background. Returns true if more follow. */
+  /**
+   * Caches the first blocks of a range in the background. Returns true if further blocks follow.
+   * @param share the fraction of all its row blocks to read.
+   */
   async prefetch(after: Uint8Array, before: Uint8Array, share: number): Promise<boolean> {
     const store = this.#store;
     const index = this.#cachedIndex ?? await this.#fetchIndex();
@@ -170,7 +187,9 @@ export class Sstable {
     return cursor;
   }
 
-  /** Checks its blocks among those that were read, and serves reads from them until disposed. */
+  /**
+   * Verifies its blocks, which `blocks` must contain, and serves reads from those until disposed.
+   */
   pin(blocks: ReadonlyMap<number, Uint8Array>): Disposable {
     const index = this.#checked(blocks.get(this.id), this.summary.indexChecksum);
     for (let at = 0; at < this.summary.blocks; at++) {

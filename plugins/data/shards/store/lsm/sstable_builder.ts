@@ -1,4 +1,10 @@
-/** Cuts sorted rows into the blocks of a new SSTable. */
+/**
+ * Packs sorted rows into the blocks of a new SSTable, and builds its index and summary
+ * (sstable.ts).
+ *
+ * This is the inner loop of flushes and merges, so it saves allocations and copies. Several blocks
+ * share one buffer, a _slab_. Rows that are adjacent in their source, a _run_, are copied at once.
+ */
 import { crc32 } from "node:zlib";
 import { hashText } from "@mycnet/protocols/balancing";
 import { decodeUtf8 } from "@mycnet/protocols/utf8";
@@ -8,9 +14,11 @@ import { encodeRows, RowCursor } from "./block.ts";
 import { encodeIndex, type IndexedBlock } from "./block_index.ts";
 import type { SstableSummary } from "./sstable.ts";
 
-/** Such a block fills one of SQLite's pages, so a lookup is one read. A larger row is alone. */
+/** A block of this size fills one SQLite page, so a lookup is one read. A larger row is alone. */
 const blockBytes = 3980;
-/** A smaller block takes a further row even if that needs a second page, rather than waste this one. */
+/**
+ * A smaller block takes another row even if it then overflows its page, rather than waste space.
+ */
 const minBlockBytes = 3000;
 /** The largest buffer that blocks share. */
 const maxSlabBytes = 128 * 1024;
@@ -37,8 +45,11 @@ export class SstableBuilder {
   #slab = noBytes;
   #start = 0;
   #end = 0;
-  /** Its last rows, which follow each other in their source too, and are copied there at once. */
+  /**
+   * The current block's last rows. They count towards `#end`, but are not copied to the slab yet.
+   */
   readonly #run = { source: noBytes as Uint8Array, start: 0, end: 0 };
+  /** The position of the current block's last key in the slab. */
   #lastKeyStart = 0;
   #lastKeyEnd = 0;
   #deletions = 0;
@@ -91,6 +102,9 @@ export class SstableBuilder {
     return { summary, blocks, largestRowBytes: this.#largestRowBytes };
   }
 
+  /**
+   * Adds a key's group to the Bloom filter, so that scans of other groups can skip this SSTable.
+   */
   #addGroup(key: string): void {
     const group = groupOfRow(key);
     if (group === undefined) return;
@@ -126,7 +140,8 @@ export class SstableBuilder {
   #reserve(bytes: number): void {
     if (this.#start + bytes <= this.#slab.length) return;
     this.#slab = new Uint8Array(Math.max(bytes, Math.min(maxSlabBytes, 2 * this.bytes)));
-    this.#start = this.#end = 0;
+    this.#start = 0;
+    this.#end = 0;
   }
 
   #endBlock(): void {

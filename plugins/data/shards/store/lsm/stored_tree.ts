@@ -1,4 +1,11 @@
-/** A shard's tree in the database. Its user runs one asynchronous method at a time, besides `tryPage`. */
+/**
+ * A shard's LSM tree in the database. It holds the current immutable version (tree.ts), and
+ * replaces that with each flush or merge, in one SQLite transaction for the blocks and the
+ * manifest.
+ *
+ * It has no locking of its own. Its user, stored_rows.ts, runs one asynchronous method at a time,
+ * except for `tryPage`.
+ */
 import type { SqlBatch, SqlValue } from "../../../../../core/mod.ts";
 import type { StoredRow, StoredWrite } from "../database/checksums.ts";
 import type { ShardName } from "../database/shard_sql.ts";
@@ -7,7 +14,7 @@ import { keyBytes, type RowCursor } from "./block.ts";
 import { type BlockStore, deleteBlocks, insertBlocks } from "./block_store.ts";
 import { digestOf, Manifest } from "./manifest.ts";
 import { MergeCursor, type SortedRun } from "./merge_cursor.ts";
-import { flushed, merged } from "./new_sstables.ts";
+import { buildFlush, buildMerge } from "./new_sstables.ts";
 import { inputOf, type Merge, type Partition, urgentMerges } from "./partition.ts";
 import { countRows, type KeyWrite } from "./row_count.ts";
 import { Sstable } from "./sstable.ts";
@@ -65,27 +72,26 @@ export class StoredTree {
   /** Reads a range in order. Writes may happen in between. */
   *scan([from, before]: RowRange): Generator<StoredRow> {
     let after = from;
-    for (let hasChanged = true; hasChanged;) {
-      const { version } = this;
-      hasChanged = false;
+    let version: LsmTree;
+    // A merge may delete the blocks of the version being read, so the scan resumes in the new one.
+    do {
+      version = this.version;
       for (const cursor of rowsForward(version, [after, before])) {
         if (cursor.isDeleted) continue;
         const row = cursor.row()!;
         after = row.key;
         yield row;
-        // A merge may have deleted the blocks of the old version.
-        hasChanged = version !== this.version;
-        if (hasChanged) break;
+        if (version !== this.version) break;
       }
-    }
+    } while (version !== this.version);
   }
 
-  /** Reads a range from its end. Take the rows before the next write. */
+  /** Reads a range from its end. Consume the rows before the next write. */
   *scanBackward(range: RowRange): Generator<StoredRow> {
     for (const cursor of this.cursors(range, true)) if (!cursor.isDeleted) yield cursor.row()!;
   }
 
-  /** Walks over the rows and tombstones of a range. Take them before the next write. */
+  /** Walks over the rows and tombstones of a range. Consume them before the next write. */
   cursors(range: RowRange, isBackward: boolean): Generator<RowCursor> {
     return isBackward ? rowsBackward(this.version, range) : rowsForward(this.version, range);
   }
@@ -106,14 +112,17 @@ export class StoredTree {
     return ids.every((id) => blocks.has(id)) ? pageOf(partition, blocks, after) : undefined;
   }
 
-  /** Counts the first rows of a range, or their bytes. Returns undefined at its end. */
+  /**
+   * Counts a range's rows, or their bytes, in its first partition. Returns undefined at its end.
+   */
   async total(of: "count" | "size", range: RowRange): Promise<RowTotal | undefined> {
-    const partition = this.#partitionAfter(range[0]);
+    const [after, before] = range;
+    const partition = this.#partitionAfter(after);
     if (partition === undefined || isBeyond(partition, range)) return undefined;
     const readTotal = async (): Promise<number> => {
-      const end = keyBytes(range[1]);
+      const end = keyBytes(before);
       let total = 0;
-      await this.#visit(range[0], (row) => {
+      await this.#visit(after, (row) => {
         if (row.compareKey(end) < 0) total += of === "count" ? 1 : row.end - row.keyStart;
       });
       return total;
@@ -131,7 +140,7 @@ export class StoredTree {
     return { total: this.version.partitions[this.version.partitionAt(last)].bytes, last };
   }
 
-  /** Reads the list of SSTables again. @throws unless it is intact and the one in memory. */
+  /** Reads the manifest again. @throws unless it is intact and matches the tree in memory. */
   checkManifest(): void {
     const stored = this.#manifest.read();
     const isSame = (stored?.digest ?? 0) === this.#digest &&
@@ -145,10 +154,10 @@ export class StoredTree {
   async write(writes: Iterable<StoredWrite>, options: TreeWrite = {}): Promise<void> {
     const { replace = false } = options;
     while (!replace && this.version.partitions.some((it) => it.isOverfull)) {
-      // The laxer rule suffices, since an overfull partition is due under both.
+      // An overfull partition is due for a merge whichever way it is read.
       await this.mergeSome(true);
     }
-    const added = flushed(replace ? new LsmTree() : this.version, writes, options.blocks);
+    const added = buildFlush(replace ? new LsmTree() : this.version, writes, options.blocks);
     await this.#commit(replace ? this.version.sstables : [], added, options);
   }
 
@@ -161,12 +170,16 @@ export class StoredTree {
   /** Runs merges of distinct partitions in one transaction. */
   async merge(merges: readonly Merge[]): Promise<void> {
     const sstables = merges.flatMap(inputOf);
-    // The writer thread deletes their blocks before this one learns of it.
+    // The writer thread deletes the old blocks before this thread switches versions. Reads in
+    // between are served from the pinned blocks.
     using _pins = pin(sstables, await this.#store.fetchAll(blockIdsOf(sstables)));
-    await this.#commit(sstables, merges.flatMap(merged), {});
+    await this.#commit(sstables, merges.flatMap(buildMerge), {});
   }
 
-  /** Measures the partition of a key, and merges it if little is live. Returns true if it has. */
+  /**
+   * Measures the partition of a key, and merges it if little is live. Returns true if it has
+   * merged.
+   */
   async mergeIfSparse(key: string): Promise<boolean> {
     const partition = this.version.partitions[this.version.partitionAt(key)];
     if (!partition.mayBeSparse) return false;
@@ -192,7 +205,10 @@ export class StoredTree {
       .find((it) => it.lastOrder > sortable(key));
   }
 
-  /** As `visitRows`, for the first partition that has rows after a key. The visitor keeps no view. */
+  /**
+   * Runs `visitRows` on the first partition that has rows after a key. The visitor must keep no
+   * views.
+   */
   async #visit(after: string, visitor?: (row: RowCursor) => void): Promise<string | undefined> {
     const partition = this.#partitionAfter(after);
     if (partition === undefined) return undefined;
@@ -219,14 +235,15 @@ export class StoredTree {
   ): Promise<void> {
     const store = this.#store;
     const { type, shard, label } = this.#name;
-    // Before any block is deleted, so that no id is used twice while a cache may have its block.
+    // Load the highest id before any block is deleted. A reused id could hit a stale cache entry.
     store.allocate(0);
     const values: SqlValue[] = [];
     const added = built.map(({ summary, blocks, largestRowBytes }) => {
       const sstable = new Sstable(store, label, store.allocate(blocks.length), summary);
       sstable.largestRowBytes = largestRowBytes;
       for (const [at, block] of blocks.entries()) {
-        // By their type and shard, a salvage finds the rows of a lost summary.
+        // Row blocks are tagged with their type, so that a salvage can find them without their
+        // summary.
         values.push(sstable.firstId + at, at < summary.rowBlocks ? type : null, shard, block);
       }
       return sstable;
@@ -268,7 +285,9 @@ function measureLiveBytes(sstables: readonly Sstable[], blocks: Blocks): number 
   return bytes;
 }
 
-/** The values are views, since the allocator would keep the memory of many copies. */
+/**
+ * Returns a partition's rows after a key. The values are views, since copies would bloat the heap.
+ */
 function pageOf(partition: Partition, blocks: Blocks, after: string): RowPage | undefined {
   const rows: StoredRow[] = [];
   const last = visitRows(partition, blocks, after, (row) => rows.push(row.view()!));
@@ -302,8 +321,8 @@ function isWithin({ sstables }: Partition, range: RowRange): boolean {
 }
 
 /** True if all keys of a partition follow a range. */
-function isBeyond({ sstables }: Partition, range: RowRange): boolean {
-  return sstables.every((it) => it.firstOrder >= sortable(range[1]));
+function isBeyond({ sstables }: Partition, [, before]: RowRange): boolean {
+  return sstables.every((it) => it.firstOrder >= sortable(before));
 }
 
 /** Yields the rows and tombstones of a range. */

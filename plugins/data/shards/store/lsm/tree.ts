@@ -17,8 +17,8 @@ import { Partition } from "./partition.ts";
 import type { Sstable, TakeFound } from "./sstable.ts";
 
 /**
- * The partitions that exist even when they are empty. Records have their own, so that
- * loading them in order appends, whatever other rows the shard has.
+ * The starts of the partitions that exist even when they are empty. The second one separates
+ * records from other rows, so that records loaded in order always append to their partition.
  */
 const fixedLows: readonly string[] = ["", recordRows[1]];
 
@@ -29,6 +29,7 @@ const maxPrefetchBytes = 512 * 1024;
 export class LsmTree {
   /** In the order of their keys. */
   readonly partitions: readonly Partition[];
+  /** The rows that `#dueRows` has yielded so far. */
   readonly #earliest: DueRow[] = [];
   #dueRows: Iterator<DueRow> | undefined;
 
@@ -45,12 +46,11 @@ export class LsmTree {
     const partitions = new Map(this.partitions.map((it) => [it.low, it]));
     const gone = new Set(removed);
     for (const [low, changed] of Map.groupBy([...removed, ...added], (it) => it.summary.low)) {
-      const sstables = [...partitions.get(low)?.sstables ?? [], ...changed].filter((it) =>
-        !gone.has(it)
-      ).sort((a, b) => b.id - a.id);
-      if (sstables.length === 0 && !fixedLows.includes(low)) {
-        partitions.delete(low);
-      } else partitions.set(low, new Partition(low, sstables));
+      const sstables = [...partitions.get(low)?.sstables ?? [], ...changed]
+        .filter((it) => !gone.has(it))
+        .sort((a, b) => b.id - a.id);
+      if (sstables.length === 0 && !fixedLows.includes(low)) partitions.delete(low);
+      else partitions.set(low, new Partition(low, sstables));
     }
     return new LsmTree([...partitions.values()].sort(byOrder));
   }
@@ -89,7 +89,7 @@ export class LsmTree {
       let at = first;
       while (at < sstables.length && !sstables[at].mayHave(wanted.hash)) at++;
       if (at === sstables.length) return undefined;
-      // After a restart, each missing index would otherwise take a read of its own.
+      // After a restart no index is cached. Fetching them together saves a round trip for each.
       if (first === 0 && !sstables[at].hasIndex) {
         for (const older of sstables.slice(at + 1)) older.prefetchIndex();
       }
@@ -101,7 +101,7 @@ export class LsmTree {
     return fetchFrom(0);
   }
 
-  /** Brings about so many rows at the start of a range into the cache, in the background. */
+  /** Caches about `rows` rows at the start of a range, in the background. */
   async prefetch([after, before]: RowRange, rows: number): Promise<void> {
     const start = keyBytes(after);
     const end = keyBytes(before);
@@ -129,15 +129,20 @@ export class LsmTree {
   /** Estimates the size of a range, with the replaced rows that no merge has removed yet. */
   estimateBytes(range: RowRange): number {
     let bytes = 0;
-    for (let at = this.partitionAt(range[0]); at <= this.partitionAt(range[1]); at++) {
+    const [after, before] = range;
+    for (let at = this.partitionAt(after); at <= this.partitionAt(before); at++) {
       for (const sstable of this.sstablesIn(at, range)) bytes += sstable.estimateBytes(range);
     }
     return bytes;
   }
 
-  /** Caches the blocks at which a scan starts, in the background. Returns no promise if they are. */
+  /**
+   * Caches the blocks at which a scan starts, in the background. Returns no promise if all are
+   * cached.
+   */
   prefetchGroup(range: RowRange, isBackward: boolean): Promise<unknown> | undefined {
-    const start = range[isBackward ? 1 : 0];
+    const [after, before] = range;
+    const start = isBackward ? before : after;
     const sstables = this.sstablesIn(this.partitionAt(start), range);
     if (sstables.length === 0) return undefined;
     const key = keyBytes(start);
@@ -145,7 +150,9 @@ export class LsmTree {
     return reads.length === 0 ? undefined : Promise.all(reads);
   }
 
-  /** Returns the rows with the earliest due times, in that order. They may end with a pause. */
+  /**
+   * Returns the rows with the earliest due times, in order. The last may be a pause (see `DueRow`).
+   */
   earliest(limit: number): DueRow[] {
     this.#dueRows ??= dueRows(this.partitions);
     try {

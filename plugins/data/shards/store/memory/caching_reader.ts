@@ -1,4 +1,7 @@
-/** One shard's part of the host's row cache. It holds rows as they are stored, not as they will be. */
+/**
+ * One shard's view of the host's row cache (row_cache.ts). It caches only stored rows. Newer
+ * versions are in the memtables, which the caller checks first.
+ */
 import { ChurnMap } from "@mycnet/protocols/churn-map";
 import type { Row } from "@mycnet/protocols/sessions";
 import type { DecryptedRows } from "../stored/decrypted_rows.ts";
@@ -9,9 +12,11 @@ import type { RowCache } from "./row_cache.ts";
 export class CachingReader {
   readonly #cache: RowCache;
   readonly #stored: DecryptedRows;
-  /** Undefined while nothing is cached, as on most backups. */
+  /** This shard's id in the cache. Undefined while nothing is cached, as on most backups. */
   #owner: number | undefined;
-  /** The background reads in flight whose results would still be right, by key. */
+  /**
+   * The background reads in flight, by key. A flush removes those whose results it has outdated.
+   */
   #reads = new ChurnMap<string, Promise<void>>();
 
   constructor(cache: RowCache, stored: DecryptedRows) {
@@ -59,8 +64,8 @@ export class CachingReader {
   }
 
   /**
-   * Call this once rows are stored.
-   * @param keeps true to cache them, and false to forget only their earlier versions.
+   * Call this when a flush has stored rows.
+   * @param keeps true to cache the rows, and false to only evict their earlier versions.
    */
   update(rows: Iterable<Row>, keeps: boolean): void {
     if (!keeps && this.#owner === undefined && this.#reads.size === 0) return;
@@ -72,7 +77,7 @@ export class CachingReader {
     }
   }
 
-  /** Forgets all rows. */
+  /** Forgets all rows, by giving up the id under which they are cached. */
   clear(): void {
     this.#owner = undefined;
     this.#reads = new ChurnMap();

@@ -1,13 +1,16 @@
 /**
- * Bounds the unwritten rows that a host's backups have rebuilt from differences.
+ * Bounds the memory of unwritten rows that a host's backups have rebuilt from differences
+ * (replication/differences.ts).
  *
- * The log's limits count entries, but an entry of 100 bytes may become a row of a megabyte. A host
- * that catches up would otherwise hold every changed row at once.
+ * The log's limits count the bytes of entries, but a difference of 100 bytes may become a row of a
+ * megabyte. A host that catches up would otherwise hold every changed row at once.
  */
 
 /** A copy of a shard that has such rows. */
 export interface ExpandingCopy {
-  /** Has the rows written. Returns a promise that never rejects, or none if the disk is stuck. */
+  /**
+   * Starts to store the rows. Returns a promise that never rejects, or none if the disk is stuck.
+   */
   startFlush(): Promise<unknown> | undefined;
 }
 

@@ -1,4 +1,7 @@
-/** The keys that a memtable has of one group of rows, or of its records. */
+/**
+ * A lazily sorted list of the keys that a memtable has in one group of rows, or among its records.
+ * It lets a scan find a range without sorting all keys of the memtable.
+ */
 import { type RowRange, sortable } from "../../rows/row_order.ts";
 
 /** Above this many new keys, sorting all is cheaper than inserting each. */
@@ -27,7 +30,8 @@ export class GroupKeys {
     if (keys.length - this.#sortedCount > maxInserted) {
       keys.sort((a, b) => sortable(a) < sortable(b) ? -1 : 1);
     } else {
-      for (const key of keys.splice(this.#sortedCount)) keys.splice(this.#countBelow(key), 0, key);
+      const unsorted = keys.splice(this.#sortedCount);
+      for (const key of unsorted) keys.splice(this.#countBelow(key), 0, key);
     }
     this.#sortedCount = keys.length;
   }

@@ -1,8 +1,11 @@
 /**
- * The key cache: keeps the keys of small groups in memory, so that a query searches no SSTable.
+ * The key cache: keeps the keys of small _groups_ in memory, so that an index query searches no
+ * SSTable. A group is the rows that share their first `groupLength` characters, such as the entries
+ * for one value of an index.
  *
- * Each write updates it, so it is never stale. It has two generations. When the young one has taken
- * half of the host's budget, the old one is dropped, and a group that is read moves to the young one.
+ * Each write updates the cache, so it is never stale. It approximates LRU with two generations. A
+ * group that is read moves to the young one. When that has taken half of the host's budget, the old
+ * generation is dropped and the young one becomes old.
  */
 import type { Row } from "@mycnet/protocols/sessions";
 import {
@@ -15,13 +18,13 @@ import {
 
 /** A group with more keys is _large_. Only that fact is kept of it. */
 const maxGroupKeys = 128;
-/** Groups that share so many characters are a _family_. The rest of a group is its _name_. */
+/** Groups that share this many characters are a _family_. The rest of a group is its _name_. */
 const familyLength = 8;
 /** The estimated memory of a group and of a key, besides the key's characters, in bytes. */
 const groupBytes = 96;
 const keyBytes = 96;
 
-/** The keys of a group without the group's own characters, in order. */
+/** The keys of a group in order, without the prefix that they share. */
 export type GroupContent = readonly string[] | "large";
 
 /** Reads the live rows of a range within a group. */
@@ -57,7 +60,7 @@ export class KeyCacheBudget {
   }
 }
 
-/** The cached groups of one family. A look-up by name needs no new string. */
+/** The cached groups of one family. Callers look them up by name, which saves building a string. */
 export class GroupFamily {
   readonly #prefix: string;
   readonly #budget: KeyCacheBudget;
@@ -94,11 +97,12 @@ export class GroupFamily {
     const name = key.slice(familyLength, groupLength);
     const keys = this.peek(name);
     if (keys === undefined || keys === "large") return;
-    // A write does not keep a group in the cache.
+    // A write is no use of the group, so an old one is dropped rather than updated.
     if (this.#old.delete(name)) return;
     const rest = key.slice(groupLength);
     const at = placeAmong(keys, rest);
-    if ((keys[at] === rest) === (value !== undefined)) return;
+    const wasPresent = keys[at] === rest;
+    if (wasPresent === (value !== undefined)) return;
     if (value === undefined) return this.#store(name, keys.toSpliced(at, 1), 0);
     const fits = keys.length < maxGroupKeys && hasPlainOrder(rest);
     this.#store(name, fits ? keys.toSpliced(at, 0, rest) : "large", keyBytes + rest.length);
@@ -143,7 +147,7 @@ export class KeyCache {
     this.#scan = scan;
   }
 
-  /** Returns the groups that start with a prefix of `familyLength`. It stays valid. */
+  /** Returns the family with a prefix of `familyLength` characters. The object may be kept. */
   family(prefix: string): GroupFamily {
     const known = this.#families.get(prefix);
     if (known !== undefined) return known;

@@ -1,4 +1,10 @@
-/** The writes of a shard that wait for a flush. */
+/**
+ * A memtable: the committed writes of a shard that wait in memory for a flush.
+ *
+ * It is a hash map, and sorts keys only when a scan needs them. A restore delivers rows as encoded
+ * blocks (replication/bulk_entry.ts). Those stay encoded, so that a flush can store them as they
+ * are, unless a write or a scan needs their rows.
+ */
 import type { Row } from "@mycnet/protocols/sessions";
 import { findInBlock, RowCursor, searchKey } from "../lsm/block.ts";
 import {
@@ -14,20 +20,20 @@ import {
 import { GroupKeys } from "./group_keys.ts";
 import { PackedRows } from "./packed_rows.ts";
 
-/** A block, with the facts that spare a search or its decoding. */
-interface HeldBlock {
+/** A block of a restore, with the facts that spare a search or its decoding. */
+interface RestoredBlock {
   readonly bytes: Uint8Array;
-  /** Its first and its last key, as they are compared. */
+  /** `sortable` of its first and last key. */
   readonly first: string;
   readonly last: string;
   readonly hasDueRows: boolean;
 }
 
-/** The latest write of each key. The blocks of a restore stay encoded for as long as they can. */
+/** The latest write of each key. */
 export class Memtable {
   readonly #rows = new PackedRows();
   /** The oldest first. They are newer than `#rows`. */
-  #blocks: HeldBlock[] = [];
+  #blocks: RestoredBlock[] = [];
   #blockBytes = 0;
   /** The keys of each group. It exists once a group has been read, so backups never pay for it. */
   #groups: Map<string, GroupKeys> | undefined;
@@ -53,6 +59,7 @@ export class Memtable {
 
   /** Adds a write, whose value may be a view. */
   set(row: Row): void {
+    // Blocks count as newer than `#rows`, so a block that may have this key is decoded first.
     if (this.#blocks.length > 0 && this.#blocksAround(row.key).length > 0) this.decodeBlocks();
     const isNew = this.#rows.set(row);
     if (!isNew) return;
@@ -63,7 +70,7 @@ export class Memtable {
   /** Adds sorted rows without tombstones. */
   addBlock(block: Uint8Array): void {
     if (block.length === 0) return;
-    this.#blocks.push(describe(block));
+    this.#blocks.push(describeBlock(block));
     this.#blockBytes += block.length;
   }
 
@@ -98,7 +105,10 @@ export class Memtable {
     return dueTimes.entries().filter(([key]) => this.#findInBlocks(key) === undefined);
   }
 
-  /** Yields the writes that are not in blocks, in no order. They take no memory until then. */
+  /**
+   * Yields the writes that are not in blocks, in no order. They are built only once iteration
+   * starts.
+   */
   *rows(): Generator<Row> {
     yield* this.#rows.values();
   }
@@ -166,17 +176,18 @@ export class Memtable {
   }
 
   /** Returns the blocks that may have a key, the oldest first. */
-  #blocksAround(key: string): HeldBlock[] {
+  #blocksAround(key: string): RestoredBlock[] {
     const order = sortable(key);
     return this.#blocks.filter((it) => it.first <= order && order <= it.last);
   }
 }
 
 function hasOnlyRecords([after, before]: RowRange): boolean {
-  return after.startsWith(recordRows[0]) && before <= recordRows[1];
+  const [recordsStart, recordsEnd] = recordRows;
+  return after.startsWith(recordsStart) && before <= recordsEnd;
 }
 
-function describe(bytes: Uint8Array): HeldBlock {
+function describeBlock(bytes: Uint8Array): RestoredBlock {
   const cursor = RowCursor.over(bytes);
   cursor.next();
   const first = sortable(cursor.key);

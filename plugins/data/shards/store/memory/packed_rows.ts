@@ -1,9 +1,9 @@
 /**
- * A map of rows that copies small values into shared chunks.
+ * A map of rows that copies small values into shared chunks, as an arena does.
  *
- * A buffer of its own costs a row several calls of the allocator, and the garbage collector would
- * trace its objects until the next flush. A chunk is never overwritten, so a value that was read
- * stays valid.
+ * A buffer for each row would cost several calls of the allocator, and the garbage collector would
+ * trace those objects until the next flush. Chunks are append-only, so a value that was read stays
+ * valid. When most of their bytes are replaced values, the live ones are copied to new chunks.
  */
 import type { Row } from "@mycnet/protocols/sessions";
 
@@ -20,7 +20,10 @@ const looseOverheadBytes = 256;
 /** The position of a row without a value. */
 const noValue = -1;
 
-/** The position of a packed value, or a value that is too large for that. */
+/**
+ * The position of a packed value (chunk number × `maxChunkBytes` + offset), or a larger value
+ * itself.
+ */
 type Slot = number | Uint8Array;
 
 /** The latest row of each key, in no order. */
@@ -29,7 +32,7 @@ export class PackedRows {
   /** Only of the rows that have a due time. */
   readonly #dueTimes = new Map<string, number>();
   #chunks: Uint8Array[] = [];
-  /** The bytes that are taken of the last chunk. */
+  /** The number of used bytes in the last chunk. */
   #end = 0;
   #bytes = 0;
   /** The part of `#bytes` that replaced and deleted values take. */
@@ -98,7 +101,7 @@ export class PackedRows {
   #slotFor(value: Uint8Array | undefined): Slot {
     if (value === undefined) return noValue;
     if (value.length <= maxPackedBytes) return this.#pack(value);
-    // A view would keep more memory than is counted.
+    // A view is copied, since it would keep its whole buffer alive without being counted.
     return value.length < value.buffer.byteLength ? new Uint8Array(value) : value;
   }
 

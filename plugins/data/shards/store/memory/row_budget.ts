@@ -20,15 +20,17 @@ export interface RowBuffer {
 /** The size of the row cache if the memory limit is unknown, and its largest. */
 const defaultCacheBytes = 60 * 1024 * 1024;
 const maxCacheBytes = 512 * 1024 * 1024;
-/** The part of a memory limit that the buffers get, and the cache too. */
+/** The fraction of a memory limit that the buffers get. The row cache gets the same again. */
 const limitShare = 1 / 32;
 /** The size of the key cache, relative to that of the row cache. */
 const keyCacheShare = 1 / 2;
 /** Rows from differences get less, since reading, rebuilding and storing each makes several copies. */
 const expandedShare = 1 / 128;
-/** The buffers are measured whenever they have grown by this part of the budget. */
+/** The buffers are measured whenever they have grown by this fraction of the budget. */
 const slack = 1 / 64;
-/** Measuring thousands of buffers is costly, so each allows so many bytes, up to `maxSlack`. */
+/**
+ * Measuring thousands of buffers is costly, so each buffer adds this many bytes, up to `maxSlack`.
+ */
 const slackPerBuffer = 256;
 const maxSlack = 1 / 8;
 
@@ -88,7 +90,8 @@ export class RowBudget {
     try {
       for (const { buffer, size } of sizes.sort((a, b) => b.size - a.size)) {
         buffer.release();
-        if ((excess -= size) <= 0) return;
+        excess -= size;
+        if (excess <= 0) return;
       }
     } finally {
       this.#isReleasing = false;

@@ -13,6 +13,9 @@ import { copyOf } from "../../../../../core/mod.ts";
 import { recordRows } from "../../rows/row_order.ts";
 
 const headerBytes = 12;
+/** The positions of the header's fields, in 32-bit words. The owner is the first. */
+const keyLengthWord = 1;
+const valueLengthWord = 2;
 /** The padding lets most new versions of a row take the place of the old one. */
 const alignment = 16;
 /** The value length of a row that is known not to exist. */
@@ -28,20 +31,23 @@ const growthFactor = 8;
 const maxCountedSlots = 512 * 1024;
 const recordMark = recordRows[0].charCodeAt(0);
 
-/** Rows by owner and key, without their due times. It grows up to a limit. */
+/** Rows by _owner_, a number that stands for a shard's copy, and key. It grows up to a limit. */
 export class RowCache {
   readonly #maxBytes: number;
-  /** Three views of the log. */
+  /** Three views of the log: for values, for keys and for headers. */
   #bytes = new Uint8Array();
   #units = new Uint16Array();
   #words = new Int32Array();
-  /** The bytes that were ever appended. An entry's position is that number before it. */
+  /**
+   * The number of bytes ever appended. An entry's _position_ is this number at its append, and its
+   * _offset_ in the log is that modulo the log's size.
+   */
   #end = 0;
-  /** The index: a hash and a position for each slot. */
+  /** The index: a hash and a position for each _slot_. A key maps to one bucket of slots. */
   #hashes = new Uint32Array();
   #positions = new Float64Array();
   #lastOwner = 0;
-  /** The records of each owner, until the next change. */
+  /** Caches the number of records of each owner, until the next change. */
   #records: Map<number, number> | undefined;
 
   constructor(maxBytes: number) {
@@ -63,7 +69,7 @@ export class RowCache {
   get(owner: number, key: string): Row | undefined {
     const offset = this.#use(owner, key);
     if (offset === none) return undefined;
-    const length = this.#words[offset / 4 + 2];
+    const length = this.#words[offset / 4 + valueLengthWord];
     if (length === absent) return { key, value: undefined, due: 0 };
     const start = offset + headerBytes + 2 * key.length;
     return { key, value: copyOf(this.#bytes.subarray(start, start + length)), due: 0 };
@@ -72,18 +78,18 @@ export class RowCache {
   /** True if it has a row with a value. That does not count as a use. */
   hasValue(owner: number, key: string): boolean {
     const slot = this.#find(owner, key);
-    return slot !== none && this.#words[this.#offsetOf(slot) / 4 + 2] !== absent;
+    return slot !== none && this.#words[this.#offsetOf(slot) / 4 + valueLengthWord] !== absent;
   }
 
-  /** Adds or replaces a row. One that would take over a quarter of the log is only deleted. */
+  /** Adds or replaces a row. A row larger than a quarter of the log is evicted instead. */
   set(owner: number, { key, value }: Row): void {
     const size = entryBytes(key.length, value?.length ?? 0);
     const offset = this.#placeFor(owner, key, size);
     this.#records = undefined;
     if (offset === none) return;
     this.#words[offset / 4] = owner;
-    this.#words[offset / 4 + 1] = key.length;
-    this.#words[offset / 4 + 2] = value?.length ?? absent;
+    this.#words[offset / 4 + keyLengthWord] = key.length;
+    this.#words[offset / 4 + valueLengthWord] = value?.length ?? absent;
     const keyStart = (offset + headerBytes) / 2;
     for (let at = 0; at < key.length; at++) this.#units[keyStart + at] = key.charCodeAt(at);
     if (value !== undefined) this.#bytes.set(value, offset + headerBytes + 2 * key.length);
@@ -110,9 +116,9 @@ export class RowCache {
       if (!this.#isLive(slot)) continue;
       const offset = this.#offsetOf(slot);
       const owner = this.#words[offset / 4];
-      const isRecord = this.#words[offset / 4 + 1] > 0 &&
+      const isRecord = this.#words[offset / 4 + keyLengthWord] > 0 &&
         this.#units[(offset + headerBytes) / 2] === recordMark;
-      const exists = this.#words[offset / 4 + 2] !== absent;
+      const exists = this.#words[offset / 4 + valueLengthWord] !== absent;
       if (isRecord && exists) counts.set(owner, (counts.get(owner) ?? 0) + weight);
     }
     return counts;
@@ -155,7 +161,9 @@ export class RowCache {
   }
 
   #isEntryOf(offset: number, owner: number, key: string): boolean {
-    if (this.#words[offset / 4] !== owner || this.#words[offset / 4 + 1] !== key.length) {
+    if (
+      this.#words[offset / 4] !== owner || this.#words[offset / 4 + keyLengthWord] !== key.length
+    ) {
       return false;
     }
     const keyStart = (offset + headerBytes) / 2;
@@ -179,7 +187,7 @@ export class RowCache {
     return position % this.#bytes.length;
   }
 
-  /** Replaces the oldest entry of a bucket. */
+  /** Adds a position to the index, in place of the oldest slot of its bucket. */
   #index(hash: number, position: number): void {
     const first = this.#bucketOf(hash);
     let oldest = first;
@@ -216,11 +224,12 @@ export class RowCache {
     return hash % (this.#hashes.length / slotsPerBucket) * slotsPerBucket;
   }
 
+  /** True if a slot is in use, and the log has not overwritten its entry. */
   #isLive(slot: number): boolean {
     return this.#positions[slot] >= this.#end - this.#maxBytes;
   }
 
-  /** True for the last quarter of the log. Moving newer entries would fill it with duplicates. */
+  /** True for the oldest quarter of the log. Moving newer entries would fill it with duplicates. */
   #isOld(slot: number): boolean {
     return this.#positions[slot] < this.#end - 0.75 * this.#maxBytes;
   }
@@ -230,7 +239,10 @@ export class RowCache {
   }
 
   #sizeAt(offset: number): number {
-    return entryBytes(this.#words[offset / 4 + 1], Math.max(0, this.#words[offset / 4 + 2]));
+    return entryBytes(
+      this.#words[offset / 4 + keyLengthWord],
+      Math.max(0, this.#words[offset / 4 + valueLengthWord]),
+    );
   }
 }
 

@@ -56,7 +56,7 @@ export function textOfReportRow(key: string): string {
 
 /** Returns the row that notes an unreadable one. */
 export function unreadableNote(key: string): StoredRow {
-  // No row's key has these characters, so this one is damaged itself.
+  // No valid key has control characters, so such a key is itself damaged.
   const isDamaged = [...key].some((it) => it < " ");
   const name = isDamaged ? unnamedRows : key;
   return { key: unreadablePrefix + name, due: 0, sealed: 0, value: encode(true) };

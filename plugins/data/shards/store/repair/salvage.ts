@@ -2,9 +2,11 @@
  * Copies what is intact from a damaged database into an empty one.
  *
  * A shard with any damage keeps its readable rows, but its checkpoint goes back to the log's first
- * entry, which is always empty. So the journal restores the shard if it still has all entries.
- * Otherwise the copy no longer fits its journal, and is rebuilt from the other hosts. In case there
- * are none, the keys of its unreadable rows are stored for the repair after an accepted loss.
+ * entry, which is always empty. What follows depends on what is left:
+ * - If the journal still has all entries, replaying them restores the shard.
+ * - Otherwise the copy no longer matches its journal, and is rebuilt from the other hosts.
+ * - If no other copy exists, an operator must accept the loss. The repair then needs the keys of
+ *   the unreadable rows, so the salvage stores a _note_ for each (loss_rows.ts).
  */
 import { encode } from "@mycnet/protocols/codec";
 import type { CheckpointTable } from "../database/checkpoint_table.ts";
@@ -83,7 +85,7 @@ async function copyIntact(
   const checkpoint = source.checkpoint.read();
   let page = await source.page("");
   if (checkpoint === undefined && page === undefined) return;
-  await target.write([], [], true);
+  await target.clear();
   for (; page !== undefined; page = await source.page(page.last)) {
     signal.throwIfAborted();
     await target.write(page.rows);
@@ -97,9 +99,9 @@ async function copyReadable(
   target: StoredRows,
   signal: AbortSignal,
 ): Promise<void> {
-  await target.write([], [], true);
+  await target.clear();
   await source.copyReadable(target, signal);
-  // Rows without a sequence number are the remains of a snapshot, and must stay so.
+  // A checkpoint's `due` is its sequence number. 0 marks an unfinished snapshot, and must stay 0.
   const due = unlessDamaged(() => source.checkpoint.read())?.due === 0 ? 0 : firstEntry.due;
   await target.write([], target.checkpoint.put({ ...firstEntry, due }, ""));
 }

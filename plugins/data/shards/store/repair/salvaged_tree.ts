@@ -1,9 +1,10 @@
 /**
- * Copies the intact rows of a damaged tree, by writing its blocks again from the oldest on.
+ * Copies the intact rows of a damaged LSM tree, by replaying its SSTables from the oldest on.
  *
- * An unreadable row must not bring back an older version of its key. So older rows are given up too
- * where the unreadable part of a block is known to have replaced them, or likely to. Where that is
- * unknown, they stay, and their range is noted for the operator.
+ * An unreadable row must not bring back an older version of its key. So an older row is deleted too
+ * if its key is damaged in a newer SSTable, or if that SSTable has unreadable keys and its Bloom
+ * filter matches. If the filter is unreadable as well, older rows stay, and their range is noted as
+ * possibly outdated for the operator.
  */
 import { hashText } from "@mycnet/protocols/balancing";
 import { decodeUtf8 } from "@mycnet/protocols/utf8";
@@ -35,7 +36,7 @@ interface Remains {
   /** The keys of damaged rows. */
   readonly lost: string[];
   /** False if rows are missing whose keys are unknown. */
-  isNamed: boolean;
+  knowsAllKeys: boolean;
 }
 
 /** Adds what is readable of a shard's tree to `target`, with a note of each unreadable row. */
@@ -52,8 +53,8 @@ export async function salvageTree(
   for (const source of sources) {
     signal.throwIfAborted();
     const remains = remainsOf(store, source);
-    if (!remains.isNamed) lost.add(unnamedRows);
-    const replaced = remains.isNamed ? [] : replacedKeys(source.sstable, target, outdated);
+    if (!remains.knowsAllKeys) lost.add(unnamedRows);
+    const replaced = remains.knowsAllKeys ? [] : replacedKeys(source.sstable, target, outdated);
     const writes = new Map<string, StoredWrite>();
     for (const key of [...replaced, ...remains.lost]) {
       lost.add(key);
@@ -85,10 +86,12 @@ function sourcesOf(store: BlockStore, name: ShardName): { sources: Source[]; isC
   });
   const isComplete = unlessDamaged(() => manifest.read()) !== undefined;
   const listed = new Set(sources.flatMap((it) => it.ids));
-  for (let after = 0; !isComplete;) {
+  // Without the whole manifest, search the table for further blocks of this shard.
+  let after = 0;
+  while (!isComplete) {
     const found = unlessDamaged(() => store.database.all(nextBlock, after, name.type, name.shard));
     const id = Number(found?.[0]?.id);
-    if (!(id > after)) break;
+    if (Number.isNaN(id) || id <= after) break;
     if (!listed.has(id)) sources.push({ ids: [id] });
     after = id;
   }
@@ -96,19 +99,19 @@ function sourcesOf(store: BlockStore, name: ShardName): { sources: Source[]; isC
 }
 
 function remainsOf(store: BlockStore, { ids, sstable }: Source): Remains {
-  const remains: Remains = { writes: [], lost: [], isNamed: true };
+  const remains: Remains = { writes: [], lost: [], knowsAllKeys: true };
   for (const id of ids) {
     const cursor = RowCursor.over(unlessDamaged(() => store.read(id)) ?? new Uint8Array());
     while (cursor.next()) {
       const key = keyOf(cursor);
-      if (key === undefined) remains.isNamed = false;
+      if (key === undefined) remains.knowsAllKeys = false;
       else if (!cursor.isIntact) remains.lost.push(key);
       else remains.writes.push(cursor.row(key) ?? { key, value: undefined, due: 0, sealed: 0 });
     }
   }
   const found = remains.writes.length + remains.lost.length;
   if (sstable !== undefined && found !== sstable.summary.rows) {
-    remains.isNamed = false;
+    remains.knowsAllKeys = false;
   }
   return remains;
 }
@@ -124,7 +127,7 @@ function keyOf({ block, keyStart, keyEnd, hash }: RowCursor): string | undefined
 }
 
 /**
- * Returns the keys of `target` that an SSTable has too, by its Bloom filter.
+ * Returns the keys in `target` that a damaged SSTable has probably replaced, by its Bloom filter.
  * @param outdated gets the SSTable's range if the filter is unreadable.
  */
 function replacedKeys(

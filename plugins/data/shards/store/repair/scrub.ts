@@ -3,7 +3,7 @@ import type { Host } from "../../../../../core/mod.ts";
 import type { ShardDatabase } from "../database/database.ts";
 import { StoredRows } from "../stored/stored_rows.ts";
 
-/** It pauses after each step for as long as this rate takes, in bytes a millisecond. */
+/** Limits the scrub's rate, in bytes per ms. */
 const bytesPerMs = 12 * 1024;
 const minPauseMs = 10;
 
@@ -16,8 +16,10 @@ export async function scrub(
   for (const shard of StoredRows.allOf(database)) {
     signal.throwIfAborted();
     await shard.checkpoint.check();
-    for (let step = await shard.check(""); step; step = await shard.check(step.last)) {
+    let step = await shard.check("");
+    while (step !== undefined) {
       await host.sleep(Math.max(minPauseMs, step.total / bytesPerMs), signal);
+      step = await shard.check(step.last);
     }
   }
 }

@@ -1,7 +1,8 @@
 /**
- * The log entries that load a shard. The byte 3 is followed by rows in the form of an SSTable's
- * block, which each copy stores without decoding them. The byte 4 is followed by a chunk of saved
- * call results.
+ * _Bulk entries_: the log entries with which a restore or a resharding loads a shard. The first
+ * byte tells their kind:
+ * - 3: rows in the form of an SSTable's block, which each copy stores without decoding them.
+ * - 4: a chunk of saved call results.
  */
 import { joinBytes } from "@mycnet/protocols/bytes";
 import type { Row } from "@mycnet/protocols/sessions";

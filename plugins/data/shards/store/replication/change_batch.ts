@@ -12,7 +12,7 @@ export interface PendingChange extends Change {
 /** Collects changes, of which only the last write to each row is replicated. */
 export class ChangeBatch {
   readonly changes: PendingChange[] = [];
-  /** The values that large rows had before this batch. */
+  /** The values that large rows had before this batch, from which differences are computed. */
   #bases: Map<string, Uint8Array | undefined> | undefined;
 
   /** @param read returns the rows as they were before this change. */
@@ -20,7 +20,9 @@ export class ChangeBatch {
     for (const row of change.rows) {
       if (!isLargeRecord(row)) continue;
       const isFirst = !this.changes.some(({ rows }) => rows.some((it) => it.key === row.key));
-      if (isFirst) (this.#bases ??= new Map()).set(row.key, read(row.key));
+      if (!isFirst) continue;
+      this.#bases ??= new Map();
+      this.#bases.set(row.key, read(row.key));
     }
     this.changes.push(change);
   }
@@ -33,7 +35,9 @@ export class ChangeBatch {
   }
 }
 
-/** Returns an upper bound of the bytes that a change adds to an entry. */
+/**
+ * Returns an upper bound of the bytes that a change adds to an entry. A character may take three.
+ */
 export function entryBytesOf({ rows, receipt }: Change): number {
   let bytes = receipt === undefined ? 16 : 48 + 3 * receipt.client.length + receipt.result.length;
   for (const { key, value } of rows) bytes += 16 + 3 * key.length + (value?.length ?? 0);
@@ -49,5 +53,6 @@ function merge(changes: readonly Change[]): Change {
   }
   // A batch is empty if the base of its only change could not be read.
   const time = changes.at(-1)?.time ?? 0;
-  return { time, rows: [...rows.values()], receipt: receipts.shift(), moreReceipts: receipts };
+  const receipt = receipts.shift();
+  return { time, rows: [...rows.values()], receipt, moreReceipts: receipts };
 }

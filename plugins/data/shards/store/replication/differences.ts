@@ -1,5 +1,6 @@
 /**
- * Log entries that hold the difference between two values of a large row, instead of the new value.
+ * Log entries that hold only the difference between a large row's new value and its previous one,
+ * the _base_. A small update of a large session is then cheap to replicate.
  *
  * Such an entry is the byte 2, followed by an ordinary entry in which those rows' keys have the
  * prefix `d`. A difference is the MessagePack array `[base checksum, ...parts]`. Each part is new
@@ -39,7 +40,8 @@ export function encodeWithDifferences(change: Change, read: ReadRow): Uint8Array
     const base = isLargeRecord(row) ? read(row.key) : undefined;
     if (base === undefined) return row;
     const value = encode([crc32(base), ...partsOf(base, row.value!)]);
-    return 2 * value.length < row.value!.length ? { ...row, key: prefix + row.key, value } : row;
+    const isWorthwhile = 2 * value.length < row.value!.length;
+    return isWorthwhile ? { ...row, key: prefix + row.key, value } : row;
   });
   return joinBytes([Uint8Array.of(entryVersion), encodeChange({ ...change, rows })]);
 }

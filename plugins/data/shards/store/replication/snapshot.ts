@@ -1,9 +1,10 @@
 /**
  * Sends a shard's rows to a new copy while they keep changing.
  *
- * The stored rows go first, page by page. Rows that change behind that position are sent again, and
- * those ahead of it are read from disk when their page comes. So the chunks add up to the state at
- * the end of the transfer, and the log keeps no entries for it, however long it takes.
+ * The stored rows go first, page by page in key order. The _position_ is the last key read so far.
+ * A row that changes before the position is sent again. A row that changes after it is normally
+ * picked up from disk with its page. So the chunks add up to the state at the end of the transfer,
+ * and the log need not keep entries for the new copy, however long that takes.
  */
 import { joinBytes } from "@mycnet/protocols/bytes";
 import { encodeChange, type Row } from "@mycnet/protocols/sessions";
@@ -14,7 +15,9 @@ import { groupRows, sizeOfRow, sortable } from "../../rows/row_order.ts";
 import { WriteThrottle } from "./write_throttle.ts";
 
 const chunkBytes = 512 * 1024;
-/** Fewer changed rows wait for the end, since a hot row would be sent again after every page. */
+/**
+ * Changed rows are resent once they reach this size. Otherwise a hot row would follow every page.
+ */
 const resendBytes = 8 * 1024 * 1024;
 /** With more changed rows than this, the new copy cannot keep up. */
 const maxChangedBytes = 128 * 1024 * 1024;
@@ -36,9 +39,11 @@ export interface SnapshotSource {
 export class Snapshot implements Disposable {
   readonly #throttle: WriteThrottle;
   readonly #source: SnapshotSource;
-  /** The last key whose page has been read, as it is compared. */
+  /** `sortable` of the last key whose page has been read. */
   #position = "";
-  /** The latest version of rows that the new copy may lack, and that no later page may have. */
+  /**
+   * The latest version of each changed row, until it is sent or a later page is sure to have it.
+   */
   #changed = new PackedRows();
   #failure: MycnetError | undefined;
 
@@ -70,7 +75,7 @@ export class Snapshot implements Disposable {
     this.fail(new MycnetError("closed", "the snapshot has ended"));
   }
 
-  /** Has the transfer end with an error. */
+  /** Makes the transfer end with an error. */
   fail(error: MycnetError): void {
     this.#failure = error;
     this.#changed = new PackedRows();
@@ -80,7 +85,8 @@ export class Snapshot implements Disposable {
   /** Returns the chunks. @param advance as for `ShardState.snapshot`. */
   async *chunks(advance: () => void): AsyncGenerator<Uint8Array> {
     const { stored } = this.#source;
-    for (let after = ""; stored !== undefined;) {
+    let after = "";
+    while (stored !== undefined) {
       this.#forgetStored();
       const page = await stored.page(after);
       if (page === undefined) break;
@@ -114,12 +120,15 @@ export class Snapshot implements Disposable {
     }
   }
 
-  /** True if a change of this row adds to what has to be sent. */
+  /** True if the row is sent and has not changed since, so that a change adds to the work left. */
   #hasSent(key: string): boolean {
     return !this.#changed.has(key) && sortable(key) <= this.#position;
   }
 
-  /** Forgets the rows after the position that later pages will have. */
+  /**
+   * Forgets the changed rows after the position that are flushed by now. Their pages will have
+   * them.
+   */
   #forgetStored(): void {
     for (const key of this.#changed.keys()) {
       if (sortable(key) > this.#position && !this.#source.isUnwritten(key)) {
@@ -128,7 +137,10 @@ export class Snapshot implements Disposable {
     }
   }
 
-  /** A row that is sent before its page would be replaced by the page's older version. */
+  /**
+   * Takes the changed rows before the position. Later ones must wait, or their pages would undo
+   * them.
+   */
   #takeBehind(): Row[] {
     const rows = this.#changed.values().filter((it) => sortable(it.key) <= this.#position);
     for (const { key } of rows) this.#changed.delete(key);

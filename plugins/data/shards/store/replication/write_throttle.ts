@@ -8,7 +8,10 @@ import type { Host, Timer } from "../../../../../core/mod.ts";
 const burstBytes = 8 * 1024 * 1024;
 /** The longest wait, in ms. */
 const maxWaitMs = 1000;
-/** After so many of those without a chunk, the transfer has stalled, and must not slow the shard. */
+/**
+ * After this many full waits without a chunk, the transfer has stalled, and slows the shard no
+ * more.
+ */
 const stalledAfterWaits = 4;
 
 /** A token bucket that is filled by the bytes sent. */

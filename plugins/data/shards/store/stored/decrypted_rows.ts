@@ -1,4 +1,7 @@
-/** A shard's stored rows and checkpoint in plain text: it encrypts writes and decrypts reads. */
+/**
+ * The encryption layer over a shard's stored rows (stored_rows.ts): it encrypts writes and decrypts
+ * reads. Without a state key, values pass through unchanged. Keys are never encrypted.
+ */
 import { decode, encode } from "@mycnet/protocols/codec";
 import type { Row } from "@mycnet/protocols/sessions";
 import { copyOf, MycnetError } from "../../../../../core/mod.ts";
@@ -22,7 +25,7 @@ export interface Checkpoint {
 export class DecryptedRows {
   readonly #database: ShardDatabase;
   readonly #rows: StoredRows;
-  /** The keys that the stored rows may need. See `database_keys.ts`. */
+  /** The ids of the state keys under which rows may be stored. See `database_keys.ts`. */
   #keyNote: string;
 
   constructor(database: ShardDatabase, type: string, shard: number) {
@@ -77,9 +80,9 @@ export class DecryptedRows {
   }
 
   /**
-   * Reads a row in the background. Returns no promise if `get` needs no read.
-   * Otherwise `take` later gets a short-lived view of the row, or undefined if only `get` can
-   * tell.
+   * Reads a row in the background. Returns no promise if `get` would need no read.
+   * @param take gets a view of the row that is valid only during the call. It gets undefined if the
+   * read has failed, in which case `get` reports the error.
    */
   fetch(key: string, take: (row: Row | undefined) => void): Promise<void> | undefined {
     return this.#rows.tree.version.fetch(key, (found) => {
@@ -98,7 +101,9 @@ export class DecryptedRows {
     return this.#rows.tree.version.prefetchGroup(range, isBackward);
   }
 
-  /** Has the shard rebuilt as a damaged one, and returns the error to throw. */
+  /**
+   * Marks the shard as diverged from its log, so that it is rebuilt. Returns the error to throw.
+   */
   diverged(why: string): Error {
     const { type, shard, label } = this.#rows.name;
     this.#database.diverged.add(`${type}/${shard}`);

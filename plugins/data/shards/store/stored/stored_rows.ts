@@ -1,4 +1,8 @@
-/** One shard's stored rows: its tree and its checkpoint, and the order of their writes and merges. */
+/**
+ * One shard's stored rows: its LSM tree and its checkpoint. The tree allows one asynchronous
+ * operation at a time, so this class queues writes, merges and long reads. It also starts the
+ * merges that a write makes due.
+ */
 import { SerialQueue, type SqlBatch } from "../../../../../core/mod.ts";
 import { BlockStore } from "../lsm/block_store.ts";
 import type { DueRow } from "../lsm/due_rows.ts";
@@ -9,7 +13,7 @@ import type { StoredRow, StoredWrite } from "../database/checksums.ts";
 import type { ShardDatabase } from "../database/database.ts";
 import { type ShardName, ShardSql, storedShardsOf } from "../database/shard_sql.ts";
 
-/** There is one object for each shard of a database, because a tree's list is kept in memory. */
+/** Each shard of a database has only one object, because its tree caches the list of SSTables. */
 const opened = new WeakMap<ShardDatabase, Map<string, StoredRows>>();
 const stores = new WeakMap<ShardDatabase, BlockStore>();
 
@@ -88,7 +92,7 @@ export class StoredRows {
     return this.tree.scan(range);
   }
 
-  /** Reads a range from its end. Take the rows before the next write. */
+  /** Reads a range from its end. Consume the rows before the next write. */
   scanBackward(range: RowRange): Generator<StoredRow> {
     return this.tree.scanBackward(range);
   }
@@ -101,7 +105,7 @@ export class StoredRows {
   /** Returns the next rows after a key, or undefined at the end. */
   page(after: string): Promise<RowPage | undefined> {
     return this.#reads.take(async () => {
-      // A turn would give a new copy only one page for each flush of a busy shard.
+      // Try without queueing first. Otherwise a busy shard's snapshot would get one page per flush.
       const unqueued = await this.tree.tryPage(after);
       return unqueued ?? await this.#turns.take(() => this.tree.page(after));
     });
@@ -109,7 +113,8 @@ export class StoredRows {
 
   /** Counts the rows of a range, or their bytes, in parts. Writes may happen in between. */
   async *totals(of: "count" | "size", [from, before]: RowRange): AsyncGenerator<number> {
-    for (let after = from; sortable(after) < sortable(before);) {
+    let after = from;
+    while (sortable(after) < sortable(before)) {
       const range: RowRange = [after, before];
       const part = await this.#read(async () => await this.tree.total(of, range));
       if (part === undefined) return;
@@ -127,9 +132,9 @@ export class StoredRows {
   }
 
   /**
-   * Stores writes with distinct keys, and runs other statements in the same transaction.
-   * @param writes is read once, and not kept. Objects that waited for the disk would be promoted,
-   * and only a full garbage collection would free them.
+   * Stores writes with distinct keys, and runs the statements in `also` in the same transaction.
+   * @param writes is iterated once, when the write's turn comes. Building its rows lazily keeps
+   * them from waiting for the disk, which would move them to V8's old generation.
    * @param replace deletes all other rows. Nothing may read them meanwhile.
    * @param blocks as in `TreeWrite`.
    */
@@ -143,6 +148,11 @@ export class StoredRows {
       await this.tree.write(writes, { also, blocks, replace, isComplete: true });
       this.#mergeSoon();
     });
+  }
+
+  /** Deletes all rows, and leaves an empty tree. */
+  clear(): Promise<void> {
+    return this.write([], [], true);
   }
 
   /** Runs the merges that are due. */
@@ -159,7 +169,7 @@ export class StoredRows {
     });
   }
 
-  /** Removes all that is stored besides the latest version of each row. */
+  /** Merges each partition fully, so that no replaced version of a row remains on disk. */
   purge(): Promise<void> {
     return this.#turns.take(async () => {
       const { tree } = this;
@@ -178,7 +188,9 @@ export class StoredRows {
     });
   }
 
-  /** Under steady load the merges never end, so a callback for each write would keep its rows. */
+  /**
+   * Adds no callback to a running merge: under steady load that never ends, so they would pile up.
+   */
   #mergeSoon(): void {
     // A failure is reported by the write that finds too many SSTables, and by the shrinker.
     if (this.#merging === undefined) this.merge().catch(() => {});
