@@ -221,7 +221,8 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
     if (this.over) return;
     this.#inheritInterruptions();
     this.#laneName = this.#chooseLane();
-    if (this.#type.enter(this.#laneName, this)) return;
+    const hasEntered = this.#type.enter(this.#laneName, this);
+    if (hasEntered) return;
     const limit = sessionLimits.queuedCalls;
     this.fail("overloaded", `${limit} calls from this node are already waiting for this key`);
   }
@@ -231,7 +232,7 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
     const { key, transaction } = this.args.session!;
     const { ambient, target } = this.plan;
     if (target.streaming) return undefined;
-    // A call that the session makes to itself must not wait behind the call that waits for it.
+    // A call to a session that is already in the call chain must not wait behind its own ancestor.
     if (ambient?.sessions?.includes(`${target.service}/${key}`)) return undefined;
     // A transaction orders its own calls.
     if (target.session!.readOnly || transaction !== undefined) return undefined;
@@ -447,12 +448,15 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
     if (offer !== undefined && offer.version < session!.version && method !== controlMethod) {
       return this.#attemptOnOlderHost(link, offer, body);
     }
-    if (!this.#checkFields(link, offer, body)) return;
+    const keepsFields = this.#checkFields(link, offer, body);
+    if (!keepsFields) return;
     const startsPipeline = this.#type.lane(this.#laneName)?.isOpen;
     this.#send(link, startsPipeline ? withPredecessor(body, 0) : body);
   }
 
-  /** Sends the call to an older owner if that can answer it, and else has the shard moved. */
+  /**
+   * Sends the call to an older owner that can answer it. Otherwise asks for a move of the shard.
+   */
   #attemptOnOlderHost(link: PeerLink, offer: Offer, body: Uint8Array): void {
     const { method, session } = this.plan.target;
     const { version, minVersion } = session!;
@@ -464,7 +468,8 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
     const canAnswer = older !== undefined && offer.version >= minVersion &&
       olderMethodCanAnswer(this.plan, older, input, hasNewerHost);
     if (canAnswer) {
-      if (!this.#checkFields(link, offer, body)) return;
+      const keepsFields = this.#checkFields(link, offer, body);
+      if (!keepsFields) return;
       return this.#send(link, encodeSessionCall({ ...call, version: offer.version }, input));
     }
     if (hasNewerHost) this.#askToMove(link, call, neededVersion);
@@ -513,7 +518,7 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
     this.reject({ code, message, remedy, mayHaveRun: false });
   }
 
-  /** Has the shard moved. Among hosts of one version, those with `authorize` count as newer. */
+  /** Asks for a move to a host with `authorize`, which counts as newer than its version without. */
   #waitForAuthorizingHost(link: PeerLink, offer: Offer | undefined, body: Uint8Array): void {
     const version = offer?.version ?? Infinity;
     const offers = this.deps.routing.versions(this.#type.name);

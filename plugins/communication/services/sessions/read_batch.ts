@@ -101,8 +101,12 @@ async function sendTogether(
   const unanswered: Read[] = [];
   for (const [at, read] of reads.entries()) {
     const result = results[at];
-    if (result) read.resolve(result[0]);
-    else unanswered.push({ ...read, plan: { ...read.plan, needsPrimary: true } });
+    if (result) {
+      const [record] = result;
+      read.resolve(record);
+    } else {
+      unanswered.push({ ...read, plan: { ...read.plan, needsPrimary: true } });
+    }
   }
   if (unanswered.length === 0) return;
   await sendAfterFirst(deps, withTimeLeft(deps, unanswered, sinceMs), round);

@@ -27,6 +27,7 @@ export function readEach(
 ): Promise<BatchResult[]> {
   const { method } = call;
   const { otherKeys, ...first } = call.sessionCall!;
+  // The bytes that the answer may still take. The handler's reads subtract from it too.
   const room = { bytes: maxAnswerBytes };
   const isWrapped = chain.wraps(method.service.name);
   const isDirect = !isWrapped && takesStoredRecords(call);

@@ -1,4 +1,8 @@
-/** The caller's description of a session's method, from a definition or from the directory. */
+/**
+ * What a caller knows about a session's method, which decides how a call is routed and retried. A
+ * typed client takes it from its definition, and a call by name from the hosts' entries in the
+ * directory.
+ */
 import {
   type AnyTable,
   controlMethod,

@@ -80,6 +80,7 @@ export class TableMethod {
         if (shown !== undefined) {
           return runSteps(checkUpdate(this.#schema, described, input, shown));
         }
+        // An empty `checked` asks the host to show the record.
         return hasRecordRules(this.#schema) ? { ...described, checked: "" } : described;
       });
     }

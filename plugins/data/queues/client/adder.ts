@@ -152,7 +152,8 @@ export class Adder {
         this.#giveUp(add, () => this.#overloaded());
         continue;
       }
-      if (!size.tryAdd(add.jobs)) break;
+      const fits = size.tryAdd(add.jobs);
+      if (!fits) break;
       this.#stopWaiting(add);
       batch.push(add);
     }
@@ -223,7 +224,8 @@ export class Adder {
   }
 
   #stopWaiting(add: Add): void {
-    if (this.#waiting.delete(add)) this.#waitingBytes -= add.bytes;
+    const wasWaiting = this.#waiting.delete(add);
+    if (wasWaiting) this.#waitingBytes -= add.bytes;
   }
 
   #timedOut(timeoutMs: number, isSent: boolean): CallError {

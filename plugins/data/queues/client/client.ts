@@ -121,8 +121,12 @@ export function queueClient(
     cancelMany: (options) => changeJobs(connection, name, "cancel", options),
     deleteMany: (options) => changeJobs(connection, name, "delete", options),
     destroy: (options = {}) => destroyQueue(connection, name, options),
-    pause: async () => void await connection.request(name, "pause", true),
-    resume: async () => void await connection.request(name, "pause", false),
+    async pause() {
+      await connection.request(name, "pause", true);
+    },
+    async resume() {
+      await connection.request(name, "pause", false);
+    },
   };
   return client;
 }

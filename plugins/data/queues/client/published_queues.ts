@@ -96,7 +96,7 @@ type Update = z.input<Methods["watch"]["stream"]>;
 
 type Registration = AsyncDisposable & ReadinessProbe;
 
-/** The queues that this node works. Those with an `authorize` function are served by their names. */
+/** The queues of this node's workers, and the services of the published ones. */
 export class PublishedQueues {
   readonly #services: Services;
   readonly #connection: Connection;

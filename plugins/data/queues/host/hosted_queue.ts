@@ -150,6 +150,7 @@ export class HostedQueue {
     try {
       const { queue } = this;
       let countedTotals = totalsOf(queue);
+      /** Appends the changes so far, and then tells metrics, long polls and the log about them. */
       const flush = (): void => {
         const answerWaiters = this.waiters.prepareAnswers(queue, queue.finished.splice(0));
         queue.flush(pendingResult);

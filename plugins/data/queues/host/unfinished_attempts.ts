@@ -30,7 +30,8 @@ export class UnfinishedAttempts {
     shard.signal.addEventListener("abort", () => {
       this.#shards.delete(shard);
       // During a handover, neither primary knows the jobs.
-      if (this.#seenMs.delete(shard)) this.#movedUntilMs = this.#host.now() + handoverMs;
+      const hadRunningJobs = this.#seenMs.delete(shard);
+      if (hadRunningJobs) this.#movedUntilMs = this.#host.now() + handoverMs;
     });
   }
 

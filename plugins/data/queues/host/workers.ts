@@ -8,7 +8,8 @@
  *
  * A worker is lost when its process has ended, or it has had no request here for its silence
  * timeout. Running attempts are stored with their worker, so a new primary adopts them by reading
- * its rows.
+ * its rows. Each attempt has a unique _token_, by which requests and answers name it. A _suspect_ is
+ * a job that may have crashed its workers, and needs a special slot (../state/starting.ts).
  */
 import { type Host, type SessionCallContext, shortLived } from "../../../../core/mod.ts";
 import type { Isolation } from "../../../shared/calls/suspects.ts";
@@ -85,8 +86,8 @@ export class Workers {
 
   /** The nodes of all workers that are not lost. */
   get nodes(): string[] {
-    return [...new Set(this.#workers.values().filter((it) => !it.loss).map((it) => it.ref.node))]
-      .sort();
+    const nodes = this.#workers.values().filter((it) => !it.loss).map((it) => it.ref.node);
+    return [...new Set(nodes)].sort();
   }
 
   /** The highest version among its workers, if it has any. */
@@ -120,9 +121,12 @@ export class Workers {
     if (worker.latest === undefined) request = { ...request, waits: false };
     worker.latest = request;
     this.#settings.offer(queue, request);
-    for (const standIn of this.#lost.settle(step, worker.ref, request)) this.cancel(standIn);
+    // A late success of this worker's may have made other workers' attempts needless.
+    const needless = this.#lost.settle(step, worker.ref, request);
+    for (const job of needless) this.cancel(job);
     const workerJobs = jobsOf(queue, worker.ref.id);
     storeAttemptFlags(queue, workerJobs, request);
+    // The new poll replaces the worker's previous one.
     this.#answerPoll(worker);
     const revoked = request.holding.filter((it) => !workerJobs.has(it));
     const cancelled = request.holding.flatMap((it) => workerJobs.get(it) ?? []).filter(mustAbort);
@@ -326,7 +330,7 @@ function mustAbort({ attempt, stop }: Job): boolean {
   return attempt !== undefined && Boolean(attempt.isCancelled || stop?.aborts);
 }
 
-/** Returns the part of an answer that has a worker abort the attempts of these jobs. */
+/** Returns the part of an answer that tells a worker to abort the attempts of these jobs. */
 function abortsOf(jobs: readonly Job[]): Pick<SyncResponse, "cancelled" | "aborted"> {
   const cancelled: string[] = [];
   const aborted: [string, string][] = [];
@@ -335,7 +339,9 @@ function abortsOf(jobs: readonly Job[]): Pick<SyncResponse, "cancelled" | "abort
     cancelled.push(token);
     if (isOvertaken) {
       aborted.push([token, "an earlier attempt has completed the job"]);
-    } else if (!isCancelled) aborted.push([token, "the job is no longer needed"]);
+    } else if (!isCancelled) {
+      aborted.push([token, "the job is no longer needed"]);
+    }
   }
   return { cancelled, aborted: aborted.length > 0 ? aborted : undefined };
 }

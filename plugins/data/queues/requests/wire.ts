@@ -41,7 +41,7 @@ import type { SuspectReport } from "../state/starting.ts";
 export const shardCount = 6;
 /** The longest time for which a primary keeps a long poll open, in ms. */
 export const longPollMs = 50_000;
-/** The same for a worker that has jobs. Its requests are its heartbeats. */
+/** The longest long poll of a worker that has jobs, in ms. Its requests are its heartbeats. */
 export const heartbeatMs = 400;
 /** A message takes no further job or result once it has this many bytes. */
 export const messageBytes: number = 256 * 1024;
@@ -143,7 +143,9 @@ export interface SyncResponse {
   readonly cancelled: readonly string[];
   /** The tokens of the attempts that the primary no longer counts as this worker's. */
   readonly revoked: readonly string[];
-  /** Those of `cancelled` that count as running until their handlers end, each with the reason. */
+  /**
+   * The cancelled attempts that count as running until their handlers end, each with the reason.
+   */
   readonly aborted?: readonly (readonly [token: string, reason: string])[] | undefined;
   /** How long the primary kept the request open. The lease starts that long after the send. */
   readonly heldMs: number;

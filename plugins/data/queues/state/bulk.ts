@@ -15,7 +15,7 @@ const pageEntries = 500;
 /** A page ends early once it has read or changed this many bytes of rows. */
 const pageBytes = 512 * 1024;
 /** Sorts after the rest of any row's key. */
-const lastKey = "\u{10ffff}";
+const endOfPrefix = "\u{10ffff}";
 
 /** What a bulk request does to each job that it selects. */
 export type BulkAction = "count" | "retry" | "cancel" | "delete";
@@ -87,9 +87,10 @@ export function changePage(queue: Queue, request: BulkRequest, time: number): Bu
   const { after, bound } = parseCursor(request.after, queue);
   const indexes = indexesOf(state);
   // The first index that the cursor has not passed.
-  const index = indexes.find((it) => after < it + lastKey) ?? indexes.at(-1)!;
+  const index = indexes.find((it) => after < it + endOfPrefix) ?? indexes.at(-1)!;
   const entries = table.scan<IndexEntry>(index, after > index ? after : index, pageEntries);
   const tally = { matched: 0, changed: 0, readBytes: 0 };
+  /** Returns the page with a cursor at this index row, or without one at the end of the walk. */
   const pageUpTo = (place: string | undefined): BulkPage => ({
     matched: tally.matched,
     changed: tally.changed,
@@ -97,21 +98,22 @@ export function changePage(queue: Queue, request: BulkRequest, time: number): Bu
     ...request.after === "" && { start: formatCursor({ after: indexes[0], bound }) },
   });
   for (const [place, entry] of entries) {
-    const isLater = state !== "running" && positionOf(place) > bound;
+    // The rows of running jobs are reused slots, and have no position.
+    const isAfterStart = state !== "running" && positionOf(place) > bound;
     // Only the delayed jobs are not in the order of their positions.
-    if (isLater && state !== "delayed") {
+    if (isAfterStart && state !== "delayed") {
       // `waiting/` has one index for each priority, so only the rest of this one is skipped.
       const ownIndex = place.slice(0, place.lastIndexOf("/") + 1);
-      return pageUpTo(ownIndex + lastKey);
+      return pageUpTo(ownIndex + endOfPrefix);
     }
-    if (!isLater) changeJob(queue, request, { index, entry, tally }, time);
+    if (!isAfterStart) changeJob(queue, request, { index, entry, tally }, time);
     if (Math.max(tally.readBytes, table.bufferedBytes) >= pageBytes) return pageUpTo(place);
   }
   if (entries.length === pageEntries) {
     const [lastPlace] = entries.at(-1)!;
     return pageUpTo(lastPlace);
   }
-  return pageUpTo(index === indexes.at(-1) ? undefined : index + lastKey);
+  return pageUpTo(index === indexes.at(-1) ? undefined : index + endOfPrefix);
 }
 
 /** An entry of an index, and the counts of its page. */
@@ -137,7 +139,8 @@ function changeJob(queue: Queue, request: BulkRequest, visit: Visit, time: numbe
   const wasVisited = index === "waiting/" && job.key !== undefined;
   if (wasVisited || (key !== undefined && job.key !== key)) return;
   tally.matched++;
-  if (actions[action](queue, job, time)) tally.changed++;
+  const isChanged = actions[action](queue, job, time);
+  if (isChanged) tally.changed++;
 }
 
 /**
@@ -155,6 +158,7 @@ export function destroyPage(queue: Queue, time: number): DestroyPage {
   const isFull = () => table.bufferedBytes >= pageBytes;
   let deleted = 0;
   queue.configure({ paused: true });
+  // A running job is cancelled now, and deleted by a later page.
   for (const job of queue.running.byWorker.values().flatMap((it) => it.values())) {
     if (isFull()) break;
     const { isCancelled, isReplaced, isOvertaken } = job.attempt!;
@@ -162,8 +166,9 @@ export function destroyPage(queue: Queue, time: number): DestroyPage {
   }
   for (const state of ["delayed", "waiting", ...finishedStates] as const) {
     if (counts[state] === 0 || isFull()) continue;
-    for (const [, [id]] of table.scan<IndexEntry>(`${state}/`, `${state}/`, pageEntries)) {
+    for (const [, entry] of table.scan<IndexEntry>(`${state}/`, `${state}/`, pageEntries)) {
       if (isFull()) break;
+      const [id] = entry;
       queue.delete(queue.get(id)!, time);
       deleted++;
     }

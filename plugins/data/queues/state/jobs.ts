@@ -199,7 +199,7 @@ export const queueBundling: Bundling = {
   first: /\.0$/,
 };
 
-/** The value of an index row. */
+/** The value of an index row: a job's id, its `at`, and whether its input has a row of its own. */
 export type IndexEntry = readonly [id: string, at: number, hasInputRow: boolean];
 
 /** The row `meta`. */

@@ -1,4 +1,7 @@
-/** How attempts end, and what a job records of that. */
+/**
+ * The ways in which an attempt of a job can end, and what the job records of its failures. A worker
+ * reports an `Outcome`, and ending.ts decides what follows from it.
+ */
 import type { RetryLater } from "../../../../core/mod.ts";
 import type { FailureRecord, Job } from "./jobs.ts";
 

@@ -89,7 +89,9 @@ export function definitionWithSignal(
   const { workflow, shard } = ref.runs;
   const definition = definitionOf(ref, version);
   const isKnown = Object.hasOwn(definition.workflow[part] ?? {}, signal);
-  if (isKnown || !shard.requestNewerHost()) return definition;
+  if (isKnown) return definition;
+  const isMoving = shard.requestNewerHost();
+  if (!isMoving) return definition;
   throw awaitsNewerHost(`"${workflow.parts.node}" lacks ${part}.${signal}`);
 }
 

@@ -253,7 +253,8 @@ function checkSignal(
   const { shard, workflow } = ref.runs;
   const isKnown = Object.hasOwn(definitionOf(ref, run.version).workflow.signals ?? {}, name);
   const mayWait = !isKnown && workflow.parts.connection.storesUnparsed(workflow.name);
-  if (mayWait && shard.requestNewerHost()) return;
+  const isMoving = mayWait && shard.requestNewerHost();
+  if (isMoving) return;
   const schema = signalSchema(definitionWithSignal(ref, run.version, "signals", name), name);
   encodeParsed(schema, decode(value), () => `the signal "${name}"`);
 }
@@ -304,7 +305,11 @@ function storedSignal(
   if (definition === undefined) return unparsed;
   const isKnown = Object.hasOwn(definition.workflow.signals ?? {}, name);
   const isLatest = runs.workflow.versions.keys().every((it) => it <= run.version);
-  if (!isKnown && (runs.shard.requestNewerHost() || isLatest)) return unparsed;
+  if (!isKnown) {
+    // A newer host, or a later deploy of the latest version, may declare the signal.
+    const isMoving = runs.shard.requestNewerHost();
+    if (isMoving || isLatest) return unparsed;
+  }
   const reader = signalReader(definition, name);
   const sent = decode(value);
   const stored = waitingValue(reader, sent, fields) ?? parsedValue(reader, sent);

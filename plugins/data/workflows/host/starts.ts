@@ -30,7 +30,9 @@ interface StartRequest {
   readonly version?: number | undefined;
 }
 
-/** Returns the caller's version or, if that is no longer hosted, the next one. */
+/**
+ * Returns the version on which a run starts: the caller's, or the next higher one that is hosted.
+ */
 export function startingVersion(ref: RunRef, wanted: number | undefined): WorkflowDefinition {
   const { workflow } = ref.runs;
   wanted ??= newestVersion(workflow).definition.workflow.version;

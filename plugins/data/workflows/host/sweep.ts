@@ -1,5 +1,5 @@
 /**
- * Has waiting runs send their jobs and children again after a restore or a loss of data.
+ * Makes waiting runs send their jobs and children again after a restore or a loss of data.
  *
  * A run leaves memory while it waits, and relies on the job's queue or the child to report the end.
  * If either side goes back in time, that report may never come. So:

@@ -563,7 +563,7 @@ export class ActiveRun implements TaskOwner {
   /** Reports a settled ending to the parent and stores the final state, or continues as new. */
   async #finish(ending: Ending): Promise<void> {
     const { state, steps, error } = ending;
-    const failedStep = steps?.[0];
+    const failedStep = steps?.at(0);
     const { record, store } = this;
     this.#watch?.end();
     const reporting = isRollingBack(record) ? undefined : reportUnawaited(this, this.#replay);

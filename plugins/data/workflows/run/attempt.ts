@@ -24,6 +24,7 @@ import { isUndo, releaseWhenCommitted, type Task, type TaskOwner } from "./task.
 /** Runs a task's next attempt, and stores how it ended. */
 export async function runAttempt(owner: TaskOwner, task: Task): Promise<void> {
   const { shard, store, workflow: { parts } } = owner;
+  // An earlier primary has started an attempt, and has not stored its end.
   if (task.progress.node !== undefined) return recordInterruption(owner, task);
   const isHeld = holdAfterRestore(owner, task);
   if (isHeld) return;
@@ -34,12 +35,14 @@ export async function runAttempt(owner: TaskOwner, task: Task): Promise<void> {
     task.abort = (reason) => closed.abort(reason);
     slot = await owner.acquireSlot(isolation, closed.signal);
   }
+  // `work` postpones a planned move of the shard until it is disposed of.
   const work = await shard.startWork(isRepeatable(task));
   const ended = owner.isClosed || parts.isDraining
     ? Promise.resolve()
     : storeAndRun(owner, task, slot);
   // A move or stop must wait for the outcome to be appended. The body need not.
-  const stored = ended.then(() => store.appended()).catch(() => {}).then(() => {
+  const appended = ended.then(() => store.appended()).catch(() => {});
+  const stored = appended.then(() => {
     parts.attempts.delete(stored);
     work[Symbol.dispose]();
     if (slot !== undefined) releaseWhenCommitted(store, slot);
@@ -48,6 +51,7 @@ export async function runAttempt(owner: TaskOwner, task: Task): Promise<void> {
   await ended;
 }
 
+/** Commits the start of the attempt, and then runs it. */
 async function storeAndRun(owner: TaskOwner, task: Task, slot?: SuspectSlot): Promise<void> {
   const { store, record, workflow } = owner;
   task.progress.attempts++;
@@ -57,6 +61,7 @@ async function storeAndRun(owner: TaskOwner, task: Task, slot?: SuspectSlot): Pr
   await workflow.parts.slicer.run({ caller: workflow.name }, () => runStored(owner, task, slot));
 }
 
+/** Calls the function of a committed attempt, or takes the attempt back if it was cancelled since. */
 async function runStored(owner: TaskOwner, task: Task, slot?: SuspectSlot): Promise<void> {
   const { store, record, workflow } = owner;
   if (owner.isClosed) return;
@@ -75,8 +80,8 @@ async function runStored(owner: TaskOwner, task: Task, slot?: SuspectSlot): Prom
 }
 
 /**
- * Describes an attempt to its slot. It stores when it lends the slot out, so that it is not blamed
- * then.
+ * Describes an attempt to its slot. An attempt that waits for other work lends the slot out. That
+ * is stored, so that a crash during the wait is not blamed on the attempt.
  */
 function suspectOf(owner: TaskOwner, task: Task): Suspect {
   const { store, record, workflow } = owner;
@@ -108,12 +113,11 @@ export function traced<T extends AttemptEnd | undefined>(
   const destination = `${name}/${method}`;
   const span = tracing.begin({ kind: "consumer", service: name, method, destination }, trace);
   span?.set({ "mycnet.run.id": record.id, "mycnet.attempt": progress.attempts });
-  return new Promise<T>((resolve) => tracing.run(span, trace, () => resolve(work()))).then(
-    (end) => {
-      span?.end(
-        end && "error" in end ? { code: "step_failed", message: textOf(end.error) } : undefined,
-      );
-      return end;
-    },
-  );
+  const ended = new Promise<T>((resolve) => tracing.run(span, trace, () => resolve(work())));
+  return ended.then((end) => {
+    span?.end(
+      end && "error" in end ? { code: "step_failed", message: textOf(end.error) } : undefined,
+    );
+    return end;
+  });
 }

@@ -66,8 +66,8 @@ function describeEarlyThrow(
 ): string | undefined {
   if (end?.state !== "failed") return undefined;
   let missed = unreached.values().find(needsUndo);
-  // After a retry, a step that runs again may fail this time.
   const last = steps.at(-1)!;
+  // After a retry the body may rightly throw earlier, because a step that runs again may fail.
   const mustReachLastStep = !run.retriedAfter && !run.ending && last.change !== "skipped";
   if (mustReachLastStep) missed ??= unreached.get(last.name);
   if (missed === undefined) return undefined;
@@ -92,8 +92,9 @@ function describeLostSignal({ opened, unreached }: Replay): string | undefined {
 /** Returns the name of the signal that a step has received, if it has. */
 function receivedSignalOf({ kind, name, value }: StepRecord): string | undefined {
   if (kind !== "signal" || value === undefined) return undefined;
-  const [, own] = /^@signal:(.*)#\d+$/.exec(name) ?? [];
-  return own ?? (decode(value) as { name: string }).name;
+  // `run.signal` has the signal's name in the step's name, and `run.receive` in its value.
+  const [, inName] = /^@signal:(.*)#\d+$/.exec(name) ?? [];
+  return inName ?? (decode(value) as { name: string }).name;
 }
 
 /** Describes an unreached step that a rollback could no longer undo. */
@@ -102,7 +103,10 @@ export function describeLostUndo({ name }: StepRecord): string {
     `new name the option { renamedFrom: ${JSON.stringify(name)} }`;
 }
 
-/** Unnamed steps are numbered, so removing one gives its outcome to the next of its kind. */
+/**
+ * Detects the removal of one of several unnamed steps of a kind. They are numbered, so each later
+ * one would get the outcome of its predecessor, and the last number stays unreached.
+ */
 function describeRemovedSibling(
   { reached, unreached }: Replay,
   run: RunRecord,

@@ -90,12 +90,12 @@ export function endlessWait({ effects: { replacedSignal } }: Replay): MycnetErro
   return new MycnetError("invalid_argument", message);
 }
 
-/** One execution of a body. To suspend it, drop it. */
+/** One execution of a body. A run that has to wait drops it, and creates another when it wakes. */
 export class Replay {
   readonly version: Version;
   /** The steps that the body has reached, by name. */
   readonly reached: Map<string, ReachedStep> = new Map();
-  /** The stored steps that it has not reached, by name. */
+  /** The stored steps that the body has not reached, by name. */
   readonly unreached: Map<string, StepRecord> = new Map();
   /** The reached steps that are new or have no outcome, until the run takes them. */
   readonly opened: Task[] = [];
@@ -121,9 +121,9 @@ export class Replay {
   followsAddition = false;
   /** The stored steps whose outcome the body has not got, by order. */
   readonly #undelivered = new Map<number, StepRecord>();
-  /** The reached steps whose outcome it has not got, by order. */
+  /** The reached steps that have an outcome which the body has not got, by order. */
   readonly #ready = new Map<number, ReachedStep>();
-  /** The orders of the outcomes of abandoned steps, which it never gets. */
+  /** The orders of the abandoned steps' outcomes, which the body never gets (branches.ts). */
   readonly #withheld = new Set<number>();
   /** The reached steps that a deploy has added, until the body gets their outcomes. */
   readonly #added = new Set<ReachedStep>();
@@ -149,7 +149,7 @@ export class Replay {
    * calls.
    */
   #addedValueKind: string | undefined;
-  /** Undefined for a run with the rules of release 9. */
+  /** Undefined for a run that keeps the rules of release 9. See `hasOldRules`. */
   #globals: BodyGlobals | undefined;
   /** What the body has returned. It becomes `end` once the steps that it has left behind have ended. */
   #returned: BodyEnd | undefined;
@@ -258,7 +258,7 @@ export class Replay {
     return task.outcome.promise;
   }
 
-  /** Returns the recorded value of a name, which is `value` the first time. */
+  /** Returns the stored value of `run.now` or `run.random`. The first execution records `value`. */
   record(spec: StepSpec, time: number, value: number): number {
     const { step } = this.#match(spec, time);
     if (step.endedAt !== undefined) return step.value ? decode(step.value) as number : value;
@@ -315,6 +315,7 @@ export class Replay {
     if (this.#globals === undefined) this.#endIfFinished();
   }
 
+  /** Ends a body that has returned, once the steps that it has left behind have ended. */
   #endIfFinished(): void {
     if (this.#returned === undefined) return;
     if (this.#globals !== undefined) {
@@ -331,7 +332,7 @@ export class Replay {
 
   /** Matches a reached step with its stored record, or creates a new record. */
   #match(spec: StepSpec, startedAt: number): ReachedStep {
-    const { name, kind, dueAt, options } = spec;
+    const { name, options } = spec;
     if (this.reached.has(name)) {
       const message =
         `the step name "${name}" is used twice; in a loop, add the round's number to it`;
@@ -345,36 +346,42 @@ export class Replay {
     if (this.#renamed.has(name)) {
       this.mismatch ??= `the body has a step "${name}", and another that is renamed from it`;
     }
-    let step = this.#findStored(spec);
-    if (step === undefined) {
-      const literals = this.version.countLiterals(name) || undefined;
-      step = shortLived<StepRecord>({
-        name,
-        kind,
-        index: -1,
-        startedAt,
-        after: this.#outcomeCount,
-        attempts: 0,
-        dueAt,
-        literals,
-      });
-      if (this.#isRetracing && this.unreached.size > 0) step.change = "added";
-    } else {
-      this.unreached.delete(step.name);
-      if (step.change === "skipped") {
-        step.change = undefined;
-        this.revised.push(step);
-      }
-      // This step follows all outcomes that the body has got, including those of added steps.
-      if (step.order === undefined) step.after = Math.max(step.after, this.#highestDelivered + 1);
-      this.mismatch ??= this.#describeMismatch(step, spec);
-    }
+    const stored = this.#findStored(spec);
+    if (stored !== undefined) this.#markReached(stored, spec);
+    const step = stored ?? this.#newStep(spec, startedAt);
     if (this.mismatch === undefined) step.hasUndo = options?.undo && true;
     const task = new ReachedStep(spec, step);
     this.reached.set(name, task);
     if (step.name !== name) this.#renamed.set(step.name, task);
     if (step.endedAt === undefined) this.opened.push(task);
     return task;
+  }
+
+  #newStep({ name, kind, dueAt }: StepSpec, startedAt: number): StepRecord {
+    const literals = this.version.countLiterals(name) || undefined;
+    const step = shortLived<StepRecord>({
+      name,
+      kind,
+      index: -1,
+      startedAt,
+      after: this.#outcomeCount,
+      attempts: 0,
+      dueAt,
+      literals,
+    });
+    if (this.#isRetracing && this.unreached.size > 0) step.change = "added";
+    return step;
+  }
+
+  #markReached(step: StepRecord, spec: StepSpec): void {
+    this.unreached.delete(step.name);
+    if (step.change === "skipped") {
+      step.change = undefined;
+      this.revised.push(step);
+    }
+    // This step follows all outcomes that the body has got, including those of added steps.
+    if (step.order === undefined) step.after = Math.max(step.after, this.#highestDelivered + 1);
+    this.mismatch ??= this.#describeMismatch(step, spec);
   }
 
   /** A renamed step stays under its stored name, from which its idempotency key is derived. */

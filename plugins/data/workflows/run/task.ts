@@ -48,7 +48,7 @@ export interface StepSpec extends Pick<StepRecord, "kind" | "name" | "dueAt"> {
   readonly context?: AsyncContext;
   /** The names of the signals that it waits for. */
   readonly signals?: readonly string[];
-  /** True if its value has the signal's name too, as that of `run.receive` does. */
+  /** True for `run.receive`, whose value includes the signal's name. */
   readonly namesSignal?: boolean;
   readonly target?: QueueDefinition | WorkflowDefinition;
   readonly input?: Uint8Array;
@@ -190,7 +190,7 @@ export function isUndo({ step, progress }: Pick<Task, "step" | "progress">): boo
   return progress !== step;
 }
 
-/** Encodes a step's result. That of an undo is dropped. @throws as `encodeValue`. */
+/** Encodes a step's result. An undo's result is dropped. @throws as `encodeValue`. */
 export function encodeResult(task: Task, value: unknown): Uint8Array | undefined {
   if (value === undefined || isUndo(task)) return undefined;
   return encodeValue(value, () => `the result of ${taskLabel(task)}`);

@@ -56,8 +56,9 @@ export async function runTransaction(
   task: Task,
   { idempotencyKey: key, signal }: StepContext,
 ): Promise<AttemptEnd> {
-  const { name, parts: { host, connection, commitTokens, transactions: [transactions] } } =
-    owner.workflow;
+  const { name, parts } = owner.workflow;
+  const { host, connection, commitTokens } = parts;
+  const [transactions] = parts.transactions;
   const { spec, step, progress } = task;
   const token = host.id();
   /** True if an earlier attempt may have committed. Once the row is read, true if one has. */
@@ -73,6 +74,7 @@ export async function runTransaction(
     const earlier = await commit({ token }) as CommitRow | null;
     mayHaveCommitted = earlier?.key === key;
     if (mayHaveCommitted) return earlier!;
+    // Attempts beyond the limit only check whether an earlier one has committed.
     if (progress.attempts > attemptsOf(task)) {
       throw new MycnetError("transaction_aborted", "the last attempt has not committed");
     }
@@ -80,8 +82,8 @@ export async function runTransaction(
     isUnstorable = true;
     const row = { key, transaction: tx.id, value: encodeResult(task, result) };
     isUnstorable = false;
-    // The transaction waits for this call. If the body did, a call that `work` has not awaited
-    // could fail meanwhile and count as handled.
+    // This is not awaited here: the transaction waits for it. During an await, a call that `work`
+    // has left behind could fail, and would count as handled.
     commit({ token, row }).catch((error: unknown) => {
       storeError = error;
     });
@@ -119,7 +121,9 @@ async function untilApplied(
   for (let tries = 0; tries < maxPolls && !signal.aborted; tries++) {
     const pending = (await transactions.pending()).find((it) => it.id === id);
     // A session makes its readers wait until it has applied the commit, so only databases matter.
-    if (pending?.participants.every((it) => it.startsWith("session/")) ?? true) return;
+    if (pending === undefined || pending.participants.every((it) => it.startsWith("session/"))) {
+      return;
+    }
     await backOff(host, polls, tries, signal);
   }
   const message =

@@ -102,7 +102,7 @@ export interface Parent extends Target {
   readonly step: number;
   /** The step's idempotency key. */
   readonly key: string;
-  /** The step's `retries`. A higher number has a failed child retried too. */
+  /** The step's `retries`. When it rises, a failed child is retried too. */
   readonly retries: number;
 }
 

@@ -142,7 +142,7 @@ export class RunStore {
    * flush also waits for the microtasks of those who await it.
    */
   #barrier: { readonly passed: Promise<void>; isShared: boolean } | undefined;
-  /** The commit of `flushing`, once somebody waits for it. */
+  /** The commit of `#flushing`. It is created when `committed` is first called. */
   #committing: Promise<void> | undefined;
   #isAtomic = false;
   /** True if the buffered writes delete a row with events. No later write may share their flush. */
@@ -531,7 +531,7 @@ export function stepBytes(step: StepRecord): number {
 }
 
 function sizeOf({ value, error, failures }: Partial<Progress>): number {
-  return (value?.length ?? 0) + errorBytes * ((error ? 1 : 0) + (failures ? 1 : 0));
+  return (value?.length ?? 0) + (error ? errorBytes : 0) + (failures ? errorBytes : 0);
 }
 
 /** Returns the counts of a shard without runs. */
