@@ -38,6 +38,7 @@ import type {
   RouteName,
   StreamRoute,
 } from "../plugins/catalog/admin_api.ts";
+import { readEvents } from "./server_events.ts";
 
 /** The options of every command that connects to a node. */
 export const adminOptions = {
@@ -476,91 +477,5 @@ export class AdminClient {
     throw new MycnetError("node_unreachable", `the node at ${this.address} closed the stream`, {
       remedy,
     });
-  }
-}
-
-// A parser for server-sent events (WHATWG HTML, 9.2.6), limited to what the admin endpoint sends.
-//
-// Each character is scanned once, however the bytes are chunked: an incomplete line is buffered as
-// its chunks, and an incomplete event as its data lines. The buffers are bounded.
-
-/** A server-sent event. */
-export interface ServerEvent {
-  /** `message` for an unnamed event. */
-  readonly name: string;
-  readonly data: string;
-}
-
-/** The maximum length of an event, in characters. The admin endpoint sends none longer. */
-export const maxEventLength: number = 32 * 1024 * 1024;
-
-/** The overhead charged for each line, so that empty lines count towards the limit. */
-const lineOverhead = 16;
-
-/** An event whose lines are still arriving. */
-class PartialEvent {
-  #name = "message";
-  #data: string[] = [];
-  #length = 0;
-
-  /** The buffered characters, including the overhead of each line. */
-  get length(): number {
-    return this.#length;
-  }
-
-  /** Adds a complete line. */
-  line(line: string): void {
-    const colon = line.indexOf(":");
-    const field = colon < 0 ? line : line.slice(0, colon);
-    const value = colon < 0 ? "" : line.slice(colon + 1).replace(/^ /, "");
-    if (field === "event") this.#name = value;
-    else if (field === "data") {
-      this.#data.push(value);
-      this.#length += value.length + lineOverhead;
-    }
-  }
-
-  /** Returns the event, or undefined if it has no data, and resets. Call it at an empty line. */
-  take(): ServerEvent | undefined {
-    const name = this.#name;
-    const data = this.#data;
-    this.#name = "message";
-    this.#data = [];
-    this.#length = 0;
-    return data.length === 0 ? undefined : { name, data: data.join("\n") };
-  }
-}
-
-/**
- * Yields the events of a response body. A truncated last event is dropped.
- * @throws `too_large` for an event longer than {@linkcode maxEventLength}.
- */
-export async function* readEvents(body: AsyncIterable<Uint8Array>): AsyncGenerator<ServerEvent> {
-  const decoder = new TextDecoder();
-  const event = new PartialEvent();
-  let pieces: string[] = [];
-  let waiting = 0;
-  for await (const chunk of body) {
-    const lines = decoder.decode(chunk, { stream: true }).replaceAll("\r", "").split("\n");
-    // The text after the last line break is an incomplete line.
-    const rest = lines.pop()!;
-    for (const end of lines) {
-      const line = pieces.length === 0 ? end : pieces.join("") + end;
-      pieces = [];
-      waiting = 0;
-      if (line !== "") {
-        event.line(line);
-        continue;
-      }
-      const whole = event.take();
-      if (whole !== undefined) yield whole;
-    }
-    if (rest !== "") {
-      pieces.push(rest);
-      waiting += rest.length;
-    }
-    if (event.length + waiting > maxEventLength) {
-      throw new MycnetError("too_large", "an event in the stream is too large");
-    }
   }
 }

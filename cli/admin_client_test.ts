@@ -3,7 +3,8 @@ import { once } from "node:events";
 import { createServer } from "node:http";
 import fc from "fast-check";
 import { codeOf } from "../core/kernel/errors.ts";
-import { AdminClient, maxEventLength, readEvents } from "./admin_client.ts";
+import { AdminClient } from "./admin_client.ts";
+import { maxEventLength, readEvents } from "./server_events.ts";
 
 /** A body that arrives in the given pieces. */
 function body(pieces: readonly Uint8Array[]): ReadableStream<Uint8Array> {

@@ -1,11 +1,10 @@
 /** Edits the `mycnet` key of a deno.json, preserving comments, order and indentation. */
 import { applyEdits, modify, parse } from "jsonc-parser";
 import { dirname, join, resolve } from "node:path";
-import { MycnetError, readText, textOf } from "../core/mod.ts";
+import { MycnetError, textOf } from "../core/mod.ts";
 import { loadConfigFile } from "../core/node/config/file.ts";
 import type { CliIo } from "./io.ts";
 import { configOf } from "./state_folder.ts";
-import { ignoreNotFound } from "../plugins/shared/storage/state_files.ts";
 
 /** A configuration file, which need not exist yet. */
 export interface EditableConfig {
@@ -89,8 +88,6 @@ export function withKeys(text: string, settings: readonly Setting[]): string {
 
 /** Writes a configuration file atomically, keeping its mode, and under `sudo` its owner. */
 export async function writeConfig(path: string, text: string): Promise<void> {
-  // A Latin-1 comment was read as U+FFFD. Refuse the file rather than write that back.
-  if (text.includes("\ufffd")) await readText(path).catch(ignoreNotFound);
   await Deno.mkdir(dirname(path), { recursive: true });
   // Follow a symbolic link, so that its target is written and the link survives.
   const target = await Deno.realPath(path).catch(() => path);

@@ -391,7 +391,7 @@ export {
   sourceOf,
   sourceOnDemand,
 } from "./kit/item_source.ts";
-export { checkNesting, parseJsonInput, parseJsonUnbounded } from "./kit/json_input.ts";
+export { parseJsonc, parseJsonInput, parseJsonUnbounded } from "./kit/json_input.ts";
 export { lazyFields } from "./kit/lazy_fields.ts";
 export { machineVariable } from "./kit/machine_variable.ts";
 export { markedKeyError, storedKeyOf } from "./kit/marked_keys.ts";
@@ -469,6 +469,7 @@ export { allocate, copyOf, maxSlabMessageBytes, ownedBytes, stagedOf } from "./k
 export {
   type DecodeOptions,
   decodeText,
+  nulProblem,
   readEnv,
   readEnvIfAllowed,
   readEnvIfGranted,

@@ -5,7 +5,7 @@
 import { GossipKeyring, swimPresets } from "@mycnet/protocols/swim";
 import { createHost } from "../../core/kernel/real_host.ts";
 import { GossipDriver } from "../../plugins/cluster/membership/swim/driver.ts";
-import { gcmCipher } from "../../plugins/cluster/membership/swim/keys.ts";
+import { gcmCipher } from "../../plugins/cluster/membership/swim/cipher.ts";
 import type { LayerHandler } from "../../plugins/cluster/membership/swim/layer.ts";
 import { SerfLayer } from "../../plugins/cluster/membership/swim/serf_layer.ts";
 import sockets from "../../plugins/transports/sockets.ts";

@@ -2,10 +2,10 @@
  * `mycnet demo --backup`: a backup is taken under transfers while a host is killed. Then all nodes'
  * folders are deleted, and it is restored into a cluster of another size.
  */
+import prettyBytes from "pretty-bytes";
 import { z } from "zod";
 import { codeOf, defineSession, forEachConcurrently, untilAborted } from "../../core/mod.ts";
 import { download, upload } from "../commands/backup/transfer.ts";
-import { formatBytes } from "../commands/cp/progress.ts";
 import { DemoCluster, type DemoEnvironment, type Drill } from "./cluster.ts";
 import { isRedundant } from "./sessions.ts";
 
@@ -44,7 +44,7 @@ async function backUp(
     await cluster.kill(["ash"]);
     say("kill -9   ash, during the backup");
   }
-  const size = formatBytes(file.reduce((sum, it) => sum + it.length, 0));
+  const size = prettyBytes(file.reduce((sum, it) => sum + it.length, 0));
   say(`backup    finished after ${transfers()} transfers: ${size}`);
   await cluster.kill(["oak", "elm"]);
   say("kill -9   oak, elm, and delete every node's folder");

@@ -1,11 +1,10 @@
 /** Parses JSON that users supply, with bounded nesting and errors that never quote the text. */
 import { textOf } from "@mycnet/protocols/text";
+import { MycnetError } from "../kernel/errors.ts";
+import { jsonOr } from "./parsing.ts";
 
 /** The deepest nesting that is parsed: above that of any valid value, far below the stack's limit. */
 export const maxNesting = 256;
-
-/** The longest text that is searched for the position of an error, in characters. */
-const maxSearchedLength = 16 * 1024;
 
 /** The offset of the quote that ends the string starting at `start`, or the end of the text. */
 function endOfString(text: string, start: number): number {
@@ -38,28 +37,6 @@ export function checkNesting(text: string): void {
   }
 }
 
-/** V8 quotes the text in this kind of error only, and gives no position in it. */
-function quotesText(error: unknown): boolean {
-  return textOf(error).endsWith("is not valid JSON");
-}
-
-/** Finds an unexpected character by bisection: the shortest prefix that has one ends with it. */
-function positionIn(text: string): string {
-  let low = 0;
-  for (let high = text.length - 1; low < high;) {
-    const middle = (low + high) >> 1;
-    try {
-      JSON.parse(text.slice(0, middle + 1));
-      low = middle + 1;
-    } catch (error) {
-      if (quotesText(error)) high = middle;
-      else low = middle + 1;
-    }
-  }
-  const lines = text.slice(0, low).split("\n");
-  return ` at line ${lines.length} column ${lines.at(-1)!.length + 1}`;
-}
-
 /** The second parameter of `JSON.parse`, with access to the source of primitive values. */
 export type Reviver = (
   key: string,
@@ -76,9 +53,9 @@ export function parseJsonUnbounded(text: string, reviver?: Reviver): unknown {
   try {
     return JSON.parse(text, reviver);
   } catch (error) {
-    if (!quotesText(error)) throw error;
-    const position = text.length > maxSearchedLength ? "" : positionIn(text);
-    throw new SyntaxError(`unexpected character${position}`);
+    // V8 quotes the text in this kind of error only.
+    if (!textOf(error).endsWith("is not valid JSON")) throw error;
+    throw new SyntaxError("unexpected character outside double quotes");
   }
 }
 
@@ -86,4 +63,20 @@ export function parseJsonUnbounded(text: string, reviver?: Reviver): unknown {
 export function parseJsonInput(text: string, reviver?: Reviver): unknown {
   checkNesting(text);
   return parseJsonUnbounded(text, reviver);
+}
+
+/**
+ * Parses settings as deno.json has them: JSON with comments and trailing commas.
+ * @param source names the input in errors, such as a path.
+ * @throws `config_unreadable` for a syntax error; `config_invalid` for a `__proto__` key.
+ */
+export async function parseJsonc(text: string, source: string): Promise<unknown> {
+  try {
+    checkNesting(text);
+  } catch (cause) {
+    throw new MycnetError("config_unreadable", `${source}: ${textOf(cause)}`, { cause });
+  }
+  // `JSON.parse` would accept a `__proto__` key, literal or escaped.
+  const plain = /__proto__|\\u/.test(text) ? undefined : jsonOr(text, undefined);
+  return plain ?? (await import("./jsonc.ts")).parseWithComments(text, source);
 }

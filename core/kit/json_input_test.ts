@@ -1,5 +1,5 @@
 import assert from "node:assert/strict";
-import { checkNesting, maxNesting, parseJsonInput } from "./json_input.ts";
+import { checkNesting, maxNesting, parseJsonc, parseJsonInput } from "./json_input.ts";
 
 const nested = (depth: number): string => "[".repeat(depth) + "]".repeat(depth);
 
@@ -12,10 +12,10 @@ Deno.test("nesting is limited, and brackets in strings and comments do not count
   assert.throws(() => checkNesting(`["\\\\", ${open}`), /nested/);
 });
 
-Deno.test("a syntax error gives the position and none of the text", () => {
+Deno.test("a syntax error gives none of the text", () => {
   const secret = "Qx7ZkWp3Rv9YbHs2";
   assert.throws(() => parseJsonInput(`[\n  "${secret}",]`), {
-    message: "unexpected character at line 2 column 22",
+    message: "unexpected character outside double quotes",
   });
   const long = `${" ".repeat(20_000)}${secret}`;
   for (const text of [secret, long, `["${secret}`, `{"${secret}" 1}`, `["${secret}"] ${secret}`]) {
@@ -24,4 +24,15 @@ Deno.test("a syntax error gives the position and none of the text", () => {
       (error: Error) => error.cause === undefined && !/Qx|s2/.test(error.message),
     );
   }
+});
+
+Deno.test("settings may have comments and trailing commas, and errors name their place", async () => {
+  const text = '// it\'s "new"\r\n[{ /* a\n, b */ "url": "a//b/*c*/,]", }, 2,\n] //';
+  assert.deepEqual(await parseJsonc(text, "rules"), [{ url: "a//b/*c*/,]" }, 2]);
+  for (const text of ["[,]", "[1,,]", "[1] /* open", "[1/**/2]", "// only", '["a,]']) {
+    await assert.rejects(parseJsonc(text, "rules"), { code: "config_unreadable" }, text);
+  }
+  await assert.rejects(parseJsonc("/* a\nb */ [1, secret]", "rules"), {
+    message: "rules:2:10: invalid symbol",
+  });
 });

@@ -2,11 +2,11 @@
  * Reads the text that users supply: files, standard input, environment variables and request bodies.
  * The lint rule `house/one-reader` keeps other code from reading these directly.
  *
- * Text is UTF-8 or UTF-16, with or without a byte order mark. Legacy code pages cannot be told apart,
- * so they are refused rather than guessed. Errors name the source and the line, and never quote the
- * text, which may be a secret. Line endings are left to each format's parser.
+ * Text is UTF-8, or UTF-16 with a byte order mark. Other encodings cannot be told apart, so they are
+ * refused rather than guessed. Errors name the source and line, and never quote the text, which may be a
+ * secret. Line endings are left to each format's parser.
  */
-import { Buffer, isUtf8 } from "node:buffer";
+import { Buffer } from "node:buffer";
 import { type ErrorCode, MycnetError } from "../kernel/errors.ts";
 
 /** How to treat bytes that are not valid text. */
@@ -20,52 +20,36 @@ export interface DecodeOptions {
   readonly lossy?: boolean;
 }
 
-const utf8 = new TextDecoder();
-
-/** Detects UTF-16 by its byte order mark, or by two leading ASCII characters. */
-export function utf16Of(bytes: Uint8Array): "utf-16le" | "utf-16be" | undefined {
-  const a = bytes[0], b = bytes[1], c = bytes[2], d = bytes[3];
-  if ((a === 0xff && b === 0xfe) || (a > 0 && b === 0 && c > 0 && d === 0)) return "utf-16le";
-  if ((a === 0xfe && b === 0xff) || (a === 0 && b > 0 && c === 0 && d > 0)) return "utf-16be";
-  return undefined;
+/** The encoding that a text's byte order mark names, or else UTF-8. */
+export function encodingOf(start: Uint8Array): "utf-8" | "utf-16le" | "utf-16be" {
+  if (start[0] === 0xff && start[1] === 0xfe) return "utf-16le";
+  if (start[0] === 0xfe && start[1] === 0xff) return "utf-16be";
+  return "utf-8";
 }
 
-function isUtf32(bytes: Uint8Array): boolean {
-  if (bytes[0] !== 0xff && bytes[0] !== 0) return false;
-  return ["fffe0000", "0000feff"].includes(bytes.subarray(0, 4).toHex());
-}
-
-/** Returns the error for bytes that are not valid text. */
-export function encodingError(
-  source: string,
-  problem: string,
-  options: DecodeOptions,
-): MycnetError {
-  return new MycnetError(options.code ?? "config_unreadable", `${source} ${problem}`, {
-    remedy: "Save it as UTF-8, or convert it, for example with `iconv -f windows-1252 -t utf-8`.",
-  });
-}
+/** Why a text with a NUL character is refused. Such bytes are valid UTF-8, but no text has them. */
+export const nulProblem = "has NUL bytes, as UTF-16 without a byte order mark and UTF-32 do";
 
 /**
- * Decodes UTF-8 or UTF-16 and removes the byte order mark.
+ * Decodes a text, and removes its byte order mark.
  * @param source names the input in errors, such as a path.
  */
 export function decodeText(bytes: Uint8Array, source: string, options: DecodeOptions = {}): string {
-  if (!options.lossy && isUtf32(bytes)) throw encodingError(source, "is UTF-32", options);
-  const utf16 = utf16Of(bytes);
-  if (utf16 !== undefined) {
-    try {
-      return new TextDecoder(utf16, { fatal: !options.lossy }).decode(bytes);
-    } catch {
-      throw encodingError(source, "starts as UTF-16 but is truncated or damaged", options);
-    }
+  const { code = "config_unreadable", lossy = false } = options;
+  const refusal = (problem: string): MycnetError =>
+    new MycnetError(code, `${source} ${problem}`, {
+      remedy: "Save it as UTF-8, or convert it, for example with `iconv -f windows-1252 -t utf-8`.",
+    });
+  const encoding = encodingOf(bytes);
+  let text: string;
+  try {
+    text = new TextDecoder(encoding, { fatal: !lossy }).decode(bytes);
+  } catch {
+    const [validStart] = new TextDecoder(encoding).decode(bytes).split("\ufffd", 1);
+    throw refusal(`is not valid ${encoding.toUpperCase()} (line ${validStart.split("\n").length})`);
   }
-  const text = utf8.decode(bytes);
-  const at = options.lossy ? -1 : text.indexOf("\ufffd");
-  if (at < 0 || isUtf8(bytes)) return text;
-  const line = text.slice(0, at).split("\n").length;
-  const problem = `is not valid UTF-8 (line ${line}); it may be Latin-1 or Windows-1252`;
-  throw encodingError(source, problem, options);
+  if (!lossy && text.includes("\0")) throw refusal(nulProblem);
+  return text;
 }
 
 /** Reads a text file. File system errors, such as `NotFound`, pass through unchanged. */

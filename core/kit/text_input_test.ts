@@ -17,11 +17,12 @@ Deno.test("other encodings are refused with the source and the cause, and withou
   const latin1 = Buffer.from("one\nsecret ü", "latin1");
   assert.throws(() => decodeText(latin1, "a.json"), {
     code: "config_unreadable",
-    message: "a.json is not valid UTF-8 (line 2); it may be Latin-1 or Windows-1252",
+    message: "a.json is not valid UTF-8 (line 2)",
   });
   assert.equal(decodeText(latin1, "a.pem", { lossy: true }), "one\nsecret \ufffd");
-  assert.throws(() => decodeText(Uint8Array.fromHex("fffe000061000000"), "a"), /a is UTF-32/);
-  assert.throws(() => decodeText(Uint8Array.fromHex("fffe610062"), "a"), /UTF-16 but is truncated/);
+  assert.throws(() => decodeText(Buffer.from("{}", "utf16le"), "a"), /a has NUL bytes, as UTF-16/);
+  assert.throws(() => decodeText(Uint8Array.fromHex("fffe000061000000"), "a"), /UTF-32/);
+  assert.throws(() => decodeText(Uint8Array.fromHex("fffe610062"), "a"), /not valid UTF-16LE/);
 });
 
 Deno.test("a blank environment variable is unset", () => {

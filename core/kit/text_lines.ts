@@ -1,6 +1,7 @@
 /** Reads a user's text of any length line by line, in the encodings of text_input.ts. */
 import { Buffer, isUtf8 } from "node:buffer";
-import { encodingError, utf16Of } from "./text_input.ts";
+import { MycnetError } from "../kernel/errors.ts";
+import { encodingOf } from "./text_input.ts";
 
 /** A line without its ending, or why it cannot be read. */
 export type TextLine =
@@ -45,24 +46,29 @@ export async function* readLines(
   yield* finish();
 }
 
-/** Converts a stream that starts as UTF-16, and passes any other on unchecked. */
-export async function* asUtf8(stream: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
+/**
+ * Converts a stream to UTF-8. One that is in UTF-8 already passes unchecked, so that an invalid
+ * line can fail alone.
+ * @param named a label of the Encoding Standard. Default: by the byte order mark.
+ * @throws `invalid_argument` for bytes that are not in the encoding.
+ */
+export async function* asUtf8(
+  stream: AsyncIterable<Uint8Array>,
+  named?: string,
+): AsyncGenerator<Uint8Array> {
   let decoder: TextDecoder | undefined;
-  let isFirst = true;
-  const convert = (chunk?: Uint8Array): Uint8Array => {
-    try {
-      return Buffer.from(decoder!.decode(chunk, { stream: chunk !== undefined }));
-    } catch {
-      throw encodingError("the input", "starts as UTF-16 but is truncated or damaged", {
-        code: "invalid_argument",
-      });
-    }
-  };
   for await (const chunk of stream) {
-    const utf16 = isFirst ? utf16Of(chunk) : undefined;
-    if (utf16 !== undefined) decoder = new TextDecoder(utf16, { fatal: true });
-    isFirst = false;
-    yield decoder === undefined ? chunk : convert(chunk);
+    decoder ??= new TextDecoder(named ?? encodingOf(chunk), { fatal: true });
+    yield decoder.encoding === "utf-8" ? chunk : convert(decoder, chunk);
   }
-  if (decoder !== undefined) yield convert();
+  if (decoder !== undefined) yield convert(decoder);
+}
+
+/** @param chunk undefined at the end of the stream. */
+function convert(decoder: TextDecoder, chunk?: Uint8Array): Uint8Array {
+  try {
+    return Buffer.from(decoder.decode(chunk, { stream: chunk !== undefined }));
+  } catch {
+    throw new MycnetError("invalid_argument", `the input is not valid ${decoder.encoding}`);
+  }
 }

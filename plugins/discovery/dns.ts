@@ -9,7 +9,7 @@
  * SRV targets are resolved here instead of being dialled by name, because the system resolver may
  * not know a name that the configured server knows.
  */
-import { type DnsRecord, isDnsName } from "@mycnet/protocols/dns";
+import { type DnsRecord, isDnsName } from "./dns/message.ts";
 import { z } from "zod";
 import {
   definePlugin,

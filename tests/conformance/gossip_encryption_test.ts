@@ -1,7 +1,7 @@
 /** Encrypted gossip against what HashiCorp's own programs sealed. */
 import assert from "node:assert/strict";
 import { randomBytes } from "node:crypto";
-import { gcmCipher } from "../../plugins/cluster/membership/swim/keys.ts";
+import { gcmCipher, loadCipherFor } from "../../plugins/cluster/membership/swim/cipher.ts";
 import memberlist from "../../protocols/swim/testdata/memberlist.json" with { type: "json" };
 import serf from "../../protocols/swim/testdata/serf.json" with { type: "json" };
 import { hex, messagesOf, unhex } from "../../protocols/swim/testing.ts";
@@ -18,6 +18,7 @@ import { MsgpackReader } from "../../protocols/swim/wire/msgpack.ts";
 import { StreamReader } from "../../protocols/swim/wire/stream_reader.ts";
 import { GossipKeyring } from "@mycnet/protocols/swim";
 
+await loadCipherFor([new Uint8Array(24)]);
 const cipher = gcmCipher((length) => randomBytes(length));
 const bytesOf = (text: string) => new TextEncoder().encode(text);
 const key = bytesOf("0123456789abcdef");

@@ -9,5 +9,4 @@ export const savedForms: Readonly<Record<string, (text: string) => Uint8Array<Ar
   "CRLF": (text) => Buffer.from(crlf(text)),
   "PowerShell's UTF-16": (text) => Buffer.from(`\ufeff${crlf(text)}`, "utf16le"),
   "UTF-16BE": (text) => Buffer.from(`\ufeff${text}`, "utf16le").swap16(),
-  "UTF-16LE without a BOM": (text) => Buffer.from(text, "utf16le"),
 };

@@ -4,7 +4,7 @@
  * speak with each other, and take them back. The command line lists both kinds.
  */
 import assert from "node:assert/strict";
-import { readEvents } from "../../cli/admin_client.ts";
+import { readEvents } from "../../cli/server_events.ts";
 import { ask, type RunningProcess, TestCluster } from "../harness/cluster.ts";
 import { freePort } from "../harness/ports.ts";
 import { rootPath, startDeno, taskPermissions } from "../harness/processes.ts";

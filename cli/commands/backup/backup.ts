@@ -1,4 +1,5 @@
 /** `mycnet backup`. */
+import prettyBytes from "pretty-bytes";
 import { defined } from "@mycnet/protocols/codec";
 import { didYouMean, MycnetError } from "../../../core/mod.ts";
 import { backupFile, readBlocks } from "../../../plugins/shared/backup/file.ts";
@@ -14,7 +15,6 @@ import { listBackups } from "./list.ts";
 import { chunksOf, newestInPrefix } from "./source.ts";
 import { writeLocal } from "./target.ts";
 import { download } from "./transfer.ts";
-import { formatBytes } from "../cp/progress.ts";
 
 type Context = CommandContext<typeof adminOptions>;
 
@@ -49,7 +49,7 @@ async function take(context: Context, file: string): Promise<void> {
   if (out.json) return out.value(defined({ ...result, omittedTypes, omittedRegions }));
   const place = file === "-" ? "standard output" : printable(result.file);
   out.note(
-    `Saved a backup to ${place}. Sessions: ${result.sessions}; ${formatBytes(result.bytes)}.`,
+    `Saved a backup to ${place}. Sessions: ${result.sessions}; ${prettyBytes(result.bytes)}.`,
   );
   showOmitted(out, omittedTypes);
   for (const name of omittedRegions ?? []) {

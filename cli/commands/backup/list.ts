@@ -1,4 +1,5 @@
 /** Finds the backups in a folder or under a prefix, for `mycnet backup list`. */
+import prettyBytes from "pretty-bytes";
 import { join, resolve } from "node:path";
 import { MycnetError, textOf } from "../../../core/mod.ts";
 import { backupExtension, timeInName } from "../../../plugins/shared/backup/names.ts";
@@ -13,7 +14,6 @@ import { ignoreNotFound } from "../../../plugins/shared/storage/state_files.ts";
 import type { adminOptions } from "../../admin_client.ts";
 import type { CommandContext } from "../../command.ts";
 import { printable } from "../../output.ts";
-import { formatBytes } from "../cp/progress.ts";
 import { openS3 } from "./bucket.ts";
 import { isBackupOrEmpty } from "../../../plugins/shared/backup/save.ts";
 
@@ -43,7 +43,7 @@ export async function listBackups(context: Context, place: string): Promise<void
   if (backups.length === 0) return out.note(`There are no backups in ${printable(place)}.`);
   out.table(
     ["TIME", "SIZE", "BACKUP"],
-    backups.map((it) => [new Date(it.time).toISOString(), formatBytes(it.bytes), it.file]),
+    backups.map((it) => [new Date(it.time).toISOString(), prettyBytes(it.bytes), it.file]),
   );
 }
 

@@ -6,6 +6,7 @@ import {
   isRecord,
   jsonOr,
   MycnetError,
+  parseJsonc,
   textOf,
 } from "../../../core/mod.ts";
 import { differences, keysOverlap } from "../../../core/node/recorder.ts";
@@ -13,7 +14,6 @@ import { AdminClient, adminOptions } from "../../admin_client.ts";
 import { type Command, defineCommand, exitCodes } from "../../command.ts";
 import { type Output, printable } from "../../output.ts";
 import { missingPlugin } from "../../../plugins/operations/admin/missing_plugin.ts";
-import { parseSettings } from "../../../plugins/shared/encoding/settings_json.ts";
 
 const forms = ["get [key]", "set <key> <value>", "unset <key>", "diff [other-node]"];
 
@@ -37,12 +37,12 @@ interface Admin {
   readonly connectedNode: string;
 }
 
-function parseRequest([verb, ...words]: readonly string[]): Request {
+async function parseRequest([verb, ...words]: readonly string[]): Promise<Request> {
   if (verb === "get" && words.length <= 1) return { verb, key: words.at(0) };
   if (verb === "diff" && words.length <= 1) return { verb, otherNode: words.at(0) };
   if (verb === "unset" && words.length === 1) return { verb, key: words[0] };
   if (verb === "set" && words.length === 2) {
-    return { verb, key: words[0], value: parseValue(words[1]) };
+    return { verb, key: words[0], value: await parseValue(words[1]) };
   }
   throw new MycnetError("usage", `expected config ${forms.join(" | ")}`);
 }
@@ -58,13 +58,13 @@ function valueAt(config: unknown, key: string): unknown {
   }, config);
 }
 
-function parseValue(text: string): unknown {
+async function parseValue(text: string): Promise<unknown> {
   // Only a quoted string, an array or an object may have comments. So `8//x` stays a string.
   if (!/^\s*["[{]/.test(text)) return jsonOr(text, text);
   try {
-    return parseSettings(text);
+    return await parseJsonc(text, "value");
   } catch (error) {
-    throw new MycnetError("usage", `the value is not valid JSON: ${textOf(error)}`);
+    throw new MycnetError("usage", `invalid JSON at ${textOf(error)}`);
   }
 }
 
@@ -196,7 +196,7 @@ export const config: Command = defineCommand({
   },
   async run(context) {
     const { out, options: { target, all }, positionals } = context;
-    const request = parseRequest(positionals);
+    const request = await parseRequest(positionals);
     const isChange = request.verb === "set" || request.verb === "unset";
     if (all && (!isChange || target !== undefined)) {
       throw new MycnetError("usage", "--all works only with set and unset, and not with --target");

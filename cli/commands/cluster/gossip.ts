@@ -10,7 +10,8 @@ import {
   MycnetError,
   type NodeState,
 } from "../../../core/mod.ts";
-import { AdminClient, adminOptions, readEvents } from "../../admin_client.ts";
+import { AdminClient, adminOptions } from "../../admin_client.ts";
+import { readEvents } from "../../server_events.ts";
 import {
   type Command,
   type CommandContext,

@@ -8,7 +8,7 @@ import { FakeIo, inFolder } from "../../fakes.ts";
 import { retrying, RunningHash } from "./copying.ts";
 import { destinationOf } from "./download.ts";
 import { parseCopy } from "./paths.ts";
-import { formatBytes, formatTime, ProgressLine } from "./progress.ts";
+import { ProgressLine } from "./progress.ts";
 import { openLocal } from "./local_files.ts";
 import { pathOf } from "../../admin_client.ts";
 
@@ -188,7 +188,7 @@ Deno.test("the progress line shows how far, how fast and how long, and only to a
     now = 1000;
     line.bytes = 2_000_000;
     tick();
-    assert.equal(line.text(), " 20%  2.00 MB of 10.0 MB  2.00 MB/s  4s left");
+    assert.equal(line.text(), " 20%  2 MB of 10 MB  2 MB/s  4s left");
     line.note("interrupted; trying again");
     assert.equal(line.text(), "interrupted; trying again");
     now = 2000;
@@ -197,7 +197,7 @@ Deno.test("the progress line shows how far, how fast and how long, and only to a
     now = 3000;
     line.bytes = 3_000_000;
     tick();
-    assert.match(line.text(), /^ 30% {2}3\.00 MB of 10\.0 MB/);
+    assert.match(line.text(), /^ 30% {2}3 MB of 10 MB/);
   }
   assert(io.stderr.text.endsWith("\r\x1b[K"), "the line is taken away");
   {
@@ -209,17 +209,8 @@ Deno.test("the progress line shows how far, how fast and how long, and only to a
     line.files = 12;
     line.bytes = 1_500_000;
     tick();
-    assert.equal(line.text(), "12 files  1.50 MB of 3.00 MB found  1.50 MB/s");
+    assert.equal(line.text(), "12 files  1.5 MB of 3 MB found  1.5 MB/s");
   }
-  assert.deepEqual([0, 13.412077698016972, 999, 1500, 15_000_000, 2e12].map(formatBytes), [
-    "0 B",
-    "13 B",
-    "999 B",
-    "1.50 kB",
-    "15.0 MB",
-    "2.00 TB",
-  ]);
-  assert.deepEqual([0.2, 60, 185, 7800].map(formatTime), ["1s", "1m00s", "3m05s", "2h10m"]);
   await host.barrier();
 });
 

@@ -1,35 +1,14 @@
 /** The progress line and summary of a copy. Progress is shown only on a terminal. */
+import prettyBytes from "pretty-bytes";
 import { codeOf, type Host } from "../../../core/mod.ts";
 import { exitCodeOf, exitCodes, type Output, printable } from "../../output.ts";
 import type { CliIo } from "../../io.ts";
+import { formatTimeSpan } from "../../time_span.ts";
 import type { CopiedTree, Progress } from "./copying.ts";
 
 const tickMs = 250;
 /** The weight of the last tick in the moving average of the rate. */
 const weight = 0.2;
-
-/** Formats a size with a decimal unit. */
-export function formatBytes(bytes: number): string {
-  const units = ["B", "kB", "MB", "GB", "TB"];
-  let at = 0;
-  let value = bytes;
-  while (value >= 1000 && at < units.length - 1) {
-    value /= 1000;
-    at++;
-  }
-  return at === 0
-    ? `${Math.round(value)} B`
-    : `${value.toFixed(value < 10 ? 2 : value < 100 ? 1 : 0)} ${units[at]}`;
-}
-
-/** Formats a duration: `45s`, `3m05s`, `2h10m`. */
-export function formatTime(seconds: number): string {
-  const whole = Math.ceil(seconds);
-  if (whole < 60) return `${whole}s`;
-  const two = (value: number) => `${value}`.padStart(2, "0");
-  if (whole < 3600) return `${Math.floor(whole / 60)}m${two(whole % 60)}s`;
-  return `${Math.floor(whole / 3600)}h${two(Math.floor(whole / 60) % 60)}m`;
-}
 
 /** One terminal line that is redrawn with the progress. */
 export class ProgressLine implements Progress, Disposable {
@@ -69,22 +48,22 @@ export class ProgressLine implements Progress, Disposable {
     if (this.#note !== "") return this.#note;
     const { bytes, total } = this;
     const rate = this.#rate;
-    const parts = [formatBytes(bytes)];
+    const parts = [prettyBytes(bytes)];
     if (this.files !== undefined) {
       // The total grows during the walk, so the remaining time is unknown.
       parts.unshift(`${this.files} files`);
-      parts[1] += ` of ${formatBytes(total ?? 0)} found`;
-      if (rate !== undefined) parts.push(`${formatBytes(rate)}/s`);
+      parts[1] += ` of ${prettyBytes(total ?? 0)} found`;
+      if (rate !== undefined) parts.push(`${prettyBytes(rate)}/s`);
       return parts.join("  ");
     }
     if (total !== undefined) {
       const percent = total === 0 ? 100 : Math.floor(bytes / total * 100);
       parts.unshift(`${percent}%`.padStart(4));
-      parts[1] += ` of ${formatBytes(total)}`;
+      parts[1] += ` of ${prettyBytes(total)}`;
     }
-    if (rate !== undefined) parts.push(`${formatBytes(rate)}/s`);
+    if (rate !== undefined) parts.push(`${prettyBytes(rate)}/s`);
     if (rate !== undefined && rate > 0 && total !== undefined) {
-      parts.push(`${formatTime((total - bytes) / rate)} left`);
+      parts.push(`${formatTimeSpan(1000 * Math.ceil((total - bytes) / rate))} left`);
     }
     return parts.join("  ");
   }
@@ -119,9 +98,9 @@ export class ProgressLine implements Progress, Disposable {
 
 /** Formats the size, duration and rate of a copy. */
 export function formatCopy(bytes: number, resumed: number, seconds: number): string {
-  const rate = seconds > 0 ? ` (${formatBytes((bytes - resumed) / seconds)}/s)` : "";
-  const there = resumed > 0 ? `, of which ${formatBytes(resumed)} were resumed` : "";
-  return `${formatBytes(bytes)} in ${formatTime(seconds)}${rate}${there}`;
+  const rate = seconds > 0 ? ` (${prettyBytes((bytes - resumed) / seconds)}/s)` : "";
+  const there = resumed > 0 ? `, of which ${prettyBytes(resumed)} were resumed` : "";
+  return `${prettyBytes(bytes)} in ${formatTimeSpan(1000 * seconds)}${rate}${there}`;
 }
 
 /**

@@ -1,4 +1,5 @@
 /** `mycnet memory save` and `load`. */
+import prettyBytes from "pretty-bytes";
 import { MycnetError, textOf } from "../../../core/mod.ts";
 import { readParts } from "../../../plugins/shared/backup/file.ts";
 import { regionFile } from "../../../plugins/shared/backup/region_file.ts";
@@ -10,7 +11,6 @@ import { progressBar } from "../backup/display.ts";
 import { fileChunks, sizeOf } from "../backup/source.ts";
 import { writeLocal } from "../backup/target.ts";
 import { stalledMs, uploadMs } from "../backup/transfer.ts";
-import { formatBytes } from "../cp/progress.ts";
 
 type Context = CommandContext<typeof adminOptions>;
 
@@ -47,7 +47,7 @@ export async function saveRegion(
   }
   await writeLocal(io, file, parts(), regionFile);
   if (out.json) out.value({ name, file, bytes });
-  else out.note(printable(`Saved "${name}" (${formatBytes(bytes)}) to ${file}.`));
+  else out.note(printable(`Saved "${name}" (${prettyBytes(bytes)}) to ${file}.`));
 }
 
 /** Uploads a saved region, and waits until it has a backup. */
@@ -82,5 +82,5 @@ export async function loadRegion(
   }).catch((error) => Promise.reject(unreadable ?? error));
   if (out.json) return out.value(saved);
   const origin = `"${saved.name}" as of ${new Date(saved.savedAt).toISOString()}`;
-  out.note(printable(`Loaded ${origin} into "${query.name}" (${formatBytes(saved.bytes)}).`));
+  out.note(printable(`Loaded ${origin} into "${query.name}" (${prettyBytes(saved.bytes)}).`));
 }

@@ -1,9 +1,9 @@
 /** `mycnet memory`: shows, fails over, saves, loads and removes replicated memory regions. */
+import prettyBytes from "pretty-bytes";
 import { didYouMean, type MemoryStatus, MycnetError } from "../../../core/mod.ts";
 import { AdminClient, adminOptions, explainMissingPlugin } from "../../admin_client.ts";
 import { type Command, defineCommand } from "../../command.ts";
 import { type Cell, exitCodes, type Output } from "../../output.ts";
-import { formatBytes } from "../cp/progress.ts";
 import { loadRegion, saveRegion } from "./files.ts";
 
 const operations = ["show", "failover", "remove"];
@@ -27,7 +27,7 @@ function showAll(out: Output, memories: readonly MemoryStatus[]): void {
         ? primary
         : ["red", `${primary} (${memory.lost ? "lost" : "missing"})`];
       const roles = [`${epoch}`, leader, backupOf(memory)];
-      return [name, kind, formatBytes(bytes), ...roles, ...figures ?? ["", "", ""]];
+      return [name, kind, prettyBytes(bytes), ...roles, ...figures ?? ["", "", ""]];
     }),
   );
 }
@@ -46,13 +46,13 @@ function showOne(out: Output, memory: MemoryStatus): void {
       [it.health === "healthy" ? "green" : "yellow", it.health],
       percent(it.share),
       ms(it.latencyMs),
-      `${formatBytes(Math.round(it.throughput))}/s`,
-      formatBytes(it.bytes),
+      `${prettyBytes(Math.round(it.throughput))}/s`,
+      prettyBytes(it.bytes),
       it.problem ?? "",
     ]),
   );
   out.line(
-    `Sent ${formatBytes(channel.pageBytes)} of pages as ${formatBytes(channel.wireBytes)} on the ` +
+    `Sent ${prettyBytes(channel.pageBytes)} of pages as ${prettyBytes(channel.wireBytes)} on the ` +
       "wire.",
   );
 }

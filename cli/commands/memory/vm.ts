@@ -1,4 +1,5 @@
 /** `mycnet vm`: virtual machines that fail over to a backup node. */
+import prettyBytes from "pretty-bytes";
 import { resolve } from "node:path";
 import {
   codeOf,
@@ -10,7 +11,7 @@ import {
 import { AdminClient, adminOptions } from "../../admin_client.ts";
 import { type Command, type CommandContext, defineCommand } from "../../command.ts";
 import { type Cell, exitCodes, type Output, printable } from "../../output.ts";
-import { formatBytes, ProgressLine } from "../cp/progress.ts";
+import { ProgressLine } from "../cp/progress.ts";
 
 /** The polling interval, in ms. */
 const pollIntervalMs = 200;
@@ -261,7 +262,7 @@ function show(out: Output, status: VmStatus): number {
     const lines = [
       it && `Checkpoints: ${Math.round(it.checkpointsPerSecond)} a second, pauses ` +
         `${it.pauseMs.p50.toFixed(1)} ms (p99 ${it.pauseMs.p99.toFixed(1)}), ` +
-        `lag ${Math.round(it.lagMs)} ms, ${formatBytes(it.channel?.wireBytes ?? 0)} sent`,
+        `lag ${Math.round(it.lagMs)} ms, ${prettyBytes(it.channel?.wireBytes ?? 0)} sent`,
       guest?.disk && `Disk: ${guest.disk}`,
       it?.problem && `It has no backup: ${it.problem}`,
       ...guest?.notes ?? [explainAbsence(status)],

@@ -9,10 +9,7 @@ import type {
 import { AdminClient, adminOptions, explainMissingPlugin } from "../../admin_client.ts";
 import { type Command, defineCommand } from "../../command.ts";
 import { type Cell, exitCodes, type Output, printable } from "../../output.ts";
-
-function duration(ms: number): string {
-  return ms < 1000 ? `${ms} ms` : `${(ms / 1000).toFixed(1)} s`;
-}
+import { formatTimeSpan } from "../../time_span.ts";
 
 function showAll(out: Output, records: readonly FailoverStatus[]): void {
   out.table(
@@ -23,7 +20,7 @@ function showAll(out: Output, records: readonly FailoverStatus[]): void {
         `${id}`,
         isDown ? ["red", `${node} (down)`] : node,
         new Date(detectedAt).toISOString(),
-        moved === "" ? "-" : duration(tookMs),
+        moved === "" ? "-" : formatTimeSpan(tookMs),
         pending.length > 0 ? ["red", `${pending.length}`] : "0",
         moved || "nothing",
       ];
@@ -43,7 +40,7 @@ function showOne(out: Output, record: FailoverStatus): void {
       kind,
       kind === "calls" ? `${name} (${count})` : name,
       to,
-      duration(tookMs),
+      formatTimeSpan(tookMs),
     ]),
   ]);
   const total = Object.values(held).reduce((sum, it) => sum + it, 0);

@@ -1,6 +1,7 @@
 /**
  * `mycnet status`, `peers`, `services` and `version`: the state of a node, its links and services.
  */
+import prettyBytes from "pretty-bytes";
 import type { NodeCapacity } from "@mycnet/protocols/identity";
 import type { StallSummary } from "../../../plugins/shared/node/loop_stalls.ts";
 import {
@@ -61,8 +62,7 @@ function readyText({ ready, status }: Health["node"]): string {
 }
 
 function capacityText({ cpus, memoryBytes, diskBytes }: NodeCapacity = {}): string {
-  const size = (bytes: number): string =>
-    bytes < 2 ** 30 ? `${Math.round(bytes / 2 ** 20)} MiB` : `${(bytes / 2 ** 30).toFixed(1)} GiB`;
+  const size = (bytes: number): string => prettyBytes(bytes, { binary: true });
   return [
     cpus && `${Number(cpus.toFixed(3))} ${cpus === 1 ? "CPU" : "CPUs"}`,
     memoryBytes && `${size(memoryBytes)} memory`,

@@ -1,11 +1,11 @@
 /** The rows of `mycnet status` about shards, jobs, runs and backups, each with the command to run next. */
+import prettyBytes from "pretty-bytes";
 import type {
   ApplicationSource,
   ApplicationStatus,
 } from "../../../plugins/shared/views/application_status.ts";
 import { type Output, printable, type Style } from "../../output.ts";
 import { formatTimeSpan } from "../../time_span.ts";
-import { formatBytes } from "../cp/progress.ts";
 
 /** The most queues or workflows that get a row of one kind. */
 const maxRows = 5;
@@ -85,7 +85,7 @@ function historyLines({ histories = [] }: ApplicationStatus): string[] {
   const lines = histories.toSorted((a, b) => b.bytes - a.bytes).map((
     { type, retentionMs, bytes },
   ) =>
-    printable(`${type} keeps ${formatTimeSpan(retentionMs)}, in about ${formatBytes(bytes)} a copy`)
+    printable(`${type} keeps ${formatTimeSpan(retentionMs)}, in about ${prettyBytes(bytes)} a copy`)
   );
   return capped(lines, "mycnet sessions consumers <type>");
 }

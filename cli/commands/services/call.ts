@@ -1,12 +1,15 @@
 /** `mycnet call`: calls a service method through a running node's gateway. */
+import { Buffer } from "node:buffer";
 import {
+  decodeText,
   defaultTimeoutMs,
   MycnetError,
   parseDuration,
   parseJsonInput,
   textOf,
 } from "../../../core/mod.ts";
-import { AdminClient, adminOptions, errorOf, readEvents } from "../../admin_client.ts";
+import { AdminClient, adminOptions, errorOf } from "../../admin_client.ts";
+import { readEvents } from "../../server_events.ts";
 import { type Command, type CommandContext, defineCommand, keyValue } from "../../command.ts";
 import { type CliIo, readStdin } from "../../io.ts";
 import { exitCodes, printableJson } from "../../output.ts";
@@ -60,29 +63,31 @@ const maxInputBytes = 1024 * 1024;
 /** The time beyond the call's timeout after which the node counts as unreachable, in ms. */
 const marginMs = 5000;
 
-/** Yields the input and then the upload items, one a line. The node rejects invalid JSON lines. */
+/** Yields the input and then the upload items, one a line. The node reports invalid lines. */
 async function* uploadLines(io: CliIo, input: string): AsyncGenerator<Uint8Array> {
-  const encoder = new TextEncoder();
-  yield encoder.encode(`${input === "" ? "null" : input}\n`);
-  const exact = (line: string) => {
-    try {
-      return JSON.stringify(parseUserJson(line));
-    } catch {
-      return line;
-    }
-  };
-  const decoder = new TextDecoder();
+  yield Buffer.from(`${input === "" ? "null" : input}\n`);
+  // Lines are split as Latin-1, which leaves their bytes as they are.
   let rest = "";
   for await (const chunk of io.stdin) {
-    const lines = (rest + decoder.decode(chunk, { stream: true })).split("\n");
+    const lines = (rest + Buffer.from(chunk).toString("latin1")).split("\n");
     rest = lines.pop()!;
-    if (lines.length > 0) yield encoder.encode(`${lines.map(exact).join("\n")}\n`);
+    if (lines.length > 0) yield Buffer.concat(lines.map(uploadLine));
     if (rest.length > maxInputBytes) {
-      yield encoder.encode(rest); // The node reports which line is too long.
+      yield Buffer.from(rest, "latin1"); // The node reports which line is too long.
       rest = "";
     }
   }
-  yield encoder.encode(exact(rest + decoder.decode()));
+  yield uploadLine(rest);
+}
+
+/** Converts a line to the gateway's encoding. One that is not JSON in UTF-8 stays as it is. */
+function uploadLine(latin1: string): Uint8Array {
+  const bytes = Buffer.from(`${latin1}\n`, "latin1");
+  try {
+    return Buffer.from(`${JSON.stringify(parseUserJson(decodeText(bytes, "the line")))}\n`);
+  } catch {
+    return bytes;
+  }
 }
 
 /** Validates JSON and returns it on one line, in the gateway's encoding. */

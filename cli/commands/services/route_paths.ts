@@ -1,8 +1,8 @@
 /** `mycnet route --paths`: the network paths to a peer, and why each is or is not in use. */
+import prettyBytes from "pretty-bytes";
 import type { PathInfo } from "../../../core/mod.ts";
 import type { AdminClient } from "../../admin_client.ts";
 import { type Cell, exitCodes, type Output, printable } from "../../output.ts";
-import { formatBytes } from "../cp/progress.ts";
 
 const styles = { active: "green", standby: "dim", recovering: "yellow", failed: "red" } as const;
 
@@ -14,7 +14,7 @@ function row(it: PathInfo): readonly Cell[] {
     `${it.links}`,
     it.roundTripMs === undefined ? "-" : `${it.roundTripMs.toFixed(2)} ms`,
     `${(100 * it.loss).toFixed(1)}%`,
-    it.bandwidth === undefined ? "-" : `${formatBytes(Math.round(it.bandwidth))}/s`,
+    it.bandwidth === undefined ? "-" : `${prettyBytes(Math.round(it.bandwidth))}/s`,
     printable(it.reason),
   ];
 }

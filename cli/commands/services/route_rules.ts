@@ -4,12 +4,12 @@ import { resolve } from "node:path";
 import {
   type ListedRule,
   MycnetError,
+  parseJsonc,
   parseJsonInput,
   readText,
   type RuleExplanation,
   textOf,
 } from "../../../core/mod.ts";
-import { parseSettings } from "../../../plugins/shared/encoding/settings_json.ts";
 import { AdminClient } from "../../admin_client.ts";
 import { keyValue } from "../../command.ts";
 import { type CliIo, readStdin } from "../../io.ts";
@@ -32,21 +32,29 @@ interface ServiceRules {
   readonly unmatched?: readonly string[];
 }
 
-function parsed(text: string, option: string, parse = parseSettings): unknown {
+async function parseRules(text: string, source: string): Promise<unknown> {
   try {
-    return parse(text);
+    return await parseJsonc(text, source);
   } catch (error) {
-    throw new MycnetError("usage", `${option} is not valid JSON: ${textOf(error)}`);
+    throw new MycnetError("usage", `invalid JSON at ${textOf(error)}`);
+  }
+}
+
+function parseInput(text: string): unknown {
+  try {
+    return parseJsonInput(text);
+  } catch (error) {
+    throw new MycnetError("usage", `--input is not valid JSON: ${textOf(error)}`);
   }
 }
 
 async function rulesIn(source: string, io: CliIo): Promise<unknown> {
-  if (/^\s*([[{]|\/\*|\/\/.*\n)/.test(source)) return parsed(source, "--set-rules");
-  if (source === "-") return parsed(await readStdin(io, maxBytes), "standard input");
+  if (/^\s*([[{]|\/\*|\/\/.*\n)/.test(source)) return parseRules(source, "--set-rules");
+  if (source === "-") return parseRules(await readStdin(io, maxBytes), "standard input");
   const text = await readText(resolve(io.cwd, source)).catch((error) => {
     throw new MycnetError("usage", `--set-rules: cannot read ${source}: ${textOf(error)}`);
   });
-  return parsed(text, source);
+  return parseRules(text, source);
 }
 
 function row(rule: ListedRule): string[] {
@@ -90,7 +98,7 @@ export function describedCall(
   return JSON.stringify({
     metadata: Object.fromEntries(metadata.map((it) => keyValue(it, "--metadata"))),
     headers: Object.fromEntries(header.map((it) => keyValue(it, "--header"))),
-    input: input === undefined ? undefined : parsed(input, "--input", parseJsonInput),
+    input: input === undefined ? undefined : parseInput(input),
   });
 }
 

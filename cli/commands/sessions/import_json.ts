@@ -6,7 +6,7 @@ import { fromJsonValue, parseJson, toJsonValue } from "../../../plugins/shared/h
 import { checkNamedColumns, Columns, type RowRules } from "./import_columns.ts";
 import { encodingHint } from "./import_encodings.ts";
 import { parseExactly } from "./import_integers.ts";
-import { explainSyntax } from "./import_json_syntax.ts";
+import { syntaxProblem } from "./import_json_syntax.ts";
 
 /** The rows of a file nearly always share a few sets of names. */
 const maxRememberedColumns = 256;
@@ -24,7 +24,7 @@ function parseExplaining(text: string, parse: (text: string) => unknown): unknow
   try {
     return parse(text);
   } catch (error) {
-    throw new Error(explainSyntax(text, textOf(error)));
+    throw new Error(syntaxProblem(text) ?? textOf(error));
   }
 }
 

@@ -1,28 +1,17 @@
 /** Reads JSON documents that span lines, and explains why a text is not JSON. */
-import { printableJson, type TextLine } from "../../../core/mod.ts";
+import { type TextLine, textOf } from "../../../core/mod.ts";
+import { printable } from "../../output.ts";
 
 const jsonString = /"[^"\\]*(?:\\.[^"\\]*)*"/g;
-const excerptLength = 24;
-/** What people take for JSON. The patterns apply to a text whose strings are emptied. */
-const mistakes: readonly (readonly [RegExp, string])[] = [
-  [/\b(ObjectId|ISODate|Number\w+)\(/, "this is the MongoDB shell's syntax; use mongoexport"],
-  [/^\s*(\/\/|\/\*|#)|\s\/[/*]/m, "JSON has no comments"],
-  [/['‘’“”]/, "JSON has only straight double quotes"],
-  [/\b(NaN|Infinity|undefined)\b/, "JSON has no NaN, Infinity or undefined; write null"],
-  [/\b(True|False|None|TRUE|FALSE|NULL)\b/, "write true, false and null"],
-  [/,\s*([}\]]|$)/, "a comma has no value after it"],
-];
 
-/** Adds the text at an error's position, and its likely cause, to the parser's message. */
-export function explainSyntax(text: string, message: string): string {
-  const [, line, column] = /line (\d+) column (\d+)/.exec(message) ?? [];
-  const rest = line && text.split("\n")[Number(line) - 1]?.slice(Number(column) - 1);
-  const excerpt = rest ? `, at ${printableJson(rest.slice(0, excerptLength).toWellFormed())}` : "";
-  const syntax = text.replace(jsonString, '""');
-  const cause = mistakes.find(([pattern]) => pattern.test(syntax))?.[1];
-  // The line of the file is named already.
-  const said = text.includes("\n") ? message : message.replace("line 1 column", "column");
-  return `${said}${excerpt}${cause === undefined ? "" : `: ${cause}`}`;
+/** Returns why a text is not JSON, with an excerpt. The errors of a node quote nothing. */
+export function syntaxProblem(text: string): string | undefined {
+  try {
+    JSON.parse(text);
+    return undefined;
+  } catch (error) {
+    return printable(textOf(error).toWellFormed());
+  }
 }
 
 /** Joins the lines of each object, as `mongoexport --pretty` and `jq` write them. */

@@ -4,6 +4,7 @@ import {
   asUtf8,
   type JsonSchema,
   MycnetError,
+  nulProblem,
   readLines,
   type TextLine,
 } from "../../../core/mod.ts";
@@ -12,7 +13,7 @@ import { Calendar } from "./import_calendar.ts";
 import type { RowRules } from "./import_columns.ts";
 import { decompressed, withStart } from "./import_compression.ts";
 import { csvLines } from "./import_csv.ts";
-import { transcoded, withEncodingHints } from "./import_encodings.ts";
+import { checkedEncoding, withEncodingHints } from "./import_encodings.ts";
 import { arrayItems, backupLines, exportLines, rowLines } from "./import_json.ts";
 import { joinDocuments } from "./import_json_syntax.ts";
 import type { Conventions } from "./import_scalars.ts";
@@ -123,9 +124,8 @@ export async function openSource(input: ImportInput): Promise<ImportSource> {
   }
   const bytes = decompressed(input.chunks, input.file);
   const plainName = input.file.replace(/\.gz$/i, "");
-  const { head, chunks } = await peek(
-    encoding === undefined ? asUtf8(bytes) : transcoded(bytes, encoding),
-  );
+  const named = encoding === undefined ? undefined : checkedEncoding(encoding);
+  const { head, chunks } = await peek(asUtf8(bytes, named));
   const start = head.trimStart();
   // The export of a type without sessions is empty too.
   const mayBePipedExport = input.file === "-" && (options.key ?? format) === undefined;
@@ -144,6 +144,11 @@ export async function openSource(input: ImportInput): Promise<ImportSource> {
   if (head.startsWith(new TextDecoder().decode(magic))) {
     throw new MycnetError("usage", `${input.file} is a backup`, {
       remedy: `Run \`mycnet backup export FILE | mycnet sessions import ${input.type} -\`.`,
+    });
+  }
+  if (head.slice(0, 2).includes("\0")) {
+    throw new MycnetError("invalid_argument", `${input.file} ${nulProblem}`, {
+      remedy: "Save it as UTF-8, or name its encoding, such as --encoding utf-16le.",
     });
   }
   if (!isJson && ((options.key ?? format) !== undefined || /\.[ct]sv$/i.test(plainName))) {

@@ -386,14 +386,20 @@ Deno.test("the output of mongoexport is read, also with --pretty and --jsonArray
 Deno.test("an empty file is an error, and bad JSON is explained", async () => {
   for (const text of ["", "\ufeff \n", ",,\n"]) await assert.rejects(read(text), /empty/);
   const causes = {
-    '{"id": NaN}': /column 8, at "NaN}": JSON has no NaN/,
-    '{"id": ObjectId("1")}': /mongoexport/,
-    "{'id': 1}": /double quotes/,
-    '{"id": 1},': /comma/,
+    '{"id": NaN}': /line 1: Unexpected token 'N'/,
+    '{"id": ObjectId("1")}': /ObjectId/,
+    "{'id': 1}": /Expected property name/,
+    '{"id": 1},': /after JSON/,
   };
   for (const [text, cause] of Object.entries(causes)) {
     assert.match((await read(text, { key: "id", file: "-" }))[0], cause);
   }
+});
+
+Deno.test("UTF-16 without a byte order mark is read only with --encoding", async () => {
+  const bytes = Buffer.from(csv(), "utf16le");
+  await assert.rejects(read(bytes), /has NUL bytes, as UTF-16 without a byte order mark/);
+  assert.deepEqual(await read(bytes, { key: "id", encoding: "utf-16le" }), sessions);
 });
 
 Deno.test("a missing key column is reported with the header's names, not the title's", async () => {

@@ -9,7 +9,7 @@ import type { CommandContext } from "../../command.ts";
 import { confirm } from "../../confirm.ts";
 import { printable, printableJson } from "../../output.ts";
 import { countOf } from "../jobs/bulk_change.ts";
-import { explainSyntax } from "./import_json_syntax.ts";
+import { syntaxProblem } from "./import_json_syntax.ts";
 import { type Repeat, SeenKeys } from "./import_repeats.ts";
 import { type ImportSource, maxLineBytes, openSource, sourceOptions } from "./import_source.ts";
 import { parseCondition, whereOf } from "./index_conditions.ts";
@@ -166,9 +166,8 @@ async function forEachReadingAhead<T>(
 export function outcomeOfLine(line: ImportLine, outcome: Outcome, dryRun = false): Outcome {
   if ("problem" in line) return { reason: line.problem };
   if (typeof outcome !== "string") {
-    if (/unexpected character|in JSON at position/.test(outcome.reason)) {
-      return { reason: explainSyntax(line.text, outcome.reason) };
-    }
+    const problem = syntaxProblem(line.text);
+    if (problem !== undefined) return { reason: problem };
     // Schemas of different libraries have only their messages in common.
     const needsHint = /\bdate\b/i.test(outcome.reason) && plainDate.test(line.text);
     return needsHint ? { reason: `${outcome.reason}; ${dateHint}` } : outcome;

@@ -1,4 +1,5 @@
 /** The subcommands of `mycnet sessions` that list, show and delete the sessions of a type. */
+import prettyBytes from "pretty-bytes";
 import { MycnetError } from "../../../core/mod.ts";
 import type { SessionPage, TimerJson } from "../../../plugins/shared/backup/json.ts";
 import {
@@ -9,7 +10,6 @@ import {
 } from "../../admin_client.ts";
 import type { CommandContext } from "../../command.ts";
 import { type Cell, printable, printableJson } from "../../output.ts";
-import { formatBytes } from "../cp/progress.ts";
 import type { JsonRoute, QueryOf, ResultOf } from "../../../plugins/catalog/admin_api.ts";
 
 /** The options of these subcommands. */
@@ -125,7 +125,7 @@ function list(context: Context): Promise<void> {
   const head = ["KEY", "SIZE", "LAST CHANGE", "TIMERS", ...states ? ["STATE"] : []];
   return printPages(context, { states: `${states}` }, head, (it) => [[
     showKey(it.key),
-    formatBytes(it.bytes),
+    prettyBytes(it.bytes),
     it.changedAt ?? "-",
     `${it.timers.length}`,
     ...states ? [printableJson(it.state)] : [],
@@ -149,7 +149,7 @@ async function count(context: Context, type: string): Promise<void> {
   const size = await ask(context, "GET /api/v1/sessions/:type/size", { params: { type } });
   const counted = size.isInternal ? "INTERNAL ROWS" : "SESSIONS";
   if (out.json) out.value(size);
-  else out.table(["TYPE", counted, "SIZE"], [[type, `${size.count}`, formatBytes(size.bytes)]]);
+  else out.table(["TYPE", counted, "SIZE"], [[type, `${size.count}`, prettyBytes(size.bytes)]]);
 }
 
 async function get(context: Context, type: string, key: string): Promise<void> {
@@ -159,7 +159,7 @@ async function get(context: Context, type: string, key: string): Promise<void> {
     query: { key },
   });
   if (out.json) return out.value(it);
-  const [size, owner] = [formatBytes(it.bytes), `${it.owner} (shard ${it.shard})`];
+  const [size, owner] = [prettyBytes(it.bytes), `${it.owner} (shard ${it.shard})`];
   out.table(["TYPE", "KEY", "OWNER", "SIZE", "STATE VERSION", "LAST CHANGE"], [
     [type, showKey(key), owner, size, `${it.stateVersion}`, it.changedAt ?? "-"],
   ]);

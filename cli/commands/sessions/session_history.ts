@@ -1,11 +1,11 @@
 /** The subcommands of `mycnet sessions` that show and undo changes, and manage their consumers. */
+import prettyBytes from "pretty-bytes";
 import { MycnetError, type UndoReport } from "../../../core/mod.ts";
 import type { ResultOf } from "../../../plugins/catalog/admin_api.ts";
 import { runUndo, type UndoStep } from "../../../plugins/shared/views/undo_views.ts";
 import type { CommandContext } from "../../command.ts";
 import { type Cell, type Output, printable, printableJson } from "../../output.ts";
 import { formatTimeSpan } from "../../time_span.ts";
-import { formatBytes } from "../cp/progress.ts";
 import { ask, deleteConfirmed, limitOf, showKey } from "./session_data.ts";
 import { migrationOptions } from "./session_migration.ts";
 import { Steps } from "./steps.ts";
@@ -180,7 +180,7 @@ async function consumers(context: Context, type: string): Promise<void> {
   ): Cell[] => [it.name, it.node, it.state, formatTimeSpan(it.lagMs), ["red", it.failure ?? ""]]);
   if (rows.length > 0) out.table(["CONSUMER", "NODE", "STATE", "LAG", "FAILURE"], rows);
   else out.note("There are no consumers.");
-  const size = status.bytes === undefined ? "" : `, in about ${formatBytes(status.bytes)} a copy`;
+  const size = status.bytes === undefined ? "" : `, in about ${prettyBytes(status.bytes)} a copy`;
   out.note(`Changes are kept for ${formatTimeSpan(status.retentionMs)}${size}.`);
 }
 
@@ -205,7 +205,7 @@ async function trimHistory(context: Context, type: string): Promise<void> {
   });
   if (out.json) out.value({ type, dryRun, ...trim });
   else {
-    const size = `about ${formatBytes(trim.bytes)} of each copy`;
+    const size = `about ${prettyBytes(trim.bytes)} of each copy`;
     out.line(dryRun ? `Dry run: ${size} would be deleted.` : `Deleting ${size} in the background.`);
     for (const name of trim.consumers) {
       out.line(printable(`The consumer "${name}" is behind, so it starts again with a listing.`));

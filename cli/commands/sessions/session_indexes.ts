@@ -1,4 +1,5 @@
 /** The subcommands of `mycnet sessions` that show, query, check, rebuild and drop indexes. */
+import prettyBytes from "pretty-bytes";
 import { codeOf, indexLimits, MycnetError } from "../../../core/mod.ts";
 import type { ClusterLog } from "../../../plugins/shared/views/failover_views.ts";
 import type {
@@ -10,7 +11,6 @@ import type {
 import type { AdminClient } from "../../admin_client.ts";
 import type { CommandContext } from "../../command.ts";
 import { type Cell, type Output, printable, printableJson, type Style } from "../../output.ts";
-import { formatBytes } from "../cp/progress.ts";
 import { type Condition, parseCondition, typeHint, whereOf } from "./index_conditions.ts";
 import { ask, dataOptions, limitOf, showKey } from "./session_data.ts";
 
@@ -226,7 +226,7 @@ function showPage({ out, options: { states } }: Context, { sessions }: IndexPage
     ["KEY", "SIZE", "LAST CHANGE", ...states ? ["STATE"] : []],
     sessions.map((it) => [
       showKey(it.key),
-      formatBytes(it.bytes),
+      prettyBytes(it.bytes),
       it.changedAt ?? "-",
       ...states ? [printableJson(it.state)] : [],
     ]),

@@ -1,10 +1,11 @@
 /** `mycnet sessions reshard`. */
+import prettyBytes from "pretty-bytes";
 import { hasTrait, logLimits, MycnetError, type ReshardReport, textOf } from "../../../core/mod.ts";
 import { describeLayout } from "../../../plugins/shared/shards/layout.ts";
 import { AdminClient } from "../../admin_client.ts";
 import type { CommandContext } from "../../command.ts";
 import { printable } from "../../output.ts";
-import { formatBytes, formatTime } from "../cp/progress.ts";
+import { formatTimeSpan } from "../../time_span.ts";
 import { outcomeOf, ownRun } from "./reshard_outcome.ts";
 import { ask } from "./session_data.ts";
 import { migrationOptions } from "./session_migration.ts";
@@ -121,8 +122,8 @@ function describeCheck(type: string, report: ReshardReport): string {
   const { phase, from, to, sessions, bytes, estimatedPauseMs } = report;
   if (phase === "unchanged") return `"${type}" has ${describeLayout(from)} already.`;
   return `"${type}" goes from ${describeLayout(from)} to ${describeLayout(to)}. ` +
-    `It has ${sessions} sessions (${formatBytes(bytes)}), ` +
-    `so calls will wait for about ${formatTime(estimatedPauseMs / 1000)}.`;
+    `It has ${sessions} sessions (${prettyBytes(bytes)}), ` +
+    `so calls will wait for about ${formatTimeSpan(estimatedPauseMs)}.`;
 }
 
 function describeProgress({ phase, copiedSessions, sessions }: ReshardReport): string {
@@ -132,7 +133,7 @@ function describeProgress({ phase, copiedSessions, sessions }: ReshardReport): s
 }
 
 function describeResult(type: string, { phase, to, pauseMs }: ReshardReport): string {
-  const pause = pauseMs === undefined ? "" : ` Calls waited for ${formatTime(pauseMs / 1000)}.`;
+  const pause = pauseMs === undefined ? "" : ` Calls waited for ${formatTimeSpan(pauseMs)}.`;
   const indexes = phase === "done" ? "" : ` \`mycnet sessions ${type}\` shows whether it is ready.`;
   return `Done: "${type}" has ${describeLayout(to)}.${pause}${indexes}`;
 }

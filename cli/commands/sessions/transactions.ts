@@ -3,16 +3,12 @@ import { MycnetError, type PendingTransaction } from "../../../core/mod.ts";
 import { AdminClient, adminOptions, explainMissingPlugin } from "../../admin_client.ts";
 import { type Command, defineCommand } from "../../command.ts";
 import { type Cell, exitCodes, type Output } from "../../output.ts";
+import { formatTimeSpan } from "../../time_span.ts";
 
 function list(client: AdminClient): Promise<{ transactions: readonly PendingTransaction[] }> {
   const remedy = 'Add "transactions": {} to mycnet.plugins.';
   return client.call("GET /api/v1/transactions")
     .catch(explainMissingPlugin("transactions are not enabled on this node", remedy));
-}
-
-function age(ms: number): string {
-  if (ms < 120_000) return `${(ms / 1000).toFixed(1)} s`;
-  return ms < 7_200_000 ? `${Math.floor(ms / 60_000)} min` : `${Math.floor(ms / 3_600_000)} h`;
 }
 
 function show(out: Output, pending: readonly PendingTransaction[]): void {
@@ -23,7 +19,7 @@ function show(out: Output, pending: readonly PendingTransaction[]): void {
     pending.map((it): Cell[] => [
       it.id,
       it.state === "in doubt" ? ["red", it.state] : it.state,
-      age(it.ageMs),
+      formatTimeSpan(it.ageMs),
       it.coordinator,
       it.participants.join(", "),
       it.reason,

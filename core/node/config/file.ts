@@ -11,13 +11,12 @@
 import { dirname, join, resolve } from "node:path";
 import { fileURLToPath } from "node:url";
 import {
-  checkNesting,
   FileWatch,
   type Host,
   isRecord,
-  jsonOr,
   MycnetError,
   nearest,
+  parseJsonc,
   readEnvIfAllowed,
   readEnvIfGranted,
   readText,
@@ -42,13 +41,6 @@ export interface ConfigFile {
 /** The file names tried in each folder. */
 const names = ["deno.json", "deno.jsonc"];
 
-/** Parses plain JSON. Returns undefined if the text needs the JSONC parser. */
-function parsePlain(text: string): unknown {
-  // `JSON.parse` would accept a `__proto__` key, literal or escaped, which must be refused.
-  if (/__proto__|\\u/.test(text)) return undefined;
-  return jsonOr(text, undefined);
-}
-
 /**
  * The `mycnet` key of a text, or undefined if there is none.
  * @throws `config_unreadable` when the text is not JSON with comments, `config_invalid` for a
@@ -60,12 +52,7 @@ export async function parseConfigText(text: string, path: string): Promise<unkno
 
 /** Returns all top-level keys of a text, with their values. */
 async function parseKeys(text: string, path: string): Promise<Record<string, unknown>> {
-  try {
-    checkNesting(text);
-  } catch (cause) {
-    throw new MycnetError("config_unreadable", `${path}: ${textOf(cause)}`, { cause });
-  }
-  const whole = parsePlain(text) ?? (await import("./jsonc.ts")).parseJsonc(text, path);
+  const whole = await parseJsonc(text, path);
   return isRecord(whole) ? whole : {};
 }
 
@@ -80,16 +67,8 @@ async function misspeltKey({ text, path }: ConfigFile): Promise<string | undefin
  * @throws a `MycnetError` for its content, and the file system's error if it cannot be read.
  */
 export async function loadConfigFile(path: string): Promise<ConfigFile> {
-  const text = await readText(path, { lossy: true });
-  // Invalid bytes in a comment, or under another tool's key, do no harm. Elsewhere they are the
-  // cause to report, which the strict reader does.
-  const checkEncoding = () =>
-    text.includes("\ufffd") || text.includes("\0") ? readText(path) : undefined;
-  const value = await parseConfigText(text, path).catch(async (error) => {
-    await checkEncoding();
-    throw error;
-  });
-  if (JSON.stringify(value)?.includes("\ufffd")) await checkEncoding();
+  const text = await readText(path);
+  const value = await parseConfigText(text, path);
   return { path, value, text };
 }
 

@@ -111,12 +111,6 @@ Deno.test("a key that would become a prototype is an unknown key, not one that v
   await assert.rejects(parseConfigText(text.replace("__p", "\\u005f_p"), "x.json"), {
     code: "config_invalid",
   });
-  const elsewhere = `{ "__proto__": {}, "mycnet": {} }`;
-  assert.deepEqual(
-    await parseConfigText(elsewhere, "x.json"),
-    {},
-    "the rest of the file is not ours",
-  );
 });
 
 const noTimer = { [Symbol.dispose]: () => {} };

@@ -12,7 +12,7 @@ import {
   type DnsQuestion,
   type DnsType,
   encodeDnsQuestion,
-} from "@mycnet/protocols/dns";
+} from "./message.ts";
 import {
   codeOf,
   formatHostPort,

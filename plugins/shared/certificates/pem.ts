@@ -6,6 +6,7 @@
  * shares a file with its certificate is never passed on with it.
  */
 import type { KeyObject } from "node:crypto";
+import { nulProblem } from "../../../core/mod.ts";
 import { nodeCrypto } from "../node/builtins.ts";
 
 interface PemBlock {
@@ -34,14 +35,17 @@ function canonical({ label, body }: PemBlock, source: string): string {
 }
 
 function missing(what: string, text: string, source: string): Error {
+  return new Error(`${source}: no ${what} (PEM) found${contentHint(text)}`);
+}
+
+function contentHint(text: string): string {
   const labels = [...new Set(blocksIn(text).map(({ label }) => label))].slice(0, 5);
+  if (labels.length > 0) return `; it contains only: ${labels.join(", ")}`;
   // An ASN.1 sequence starts with 0x30, and its length is not text.
-  const hint = labels.length > 0
-    ? `; it contains only: ${labels.join(", ")}`
-    : text.startsWith("0") && text.includes("\ufffd")
-    ? "; it looks like DER or PKCS#12, which openssl can convert to PEM"
-    : "";
-  return new Error(`${source}: no ${what} (PEM) found${hint}`);
+  if (text.startsWith("0") && text.includes("\ufffd")) {
+    return "; it looks like DER or PKCS#12, which openssl can convert to PEM";
+  }
+  return text.includes("\0") ? `; it ${nulProblem}` : "";
 }
 
 /**

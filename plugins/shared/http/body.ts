@@ -168,27 +168,9 @@ async function* readUntilAborted(
   }
 }
 
-/**
- * Decodes a body. Valid UTF-8 is read as such whatever the request declares, because some clients
- * declare a charset that they do not use. Other bytes need a byte order mark or a declared charset.
- * @throws `invalid_argument`.
- */
-function decodeBody(bytes: Uint8Array, headers: Headers): string {
-  try {
-    return decodeText(bytes, "body", asArgument);
-  } catch (error) {
-    const charset = /;\s*charset="?([\w-]+)/i.exec(headers.get("content-type") ?? "")?.[1];
-    try {
-      return new TextDecoder(charset, { fatal: true }).decode(bytes);
-    } catch {
-      throw error;
-    }
-  }
-}
-
 /** Reads a body as text. @throws `too_large` or `invalid_argument`. */
 export async function readBodyText(request: Request): Promise<string> {
-  return decodeBody(await request.bytes().catch(unreadable), request.headers);
+  return decodeText(await request.bytes().catch(unreadable), "body", asArgument);
 }
 
 /**
@@ -223,7 +205,7 @@ export function parseBody(
         "application/json",
     );
   }
-  const text = decodeBody(bytes, request.headers);
+  const text = decodeText(bytes, "body", asArgument);
   if (text === "") return undefined;
   try {
     return parse(text);

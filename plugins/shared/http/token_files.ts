@@ -83,7 +83,7 @@ export async function readToken(
 ): Promise<string | undefined> {
   let text: string;
   try {
-    text = unquote(opened(path, await readText(path, { lossy: true })));
+    text = unquote(opened(path, await readText(path)));
   } catch (error) {
     if (error instanceof Deno.errors.NotFound) return undefined;
     if (error instanceof MycnetError) throw error;

@@ -102,7 +102,7 @@ function findSource(): Source | undefined {
   const path = keyFile();
   if (path === undefined) return undefined;
   try {
-    return { place: path, text: readTextSync(path, { lossy: true }) };
+    return { place: path, text: readTextSync(path) };
   } catch (cause) {
     const message = `cannot read the state folder's encryption key: ${textOf(cause)}`;
     throw new MycnetError("state_key_missing", message, { cause });

@@ -119,9 +119,7 @@ Deno.test("the public gateway decodes a body correctly or refuses it", async () 
   for (const save of Object.values(savedForms)) {
     assert.deepEqual(await post("echo", save('"Zürich"\n')), echoed);
   }
-  for (const body of [bodies["Latin-1"], '"Zürich"']) {
-    assert.deepEqual(await post("echo", body, "application/json; charset=ISO-8859-1"), echoed);
-  }
+  assert.deepEqual(await post("echo", '"Zürich"', "application/json; charset=ISO-8859-1"), echoed);
   for (const [what, body] of Object.entries(bodies)) {
     const [status, text] = await post("buy", body);
     assert.equal(status, 400, what);

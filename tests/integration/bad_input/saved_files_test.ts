@@ -2,7 +2,6 @@
 import assert from "node:assert/strict";
 import { Buffer } from "node:buffer";
 import { readToken } from "../../../plugins/shared/http/token_files.ts";
-import { writeConfig } from "../../../cli/config_edit.ts";
 import { createHost } from "../../../core/kernel/real_host.ts";
 import { readCredentials } from "../../../plugins/shared/certificates/credentials.ts";
 import { clusterPaths, nodePaths } from "../../../plugins/shared/storage/state_files.ts";
@@ -24,20 +23,21 @@ Deno.test("a configuration and a token are read alike in every saved form", asyn
   }
 });
 
-Deno.test("Latin-1 in a configuration is never used or written back garbled", async () => {
+Deno.test("a configuration in another encoding is refused with its name and the cause", async () => {
   await using folder = await tempFolder();
-  const path = `${folder.path}/deno.json`;
-  const refused = {
-    code: "config_unreadable",
-    message: /deno\.json is not valid UTF-8 \(line 1\)/,
+  const texts = { latin1: '{ "mycnet": { "rack": "Zürich" } }', utf16le: '{ "mycnet": {} }' };
+  const causes = {
+    latin1: /deno\.json is not valid UTF-8 \(line 1\)/,
+    utf16le: /deno\.json has NUL bytes, as UTF-16 without a byte order mark/,
   };
-  await Deno.writeFile(path, Buffer.from('{ "mycnet": { "rack": "Zürich" } }', "latin1"));
-  await assert.rejects(findConfig(undefined, folder.path), refused);
-
-  await Deno.writeFile(path, Buffer.from('// Zürich\n{ "mycnet": {} }', "latin1"));
-  const { value, text } = await readConfig(path);
-  assert.deepEqual(value, {});
-  await assert.rejects(writeConfig(path, text), refused);
+  for (const [encoding, message] of Object.entries(causes)) {
+    const bytes = Buffer.from(texts[encoding], encoding);
+    await Deno.writeFile(`${folder.path}/deno.json`, bytes);
+    await assert.rejects(findConfig(undefined, folder.path), {
+      code: "config_unreadable",
+      message,
+    });
+  }
 });
 
 Deno.test("a deeply nested configuration with a comment is refused as too deep", async () => {
@@ -73,7 +73,7 @@ Deno.test("a keyring is read in every saved form, and a damaged one is never quo
   for (const text of [key, `["${key}",,]`, `['${key}']`, `["${key}`]) {
     await Deno.writeTextFile(keyringPath, text);
     await assert.rejects(load(), ({ message }: Error) => {
-      assert.match(message, /keyring: .*expected a JSON array of base64 keys/);
+      assert.match(message, /keyring:.*expected a JSON array of base64 keys/);
       return ![key.slice(0, 6), key.slice(-7)].some((it) => message.includes(it));
     });
   }

@@ -59,7 +59,7 @@ clusterTest("standard input becomes a file, and a person is told in a line", asy
   io.stdin = new Blob([bytes]).stream();
   const { code, out, err } = await nodes.cp(["-", "bob:from-stdin"], io);
   assert.equal(code, 0, err);
-  assert.match(out, /^- to bob:from-stdin: 700 kB in \d+s \(.*\/s\)\n$/);
+  assert.match(out, /^- to bob:from-stdin: 700 kB in [\d.]+m?s \(.*\/s\)\n$/);
   assert.deepEqual(await Deno.readFile(`${nodes.shared}/from-stdin`), bytes);
 });
 

@@ -1,4 +1,5 @@
 import assert from "node:assert/strict";
+import { Buffer } from "node:buffer";
 import { currentRelease } from "../../../plugins/shared/node/release.ts";
 import { join } from "node:path";
 import { z } from "zod";
@@ -299,6 +300,9 @@ Deno.test("an upload sends the lines of standard input", async () => {
     const { out, err } = await cli(["call", "greeter/sum", "from:=10", "--upload"], io);
     assert.equal(err, "");
     assert.equal(out, "16\n");
+    io.stdin = ReadableStream.from([Buffer.from('"Zürich"\n', "latin1")]);
+    const garbled = await cli(["call", "greeter/sum", "from:=10", "--upload"], io);
+    assert.match(garbled.err, /not valid UTF-8/);
   }, { call });
 });
 

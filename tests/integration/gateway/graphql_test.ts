@@ -1,7 +1,7 @@
 import { getIntrospectionQuery } from "graphql";
 import { serverAudits } from "graphql-http";
 import assert from "node:assert/strict";
-import { readEvents } from "../../../cli/admin_client.ts";
+import { readEvents } from "../../../cli/server_events.ts";
 import { bearer, lab, seen, serveOrders, token } from "../admin/fixture.ts";
 
 async function open(size: number, limits: object = {}) {

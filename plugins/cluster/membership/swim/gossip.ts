@@ -32,6 +32,7 @@ import {
   textOf,
   userEvent,
 } from "../../../../core/mod.ts";
+import { loadCipherFor } from "./cipher.ts";
 import type { GossipDriver } from "./driver.ts";
 import type { FailoverPort } from "./failover_port.ts";
 import { FirstJoin } from "./first_join.ts";
@@ -467,7 +468,10 @@ export class Gossip implements JoiningMembership, DialOutStates {
         memory.ticked();
         void this.#handlers.query(query);
       },
-      keyring: () => keys.changed(keyring),
+      keyring: () => {
+        void loadCipherFor(keyring.keys);
+        void keys.changed(keyring);
+      },
       refused: (address, reason) =>
         this.#rareLog.say("warn", "Rejected gossip from another cluster.", {
           address,

@@ -1,19 +1,19 @@
 /**
- * Loads, persists and rotates gossip keys, and implements their cipher.
+ * Loads, persists and rotates gossip keys.
  *
  * A keyring file is a JSON array of base64 keys with the primary key first, as in Serf.
  * `mycnet init` creates it. When the running cluster changes its keys, the file is rewritten
  * atomically and readable only by its owner, so a restart uses the current keys. A key in the
  * configuration is never rewritten: changes then last until the restart, and a warning is logged.
  */
-import { joinBytes } from "@mycnet/protocols/bytes";
 import { resolve } from "node:path";
-import { type GossipCipher, type GossipKeyring, maxKeys } from "@mycnet/protocols/swim";
+import { type GossipKeyring, maxKeys } from "@mycnet/protocols/swim";
 import {
   bindMethods,
   type GossipKeys,
   type Host,
   MycnetError,
+  parseJsonc,
   type Settings,
   textOf,
 } from "../../../../core/mod.ts";
@@ -25,9 +25,6 @@ import {
   writeFileAtomic,
   writeSecret,
 } from "../../../shared/storage/state_files.ts";
-import { createCipheriv, createDecipheriv, timingSafeEqual } from "node:crypto";
-import { ghash } from "@noble/ciphers/_polyval.js";
-import { parseSettings } from "../../../shared/encoding/settings_json.ts";
 import { formatKey, parseKey } from "./key_text.ts";
 
 /** The key settings of the plugin's configuration. */
@@ -94,21 +91,18 @@ async function readKeys(path: string): Promise<Uint8Array[]> {
     );
   }
   const damaged = (why: string) =>
-    new MycnetError("config_invalid", `${path}: ${why}; expected a JSON array of base64 keys`, {
+    new MycnetError("config_invalid", `${why}; expected a JSON array of base64 keys`, {
       remedy: "Restore the file, or copy it from another node of the cluster.",
     });
-  let value: unknown;
-  try {
-    value = parseSettings(text);
-  } catch (error) {
+  const value = await parseJsonc(text, path).catch((error) => {
     throw damaged(textOf(error));
-  }
+  });
   checkFormat("gossip.keyring", path, Object(value).version);
-  if (!Array.isArray(value) || value.length === 0) throw damaged("no keys found");
-  if (value.length > maxKeys) throw damaged(`more than ${maxKeys} keys`);
+  if (!Array.isArray(value) || value.length === 0) throw damaged(`${path}: no keys found`);
+  if (value.length > maxKeys) throw damaged(`${path}: more than ${maxKeys} keys`);
   return value.map((entry, at) => {
     const key = typeof entry === "string" ? parseKey(entry) : undefined;
-    if (key === undefined) throw damaged(`key ${at + 1} is not 16, 24 or 32 bytes`);
+    if (key === undefined) throw damaged(`${path}: key ${at + 1} is not 16, 24 or 32 bytes`);
     return key;
   });
 }
@@ -219,92 +213,4 @@ export class KeyReplacement implements GossipKeys, Disposable {
   [Symbol.dispose](): void {
     this.#stop.abort(new MycnetError("closed", "gossip is stopping on this node"));
   }
-}
-
-// Synchronous AES-GCM (NIST SP 800-38D) in gossip's layout: a 12-byte nonce first, a 16-byte tag
-// last.
-//
-// Deno's node:crypto has no AES-192-GCM. Keys of 24 bytes are rare, but Serf accepts them, and a
-// node that refuses a key blocks its rotation. For those keys the mode is built from AES-192-CTR
-// and GHASH. The `gcm` of @noble/ciphers would work, but loading its tables adds 15 ms to every
-// node's start.
-
-const nonceBytes = 12;
-const tagBytes = 16;
-
-const algorithm = (key: Uint8Array) => key.length === 16 ? "aes-128-gcm" : "aes-256-gcm";
-
-/** Creates the cipher. @param randomBytes Generates nonces, which must never repeat for a key. */
-export function gcmCipher(randomBytes: (length: number) => Uint8Array): GossipCipher {
-  return {
-    seal(key, plain, additional) {
-      const nonce = randomBytes(nonceBytes);
-      if (key.length === 24) {
-        const body = counter192(key, nonce, 2, plain);
-        return joinBytes([nonce, body, tag192(key, nonce, body, additional)]);
-      }
-      const cipher = createCipheriv(algorithm(key), key, nonce, { authTagLength: tagBytes });
-      cipher.setAAD(additional);
-      const body = cipher.update(plain);
-      cipher.final();
-      return joinBytes([nonce, body, cipher.getAuthTag()]);
-    },
-    open(key, sealed, additional) {
-      if (sealed.length < nonceBytes + tagBytes) return undefined;
-      const end = sealed.length - tagBytes;
-      try {
-        const nonce = sealed.subarray(0, nonceBytes);
-        if (key.length === 24) {
-          const body = sealed.subarray(nonceBytes, end);
-          const tag = tag192(key, nonce, body, additional);
-          return timingSafeEqual(tag, sealed.subarray(end))
-            ? counter192(key, nonce, 2, body)
-            : undefined;
-        }
-        const decipher = createDecipheriv(algorithm(key), key, nonce, { authTagLength: tagBytes });
-        decipher.setAAD(additional);
-        decipher.setAuthTag(sealed.subarray(end));
-        const plain = decipher.update(sealed.subarray(nonceBytes, end));
-        decipher.final();
-        return plain;
-      } catch {
-        return undefined; // The tag does not verify.
-      }
-    },
-  };
-}
-
-/** AES-192-CTR, with the block counter starting at `first`. */
-function counter192(
-  key: Uint8Array,
-  nonce: Uint8Array,
-  first: number,
-  bytes: Uint8Array,
-): Uint8Array {
-  const iv = new Uint8Array(16);
-  iv.set(nonce);
-  iv[15] = first;
-  return whole(createCipheriv("aes-192-ctr", key, iv), bytes);
-}
-
-function tag192(
-  key: Uint8Array,
-  nonce: Uint8Array,
-  body: Uint8Array,
-  additional: Uint8Array,
-): Uint8Array {
-  const hashKey = whole(createCipheriv("aes-192-ecb", key, null), new Uint8Array(16));
-  const bits = new DataView(new ArrayBuffer(16));
-  bits.setBigUint64(0, BigInt(additional.length) * 8n);
-  bits.setBigUint64(8, BigInt(body.length) * 8n);
-  const hash = ghash.create(hashKey); // Each update is padded to whole blocks.
-  hash.update(additional).update(body).update(new Uint8Array(bits.buffer));
-  return counter192(key, nonce, 1, hash.digest());
-}
-
-/** Runs a cipher to completion. Without `final` the runtime would retain it. */
-function whole(cipher: ReturnType<typeof createCipheriv>, bytes: Uint8Array): Uint8Array {
-  const out = cipher.update(bytes);
-  cipher.final();
-  return new Uint8Array(out);
 }

@@ -6,7 +6,8 @@ import { FakeHost } from "../../../../tests/doubles/kernel.ts";
 import { createHost } from "../../../../core/kernel/real_host.ts";
 import { testSettings } from "../../../../tests/harness/settings.ts";
 import { formatKey, parseKey } from "./key_text.ts";
-import { gcmCipher, KeyReplacement, loadKeys } from "./keys.ts";
+import { gcmCipher, loadCipherFor } from "./cipher.ts";
+import { KeyReplacement, loadKeys } from "./keys.ts";
 
 const lines: string[] = [];
 const host = createHost({ log: (_level, message) => void lines.push(message) });
@@ -22,7 +23,8 @@ async function inFolder(body: (stateDir: string) => Promise<void>): Promise<void
   }
 }
 
-Deno.test("AES-GCM agrees with NIST's vector, for each length of key, and refuses what was changed", () => {
+Deno.test("AES-GCM agrees with NIST's vector, for each length of key, and refuses what was changed", async () => {
+  await loadCipherFor([key(1, 24)]);
   // NIST SP 800-38D test case 16 (AES-256, with additional data).
   const hex = (text: string) => Uint8Array.fromHex(text);
   const secret = hex("feffe9928665731c6d6a8f9467308308feffe9928665731c6d6a8f9467308308");

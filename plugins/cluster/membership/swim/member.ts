@@ -42,7 +42,8 @@ import { isRemovedNode } from "../../../shared/node/removed_nodes.ts";
 import { FailoverPort } from "./failover_port.ts";
 import { Gossip, topologyGauges } from "./gossip.ts";
 import { type Candidates, candidatesNow, followSource, isMissingMember, Joiner } from "./joiner.ts";
-import { gcmCipher, KeyReplacement, loadKeys } from "./keys.ts";
+import { gcmCipher, loadCipherFor } from "./cipher.ts";
+import { KeyReplacement, loadKeys } from "./keys.ts";
 import { eventRoute } from "./linked_events.ts";
 import { machineConfig } from "./machine_config.ts";
 import { MemberlistLayer } from "./memberlist_layer.ts";
@@ -67,6 +68,7 @@ export async function startMember(scope: SwimScope): Promise<Membership> {
     contribute(privatePaths, resolve(needs.settings.baseDir, config.keyringPath));
   }
   const keys = await loadKeys(config, needs.settings, host);
+  await loadCipherFor(keys.keys);
   const keyring = new GossipKeyring(gcmCipher((length) => host.randomBytes(length)), keys.keys);
   const port = own(await bind(config, needs.settings, needs.sockets));
   const advertisedAddress = own(

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import fc from "fast-check";
-import { decodeDnsAnswer, type DnsQuestion, encodeDnsQuestion, isDnsName } from "./mod.ts";
+import { decodeDnsAnswer, type DnsQuestion, encodeDnsQuestion, isDnsName } from "./message.ts";
 
 const question: DnsQuestion = { id: 0x1234, name: "_a._tcp.x.", type: "SRV" };
 
@@ -66,6 +66,13 @@ Deno.test("an answer gives its records, the names within it put together", () =>
     ],
     additional: [{ name: "n.x", ttl: 5, type: "AAAA", address: "2001:db8::7" }],
   });
+});
+
+Deno.test("a response that is cut within a record still says that it is truncated", () => {
+  const cut = answer.slice(0, -5);
+  assert.equal(decodeDnsAnswer(cut, question), undefined);
+  cut[2] |= 2;
+  assert.equal(decodeDnsAnswer(cut, question)?.truncated, true);
 });
 
 Deno.test("whatever arrives is an answer or nothing, and never throws", () => {

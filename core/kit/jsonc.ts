@@ -3,7 +3,7 @@
  * files are plain JSON.
  */
 import { parse, type ParseError, printParseErrorCode, visit } from "jsonc-parser";
-import { MycnetError } from "../../mod.ts";
+import { MycnetError } from "../kernel/errors.ts";
 
 /** Line and column, from 1, of an offset. */
 function position(text: string, offset: number): string {
@@ -16,12 +16,12 @@ function words(code: string): string {
   return code.replaceAll(/(?!^)[A-Z]/g, (letter) => ` ${letter}`).toLowerCase();
 }
 
-/** The offset of a `__proto__` under the `mycnet` key: the parser would make it the prototype and lose it. */
+/** The offset of a `__proto__` key, which the parser would make the prototype and so lose. */
 function prototypeKey(text: string): number | undefined {
   let found: number | undefined;
   visit(text, {
-    onObjectProperty(name, offset, _length, _line, _column, path) {
-      if (name === "__proto__" && path()[0] === "mycnet") found ??= offset;
+    onObjectProperty(name, offset) {
+      if (name === "__proto__") found ??= offset;
     },
   }, { allowTrailingComma: true });
   return found;
@@ -31,7 +31,7 @@ function prototypeKey(text: string): number | undefined {
  * Parses a text.
  * @throws `config_unreadable` for a syntax error; `config_invalid` for a `__proto__` key.
  */
-export function parseJsonc(text: string, path: string): unknown {
+export function parseWithComments(text: string, path: string): unknown {
   const errors: ParseError[] = [];
   const whole = parse(text, errors, { allowTrailingComma: true }) as unknown;
   if (errors.length > 0) {

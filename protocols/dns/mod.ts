@@ -1,5 +1,0 @@
-/**
- * Encodes DNS queries and decodes responses.
- * @module
- */
-export * from "./message.ts";
