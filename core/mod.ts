@@ -344,7 +344,7 @@ export {
   kindOf,
   serviceName,
 } from "./kit/define_service.ts";
-export { bytesHandler, maxRouteLength } from "./kit/define_message.ts";
+export { bytesHandler, defineMessage, maxRouteLength } from "./kit/define_message.ts";
 export {
   broadcastTyped,
   payloadSchema,

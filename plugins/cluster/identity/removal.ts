@@ -33,6 +33,7 @@ import {
   adminRoutes,
   bindMethods,
   boundedInt,
+  defineMessage,
   definePlugin,
   didYouMean,
   emptyConfig,
@@ -81,12 +82,10 @@ import {
 } from "../../shared/node/removed_nodes.ts";
 import { typedGroup, typedRoute } from "../../shared/http/router.ts";
 import { certifiedPath } from "../../shared/network/certified_path.ts";
-import { binary, decodeAs, tryDecode } from "../../shared/encoding/decoding.ts";
+import { binary, tryDecode } from "../../shared/encoding/decoding.ts";
 
 /** Domain separator in the signed set, so that the signature is valid for nothing else. */
 const purpose = "mycnet removals 1";
-/** The message name. */
-const name = "node.removals";
 /** The request timeout. */
 const answerMs = 5000;
 /** How often a random peer is compared with, and a failed write is retried. */
@@ -122,6 +121,7 @@ const messageSchema = z.lazy(() =>
   })
 );
 type RemovalMessage = z.infer<typeof messageSchema>;
+const comparison = defineMessage("node.removals", messageSchema, messageSchema);
 
 /** The contents of a signed set. */
 interface RemovalSet {
@@ -228,7 +228,7 @@ class Removal implements NodeRemoval, AsyncDisposable {
     this.#isRotationDue = kept.owesKey === true;
     const [self] = ownNames(dependencies.identity);
     if (self !== undefined && dependencies.identity.removals.isRemoved(self)) this.#notifyRemoved();
-    this.#stop.use(messenger.handle(name, (bytes, { from }) => this.#answer(bytes, from)));
+    this.#stop.use(messenger.handle(comparison, (theirs, { from }) => this.#answer(theirs, from)));
     this.#stop.use(host.on(linkUp, ({ peer }) => {
       if (this.#hasAny) void this.#compare(peer.id);
     }));
@@ -434,8 +434,8 @@ class Removal implements NodeRemoval, AsyncDisposable {
     const nodes = peers.ids().filter((id) => !this.#isRemoved(id));
     const told: string[] = [];
     const silent: string[] = [];
-    const ours = encode(this.#buildMessage(nothing));
-    for await (const reply of messenger.scatter(name, ours, { nodes, timeout: answerMs })) {
+    const ours = this.#buildMessage(nothing);
+    for await (const reply of messenger.scatter(comparison, ours, { nodes, timeout: answerMs })) {
       (reply.ok ? told : silent).push(reply.node);
     }
     return { told: told.sort(), silent: silent.sort() };
@@ -448,9 +448,9 @@ class Removal implements NodeRemoval, AsyncDisposable {
       ? this.#buildMessage(nothing)
       : { digest: this.#currentDigest, epoch: this.#epoch };
     try {
-      const answer = await messenger.request(id, name, encode(ours), { timeout: answerMs });
+      const theirs = await messenger.request(id, comparison, ours, { timeout: answerMs });
       const from = peers.link(id)?.peer;
-      if (from !== undefined) this.#merge(readMessage(answer), from);
+      if (from !== undefined) this.#merge(theirs, from);
     } catch (error) {
       host.log.debug("Failed to fetch the removal list from a node", {
         node: id,
@@ -459,8 +459,7 @@ class Removal implements NodeRemoval, AsyncDisposable {
     }
   }
 
-  #answer(bytes: Uint8Array, from: Principal): Uint8Array {
-    const theirs = readMessage(bytes);
+  #answer(theirs: RemovalMessage, from: Principal): RemovalMessage {
     this.#merge(theirs, from);
     const ours = this.#buildMessage(theirs);
     const differ = `${theirs.digest} ${theirs.epoch} ${ours.digest} ${ours.epoch}`;
@@ -471,7 +470,7 @@ class Removal implements NodeRemoval, AsyncDisposable {
     }
     const key = this.#nextKey ?? this.#dependencies.keys()?.keys[0];
     const isToKnow = from.type !== "hyphae" && theirs.epoch < ours.epoch;
-    return encode(isToKnow && key !== undefined ? { ...ours, key } : ours);
+    return isToKnow && key !== undefined ? { ...ours, key } : ours;
   }
 
   /** Builds this node's message. It includes the set only if the peer's digest differs. */
@@ -621,10 +620,6 @@ class Removal implements NodeRemoval, AsyncDisposable {
 
 /** A digest that matches no set, so that the whole set is sent. */
 const nothing = { digest: "" };
-
-function readMessage(bytes: Uint8Array): RemovalMessage {
-  return decodeAs(messageSchema, bytes, "invalid_argument", "malformed removal list message");
-}
 
 function namesOf(chain: readonly Uint8Array[] | undefined): readonly CertifiedName[] | undefined {
   return chain && namesIn(chain.map((der) => new X509Certificate(der)));

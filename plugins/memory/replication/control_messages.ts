@@ -2,13 +2,8 @@
 import { decode, encode } from "@mycnet/protocols/codec";
 import type { Principal } from "@mycnet/protocols/identity";
 import { z } from "zod";
-import {
-  encodeFailure,
-  failureOf,
-  type MessageHandler,
-  type Messenger,
-  textOf,
-} from "../../../core/mod.ts";
+import { type MessageHandler, type Messenger } from "../../../core/mod.ts";
+import { requestHandler } from "../../shared/network/request_handler.ts";
 
 /** How long a response waits for the outcome of the move that its request started, in ms. */
 export const answerMs = 1000;
@@ -140,14 +135,9 @@ export function controlClient(messenger: Messenger): Ask {
 export function controlHandler(
   answer: (from: Principal, question: ControlRequest) => unknown,
 ): MessageHandler {
-  return {
-    request(exchange, _fields, body) {
-      Promise.try(() => answer(exchange.link.peer, requestSchema.parse(decode(body))))
-        .then((value) => exchange.respond(encode(value ?? null)))
-        .catch((error) => exchange.fail(encodeFailure(failureOf(error, textOf(error)))));
-      return { item() {}, end() {}, writable() {}, closed() {} };
-    },
-  };
+  return requestHandler(async ({ from, body }) =>
+    encode(await answer(from, requestSchema.parse(decode(body))) ?? null)
+  );
 }
 
 /** The response to an offer. Release 9 sends none. */

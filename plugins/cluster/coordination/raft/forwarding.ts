@@ -48,8 +48,12 @@ const requestSchema = z.object({
   method: z.enum(methods),
   input: z.unknown(),
 });
-/** The method's result, or the leader to ask in place of the node that answers. */
-type Answer = { readonly value: unknown } | { readonly leader: string | null };
+/** The leader to ask in place of the node that answers, or the method's result. */
+const answerSchema = z.union([
+  z.object({ leader: z.string().nullable() }),
+  z.object({ value: z.unknown().optional() }),
+]);
+type Answer = z.infer<typeof answerSchema>;
 
 /** Options of a call to the group. With `via`, that member forwards it to the leader. */
 export type GroupCallOptions = CallOptions & { readonly via?: string };
@@ -105,8 +109,8 @@ export class Forwarding implements Disposable {
         if (codeOf(cause) === "permission_denied") throw cause;
         throw new CallError("unavailable", `forwarding through "${via}" failed: ${textOf(cause)}`);
       });
-    const answer = decode(reply) as Answer;
-    if ("value" in answer) return answer.value;
+    const answer = answerSchema.parse(decode(reply));
+    if (!("leader" in answer)) return answer.value;
     throw serviceError(coordinationService, "not_leading", { leader: answer.leader ?? undefined });
   }
 

@@ -4,17 +4,15 @@
  * The leader makes the change, and only if the remaining voters have a quorum. A leader that takes
  * itself out passes leadership on when the change commits.
  */
-import { decode, encode } from "@mycnet/protocols/codec";
 import {
   membersWithout,
   type PlacedMember,
   type PlacementPolicy,
 } from "@mycnet/protocols/coordination";
 import { z } from "zod";
-import { type Host, type Messenger, MycnetError } from "../../../../core/mod.ts";
+import { defineMessage, type Host, type Messenger, MycnetError } from "../../../../core/mod.ts";
 import type { Member } from "./member.ts";
 
-const messageName = "consensus.message/coordination/handover";
 /** The pause between two attempts, in ms. */
 const retryMs = 25;
 /** How long the leader has to answer, in ms. */
@@ -25,10 +23,15 @@ const learnerMs = 1000;
 /** Requests that are further apart than this, in ms, belong to different handovers. */
 const sameHandoverMs = 1000;
 
-/** `relay` asks a member that is not the leader to pass the request on. */
-const requestSchema = z.object({ node: z.string().max(100), relay: z.boolean().optional() });
-/** Why the node is still a member; null once it is not. */
-const answerSchema = z.string().max(4096).nullable();
+/**
+ * `relay` asks a member that is not the leader to pass the request on. The reply says why the node
+ * is still a member, and is null once it is not.
+ */
+const handoverRequest = defineMessage(
+  "consensus.message/coordination/handover",
+  z.object({ node: z.string().max(100), relay: z.boolean().optional() }),
+  z.string().max(4096).nullable(),
+);
 
 /** The dependencies of {@linkcode Handover}. */
 export interface HandoverSetup {
@@ -59,13 +62,12 @@ export class Handover implements Disposable {
 
   constructor(setup: HandoverSetup) {
     this.#setup = setup;
-    this.#handler = setup.messenger.handle(messageName, async (bytes, { from }) => {
+    this.#handler = setup.messenger.handle(handoverRequest, ({ node, relay }, { from }) => {
       // A full node may name another one, because it may also remove that node from the cluster.
       if (from.type !== "sclerotia") {
         throw new MycnetError("permission_denied", "only full nodes may change the Raft group");
       }
-      const { node, relay } = requestSchema.parse(decode(bytes));
-      return encode(relay ? await this.#attempt(node) : this.#step(node));
+      return relay ? this.#attempt(node) : this.#step(node);
     });
   }
 
@@ -120,32 +122,22 @@ export class Handover implements Disposable {
   async #relay(node: string, via: string): Promise<string | null> {
     const { messenger, signal } = this.#setup;
     const options = { timeout: 2 * answerMs, priority: "critical", signal } as const;
-    try {
-      const request = encode({ node, relay: true });
-      return answerSchema.parse(
-        decode(await messenger.request(via, messageName, request, options)),
-      );
-    } catch {
-      return "the Raft leader cannot be reached";
-    }
+    return await messenger.request(via, handoverRequest, { node, relay: true }, options)
+      .catch(() => "the Raft leader cannot be reached");
   }
 
-  /** Asks the leader once. @returns see {@linkcode answerSchema}. */
+  /** Asks the leader once. @returns the reply of {@linkcode handoverRequest}. */
   async #attempt(node: string): Promise<string | null> {
     const { messenger, self, signal } = this.#setup;
     const member = this.#setup.member();
     const leader = member?.leader;
     if (member === undefined || leader === undefined || leader === self) return this.#step(node);
-    try {
-      const options = { timeout: answerMs, priority: "critical", signal } as const;
-      const answer = await messenger.request(leader, messageName, encode({ node }), options);
-      return answerSchema.parse(decode(answer));
-    } catch {
-      return `the Raft leader "${leader}" is not responding`;
-    }
+    const options = { timeout: answerMs, priority: "critical", signal } as const;
+    return await messenger.request(leader, handoverRequest, { node }, options)
+      .catch(() => `the Raft leader "${leader}" is not responding`);
   }
 
-  /** Starts the change if this node leads. @returns see {@linkcode answerSchema}. */
+  /** Starts the change if this node leads. @returns the reply of {@linkcode handoverRequest}. */
   #step(node: string): string | null {
     const { host, placed, policy } = this.#setup;
     const member = this.#setup.member();

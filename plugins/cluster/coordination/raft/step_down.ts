@@ -4,14 +4,15 @@
  * The two swap roles, so the node keeps its log. Without a learner that is caught up and keeps
  * running, it keeps its vote too.
  */
-import { decode, encode } from "@mycnet/protocols/codec";
 import { membersWithSubstitute } from "@mycnet/protocols/coordination";
-import type { Host, Messenger } from "../../../../core/mod.ts";
+import { z } from "zod";
+import { defineMessage, type Host, type Messenger } from "../../../../core/mod.ts";
 import { rolesOf } from "./handover.ts";
 import type { Member } from "./member.ts";
 import type { Placement } from "./placement.ts";
 
-const messageName = "consensus.message/coordination/step-down";
+/** The reply is true while the sender's vote is about to move. */
+const stepDown = defineMessage("consensus.message/coordination/step-down", z.null(), z.boolean());
 /** The longest that a stop waits, in ms. */
 const limitMs = 2000;
 /** The pause between two requests, in ms. */
@@ -41,8 +42,8 @@ export class StepDown implements Disposable {
   constructor(setup: StepDownSetup) {
     this.#setup = setup;
     this.#handler = setup.messenger.handle(
-      messageName,
-      (_bytes, { from }) => encode(from.type === "sclerotia" && this.#step(from.id)),
+      stepDown,
+      (_, { from }) => from.type === "sclerotia" && this.#step(from.id),
     );
   }
 
@@ -65,8 +66,7 @@ export class StepDown implements Disposable {
     if (leader === undefined) return false;
     if (leader === self) return this.#step(self);
     const options = { timeout: answerMs, priority: "critical", signal } as const;
-    return await messenger.request(leader, messageName, encode(null), options)
-      .then((answer) => decode(answer) === true, () => false);
+    return await messenger.request(leader, stepDown, null, options).catch(() => false);
   }
 
   /** @returns true while the node's vote is about to move. */

@@ -5,31 +5,38 @@
  * node reads its own records and asks the other full nodes for theirs. The invited machine is never
  * asked.
  */
-import { encode } from "@mycnet/protocols/codec";
 import { isNodeId, type NodeType } from "@mycnet/protocols/identity";
 import { z } from "zod";
-import { type Messenger, MycnetError, type Peers, type Policy } from "../../../../core/mod.ts";
+import {
+  defineMessage,
+  type Messenger,
+  MycnetError,
+  type Peers,
+  type Policy,
+} from "../../../../core/mod.ts";
 import { namesIn } from "../../../shared/certificates/chain.ts";
 import { parsePem } from "../../../shared/certificates/credentials.ts";
 import { enrolmentTag } from "../../../shared/certificates/enrolled.ts";
 import { type LastName, lastNamesOf } from "../../../shared/certificates/last_names.ts";
 import { operatorTags } from "../../../shared/certificates/operator.ts";
-import { decodeAs } from "../../../shared/encoding/decoding.ts";
 import { nodePaths, readTextIfExists } from "../../../shared/storage/state_files.ts";
 import type { Grant } from "../renewal/grants.ts";
 
-const messageName = "certificate.renew/grants";
 /** How long another full node has to answer, in ms. */
 const answerMs = 3000;
 /** Tags that say how a certificate was obtained, and so do not pass to one from a token. */
 const originTags: readonly string[] = [enrolmentTag, ...Object.keys(operatorTags)];
 
-const idSchema = z.string().refine(isNodeId);
 const grantsSchema = z.array(z.object({
   type: z.enum(["sclerotia", "rhizomorph", "hyphae"]),
   tags: z.record(z.string(), z.string()).optional(),
   claim: z.number().optional(),
 })).max(16);
+const grantsOf = defineMessage(
+  "certificate.renew/grants",
+  z.string().refine(isNodeId),
+  grantsSchema,
+);
 
 type Tags = NonNullable<Grant["tags"]>;
 
@@ -55,12 +62,11 @@ export class KnownGrants implements Disposable {
 
   constructor(dependencies: KnownGrantsDependencies) {
     this.#dependencies = dependencies;
-    this.#handler = dependencies.messenger.handle(messageName, async (bytes, { from }) => {
+    this.#handler = dependencies.messenger.handle(grantsOf, (id, { from }) => {
       if (from.type !== "sclerotia") {
         throw new MycnetError("permission_denied", "only full nodes may look up certificates");
       }
-      const id = decodeAs(idSchema, bytes, "invalid_argument", "malformed node id");
-      return encode(await this.#ownRecords(id));
+      return this.#ownRecords(id);
     });
   }
 
@@ -103,14 +109,9 @@ export class KnownGrants implements Disposable {
   }
 
   async #recordsOf(fullNode: string, id: string): Promise<readonly Grant[]> {
-    try {
-      const answer = await this.#dependencies.messenger.request(fullNode, messageName, encode(id), {
-        timeout: answerMs,
-      });
-      return decodeAs(grantsSchema, answer, "invalid_argument", "malformed grants");
-    } catch {
-      return []; // It is unreachable, or runs a release that keeps no such records.
-    }
+    // A node that is unreachable, or whose release keeps no such records, knows none.
+    return await this.#dependencies.messenger.request(fullNode, grantsOf, id, { timeout: answerMs })
+      .catch(() => []);
   }
 
   async #ownRecords(id: string): Promise<Grant[]> {

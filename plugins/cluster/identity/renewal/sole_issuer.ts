@@ -4,11 +4,12 @@
  *
  * An issuer asks the linked full nodes until one is an issuer too, and again when that one goes.
  */
-import { decode, encode } from "@mycnet/protocols/codec";
+import { z } from "zod";
 import {
   type Absence,
   anySignal,
   codeOf,
+  defineMessage,
   type Handover,
   type HealthReport,
   type Holder,
@@ -20,7 +21,7 @@ import {
 } from "../../../../core/mod.ts";
 import type { NodeIssuer } from "./issuer.ts";
 
-const messageName = "certificate.renew/available";
+const isIssuer = defineMessage("certificate.renew/available", z.null(), z.boolean());
 /** The time between two searches for another issuer, in ms. */
 const searchMs = 10_000;
 /** The same during a leave. */
@@ -60,7 +61,7 @@ export class SoleIssuer implements Holder, AsyncDisposable {
     this.#dependencies = dependencies;
     const { host, messenger, issuer } = dependencies;
     const isAvailable = async () => await issuer.canIssue() && !this.#isLeaving && !this.#isDrained;
-    this.#owned.use(messenger.handle(messageName, async () => encode(await isAvailable())));
+    this.#owned.use(messenger.handle(isIssuer, isAvailable));
     this.#owned.use(host.on(peerDown, ({ peer }) => {
       if (peer.id === this.#other) this.#other = undefined;
     }));
@@ -123,8 +124,7 @@ export class SoleIssuer implements Holder, AsyncDisposable {
   async #ask(node: string): Promise<boolean | undefined> {
     const { messenger, signal } = this.#dependencies;
     try {
-      const options = { timeout: answerMs, signal };
-      return decode(await messenger.request(node, messageName, encode(null), options)) === true;
+      return await messenger.request(node, isIssuer, null, { timeout: answerMs, signal });
     } catch (error) {
       // The node runs but cannot be asked, and most full nodes do issue.
       return codeOf(error) === "unhandled" || codeOf(error) === "permission_denied" || undefined;

@@ -4,7 +4,6 @@ import {
   codeOf,
   type ConsoleOutput,
   didYouMean,
-  type GuestStatus,
   type MemoryStatus,
   type Messenger,
   MycnetError,
@@ -18,7 +17,9 @@ import { guestIdOf, labelSchema } from "./disk_file.ts";
 import { checked, type Hardware, optionsSchema } from "./hardware.ts";
 import type { LocalMachines } from "./local_machines.ts";
 import {
+  consoleSchema,
   fromJson,
+  guestStatusOf,
   hardwareOf,
   kind,
   type Order,
@@ -100,11 +101,8 @@ export class VmCommands implements VirtualMachines {
 
   async console(name: string, from: number): Promise<ConsoleOutput> {
     const { primary } = await this.#record(name);
-    const [offset, text] = await this.#ask<[number, string]>(primary, {
-      name,
-      do: "console",
-      offset: from,
-    });
+    const order = { name, do: "console", offset: from } as const;
+    const [offset, text] = consoleSchema.parse(await this.#ask(primary, order));
     return { offset, bytes: Uint8Array.fromBase64(text) };
   }
 
@@ -169,7 +167,7 @@ export class VmCommands implements VirtualMachines {
     const spared = namesakes.map((it) => it.hardware.id);
     const failures: string[] = [];
     const removeOn = (node: string) =>
-      this.#ask<boolean>(node, { name, do: "remove-disks", spared }).catch((error) => {
+      this.#ask(node, { name, do: "remove-disks", spared }).catch((error) => {
         if (codeOf(error) !== "unhandled") failures.push(`${node}: ${textOf(error)}`);
       });
     const removed = await Promise.all(this.#hosts().map(removeOn));
@@ -265,17 +263,15 @@ export class VmCommands implements VirtualMachines {
   async #describe(record: MemoryStatus): Promise<VmStatus> {
     const { name, primary, backup, epoch, status: replication } = record;
     const guest = replication &&
-      await this.#ask<GuestStatus>(primary, { name, do: "status" }).catch(() => undefined);
+      await this.#ask(primary, { name, do: "status" }).then(guestStatusOf).catch(() => undefined);
     const memoryBytes = hardwareOf(record).memory;
     const status = { name, memoryBytes, primary, backup, epoch, guest, replication };
     return record.lost ? { ...status, inactive: "lost" } : status;
   }
 
-  async #ask<T>(node: string, wanted: Order): Promise<T> {
+  async #ask(node: string, wanted: Order): Promise<unknown> {
     const timeout = orderTimeouts[wanted.do];
-    return fromJson(
-      await this.#messenger.request(node, orderName, toJson(wanted), { timeout }),
-    ) as T;
+    return fromJson(await this.#messenger.request(node, orderName, toJson(wanted), { timeout }));
   }
 }
 

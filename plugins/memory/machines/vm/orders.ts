@@ -1,6 +1,6 @@
 /** The commands that nodes send each other about virtual machines, as JSON. */
 import { z } from "zod";
-import type { MemorySpec } from "../../../../core/mod.ts";
+import type { GuestState, GuestStatus, MemorySpec } from "../../../../core/mod.ts";
 import { checked, type Hardware, hardwareSchema } from "./hardware.ts";
 
 /** The kind of a guest's replicated memory. */
@@ -23,6 +23,23 @@ export const orderSchema = z.discriminatedUnion("do", [
 ]);
 /** A command for another node. */
 export type Order = z.output<typeof orderSchema>;
+
+/** The reply to `console`: the offset of the output, and the output in base64. */
+export const consoleSchema = z.tuple([z.number(), z.string()]);
+
+const guestSchema = z.object({
+  // A later release may know more states.
+  state: z.custom<GuestState>((it) => typeof it === "string"),
+  disk: z.string().optional(),
+  pid: z.number().optional(),
+  notes: z.array(z.string()),
+});
+
+/** Checks the reply to `status`. */
+export function guestStatusOf(reply: unknown): GuestStatus {
+  const { state, disk, pid, notes } = guestSchema.parse(reply);
+  return { state, disk, pid, notes };
+}
 
 /** How long each command may take. */
 export const orderTimeouts: Readonly<Record<Order["do"], string>> = {

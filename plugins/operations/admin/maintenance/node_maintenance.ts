@@ -4,12 +4,9 @@ import { isNodeId, nodeTypes, type Principal } from "@mycnet/protocols/identity"
 import { z } from "zod";
 import {
   type DrainOptions,
-  encodeFailure,
   errorFields,
-  failureOf,
   hasTrait,
   type Host,
-  type IncomingExchange,
   type Maintenance,
   type Messenger,
   MycnetError,
@@ -21,6 +18,7 @@ import {
   raceTimeout,
   type Services,
 } from "../../../../core/mod.ts";
+import type { PeerRequest } from "../../../shared/network/request_handler.ts";
 import { json } from "../../../shared/http/problem.ts";
 import { isReady } from "../../../shared/node/readiness.ts";
 import { usualDrainMs } from "../../../../core/node/drain.ts";
@@ -207,16 +205,10 @@ export class NodeMaintenance implements Maintenance {
     this.rollingRestarts++;
   }
 
-  /** Handles a request from another node. Never throws. */
-  async answer(exchange: IncomingExchange, body: Uint8Array): Promise<void> {
-    try {
-      this.#allow(exchange.link.peer);
-      const asked = readRequest(body);
-      const report = await this.#handle(asked, exchange.link.peer.id);
-      exchange.respond(encode(defined(report)));
-    } catch (error) {
-      exchange.fail(encodeFailure(failureOf(error, "the maintenance request failed")));
-    }
+  /** Handles a request from another node. */
+  async answer({ from, body }: PeerRequest): Promise<Uint8Array> {
+    this.#allow(from);
+    return encode(defined(await this.#handle(readRequest(body), from.id)));
   }
 
   #handle(asked: MaintenanceRequest, by: string): NodeReport | Promise<NodeReport> {

@@ -35,6 +35,7 @@ import {
   rollingRestarts,
   services,
 } from "../../../../core/mod.ts";
+import { requestHandler } from "../../../shared/network/request_handler.ts";
 import { deferOnClient } from "../../../shared/node/deferred_part.ts";
 import { lazyModule } from "../../../shared/node/lazy_module.ts";
 import { workAborted } from "../../../shared/node/running_work.ts";
@@ -77,12 +78,8 @@ const plugin: Plugin<Maintenance> = definePlugin({
       isDrained: () => isDrained,
     });
     contribute(adminRoutes, maintenanceRoutes(node, self.id));
-    own(needs.peers.handle(messageTypes["node.upkeep"], {
-      request: (exchange, _fields, body) => {
-        node.answer(exchange, body);
-        return { item() {}, end() {}, closed() {}, writable() {} };
-      },
-    }));
+    const handler = requestHandler((it) => node.answer(it), "the maintenance request failed");
+    own(needs.peers.handle(messageTypes["node.upkeep"], handler));
     const counts = lasting("counts", () => ({ work_aborted: 0 }));
     own(host.on(workAborted, (count) => void (counts.work_aborted += count)));
     contribute(metricsSources, {

@@ -9,10 +9,7 @@ import {
   anySignal,
   codeOf,
   didYouMean,
-  encodeFailure,
-  failureOf,
   healthSources,
-  type IncomingExchange,
   type LogLine,
   metricFamilies,
   MycnetError,
@@ -20,6 +17,7 @@ import {
   textOf,
   type Views,
 } from "../../../../core/mod.ts";
+import type { PeerRequest } from "../../../shared/network/request_handler.ts";
 import { act, counters, digest, type ViewsDependencies, viewsOf } from "./local_node.ts";
 import type { NodeFacts } from "./cluster_view.ts";
 import { historyLength, levels } from "../../../../core/node/recorder.ts";
@@ -250,33 +248,28 @@ export class NodeViews implements Views {
   }
 
   /** Handles a request from another node. Never rejects. */
-  async serve(exchange: IncomingExchange, body: Uint8Array, route?: string): Promise<void> {
-    const { peer } = exchange.link;
-    try {
-      if (peer.type === "hyphae") this.#refuse(peer, "may not read the views of other nodes");
-      if (this.#deps.settings.type === "hyphae") {
-        throw new MycnetError("not_found", "a hyphae has no views; query one of its peers instead");
-      }
-      if (this.#rate.take(peer.id, this.#deps.host.now()) > 0) {
-        throw new MycnetError(
-          "rate_limited",
-          `"${peer.id}" exceeded the rate limit for view requests`,
-        );
-      }
-      const question = decode(body, questionSchema, "the view request");
-      if (question.ask === "action") {
-        if (peer.type !== "sclerotia") this.#refuse(peer, "may not run actions on other nodes");
-        question.by += ` at ${peer.id}`;
-      }
-      if (route === clockRoute && question.ask !== "clock") {
-        throw new MycnetError("invalid_argument", `the route "${route}" only reads the clock`);
-      }
-      const view = question.ask === "lines" ? "logs" : question.ask === "view" ? question.view : "";
-      if (privateViews.includes(view)) this.#deps.policy.demand(peer, "read", view);
-      exchange.respond(encode(await this.#answer(question, peer.id)));
-    } catch (error) {
-      exchange.fail(encodeFailure(failureOf(error, "the view request failed")));
+  async serve({ from: peer, route, body }: PeerRequest): Promise<Uint8Array> {
+    if (peer.type === "hyphae") this.#refuse(peer, "may not read the views of other nodes");
+    if (this.#deps.settings.type === "hyphae") {
+      throw new MycnetError("not_found", "a hyphae has no views; query one of its peers instead");
     }
+    if (this.#rate.take(peer.id, this.#deps.host.now()) > 0) {
+      throw new MycnetError(
+        "rate_limited",
+        `"${peer.id}" exceeded the rate limit for view requests`,
+      );
+    }
+    const question = decode(body, questionSchema, "the view request");
+    if (question.ask === "action") {
+      if (peer.type !== "sclerotia") this.#refuse(peer, "may not run actions on other nodes");
+      question.by += ` at ${peer.id}`;
+    }
+    if (route === clockRoute && question.ask !== "clock") {
+      throw new MycnetError("invalid_argument", `the route "${route}" only reads the clock`);
+    }
+    const view = question.ask === "lines" ? "logs" : question.ask === "view" ? question.view : "";
+    if (privateViews.includes(view)) this.#deps.policy.demand(peer, "read", view);
+    return encode(await this.#answer(question, peer.id));
   }
 
   #refuse(from: Principal, what: string): never {

@@ -16,14 +16,13 @@ import {
   dialUnanswered,
   drained,
   emptyConfig,
-  encodeFailure,
-  failureOf,
   linkUp,
   type Plugin,
   tableUsed,
   type Views,
   views,
 } from "../../../../core/mod.ts";
+import { requestHandler } from "../../../shared/network/request_handler.ts";
 import { deferOnClient, startAll } from "../../../shared/node/deferred_part.ts";
 import { lazyModule } from "../../../shared/node/lazy_module.ts";
 import { maxListed, maxTables } from "./limits.ts";
@@ -57,20 +56,12 @@ const plugin: Plugin<Views> = definePlugin({
       viewsModule,
       (it) => it.startViews(scope, { missed, tables, drain }),
     );
-    own(needs.peers.handle(messageTypes["node.views"], {
-      request(exchange, { route }, body) {
-        if (part.current !== undefined) void part.current.serve(exchange, body, route);
-        else {
-          // The link reuses the body's buffer.
-          const copy = new Uint8Array(body);
-          part.get().then(
-            (it) => it.serve(exchange, copy, route),
-            (error) => exchange.fail(encodeFailure(failureOf(error, "the request failed"))),
-          );
-        }
-        return { item() {}, end() {}, writable() {}, closed() {} };
-      },
-    }));
+    const handler = requestHandler(async (request) => {
+      if (part.current !== undefined) return await part.current.serve(request);
+      const body = new Uint8Array(request.body);
+      return await (await part.get()).serve({ ...request, body });
+    }, "the view request failed");
+    own(needs.peers.handle(messageTypes["node.views"], handler));
     return part.current ?? forwardTo(() => startAll(needs.parts).then(() => part.get()));
   },
 });
