@@ -74,7 +74,7 @@ clusterTest("an export imports into another type, and bad lines are named", asyn
   );
   const misnamed = { key: "d", state: { rank: 0, rnak: 1 } };
   await Deno.writeTextFile(file, JSON.stringify([misnamed]));
-  assert.match(await sessions(1, "import", "issue", file), /item 1: .*no field "rnak"/);
+  assert.match(await sessions(1, "import", "issue", file), /item 1: .*no field "rnak"(?! within)/);
   await Deno.writeTextFile(file, JSON.stringify(misnamed));
   assert.match(await sessions(0, "import", "issue", file), /no field "rnak".*1 imported/s);
 

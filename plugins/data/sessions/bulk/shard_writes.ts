@@ -52,9 +52,9 @@ export const bulkFeature: ShardFeature<SessionPrimary> = {
   rules: { writeSessions: { writes: "changed sessions in bulk", hasDryRun: true } },
 };
 
-function unknownFieldProblem(name: string, state: unknown): string {
+function unknownFieldProblem(name: string, state: Uint8Array): string {
   const problem = `the schema has no field ${JSON.stringify(name)}`;
-  if (Object.hasOwn(Object(state), name)) return problem;
+  if (Object.hasOwn(Object(decode(state)), name)) return problem;
   return `${problem} within another field; declare it, or for rows of JSON use --skip PARENT.${name}`;
 }
 
@@ -83,7 +83,7 @@ async function applyWrite(
     const accepted = given && await checkState(primary, key, given, options);
     const unknownFields = accepted?.unknownFields ?? [];
     if (batch.unknownFields === "refuse" && unknownFields.length > 0) {
-      throw new MycnetError("invalid_argument", unknownFieldProblem(unknownFields[0], state));
+      throw new MycnetError("invalid_argument", unknownFieldProblem(unknownFields[0], state!));
     }
     const resultOf = (outcome: "changed" | "unchanged"): WriteResult =>
       batch.unknownFields && unknownFields.length > 0 ? { outcome, unknownFields } : outcome;
