@@ -33,7 +33,6 @@ import {
   adminRoutes,
   bindMethods,
   boundedInt,
-  defineMessage,
   definePlugin,
   didYouMean,
   emptyConfig,
@@ -121,7 +120,8 @@ const messageSchema = z.lazy(() =>
   })
 );
 type RemovalMessage = z.infer<typeof messageSchema>;
-const comparison = defineMessage("node.removals", messageSchema, messageSchema);
+/** `defineMessage` refuses the names that the runtime reserves. */
+const comparison = { name: "node.removals", schema: messageSchema, reply: messageSchema };
 
 /** The contents of a signed set. */
 interface RemovalSet {
