@@ -19,7 +19,7 @@ export class BudgetShare {
   }
 
   /** Records how many bytes the shard retains now. */
-  hold(bytes: number): void {
+  setBytes(bytes: number): void {
     this.#budget.freeBytes += this.#bytes - bytes;
     this.#bytes = bytes;
   }

@@ -278,7 +278,7 @@ export class LogHost implements LogContext {
   /** Handles a batch from another host. */
   receive(node: string, messages: readonly ShardMessage[]): void {
     // Until the first plan has loaded the records into all shards, stale epochs cannot be refused.
-    if (!this.#copies.takesMessages || !this.placers[0].isInformed) return;
+    if (!this.#copies.takesMessages || !this.placers[0].hasSeenRecord) return;
     for (const message of messages) {
       const shard = this.replicator.shards[message.shard];
       if (shard === undefined) continue;
@@ -289,7 +289,9 @@ export class LogHost implements LogContext {
         this.replicator.send(node, shard.report(this.records.recovery));
       } else if (message.kind === "reject" && answersShardProbe(message)) {
         this.placers[message.shard].verifier.handleAnswer(message);
-      } else this.replicator.receive(node, shard, message);
+      } else {
+        this.replicator.receive(node, shard, message);
+      }
     }
   }
 
@@ -311,7 +313,7 @@ export class LogHost implements LogContext {
     this.dependencies.monitor.announce();
   }
 
-  dropped(): void {
+  noteDroppedCopy(): void {
     if (this.state === "up") this.#offer.holdDown.handleDropped(this.host.now());
   }
 
@@ -322,7 +324,7 @@ export class LogHost implements LogContext {
     this.#planner.wake();
   }
 
-  failed(error: unknown): false {
+  logFailedChange(error: unknown): false {
     if (this.signal.aborted) return false;
     const fields = { log: this.definition.name, ...errorFields(error) };
     this.logger.say("warn", "Could not change the placement of a shard; retrying.", fields);

@@ -105,7 +105,7 @@ export class LocalCopies {
     if (this.#isAnsweringDrop || (drop.generation === generation && !drop.phase)) return;
     this.#isAnsweringDrop = true;
     answerDrop(records, { node: this.#log.dependencies.self.node, generation }, signal)
-      .catch((error) => this.#log.failed(error)).then((goesBack) => {
+      .catch((error) => this.#log.logFailedChange(error)).then((goesBack) => {
         this.#isAnsweringDrop = false;
         if (goesBack) this.abandonGeneration();
       });

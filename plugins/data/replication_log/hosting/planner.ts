@@ -77,7 +77,7 @@ export class Planner {
     this.#wakeShards(areHostsUnchanged);
     this.#plan(true);
     this.#isAtRest = this.#log.state === "up" && this.#registration.isListed &&
-      this.#log.placers.every((it) => it.isAtRest);
+      this.#log.placers.every((it) => it.schedule.isAtRest);
   }
 
   /** Schedules a step for one shard, or for all. */
@@ -190,7 +190,7 @@ export class Planner {
   #wakeShards(areHostsUnchanged: boolean): void {
     if (!areHostsUnchanged) this.#invalidateSteps();
     for (const placer of this.#log.placers) {
-      if (placer.handleTick()) this.#stepped.delete(placer.shard.number);
+      if (placer.schedule.handleTick()) this.#stepped.delete(placer.shard.number);
     }
   }
 

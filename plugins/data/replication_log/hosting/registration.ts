@@ -73,7 +73,9 @@ export class Registration {
   async removeSelf(): Promise<void> {
     const { host, records, signal, dependencies } = this.#log;
     const removal = records.setHost(dependencies.self.node, undefined, signal);
-    await raceTimeout(host, removalMs, removal, () => {}).catch((it) => this.#log.failed(it));
+    await raceTimeout(host, removalMs, removal, () => {}).catch((it) =>
+      this.#log.logFailedChange(it)
+    );
   }
 
   /** Removes one host that has been gone for long and holds no copy. */
@@ -121,7 +123,7 @@ export class Registration {
 
   /** Blocks further changes until this one has ended and the watch has had time to show it. */
   #trackChange(change: Promise<void>): void {
-    this.#change = change.catch((error) => this.#log.failed(error))
+    this.#change = change.catch((error) => this.#log.logFailedChange(error))
       .then(() => this.#log.host.sleep(watchDelayMs, this.#log.signal)).catch(() => {})
       .then(() => this.#change = undefined);
   }

@@ -10,7 +10,7 @@ import { hashText } from "@mycnet/protocols/balancing";
 
 /** The neighbours on each side. Up to nine hosts therefore all watch each other. */
 const reach = 4;
-/** A host that is not watched gets a ping once in so many ticks. */
+/** A host that is not watched gets a ping at this interval, in ticks. */
 export const rareTicks = 10;
 
 /** A running host that understands alerts. */

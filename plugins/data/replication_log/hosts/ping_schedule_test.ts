@@ -1,3 +1,4 @@
+/** Which of 30 hosts a node watches closely. All of them host the logs `a` and `b`. */
 import assert from "node:assert/strict";
 import { PingSchedule } from "./ping_schedule.ts";
 

@@ -64,7 +64,8 @@ export function decodeSections(record: Uint8Array): Section[] {
   const writes = decodeCopyWrites(record.subarray(indexEnd));
   const sections: Section[] = [];
   let taken = 0;
-  for (let at = indexStart; at < indexEnd;) {
+  let at = indexStart;
+  while (at < indexEnd) {
     const count = view.getUint32(at + countOffset);
     const end = at + fixedBytes + record[at + nameLengthOffset];
     const name = String.fromCharCode(...record.subarray(at + fixedBytes, end));

@@ -274,13 +274,13 @@ export class SharedJournal implements AsyncDisposable {
       .then(batch.resolve, batch.reject);
   }
 
-  /** True if a member needs so many full segments that it should make a checkpoint. */
+  /** True if a member keeps `enough` full segments from being deleted, and so should checkpoint. */
   isCheckpointDue(name: string, enough?: number): boolean {
     const membership = this.#members.get(name);
     return membership !== undefined && this.journal!.isCheckpointDue(membership.neededFrom, enough);
   }
 
-  /** Has a member make a checkpoint. The segments that no log needs then are removed soon. */
+  /** Makes a member store a checkpoint, and then schedules the removal of unneeded segments. */
   async compact(name: string): Promise<void> {
     const membership = this.#members.get(name);
     if (membership === undefined) return;

@@ -12,6 +12,12 @@ export type CompleteDefinition = {
 /** A change of a shard's placement. It resolves with false if it lost a race. */
 export type PlacementChange = () => Promise<boolean>;
 
+/**
+ * Returns for how long a shard's consecutive steps have waited for the same thing, in ms. `what`
+ * names that thing. The time starts again after a step that waits for nothing, or for something else.
+ */
+export type WaitTimer = (what: string) => number;
+
 /** The parts of a hosted log that placement uses. */
 export interface PlacementContext {
   readonly host: Host;
@@ -44,7 +50,7 @@ export interface PlacementContext {
    * Notes that a shard has dropped this node's wanted copy, or is likely to. Repeats start a
    * hold-down.
    */
-  dropped(): void;
+  noteDroppedCopy(): void;
   /** Logs a change that failed, and returns false as the result of that change. */
-  failed(error: unknown): false;
+  logFailedChange(error: unknown): false;
 }

@@ -11,7 +11,7 @@
  * the shard has been restarted by then.
  */
 import type { PlacementView, ShardRecord } from "@mycnet/protocols/replication";
-import type { PlacementChange, PlacementContext } from "./context.ts";
+import type { PlacementChange, PlacementContext, WaitTimer } from "./context.ts";
 
 /** How long a record must stay unchanged before it is doubted, in ms. This paces a host that is cut off. */
 const quietMs = 5000;
@@ -24,7 +24,7 @@ export function planForDepartedMembers(
   shard: number,
   view: PlacementView,
   record: ShardRecord,
-  waited: (what: string) => number,
+  waited: WaitTimer,
 ): PlacementChange | undefined {
   const { records, signal } = context;
   if (record.durability !== "memory" || view.stateOf(view.self) !== "up") return undefined;

@@ -32,8 +32,8 @@ export class DropWait {
    * Call this before each placement step. The wait ends unless the step calls `isPostponed` again.
    */
   beginStep(): void {
-    if (!this.#shard.plansOnWork) this.#sinceMs = undefined;
-    this.#shard.plansOnWork = false;
+    if (!this.#shard.needsStepOnWork) this.#sinceMs = undefined;
+    this.#shard.needsStepOnWork = false;
   }
 
   /** Returns true if the change to these members only drops dead ones, and should not start yet. */
@@ -49,7 +49,7 @@ export class DropWait {
     const nowMs = context.host.now();
     this.#sinceMs ??= nowMs;
     // The idle shards of a log do not all write at once.
-    shard.plansOnWork = nowMs - this.#sinceMs < waitMs * (1 + shard.number / shards);
-    return shard.plansOnWork;
+    shard.needsStepOnWork = nowMs - this.#sinceMs < waitMs * (1 + shard.number / shards);
+    return shard.needsStepOnWork;
   }
 }

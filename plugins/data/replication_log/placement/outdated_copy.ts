@@ -15,7 +15,7 @@ import {
   wantedHosts,
 } from "@mycnet/protocols/replication";
 import { spansMachines } from "./machines.ts";
-import type { PlacementChange, PlacementContext } from "./context.ts";
+import type { PlacementChange, PlacementContext, WaitTimer } from "./context.ts";
 import type { Shard } from "../shard/shard.ts";
 
 /** How long a node keeps a copy that the shard no longer needs, in ms. */
@@ -46,7 +46,7 @@ export class OutdatedCopy {
   plan(
     view: PlacementView,
     record: ShardRecord,
-    waited: (what: string) => number,
+    waited: WaitTimer,
   ): PlacementChange | undefined {
     const shard = this.#shard;
     const isEvicted = this.#context.isOutOfRoom && !shard.isEmpty;

@@ -32,13 +32,14 @@ import { DropWait } from "./drop_wait.ts";
 import { hasFirstBackups } from "./first_backups.ts";
 import { MoveWait } from "./move_wait.ts";
 import { OutdatedCopy } from "./outdated_copy.ts";
-import type { PlacementContext } from "./context.ts";
+import type { PlacementChange, PlacementContext, WaitTimer } from "./context.ts";
 import { keepsPreference, newerHost, withPreference } from "./preference.ts";
 import { ShardRecovery } from "./recovery.ts";
 import { canRegainSpare } from "./redundancy.ts";
 import type { Shard } from "../shard/shard.ts";
 import { ShardHealth, shortage } from "./shard_health.ts";
 import { recordProblem, shardProblem } from "../records/status.ts";
+import { type StepOutcome, StepSchedule } from "./step_schedule.ts";
 import { needsCopy, substituteHosts } from "./substitutes.ts";
 import { ShardVerifier } from "./verifier.ts";
 
@@ -58,11 +59,6 @@ const quiesceMs = 2000;
 const refuseAfterMs = 3000;
 /** How long a request for a newer host stands, in ms. The work that waits repeats it. */
 const requestMs = 1000;
-/**
- * A shard that only waits for an event still gets a step at this interval, for its health, in
- * ticks.
- */
-const slowTicks = 4;
 /** The bytes of applied entries that a log keeps while it expects a host back. */
 const retainedBytes = 32 * 1024 * 1024;
 
@@ -74,6 +70,7 @@ export class ShardPlacer {
   readonly outdatedCopy: OutdatedCopy;
   readonly health: ShardHealth;
   readonly moveWait: MoveWait;
+  readonly schedule: StepSchedule;
   /** True while the shard has a primary and enough copies to answer, as far as this node knows. */
   isAnswering = false;
   /** True while the shard has fewer in-sync copies than its running hosts could hold. */
@@ -97,17 +94,6 @@ export class ShardPlacer {
   #newerHostRequestedMs = -Infinity;
   /** The record on which a change has failed since the last tick. */
   #failedOn: { readonly record: ShardRecord | undefined } | undefined;
-  /** The copy and term at the last step. */
-  #steppedCopy: number | undefined;
-  #steppedLeader: ShardLeader | undefined;
-  /**
-   * When the next step is needed: "complete" for never, "waiting" for an event, "polling" for each
-   * tick.
-   */
-  #rest: "complete" | "waiting" | "polling" = "polling";
-  #ticksSinceStep = 0;
-  /** The commit position at the last tick. */
-  #tickCommit = 0;
 
   constructor(context: PlacementContext, shard: Shard) {
     this.#context = context;
@@ -122,10 +108,11 @@ export class ShardPlacer {
     );
     this.#dropWait = new DropWait(context, shard);
     this.moveWait = new MoveWait(context, shard);
+    this.schedule = new StepSchedule(shard);
   }
 
-  /** False until this process has seen the stored record, which tells the epochs to refuse. */
-  get isInformed(): boolean {
+  /** False until the first `refresh`. Before that, the copy does not know which epochs to refuse. */
+  get hasSeenRecord(): boolean {
     return !this.#isFirstRefresh;
   }
 
@@ -135,14 +122,6 @@ export class ShardPlacer {
     const { records } = this.#context;
     const isUnknown = record === undefined && records.get(number) === undefined;
     return isUnknown && number > 0 && this.#view !== undefined && records.get(0) === undefined;
-  }
-
-  /** True if another step would do nothing, provided that the record and the view are the same. */
-  get isAtRest(): boolean {
-    const { copy, leader } = this.shard;
-    // Only the primary watches for commits that stall.
-    const isCommitted = leader === undefined || copy.commit === copy.log.last;
-    return this.#rest === "complete" && isCommitted && !this.#hasChanged;
   }
 
   /** Set while the shard would pause without this node. See `Holding.redundancy`. */
@@ -161,21 +140,6 @@ export class ShardPlacer {
     const hosts = this.#isMember(view.self) ? wantedHosts(view) : [view.self];
     const missing = hosts.filter((it) => !this.#isMember(it) && view.stateOf(it) === "up");
     return missing.length > 0 && missing.every((it) => this.#context.replicator.isDiskShort(it));
-  }
-
-  get #hasChanged(): boolean {
-    return this.#steppedCopy !== this.shard.copy.id || this.#steppedLeader !== this.shard.leader;
-  }
-
-  /** Returns true if the shard needs a step at this tick. A busy one does only if its commits stall. */
-  handleTick(): boolean {
-    const { commit } = this.shard.copy;
-    const hasCommitted = commit !== this.#tickCommit;
-    this.#tickCommit = commit;
-    if (this.#rest === "polling" || this.#hasChanged) return true;
-    if (this.#rest === "complete" && (hasCommitted || this.isAtRest)) this.#ticksSinceStep = 0;
-    else this.#ticksSinceStep++;
-    return this.#ticksSinceStep >= slowTicks;
   }
 
   /** Adopts the stored record, if it is later than the known one. */
@@ -200,7 +164,7 @@ export class ShardPlacer {
     shard.adopt(stored);
     const wasDropped = wasMember && !this.#isMember(self);
     if (wasDropped && wantedHosts(withPreference(view, stored)).includes(self)) {
-      this.#context.dropped();
+      this.#context.noteDroppedCopy();
     }
   }
 
@@ -225,8 +189,7 @@ export class ShardPlacer {
     const { records } = this.#context;
     const waiting = this.#waiting;
     this.#waiting = undefined;
-    /** Returns for how long consecutive steps have waited for `what`, in ms. */
-    const waited = (what: string) => {
+    const waited: WaitTimer = (what) => {
       this.#waiting = waiting?.what === what ? waiting : { what, sinceMs: nowMs };
       return nowMs - this.#waiting.sinceMs;
     };
@@ -245,13 +208,10 @@ export class ShardPlacer {
       : this.recovery.plan(view, waited, isTick) ?? this.#planLostMark(view);
     this.isAnswering = hasUsableRecord && this.#isAnswering(view, shard.record!);
     if (!this.canHandOver) this.moveWait.reset();
-    this.#steppedCopy = shard.copy.id;
-    this.#steppedLeader = shard.leader;
-    this.#ticksSinceStep = 0;
-    this.#rest = this.#restAfter(change !== undefined, hasUsableRecord, nowMs);
+    this.schedule.noteStep(this.#outcomeOfStep(change !== undefined, hasUsableRecord, nowMs));
     if (change === undefined || this.#isChangeInFlight || this.#failedOn !== undefined) return;
     this.#isChangeInFlight = true;
-    change().catch((error) => this.#context.failed(error)).then((isDone) => {
+    change().catch((error) => this.#context.logFailedChange(error)).then((isDone) => {
       this.#isChangeInFlight = false;
       if (!isDone) this.#failedOn = { record: stored };
       this.#context.planLater(shard);
@@ -270,10 +230,7 @@ export class ShardPlacer {
     await raceTimeout(this.#context.host, quiesceMs, finished.catch(() => {}), () => {});
   }
 
-  /**
-   * Returns the next `#rest`. A shard is complete if it answers from the hosts that should have it.
-   */
-  #restAfter(hasChange: boolean, hasUsableRecord: boolean, nowMs: number) {
+  #outcomeOfStep(hasChange: boolean, hasUsableRecord: boolean, nowMs: number): StepOutcome {
     const { shard, health } = this;
     if (this.#failedOn !== undefined) return "polling";
     // These need no polling: the end of a change and a new record both schedule a step.
@@ -293,17 +250,17 @@ export class ShardPlacer {
     return up[0] === record.members[0] && hasFirstBackups(view, record);
   }
 
-  #isMember(self: string): boolean {
-    return this.shard.record?.members.some((it) => it.node === self) ?? false;
+  #isMember(node: string): boolean {
+    return this.shard.record?.members.some((it) => it.node === node) ?? false;
   }
 
   /** Plans the next change of a shard that has a usable record. */
   #plan(
     view: PlacementView,
     record: ShardRecord,
-    waited: (what: string) => number,
+    waited: WaitTimer,
     isTick: boolean,
-  ) {
+  ): PlacementChange | undefined {
     const { shard } = this;
     const { copy } = shard;
     const own = record.members.find((it) => it.node === view.self);
@@ -328,7 +285,7 @@ export class ShardPlacer {
     const running = record.members.filter((it) => isRunning(view.stateOf(it.node)));
     // If all others seem down, this node may be the one that is cut off. It could be dropped and
     // added again without ever seeing that record, so the drop is counted here.
-    if (running.length === 1 && record.members.length > 2) this.#context.dropped();
+    if (running.length === 1 && record.members.length > 2) this.#context.noteDroppedCopy();
     if (own !== record.members[0]) return this.#planAsBackup(view, record, own, waited);
     if (shard.leader === undefined) return this.#planTermStart(view, record, waited, isTick);
     return this.#planAsPrimary(view, record, shard.leader, waited);
@@ -340,9 +297,9 @@ export class ShardPlacer {
   #planTermStart(
     view: PlacementView,
     record: ShardRecord,
-    waited: (what: string) => number,
+    waited: WaitTimer,
     isTick: boolean,
-  ) {
+  ): PlacementChange | undefined {
     if (this.#isChangeInFlight) return undefined;
     const { shard } = this;
     const usedEpoch = Math.max(shard.copy.epoch, shard.seenEpoch);
@@ -375,7 +332,7 @@ export class ShardPlacer {
    * Rewrites the record after a change of members has failed. That change might still take effect,
    * so this node confirms no other host's reads until there is a newer record.
    */
-  #planRenewal(record: ShardRecord) {
+  #planRenewal(record: ShardRecord): PlacementChange | undefined {
     const { leases } = this.#context.replicator.reads;
     if (!leases.isChanging(this.shard.number)) return undefined;
     return () => this.#write(record, { unverified: record.unverified });
@@ -384,7 +341,7 @@ export class ShardPlacer {
   /**
    * Sets or clears the `lost` mark of this node's member, by whether the node still has that copy.
    */
-  #planLostMark({ self }: PlacementView) {
+  #planLostMark({ self }: PlacementView): PlacementChange | undefined {
     const { records } = this.#context;
     const record = records.get(this.shard.number);
     if (record === undefined || record.abandoned || records.isUnconfirmed(record)) return undefined;
@@ -397,19 +354,20 @@ export class ShardPlacer {
     return () => this.#write(record, { members, unused: record.unused });
   }
 
+  /** Plans a takeover from a failed primary. Backups take turns by their rank, so that few race. */
   #planAsBackup(
     view: PlacementView,
     record: ShardRecord,
     own: ShardMember,
-    waited: (what: string) => number,
-  ) {
+    waited: WaitTimer,
+  ): PlacementChange | undefined {
     const rank = takeoverRank(view, record);
     if (rank === undefined) return undefined;
-    const isBusy = rank > 0 && this.#context.records.quietMs < takeoverStaggerMs;
-    const staggerMs = isBusy ? busyStaggerMs : takeoverStaggerMs;
+    const areRecordsChanging = rank > 0 && this.#context.records.quietMs < takeoverStaggerMs;
+    const staggerMs = areRecordsChanging ? busyStaggerMs : takeoverStaggerMs;
     if (waited(`takeover ${record.epoch}`) < rank * staggerMs) return undefined;
     const others = record.members.filter((it) => it !== own);
-    // An unverified copy drops nobody: the others may have entries that it has lost.
+    // An unverified copy drops no member, since the others may have entries that it has lost.
     const members = this.shard.copy.isVerified
       ? nextShardMembers(view, record, own, others, [])
       : ledBy(own, record);
@@ -436,7 +394,7 @@ export class ShardPlacer {
   #configureLeader(
     view: PlacementView,
     leader: ShardLeader,
-    waited: (what: string) => number,
+    waited: WaitTimer,
   ): void {
     const { shard } = this;
     const record = shard.record!;
@@ -452,25 +410,30 @@ export class ShardPlacer {
     const expected = wanted.filter((node) => isRunning(view.stateOf(node)));
     shard.mayLead ||= !record.unused && hasFirstBackups(view, record);
     const problem = shortage(view, record);
+    // Appends wait for missing copies, unless even all running hosts would be too few.
     const isHopeless = problem !== undefined && !canCommit(view, record, expected);
-    shard.refusal = isHopeless && waited("copies") >= refuseAfterMs
-      ? shard.refusal ?? new MycnetError("unavailable", `${shard.label} ${problem}`, {
+    if (isHopeless && waited("copies") >= refuseAfterMs) {
+      shard.refusal ??= new MycnetError("unavailable", `${shard.label} ${problem}`, {
         remedy: "Nothing was changed. Start the stopped nodes first: no copy can be replaced " +
           "while `mycnet status` shows a lost quorum. With a lower minCopies or minDatacenters, " +
           "one more failure could lose changes.",
-      })
-      : undefined;
+      });
+    } else {
+      shard.refusal = undefined;
+    }
     this.#context.replicator.snapshots.start(shard, isUp);
     this.#context.replicator.flushLater(shard);
   }
 
+  /** Plans a change of the backups, or else a change of the record's flags, or else a handover. */
   #planAsPrimary(
     view: PlacementView,
     record: ShardRecord,
     leader: ShardLeader,
-    waited: (what: string) => number,
-  ) {
+    waited: WaitTimer,
+  ): PlacementChange | undefined {
     const [own, ...recorded] = record.members;
+    // A backup that has another copy than the record names, or needs a snapshot, counts as lost.
     const backups = recorded.map((it) => {
       const { copy = it.copy, needsSnapshot = false } = leader.progressOf(it.node) ?? {};
       return copy === it.copy && !needsSnapshot ? it : { ...it, lost: true };
@@ -480,6 +443,7 @@ export class ShardPlacer {
       members.every(({ copy }) => record.members.some((it) => it.copy === copy));
     const successor = successorOf(view, record);
     this.canHandOver = successor !== undefined;
+    // A new shard waits briefly for its other learners, so that one write adds all first backups.
     const isGathering = !isSame && record.peak === 1 && !leader.hasProposal &&
       members.length <= [...leader.followers].length;
     if (isGathering && waited("backups") < gatherMs) return undefined;
@@ -493,6 +457,7 @@ export class ShardPlacer {
         return this.#write(record, { members });
       };
     }
+    // Any write clears `unused`, which lets a new shard answer (first_backups.ts).
     if (record.unused && hasFirstBackups(view, record)) return () => this.#write(record, {});
     // A restore has raised the epoch floor. That needs a new term, so the node hands over to
     // itself.
@@ -500,6 +465,7 @@ export class ShardPlacer {
     if (isBelowFloor) return () => this.#handOver(record, own);
     const preferred = this.#preferredHost(record);
     if (preferred !== record.preferred) return () => this.#write(record, { preferred });
+    // A handover needs the term's first entry committed, and a successor that has answered in it.
     if (successor === undefined || this.shard.copy.commit < leader.start) return undefined;
     if (leader.progressOf(successor.node)?.copy !== successor.copy) return undefined;
     if (this.moveWait.isPostponed(this.#wantsNewerHost)) return undefined;

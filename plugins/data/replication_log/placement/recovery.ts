@@ -16,7 +16,7 @@ import {
   type ShardReport,
 } from "@mycnet/protocols/replication";
 import { lineageAfterLoss } from "../../../shared/shards/lineage.ts";
-import type { PlacementChange, PlacementContext } from "./context.ts";
+import type { PlacementChange, PlacementContext, WaitTimer } from "./context.ts";
 import { hasFirstBackups } from "./first_backups.ts";
 import { randomId, type Shard } from "../shard/shard.ts";
 
@@ -66,7 +66,7 @@ export class ShardRecovery {
   /** Returns the change that this node should make now, if any. */
   plan(
     view: PlacementView,
-    waited: (what: string) => number,
+    waited: WaitTimer,
     isTick: boolean,
   ): PlacementChange | undefined {
     const { records, signal, definition } = this.#context;
@@ -101,7 +101,7 @@ export class ShardRecovery {
   planForUnused(
     view: PlacementView,
     { unused, members }: ShardRecord,
-    waited: (what: string) => number,
+    waited: WaitTimer,
   ): PlacementChange | undefined {
     if (!unused || view.stateOf(view.self) !== "up") return undefined;
     if (members.some((it) => isRunning(view.stateOf(it.node)))) return undefined;

@@ -1,3 +1,4 @@
+/** The messages and timers of read leases, on one host. The test plays the other host. */
 import assert from "node:assert/strict";
 import { readLeaseMs, ShardCopy, ShardLeader } from "@mycnet/protocols/replication";
 import { fakeHost } from "../../../../tests/doubles/kernel.ts";

@@ -1,3 +1,4 @@
+/** When a waiting read is confirmed, refused or given up as late. */
 import assert from "node:assert/strict";
 import { fakeHost } from "../../../../tests/doubles/kernel.ts";
 import { WaitingReads } from "./waiting_reads.ts";

@@ -337,7 +337,9 @@ export class LogRecords implements LayoutRoutes {
           .concat(place ? [{ node, ...place }] : []);
       } else if (key === dropKey(this.name)) {
         this.#setDrop(decodeDrop(value), value ? revision : 0);
-      } else this.#applyShard(rest, value, revision);
+      } else {
+        this.#applyShard(rest, value, revision);
+      }
     }
     if (this.#drop.phase === "deleting") this.#generations.clear();
     this.#shards = this.#entriesOf(layoutId(this.layout));
@@ -409,8 +411,8 @@ export class LogRecords implements LayoutRoutes {
       { table, key: `${this.name}/@${node}`, value: place && encode(defined(place)) }
     );
     const writes = [writeOf(node, place), ...others.map(({ node, ...it }) => writeOf(node, it))];
-    // Both branches write. The comparison only shows the Raft leader that this node's release knows
-    // about cluster formats.
+    // Both branches write, so a host can register in any format. Raft leaders of older releases
+    // took the comparison as the sign that the writer knows about cluster formats.
     const compared = [{ ...formatRecord, revision: 0 }];
     await this.#engine.commit({ if: compared, then: writes, else: writes }, { signal });
   }
@@ -498,7 +500,9 @@ export class LogRecords implements LayoutRoutes {
     if (known !== undefined) {
       this.#shardCount = known.shards;
       this.partitioned = known.partitioned === true;
-    } else if (this.#drop.generation > 0) this.#shardCount = undefined;
+    } else if (this.#drop.generation > 0) {
+      this.#shardCount = undefined;
+    }
   }
 
   #notifyListeners(): void {

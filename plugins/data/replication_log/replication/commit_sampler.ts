@@ -50,6 +50,7 @@ export class CommitSampler {
     const { leader, record, copy } = shard;
     if (!leader?.hasAppends || record === undefined || copy.commit < leader.start) return;
     const sequence = copy.log.last;
+    // An entry that a member has stored already cannot be timed.
     if (record.members.some(({ node }) => leader.progressOf(node)?.matched === sequence)) return;
     this.#entry = { shard, leader, record, sequence, delaysMs: new Map() };
     this.#startedMs = this.#host.now();
@@ -74,7 +75,7 @@ export class CommitSampler {
     this.#report(members.map(({ node }) => ({ node, delayMs: delaysMs.get(node)! })));
   }
 
-  /** A primary that stalls between two acknowledgements would blame the second copy. */
+  /** True if this process has stalled. The sample would then blame the copies that answered later. */
   get #hasStalled(): boolean {
     return this.#stallCheck !== undefined && this.#host.now() - this.#startedMs >= stallMs;
   }

@@ -93,6 +93,7 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
   readonly #stopped = new AbortController();
   /** Mirrors `#stopped.signal.aborted`, which is too slow to read for each message. */
   #isStopped = false;
+  /** Signalled when a write to the journal has ended. */
   readonly #writes = new Condition();
   /** The number of writes in flight, by shard. */
   readonly #writing: number[];
@@ -166,7 +167,8 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
   async open(generation: number, isResharded: boolean): Promise<void> {
     this.#route = generationName(this.name, generation);
     await this.#openDisk(generation, isResharded);
-    for (const shard of this.shards) shard.recall();
+    for (const shard of this.shards) shard.loadRecord();
+    // An earlier process may have granted read leases for these copies.
     if (this.shards.some((it) => it.copy.id !== 0)) this.reads.leases.recall(this.host.now());
   }
 
@@ -177,7 +179,7 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
       if (shard.state !== undefined) continue;
       this.#attach(shard, states[shard.number]);
       if (shard.isDelayed) await this.applyDelayed(shard);
-      if (this.#disk?.damage !== undefined) shard.disown();
+      if (this.#disk?.damage !== undefined) shard.markOutOfSync();
     }
     this.#disk?.start();
     this.#isAttaching = false;
@@ -231,7 +233,7 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
 
   confirmPrimary(shard: Shard): Promise<void> | undefined {
     const term = shard.term!;
-    // A commit confirms the term too, also while the members change.
+    // If the read protocol refuses, as while the members change, a commit confirms the term.
     const orCommit = (isCurrent: boolean) => isCurrent ? undefined : term.committed();
     const confirming = this.reads.confirm(shard);
     return confirming instanceof Promise ? confirming.then(orCommit) : orCommit(confirming);
@@ -268,27 +270,31 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
         const reject = shard.copy.handleAppend(message);
         if (reject !== undefined) this.#queue(node, reject);
         else shard.primaryNode = node;
-        break;
+        return this.flushLater(shard);
       }
-      case "ack":
+      case "ack": {
         shard.catchUp.handleAck(node, message.matched);
-        if (shard.leader?.handleAck(node, message)) this.planLater(shard);
+        const needsStep = shard.leader?.handleAck(node, message);
+        if (needsStep) this.planLater(shard);
         this.#advance(shard);
-        if (shard.leader?.hasAppends) break;
+        if (shard.leader?.hasAppends) this.flushLater(shard);
         return;
+      }
       case "commit":
         shard.copy.handleCommit(message);
         return this.#advance(shard);
       case "reject":
         shard.catchUp.handleLoss(node);
         this.#handleReject(shard, node, message);
-        break;
+        return this.flushLater(shard);
       case "snapshot":
-        return void this.snapshots.handleSnapshot(shard, node, message);
+        void this.snapshots.handleSnapshot(shard, node, message);
+        return;
       case "loaded":
         return this.snapshots.handleLoaded(node, message);
+      default:
+        return this.flushLater(shard);
     }
-    this.flushLater(shard);
   }
 
   /** Sends again what a lost link to the node may have dropped. */
@@ -435,7 +441,8 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
       this.#isAsleep = false;
       const shard = this.shards[number];
       const { leader, copy } = shard;
-      const wasPaced = leader?.isPaced; // If the tick ends the pace, held entries must be committed.
+      // A leader may hold commits back for a learner. If the tick ends that, a flush commits them.
+      const wasPaced = leader?.isPaced;
       (leader ?? copy).handleTick();
       if (copy.hasWrite || leader?.hasAppends || wasPaced) this.flushLater(shard);
     }
@@ -449,6 +456,7 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
     else queued.messages.push(message);
   };
 
+  /** Passes the shards' pending writes to the disk. Those that find no room stay dirty. */
   #write(disk: LogDisk, shards: readonly Shard[]): void {
     const writes: CopyWrite[] = [];
     let { room } = disk;
@@ -511,7 +519,9 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
   /** Sets or clears `#refusal` when a problem has begun or ended. */
   #updateRefusal(): void {
     const { problem } = this;
-    if ((problem === undefined) === (this.#refusal === undefined)) return;
+    const hasProblem = problem !== undefined;
+    const hadProblem = this.#refusal !== undefined;
+    if (hasProblem === hadProblem) return;
     this.#refusal = problem === undefined ? undefined : new MycnetError(
       "unavailable",
       `node "${this.self}" cannot store changes of "${this.name}": ${problem}`,
@@ -542,7 +552,7 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
       ...errorFields(error),
     });
     this.#stop(what);
-    // It makes no more checkpoints, and must not hold up the journal of the other logs.
+    // This log makes no more checkpoints, and must not hold up the journal of the other logs.
     this.#disk?.[Symbol.asyncDispose]().catch(() => {});
     this.planLater();
   }

@@ -156,7 +156,9 @@ export class Snapshots {
       if (isFirst) {
         shard.copy.promise(message.epoch);
         await shard.discard();
-      } else if (chunk.length > 0) await shard.load(chunk);
+      } else if (chunk.length > 0) {
+        await shard.load(chunk);
+      }
       if (isLast && isCurrent()) {
         const { lineage, sequence, sequenceEpoch: epoch } = message;
         await shard.install({ id: copy, lineage, sequence, epoch }, isCurrent);

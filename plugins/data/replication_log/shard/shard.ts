@@ -92,7 +92,7 @@ export class Shard {
   /**
    * True if the primary's next entry or read needs a placement step. See placement/drop_wait.ts.
    */
-  plansOnWork = false;
+  needsStepOnWork = false;
   /** Why the primary refuses appends, if it does. */
   refusal: MycnetError | undefined;
   /** The sequence number of the snapshot that each learner is loading. */
@@ -115,7 +115,7 @@ export class Shard {
   readonly #absentShare: BudgetShare;
   readonly #learnerShare: BudgetShare;
   /** True if applied entries are retained, and counted in the two shares. */
-  #holdsEntries = false;
+  #retainsEntries = false;
   #retainBytes = 0;
   #state: ShardState | undefined;
   #applied = 0;
@@ -206,7 +206,7 @@ export class Shard {
   }
 
   /** Sets `record` to the one that the journal has stored. */
-  recall(): void {
+  loadRecord(): void {
     this.record = this.copy.record.length === 0 ? undefined : decodeRecord(this.copy.record);
   }
 
@@ -229,14 +229,14 @@ export class Shard {
       state: sequence,
       journal: `${copy.log.base} to ${copy.log.last}`,
     });
-    this.disown();
+    this.markOutOfSync();
   }
 
   /**
    * Takes the copy out of sync. Its state is kept as a copy of an unknown history, in case an
    * operator has to accept a loss.
    */
-  disown(): void {
+  markOutOfSync(): void {
     const id = this.#applied === 0 ? 0 : randomId(this.#owner.host);
     this.copy.replace(id, id, this.#applied, 0);
   }
@@ -246,7 +246,7 @@ export class Shard {
    */
   adopt(record: ShardRecord): void {
     this.record = record;
-    this.remember();
+    this.saveRecord();
     const [primary, ...backups] = record.members;
     if (this.leader?.epoch === record.epoch && primary.copy === this.copy.id) {
       this.leader.setBackups(backups);
@@ -258,7 +258,7 @@ export class Shard {
    * Saves the record in the journal, if this node has or had a copy. If the coordination store is
    * restored from a backup, the saved records are the only way to find the latest one.
    */
-  remember(): void {
+  saveRecord(): void {
     const { copy, record } = this;
     if (record === undefined) return;
     const hasCopy = copy.lineage === record.lineage || record.members[0].copy === copy.id;
@@ -297,8 +297,8 @@ export class Shard {
   }
 
   #handleWork(): void {
-    if (!this.plansOnWork) return;
-    this.plansOnWork = false;
+    if (!this.needsStepOnWork) return;
+    this.needsStepOnWork = false;
     this.#owner.planLater(this);
   }
 
@@ -367,14 +367,14 @@ export class Shard {
 
   /** Returns the shard's part of the node's budgets, when its log stops. */
   releaseBudgets(): void {
-    this.#absentShare.hold(0);
-    this.#learnerShare.hold(0);
+    this.#absentShare.setBytes(0);
+    this.#learnerShare.setBytes(0);
   }
 
   /** Releases the applied entries that no other host needs, or for which there is no memory. */
   #trim(): void {
     const { log } = this.copy;
-    if (log.base === this.#applied && !this.#holdsEntries) return;
+    if (log.base === this.#applied && !this.#retainsEntries) return;
     let needed = this.#applied;
     for (const follower of this.leader?.followers ?? []) {
       const { node, matched, needsSnapshot } = follower;
@@ -390,11 +390,11 @@ export class Shard {
       ? Math.min(this.#retainBytes, this.#absentShare.maxBytes)
       : 0;
     log.trim(needed, retainBytes);
-    const heldEntries = this.#holdsEntries;
-    this.#holdsEntries = log.base < this.#applied;
-    if (!heldEntries && !this.#holdsEntries) return;
-    this.#absentShare.hold(log.bytesBetween(log.base, needed));
-    this.#learnerShare.hold(log.bytesBetween(needed, this.#applied));
+    const retainedEntries = this.#retainsEntries;
+    this.#retainsEntries = log.base < this.#applied;
+    if (!retainedEntries && !this.#retainsEntries) return;
+    this.#absentShare.setBytes(log.bytesBetween(log.base, needed));
+    this.#learnerShare.setBytes(log.bytesBetween(needed, this.#applied));
   }
 
   #creditOf(follower: FollowerProgress): number {
@@ -476,7 +476,7 @@ export class Shard {
       this.copy.replace(copy.id, copy.lineage, copy.sequence, copy.epoch);
       this.#applied = copy.sequence;
       this.#checkpointed = copy.sequence;
-      this.remember();
+      this.saveRecord();
       await this.#owner.written(this);
     });
   }

@@ -1,3 +1,4 @@
+/** One shard as a backup and as a primary, with a fake journal and state machine. */
 import assert from "node:assert/strict";
 import { tookOver } from "../../../../core/mod.ts";
 import { fakeHost } from "../../../../tests/doubles/kernel.ts";
@@ -132,12 +133,12 @@ class Fixture {
 
 Deno.test("a restart recalls the record", () => {
   const { shard } = new Fixture();
-  shard.recall();
-  shard.remember();
+  shard.loadRecord();
+  shard.saveRecord();
   assert.equal(shard.record, undefined);
   shard.copy.replace(a.copy, 7, 0, 0);
   shard.copy.remember(encodeRecord(recordOf([b, a])));
-  shard.recall();
+  shard.loadRecord();
   assert.deepEqual(shard.record, recordOf([b, a]));
 });
 
@@ -271,10 +272,10 @@ Deno.test("the first entry or unconfirmed read starts the placement step that wa
   };
   const append = () => shard.primary.append(entry);
   const read = () => shard.primary.confirmed();
-  shard.plansOnWork = true;
+  shard.needsStepOnWork = true;
   assert.ok(startsPlacement(append));
   assert.ok(!startsPlacement(append));
-  shard.plansOnWork = true;
+  shard.needsStepOnWork = true;
   assert.ok(!startsPlacement(read));
   owner.confirmPrimary = () => Promise.resolve();
   assert.ok(startsPlacement(read));

@@ -1,3 +1,4 @@
+/** Appends, reservations and commits of a primary that has no backups. */
 import assert from "node:assert/strict";
 import { ShardCopy, ShardLeader } from "@mycnet/protocols/replication";
 import { logLimits } from "../../../../core/mod.ts";

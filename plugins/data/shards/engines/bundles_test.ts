@@ -1,3 +1,4 @@
+/** Bundled rows must behave like single ones. Here ten neighbouring keys share a bundle. */
 import assert from "node:assert/strict";
 import fc from "fast-check";
 import { BundledRows, bundleLimits, unbundle } from "./bundles.ts";

@@ -1,3 +1,4 @@
+/** When a copy answers a read, when it waits for entries, and when it declines. */
 import assert from "node:assert/strict";
 import { encodeChange } from "@mycnet/protocols/sessions";
 import { isNotOwner } from "../../../../core/mod.ts";

@@ -8,6 +8,7 @@ import {
   recordRow,
   sessionOfRow,
   type SessionRecord,
+  type StoredTimer,
   viewRecord,
 } from "@mycnet/protocols/sessions";
 import { z } from "zod";
@@ -18,6 +19,7 @@ import type { QueryStep, RunQuery } from "../queries/query_scheduler.ts";
 import type { ConfirmedCopy } from "../reads/copy_reader.ts";
 import type {
   ListedSession,
+  ListedTimer,
   ListingRequests,
   Page,
   PageQuery,
@@ -228,11 +230,11 @@ async function listPage(source: RecordSource, query: PageQuery): Promise<Page> {
   for (const row of rows) {
     const record = viewRecord(row.value);
     const shown = query.hasLateTimer
-      ? record.timers.filter((it) => it[1] <= time || it[4] > 0 || isParked(it))
+      ? record.timers.filter((it) => isLate(it, time))
       : record.timers;
     if (query.hasLateTimer && shown.length === 0) continue;
     const key = sessionOfRow(row.key)!;
-    const timers = shown.map((it) => [it[0], it[1], it[2], it[4], isParked(it)] as const);
+    const timers = shown.map(listedTimerOf);
     const { stateVersion, state } = migrates && record.stateVersion < hosted
       ? await source.migrate(key, record)
       : record;
@@ -245,6 +247,17 @@ async function listPage(source: RecordSource, query: PageQuery): Promise<Page> {
     );
   }
   return { sessions, next: hasMore ? sessionOfRow(rows.at(-1)!.key) : undefined };
+}
+
+/** True for a timer that is due, has failed or is parked. */
+function isLate(timer: StoredTimer, time: number): boolean {
+  const [, due, , , failures] = timer;
+  return due <= time || failures > 0 || isParked(timer);
+}
+
+function listedTimerOf(timer: StoredTimer): ListedTimer {
+  const [name, due, method, , failures] = timer;
+  return [name, due, method, failures, isParked(timer)];
 }
 
 function recordOf(copy: ShardCopy, key: string): LiveRow | undefined {

@@ -5,7 +5,7 @@
 import { sessionOfRow } from "@mycnet/protocols/sessions";
 import { destinationOfRow } from "../outbox/outbox_rows.ts";
 import { destinationLabel, itemsOf, parseDestination } from "../outbox/receiver.ts";
-import { recordRows, type RowRange } from "../rows/row_order.ts";
+import { recordMark, type RowRange } from "../rows/row_order.ts";
 import { outdatedNotes, rangeOfNote, unnamedRows } from "../store/mod.ts";
 import { type DamagedRows, namesIn, type RepairSteps } from "./damaged_rows.ts";
 
@@ -17,7 +17,7 @@ const maxNamedSessions = 100;
 /** Reports the rows that were unreadable. An engine reports its records by itself. */
 export function* reportLostRows(rows: DamagedRows, hasEngine: boolean): RepairSteps {
   for (const row of rows.lostKeys(["", "~"])) {
-    const text = hasEngine && row.startsWith('"') ? undefined : describeRow(row);
+    const text = hasEngine && row.startsWith(recordMark) ? undefined : describeRow(row);
     if (text !== undefined) rows.report(text);
     yield;
   }
@@ -40,7 +40,7 @@ export function* reportOutdatedRows(rows: DamagedRows, hasEngine: boolean): Repa
 function describeRange(range: RowRange, hasEngine: boolean): string {
   const [first, last] = range;
   if (first === "") return "any row of this shard";
-  const hasSessions = !hasEngine && range.every((it) => it.startsWith(recordRows[0]));
+  const hasSessions = !hasEngine && range.every((it) => it.startsWith(recordMark));
   return `each ${hasSessions ? "session" : "row"} between ${first} and ${last}`;
 }
 
@@ -53,7 +53,7 @@ function describeRow(row: string): string | undefined {
     const label = destinationLabel(destination);
     return `${itemsOf(destination.type)} that handlers had added for ${label}`;
   }
-  if (row.startsWith('"')) return sessionLabel(key);
+  if (row.startsWith(recordMark)) return sessionLabel(key);
   if (row.startsWith('i"')) {
     return `the result for the idempotency key ${JSON.stringify(idempotencyKey)} of ` +
       `${sessionLabel(key)}: a repeat of that call runs again`;

@@ -22,6 +22,8 @@ export function deletionOf(key: string): Row {
 
 /** The _records_: rows that are mostly read and replaced by key. Their keys are JSON strings. */
 export const recordRows: RowRange = ['"', "#"];
+/** The first character of every record's key. */
+export const recordMark = '"';
 
 /** Rows that start with this letter are seldom read by key, so a flush does not cache them. */
 export const archivedRowsMark = "h";
@@ -84,6 +86,7 @@ export function isBelow(key: string, other: string): boolean {
 export function sortedKeys(keys: Iterable<string>, range: RowRange): string[] {
   const [after, before] = range.map(sortable);
   const found: { order: string; key: string }[] = [];
+  // All keys in the range start with the characters that its bounds share.
   let shared = 0;
   while (shared < after.length && after[shared] === before[shared]) shared++;
   const prefix = range[0].slice(0, shared);
@@ -147,9 +150,12 @@ function isLive(row: Row): row is LiveRow {
   return row.value !== undefined;
 }
 
+/** The estimated memory of a row's objects, besides its key and value. */
+const rowOverheadBytes = 256;
+
 /** Estimates the memory that a row takes, in bytes. */
 export function sizeOfRow({ key, value }: Row): number {
-  return 256 + key.length + (value?.length ?? 0);
+  return rowOverheadBytes + key.length + (value?.length ?? 0);
 }
 
 /** Splits rows into groups that exceed `bytes` by at most one row. */

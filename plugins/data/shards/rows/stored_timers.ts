@@ -1,15 +1,21 @@
-/** What a stored timer records of the crashes in which it may have had a part. */
+/**
+ * Reads and changes the crash count of a stored timer. A timer whose handler crashes its host would
+ * crash every next primary too. So its row counts those _losses_, and after too many the timer is
+ * _parked_: it stays stored, but no longer runs.
+ */
 import type { StoredTimer } from "@mycnet/protocols/sessions";
 
-/** How often in a row a timer's host was lost, and what the timer did in the latest loss. */
+/** How many times in a row a timer's host has crashed, and the timer's state since the last time. */
 export interface Losses {
   readonly count: number;
   readonly state: "running" | "waiting" | "parked";
 }
 
-/** Returns a timer's losses. An older row may have those of an earlier run, which do not hold. */
+/** Returns a timer's losses. Those stored for another due time are of an earlier run, and ignored. */
 export function lossesOf([, due, , , , , , losses]: StoredTimer): Losses | undefined {
-  return losses?.[1] === due ? { count: losses[0], state: losses[2] } : undefined;
+  if (losses === undefined) return undefined;
+  const [count, dueOfLosses, state] = losses;
+  return dueOfLosses === due ? { count, state } : undefined;
 }
 
 /** True for a timer that no longer runs. */
@@ -17,14 +23,15 @@ export function isParked(timer: StoredTimer): boolean {
   return lossesOf(timer)?.state === "parked";
 }
 
-/** Returns a timer with other losses, and perhaps another due time. */
+/** Returns a timer with other losses, and optionally another due time. */
 export function withLosses(
   timer: StoredTimer,
   losses: Losses | undefined,
-  due: number = timer[1],
+  newDue?: number,
 ): StoredTimer {
-  const [name, , method, input, failures, policy, origin, stored] = timer;
-  if (losses === undefined && stored === undefined && due === timer[1]) return timer;
+  const [name, oldDue, method, input, failures, policy, origin, oldLosses] = timer;
+  const due = newDue ?? oldDue;
+  if (losses === undefined && oldLosses === undefined && due === oldDue) return timer;
   return losses === undefined
     ? [name, due, method, input, failures, policy, origin]
     : [name, due, method, input, failures, policy, origin, [losses.count, due, losses.state]];

@@ -1,3 +1,4 @@
+/** Compares the whole store with a `Map` through restarts, and bounds the size of its file. */
 import assert from "node:assert/strict";
 import { DatabaseSync } from "node:sqlite";
 import { Random } from "../../../../simulator/random.ts";

@@ -5,7 +5,7 @@ import { CallError, sessionLimits } from "../../../../core/mod.ts";
 /** One first-in, first-out lock for each key. A key that is not locked takes no memory. */
 export class KeyLocks {
   /** The waiters of each locked key. Undefined until it has had one. */
-  readonly #held = new ChurnMap<string, (() => void)[] | undefined>();
+  readonly #locked = new ChurnMap<string, (() => void)[] | undefined>();
   readonly #type: string;
   #idle: PromiseWithResolvers<void> | undefined;
 
@@ -19,38 +19,38 @@ export class KeyLocks {
    * @throws `overloaded` if too many are waiting.
    */
   acquire(key: string): Promise<void> | undefined {
-    if (!this.#held.has(key)) {
-      this.#held.set(key, undefined);
+    if (!this.#locked.has(key)) {
+      this.#locked.set(key, undefined);
       return undefined;
     }
-    const waiters = this.#held.get(key) ?? [];
+    const waiters = this.#locked.get(key) ?? [];
     if (waiters.length >= sessionLimits.queuedCalls) {
       const message = `${waiters.length} calls are already waiting for ${this.#type}/${key}`;
       const remedy = "Make fewer concurrent calls to this key, or make its handlers faster.";
       throw new CallError("overloaded", message, { remedy });
     }
-    this.#held.set(key, waiters);
+    this.#locked.set(key, waiters);
     return new Promise((resolve) => waiters.push(resolve));
   }
 
   /** True while a key is locked. */
   isHeld(key: string): boolean {
-    return this.#held.has(key);
+    return this.#locked.has(key);
   }
 
   /** Passes a key's lock to the next waiter. */
   release(key: string): void {
-    const next = this.#held.get(key)?.shift();
+    const next = this.#locked.get(key)?.shift();
     if (next !== undefined) return next();
-    this.#held.delete(key);
-    if (this.#idle === undefined || this.#held.size > 0) return;
+    this.#locked.delete(key);
+    if (this.#idle === undefined || this.#locked.size > 0) return;
     this.#idle.resolve();
     this.#idle = undefined;
   }
 
   /** Resolves when no key is locked. */
   idle(): Promise<void> {
-    if (this.#held.size === 0) return Promise.resolve();
+    if (this.#locked.size === 0) return Promise.resolve();
     this.#idle ??= Promise.withResolvers();
     return this.#idle.promise;
   }

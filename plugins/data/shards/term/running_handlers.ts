@@ -84,7 +84,7 @@ export class RunningHandlers {
   /** Read-only handlers, which may run twice and so do not delay a move. */
   readonly #readers = new ChurnSet<Running>();
   /** For each handler that waits for the move, the function that lets it start. */
-  readonly #held = new Set<() => void>();
+  readonly #waiters = new Set<() => void>();
   #pending: { readonly move: PendingMove; readonly askedMs: number } | undefined;
 
   constructor(host: Pick<Host, "now">, deadlines: Deadlines) {
@@ -142,7 +142,7 @@ export class RunningHandlers {
   /** See `ShardState.cancelMove`. */
   cancelMove(): void {
     this.#pending = undefined;
-    for (const release of this.#held) release();
+    for (const release of this.#waiters) release();
   }
 
   /**
@@ -167,16 +167,16 @@ export class RunningHandlers {
     return new Promise((resolve) => {
       const release = (): void => {
         deadline.cancel();
-        this.#held.delete(release);
+        this.#waiters.delete(release);
         resolve();
       };
-      const review = (): void => {
+      const recheck = (): void => {
         const leftMs = untilMs - this.#host.now();
         if (leftMs <= 0 || (wouldBeSlow && !this.#move?.isUrgent)) return release();
-        deadline = this.#deadlines.add(Math.min(leftMs, pendingMs), review);
+        deadline = this.#deadlines.add(Math.min(leftMs, pendingMs), recheck);
       };
-      let deadline = this.#deadlines.add(Math.min(waitMs, pendingMs), review);
-      this.#held.add(release);
+      let deadline = this.#deadlines.add(Math.min(waitMs, pendingMs), recheck);
+      this.#waiters.add(release);
     });
   }
 
@@ -184,7 +184,7 @@ export class RunningHandlers {
   close(reason: () => unknown): void {
     this.#pending = undefined;
     for (const running of [...this.#writers, ...this.#readers]) running.giveUp(reason());
-    for (const release of this.#held) release();
+    for (const release of this.#waiters) release();
   }
 
   /** The pending move, unless the log has stopped asking about it. */

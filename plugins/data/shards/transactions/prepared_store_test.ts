@@ -1,3 +1,4 @@
+/** Prepared transactions and decisions must survive a failover. */
 import assert from "node:assert/strict";
 import { decode, encode } from "@mycnet/protocols/codec";
 import { eventFloor, eventFloorRow, recordRow } from "@mycnet/protocols/sessions";

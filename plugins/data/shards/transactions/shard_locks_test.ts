@@ -1,3 +1,4 @@
+/** Wound-wait between transactions, and their queueing with plain calls. */
 import assert from "node:assert/strict";
 import { sessionLimits } from "../../../../core/mod.ts";
 import { isPending } from "../../../../tests/doubles/pending.ts";

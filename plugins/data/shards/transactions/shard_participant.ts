@@ -130,7 +130,7 @@ export class ShardParticipant {
     this.#name = participantName(type.name, term.primary.shard);
     this.outcomes = new PendingOutcomes(term.primary, type.host);
     this.#termId = termId(term.primary);
-    this.#locks = new ShardLocks(term.locks, (id, why) => this.#drop(id, why));
+    this.#locks = new ShardLocks(term.locks, (id, why) => this.#abortUnprepared(id, why));
     this.#store = new PreparedStore(term, type.host);
     this.#replaced = term.add(new ReplacedShards(term, () => this.#recovery !== undefined));
     term.add({
@@ -207,11 +207,11 @@ export class ShardParticipant {
     if (verb === "prepare") {
       if (work === undefined) this.#prepare(branch, header, xid);
       const sent = messageRowsIn(this.#prepared.get(header.id)?.rows ?? []);
-      return term.answer(success(sent, context));
+      return term.answer(successAnswer(sent, context));
     }
     if (verb === "abort") {
-      this.#drop(header.id, "its coordinator aborted it");
-      this.#finish(work, false);
+      this.#abortUnprepared(header.id, "its coordinator aborted it");
+      this.#finishPrepared(work, false);
       const hadLostLocks = (branch ?? work) === undefined && header.previous > 0;
       return term.answer(!hadLostLocks);
     }
@@ -219,7 +219,7 @@ export class ShardParticipant {
     if (branch !== undefined) {
       throw new CallError("invalid_argument", `transaction ${header.id} is not prepared`);
     }
-    this.#finish(work, true);
+    this.#finishPrepared(work, true);
     return term.answer(true);
   }
 
@@ -238,7 +238,7 @@ export class ShardParticipant {
 
   /** Aborts a transaction, unless it is prepared. Its body runs again. */
   wound(id: string, why: string): void {
-    this.#drop(id, why);
+    this.#abortUnprepared(id, why);
   }
 
   /** Lets a repair replace writes of a transaction, if that is still prepared. */
@@ -258,7 +258,7 @@ export class ShardParticipant {
 
   /** Aborts the transactions that are not prepared. Their bodies run again. */
   dropUnprepared(why: string): void {
-    for (const id of [...this.#branches.keys()]) this.#drop(id, why);
+    for (const id of [...this.#branches.keys()]) this.#abortUnprepared(id, why);
   }
 
   /** Releases all locks, once no handler can start. The next primary restores prepared work. */
@@ -320,7 +320,7 @@ export class ShardParticipant {
       coordinator: context.caller.id,
       deadline: term.deadlines.add(
         leftMs + deadlineGraceMs,
-        () => this.#drop(id, "its deadline has passed"),
+        () => this.#abortUnprepared(id, "its deadline has passed"),
       ),
       endsAtMs: type.host.now() + leftMs,
       rows: new Map(),
@@ -437,20 +437,20 @@ export class ShardParticipant {
     const { term, outbox } = this.#dependencies;
     try {
       if (branch === undefined) this.#checkDecided(header, others, context);
-      else this.#commit(branch, header, xid, others, context);
+      else this.#commitAsDecider(branch, header, xid, others, context);
       const sent = branch === undefined ? outbox.lastRows() : messageRowsIn(branch.rows.values());
-      return term.answer(success(sent, context));
+      return term.answer(successAnswer(sent, context));
     } catch (error) {
       // Only this term could have committed the branch, so its refusal needs no confirmation.
       if (branch === undefined || !(error instanceof CallError)) return term.fail(error);
       throw error.details === undefined ? decisionRefused(error) : error;
     } finally {
       this.#locks.recordEnd(header.id, this.#dependencies.type.host.now());
-      this.#drop(header.id, "it has ended");
+      this.#abortUnprepared(header.id, "it has ended");
     }
   }
 
-  #commit(
+  #commitAsDecider(
     branch: Branch,
     header: CallHeader,
     xid: string,
@@ -488,7 +488,9 @@ export class ShardParticipant {
   /** See `DecidingParticipant.decisionOf`. The answer counts once the term is confirmed. */
   #decisionOf(xid: string, aborts: boolean): readonly string[] | "aborted" | undefined {
     const { id, history } = this.#fieldsOf(xid)!;
-    if (aborts) this.#drop(id, "another shard could not wait for its decision any longer");
+    if (aborts) {
+      this.#abortUnprepared(id, "another shard could not wait for its decision any longer");
+    }
     const isIntact = deciderOf(history)?.lineage === lineageOf(this.#termId);
     const decision = this.#store.decisions.get(id);
     if (decision !== undefined) return decision.others;
@@ -515,7 +517,7 @@ export class ShardParticipant {
   }
 
   /** Commits or aborts prepared work, and releases its locks. */
-  #finish(work: PreparedWork | undefined, commit: boolean): void {
+  #finishPrepared(work: PreparedWork | undefined, commit: boolean): void {
     if (work === undefined) return;
     const { counters } = this.#dependencies;
     this.#dependencies.type.host.mark?.("transaction.branchEnding");
@@ -529,7 +531,7 @@ export class ShardParticipant {
   }
 
   /** Aborts a transaction, unless it is prepared. */
-  #drop(id: string, why: string): void {
+  #abortUnprepared(id: string, why: string): void {
     const branch = this.#branches.get(id);
     if (branch === undefined) return;
     this.#branches.delete(id);
@@ -548,7 +550,7 @@ export class ShardParticipant {
     const idOf = (xid: string) => this.#fieldsOf(xid)?.id ?? "";
     const finish = async (xid: string, commit: boolean) => {
       if (!term.isOpen) throw term.notOwner(false);
-      this.#finish(this.#prepared.get(idOf(xid)), commit);
+      this.#finishPrepared(this.#prepared.get(idOf(xid)), commit);
       if (commit) this.#store.forget([idOf(xid)]);
       await term.answer(null);
     };
@@ -566,7 +568,9 @@ export class ShardParticipant {
     this.#recovery = stack;
     stack.use(host.on(peerDown, ({ peer }) => {
       for (const { id, coordinator } of [...this.#branches.values()]) {
-        if (coordinator === peer.id) this.#drop(id, "the link to its coordinator was lost");
+        if (coordinator === peer.id) {
+          this.#abortUnprepared(id, "the link to its coordinator was lost");
+        }
       }
     }));
     if (this.#dependencies.signal.aborted) return;
@@ -579,7 +583,7 @@ export class ShardParticipant {
 }
 
 /** Returns the answer to a `prepare` or `decide` that has succeeded. */
-function success(sent: readonly string[], { metadata }: SessionCallContext): ControlAnswer {
+function successAnswer(sent: readonly string[], { metadata }: SessionCallContext): ControlAnswer {
   return sent.length > 0 && metadata[awaitsDelivery] !== undefined ? sent : true;
 }
 

@@ -1,3 +1,4 @@
+/** The cache of row counts must give right totals, and reread only what has changed. */
 import assert from "node:assert/strict";
 import { CountedRanges } from "./counted_ranges.ts";
 

@@ -1,3 +1,4 @@
+/** Scans within a group of rows: their results, and how many rows they have to read. */
 import assert from "node:assert/strict";
 import { Random } from "../../../../../simulator/random.ts";
 import { openInMemory, type ShardDatabase } from "../database/database.ts";

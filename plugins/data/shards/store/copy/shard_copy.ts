@@ -22,7 +22,7 @@ import {
   type Row,
 } from "@mycnet/protocols/sessions";
 import { type Host, MycnetError, textOf } from "../../../../../core/mod.ts";
-import { groupOfRange, type LiveRow, recordRows, type RowRange } from "../../rows/row_order.ts";
+import { groupOfRange, type LiveRow, recordMark, type RowRange } from "../../rows/row_order.ts";
 import { RowCursor } from "../lsm/block.ts";
 import { CachingReader } from "../memory/caching_reader.ts";
 import { KeyCache } from "../memory/key_cache.ts";
@@ -204,7 +204,7 @@ export class ShardCopy implements Disposable {
     const flushing = this.#flushing?.rows().filter((it) => !this.#dirty.has(it.key)) ?? [];
     let { records } = this.#cached;
     for (const { key, value } of [...flushing, ...this.#dirty.rows()]) {
-      if (!key.startsWith(recordRows[0])) continue;
+      if (!key.startsWith(recordMark)) continue;
       if (value !== undefined) records++;
       if (this.#cached.hasValue(key)) records--;
     }

@@ -1,3 +1,4 @@
+/** One copy of a shard through writes, flushes, restarts and snapshots. */
 import assert from "node:assert/strict";
 import { join } from "node:path";
 import { DatabaseSync } from "node:sqlite";

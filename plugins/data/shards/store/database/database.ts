@@ -115,7 +115,7 @@ export class ShardDatabase implements AsyncDisposable {
     }
   }
 
-  /** Notes damage, and returns an error that has a caller retry on another host. */
+  /** Notes damage, and returns an error that makes the caller retry on another host. */
   damaged(why: string): Error {
     const error = notOwner(`${this.file.path} is damaged: ${why}`, false);
     damageErrors.add(error);

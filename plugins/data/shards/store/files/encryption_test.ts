@@ -1,3 +1,4 @@
+/** Rewriting the database when its state key changes. */
 import assert from "node:assert/strict";
 import { DatabaseSync } from "node:sqlite";
 import type { Sealer } from "../../../../../core/mod.ts";

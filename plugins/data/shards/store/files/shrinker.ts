@@ -1,4 +1,7 @@
-/** Decides when a database shrinks. It has a timer only while rows change, and shortly after. */
+/**
+ * Schedules the passes that return the space of deleted rows. It has a timer only while rows change
+ * and shortly after, so an idle node does no work.
+ */
 import {
   backgroundSlackMs,
   errorFields,
@@ -6,6 +9,7 @@ import {
   withoutCallContext,
 } from "../../../../../core/mod.ts";
 
+/** The pause between two passes, in ms. It doubles after each failure, up to `maxPauseMs`. */
 const pauseMs = 10_000;
 const maxPauseMs = 60 * 60_000;
 

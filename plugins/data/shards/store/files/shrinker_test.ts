@@ -1,3 +1,4 @@
+/** Returning the space of deleted rows, and the schedule of that work. */
 import assert from "node:assert/strict";
 import { join } from "node:path";
 import { DatabaseSync } from "node:sqlite";

@@ -1,3 +1,4 @@
+/** Converting a `sessions.db` of releases 3 and 4, also through crashes and full disks. */
 import assert from "node:assert/strict";
 import { join } from "node:path";
 import { DatabaseSync } from "node:sqlite";

@@ -75,7 +75,8 @@ export class PlainTable {
 
   /** Counts the rows and their bytes, in parts. */
   *sizes(): Generator<{ readonly rows: number; readonly bytes: number }> {
-    for (let after = "";;) {
+    let after = "";
+    while (true) {
       const [{ count, bytes, last }] = this.#sql.all(sql.size, after, stepRows);
       if (last === null || last === after) return;
       yield { rows: Number(count), bytes: Number(bytes) };

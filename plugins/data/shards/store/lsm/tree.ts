@@ -16,11 +16,12 @@ import { type DueRow, dueRows } from "./due_rows.ts";
 import { Partition } from "./partition.ts";
 import type { Sstable, TakeFound } from "./sstable.ts";
 
+const [, endOfRecords] = recordRows;
 /**
  * The starts of the partitions that exist even when they are empty. The second one separates
  * records from other rows, so that records loaded in order always append to their partition.
  */
-const fixedLows: readonly string[] = ["", recordRows[1]];
+const fixedLows: readonly string[] = ["", endOfRecords];
 
 /** The most that is read ahead of a scan in one partition, in bytes. */
 const maxPrefetchBytes = 512 * 1024;

@@ -1,3 +1,4 @@
+/** The key cache must agree with a scan of the rows, and stay within its budget. */
 import assert from "node:assert/strict";
 import fc from "fast-check";
 import { isBelow } from "../../rows/row_order.ts";

@@ -12,6 +12,7 @@ import {
   groupOfRow,
   type LiveRow,
   overlay,
+  recordMark,
   recordRows,
   type RowRange,
   sortable,
@@ -156,7 +157,7 @@ export class Memtable {
   }
 
   #addRecord(key: string): void {
-    if (key.startsWith(recordRows[0])) this.#records!.add(key);
+    if (key.startsWith(recordMark)) this.#records!.add(key);
   }
 
   #addToGroup(key: string): void {

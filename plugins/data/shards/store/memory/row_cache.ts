@@ -10,7 +10,7 @@
 import { hashText, score } from "@mycnet/protocols/balancing";
 import type { Row } from "@mycnet/protocols/sessions";
 import { copyOf } from "../../../../../core/mod.ts";
-import { recordRows } from "../../rows/row_order.ts";
+import { recordMark } from "../../rows/row_order.ts";
 
 const headerBytes = 12;
 /** The positions of the header's fields, in 32-bit words. The owner is the first. */
@@ -29,7 +29,7 @@ const initialBytes = 16 * 1024;
 const growthFactor = 8;
 /** A count of the records looks at no more slots, so that it does not block the event loop. */
 const maxCountedSlots = 512 * 1024;
-const recordMark = recordRows[0].charCodeAt(0);
+const recordMarkUnit = recordMark.charCodeAt(0);
 
 /** Rows by _owner_, a number that stands for a shard's copy, and key. It grows up to a limit. */
 export class RowCache {
@@ -117,7 +117,7 @@ export class RowCache {
       const offset = this.#offsetOf(slot);
       const owner = this.#words[offset / 4];
       const isRecord = this.#words[offset / 4 + keyLengthWord] > 0 &&
-        this.#units[(offset + headerBytes) / 2] === recordMark;
+        this.#units[(offset + headerBytes) / 2] === recordMarkUnit;
       const exists = this.#words[offset / 4 + valueLengthWord] !== absent;
       if (isRecord && exists) counts.set(owner, (counts.get(owner) ?? 0) + weight);
     }

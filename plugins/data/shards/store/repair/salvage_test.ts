@@ -1,3 +1,4 @@
+/** Damage to the database file must be noticed, and the intact rows must be saved. */
 import assert from "node:assert/strict";
 import { join } from "node:path";
 import { DatabaseSync } from "node:sqlite";

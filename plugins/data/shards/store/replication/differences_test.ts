@@ -1,3 +1,4 @@
+/** Replicating large rows as differences from their previous values. */
 import assert from "node:assert/strict";
 import { encode } from "@mycnet/protocols/codec";
 import { encodeChange, recordRow, writeRecord } from "@mycnet/protocols/sessions";

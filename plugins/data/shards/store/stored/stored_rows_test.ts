@@ -1,3 +1,4 @@
+/** Compares the LSM tree with a `Map`, and bounds the work of its reads and merges. */
 import assert from "node:assert/strict";
 import { DatabaseSync } from "node:sqlite";
 import { Random } from "../../../../../simulator/random.ts";
