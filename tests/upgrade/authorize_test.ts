@@ -71,7 +71,8 @@ async function declareSite(): Promise<TestCluster> {
 Deno.test("an older gateway's list of guarded names outlasts a newer server, and a rollback", async () => {
   await using old = await Runtime.of(previousRelease);
   await using cluster = await declareSite();
-  const [a, b] = [cluster.configPath("a"), cluster.configPath("b")];
+  const a = cluster.configPath("a");
+  const b = cluster.configPath("b");
   await using first = old.start("authorize_node.ts", [a, "rule"]);
   await using front = old.start("authorize_node.ts", [b]);
   assert.equal(await outcomeAt(front, "ada"), "answered");

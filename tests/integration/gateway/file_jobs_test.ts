@@ -56,7 +56,8 @@ browserTest(
     const site = await startSite(stack, `${folder}/app.ts`, plugins["public-gateway"]);
     const { cluster, supervisors, url } = site;
     await bundlePage(`${cluster.folder}/site/page.js`);
-    const [page, other] = [stack.use(await browser.newPage()), stack.use(await browser.newPage())];
+    const page = stack.use(await browser.newPage());
+    const other = stack.use(await browser.newPage());
     page.setDefaultTimeout(patienceMs);
     let sockets = 0;
     page.on("websocket", () => sockets++);

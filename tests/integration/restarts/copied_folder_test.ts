@@ -16,7 +16,8 @@ function start(id: string, stateDir: string, more = {}) {
 
 clusterTest("a copy of a running node's folder does not start until the node is gone", async () => {
   await using folder = await tempFolder();
-  const [state, copy] = [`${folder.path}/state`, `${folder.path}/copy`];
+  const state = `${folder.path}/state`;
+  const copy = `${folder.path}/copy`;
   const nodes = ["a", "b"].map((id) => ({ id, type: "sclerotia" }));
   await initCluster({ stateDir: state, cluster: "drill", nodes, host: createHost() });
   await using original = await start("a", state);

@@ -99,7 +99,8 @@ scenario(
 scenario("a call that gets a 401 asks once for a fresh token of its user", once, async (sim) => {
   const { valid, deskAs } = await start(sim);
   const jwtOf = (claims: object) => `a.${btoa(JSON.stringify(claims))}.c`;
-  const [ada, bob] = [jwtOf({ sub: "ada", exp: 2 }), jwtOf({ sub: "bob", exp: 2 })];
+  const ada = jwtOf({ sub: "ada", exp: 2 });
+  const bob = jwtOf({ sub: "bob", exp: 2 });
   valid.add(ada).add(bob);
   let refreshes = 0;
   const refreshingTo = (fresh: string) =>

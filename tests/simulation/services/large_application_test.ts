@@ -21,7 +21,8 @@ const articles = (at: number, version = 1, input = record) =>
 scenario("300 tables and services keep statuses, timeouts and deploy checks", once, async (sim) => {
   const plugins = { static: { seeds: ["a:7000"] }, raft: true };
   const start = async (id: string) => (await sim.node(id, simulatedNode({ plugins }))).value;
-  const [a, b] = [await start("a"), await start("b")];
+  const a = await start("a");
+  const b = await start("b");
   for (let at = 0; at < count; at++) {
     a.host(defineTable(`table${at}`, { state: record, shards: 1 }));
     const definition = articles(at);

@@ -54,7 +54,8 @@ scenario("states beyond the sample block the next host too, until corrected", on
 scenario("a query that would miss the mismatched states fails", once, async (sim) => {
   const indexes = { byBan: { on: ["isBanned"] }, byRank: { on: ["rank"] } };
   const withBan = (isBanned) => item(indexes, { shards: 1, state: z.looseObject({ isBanned }) });
-  const [earlier, strict] = [withBan(z.boolean().optional()), withBan(z.boolean())];
+  const earlier = withBan(z.boolean().optional());
+  const strict = withBan(z.boolean());
   const items = await Items.start(sim, "abc", earlier);
   await items.set("eve", { rank: 1 });
   const canary = items.hosts.find((it) => it !== items.ownerOf(0));
