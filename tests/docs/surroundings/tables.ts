@@ -2,7 +2,6 @@
 import { defineTable } from "@mycnet/runtime";
 import { z } from "zod";
 
-export { isUniqueViolation } from "@mycnet/runtime";
 export const users = defineTable("user", { state: z.object({ email: z.string() }) });
 export const articles = defineTable("article", {
   state: z.object({
