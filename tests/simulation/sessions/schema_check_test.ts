@@ -37,6 +37,15 @@ scenario("a host without the shard blocks before it lets a restart go on", once,
   }
 });
 
+scenario("health does not quote a stored value from the error of migrate", once, async (sim) => {
+  const items = await Items.start(sim, "a", loose);
+  await items.set("eve", { link: "secret" });
+  await items.deploy(withState({}, { stateVersion: 2 }));
+  items.migrate = (state) => ({ link: new URL(state.link).href });
+  await items.deploy(withState({ link: z.string().optional() }, { stateVersion: 2 }));
+  assert.doesNotMatch(items.reasons, /secret/);
+});
+
 scenario("states beyond the sample block the next host too, until corrected", once, async (sim) => {
   const items = await Items.start(sim, "abc", loose);
   await items.fill(600, (at) => ({ rank: at === 300 || at === 599 ? "x" : at }));

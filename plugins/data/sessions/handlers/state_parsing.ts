@@ -29,7 +29,10 @@ export interface Origin {
   readonly state: Uint8Array;
 }
 
-/** Returns a state as it is to be stored. @throws {TypeError} if the schema refuses it. */
+/** A schema has refused a value that the host's own code produced. */
+export class SchemaMismatch extends TypeError {}
+
+/** Returns a state as it is to be stored. @throws {SchemaMismatch} if the schema refuses it. */
 export function parseState(
   definition: SessionDefinition,
   state: unknown,
@@ -76,5 +79,5 @@ function withCarriedFields(
 
 function checkedValue(result: SchemaResult<unknown>, what: string): unknown {
   if (result.issues === undefined) return result.value;
-  throw new TypeError(`${what} does not match its schema: ${formatIssues(result.issues)}`);
+  throw new SchemaMismatch(`${what} does not match its schema: ${formatIssues(result.issues)}`);
 }

@@ -23,6 +23,7 @@ import {
 } from "../../../../core/mod.ts";
 import { tryDecode } from "../../../shared/encoding/decoding.ts";
 import type { SessionType } from "../handlers/session_type.ts";
+import { SchemaMismatch } from "../handlers/state_parsing.ts";
 import { fillDefaults } from "../../../shared/records/state_defaults.ts";
 import type { ListedSession } from "../../shards/requests/requests.ts";
 import type { OpenShards, TypeShards } from "../../shards/requests/type_shards.ts";
@@ -276,8 +277,8 @@ async function firstMismatch(
     if (stateVersion < type.stateVersion) {
       const stored = { key, stateVersion, state: bytes! };
       const outcome = await upToDateState(type, stored).catch((error) => error);
-      // A mismatch is a TypeError. Other errors come from `migrate`, and may quote a stored value.
-      if (outcome instanceof TypeError) return { key, problem: outcome.message, fields: [] };
+      // Other errors come from `migrate`, and may quote a stored value, which health must not show.
+      if (outcome instanceof SchemaMismatch) return { key, problem: outcome.message, fields: [] };
     }
     // A state of another version, or one that cannot be decoded, says nothing about this schema.
     const state = stateVersion === type.stateVersion ? tryDecode(bytes!) : undefined;
