@@ -1,4 +1,4 @@
-/** One WebSocket to a gateway, with its streams. See docs/reference/http-protocol.md. */
+/** One WebSocket to a gateway, with its streams. See plugins/communication/gateways/README.md. */
 import { directOption } from "./loopback.ts";
 import { decode } from "./wire.ts";
 

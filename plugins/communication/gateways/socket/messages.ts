@@ -1,4 +1,4 @@
-/** Reads what clients send over a WebSocket. See docs/reference/http-protocol.md. */
+/** Reads what clients send over a WebSocket. See plugins/communication/gateways/README.md. */
 import { z } from "zod";
 import {
   decodeText,
