@@ -34,11 +34,11 @@ export interface LogHostDependencies {
   readonly budgets: EntryBudgets;
   readonly windows: CopyWindows;
   readonly monitor: HostMonitor;
-  /** See `PlacementContext.handoverWorkMs`. */
+  /** Set during a leave that may still be cancelled: how long work may delay a move, in ms. */
   readonly handoverWorkMs: () => number | undefined;
   /** True once this node stops in order to leave the cluster. */
   readonly isLeavingCluster: () => boolean;
-  /** See `Upgrade.raise`. */
+  /** Starts to raise the cluster's format, which is too old for hosting shards. */
   readonly raiseFormat: () => void;
   /** True if an operator has removed a node from the cluster. */
   readonly isRemoved: (node: string) => boolean;

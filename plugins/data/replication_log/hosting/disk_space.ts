@@ -12,7 +12,7 @@ import { spansMachines } from "../placement/machines.ts";
 import type { Shard } from "../shard/shard.ts";
 
 /**
- * Returns why a shard must not grow, if it must not. See `ShardPrimary.diskShortage`.
+ * Returns why a shard must refuse more data, if it must.
  *
  * One full disk must not stop the cluster. So a shard may grow as long as it could commit without
  * the copies on short hosts, and losing those would not leave all its copies on one machine.
@@ -26,16 +26,16 @@ export function diskShortage(
   const { config } = log.dependencies;
   const nodes = shard.record.members.map((it) => it.node);
   const short = nodes.filter((it) => isDiskShort(log, it));
-  const others = nodes.filter((it) => !short.includes(it));
+  const roomy = nodes.filter((it) => !short.includes(it));
   const datacenters = new Set(
-    log.records.hosts.filter((it) => others.includes(it.node)).map((it) => it.datacenter),
+    log.records.hosts.filter((it) => roomy.includes(it.node)).map((it) => it.datacenter),
   );
   // A host whose disk goes on filling deletes its copy, which must leave two.
   const required = Math.max(2, config.minCopies);
-  const canAnswer = others.length >= required && datacenters.size >= config.minDatacenters;
-  const keepsMachines = spansMachines(log.records.hosts, others) ||
-    !isSecondMachine(log, states, short);
-  if (canAnswer && keepsMachines) return undefined;
+  const canCommit = roomy.length >= required && datacenters.size >= config.minDatacenters;
+  const wouldLoseSecondMachine = !spansMachines(log.records.hosts, roomy) &&
+    isSecondMachine(log, states, short);
+  if (canCommit && !wouldLoseSecondMachine) return undefined;
   return `free disk space is below the reserve on ${short.map((it) => `"${it}"`).join(", ")}`;
 }
 

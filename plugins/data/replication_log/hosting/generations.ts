@@ -5,9 +5,13 @@
  * new one. During a resharding two are open: the one that serves, and the planned one that is being
  * filled.
  *
- * The _defined_ generation has the shards that the program's definition asks for. It has no layout,
- * so its `layoutId` is 0. It opens before the records are known, and closes by itself if they name
- * a later generation. This class opens and closes the generations that resharding has made.
+ * The _defined_ generation has the shards that the program's definition asks for. It opens before
+ * the log's records in the coordination store are known, and closes by itself if they name a later
+ * generation. A generation that resharding has made has a _layout_ instead: its number, and its
+ * number of shards. This class opens and closes those.
+ *
+ * The records may be unknown at a start, or outdated after a restore of the coordination store. So
+ * the node also keeps the layout in a file, and the later of the two layouts counts.
  */
 import {
   errorFields,
@@ -26,8 +30,10 @@ import type { LogRecords } from "../records/records.ts";
 import type { LogHostDependencies } from "./context.ts";
 import type { LogHost } from "./hosted_log.ts";
 
-/** The pause after a write to the records has failed, in ms. */
+/** The pause after each write to the records or to the layout file, in ms. */
 const retryMs = 1000;
+/** The `layoutId` of the defined generation. That of any other is its generation's number. */
+const definedId = 0;
 
 /** What differs between the generations of a log. */
 export type GenerationParts = Pick<
@@ -74,7 +80,7 @@ export class LogGenerations implements HostedLog {
     this.definition = dependencies.definition;
     this.#log = new RateLimitedLogger(dependencies.host);
     this.#knownLayout = dependencies.swept?.layout;
-    this.#serving = this.#start(undefined, (stored) => this.#firstGeneration(stored));
+    this.#serving = this.#start(undefined, (stored) => this.#chooseDefinedGeneration(stored));
     this.#following = dependencies.records.onChange(() => this.#reconcile());
   }
 
@@ -101,17 +107,20 @@ export class LogGenerations implements HostedLog {
     return layoutId(this.#knownLayout) > drop.generation ? this.#knownLayout : drop.layout;
   }
 
-  /** Returns the defined generation to open, or undefined if a layout has replaced it. */
-  async #firstGeneration(stored: number): Promise<number | undefined> {
+  /**
+   * Returns the number of the defined generation, or undefined if a resharding has replaced it.
+   * @param journalled the latest defined generation of which this node has a journal.
+   */
+  async #chooseDefinedGeneration(journalled: number): Promise<number | undefined> {
     const { store, records, swept } = this.#dependencies;
-    const noted = store && await readLayout(store, this.definition.name);
-    this.#storedGeneration = layoutId(noted);
-    if (layoutId(noted) > layoutId(this.#knownLayout)) this.#knownLayout = noted;
-    const defined = [records.drop, swept].filter((it) => it?.layout === undefined);
-    const latest = Math.max(stored, ...defined.map((it) => it?.generation ?? 0));
-    if (layoutId(this.#layout) > latest) return undefined;
-    this.#knownLayout = undefined; // The log has been dropped since.
-    return latest;
+    const inFile = store && await readLayout(store, this.definition.name);
+    this.#storedGeneration = layoutId(inFile);
+    if (layoutId(inFile) > layoutId(this.#knownLayout)) this.#knownLayout = inFile;
+    const withoutLayout = [records.drop, swept].filter((it) => it?.layout === undefined);
+    const latestDefined = Math.max(journalled, ...withoutLayout.map((it) => it?.generation ?? 0));
+    if (layoutId(this.#layout) > latestDefined) return undefined;
+    this.#knownLayout = undefined; // A drop has ended any resharded generation.
+    return latestDefined;
   }
 
   /** Opens the generations that the records name, and closes the resharded ones that have ended. */
@@ -119,19 +128,22 @@ export class LogGenerations implements HostedLog {
     const { records, isClosing } = this.#dependencies;
     if (this.#stopped.signal.aborted || isClosing()) return;
     const layout = this.#layout;
+    const servingId = layoutId(layout);
     const { plan } = records.drop;
     for (const [id, log] of this.#open) {
-      if (id !== 0 && id !== layoutId(layout) && id !== plan?.generation) log.abandon();
+      const hasEnded = id !== definedId && id !== servingId && id !== plan?.generation;
+      if (hasEnded) log.abandon();
     }
-    if (!this.#open.has(layoutId(layout)) && !this.#open.has(0)) {
+    // A defined generation that is over closes by itself, and this method then runs again.
+    if (!this.#open.has(servingId) && !this.#open.has(definedId)) {
       this.#start(layout, () => records.drop.layout ? undefined : records.drop.generation);
     }
-    this.#serving = this.#open.get(layoutId(layout)) ?? this.#serving;
-    const isPlanned = plan !== undefined && plan.generation > layoutId(layout);
+    this.#serving = this.#open.get(servingId) ?? this.#serving;
+    const isPlanned = plan !== undefined && plan.generation > servingId;
     if (isPlanned && !this.#open.has(plan.generation) && !this.#serving.hasOtherDefinition) {
       this.#start(plan, () => undefined);
     }
-    if (this.#open.has(layoutId(layout))) this.#knownLayout = layout;
+    if (this.#open.has(servingId)) this.#knownLayout = layout;
     this.#writeIfDue();
   }
 
@@ -142,7 +154,8 @@ export class LogGenerations implements HostedLog {
   ): LogHost {
     const { definition, records, follow, start, retire } = this.#dependencies;
     const watched = new AbortController();
-    // Writes through `records` need a watch on recoveries. The defined generation runs its own.
+    // `#nextWrite` writes through `records`, which for that must watch for restores of the store.
+    // While the defined generation is open, it runs that watch.
     if (layout !== undefined) records.watchAsWriter(watched.signal);
     const log = start({
       definition: layout === undefined ? definition : withLayout(definition, layout),

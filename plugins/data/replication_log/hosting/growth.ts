@@ -1,9 +1,13 @@
 /**
- * Tells whether a log's copies are what fills a disk that is below its reserve.
+ * Tells whether a log's copies are what fills a disk whose free space has fallen below its reserve.
+ * The node then gives those copies up for a while (offer.ts).
  *
  * The log does not know the size of its shards' states, so it requires two signs together:
  * - The log has received data. That rules out another program or log as the cause.
  * - The free space has fallen. That rules out updates in place.
+ *
+ * For example, with 1600 MB left and two logs, a log is to blame once 400 MB of that are gone and it
+ * has received more than 50 MB.
  */
 import type { Shard } from "../shard/shard.ts";
 import type { LogContext } from "./context.ts";
@@ -28,7 +32,8 @@ export class Growth {
     const { replicator, dependencies: { monitor } } = this.#log;
     if (this.#mostFreeBytes === undefined) return false;
     if (monitor.ownFreeBytes > this.#mostFreeBytes * (1 - lostShare)) return false;
-    return replicator.shards.reduce((sum, it) => sum + it.addedBytes, 0) > this.#allowedBytes;
+    const receivedBytes = replicator.shards.reduce((sum, it) => sum + it.addedBytes, 0);
+    return receivedBytes > this.#allowedBytes;
   }
 
   /** True if a shard's copy has received more than its even share of the log's allowance. */

@@ -1,12 +1,14 @@
 /**
- * One generation of a log, on a node that hosts it.
+ * One generation of a log, on a node that hosts it. A _generation_ is a set of shards with its own
+ * files and records. Dropping or resharding the log starts a new one.
  *
  * `LogHost` wires the parts together, passes messages to them, and derives the log's status for
  * health reports and drains:
  * - `LocalCopies` opens this node's copies, and `Replicator` moves their entries.
  * - A `ShardPlacer` for each shard decides which hosts hold it, and `Planner` schedules the
  *   placers.
- * - `Offer` decides whether this node wants shards, and `Registration` lists it as a host.
+ * - `Offer` decides whether this node wants shards. A slow or full node declines them for a while,
+ *   which is a _hold-down_. `Registration` lists the node as a host.
  * - `Departure` hands the shards over when the node stops.
  */
 import { answersShardProbe, isRunning, type ShardMessage } from "@mycnet/protocols/replication";
@@ -29,7 +31,7 @@ import { type CommitSample, CommitSampler } from "../replication/commit_sampler.
 import { Replicator } from "../replication/replicator.ts";
 import type { Shard } from "../shard/shard.ts";
 import type { LogContext, LogHostDependencies } from "./context.ts";
-import { Departure } from "./departure.ts";
+import { Departure, type DepartureIntent } from "./departure.ts";
 import { diskShortage, isDiskShort } from "./disk_space.ts";
 import { formatProblem } from "./format.ts";
 import { HostStates } from "./host_states.ts";
@@ -171,15 +173,19 @@ export class LogHost implements LogContext {
     return nodes.filter((it) => monitor.answersWithout(it, this.id)).sort();
   }
 
-  /** True until this node has the copies that it should have, and its shards have theirs. */
+  /**
+   * True until this node has the copies that it should have, and its shards have theirs. A rolling
+   * restart waits for that before it stops the next node.
+   */
   get isCatchingUp(): boolean {
     if (this.records.awaitsRaise) return true;
-    // The problem may be a changed definition, which must stop a deploy. Only the records show
-    // that.
+    // A log that does not work here never catches up. The restart waits only for the records, which
+    // show whether the cause is a changed definition. Health then blocks the deploy.
     if (this.problem !== undefined) return !this.records.isLoaded;
     if (!this.#planner.knowsHosts) return true;
     // A drained node does not register again until it has restarted.
     if (!this.#registration.isListed && this.#offer.intent !== "leaving") return true;
+    // Waiting does not help a shard that needs disk space or an operator.
     return this.placers.some((it) => it.isShort && !it.awaitsRoom && !this.#awaitsRepair(it));
   }
 
@@ -267,7 +273,7 @@ export class LogHost implements LogContext {
     return isEphemeral && monitor.stateOf(node, this.id, this.host.now()) === "gone";
   }
 
-  /** See `SurveyedLog.expectsBack`. */
+  /** True if a host may still bring its copies back, so that they do not count as lost. */
   expectsBack(node: string): boolean {
     if (this.records.hosts.some((it) => it.node === node && it.ephemeral)) return false;
     // Asking keeps the host monitored, which shows whether its program still has the log.
@@ -295,7 +301,6 @@ export class LogHost implements LogContext {
     }
   }
 
-  /** See {@linkcode Planner.tick}. */
   tick(hasDiskNews: boolean): void {
     if (this.records.awaitsRaise) this.dependencies.raiseFormat();
     this.#planner.tick(hasDiskNews);
@@ -331,12 +336,12 @@ export class LogHost implements LogContext {
     return false;
   }
 
-  /** See {@linkcode Departure.leave}. */
-  leave(timeoutMs: number, returns: boolean, workMs: number = timeoutMs): Promise<void> {
-    return this.#departure.leave(timeoutMs, returns, workMs);
+  /** Moves the shards away. Running work may postpone the moves for `workMs`. */
+  leave(intent: DepartureIntent, timeoutMs: number, workMs: number = timeoutMs): Promise<void> {
+    return this.#departure.leave(intent, timeoutMs, workMs);
   }
 
-  /** See {@linkcode Departure.cancelMoves}. */
+  /** After `leave`, lets the shards that found no other host accept work again. */
   cancelMoves(): void {
     this.#departure.cancelMoves();
   }
@@ -389,7 +394,7 @@ export class LogHost implements LogContext {
   }
 
   async #close(): Promise<void> {
-    await this.leave(closeMs, true);
+    await this.leave("stopping", closeMs);
     // A shard that no other host could take may still have work to commit.
     if (!this.#stopped.signal.aborted) await Promise.all(this.placers.map((it) => it.finishWork()));
     if (this.dependencies.isLeavingCluster()) await this.#unregister();

@@ -1,4 +1,11 @@
-/** Opens this node's copies of a log, and checks that they are the ones that the records describe. */
+/**
+ * Opens this node's copies of a log, and checks that they are the ones that the log's records in the
+ * coordination store describe. They may differ in two ways:
+ * - The log was dropped or resharded, which starts a new _generation_ of its shards. The copies of
+ *   the old generation are then closed.
+ * - The program defines the log differently than it was created, a _mismatch_. The copies are then
+ *   left untouched, and are not used.
+ */
 import type { ShardRecord } from "@mycnet/protocols/replication";
 import { codeOf, errorFields, partsOf, type ShardState, textOf } from "../../../../core/mod.ts";
 import { latestGeneration } from "../journal/files.ts";
@@ -36,8 +43,8 @@ export class LocalCopies {
 
   /** Describes a definition that differs from the one that the log was created with. */
   get mismatch(): string | undefined {
-    const isSame = isLive(this.#log.records.drop, this.generation);
-    const stored = isSame ? this.#log.records.get(0) : undefined;
+    const isRecorded = isLive(this.#log.records.drop, this.generation);
+    const stored = isRecorded ? this.#log.records.get(0) : undefined;
     return mismatchOf(this.#log.definition, stored) ??
       mismatchOf(this.#log.definition, this.#log.replicator.shards[0].record);
   }
@@ -55,36 +62,36 @@ export class LocalCopies {
 
   /** Opens the journal and the states, and retries while the disk is not available. */
   async open(): Promise<void> {
-    const { shards } = this.#log.replicator;
-    const { storage, layout, chooseGeneration } = this.#log.dependencies;
+    const { host, signal, replicator, definition } = this.#log;
+    const { storage, layout, chooseGeneration, open: openState } = this.#log.dependencies;
+    // A retry keeps what earlier attempts have opened.
     const states: ShardState[] = [];
     let hasJournal = false;
-    while (!this.#log.signal.aborted) {
+    while (!signal.aborted) {
       try {
         // The journal is read without waiting for the records, which rarely name another generation.
         this.generation ??= await chooseGeneration(
-          storage ? await latestGeneration(storage.store, this.#log.definition.name) : 0,
+          storage ? await latestGeneration(storage.store, definition.name) : 0,
         );
         if (this.generation === undefined) return this.abandonGeneration();
-        if (!hasJournal) await this.#log.replicator.open(this.generation, layout !== undefined);
+        if (!hasJournal) await replicator.open(this.generation, layout !== undefined);
         hasJournal = true;
-        while (states.length < shards.length) {
-          states.push(await this.#log.dependencies.open(states.length, this.generation, layout));
+        while (states.length < replicator.shards.length) {
+          states.push(await openState(states.length, this.generation, layout));
         }
         // Under another definition the states would not match, and the copies would count as lost.
-        if (this.mismatch === undefined && !this.#log.signal.aborted) {
-          await this.#log.replicator.attach(states);
-        }
-        break;
+        if (this.mismatch === undefined && !signal.aborted) await replicator.attach(states);
+        return this.#finishOpening();
       } catch (error) {
-        const { remedy = "" } = partsOf(error, "remedy");
-        this.problem = `it cannot be opened: ${textOf(error)}. ${remedy}`.trim();
-        const fields = { log: this.#log.definition.name, ...errorFields(error), remedy };
-        this.#log.logger.say("error", "Could not open the shards of a replication log.", fields);
-        if (!["unavailable", "already_exists"].includes(codeOf(error) ?? "")) return;
-        await this.#log.host.sleep(reopenMs, this.#log.signal).catch(() => {});
+        this.#reportOpenFailure(error);
+        const mayRecover = codeOf(error) === "unavailable" || codeOf(error) === "already_exists";
+        if (!mayRecover) return;
+        await host.sleep(reopenMs, signal).catch(() => {});
       }
     }
+  }
+
+  #finishOpening(): void {
     if (this.#log.signal.aborted) return;
     this.problem = undefined;
     if (this.mismatch !== undefined) return this.logMismatch();
@@ -93,21 +100,31 @@ export class LocalCopies {
     this.#log.planLater();
   }
 
+  #reportOpenFailure(error: unknown): void {
+    const { remedy = "" } = partsOf(error, "remedy");
+    this.problem = `it cannot be opened: ${textOf(error)}. ${remedy}`.trim();
+    const fields = { log: this.#log.definition.name, ...errorFields(error), remedy };
+    this.#log.logger.say("error", "Could not open the shards of a replication log.", fields);
+  }
+
   /** Takes part in a drop, and closes the log if its generation is over. */
   reviewDrop(): void {
-    const { records, signal } = this.#log;
+    const { records, signal, dependencies: { self, layout } } = this.#log;
     const generation = this.generation;
     if (!records.isLoaded || generation === undefined || signal.aborted) return;
     const { drop } = records;
-    // generations.ts closes the generations that resharding has made.
-    if (this.#log.dependencies.layout !== undefined && drop.generation !== generation) return;
+    const isServing = drop.generation === generation;
+    // A resharded generation that does not serve is being filled, or `LogGenerations` closes it.
+    if (layout !== undefined && !isServing) return;
     if (drop.generation > generation) return this.abandonGeneration();
-    if (this.#isAnsweringDrop || (drop.generation === generation && !drop.phase)) return;
+    // Either a drop is in progress, or a restore of the store has undone one.
+    const needsAnswer = drop.phase !== undefined || !isServing;
+    if (!needsAnswer || this.#isAnsweringDrop) return;
     this.#isAnsweringDrop = true;
-    answerDrop(records, { node: this.#log.dependencies.self.node, generation }, signal)
-      .catch((error) => this.#log.logFailedChange(error)).then((goesBack) => {
+    answerDrop(records, { node: self.node, generation }, signal)
+      .catch((error) => this.#log.logFailedChange(error)).then((outcome) => {
         this.#isAnsweringDrop = false;
-        if (goesBack) this.abandonGeneration();
+        if (outcome === "abandon") this.abandonGeneration();
       });
   }
 

@@ -5,7 +5,7 @@
  * therefore takes itself out for a while, as a _hold-down_ does in routing: it reports "stopping"
  * although it keeps running. The hold-down ends early if the other hosts cannot do without it.
  */
-import { HoldDown } from "@mycnet/protocols/replication";
+import { HoldDown, type ShardHost } from "@mycnet/protocols/replication";
 import { hostsWithRoom, isDiskShort, isSecondMachine } from "./disk_space.ts";
 import type { OwnState } from "../hosts/own_status.ts";
 import type { LogContext } from "./context.ts";
@@ -45,32 +45,27 @@ export class Offer {
     const elsewhere = records.hosts.filter((it) => !sharesMachine(self, it));
     const byState = Map.groupBy(elsewhere, (it) => this.#hosts.stateOf(it.node, nowMs));
     const up = byState.get("up") ?? [];
-    if (byState.has("stopping") || up.every((it) => sharesMachine(up[0], it))) return;
+    const isAnotherOut = byState.has("stopping");
+    const areTwoMachinesUp = up.some((it) => !sharesMachine(up[0], it));
+    if (isAnotherOut || !areTwoMachinesUp) return;
     this.holdDown.handleSlowCopy(nowMs);
   }
 
   /** Starts or ends a hold-down, by whether the other hosts can do without this one. */
   reviewHoldDown(): void {
-    const { self, config } = this.#log.dependencies;
+    const { config } = this.#log.dependencies;
     if (config.copies === 1) return; // No other host has the data.
     const nowMs = this.#log.host.now();
     this.growth.review();
     if (this.#isOutgrown()) this.holdDown.handleFullDisk(nowMs);
     const previousReason = this.holdDown.reason;
-    const stateOf = (node: string) => this.#hosts.stateOf(node, nowMs);
-    const others = () => this.#log.records.hosts.values().filter(({ node }) => node !== self.node);
-    const isNeeded = () => {
-      if (this.#isNeededForRoom(nowMs)) return true;
-      const datacenters = new Set<string>();
-      return config.minDatacenters > 1 && !others().some(({ node, datacenter }) => {
-        if (datacenter !== undefined && stateOf(node) === "up") datacenters.add(datacenter);
-        return datacenters.size >= config.minDatacenters;
-      });
-    };
-    const required = Math.max(2, Math.min(config.copies, config.minCopies));
-    this.holdDown.handleTick(nowMs, others().map(({ node }) => stateOf(node)), required, isNeeded);
+    const otherStates = this.#otherHosts().map(({ node }) => this.#hosts.stateOf(node, nowMs));
+    const requiredUp = Math.max(2, Math.min(config.copies, config.minCopies));
+    const isNeeded = () => this.#isNeededForRoom(nowMs) || this.#isNeededForDatacenters(nowMs);
+    this.holdDown.handleTick(nowMs, otherStates, requiredUp, isNeeded);
     const { reason } = this.holdDown;
-    if (reason === undefined || previousReason !== undefined) return;
+    const hasBegun = reason !== undefined && previousReason === undefined;
+    if (!hasBegun) return;
     const fields = { log: this.#log.definition.name, reason };
     this.#log.logger.say(
       "warn",
@@ -87,17 +82,42 @@ export class Offer {
     const { dependencies: { self, config, monitor } } = this.#log;
     if (!monitor.isOwnDiskNearlyFull || !isDiskShort(this.#log, self.node)) return false;
     if (!this.growth.isFillingDisk) return false;
+    // Without this node, all copies would be on one machine.
     if (isSecondMachine(this.#log, this.#hosts, [self.node])) return false;
     return hostsWithRoom(this.#log, this.#hosts).length >= Math.max(2, config.minCopies);
   }
 
-  /** True if some shard could stop growing without this node's copy, which is worse than a slow one. */
+  /** Lazy, because reading a host's state starts to monitor that host. */
+  #otherHosts(): IteratorObject<ShardHost> {
+    const { records, dependencies: { self } } = this.#log;
+    return records.hosts.values().filter(({ node }) => node !== self.node);
+  }
+
+  /** True if the other hosts that are up span too few datacenters for shards to commit. */
+  #isNeededForDatacenters(nowMs: number): boolean {
+    const { minDatacenters } = this.#log.dependencies.config;
+    if (minDatacenters <= 1) return false;
+    const datacenters = new Set<string>();
+    for (const { node, datacenter } of this.#otherHosts()) {
+      if (datacenter === undefined || this.#hosts.stateOf(node, nowMs) !== "up") continue;
+      datacenters.add(datacenter);
+      if (datacenters.size >= minDatacenters) return false;
+    }
+    return true;
+  }
+
+  /**
+   * True if some shard could stop growing without this node's copy, which is worse than a slow one.
+   * A shard grows only while `minCopies` of its copies are on hosts that have disk space.
+   */
   #isNeededForRoom(nowMs: number): boolean {
     const { records, dependencies: { self, config } } = this.#log;
     if (isDiskShort(this.#log, self.node)) return false;
     const short = records.hosts.filter(({ node }) =>
       isDiskShort(this.#log, node) && this.#hosts.stateOf(node, nowMs) === "up"
     );
-    return short.length > 0 && config.copies - 1 - short.length < config.minCopies;
+    // At worst, a shard has a copy on this node and on every host that is short of space.
+    const otherCopiesWithRoom = config.copies - 1 - short.length;
+    return short.length > 0 && otherCopiesWithRoom < config.minCopies;
   }
 }

@@ -1,7 +1,7 @@
 /**
  * Decides when each shard of a log gets a placement step.
  *
- * A _step_ (placement/placer.ts) compares a shard's record with the states of the hosts, and starts
+ * In a _step_, a shard's _placer_ compares its record with the states of the hosts, and starts
  * at most one change. A _plan_ is one round of steps. Stepping every shard at every tick would be
  * most of an idle host's work, so a plan skips the shards whose inputs are unchanged. When all
  * shards are _at rest_, with nothing to do or wait for, the log _sleeps_ and skips most ticks.
@@ -65,16 +65,21 @@ export class Planner {
    */
   tick(hasDiskNews: boolean): void {
     this.#ticks++;
-    if (this.#isAsleep && this.#ticks % sleepTicks !== 0 && !hasDiskNews) return;
+    const needsTick = !this.#isAsleep || this.#ticks % sleepTicks === 0 || hasDiskNews;
+    if (!needsTick) return;
     this.#copies.reviewDrop();
     if (!this.#copies.isOpen) return;
     this.#log.replicator.tick();
     const nowMs = this.#log.host.now();
     if (this.#log.replicator.takeSlowness()) this.#handleSlowDisk(nowMs);
-    const areHostsUnchanged = this.#ticks % fullPlanTicks !== 0 && this.#hosts.areUnchanged(nowMs);
-    if (areHostsUnchanged && this.#isAsleep && this.#hosts.wereAllUp) return;
+    const needsFullPlan = this.#ticks % fullPlanTicks === 0 || !this.#hosts.areUnchanged(nowMs);
+    if (!needsFullPlan && this.#isAsleep && this.#hosts.wereAllUp) return;
     this.#offer.reviewHoldDown();
-    this.#wakeShards(areHostsUnchanged);
+    if (needsFullPlan) this.#invalidateSteps();
+    for (const { schedule, shard } of this.#log.placers) {
+      const isStepDue = schedule.handleTick();
+      if (isStepDue) this.#stepped.delete(shard.number);
+    }
     this.#plan(true);
     this.#isAtRest = this.#log.state === "up" && this.#registration.isListed &&
       this.#log.placers.every((it) => it.schedule.isAtRest);
@@ -140,22 +145,24 @@ export class Planner {
     const minCopies = Math.min(copies, config.minCopies);
     const isWorking = this.#log.state !== undefined;
     if (formatProblem(records) === undefined) replicator.useFormat(records.format);
-    const isEmpty = records.get(0) === undefined;
+    const isNewLog = records.get(0) === undefined;
     this.#noteInputs([
       this.#log.state,
       records.hosts,
       records.recovery,
       records.format,
-      isEmpty,
+      isNewLog,
       copies,
       minCopies,
       minDatacenters,
     ]);
     this.#hosts.rankings().forEach((ranked, shard) => {
       const record = records.get(shard);
-      if (this.#stepped.get(shard) === record && this.#stepped.has(shard)) return;
+      const isUnchanged = this.#stepped.has(shard) && this.#stepped.get(shard) === record;
+      if (isUnchanged) return;
       this.#stepped.set(shard, record);
-      if (isEmpty && placers[shard].awaitsFirstShard) return;
+      // Shard 0 is created first, since its record fixes the number of shards.
+      if (isNewLog && placers[shard].awaitsFirstShard) return;
       const view = { self: self.node, ranked, copies, minCopies, minDatacenters, stateOf };
       placers[shard].refresh(view satisfies PlacementView);
       if (isWorking || this.#isNeededToRead(shard)) placers[shard].step(view, nowMs, isTick);
@@ -181,17 +188,6 @@ export class Planner {
       formatProblem(this.#log.records) === undefined;
     const isNamed = this.#log.records.owner(shard) === this.#log.dependencies.self.node;
     return isFull && isNamed && this.#log.replicator.shards[shard].primary === undefined;
-  }
-
-  /**
-   * Chooses the shards for a tick's steps. Steps for all would be most of an idle host's work, and
-   * their garbage would keep V8 from shrinking the heap.
-   */
-  #wakeShards(areHostsUnchanged: boolean): void {
-    if (!areHostsUnchanged) this.#invalidateSteps();
-    for (const placer of this.#log.placers) {
-      if (placer.schedule.handleTick()) this.#stepped.delete(placer.shard.number);
-    }
   }
 
   /** Gives every shard a step in the next plan. */

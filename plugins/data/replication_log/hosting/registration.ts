@@ -25,11 +25,8 @@ const bootId = /^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$/;
 export class Registration {
   readonly #log: LogContext;
   readonly #hosts: HostStates;
-  /**
-   * "joined" once the records have listed this node. Only before that does it update its
-   * neighbours.
-   */
-  #phase: "joining" | "joined" = "joining";
+  /** True once the records have listed this node. */
+  #hasJoined = false;
   /** Set from the start of a change until the watch has had time to show it. */
   #change: Promise<void> | undefined;
 
@@ -58,15 +55,18 @@ export class Registration {
 
   /** Adds this node to the hosts, or updates its place, unless it is listed. */
   addSelf(): void {
-    const { isListed } = this;
-    if (isListed) this.#phase = "joined";
-    if (isListed || this.#change !== undefined) return;
-    const others = this.#phase === "joining" ? this.#rebootedNeighbours() : [];
+    if (this.isListed) {
+      this.#hasJoined = true;
+      return;
+    }
+    if (this.#change !== undefined) return;
+    const neighbours = this.#hasJoined ? [] : this.#rebootedNeighbours();
+    // A neighbour's link shows its machine, which may disprove the reboot, so wait for the links.
     // Reading a host's state starts its failure timeout, so all are read, not just the first.
-    const awaited = others.filter((it) => this.#mayStillAnswer(it.node));
+    const awaited = neighbours.filter((it) => this.#mayStillAnswer(it.node));
     if (awaited.length > 0) return;
     const { node, ...place } = this.#log.dependencies.self;
-    this.#trackChange(this.#log.records.setHost(node, place, this.#log.signal, others));
+    this.#trackChange(this.#log.records.setHost(node, place, this.#log.signal, neighbours));
   }
 
   /** Removes this node from the hosts. It never rejects. */
@@ -78,18 +78,22 @@ export class Registration {
     );
   }
 
-  /** Removes one host that has been gone for long and holds no copy. */
+  /**
+   * Removes one host that has been gone for long and holds no copy. To share that work out, a node
+   * considers only the hosts that rank first for a shard that it leads in their place.
+   */
   removeGoneHost(stateOf: (node: string) => HostState): void {
     if (this.#change !== undefined || !this.#hosts.wasAnyGone) return;
-    const { placers, records, signal, dependencies } = this.#log;
-    // Only a working primary removes hosts, since a node that is cut off sees all others gone.
-    const gone = placers.filter((it) => it.shard.primary && it.health.problem === undefined)
-      .map(({ shard }) => this.#hosts.rankings()[shard.number][0].node)
-      // An outdated host that runs would only register again.
-      .filter((it) => !(this.#hosts.isOutdated(it) && dependencies.channel.isLinked(it)))
-      .find((it) =>
-        stateOf(it) === "gone" && !this.#holdsCopy(it) && !this.#isLastSpare(it, stateOf)
-      );
+    const { placers, records, signal, dependencies: { channel } } = this.#log;
+    // The shard must be working, since a node that is cut off sees all others gone.
+    const led = placers.filter((it) => it.shard.primary && it.health.problem === undefined);
+    const firstRanked = led.map(({ shard }) => this.#hosts.rankings()[shard.number][0].node);
+    // A host whose release is too old counts as gone, even while it runs.
+    const wouldRegisterAgain = (node: string) =>
+      this.#hosts.isOutdated(node) && channel.isLinked(node);
+    const isRemovable = (node: string) =>
+      stateOf(node) === "gone" && !this.#holdsCopy(node) && !this.#isLastSpare(node, stateOf);
+    const gone = firstRanked.filter((it) => !wouldRegisterAgain(it)).find(isRemovable);
     if (gone !== undefined) this.#trackChange(records.setHost(gone, undefined, signal));
   }
 
@@ -129,8 +133,8 @@ export class Registration {
   }
 
   /**
-   * True if a gone host is the log's last spare. It stays listed, so that a rolling restart can
-   * tell a log with a host down from one that has fewer hosts.
+   * True if a gone host is the log's last _spare_: without it, no other host could stop without
+   * pausing the shards. It stays listed, so that a rolling restart waits for its return.
    */
   #isLastSpare(node: string, stateOf: (node: string) => HostState): boolean {
     const { records, dependencies: { config } } = this.#log;

@@ -59,11 +59,16 @@ export class SlowCopies {
     return slow;
   }
 
+  /**
+   * A copy is judged by its _excess_: its delay beyond the network distance. For example, a host
+   * that is 40 ms away and answers after 200 ms has an excess of 160 ms. It is late unless a peer's
+   * excess is above 40 ms. A distant host may also take twice its distance.
+   */
   #isLate(copy: CopyDelay, peers: readonly CopyDelay[]): boolean {
     const distanceOf = (it: CopyDelay) => this.#histories.get(it.host)!.distanceMs;
     const excessOf = (it: CopyDelay) => it.delayMs - distanceOf(it);
-    const usualMs = Math.max(...peers.map(excessOf));
-    return excessOf(copy) >= Math.max(minLateMs, distanceOf(copy), lateFactor * usualMs);
+    const slowestPeerMs = Math.max(...peers.map(excessOf));
+    return excessOf(copy) >= Math.max(minLateMs, distanceOf(copy), lateFactor * slowestPeerMs);
   }
 }
 

@@ -4,7 +4,10 @@
  *
  * A node pings only the hosts whose state placement has recently asked for. A host is down for a
  * log once it is silent for `failureTimeout`, a dial to it has failed, or it no longer lists the
- * log. Only the silence of _watched_ hosts is timed (see ping_schedule.ts).
+ * log. A host that is down is "away" at first, and "gone" after `replaceAfter`.
+ *
+ * To keep idle traffic low, a node times the silence of only a few _watched_ hosts: its neighbours
+ * on a ring, those that its work depends on, and those that are overdue or reported as silent.
  *
  * The messages are:
  * - A _status_ (own_status.ts), which lists the sender's working logs. With `ping`, it asks for a
@@ -88,7 +91,7 @@ export interface MonitorDependencies {
   readonly changed: (log?: string) => void;
   /** Called when another host has found this node's copies of a log slow. */
   readonly reportedSlow: (log: string) => void;
-  /** See `JointStop.answer`. */
+  /** Returns the answer to a request, which says whether this node is stopping and has work. */
   readonly answer: () => Uint8Array;
 }
 
@@ -128,7 +131,7 @@ export class HostMonitor implements Disposable {
   /** Returns a host's state for a log, and keeps tracking that host. */
   stateOf(node: string, log: string, nowMs: number): HostState {
     const tracked = this.#track(node, nowMs);
-    const isNew = nowMs - tracked.askedMs > interestMs;
+    const isNew = !isOfInterest(tracked, nowMs);
     tracked.askedMs = nowMs;
     if (isNew) {
       tracked.watchedSinceMs = nowMs;
@@ -241,21 +244,22 @@ export class HostMonitor implements Disposable {
     if (this.#isBelowReserve() !== this.#status.isDiskShort) this.announce();
     this.#isNearlyFull = this.#status.isDiskShort && isNearlyFull(this.#dependencies.disk);
     if (this.#status.isDiskShort) this.#freeBytes = this.#dependencies.disk?.freeBytes?.() ?? 0;
+    // Even a host that is not watched pings every `rareTicks`.
     const overdueMs = (rareTicks + 2) * periodMs;
-    const pinged: [string, Tracked][] = [];
+    const pinged: { node: string; tracked: Tracked }[] = [];
     for (const [node, tracked] of this.#tracked) {
       tracked.heardMs = Math.min(nowMs, tracked.heardMs + stalledMs);
       tracked.watchedSinceMs += stalledMs;
-      if (nowMs - tracked.askedMs - stalledMs <= interestMs) pinged.push([node, tracked]);
+      if (isOfInterest(tracked, nowMs - stalledMs)) pinged.push({ node, tracked });
       else if (nowMs - tracked.heardMs > Math.max(overdueMs, config.failureTimeout)) {
         this.#tracked.delete(node);
       }
     }
     if (pinged.length === 0) return;
-    const running = pinged.filter(([, it]) => !it.isDown && hasAnswered(it));
-    this.#schedule.tick(running.map(([node, it]) => ({ node, logs: it.logs! })));
+    const running = pinged.filter(({ tracked }) => !tracked.isDown && hasAnswered(tracked));
+    this.#schedule.tick(running.map(({ node, tracked }) => ({ node, logs: tracked.logs! })));
     const ping = this.#status.periodicPing();
-    for (const [node, tracked] of pinged) {
+    for (const { node, tracked } of pinged) {
       if (nowMs - tracked.heardMs > overdueMs) this.#schedule.watch(node);
       if (this.#schedule.isDue(node)) this.#send(node, ping);
       if (this.#schedule.isWatched(node)) this.#checkSilence(node, tracked, periodMs);
@@ -278,9 +282,8 @@ export class HostMonitor implements Disposable {
     if (nowMs - tracked.heardMs > 1.5 * periodMs && hasAnswered(tracked)) this.#askForStatus(node);
     const silentMs = nowMs - Math.max(tracked.heardMs, tracked.watchedSinceMs);
     const isOverdue = silentMs > failureTimeout / 2;
-    const isNews = isOverdue && !tracked.isReported && hasAnswered(tracked) &&
-      tracked.logs!.size > 0;
-    if (isNews && this.#schedule.isNeighbour(node)) {
+    const hostsLogs = (tracked.logs?.size ?? 0) > 0;
+    if (isOverdue && !tracked.isReported && hostsLogs && this.#schedule.isNeighbour(node)) {
       for (const other of this.#schedule.audience) this.#send(other, encode({ silent: node }));
     }
     tracked.isReported = isOverdue;
@@ -360,9 +363,7 @@ export class HostMonitor implements Disposable {
     }
     tracked.heardMs = host.now();
     // A host that this node pings hears from it anyway.
-    if (tracked.heardMs - tracked.askedMs > interestMs) {
-      this.#send(node, this.#status.encode(false));
-    }
+    if (!isOfInterest(tracked, tracked.heardMs)) this.#send(node, this.#status.encode(false));
     return true;
   }
 
@@ -376,9 +377,9 @@ export class HostMonitor implements Disposable {
       return;
     }
     const tracked = this.#track(peer.id, nowMs);
-    const hasChanged = tracked.isDown || tracked.release !== release ||
-      tracked.isDiskShort !== isDiskShort;
-    const before = hasChanged ? undefined : tracked.logs;
+    const affectsAllLogs = tracked.isDown || !hasAnswered(tracked) ||
+      tracked.release !== release || tracked.isDiskShort !== isDiskShort;
+    const before = tracked.logs;
     const after = new Map(logs.filter(([name]) => !policy.refusal(peer, "host", logOf(name))));
     tracked.heardMs = nowMs;
     tracked.isDown = false;
@@ -390,13 +391,18 @@ export class HostMonitor implements Disposable {
     tracked.lastPing = ping ? { checksum, policy: policy.revision } : undefined;
     const names = new Set([...before?.keys() ?? [], ...after.keys()]);
     const differing = [...names].filter((name) => before?.get(name) !== after.get(name));
-    const isNews = before === undefined || differing.length > 0;
-    if (ping && (isNews || nowMs - tracked.askedMs > interestMs)) {
+    const isNews = affectsAllLogs || differing.length > 0;
+    if (ping && (isNews || !isOfInterest(tracked, nowMs))) {
       this.#send(peer.id, this.#status.encode(false));
     }
-    if (before === undefined) changed();
+    if (affectsAllLogs) changed();
     else differing.forEach((name) => changed(name));
   }
+}
+
+/** True if placement has recently asked for a host's state, so that this node pings it. */
+function isOfInterest({ askedMs }: Tracked, nowMs: number): boolean {
+  return nowMs - askedMs <= interestMs;
 }
 
 function hasAnswered({ logs }: Tracked): boolean {

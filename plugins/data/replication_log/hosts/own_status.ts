@@ -17,7 +17,7 @@ export interface ReportedLog {
   /** Undefined while the log does not work. */
   readonly announced: OwnState | undefined;
   readonly definition: { readonly version: number };
-  /** See `ReadableState.readOptions`. It is settled before the log is announced. */
+  /** The host's options that affect reads. They are settled before the log is announced. */
   readonly readOptions: string;
 }
 
@@ -60,12 +60,9 @@ export class OwnStatus {
     const versions: number[] = [];
     for (const it of this.#hosted.values()) versions.push(it.definition.version);
     const last = this.#periodic;
-    if (
-      last?.versions.length === versions.length &&
-      last.versions.every((it, at) => it === versions[at])
-    ) {
-      return last.body;
-    }
+    const isUnchanged = last?.versions.length === versions.length &&
+      last.versions.every((it, at) => it === versions[at]);
+    if (isUnchanged) return last.body;
     const whole = this.encode(true);
     const isTooLong = whole.length > maxPingBytes;
     this.#periodic = { body: isTooLong ? encode({ checksum: crc32(whole) }) : whole, versions };

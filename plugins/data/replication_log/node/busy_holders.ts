@@ -46,14 +46,16 @@ export class BusyHolders implements Holder {
   hasWork(): boolean {
     // Every holder is asked, because one may remember what it sees for its later answers.
     const answers = this.#holders.entries().map((it) =>
-      this.#isTrue(it) && this.#hasTime(it.value)
+      this.#callHolder(it, "isBusy") && this.#hasTime(it.value)
     );
     return answers.includes(true);
   }
 
-  /** True if any holder is needed. See `Holder.isNeeded`. */
+  /** True if any holder says that other nodes' work needs this node. */
   isNeeded(): boolean {
-    return this.#holders.entries().some((it) => it.value !== this && this.#isTrue(it, "isNeeded"));
+    return this.#holders.entries().some((it) =>
+      it.value !== this && this.#callHolder(it, "isNeeded")
+    );
   }
 
   /** True if a busy holder is still within its own timeout, which is longer than the node's. */
@@ -63,20 +65,20 @@ export class BusyHolders implements Holder {
     return this.#holders.entries().some((it) => {
       const { stage = "data", drainTimeoutMs = 0 } = it.value;
       const isLong = stage !== "data" && drainTimeoutMs > drain.workMs;
-      return isLong && this.#hasTime(it.value) && this.#isTrue(it);
+      return isLong && this.#hasTime(it.value) && this.#callHolder(it, "isBusy");
     });
   }
 
   /** Calls one of a holder's two methods. One that is absent or throws counts as false. */
-  #isTrue(
+  #callHolder(
     { plugin, value: holder }: LiveEntry<Holder>,
-    question: "isBusy" | "isNeeded" = "isBusy",
+    method: "isBusy" | "isNeeded",
   ): boolean {
     try {
-      return holder[question]?.() === true;
+      return holder[method]?.() === true;
     } catch (error) {
       const fields = { plugin, reason: textOf(error) };
-      this.#log.say("warn", `A plugin's ${question} failed, so it counts as idle`, fields, plugin);
+      this.#log.say("warn", `A plugin's ${method} failed, so it counts as idle`, fields, plugin);
       return false;
     }
   }

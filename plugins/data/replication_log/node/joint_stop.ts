@@ -44,7 +44,9 @@ const reportSchema = z.lazy(() =>
   z.object({
     isStopping: z.boolean(),
     hasWork: z.boolean(),
+    /** True if some work has a timeout of its own, which is longer than the drain's. */
     hasLongWork: z.boolean().optional(),
+    /** True while the node finishes its HTTP requests. Its drain starts only after that. */
     isClosingPorts: z.boolean().optional(),
   })
 );
@@ -89,37 +91,38 @@ export class JointStop implements Disposable {
     }));
   }
 
-  /** Returns the answer to another node's question. */
-  answer(): StopReport {
-    return this.#ownReport();
-  }
-
-  /** See `stayHooks`. */
+  /**
+   * Resolves when this node may stop: when no node has work, when that work does not need this
+   * node, or at a deadline.
+   * @param workMs how long a drain lets running work finish.
+   * @param moved resolves once this node has handed its data over. Until then it stays for any work.
+   */
   async stay(workMs: number, moved: Promise<unknown>): Promise<void> {
-    const { host, identity, hosted } = this.#dependencies;
+    const { host, identity, hosted, busy } = this.#dependencies;
     if (this.#phase === "running") this.#phase = "stopping";
-    if (identity.self.type !== "sclerotia" && hosted.size === 0 && !this.#hasNeededHolder) return;
+    if (identity.self.type !== "sclerotia" && hosted.size === 0 && !busy.isNeeded()) return;
     const sinceMs = host.now();
-    const limitMs = workMs + signalSpreadMs + handBackMs;
-    let untilMs = sinceMs + limitMs;
+    // Another node may get its signal later, let its work run, and then hand its jobs back.
+    const drainMs = signalSpreadMs + workMs + handBackMs;
+    let deadlineMs = sinceMs + drainMs;
     let hasMoved = false;
     const finished = moved.then(() => void (hasMoved = true));
-    while (host.now() < untilMs && !this.#owned.disposed) {
-      const own = this.#ownReport();
+    while (host.now() < deadlineMs && !this.#owned.disposed) {
+      // Work of this node counts if it ran at the start or at the end of the round.
+      const ownBefore = this.ownReport();
       await this.#refreshReports();
-      const busy = [own, this.#ownReport(), ...this.#reports.values()].filter((it) => it.hasWork);
-      if (busy.length === 0) return;
+      const reports = [ownBefore, this.ownReport(), ...this.#reports.values()];
+      const working = reports.filter((it) => it.hasWork);
+      if (working.length === 0) return;
       const extendFromMs = Math.min(host.now(), sinceMs + maxClosingMs);
-      // A node that is still closing its ports has not started its drain, so the limit restarts.
-      if (busy.some((it) => it.isClosingPorts)) untilMs = extendFromMs + limitMs;
-      if (busy.some((it) => it.hasLongWork)) untilMs = Math.max(untilMs, extendFromMs + handBackMs);
+      if (working.some((it) => it.isClosingPorts)) deadlineMs = extendFromMs + drainMs;
+      if (working.some((it) => it.hasLongWork)) {
+        deadlineMs = Math.max(deadlineMs, extendFromMs + handBackMs);
+      }
       for (const log of hosted.values()) log.cancelMoves();
       if (!hasMoved) await raceTimeout(host, pollMs, finished, () => {});
       if (!hasMoved) continue;
-      // Only wait for nodes that stop too, or may be about to. Others start new work forever.
-      const mayGetSignal = host.now() - Math.max(sinceMs, this.#silenceMs) < signalSpreadMs;
-      const mayEnd = mayGetSignal || busy.some((it) => it.isStopping);
-      if (!mayEnd || !this.#isNeeded()) return;
+      if (!this.#mayStopToo(working, sinceMs) || !this.#isNeeded()) return;
       await host.sleep(pollMs);
     }
   }
@@ -128,7 +131,8 @@ export class JointStop implements Disposable {
     this.#owned.dispose();
   }
 
-  #ownReport(): StopReport {
+  /** Returns the report with which this node answers the others. */
+  ownReport(): StopReport {
     const { busy } = this.#dependencies;
     const hasWork = busy.hasWork();
     if (this.#phase === "closingPorts") {
@@ -138,14 +142,22 @@ export class JointStop implements Disposable {
     return busy.hasLongWork() ? { ...report, hasLongWork: true } : report;
   }
 
-  get #hasNeededHolder(): boolean {
-    return this.#dependencies.busy.isNeeded();
+  /**
+   * True if a working node is stopping, or may be about to get its signal. A node that keeps
+   * running starts new work forever, so waiting for it would be useless.
+   */
+  #mayStopToo(working: readonly StopReport[], sinceMs: number): boolean {
+    const waitedMs = this.#dependencies.host.now() - Math.max(sinceMs, this.#silenceMs);
+    return waitedMs < signalSpreadMs || working.some((it) => it.isStopping);
   }
 
-  /** True if a shard or a holder needs this node, or if it is not the only full node that stops. */
+  /**
+   * True if a plugin needs this node, or a shard cannot commit without it. A full node is also
+   * needed for the Raft quorum if another one is stopping or has just gone.
+   */
   #isNeeded(): boolean {
-    if (this.#hasNeededHolder) return true;
-    const { host, identity, peers, hosted } = this.#dependencies;
+    const { host, identity, peers, hosted, busy } = this.#dependencies;
+    if (busy.isNeeded()) return true;
     const placers = hosted.values().flatMap((it) => it.placers);
     if (placers.some((it) => it.dependence !== undefined)) return true;
     if (identity.self.type !== "sclerotia") return false;

@@ -4,6 +4,8 @@
  * `Logs` owns what they share: the channel to other hosts, the failure detector, the journal, flow
  * control and the periodic tick. It routes incoming batches to their logs, and is the entry point
  * for operators' commands on any log.
+ *
+ * A log usually has one open _generation_, its set of shards. During a resharding it has two.
  */
 import { encode } from "@mycnet/protocols/codec";
 import { isAssembled } from "@mycnet/protocols/frame";
@@ -59,6 +61,7 @@ import { continueFromSurvivors, surveyCopies } from "../commands/survey.ts";
 import { type EntryBudgets, entryBudgets } from "../flow_control/entry_budget.ts";
 import { CopyWindows } from "../flow_control/window.ts";
 import type { LogHostDependencies } from "../hosting/context.ts";
+import type { DepartureIntent } from "../hosting/departure.ts";
 import { type GenerationParts, LogGenerations } from "../hosting/generations.ts";
 import { LogHost } from "../hosting/hosted_log.ts";
 import { batchType, Channel } from "../hosts/channel.ts";
@@ -110,7 +113,6 @@ export interface LogsDependencies {
   readonly busy: BusyHolders;
   readonly store: Store | undefined;
   readonly disk: (Disk & Pick<Databases, "unavailable">) | undefined;
-  /** See `Settings.memoryLimitBytes`. */
   readonly memoryLimitBytes: number | undefined;
 }
 
@@ -140,14 +142,15 @@ export class Logs implements AsyncDisposable {
   readonly #sweeper: Sweeper;
   #hostedShards = 0;
   #isClosing = false;
-  /** Set during a leave that may still be cancelled. See `PlacementContext.handoverWorkMs`. */
+  /** Set during a leave that may still be cancelled: how long work may delay a move, in ms. */
   #handoverWorkMs: number | undefined;
   /** The settings that placement depends on, as of the last tick. */
   #lastSettings = "";
   /** The state of the shared journal at the last tick. */
   #lastDiskState = "";
   #ticks: Disposable | undefined;
-  #drain: { readonly returns: boolean } | undefined;
+  /** Set once the node stops or drains. A generation that opens later departs at once. */
+  #departure: DepartureIntent | undefined;
 
   constructor(dependencies: LogsDependencies) {
     this.#dependencies = dependencies;
@@ -176,7 +179,7 @@ export class Logs implements AsyncDisposable {
       new JointStop({ ...dependencies, channel, hosted: this.hosted }),
     );
     this.transfers = new TransferWatch({ host, peers, channel, hosted: this.hosted });
-    const answer = () => encode({ ...this.jointStop.answer(), transfers: this.transfers.own() });
+    const answer = () => encode({ ...this.jointStop.ownReport(), transfers: this.transfers.own() });
     const monitor = new HostMonitor({
       host,
       self: dependencies.identity.self.id,
@@ -210,12 +213,12 @@ export class Logs implements AsyncDisposable {
       this.hosted.values().every((it) => it.records.hosts.length <= 1);
   }
 
-  /** See `Sweeper.retained`. */
+  /** The logs that this node no longer hosts, but of which it still has an in-sync copy. */
   get retained(): string[] {
     return this.#sweeper.retained;
   }
 
-  /** See `Sweeper.unhosted`. */
+  /** The logs that this node no longer hosts, although it is still the primary of a shard. */
   get unhosted(): string[] {
     return this.#sweeper.unhosted;
   }
@@ -297,16 +300,19 @@ export class Logs implements AsyncDisposable {
     };
   }
 
-  /** Moves this node's shards to other hosts. */
+  /**
+   * Moves this node's shards to other hosts. A stop or a drain waits for that here. A leave only
+   * starts the moves: it may be cancelled, and its caller waits until the node holds nothing.
+   */
   async handOver({ operation, timeoutMs, workMs, signal }: Handover): Promise<void> {
     if (operation === "leave") {
       signal.addEventListener("abort", () => this.#setHandover(undefined));
       void this.transfers.follow(anySignal(signal, this.#stopped.signal));
       return this.#setHandover(workMs);
     }
-    const returns = operation === "stop";
-    this.#drain = { returns };
-    await Promise.all([...this.hosted.values()].map((it) => it.leave(timeoutMs, returns, workMs)));
+    const intent = operation === "stop" ? "stopping" : "leaving";
+    this.#departure = intent;
+    await Promise.all([...this.hosted.values()].map((it) => it.leave(intent, timeoutMs, workMs)));
   }
 
   #setHandover(workMs: number | undefined): void {
@@ -395,7 +401,7 @@ export class Logs implements AsyncDisposable {
     });
     this.hosted.set(log.id, log);
     this.#hostedShards += log.placers.length;
-    if (this.#drain !== undefined) void log.leave(0, this.#drain.returns);
+    if (this.#departure !== undefined) void log.leave(this.#departure, 0);
     this.#startTicks();
     return log;
   }
@@ -443,6 +449,7 @@ export class Logs implements AsyncDisposable {
   }
 
   #receive(link: PeerLink, route: string, body: Uint8Array): void {
+    // A message without a route has the batches of several logs.
     const batches = route === "" ? splitHostBatch(body) : [[route, body] as const];
     let isHeard = false;
     for (const [log, batch] of batches) {
@@ -456,6 +463,7 @@ export class Logs implements AsyncDisposable {
   #receiveBatch({ peer }: PeerLink, route: string, body: Uint8Array): boolean {
     const { log: name, generation } = parseGenerationName(route);
     const { policy } = this.#dependencies;
+    // Only a generation that resharding has made has its number in its id.
     const log = this.hosted.get(route) ?? this.hosted.get(name);
     if (log === undefined && this.#inquirers.size === 0) return false;
     const reason = policy.refusal(peer, "host", name);

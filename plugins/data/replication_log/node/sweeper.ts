@@ -1,14 +1,17 @@
 /**
- * Deletes this node's copies of generations that a drop or a resharding has ended. It also finds
- * the logs of which this node still has needed copies, although its program no longer hosts them.
+ * Deletes this node's copies of _generations_, the sets of a log's shards, that a drop or a
+ * resharding has ended. The log's drop record says which have. It also finds the logs of which this
+ * node still has needed copies, although its program no longer hosts them.
  *
  * It watches the coordination store only while the node has files of a log that is not open. A
  * sweep deletes in this order:
- * 1. The shards' states, and the log's own files except its marker. That frees disk space.
+ * 1. The shards' states, and the log's own files except its _marker_, the file by which a sweep
+ *    finds the log. That frees disk space.
  * 2. The log's writes in the shared journal, which needs free space.
  * 3. The marker. It goes last, so that a sweep that a crash interrupts is repeated.
  */
 import { encode } from "@mycnet/protocols/codec";
+import type { ShardRecord } from "@mycnet/protocols/replication";
 import {
   backgroundSlackMs,
   type Coordination,
@@ -28,7 +31,7 @@ import type { LogStorage } from "../replication/replicator.ts";
 /** The time that the program gets to host its logs, and the pause after a failure, in ms. */
 const delayMs = 5000;
 
-/** See `ReplicationLog.onDropped`. */
+/** Deletes the shards' states in a log's older generations, and in its cancelled ones. */
 export type EraseStates = Parameters<ReplicationLog["onDropped"]>[0];
 
 /** The dependencies of {@linkcode Sweeper}. */
@@ -86,7 +89,7 @@ export class Sweeper implements Disposable {
   }
 
   #unhostedAmong(shardKeys: readonly string[]): string[] {
-    const logs = new Set(shardKeys.map((it) => it.split("/")[0]));
+    const logs = new Set(shardKeys.map(logOfKey));
     return [...logs].filter((it) => this.#openOf(it).length === 0);
   }
 
@@ -118,37 +121,30 @@ export class Sweeper implements Disposable {
   }
 
   async #watch(storage: LogStorage, signal: AbortSignal): Promise<void> {
-    const { coordination, hosted, node } = this.#dependencies;
+    const { coordination, hosted } = this.#dependencies;
     const isUsed = (file: JournalFile) =>
       hosted.values().some((it) =>
         file.isOf(it.definition.name) && file.generation === it.generation
       );
     const unused = new Set((await journalFiles(storage.store)).filter((it) => !isUsed(it)));
     if (unused.size === 0) return;
-    const claimed = new Set<string>();
+    const registered = new Set<string>();
     for await (const { kind, entries } of coordination.watch(shardsTable, signal)) {
       if (kind === "view") this.#roles.clear();
       const dropped: DroppedLog[] = [];
       for (const { key, value } of entries) {
-        const [log] = key.split("/");
-        const isUnusedLog = value !== undefined && unused.values().some((it) => it.isOf(log));
-        const record = isUnusedLog ? decodeRecord(value) : undefined;
-        const place = record?.members.findIndex((it) => it.node === node) ?? -1;
-        if (place >= 0) this.#roles.set(key, place === 0 ? "primary" : "backup");
-        else this.#roles.delete(key);
-        if (record?.unrecorded && !claimed.has(log)) {
-          claimed.add(log);
+        const log = logOfKey(key);
+        const hasUnusedFiles = value !== undefined && unused.values().some((it) => it.isOf(log));
+        const record = hasUnusedFiles ? decodeRecord(value) : undefined;
+        this.#noteRole(key, record);
+        if (record?.unrecorded && !registered.has(log)) {
+          registered.add(log);
           await this.#registerAsHost(log, signal);
         }
         if (key !== dropKey(log)) continue;
         const drop = decodeDrop(value);
         const files = [...unused].filter((it) => it.isOf(log) && isOver(drop, it));
-        // If an ended generation is still open here, it is about to close, which starts another
-        // pass.
-        const isOpen = this.#openOf(log).some(({ generation }) =>
-          generation !== undefined && hasEnded(drop, generation)
-        );
-        if (files.length === 0 || isOpen) continue;
+        if (files.length === 0 || this.#isAboutToClose(log, drop)) continue;
         this.swept.set(log, drop);
         dropped.push({ log, drop, files });
       }
@@ -158,7 +154,23 @@ export class Sweeper implements Disposable {
     }
   }
 
-  /** Says that this node has files of a log whose records are lost, so that a restore waits for it. */
+  #noteRole(key: string, record: ShardRecord | undefined): void {
+    const place = record?.members.findIndex((it) => it.node === this.#dependencies.node) ?? -1;
+    if (place < 0) this.#roles.delete(key);
+    else this.#roles.set(key, place === 0 ? "primary" : "backup");
+  }
+
+  /** True if an ended generation is still open here. Its closing will start another pass. */
+  #isAboutToClose(log: string, drop: DropRecord): boolean {
+    return this.#openOf(log).some(({ generation }) =>
+      generation !== undefined && hasEnded(drop, generation)
+    );
+  }
+
+  /**
+   * Lists this node as a host of a log whose records the coordination store has lost. The restore of
+   * a backup then waits for this node, whose files may have later data.
+   */
   async #registerAsHost(log: string, signal: AbortSignal): Promise<void> {
     const { coordination, node } = this.#dependencies;
     const host = { table: shardsTable, key: `${log}/@${node}` };
@@ -177,6 +189,7 @@ export class Sweeper implements Disposable {
     };
     const names = new Set<string>();
     for (const { log, drop, files } of dropped) {
+      // A later generation than the serving one belongs to a cancelled resharding.
       const cancelled = files.map((it) => it.generation).filter((it) => it > drop.generation);
       for (const erase of this.erasers) await erase(log, drop.generation, cancelled);
       for (const file of files) {
@@ -186,7 +199,7 @@ export class Sweeper implements Disposable {
       }
     }
     await shared.erase([...names]);
-    // A log may have been parked since the files were listed.
+    // List again, since the shared journal may have moved a log's writes to a new file meanwhile.
     const files = await journalFiles(store);
     for (const { log, drop } of dropped) {
       for (const file of files) {
@@ -198,6 +211,11 @@ export class Sweeper implements Disposable {
       );
     }
   }
+}
+
+/** Each key of the shards' table has the form `<log>/...`. */
+function logOfKey(key: string): string {
+  return key.split("/")[0];
 }
 
 function isOver(drop: DropRecord, { generation, isResharded }: JournalFile): boolean {

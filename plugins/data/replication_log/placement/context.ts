@@ -1,4 +1,7 @@
-/** The types and context shared by the placement of all shards of a log. */
+/**
+ * The types that the placement of all shards of a log shares. Placement proceeds in _steps_: each
+ * compares a shard's record with the states of the hosts, and starts at most one change.
+ */
 import type { Host, LogDefinition } from "../../../../core/mod.ts";
 import type { LogRecords } from "../records/records.ts";
 import type { Replicator } from "../replication/replicator.ts";
@@ -24,7 +27,7 @@ export interface PlacementContext {
   readonly definition: CompleteDefinition;
   readonly records: LogRecords;
   readonly replicator: Replicator;
-  /** True while this node is in a hold-down (hosting/offer.ts), and its disk is nearly full. */
+  /** True while this node declines shards for a while (a _hold-down_), and its disk is nearly full. */
   readonly isOutOfRoom: boolean;
   /** Aborts when this node stops hosting the log. */
   readonly signal: AbortSignal;
@@ -36,9 +39,9 @@ export interface PlacementContext {
   readonly awaitHostsMs: number;
   /** The shards of all logs that this node hosts. */
   readonly hostedShards: number;
-  /** See `Growth.hasGrown`. */
+  /** True if this node's copy of a shard is among those that are filling its disk. */
   hasGrown(shard: Shard): boolean;
-  /** See `HostMonitor.hasEnded`. */
+  /** True if a host has certainly stopped hosting the log. Mere silence does not count. */
   hasEnded(node: string): boolean;
   /** True if a host is not expected back: it was removed, is ephemeral and gone, or has unhosted the log. */
   isRetired(node: string): boolean;

@@ -21,6 +21,7 @@ const fewShards = 4 * maxBatchRecords;
 export class DropWait {
   readonly #context: PlacementContext;
   readonly #shard: Shard;
+  /** When the removal was first postponed. */
   #sinceMs: number | undefined;
 
   constructor(context: PlacementContext, shard: Shard) {
@@ -29,27 +30,31 @@ export class DropWait {
   }
 
   /**
-   * Call this before each placement step. The wait ends unless the step calls `isPostponed` again.
+   * Call this before each placement step. The wait ends unless the step calls `postponeIfIdle` again.
    */
   beginStep(): void {
+    // The flag is set while a removal is postponed. The shard clears it at an entry or a read.
     if (!this.#shard.needsStepOnWork) this.#sinceMs = undefined;
     this.#shard.needsStepOnWork = false;
   }
 
   /** Returns true if the change to these members only drops dead ones, and should not start yet. */
-  isPostponed(next: readonly ShardMember[]): boolean {
+  postponeIfIdle(next: readonly ShardMember[]): boolean {
     const shard = this.#shard;
     const context = this.#context;
     if (!shard.primary?.isIdle || context.hostedShards <= fewShards) return false;
     const { members, shards } = shard.record!;
     const dropped = members.filter((it) => !next.some(({ copy }) => copy === it.copy));
-    const isAdding = next.length + dropped.length > members.length;
+    const keptCount = members.length - dropped.length;
+    const isAdding = next.length > keptCount;
     // A backup that is merely silent may be running, and would take the shard over meanwhile.
     if (isAdding || !dropped.every((it) => context.hasEnded(it.node))) return false;
     const nowMs = context.host.now();
     this.#sinceMs ??= nowMs;
     // The idle shards of a log do not all write at once.
-    shard.needsStepOnWork = nowMs - this.#sinceMs < waitMs * (1 + shard.number / shards);
-    return shard.needsStepOnWork;
+    const ownWaitMs = waitMs * (1 + shard.number / shards);
+    const isPostponed = nowMs - this.#sinceMs < ownWaitMs;
+    shard.needsStepOnWork = isPostponed;
+    return isPostponed;
   }
 }

@@ -17,7 +17,9 @@ export function hasFirstBackups(
   view: PlacementView,
   { epoch, peak, unused }: Pick<ShardRecord, "epoch" | "peak" | "unused">,
 ): boolean {
-  if (epoch > 1 && !unused) return true;
+  const wasUsed = epoch > 1 && !unused;
+  if (wasUsed) return true;
   const expected = wantedHosts(view).filter((node) => isRunning(view.stateOf(node)));
+  // `peak` is the most in-sync copies that the shard has ever had.
   return peak >= Math.min(view.minCopies, expected.length);
 }

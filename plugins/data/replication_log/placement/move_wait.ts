@@ -1,6 +1,9 @@
 /**
  * Postpones a planned move of a shard's primary while its state has slow work in progress, which
- * the move would abort. The wait is bounded by a drain's deadline, or else by `maxPostponeMs`.
+ * the move would abort. The shard moves anyway at a deadline:
+ * - in a stop or a drain, at the node's `moveByMs`;
+ * - in a leave, `handoverWorkMs` after the move was first wanted;
+ * - otherwise, `maxPostponeMs` after the move was first wanted.
  */
 import type { PlacementContext } from "./context.ts";
 import type { Shard } from "../shard/shard.ts";
@@ -9,58 +12,64 @@ import type { Shard } from "../shard/shard.ts";
 const maxPostponeMs = 5 * 60_000;
 /** How long before that limit the move becomes urgent, in ms. */
 const urgentMs = 2 * 60_000;
-/** A postponement is recent for this long, in ms. It exceeds a tick plus a handover. */
+/** A busy shard counts as recently busy for this long, in ms. It exceeds a tick plus a handover. */
 const recentMs = 1500;
 
 /** The wait of one shard for a moment to move. */
 export class MoveWait {
   readonly #context: PlacementContext;
   readonly #shard: Shard;
-  /** Since when a move has been wanted. */
-  #sinceMs: number | undefined;
-  /** Since when work has been waiting for the move. */
-  #awaitedSinceMs: number | undefined;
-  /** When the move was last postponed. */
-  #postponedMs = -Infinity;
+  #wantedSinceMs: number | undefined;
+  /** Since when calls that need a host with newer code have been waiting for the move. */
+  #callsWaitSinceMs: number | undefined;
+  #lastBusyMs = -Infinity;
 
   constructor(context: PlacementContext, shard: Shard) {
     this.#context = context;
     this.#shard = shard;
   }
 
-  /** True if the move was put off just now, so that it may not have been tried yet. */
-  get wasPostponed(): boolean {
-    return this.#context.host.now() - this.#postponedMs < recentMs;
+  /** True if work has postponed the move so recently that the move may not have been tried yet. */
+  get wasRecentlyBusy(): boolean {
+    return this.#context.host.now() - this.#lastBusyMs < recentMs;
   }
 
   /**
-   * Returns true if the move should not start yet.
-   * @param isAwaited true if work waits for the move.
+   * Tells the state that the shard should move. Returns true if the state postpones the move.
+   * @param areCallsWaiting true if calls wait for the move, because they need newer code.
    */
-  isPostponed(isAwaited = false): boolean {
+  postponeIfBusy(areCallsWaiting = false): boolean {
     if (this.#shard.primary === undefined) return false;
     const { host, moveByMs, handoverWorkMs } = this.#context;
     const nowMs = host.now();
-    this.#sinceMs ??= nowMs;
-    if (isAwaited) this.#awaitedSinceMs ??= nowMs;
-    // In a drain, running work gets its configured time, however long other work has waited.
-    const isDraining = moveByMs !== undefined || handoverWorkMs !== undefined;
-    const awaitedSinceMs = isDraining ? undefined : this.#awaitedSinceMs;
-    const deadlineMs = moveByMs ?? this.#sinceMs + (handoverWorkMs ?? maxPostponeMs);
+    this.#wantedSinceMs ??= nowMs;
+    if (areCallsWaiting) this.#callsWaitSinceMs ??= nowMs;
+    const deadlineMs = moveByMs ?? this.#wantedSinceMs + (handoverWorkMs ?? maxPostponeMs);
     const leftMs = deadlineMs - nowMs;
     if (leftMs <= 0) return false;
     const isBusy = this.#shard.state.postponeMove?.({
-      isUrgent: isAwaited || moveByMs !== undefined || leftMs <= urgentMs,
-      awaitedMs: awaitedSinceMs === undefined ? undefined : nowMs - awaitedSinceMs,
+      isUrgent: areCallsWaiting || moveByMs !== undefined || leftMs <= urgentMs,
+      awaitedMs: this.#callsWaitedMs(nowMs),
       retry: () => this.#context.planLater(this.#shard),
     }) ?? false;
-    if (isBusy) this.#postponedMs = nowMs;
+    if (isBusy) this.#lastBusyMs = nowMs;
     return isBusy;
   }
 
   /** Call this when no move is wanted, so that the next one may wait for the whole time. */
   reset(): void {
-    this.#sinceMs = undefined;
-    this.#awaitedSinceMs = undefined;
+    this.#wantedSinceMs = undefined;
+    this.#callsWaitSinceMs = undefined;
+  }
+
+  /**
+   * Returns how long calls have waited for the move, so that the state can cut its work short. A
+   * departing node does not say, because running work then gets all of its configured time.
+   */
+  #callsWaitedMs(nowMs: number): number | undefined {
+    const { moveByMs, handoverWorkMs } = this.#context;
+    const isDeparting = moveByMs !== undefined || handoverWorkMs !== undefined;
+    if (isDeparting || this.#callsWaitSinceMs === undefined) return undefined;
+    return nowMs - this.#callsWaitSinceMs;
   }
 }

@@ -49,13 +49,14 @@ export class OutdatedCopy {
     waited: WaitTimer,
   ): PlacementChange | undefined {
     const shard = this.#shard;
-    const isEvicted = this.#context.isOutOfRoom && !shard.isEmpty;
-    const isUnwanted = shard.copy.id !== 0 && view.stateOf(view.self) === "up" &&
+    const needsItsRoom = this.#context.isOutOfRoom && !shard.isEmpty;
+    const hasCopy = shard.copy.id !== 0;
+    const isUnwanted = hasCopy && view.stateOf(view.self) === "up" &&
       !wantedHosts(view).includes(view.self);
-    if (!isEvicted && !isUnwanted) return undefined;
+    if (!needsItsRoom && !isUnwanted) return undefined;
     const members = record.members.filter((it) => !it.lost && view.stateOf(it.node) === "up");
-    const isSpare = isEvicted ? this.#mayEvict(view, members) : members.length >= view.copies;
-    if (!isSpare || waited("discard") < discardAfterMs) return undefined;
+    const mayDelete = needsItsRoom ? this.#mayEvict(view, members) : members.length >= view.copies;
+    if (!mayDelete || waited("discard") < discardAfterMs) return undefined;
     const reports = this.#inquire(members);
     const isConfirmed = members.every(({ node, copy }) => {
       const report = reports.get(node);

@@ -2,7 +2,9 @@
  * Decides which hosts hold one shard, by changing the shard's record in the coordination store.
  *
  * The record lists the _members_, which are the in-sync copies with the primary first, and the
- * _epoch_ of the primary's term. Every host runs a placer for every shard, and acts by its role:
+ * _epoch_ of the primary's term. A _learner_ is a copy that is catching up to become a member. The
+ * _wanted_ hosts are those that rank first for the shard. Every host runs a placer for every shard,
+ * and acts by its role:
  * - The primary adds and drops backups, and hands the shard over to a better-ranked host.
  * - A backup takes over from a failed primary.
  * - Any host may create or recover a shard that has no usable record (recovery.ts).
@@ -124,7 +126,10 @@ export class ShardPlacer {
     return isUnknown && number > 0 && this.#view !== undefined && records.get(0) === undefined;
   }
 
-  /** Set while the shard would pause without this node. See `Holding.redundancy`. */
+  /**
+   * Set while the shard would pause without this node: "lost" if it has lost a spare copy that can
+   * return, and "none" if it has none to wait for.
+   */
   get redundancy(): "lost" | "none" | undefined {
     const { record } = this.shard;
     if (this.dependence === undefined || record === undefined) return undefined;
@@ -168,7 +173,7 @@ export class ShardPlacer {
     }
   }
 
-  /** See `ShardPrimary.requestNewerHost`. */
+  /** Asks for a move to a host with newer code. Returns false if there is certainly none. */
   requestNewerHost(): boolean {
     const view = this.#view;
     const { record } = this.shard;
@@ -303,9 +308,11 @@ export class ShardPlacer {
     if (this.#isChangeInFlight) return undefined;
     const { shard } = this;
     const usedEpoch = Math.max(shard.copy.epoch, shard.seenEpoch);
+    // An epoch is never led twice, so a primary that has restarted or resigned needs a new one.
     if (record.epoch <= usedEpoch) {
       return () => this.#write(record, { epoch: this.#epochAfter(usedEpoch, view, record) });
     }
+    // After a restart, a member with a longer log leads instead. Undefined until one has answered.
     const best = this.verifier.choose(record, isTick);
     if (best === undefined) {
       const isOverdue = waited("verify") >= refuseAfterMs && !record.unverified;
@@ -433,24 +440,21 @@ export class ShardPlacer {
     waited: WaitTimer,
   ): PlacementChange | undefined {
     const [own, ...recorded] = record.members;
-    // A backup that has another copy than the record names, or needs a snapshot, counts as lost.
-    const backups = recorded.map((it) => {
-      const { copy = it.copy, needsSnapshot = false } = leader.progressOf(it.node) ?? {};
-      return copy === it.copy && !needsSnapshot ? it : { ...it, lost: true };
-    });
+    const backups = recorded.map((it) => markIfLost(it, leader));
     const members = nextShardMembers(view, record, own, backups, leader.caughtUp);
-    const isSame = members.length === record.members.length &&
-      members.every(({ copy }) => record.members.some((it) => it.copy === copy));
+    const hasOtherMembers = !areSameCopies(members, record.members);
     const successor = successorOf(view, record);
     this.canHandOver = successor !== undefined;
-    // A new shard waits briefly for its other learners, so that one write adds all first backups.
-    const isGathering = !isSame && record.peak === 1 && !leader.hasProposal &&
-      members.length <= [...leader.followers].length;
-    if (isGathering && waited("backups") < gatherMs) return undefined;
-    const isUrgent = leader.hasProposal || record.unverified || this.canHandOver ||
-      this.#wantsNewerHost || view.stateOf(view.self) !== "up";
-    if (!isSame && !isUrgent && this.#dropWait.isPostponed(members)) return undefined;
-    if (!isSame || leader.hasProposal || record.unverified) {
+    // A _proposal_ is a change of members whose write may or may not have happened. It is repeated.
+    if (hasOtherMembers && !leader.hasProposal) {
+      // A new shard waits briefly for its other learners, so that one write adds all first backups.
+      const awaitsLearners = record.peak === 1 && members.length - 1 < [...leader.followers].length;
+      if (awaitsLearners && waited("backups") < gatherMs) return undefined;
+      const isUrgent = record.unverified || this.canHandOver || this.#wantsNewerHost ||
+        view.stateOf(view.self) !== "up";
+      if (!isUrgent && this.#dropWait.postponeIfIdle(members)) return undefined;
+    }
+    if (hasOtherMembers || leader.hasProposal || record.unverified) {
       return () => {
         leader.propose(members);
         if (leader.hasProposal) this.#context.host.mark?.("shard.copyProposed");
@@ -459,8 +463,8 @@ export class ShardPlacer {
     }
     // Any write clears `unused`, which lets a new shard answer (first_backups.ts).
     if (record.unused && hasFirstBackups(view, record)) return () => this.#write(record, {});
-    // A restore has raised the epoch floor. That needs a new term, so the node hands over to
-    // itself.
+    // After the restore of a backup, programs must see higher epochs than before. Only a new term
+    // can change the epoch that they see, so the node hands over to itself.
     const isBelowFloor = (record.epochOffset ?? 0) < this.#context.records.epochFloor;
     if (isBelowFloor) return () => this.#handOver(record, own);
     const preferred = this.#preferredHost(record);
@@ -468,7 +472,7 @@ export class ShardPlacer {
     // A handover needs the term's first entry committed, and a successor that has answered in it.
     if (successor === undefined || this.shard.copy.commit < leader.start) return undefined;
     if (leader.progressOf(successor.node)?.copy !== successor.copy) return undefined;
-    if (this.moveWait.isPostponed(this.#wantsNewerHost)) return undefined;
+    if (this.moveWait.postponeIfBusy(this.#wantsNewerHost)) return undefined;
     return () => this.#handOver(record, successor);
   }
 
@@ -527,7 +531,7 @@ export class ShardPlacer {
   /** Stores a changed record, with its transient flags cleared. Returns false if it is outdated. */
   async #write(record: ShardRecord, change: Partial<ShardRecord>): Promise<boolean> {
     const { records, signal } = this.#context;
-    // A timer may fire early.
+    // A change of members waits for other hosts' read leases. It loops, as a timer may fire early.
     while (this.#isLatest(record)) {
       const leasedMs = this.#beginChange(change);
       if (leasedMs === 0) break;
@@ -551,6 +555,16 @@ export class ShardPlacer {
   }
 }
 
+/** Marks a backup as lost if it has another copy than the record names, or needs a snapshot. */
+function markIfLost(backup: ShardMember, leader: ShardLeader): ShardMember {
+  const { copy = backup.copy, needsSnapshot = false } = leader.progressOf(backup.node) ?? {};
+  return copy === backup.copy && !needsSnapshot ? backup : { ...backup, lost: true };
+}
+
+function areSameCopies(a: readonly ShardMember[], b: readonly ShardMember[]): boolean {
+  return a.length === b.length && a.every(({ copy }) => b.some((it) => it.copy === copy));
+}
+
 /** Returns a record's members with one of them as the primary. */
 function ledBy(primary: ShardMember, { members }: ShardRecord): ShardMember[] {
   return [primary, ...members.filter((it) => it !== primary)];
@@ -560,13 +574,14 @@ function ledBy(primary: ShardMember, { members }: ShardRecord): ShardMember[] {
  * Returns `ShardPlacer.dependence`: undefined if the other members can commit without this node.
  */
 function dependenceOn(view: PlacementView, record: ShardRecord): ShardPlacer["dependence"] {
-  const sufficeWithoutSelf = (hosts: readonly { node: string }[]) => {
+  const sufficeWithoutSelf = (hosts: readonly { node: string }[]): boolean => {
     const nodes: string[] = [];
     // One by one, because asking for a host's state starts to monitor it.
-    return hosts.some(({ node }) => {
+    for (const { node } of hosts) {
       if (node !== view.self && view.stateOf(node) === "up") nodes.push(node);
-      return canCommit(view, record, nodes);
-    });
+      if (canCommit(view, record, nodes)) return true;
+    }
+    return false;
   };
   if (sufficeWithoutSelf(record.members.filter((it) => !it.lost))) return undefined;
   return sufficeWithoutSelf(view.ranked) ? "replaceable" : "irreplaceable";

@@ -31,11 +31,14 @@ export function newerHost(
   return best === view.self ? undefined : best;
 }
 
-/** True while the preferred host runs, and the host that would have the shard is older. */
+/**
+ * True if the record should go on preferring its host. The preference ends when that host is down,
+ * or when the shard's usual primary, the first in the ranking, is up with code that is as new.
+ */
 export function keepsPreference(view: PlacementView, record: ShardRecord, hosts: Hosts): boolean {
   const preferred = record.preferred!;
   const state = view.stateOf(preferred);
-  if (state === "unknown") return true;
+  if (state === "unknown") return true; // Not heard yet.
   const [usual] = wantedHosts(view);
   if (state !== "up" || usual === preferred) return false;
   return view.stateOf(usual) !== "up" || hosts.versionOf(usual) < hosts.versionOf(preferred);

@@ -8,6 +8,12 @@
  * - A restored record is confirmed once all its members report that they know no later one.
  *
  * A shard that restarts without its members begins a new _history_, identified by its `lineage`.
+ *
+ * These flags of a record matter here:
+ * - `restored`: a host has written it back, and it is not confirmed yet.
+ * - `unused`: the shard is new and has answered nothing, so a restart loses nothing.
+ * - `unrecorded`: it stands in for a record that the restore may have lost, until an operator acts.
+ * - `abandoned`: an operator has accepted the loss of all members.
  */
 import {
   isRunning,
@@ -39,6 +45,11 @@ const historyGap = 1_000_000_000;
 function isLater(known: ShardRecord, stored: ShardRecord | undefined): boolean {
   if (stored?.unrecorded) return !known.unrecorded;
   return known.version > (stored?.version ?? 0);
+}
+
+/** Compares the ends of two logs as Raft does: by epoch, and then by sequence number. */
+function hasLaterLog(a: ShardReport, b: ShardReport): boolean {
+  return a.lastEpoch === b.lastEpoch ? a.last > b.last : a.lastEpoch > b.lastEpoch;
 }
 
 /** Plans the changes of a shard whose record is missing, unconfirmed or without copies. */
@@ -77,21 +88,27 @@ export class ShardRecovery {
     }
     if (stored?.abandoned) return this.#planClaim(view, stored, isTick);
     if (view.stateOf(view.self) !== "up") return undefined;
-    if (stored === undefined) {
-      // Shard 0 fixes the number of shards.
-      if (number > 0 && records.get(0) === undefined) return undefined;
-      const awaitHostsMs = number === 0 ? this.#context.awaitHostsMs : 0;
-      const delayMs = records.recovery > 0 ? restoreMs : awaitHostsMs;
-      const isDue = this.#isOwnTurn(view, waited("create") - delayMs, createStaggerMs);
-      return isDue ? () => this.#create(view) : undefined;
-    }
+    if (stored === undefined) return this.#planCreation(view, waited);
     if (stored.unrecorded) return undefined;
     if (records.isUnconfirmed(stored)) return this.#planConfirmation(view, stored, isTick);
+    // All members are marked as lost. If this node still has its copy, it clears its mark instead.
     const own = stored.members.find((it) => it.node === view.self);
-    const mayRestart = definition.ifLost === "empty" || stored.unused;
-    if (!mayRestart || own?.copy === this.#shard.copy.id) return undefined;
+    const mayRestartEmpty = definition.ifLost === "empty" || stored.unused;
+    if (!mayRestartEmpty || own?.copy === this.#shard.copy.id) return undefined;
     const isDue = this.#isOwnTurn(view, waited("empty"), restartStaggerMs);
     return isDue ? () => this.#restart(view) : undefined;
+  }
+
+  #planCreation(view: PlacementView, waited: WaitTimer): PlacementChange | undefined {
+    const { records } = this.#context;
+    const isFirstShard = this.#shard.number === 0;
+    // The record of shard 0 fixes the number of shards, so the others wait for it.
+    if (!isFirstShard && records.get(0) === undefined) return undefined;
+    const awaitHostsMs = isFirstShard ? this.#context.awaitHostsMs : 0;
+    const wasStoreRestored = records.recovery > 0;
+    const delayMs = wasStoreRestored ? restoreMs : awaitHostsMs;
+    const isDue = this.#isOwnTurn(view, waited("create") - delayMs, createStaggerMs);
+    return isDue ? () => this.#create(view) : undefined;
   }
 
   /**
@@ -109,7 +126,7 @@ export class ShardRecovery {
     return isDue ? () => this.#restart(view) : undefined;
   }
 
-  /** True if the hosts that rank higher have had their time to act. */
+  /** True once each running host that ranks above this one has had `staggerMs` to act. */
   #isOwnTurn(view: PlacementView, waitedMs: number, staggerMs: number): boolean {
     let dueMs = 0;
     for (const { node } of view.ranked) {
@@ -149,12 +166,10 @@ export class ShardRecovery {
     const nodes = this.#claimants(view);
     const reports = this.#collectReports(view, stored, nodes, isTick);
     if (reports === undefined || reports.length === 0) return undefined;
-    const best = reports.reduce((a, b) => {
-      const isAhead = b.lastEpoch === a.lastEpoch ? b.last > a.last : b.lastEpoch > a.lastEpoch;
-      return isAhead ? b : a;
-    });
+    const best = reports.reduce((best, it) => hasLaterLog(it, best) ? it : best);
     if (nodes[reports.indexOf(best)] !== view.self) return undefined;
-    return () => this.#restart(view, best.copy !== 0);
+    const keepsCopy = best.copy !== 0;
+    return () => this.#restart(view, keepsCopy);
   }
 
   /**
@@ -229,7 +244,7 @@ export class ShardRecovery {
       : await this.#startHistory(wasUsed, epoch, keepsCopy);
     this.#createdCopy = stored === undefined ? id : undefined;
     if (records.get(shard.number) !== stored || shard.copy.id !== id) return false;
-    // The lost copies may have granted a lease.
+    // The lost copies may have granted a read lease, which the new term must wait out.
     if (stored !== undefined) replicator.reads.leases.recall(host.now());
     const isWritten = await records.write(shard.number, {
       version: records.versionAfter(stored),

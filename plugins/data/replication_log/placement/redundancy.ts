@@ -22,10 +22,13 @@ export function canRegainSpare(
   record: ShardRecord,
   isRetired: (node: string) => boolean,
 ): boolean {
-  if (record.peak <= requiredCopies(record, view.minCopies)) return false;
+  // `peak` is the most members that the shard has ever had.
+  const hasHadSpare = record.peak > requiredCopies(record, view.minCopies);
+  if (!hasHadSpare) return false;
+  // Place the shard as if every host that is expected back were up. `wanted` caches the real result.
   const stateOf = (node: string): HostState => isRetired(node) ? "gone" : "up";
-  const { wanted: _stored, ...usual } = view;
-  const others = wantedHosts({ ...usual, stateOf }).filter((it) => it !== view.self);
+  const { wanted: _cached, ...uncached } = view;
+  const others = wantedHosts({ ...uncached, stateOf }).filter((it) => it !== view.self);
   return canCommit(view, record, others);
 }
 

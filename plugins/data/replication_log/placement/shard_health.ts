@@ -2,6 +2,9 @@
  * Assesses the health of one shard, as one host sees it. Every host assesses every shard, since
  * none of a shard's own members may be left to report a problem.
  *
+ * The _members_ are the shard's in-sync copies, the primary first. A _learner_ is a copy that is
+ * still catching up.
+ *
  * Failovers and restarts cause brief problems, so most are reported only after they have lasted.
  */
 import {
@@ -22,6 +25,17 @@ const shortAfterMs = 20_000;
 /** A learner that has not delayed a write for this long no longer slows its shard, in ms. */
 const slowdownGapMs = 5000;
 
+/** Measures for how long a condition has held without a break. */
+class ConditionTimer {
+  #sinceMs: number | undefined;
+
+  /** Notes whether the condition holds now, and returns its duration in ms, or 0. */
+  measure(holds: boolean, nowMs: number): number {
+    this.#sinceMs = holds ? this.#sinceMs ?? nowMs : undefined;
+    return nowMs - (this.#sinceMs ?? nowMs);
+  }
+}
+
 /** Tracks a shard's problems, as far as this host can tell. */
 export class ShardHealth {
   /** Why the shard does not answer. */
@@ -41,9 +55,9 @@ export class ShardHealth {
   readonly #shard: Shard;
   readonly #isDiskShort: (node: string) => boolean;
   #slowdown: { node: string; readonly sinceMs: number; lastMs: number } | undefined;
-  #stalledSinceMs: number | undefined;
+  readonly #stalled = new ConditionTimer();
+  readonly #outOfService = new ConditionTimer();
   #shortSinceMs: number | undefined;
-  #problemSinceMs: number | undefined;
   /** The commit position at the last review, if entries were waiting then. */
   #waitingAt: number | undefined;
 
@@ -75,22 +89,21 @@ export class ShardHealth {
   ): void {
     const tooFew = shortage(view, record);
     const stall = tooFew ?? this.#stall(view, record, running);
-    if (stall === undefined) this.#stalledSinceMs = undefined;
-    else this.#stalledSinceMs ??= nowMs;
     // A member reports too few copies at once. Any other stall must have lasted.
     if (record.members.some((it) => it.node === view.self)) this.problem ??= tooFew;
-    if (nowMs - (this.#stalledSinceMs ?? nowMs) >= stalledAfterMs) this.problem ??= stall;
-    if (this.problem === undefined) this.#problemSinceMs = undefined;
-    else this.#problemSinceMs ??= nowMs;
-    this.isOutage = nowMs - (this.#problemSinceMs ?? nowMs) >= shortAfterMs;
+    if (this.#stalled.measure(stall !== undefined, nowMs) >= stalledAfterMs) this.problem ??= stall;
+    this.isOutage = this.#outOfService.measure(this.problem !== undefined, nowMs) >= shortAfterMs;
+    // A restarted primary is `unverified` until it has compared its log with another member's.
     const hasNoneToCompare = record.unverified === true && running.length === 1;
     const needsAbsentMember = running.length === 0 || hasNoneToCompare;
     this.awaitsAbsentMember = needsAbsentMember && this.problem !== undefined;
   }
 
   #reviewCopies(view: PlacementView, record: ShardRecord, running: string[], nowMs: number): void {
-    const expected = Math.min(view.copies, Math.max(record.peak, view.ranked.length));
+    const mostEver = record.peak;
+    const expected = Math.min(view.copies, Math.max(mostEver, view.ranked.length));
     this.lacksCopies = running.length < expected;
+    // A host that has not been heard yet counts as running, but may turn out to be down.
     if (this.lacksCopies) this.#shortSinceMs ??= nowMs;
     else if (!running.some((it) => view.stateOf(it) === "unknown")) this.#shortSinceMs = undefined;
     const hasLasted = this.lacksCopies && nowMs - this.#shortSinceMs! >= shortAfterMs;
@@ -109,6 +122,7 @@ export class ShardHealth {
       : `a copy waits for disk space on "${short}"; make room there, or add a host`;
   }
 
+  /** A learner delays writes in bursts, so a slowdown continues across short gaps. */
   #reviewSlowdown(record: ShardRecord, nowMs: number): string | undefined {
     const { leader, slowedBy } = this.#shard;
     if (slowedBy !== undefined) {
@@ -132,9 +146,9 @@ export class ShardHealth {
   /** Describes a shard that has enough copies, but cannot commit. */
   #stall(view: PlacementView, record: ShardRecord, running: string[]): string | undefined {
     const isPrimary = record.members[0].node === view.self;
-    // Only the primary knows which backups it waits for.
-    const down = record.members.slice(0, isPrimary ? undefined : 1)
-      .find((it) => !running.includes(it.node));
+    // Only the primary knows which backups it waits for. Other hosts judge the primary alone.
+    const awaited = isPrimary ? record.members : [record.members[0]];
+    const down = awaited.find((it) => !running.includes(it.node));
     if (down !== undefined) {
       return `it waits for its copy on "${down.node}", which is ${down.lost ? "lost" : "down"}; ` +
         "replacing a copy needs a Raft quorum, so check `mycnet coordination`";

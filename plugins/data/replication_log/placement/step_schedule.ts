@@ -23,7 +23,8 @@ export class StepSchedule {
   /** The copy and the term at the last step. */
   #steppedCopy: number | undefined;
   #steppedLeader: ShardLeader | undefined;
-  #ticksSinceStep = 0;
+  /** The ticks in a row, since the last step, at which the shard waited or its commits stalled. */
+  #stalledTicks = 0;
   /** The commit position at the last tick. */
   #tickCommit = 0;
 
@@ -44,7 +45,7 @@ export class StepSchedule {
     this.#outcome = outcome;
     this.#steppedCopy = this.#shard.copy.id;
     this.#steppedLeader = this.#shard.leader;
-    this.#ticksSinceStep = 0;
+    this.#stalledTicks = 0;
   }
 
   /** Returns true if a step is due at this tick. A busy shard needs one only if its commits stall. */
@@ -53,9 +54,9 @@ export class StepSchedule {
     const hasCommitted = commit !== this.#tickCommit;
     this.#tickCommit = commit;
     if (this.#outcome === "polling" || this.#hasChanged) return true;
-    if (this.#outcome === "complete" && (hasCommitted || this.isAtRest)) this.#ticksSinceStep = 0;
-    else this.#ticksSinceStep++;
-    return this.#ticksSinceStep >= slowTicks;
+    const isHealthy = this.#outcome === "complete" && (hasCommitted || this.isAtRest);
+    this.#stalledTicks = isHealthy ? 0 : this.#stalledTicks + 1;
+    return this.#stalledTicks >= slowTicks;
   }
 
   get #hasChanged(): boolean {

@@ -1,6 +1,7 @@
 /**
  * Keeps up a shard's number of copies while a host that should get one has no disk space for it.
- * The next host in the ranking gets a copy as a _substitute_.
+ * The _wanted_ hosts are those that rank first for the shard. While one of them lacks the space, the
+ * next host in the ranking gets a copy as a _substitute_.
  *
  * Only the primary knows the substitutes. The ranking stays the same on all hosts, and ordinary
  * placement drops a substitute once the wanted host has caught up.
@@ -28,19 +29,21 @@ export function substituteHosts(
   replicator: Replicator,
 ): string[] {
   const wanted = wantedHosts(view);
-  const waiting = wanted.filter((it) => replicator.snapshots.waitsForRoom(shard, it));
-  if (waiting.length === 0) return [];
+  const lackingRoom = wanted.filter((it) => replicator.snapshots.waitsForRoom(shard, it));
+  if (lackingRoom.length === 0) return [];
   const members = stayingMembers(view, shard.record!);
-  const expected = new Set([...members, ...wanted.filter((it) => !waiting.includes(it))]);
+  // The hosts that have a copy, or will get one without any substitute.
+  const holders = new Set([...members, ...wanted.filter((it) => !lackingRoom.includes(it))]);
   // Rank again as if the hosts without space were gone, unless their copies have begun.
   const stateOf = (node: string): HostState => {
-    const hasBegun = expected.has(node) || shard.snapshots.has(node) ||
+    const hasBegun = holders.has(node) || shard.snapshots.has(node) ||
       Boolean(shard.leader?.progressOf(node)?.copy);
     return hasBegun || !replicator.isDiskShort(node) ? view.stateOf(node) : "gone";
   };
-  const { wanted: _stored, ...usual } = view;
-  const others = wantedHosts({ ...usual, stateOf }).filter((it) => !expected.has(it));
-  return others.slice(0, Math.max(0, view.copies - expected.size));
+  const { wanted: _cached, ...uncached } = view;
+  const candidates = wantedHosts({ ...uncached, stateOf }).filter((it) => !holders.has(it));
+  const missingCopies = Math.max(0, view.copies - holders.size);
+  return candidates.slice(0, missingCopies);
 }
 
 function stayingMembers(view: PlacementView, { members }: ShardRecord): string[] {

@@ -28,7 +28,7 @@ export class ShardVerifier {
     this.#shard = shard;
   }
 
-  /** Takes a member's answer to a probe. */
+  /** Takes a member's answer to a probe. It has the form of a rejected append. */
   handleAnswer(answer: ShardReject): void {
     const shard = this.#shard;
     if (answer.epoch > this.#epoch) shard.seenEpoch = Math.max(shard.seenEpoch, answer.epoch);
@@ -46,15 +46,20 @@ export class ShardVerifier {
     const [own, ...backups] = record.members;
     const others = backups.filter((it) => !it.lost);
     if (copy.isVerified || others.length === 0) return own;
-    const isNew = record.epoch !== this.#epoch;
-    if (isNew) this.#answers.clear();
+    const isNewEpoch = record.epoch !== this.#epoch;
+    if (isNewEpoch) this.#answers.clear();
     this.#epoch = record.epoch;
+    // Every member has every committed entry, so one answer is enough.
     const heard = others.filter((it) => this.#answers.has(it.copy));
     if (heard.length > 0) {
       return heard.find((it) => isAheadOfCopy(this.#answers.get(it.copy)!, copy)) ?? own;
     }
-    if (!isNew && !isTick) return undefined;
-    for (const { node } of others) this.#context.replicator.send(node, shardProbe(number, record));
+    // Probes may be lost, so they are repeated at each tick.
+    if (isNewEpoch || isTick) {
+      for (const { node } of others) {
+        this.#context.replicator.send(node, shardProbe(number, record));
+      }
+    }
     return undefined;
   }
 }
