@@ -6,7 +6,7 @@
  * attempt was interrupted, and learns the cause from what the process does next:
  *
  * - If it leaves gracefully, or is linked again, there was a planned stop or a network failure.
- * - If its node comes back as a later generation, the loss is confirmed.
+ * - If its node restarts, which raises its _generation_, the loss is confirmed.
  * - Until either happens, the loss is unconfirmed.
  */
 import type { NodeRef } from "@mycnet/protocols/frame";
@@ -75,14 +75,17 @@ export class LossTracker implements Disposable {
     const unconfirmed: string[] = [];
     for (const [key, { process: { id, generation }, atMs }] of interruptions) {
       const link = this.#peers.link(id);
-      if (link?.usable && link.peer.generation === generation) continue;
-      if ((this.#aliveAtMs.get(key) ?? -Infinity) > atMs) {
+      const isStillRunning = link?.usable && link.peer.generation === generation;
+      if (isStillRunning) continue;
+      const hasSurvived = (this.#aliveAtMs.get(key) ?? -Infinity) > atMs;
+      if (hasSurvived) {
         interruptions.delete(key);
         continue;
       }
       nodes.push(id);
-      const latest = (link?.peer ?? this.#peers.get(id))?.generation ?? generation;
-      if (latest <= generation) unconfirmed.push(id);
+      const latestGeneration = (link?.peer ?? this.#peers.get(id))?.generation ?? generation;
+      const hasRestarted = latestGeneration > generation;
+      if (!hasRestarted) unconfirmed.push(id);
     }
     return { nodes, unconfirmed };
   }
@@ -97,7 +100,10 @@ export function processKey({ id, generation }: NodeRef): string {
   return `${id}@${generation}`;
 }
 
-/** Returns the transaction's id from a call's header, without the attempt number that ends it. */
+/** The end of a transaction's header, from the number of its attempt on: `<id>-<attempt> ...`. */
+const attemptSuffix = /-\d+ .*/;
+
+/** Returns the part of a call's transaction header that all attempts of the transaction share. */
 function transactionKey(header: string): string {
-  return header.replace(/-\d+ .*/, "");
+  return header.replace(attemptSuffix, "");
 }

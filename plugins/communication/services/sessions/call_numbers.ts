@@ -19,7 +19,7 @@ const maxClients = 16;
 
 /** One series of call numbers. */
 export class CallSeries {
-  /** See `SessionCall.client`. */
+  /** The id by which owners tell this series from all others in the cluster. */
   readonly client: string;
   /** When each unfinished call began. */
   readonly #unfinished = new ChurnMap<number, number>();
@@ -35,14 +35,19 @@ export class CallSeries {
     return this.#acknowledged;
   }
 
-  /** The number of finished calls that cannot be acknowledged yet. */
+  /**
+   * The number of finished calls that cannot be acknowledged yet. For example, if of the calls 1 to 9
+   * only 3 and 7 are unfinished, it is 5: the calls 4, 5, 6, 8 and 9.
+   */
   get unacknowledgedResults(): number {
-    return this.#last + 1 - this.#acknowledged - this.#unfinished.size;
+    const unacknowledgedCalls = this.#last - this.#acknowledged + 1;
+    return unacknowledgedCalls - this.#unfinished.size;
   }
 
   isBlocked(nowMs: number): boolean {
     if (this.unacknowledgedResults < blockedResults) return false;
-    return nowMs - this.#unfinished.get(this.#acknowledged)! >= blockedAfterMs;
+    const oldestBeganMs = this.#unfinished.get(this.#acknowledged)!;
+    return nowMs - oldestBeganMs >= blockedAfterMs;
   }
 
   /** Returns the next number, which is unfinished until {@linkcode finish}. */

@@ -52,6 +52,8 @@ export class CallTurns {
     // A retry of the call may have taken its place.
     if (this.#turns.get(turn.id) === turn) this.#turns.delete(turn.id);
     if (turn.ended === undefined) return;
+    // Each call starts the next in a microtask, so a long chain would block the event loop. Once the
+    // slice is used up, the waiter is resolved with a promise, and so waits for the next slice.
     const nowMs = this.#host.now();
     this.#slice ??= this.#startSlice(nowMs);
     const isSliceUsed = nowMs - this.#slice.sinceMs >= sliceMs;

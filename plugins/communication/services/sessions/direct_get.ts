@@ -8,6 +8,7 @@
 import { type DirectRead, isCancelled, type PeerLink, storedKeyOf } from "../../../../core/mod.ts";
 import type { CallArguments, CallPlan } from "../caller/attempts.ts";
 import type { MiddlewareChain } from "../middleware.ts";
+import { isGatewayCall } from "./host_checks.ts";
 import type { SessionCallDependencies } from "./session_router.ts";
 import type { SessionTarget } from "./session_target.ts";
 
@@ -24,7 +25,7 @@ export type CallerVersions = Pick<SessionTarget, "version" | "stateVersion">;
 export interface DirectGetDependencies extends SessionCallDependencies {
   readonly chain: MiddlewareChain;
   readonly server: {
-    /** Like `SessionAdmission.getAtOnce`, and counts the call as served. */
+    /** Reads a key from this node's copy if it can, and counts the call as served. */
     getAtOnce(
       route: string,
       key: string,
@@ -38,17 +39,21 @@ export interface DirectGetDependencies extends SessionCallDependencies {
 /** Returns the whole record, or undefined if the call has to take the usual path. */
 export function getDirectly(
   { chain, tracing, parking, server, sessions }: DirectGetDependencies,
-  { target, signal, timeoutMs, plainMetadata, ambient }: CallPlan,
+  plan: CallPlan,
   args: CallArguments,
 ): DirectRead {
+  const { target, signal, timeoutMs, ambient } = plan;
   const session = target.session!;
   if (session.table === undefined || !session.anyCopy) return undefined;
   const { key, transaction, batch } = args.session!;
+  // The usual path handles transactions, and keys that are stored in another form.
   if (transaction !== undefined || storedKeyOf(key) !== key) return undefined;
+  // It also makes the error of a call that is over. `ambient` is the call that makes this one.
   if (signal?.aborted || timeoutMs <= 0 || parking.closed) return undefined;
   if (ambient !== undefined && isCancelled(ambient)) return undefined;
-  if (ambient === undefined && plainMetadata?.client !== undefined) return undefined;
-  if (chain.wraps(target.service) || !tracing.idle(undefined)) return undefined;
+  if (isGatewayCall(plan)) return undefined;
+  const isObserved = chain.wraps(target.service) || !tracing.idle(undefined);
+  if (isObserved) return undefined;
   const { ownLink } = sessions;
   // The reads of a batch share one request, which they would miss by waiting.
   const mayWait = batch === undefined && signal === undefined && timeoutMs >= minWaitingTimeoutMs;

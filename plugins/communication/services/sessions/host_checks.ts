@@ -3,7 +3,9 @@
  *
  * During a rolling deploy or a rollback, a host may run another version of the type than the caller.
  * It could then drop fields of the input, lack the method, or skip the type's `authorize` function.
- * These functions compare a call with the host's _offer_, its entry in the service directory.
+ * These functions compare a call with the host's _offer_, its entry in the service directory. A
+ * host's `refusal` is set if the access policy does not let it host the type. The _owner_ is the
+ * primary of the key's shard.
  */
 import { messageTypes } from "@mycnet/protocols/frame";
 import {
@@ -34,6 +36,7 @@ const ignoreAnswer: ExchangeHandlers = {
 
 /** True if a gateway makes the call on behalf of one of its clients. */
 export function isGatewayCall(plan: CallPlan): boolean {
+  // A handler's own calls also carry the client's name, but have that handler's call as `ambient`.
   return plan.ambient === undefined && plan.plainMetadata?.client !== undefined;
 }
 
@@ -55,7 +58,8 @@ export function backupTakesRead(
   plan: CallPlan,
   link: PeerLink,
 ): boolean {
-  if (link.full || closedGate(link, plan) !== undefined) return false;
+  const hasRoom = !link.full && closedGate(link, plan) === undefined;
+  if (!hasRoom) return false;
   const { target } = plan;
   const { isListed, refusal, offer } = deps.sessions.hostOn(link, target.service);
   if (!isListed || refusal !== undefined) return false;
@@ -100,7 +104,9 @@ export function olderMethodCanAnswer(
 
 /** True if a host that lacks the method may have been rolled back, or is not in the directory yet. */
 export function mayBeOlderThanListed({ target }: CallPlan, host: KnownHost): boolean {
-  return target.session!.version > 1 && (!host.isListed || host.offer!.methods.has(target.method));
+  const hasOlderVersions = target.session!.version > 1;
+  if (!hasOlderVersions) return false;
+  return !host.isListed || host.offer!.methods.has(target.method);
 }
 
 /** Asks the owner of a call's shard to move the shard to a host of at least this version. */

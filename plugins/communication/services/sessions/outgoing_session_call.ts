@@ -13,8 +13,11 @@
  *   others may be pipelined behind it (session_lane.ts).
  * - A read that any copy can answer goes to the nearest copy first, and to the owner if that fails.
  *   While the owner cannot be reached, it tries the other copies.
- * - An owner whose code is too old for the call is asked to move the shard (host_checks.ts).
- * - A call whose handler may be crashing the owners is isolated, then given up (suspect_call.ts).
+ * - An owner whose _offer_, its entry in the service directory, is too old for the call is asked to
+ *   move the shard.
+ * - A call counts its _losses_, the processes that ended while they ran it. After a few it is a
+ *   _suspect_, and runs apart from other suspects. After more it is given up.
+ * - A call waits at a link's _gate_ while this node has too many calls in flight to that peer.
  */
 import { type MessageFields, messageTypes } from "@mycnet/protocols/frame";
 import {
@@ -112,7 +115,7 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
   protected exchange: Exchange | undefined;
   /** True once the call has its outcome. */
   protected over = false;
-  /** See `SessionCall.sequence`. A subscription has another in each attempt, and 0 here. */
+  /** The call's number in its series. A subscription has another in each attempt, and 0 here. */
   protected sequence = 0;
   /** The series that `sequence` belongs to. */
   protected series: CallSeries | undefined;
@@ -245,6 +248,10 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
     return this.setIndex >= 0;
   }
 
+  get #isNodeStopping(): boolean {
+    return this.deps.parking.closed;
+  }
+
   get isNearDeadline(): boolean {
     return this.deps.clock.now() - this.startedAtMs >= nearDeadlineShare * this.plan.timeoutMs;
   }
@@ -271,11 +278,12 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
     const owner = shard === undefined ? undefined : routes!.owner(shard);
     const isLost = shard !== undefined && routes!.isLost(shard);
     if (this.exchange !== undefined) {
-      if (shard === undefined || (this.#isOnRightNode(shard) && !isLost)) return;
+      const keepsAttempt = shard === undefined || (this.#isOnRightNode(shard) && !isLost);
+      if (keepsAttempt) return;
       this.#abandonAttempt(`the shard has moved away from ${this.#node}`);
       if (this.over) return;
     }
-    if (this.deps.parking.closed) return this.nodeStopped();
+    if (this.#isNodeStopping) return this.nodeStopped();
     if (isLost) return this.#shardLost();
     if (this.#waits !== undefined) this.#waits.shardLostAtMs = undefined;
     const losses = this.#suspect?.losses;
@@ -415,14 +423,17 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
 
   // Attempts on the owner.
 
-  /** See `RoutedCall.sendAfter`. */
+  /**
+   * Pipelines this call behind the previous one of its lane, on the same link. Returns true if it is
+   * in flight there, and false if it has to wait for its turn.
+   */
   sendAfter(previous: this): boolean {
     const link = previous.exchange?.link;
     // The owner looks for the predecessor among the calls of the same client.
     if (link === undefined || previous.series !== this.series) return false;
     if (this.exchange !== undefined) return this.exchange.link === link;
     const { deps, plan } = this;
-    if (!link.usable || link.full || deps.parking.closed) return false;
+    if (!link.usable || link.full || this.#isNodeStopping) return false;
     if (closedGate(link, plan) !== undefined || this.#needsIsolation) return false;
     this.#host = deps.sessions.hostOn(link, plan.target.service);
     if (!ownerTakesPipelinedCall(deps, plan, link, this.#host)) return false;
@@ -448,8 +459,8 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
     if (offer !== undefined && offer.version < session!.version && method !== controlMethod) {
       return this.#attemptOnOlderHost(link, offer, body);
     }
-    const keepsFields = this.#checkFields(link, offer, body);
-    if (!keepsFields) return;
+    const fields = this.#checkFields(link, offer, body);
+    if (fields !== "kept") return;
     const startsPipeline = this.#type.lane(this.#laneName)?.isOpen;
     this.#send(link, startsPipeline ? withPredecessor(body, 0) : body);
   }
@@ -468,8 +479,8 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
     const canAnswer = older !== undefined && offer.version >= minVersion &&
       olderMethodCanAnswer(this.plan, older, input, hasNewerHost);
     if (canAnswer) {
-      const keepsFields = this.#checkFields(link, offer, body);
-      if (!keepsFields) return;
+      const fields = this.#checkFields(link, offer, body);
+      if (fields !== "kept") return;
       return this.#send(link, encodeSessionCall({ ...call, version: offer.version }, input));
     }
     if (hasNewerHost) this.#askToMove(link, call, neededVersion);
@@ -481,26 +492,31 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
   }
 
   /**
-   * Returns true if the owner's schema keeps every field of the input. Otherwise the call waits or
-   * fails. A shard never moves to an older host for a call, because newer callers would move it back.
+   * Checks that the owner's schema keeps every field of the input. If it does not, this pauses or
+   * fails the call. A shard never moves to an older host for a call, because newer callers would
+   * move it back.
    */
-  #checkFields(link: PeerLink, offer: Offer | undefined, body: Uint8Array): boolean {
+  #checkFields(
+    link: PeerLink,
+    offer: Offer | undefined,
+    body: Uint8Array,
+  ): "kept" | "paused" | "failed" {
     const differences = this.deps.hostFields.differences(link, this.plan.target);
     if (differences instanceof Promise) {
       this.#pause(`${link.peer.id} has not described its method`);
-      return false;
+      return "paused";
     }
-    if (keepsWholeRecords(this.plan, differences?.method)) return true;
+    if (keepsWholeRecords(this.plan, differences?.method)) return "kept";
     const refusal = differences?.refusal(decodeSessionCall(body)!.input);
-    if (refusal === undefined) return true;
+    if (refusal === undefined) return "kept";
     if (offer === undefined) {
       // An unlisted owner is about to hand the shard over, or to be listed and asked to move it.
       this.#pause(refusal.message);
-    } else {
-      this.#node = link.peer.id;
-      this.reject(refusal);
+      return "paused";
     }
-    return false;
+    this.#node = link.peer.id;
+    this.reject(refusal);
+    return "failed";
   }
 
   /** Fails a call that has waited so long in its lane that its handler could not finish in time. */
@@ -638,7 +654,7 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
     this.#prepareRetry(failure);
     // A pipelined call is retried when its turn comes.
     if (!this.#isActive) return;
-    if (this.deps.parking.closed) this.nodeStopped();
+    if (this.#isNodeStopping) this.nodeStopped();
     else if (!this.over) this.#pause(failure.message);
   }
 
@@ -673,6 +689,7 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
       this.#abandonAttempt(`${this.#node} is not responding`);
       return this.review();
     }
+    // Poll until the link is usable again, or until there is another link to the same node.
     this.#pause(`${this.#node} is not responding`, () => {
       if (this.exchange !== exchange || exchange.link.usable) return;
       const other = this.deps.sessions.linkOrProblem(this.#node!, this.streaming);
@@ -712,12 +729,22 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
       this.#type.isRateLimited ||= code === "rate_limited";
       return this.#resend();
     }
-    // A node that wakes from a pause sheds its backlog, and is probably not the owner any more.
-    const wasShed = code === "overloaded" && !mayHaveRun && this.streaming;
-    const hasMoved = code === "unavailable" && (!mayHaveRun || isNotOwner(details));
-    const lacksMethod = code === "not_found" && !mayHaveRun &&
-      mayBeOlderThanListed(this.plan, this.#host!);
-    this.#attemptFailed(failure, hasMoved || wasShed || lacksMethod);
+    this.#attemptFailed(failure, this.#mayPassOnRetry(failure));
+  }
+
+  /** True if a failure says that the call has reached the wrong host, or one that is not ready. */
+  #mayPassOnRetry({ code, mayHaveRun, details }: Failure): boolean {
+    switch (code) {
+      case "unavailable":
+        return !mayHaveRun || isNotOwner(details);
+      case "overloaded":
+        // A node that wakes from a pause sheds its backlog, and is probably not the owner any more.
+        return !mayHaveRun && this.streaming;
+      case "not_found":
+        return !mayHaveRun && mayBeOlderThanListed(this.plan, this.#host!);
+      default:
+        return false;
+    }
   }
 
   closed(reason: ExchangeEnd): void {

@@ -61,13 +61,14 @@ function sendRound(deps: SessionCallDependencies, reads: readonly Read[], round:
     if (node !== undefined && !chosenHosts.includes(node)) chosenHosts.push(node);
     return node;
   };
+  // Undefined for a read that cannot be batched, or whose host is not known yet.
   const groupOf = ({ plan, args }: Read): string | undefined => {
     const { key } = args.session!;
     const shard = storedKeyOf(key) === key ? routes?.shardOf(key) : undefined;
-    const owner = shard === undefined ? undefined : hostOf(shard, plan);
+    const host = shard === undefined ? undefined : hostOf(shard, plan);
+    if (host === undefined) return undefined;
     // Middleware may have given each read other metadata.
-    const { plainMetadata } = plan;
-    return owner && plainMetadata ? `${owner} ${JSON.stringify(plainMetadata)}` : owner;
+    return plan.plainMetadata ? `${host} ${JSON.stringify(plan.plainMetadata)}` : host;
   };
   for (const [group, groupReads] of Map.groupBy(reads, groupOf)) {
     if (group === undefined || groupReads.length === 1) {
@@ -102,7 +103,7 @@ async function sendTogether(
   for (const [at, read] of reads.entries()) {
     const result = results[at];
     if (result) {
-      const [record] = result;
+      const [record] = result; // An empty list means that the key has no record.
       read.resolve(record);
     } else {
       unanswered.push({ ...read, plan: { ...read.plan, needsPrimary: true } });

@@ -37,26 +37,36 @@ export function readEach(
     if (found === undefined) return readByHandler(key);
     room.bytes -= found.bytes;
     if (room.bytes < 0) return null;
-    return found.record === undefined ? [] : [found.record];
+    return resultOf(found.record);
   };
   const readByHandler = async (key: string): Promise<BatchResult> => {
     const context = Object.assign(contextOf(call), { sessionCall: { ...first, key, room } });
     const handle = () => method.handler(undefined, context);
     try {
-      const result = isWrapped
-        ? await chain.run(
-          Object.assign(middlewareCallOf(call, { ...call.metadata }, undefined), { key }),
-          async () => await handle(),
-        )
-        : await handle();
+      const result = await (isWrapped ? runWithMiddleware(call, chain, key, handle) : handle());
       const parsed = await parseValue(output, result);
       if (parsed.issues !== undefined) return null;
-      return parsed.value === undefined ? [] : [parsed.value];
+      return resultOf(parsed.value);
     } catch {
       return null;
     }
   };
   return Promise.all([first.key, ...otherKeys!.map(storedKeyOf)].map(read));
+}
+
+function runWithMiddleware(
+  call: ContextSource,
+  chain: MiddlewareChain,
+  key: string,
+  handle: () => unknown,
+): Promise<unknown> {
+  const middlewareCall = middlewareCallOf(call, { ...call.metadata }, undefined);
+  return chain.run(Object.assign(middlewareCall, { key }), async () => await handle());
+}
+
+/** A list, so that a key without a record differs from one that was not read. */
+function resultOf(record: unknown): BatchResult {
+  return record === undefined ? [] : [record];
 }
 
 /**
@@ -67,7 +77,8 @@ function takesStoredRecords({ method, sessionCall }: ContextSource): boolean {
   const { version = 1, stateVersion, tableCaller, isKeyMarked } = sessionCall!;
   const hasSameCode = version <= method.service.version &&
     stateVersion === stateVersionOf(method.definition);
-  return hasSameCode && tableCaller?.digest !== undefined && !isKeyMarked;
+  const callerHasSchema = tableCaller?.digest !== undefined;
+  return hasSameCode && callerHasSchema && !isKeyMarked;
 }
 
 /** Reads a key without running the handler. Returns undefined if the handler is needed. */

@@ -1,8 +1,11 @@
 /**
  * The owner's first steps for an incoming session call, before middleware and the handler.
  *
- * It decodes the call, and compares the schema of a table's caller with the host's (table_call.ts).
- * A pipelined call then waits for the _turn_ of the caller's previous call to end (call_turns.ts).
+ * 1. It decodes the call.
+ * 2. A table's caller names its schema by a digest. If that differs from the host's, a write is
+ *    refused until the caller repeats it with a description of its fields.
+ * 3. A _pipelined_ call was sent before the caller's previous call was answered. It waits for the
+ *    _turn_ of that call to end, so that both take effect in order.
  */
 import {
   type AnyTable,
@@ -31,9 +34,9 @@ const fieldsRequest: Failure = {
 export class ServedSessionCall {
   readonly #call: IncomingCall;
   readonly #owner: ServedCallOwner;
-  /** See `SessionCallContext.sentInput`. */
+  /** The encoded input of a call with an idempotency key, by which a repeat is recognised. */
   sentInput: Uint8Array | undefined;
-  /** See `SessionCallContext.unparsedInput`. */
+  /** The input of a table's call, before this host's schema has dropped any field. */
   unparsedInput: unknown;
   /** The turn of a session call, while the caller's next call may wait for it. */
   #turn: CallTurn | undefined;
@@ -56,14 +59,16 @@ export class ServedSessionCall {
         ? "the session call is malformed"
         : `${this.#call.method.service.name} is a session type, so a call needs a key: use ` +
           "node.session(definition, key), and upgrade gateways that do not support sessions";
-      return this.#call.fail({ code: "invalid_argument", message, mayHaveRun: false });
+      return this.#refuse(message);
     }
     const { input } = decoded;
     const call = isFromGateway(this.#call) ? withHostsSchema(decoded.call) : decoded.call;
     this.#call.sessionCall = call;
-    if (call.stateVersion !== undefined || call.otherKeys !== undefined) {
-      const message = this.#checkTableCall(call);
-      if (message) return this.#call.fail({ code: "invalid_argument", message, mayHaveRun: false });
+    const isTableCall = call.stateVersion !== undefined || call.otherKeys !== undefined;
+    if (isTableCall) {
+      this.hasOtherSchema = this.#isOfOtherSchema(call);
+      const problem = this.#tableCallProblem(call);
+      if (problem !== undefined) return this.#refuse(problem);
       if (this.#lacksFields(call)) return this.#call.fail(fieldsRequest);
     }
     const predecessor = this.#owner.callTurns.predecessorOf(call);
@@ -74,45 +79,62 @@ export class ServedSessionCall {
     } else {
       this.#call.threw(outOfTurn());
     }
+    // A call that has already finished needs no turn for its successor to wait for.
     if (this.#hasTurnEnded) return;
     const { admission, name } = this.#call.method;
     if (admission?.isPipelined(name, call)) this.#turn = this.#owner.callTurns.begin(call);
   }
 
-  /** Sets `hasOtherSchema` for a table's call. Returns why the call cannot be served, if so. */
-  #checkTableCall(
-    { stateVersion, otherKeys, transaction, tableCaller }: SessionCall,
-  ): string | undefined {
-    const { name, definition } = this.#call.method;
-    const hostVersion = stateVersionOf(definition);
-    const hasOtherLayout = hostVersion !== undefined &&
-      (stateVersion ?? hostVersion) !== hostVersion;
-    this.hasOtherSchema = hasOtherLayout ||
-      (hostVersion !== undefined && tableCaller?.mask !== undefined);
+  #refuse(message: string): void {
+    this.#call.fail({ code: "invalid_argument", message, mayHaveRun: false });
+  }
+
+  /** The version of the table's records on this host. Undefined unless this is a table's method. */
+  get #hostVersion(): number | undefined {
+    return stateVersionOf(this.#call.method.definition);
+  }
+
+  #hasOtherStateVersion({ stateVersion }: SessionCall): boolean {
+    const hostVersion = this.#hostVersion;
+    return hostVersion !== undefined && stateVersion !== undefined && stateVersion !== hostVersion;
+  }
+
+  /** A caller sends its `mask`, the list of its fields, once it has met a host with another schema. */
+  #isOfOtherSchema(call: SessionCall): boolean {
+    if (this.#hostVersion === undefined) return false;
+    return this.#hasOtherStateVersion(call) || call.tableCaller?.mask !== undefined;
+  }
+
+  /** Returns why a table's call cannot be served, if it cannot. */
+  #tableCallProblem(call: SessionCall): string | undefined {
+    const { stateVersion, otherKeys, transaction } = call;
+    const hostVersion = this.#hostVersion;
     // `authorize` takes one key, and an input that this host's schema has parsed.
     const needsAuthorize = isFromGateway(this.#call);
-    if (hasOtherLayout && needsAuthorize) {
+    if (needsAuthorize && this.#hasOtherStateVersion(call)) {
       return `the caller has state version ${stateVersion}, but the host has version ${hostVersion}`;
     }
-    const takesBatch = hostVersion !== undefined && name === "get" && transaction === undefined;
-    if (otherKeys !== undefined && (!takesBatch || needsAuthorize)) return "the call takes one key";
+    if (otherKeys === undefined) return undefined;
+    const isTableRead = hostVersion !== undefined && this.#call.method.name === "get";
+    const takesSeveralKeys = isTableRead && transaction === undefined && !needsAuthorize;
+    return takesSeveralKeys ? undefined : "the call takes one key";
   }
 
   /** True if the caller of a table's write has another schema, and has not described its fields. */
   #lacksFields({ tableCaller }: SessionCall): boolean {
-    const { name, service, definition } = this.#call.method;
-    if (tableCaller?.digest === undefined || tableCaller.mask !== undefined) return false;
-    if (stateVersionOf(definition) === undefined || name === "get" || name === "delete") {
-      return false;
-    }
+    const { name, service } = this.#call.method;
+    const hasOnlyDigest = tableCaller?.digest !== undefined && tableCaller.mask === undefined;
+    if (!hasOnlyDigest || this.#hostVersion === undefined) return false;
+    if (name === "get" || name === "delete") return false;
     const { digest } = fingerprintOf((service as AnyTable).session.state);
     return this.hasOtherSchema || tableCaller.digest !== digest;
   }
 
   #takeTurn(call: SessionCall, input: unknown): void {
     if (this.#call.over) return this.#call.finish();
-    const { admission, definition, name } = this.#call.method;
+    const { admission, name } = this.#call.method;
     if (call.after !== undefined) {
+      // Its predecessor may have failed or not have arrived. If so, the caller sends this call again.
       const mayRun = this.#call.deadline() > 0 && admission?.mayRunAhead(name, call);
       if (!mayRun) return this.#call.threw(outOfTurn());
       this.hasRunAhead = true;
@@ -126,11 +148,11 @@ export class ServedSessionCall {
         // An input that cannot be encoded again is compared only in its parsed form.
       }
     }
-    if (stateVersionOf(definition) !== undefined) this.unparsedInput = input;
+    if (this.#hostVersion !== undefined) this.unparsedInput = input;
     this.#call.dispatch(input);
   }
 
-  /** See `SessionCallContext.endTurn`. The turn also ends with the exchange or the handler. */
+  /** Lets the caller's next call run. Call it once this call's outcome is in the log, or it has ended. */
   endTurn(): void {
     this.#hasTurnEnded = true;
     if (this.#turn === undefined) return;

@@ -30,7 +30,10 @@ export class UnarySessionCall extends OutgoingSessionCall {
   /** The answer. */
   readonly result: Promise<unknown>;
   #body: Uint8Array;
-  /** Whether the body has the fields of a table's caller. See table_call.ts. */
+  /**
+   * Whether the body describes the fields of the caller's table, which a host with another schema
+   * asks for. While an asynchronous schema is "parsing" the input, no attempt is made.
+   */
   #fields: "absent" | "wanted" | "parsing" | "sent" = "absent";
   /** The record that the owner of a table has last shown for a check. */
   #recordToCheck: RecordToCheck | undefined;
@@ -110,6 +113,7 @@ export class UnarySessionCall extends OutgoingSessionCall {
   }
 
   protected override failed(error: CallError): void {
+    // A call that a reload of this node has ended is repeated on the new services layer.
     const again = takenOver(this.plan, this.args, error, this.deps.clock.now() - this.startedAtMs);
     if (again === undefined) this.#reject(error);
     else this.#resolve(again);
@@ -143,10 +147,12 @@ export class Subscription extends OutgoingSessionCall {
       begin: () => this.begin(),
       consumed: (bytes) => {
         this.#unreadBytes -= bytes;
-        if (this.exchange !== undefined) this.exchange.grant(bytes);
-        // Resume the subscription. That is deferred, because the queue is in the middle of a read,
-        // and would miss a failure.
-        else if (this.#unreadBytes === 0) queueMicrotask(() => this.review());
+        if (this.exchange !== undefined) {
+          this.exchange.grant(bytes);
+        } else if (this.#unreadBytes === 0) {
+          // Resume the subscription, but later: the queue is in a read, and would miss a failure.
+          queueMicrotask(() => this.review());
+        }
       },
       abandoned: () => this.abandon(),
     });
@@ -215,33 +221,39 @@ function inputToResumeAfter({ input }: CallArguments, after: number): object {
   return { ...Object(input), after };
 }
 
-/** Opens a subscription that continues on the next services layer when this node reloads. */
+/**
+ * Opens a subscription that survives a reload of this node, which closes its services layer.
+ * @param takeOver repeats a call on the next layer, if there is one.
+ */
 export function resumeAfterReload(
   method: string,
   args: CallArguments,
   subscribe: (args: CallArguments) => unknown,
   takeOver: TakeOver | undefined,
 ): AsyncIterableIterator<unknown> {
+  // The arguments with which the subscription would continue. Each event moves them on.
   let { input, session } = args;
-  const subscribed = (after: number): void => {
+  let wasAccepted = false;
+  const notePosition = (after: number): void => {
     input = inputToResumeAfter(args, after);
     session = { ...args.session!, position: after };
+    wasAccepted = true;
   };
-  let source = sourceOf(subscribe({ ...args, subscribed }) as AsyncIterable<unknown>);
+  let source = sourceOf(subscribe({ ...args, subscribed: notePosition }) as AsyncIterable<unknown>);
   const next = async (): ReturnType<typeof source.next> => {
     try {
       const item = await source.next();
       // Middleware may have replaced the event.
       const sequence = (item.value as Partial<SessionEvent<unknown>> | undefined)?.sequence;
-      if (sequence !== undefined) subscribed(sequence);
+      if (sequence !== undefined) notePosition(sequence);
       return item;
     } catch (error) {
-      // The timeout applies only until the subscription is first accepted.
-      const options = input === args.input ? args.options : { ...args.options, timeout: undefined };
       if (codeOf(error) !== "closed") throw error;
-      const again = takeOver?.(method, [input, options, session], 0);
-      if (!again) throw error;
-      source = sourceOnDemand(() => again as Promise<AsyncIterable<unknown>>);
+      // The timeout applies only until the subscription is first accepted.
+      const options = wasAccepted ? { ...args.options, timeout: undefined } : args.options;
+      const continued = takeOver?.(method, [input, options, session], 0);
+      if (!continued) throw error;
+      source = sourceOnDemand(() => continued as Promise<AsyncIterable<unknown>>);
       return await source.next();
     }
   };

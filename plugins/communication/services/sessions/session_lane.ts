@@ -38,8 +38,9 @@ export class Lane {
   isPipelined = false;
   /** How long its calls have taken from their turn to their answer. */
   readonly durations: RecentDurations = new RecentDurations();
+  /** How many calls may be in flight. After a refusal it is negative, and has to grow back. */
   #window = initialWindow;
-  /** The index of the first call that may not be in flight. */
+  /** The index of the next call to send ahead. Those before it are in flight. */
   #next = 1;
 
   constructor(first: RoutedCall) {

@@ -151,7 +151,8 @@ export class SessionType {
   #startQueued(call: RoutedCall): void {
     this.active.add(call);
     this.#starting.push(call);
-    if (this.#starting.length > 1) return;
+    const isNested = this.#starting.length > 1;
+    if (isNested) return;
     for (const next of this.#starting) next.review();
     this.#starting.length = 0;
   }
@@ -244,7 +245,7 @@ export class SessionRouter implements Disposable {
     const dial = this.#dials.get(owner) ?? { retryAtMs: 0, problem: `${owner} is not responding` };
     if (host.now() < dial.retryAtMs) return dial.problem;
     this.#dials.set(owner, dial);
-    dial.retryAtMs = Infinity;
+    dial.retryAtMs = Infinity; // No other dial starts until this one has ended.
     withoutCallContext(async () => {
       try {
         await peers.connect(owner, { use });
@@ -278,6 +279,7 @@ export class SessionRouter implements Disposable {
   /** Returns what is known of a link's peer as a host of a type. */
   hostOn(link: PeerLink, name: string): KnownHost {
     const { policy, directory, self } = this.#deps;
+    // Both only rise, so their sum changes whenever either does.
     const revision = policy.revision + directory.revision;
     let hosts = this.#hosts.get(link);
     if (hosts === undefined) {
@@ -313,7 +315,7 @@ export class SessionRouter implements Disposable {
     this.losses[Symbol.dispose]();
   }
 
-  /** See `SessionCall.client`. */
+  /** Returns a cluster-wide unique id for a series of call numbers. */
   #newClient(): string {
     this.#clientPrefix ??= this.#deps.host.randomBytes(12).toBase64();
     this.#clients++;

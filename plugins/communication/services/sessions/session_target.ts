@@ -36,7 +36,7 @@ export interface SessionTarget {
   readonly runsUserCode: boolean;
   /** The version that the call is written for. An older host gets it only if it can answer. */
   readonly version: number;
-  /** See `SessionCall.stateVersion`. */
+  /** For a table's method: the version of the records in the caller's definition. */
   readonly stateVersion?: number | undefined;
   /** Set for a typed client's call of a method that every table has. */
   readonly table?: TableMethod | undefined;
@@ -85,12 +85,13 @@ export function namedSessionTarget(
 ): SessionTarget {
   const sorted = offers.toSorted((a, b) => a.version - b.version);
   const newest = sorted.at(-1)!;
-  const result = (sorted.find((it) => it.version >= expected) ?? newest).description;
+  // The input is checked against the newest version, and the output against the expected one.
   const { input, approximate } = newest.description;
+  const ofExpected = (sorted.find((it) => it.version >= expected) ?? newest).description;
   const schemas = {
-    ...result,
+    ...ofExpected,
     input,
-    approximate: { ...result.approximate, input: approximate?.input },
+    approximate: { ...ofExpected.approximate, input: approximate?.input },
   };
   return {
     placement: "key",

@@ -40,6 +40,7 @@ export function canAnswer(older: MethodSchemas, newer: MethodSchemas, input: unk
   return isInputCompatible(older, newer, input) && isOutputCompatible(older, newer);
 }
 
+/** `approximate` has the schemas with values that JSON lacks, such as dates. */
 function inputOf(method: MethodSchemas): JsonSchema | undefined {
   return method.input ?? method.approximate?.input;
 }
@@ -117,6 +118,7 @@ function keepsValue(older: Schema, newer: Schema, value: unknown): boolean {
   const oldVariants = variantsOf(older);
   const newVariants = variantsOf(newer);
   if (oldVariants.length > 1 || newVariants.length > 1) {
+    // The value may belong to several new variants. Each needs an old variant that keeps its fields.
     const newMatches = newVariants.filter((it) => mayMatch(it, value));
     const oldMatches = oldVariants.filter((it) => mayMatch(it, value));
     return oldMatches.length > 0 &&
@@ -142,7 +144,9 @@ function keepsValue(older: Schema, newer: Schema, value: unknown): boolean {
 /** True if a value may belong to this variant of a union. */
 function mayMatch(schema: Schema & { readonly const?: unknown }, value: unknown): boolean {
   if ("const" in schema) return schema.const === value;
-  if ((schema.type === "null") !== (value === null)) return false;
+  const isNullVariant = schema.type === "null";
+  const isNull = value === null;
+  if (isNullVariant !== isNull) return false;
   if (!schema.properties) return true;
   if (!isContainer(value)) return false;
   // The constant fields are the union's discriminators.

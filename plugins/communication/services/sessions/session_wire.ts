@@ -46,11 +46,11 @@ const tableCallerSchema = z.lazy(() =>
 
 /** The fields that most calls lack. */
 type Extras = [
-  chain: string[],
+  chain: readonly string[],
   idempotencyKey: string | null,
   transaction: string | null,
-  version?: number,
-  stateVersion?: number,
+  version?: number | undefined,
+  stateVersion?: number | undefined,
   tableCaller?: unknown,
 ];
 
@@ -62,8 +62,10 @@ export const maxBatchKeys = 1000;
  */
 export type BatchResult = [] | [unknown] | null;
 
-/** The chain of a call that no session made. */
+/** A call's _chain_ lists the sessions whose handlers led to it. This one is of a program's call. */
 export const noChain: readonly string[] = Object.freeze([]);
+
+const noExtras: Extras = [noChain, null, null, undefined, undefined, undefined];
 
 /** A session call as it arrived. */
 export interface DecodedSessionCall {
@@ -81,6 +83,7 @@ export function encodeSessionCall(call: SessionCall, input: unknown): Uint8Array
   const extras = hasExtras
     ? [chain, idempotencyKey ?? null, transaction ?? null, ...versions]
     : null;
+  // Decoding strips a byte order mark from a long key, and notes that in `isKeyMarked`.
   const sentKey = call.isKeyMarked ? `\ufeff${key}` : key;
   const fields: unknown[] = [
     otherKeys ? [sentKey, ...otherKeys] : sentKey,
@@ -91,7 +94,7 @@ export function encodeSessionCall(call: SessionCall, input: unknown): Uint8Array
   ];
   if (input !== undefined) fields.push(input);
   try {
-    // The header of the outer array is one byte, which the marker replaces.
+    // To save a copy, an outer array is encoded, and the marker overwrites its one-byte header.
     const body = encodeBody([fields], "input");
     body[0] = marker;
     return body;
@@ -150,28 +153,34 @@ export function decodeSessionCall(body: Uint8Array): DecodedSessionCall | undefi
   if (sequence < 1 || acknowledged < 0 || acknowledged > sequence) return undefined;
   if (after !== undefined && !(Number.isSafeInteger(after) && after < sequence)) return undefined;
   if (extras !== null && !areExtras(extras)) return undefined;
-  const version = extras?.[3];
-  const stateVersion = extras?.[4];
-  const tableCaller = extras?.[5];
+  // By index, because an array pattern would run an iterator for every call.
+  const {
+    0: chain,
+    1: idempotencyKey,
+    2: transaction,
+    3: version,
+    4: stateVersion,
+    5: tableCaller,
+  } = extras ?? noExtras;
   const call: SessionCall = {
     key: storedKeyOf(key),
     client,
     sequence,
     acknowledged,
-    chain: extras?.[0] ?? noChain,
-    idempotencyKey: extras?.[1] ?? undefined,
-    transaction: extras?.[2] ?? undefined,
+    chain,
+    idempotencyKey: idempotencyKey ?? undefined,
+    transaction: transaction ?? undefined,
     ...(Number.isSafeInteger(version) && { version }),
   };
   if (Number.isSafeInteger(stateVersion)) Object.assign(call, { stateVersion });
   if (tableCaller !== undefined) {
-    const parsed = parseValue(tableCallerSchema._zod.innerType, tableCaller) as SchemaResult<
-      unknown
-    >;
+    const schema = tableCallerSchema._zod.innerType; // `unwrap()` would build it again.
+    const parsed = parseValue(schema, tableCaller) as SchemaResult<unknown>;
     if (parsed.issues !== undefined) return undefined;
     Object.assign(call, { tableCaller: parsed.value });
   }
   if (otherKeys !== undefined) Object.assign(call, { otherKeys });
+  // The first call of a pipeline has the predecessor 0, which means none.
   if (after !== undefined) Object.assign(call, { after: after || undefined, isPipelined: true });
   if (call.key !== key) Object.assign(call, { isKeyMarked: true });
   return { call, input };

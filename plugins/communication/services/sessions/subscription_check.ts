@@ -15,8 +15,10 @@ import { encodeSessionCall } from "./session_wire.ts";
 const recheckTerms = { isRequired: true, isRecheck: true };
 
 /**
- * Returns the function that `Services.stream` gives to `recheckable`. The subscription's plan has
- * the metadata as middleware has left it, so that no middleware needs to run again.
+ * Returns the function that checks a subscription. It takes the position of the last event, and
+ * rejects if the client may no longer read. It returns undefined if there is nothing to check.
+ *
+ * The subscription's plan has the metadata as middleware has left it, so none needs to run again.
  */
 export function subscriptionCheck(
   deps: SessionCallDependencies,

@@ -60,8 +60,10 @@ export class TurnServer implements Disposable {
 
   #grant(): void {
     for (const request of this.#waiting) {
-      const [first] = this.#granted;
-      if (first !== undefined && (first.isAlone || request.isAlone)) return;
+      // An `alone` turn is the only granted one, so the first tells the kind of all.
+      const [running] = this.#granted;
+      const conflicts = running !== undefined && (running.isAlone || request.isAlone);
+      if (conflicts) return;
       this.#waiting.delete(request);
       this.#granted.add(request);
       request.exchange.accept?.();
@@ -98,7 +100,8 @@ export class SuspectTurn implements ExchangeHandlers, Disposable {
 
   accepted(): void {
     this.isGranted = true;
-    // If the attempt has failed meanwhile, the call is pausing. Waking it would start a busy loop.
+    // Deferred, as the constructor may get here. If the call has given the turn up by then, it is
+    // pausing after a failed attempt, and waking it would start a busy loop.
     queueMicrotask(() => {
       if (!this.#isGivenUp) this.#onGranted();
     });

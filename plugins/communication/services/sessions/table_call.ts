@@ -93,6 +93,7 @@ export class TableMethod {
     // A host that hides the record answers `{}`. Defaults must not be added: they would look
     // stored.
     if (this.#name === "update" && isDeepStrictEqual(record, {})) return record;
+    // An update with a function first reads the record. Its `edit` carries these two to the write.
     const edit = this.#name === "get" ? editOf(options) : undefined;
     if (edit?.isOptimistic) edit.expected = recordDigest(record);
     if (edit !== undefined) edit.defaults = takeDefaults(this.#schema, record);
@@ -125,12 +126,17 @@ function schemaOfChanges(state: AnySchema, changes: object): AnySchema | undefin
   const names = Object.keys(changes);
   const options = definition.options;
   if (!options.every((it) => it instanceof z.core.$ZodObject)) return undefined;
-  const [first, ...others] = options.filter(({ _zod: { def } }) =>
-    def.catchall !== undefined || names.every((it) => Object.hasOwn(def.shape, it))
-  );
-  const isShared = (name: string): boolean =>
+  const [first, ...others] = options.filter((it) => acceptsFields(it, names));
+  if (first === undefined) return undefined;
+  const isSameInAll = (name: string): boolean =>
     others.every((it) => it._zod.def.shape[name] === first._zod.def.shape[name]);
-  return first && names.every(isShared) ? schemaOfFields(first, changes) : undefined;
+  return names.every(isSameInAll) ? schemaOfFields(first, changes) : undefined;
+}
+
+/** True if an object's schema declares all these fields, or takes any field. */
+function acceptsFields(schema: z.core.$ZodObject, names: readonly string[]): boolean {
+  const { shape, catchall } = schema._zod.def;
+  return catchall !== undefined || names.every((it) => Object.hasOwn(shape, it));
 }
 
 /** Adds the parsed input, or an empty list if parsing has changed nothing. */

@@ -28,7 +28,10 @@ export function recordToCheckIn(details: unknown): RecordToCheck | undefined {
   return isShown ? { recordToCheck, digest } : undefined;
 }
 
-/** Returns the `TableCaller` with which to repeat a valid update. @throws `invalid_argument`. */
+/**
+ * Returns the `TableCaller`, a call's description of its caller, with which to repeat a valid update.
+ * It is a generator, so that a synchronous schema causes no wait. @throws `invalid_argument`.
+ */
 export function* checkUpdate(
   schema: AnySchema,
   caller: TableCaller,
@@ -36,8 +39,10 @@ export function* checkUpdate(
   shown: RecordToCheck,
 ): Steps<TableCaller> {
   const stored = decodeState(shown.recordToCheck) as Fields;
+  // The record as the caller sees it: with its schema's defaults for the fields that are not stored.
   addMissingFields(stored, caller.defaults);
   const defaults = { ...caller.defaults, ...takeDefaults(schema, stored) };
+  // A change to undefined removes its field.
   const changes = withRemovals(schema, givenFields(input), stored);
   for (const name of caller.removed ?? []) changes[name] = undefined;
   const removed = Object.keys(changes).filter((name) => changes[name] === undefined);
@@ -46,12 +51,14 @@ export function* checkUpdate(
   const result = yield* settled(parseKnown(schema, updated));
   const checked = { ...caller, defaults, checked: shown.digest };
   if (result.issues !== undefined) {
+    // Only what the update causes counts. Other fields may have values of another version.
     const issues = yield* issuesOfChange(schema, result.issues, stored, updated);
     if (issues.length > 0) throw inputError(issues, "the record");
     return checked;
   }
   if (caller.parsed !== undefined) return checked;
-  // These changes could not be parsed without their record.
-  const parsed = Object.keys(givenFields(changes)).map((it) => [it, Object(result.value)[it]]);
-  return { ...checked, removed, parsed: [Object.fromEntries(parsed)] };
+  // The changes could not be parsed alone, so their parsed values are taken from the whole record.
+  const record: Fields = Object(result.value);
+  const parsedChanges = Object.keys(givenFields(changes)).map((name) => [name, record[name]]);
+  return { ...checked, removed, parsed: [Object.fromEntries(parsedChanges)] };
 }
