@@ -19,7 +19,7 @@ import { noSuchLog, type OperationDependencies } from "./operations.ts";
 /** The time that hosts get for a veto, in ms. */
 const vetoMs = 3000;
 
-/** See `ReplicationLog.drop`. */
+/** Deletes a log with all its data. It fails while any running node hosts the log. */
 export async function dropLog(dependencies: OperationDependencies, name: string): Promise<void> {
   const { host, self, signal } = dependencies;
   if (self.type !== "sclerotia") {
@@ -36,15 +36,9 @@ export async function dropLog(dependencies: OperationDependencies, name: string)
     return records;
   };
   const records = await read();
-  const { drop } = records;
-  if (drop.phase !== "deleting") {
-    const isProposed = await records.writeDrop(
-      { ...drop, vetoedBy: undefined, phase: "proposed" },
-      signal,
-    );
-    if (isProposed) await host.sleep(vetoMs, signal);
-    const next = nextGeneration(drop, host.wallTime());
-    if (!isProposed || !await records.writeDrop({ generation: next, phase: "deleting" }, signal)) {
+  if (records.drop.phase !== "deleting") {
+    const isAgreed = await proposeDrop(dependencies, records);
+    if (!isAgreed) {
       const { vetoedBy } = (await read()).drop;
       if (vetoedBy !== undefined) throw stillHosted(name, [vetoedBy]);
       throw new MycnetError("conflict", `another drop of "${name}" is in progress`, {
@@ -54,4 +48,21 @@ export async function dropLog(dependencies: OperationDependencies, name: string)
   }
   await records.finishDrop(signal);
   host.log.warn("An operator dropped a session type or log.", { log: name });
+}
+
+/**
+ * Takes the drop record to the phase `deleting`. A veto rewrites the record, so that the second
+ * compare-and-set fails. Returns false after a veto, or after a race with another drop.
+ */
+async function proposeDrop(
+  { host, signal }: OperationDependencies,
+  records: LogRecords,
+): Promise<boolean> {
+  const { drop } = records;
+  const proposal = { ...drop, vetoedBy: undefined, phase: "proposed" } as const;
+  const isProposed = await records.writeDrop(proposal, signal);
+  if (!isProposed) return false;
+  await host.sleep(vetoMs, signal);
+  const generation = nextGeneration(drop, host.wallTime());
+  return await records.writeDrop({ generation, phase: "deleting" }, signal);
 }

@@ -44,12 +44,14 @@ export function layoutChanges(dependencies: LayoutDependencies): LayoutChanges {
       });
     },
 
+    // Returns true if the log has switched to this generation, also if another call has settled it.
     async settle(name, generation, outcome) {
       for (;;) {
         const records = await read(name);
-        const { plan, ...rest } = records.drop;
-        if (plan?.generation !== generation) return rest.layout?.generation === generation;
-        const settled = outcome === "switch" ? switchedTo(plan) : rest;
+        const { plan, ...withoutPlan } = records.drop;
+        const isSettled = plan?.generation !== generation;
+        if (isSettled) return withoutPlan.layout?.generation === generation;
+        const settled = outcome === "switch" ? switchedTo(plan) : withoutPlan;
         if (await records.writeDrop(settled, signal)) return outcome === "switch";
       }
     },

@@ -165,9 +165,11 @@ async function findStuck(
   const isStuck = (shard: number, copyOf: CopyOf): boolean => {
     const record = records.get(shard)!;
     const present = record.members.filter((it) => copyOf(it.node, shard) === it.copy);
-    const needed = record.members.filter((it) => !it.lost).length;
-    if (record.unverified && present.length === 1 && present[0] === record.members[0]) return true;
-    return present.length === 0 || (records.isUnconfirmed(record) && present.length < needed);
+    const expected = record.members.filter((it) => !it.lost);
+    if (present.length === 0) return true;
+    const isPrimaryAlone = present.length === 1 && present[0] === record.members[0];
+    if (record.unverified && isPrimaryAlone) return true;
+    return records.isUnconfirmed(record) && present.length < expected.length;
   };
   const openQuestions = (copyOf: CopyOf): Question[] =>
     shards.filter((it) => isStuck(it, copyOf) && !records.isLost(it))

@@ -11,7 +11,12 @@ import type { LogRecords } from "../records/records.ts";
 import { type CopyOf, inquire } from "./inquiry.ts";
 import { abandonShards, type OperationDependencies, readLog } from "./operations.ts";
 
-/** See `SurveyedLog.surveyCopies`. */
+/**
+ * Asks a log's hosts for their copies, so that a restore knows which shards it must replace.
+ * @param lostNodes the nodes that the operator has named as gone for good.
+ * @returns for each shard: the `holders`, which have their in-sync copies; the `awaited` nodes, which
+ * may have one but are silent; and whether a single copy has survived the loss of a member.
+ */
 export async function surveyCopies(
   dependencies: OperationDependencies,
   name: string,
@@ -26,6 +31,7 @@ export async function surveyCopies(
   }
   const records = await readLog(dependencies, name);
   const isGone = (node: string): boolean => lostNodes.includes(node) || isRemoved(node);
+  // `copyOf` gives the id of the copy that a node has reported, or undefined while it is silent.
   const survey = (copyOf: CopyOf): ShardCopies[] =>
     Array.from({ length: records.shards! }).flatMap((_, shard) => {
       const record = records.get(shard);
@@ -41,7 +47,7 @@ export async function surveyCopies(
   return survey(await inquire(dependencies, records, openQuestions));
 }
 
-/** See `SurveyedLog.continueFromSurvivors`. */
+/** Gives up the missing members of these shards. Each restarts from its most recent running copy. */
 export async function continueFromSurvivors(
   dependencies: OperationDependencies,
   name: string,

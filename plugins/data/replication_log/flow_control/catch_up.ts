@@ -26,11 +26,15 @@ export class CatchUp {
     this.#flushLater = flushLater;
   }
 
-  /** Returns true if an append may be sent now. Otherwise the shard is flushed when it may. */
+  /**
+   * Returns true if an append may be sent now. Otherwise the shard is flushed when it may.
+   * @param previous the sequence number of the entry before the append's first.
+   */
   readonly admit = (node: string, previous: number, bytes: number): boolean => {
     const learner = this.#learners.getOrInsert(node, { next: undefined, sent: new Map() });
-    if (learner.next === undefined) this.#request(node, learner, bytes);
-    if (typeof learner.next !== "object") return false;
+    if (learner.next === undefined) this.#request(node, learner, bytes); // It may be granted at once.
+    if (learner.next === undefined || learner.next === "requested") return false;
+    // A repeated append replaces the earlier one.
     learner.sent.get(previous)?.[Symbol.dispose]();
     learner.sent.set(previous, learner.next);
     learner.next = undefined;
@@ -38,7 +42,7 @@ export class CatchUp {
   };
 
   /**
-   * Returns the grants that a flush has not used, as when a learner was removed while it waited.
+   * Frees the grants that a flush has not used, as when a learner was removed while it waited.
    */
   releaseUnused(): void {
     if (this.#learners.size === 0) return;

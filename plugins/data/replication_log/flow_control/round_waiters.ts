@@ -29,7 +29,7 @@ export class RoundWaiters {
     return this.#open === undefined && this.#batches.length === 0;
   }
 
-  /** Opens a batch. There must be no unsealed one. */
+  /** Opens a batch, or at the limit reopens the latest one. There must be no unsealed batch. */
   open(): Promise<void> {
     this.#open = this.#batches.length < maxBatches ? newBatch() : this.#batches.pop()!;
     return this.#open.promise;

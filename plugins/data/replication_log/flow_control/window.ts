@@ -4,6 +4,9 @@
  * A priority only orders what a link has queued. Commits and pings still wait behind the bytes in the
  * socket's buffer, and a link whose queue is full takes no entries. So, as in TCP Vegas, the window
  * holds only what the host confirms within its lowest latency plus a short delay.
+ *
+ * The copies are snapshots, and the entries for followers that are catching up. Each message first
+ * needs a _grant_, which takes room in the window until the host confirms the message.
  */
 import type { Host } from "../../../../core/mod.ts";
 
@@ -68,7 +71,7 @@ export class CopyWindow {
     };
   }
 
-  /** Calls `granted` in the order of the requests, perhaps at once. The last grant may overdraw. */
+  /** Calls `granted` in the order of the requests, perhaps at once. A grant needs only some free room, so a large message may exceed the window. */
   request(bytes: number, granted: (grant: Grant) => void): void {
     this.#requests.add({ bytes, granted });
     this.#grantRequests();
@@ -125,6 +128,10 @@ export class CopyWindow {
     return grant;
   }
 
+  /**
+   * Fits the window to the measured rate. For example, 1 MB in flight that is confirmed after 200 ms
+   * is 5 KB per ms. With a lowest latency of 20 ms, the window becomes 5 KB * (20 + 100) = 600 KB.
+   */
   #resize(confirmedBytes: number, tookMs: number): void {
     this.#lowestMs = Math.min(this.#lowestMs, tookMs);
     const bytesPerMs = confirmedBytes / Math.max(1, tookMs);

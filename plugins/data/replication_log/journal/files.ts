@@ -1,5 +1,6 @@
 /**
- * The names of a log's files. Each generation of a log has its own `<name>` (see `journalName`).
+ * The names of a log's files. Dropping or resharding a log starts a new _generation_ of its shards,
+ * and each generation has its own `<name>` (see `journalName`).
  *
  * - `<name>.parked` holds the log's writes while the log is outside the shared journal (parked.ts).
  *   If it exists, it overrides the journal.
@@ -46,7 +47,7 @@ export function writeMarker(store: Store, name: string): Promise<void> {
   return store.write(markerFile(name), group.finish(0n, 0));
 }
 
-/** Matches the segments of a journal, but not a marker. */
+/** Matches the segments of a journal, `<name>-<8 digits>.journal`, but not the marker, number 0. */
 export function segmentPattern(name: string): RegExp {
   return new RegExp(`^${name.replaceAll(".", "\\.")}-(?!0{8})\\d{8}\\.journal$`);
 }
@@ -74,15 +75,24 @@ export interface JournalFile {
   isOf(log: string): boolean;
 }
 
+/** Matches `[damaged-]<base>[.g<generation> or .r<generation>]<ending>`. See `journalName`. */
+const logFilePattern = new RegExp(
+  "^(?:damaged-)?(?<base>shards-.+?)" +
+    String.raw`(?:\.(?<kind>[gr])(?<generation>\d+))?` +
+    String.raw`(?:-\d{8}\.journal|\.last|\.lock|\.parked|\.layout)$`,
+);
+
 /** Lists the files of all logs, including those that were kept as damaged. */
 export async function journalFiles(store: Store): Promise<JournalFile[]> {
-  const pattern =
-    /^(?:damaged-)?(shards-.+?)(?:\.([gr])(\d+))?(?:-\d{8}\.journal|\.last|\.lock|\.parked|\.layout)$/;
   return (await store.list()).flatMap((name) => {
-    const [, base, kind, generation = 0] = pattern.exec(name) ?? [];
-    const isOf = (log: string) => base === journalName(log, 0);
-    if (base === undefined) return [];
-    return { name, generation: Number(generation), isResharded: kind === "r", isOf };
+    const parts = logFilePattern.exec(name)?.groups;
+    if (parts === undefined) return [];
+    return {
+      name,
+      generation: Number(parts.generation ?? 0),
+      isResharded: parts.kind === "r",
+      isOf: (log: string) => parts.base === journalName(log, 0),
+    };
   });
 }
 

@@ -1,10 +1,17 @@
 /**
  * Makes the writes of one log durable, as a member of the shared journal (shared_journal.ts).
  *
- * If the journal's last segment has the log's summary, the log _resumes_ its membership at once.
- * Otherwise it must _join_: it writes a summary of its shards and, if the journal lacks its earlier
- * writes, stores a checkpoint. It takes no writes until then. A step that fails, as on a full disk,
- * is repeated.
+ * Each segment of that journal starts with a _summary_ of every member: the positions and unapplied
+ * entries of its shards. With a later checkpoint of the shards' states, it replaces all earlier writes.
+ *
+ * If the last segment has the log's summary, the log _resumes_ its membership at once. Otherwise it
+ * must _join_, and takes no writes until it has:
+ * 1. It writes a summary.
+ * 2. If its earlier writes are in a _parked_ file instead of the journal, or are damaged, it stores a
+ *    checkpoint and then deletes that file.
+ *
+ * A new log also writes its _marker_, a file that shows that this node has a copy. A step that fails,
+ * as on a full disk, is repeated.
  */
 import type { CopyWrite } from "@mycnet/protocols/replication";
 import {
@@ -116,14 +123,19 @@ export class LogDisk implements AsyncDisposable {
     return this.#phase === "joined" ? this.#journal?.problem : this.#setupProblem;
   }
 
-  /** Returns true if the disk has been slow since the last call. */
+  /** Returns true if the disk has had a spell of slow writes since the last call. */
   takeSlowness(): boolean {
     const journal = this.#journal;
     const count = journal?.slowSpells ?? 0;
     const seen = this.#seenSpells;
-    if (seen?.journal === journal && seen?.count === count) return false;
-    this.#seenSpells = { journal, count };
-    return seen !== undefined && seen.journal === journal;
+    // Spells from before this log joined the journal do not count.
+    if (seen === undefined || seen.journal !== journal) {
+      this.#seenSpells = { journal, count };
+      return false;
+    }
+    const hasNewSpell = seen.count !== count;
+    seen.count = count;
+    return hasNewSpell;
   }
 
   /** True while a write is in flight, perhaps of another log. */
@@ -160,7 +172,7 @@ export class LogDisk implements AsyncDisposable {
       else await this.#dependencies.contents.checkpoint();
     } catch (error) {
       if (this.#shared.isCheckpointDue(this.#name, evictSegments)) this.#evict();
-      // The caller reports the exact cause.
+      // Hide the eviction's general reason, since the caller reports the exact error.
       if (this.#phase === "evicted") this.#setupProblem = undefined;
       throw error;
     }
@@ -260,8 +272,9 @@ export class LogDisk implements AsyncDisposable {
   #evict(): void {
     // On a full disk the journal does not grow, and the log may still be needed for reads.
     if (this.#journal?.problem !== undefined) return;
-    // The other steps of a join wait only for the disk.
-    if (this.#setup !== undefined && this.#joinWait === undefined) return;
+    // A join is to blame only while it waits for its checkpoint. Its other steps wait for the disk.
+    const isWritingJoin = this.#setup !== undefined && this.#joinWait === undefined;
+    if (isWritingJoin) return;
     const reason = "a checkpoint is overdue";
     this.#joinWait?.abort(new MycnetError("timeout", reason));
     this.#setupProblem = `its state cannot be stored: ${reason}`;

@@ -43,25 +43,27 @@ export class ShardJournal implements AsyncDisposable {
   readonly #host: Host;
   readonly #onWritten: () => void;
   /** The version of new records, which never falls. The journal's summaries use it too. */
-  readonly #written: { version: number };
+  readonly #format: { version: number };
   /** When each record in flight was appended, by `#runningMs`. */
   readonly #startedMs: number[] = [];
   #waitingBytes = 0;
   /** The duration of the latest run of slow writes, in ms. */
   #slowMs = 0;
+  /** When the latest write ended, by `#runningMs`. */
   #finishedMs = 0;
+  /** The time of the last tick, by the host's clock and by `#runningMs`. */
   #tickMs: number;
   #runningAtTickMs = 0;
 
   private constructor(
     host: Host,
     segments: Journal,
-    written: { version: number },
+    format: { version: number },
     onWritten: () => void,
   ) {
     this.segments = segments;
     this.#host = host;
-    this.#written = written;
+    this.#format = format;
     this.#onWritten = onWritten;
     this.#tickMs = host.now();
   }
@@ -69,7 +71,7 @@ export class ShardJournal implements AsyncDisposable {
   /** Opens a journal and replays it. @throws as {@linkcode Journal.open}; `format_too_new`. */
   static async open(host: Host, store: Store, options: ShardJournalOptions): Promise<ShardJournal> {
     const place = store.locate(`${options.name}-*.journal`);
-    const written = { version: previousVersion };
+    const format = { version: previousVersion };
     const segments = await Journal.open(store, host, {
       ...options,
       cipher: RecordCipher.of(host),
@@ -77,17 +79,17 @@ export class ShardJournal implements AsyncDisposable {
       remedy: "The node copies its shards from the other hosts.",
       replay(record, segment) {
         checkFormat("shard journal", place, record[0]);
-        written.version = Math.max(written.version, record[0]);
+        format.version = Math.max(format.version, record[0]);
         options.replay(record, segment);
       },
-      summary: () => options.summary(written.version),
+      summary: () => options.summary(format.version),
     });
-    return new ShardJournal(host, segments, written, options.written);
+    return new ShardJournal(host, segments, format, options.written);
   }
 
   /** The first byte of new records. */
   get version(): number {
-    return this.#written.version;
+    return this.#format.version;
   }
 
   /** Why the disk takes no more entries for now, if it does not. */
@@ -131,10 +133,12 @@ export class ShardJournal implements AsyncDisposable {
   }
 
   /** Raises the journal's version if the cluster's format calls for it. */
-  async useFormat(format: number): Promise<void> {
-    const version = format < currentRelease ? previousVersion : formatVersions["shard journal"];
-    if (version <= this.#written.version) return;
-    this.#written.version = version;
+  async useFormat(clusterFormat: number): Promise<void> {
+    const version = clusterFormat < currentRelease
+      ? previousVersion
+      : formatVersions["shard journal"];
+    if (version <= this.#format.version) return;
+    this.#format.version = version;
     await this.append(Uint8Array.of(version));
   }
 
@@ -149,11 +153,13 @@ export class ShardJournal implements AsyncDisposable {
     return this.segments[Symbol.asyncDispose]();
   }
 
+  /** Adds a finished write to the run of slow writes, or ends that run. */
   #measure(startedMs: number): void {
     const nowMs = this.#runningMs;
-    // Records that were in flight together count once.
+    const wasSlow = nowMs - startedMs >= slowWriteMs;
+    // The time in which several records were in flight counts once.
     const addedMs = nowMs - Math.max(startedMs, this.#finishedMs);
-    this.#slowMs = nowMs - startedMs < slowWriteMs ? 0 : this.#slowMs + addedMs;
+    this.#slowMs = wasSlow ? this.#slowMs + addedMs : 0;
     this.#finishedMs = nowMs;
     if (this.#slowMs < stalledMs) return;
     this.#slowMs = 0;

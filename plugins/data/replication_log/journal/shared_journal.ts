@@ -79,7 +79,7 @@ interface Membership {
   readonly member: JournalMember;
   /** The oldest segment that the log needs. */
   neededFrom: number;
-  /** False while the log joins. */
+  /** False while the log joins, until its summary is durable. */
   isSummarized: boolean;
   /** Since when a checkpoint has been due. */
   dueSinceMs?: number | undefined;
@@ -88,7 +88,10 @@ interface Membership {
 /** A log that has writes in the journal, but is not a member. */
 interface ClosedLog {
   readonly neededFrom: number;
-  /** False once a segment lacks the log's summary, or the log may have been parked. */
+  /**
+   * True while the log could become a member again without writing a summary. That ends when a new
+   * segment starts without it, or when it may have been parked.
+   */
   canResume: boolean;
   /** Resolves once its last writes have ended. */
   readonly written?: Promise<void> | undefined;
@@ -209,11 +212,13 @@ export class SharedJournal implements AsyncDisposable {
       const journal = await this.#open();
       const { segments } = journal;
       // On a full disk, the summary may still fit in the open segment. The log can then be read.
-      const fits = isContinued && summaryBytes(member) < segments.freeBytes;
-      if (!fits) await segments.checkRoom();
+      const fitsOpenSegment = isContinued && summaryBytes(member) < segments.freeBytes;
+      if (!fitsOpenSegment) await segments.checkRoom();
       const closed = this.#closed.get(name);
       const mayBeParked = this.#unparking.has(name) || await this.#isParked(name);
+      // A parked file overrides the journal, so the journal's writes count only without one.
       const hasEarlierWrites = closed !== undefined && isContinued && !mayBeParked;
+      // The new summary discards the log's writes. Parking keeps them until its checkpoint is stored.
       if (closed !== undefined && !hasEarlierWrites) await this.#park(name);
       signal.throwIfAborted();
       const neededFrom = hasEarlierWrites ? closed.neededFrom : segments.segment;
@@ -284,6 +289,7 @@ export class SharedJournal implements AsyncDisposable {
   async compact(name: string): Promise<void> {
     const membership = this.#members.get(name);
     if (membership === undefined) return;
+    // The checkpoint replaces the segments before the current one, if that has the log's summary.
     const segment = membership.isSummarized ? this.journal!.segments.segment : 0;
     await membership.member.checkpoint();
     membership.neededFrom = Math.max(membership.neededFrom, segment);
@@ -303,6 +309,7 @@ export class SharedJournal implements AsyncDisposable {
       return this.journal;
     });
     if (journal === undefined) return;
+    // An empty record starts a new segment. All other logs must then stop needing the older ones.
     await this.#withEraseTimeout(journal.segments.endSegment());
     await this.#withEraseTimeout(journal.append(Uint8Array.of(journal.version)));
     const { segment } = journal.segments;
@@ -336,7 +343,8 @@ export class SharedJournal implements AsyncDisposable {
     const { journal } = this;
     const closing = journal?.[Symbol.asyncDispose]();
     await this.#fileOperations.take(async () => {
-      await (this.journal === journal ? closing : this.journal?.[Symbol.asyncDispose]());
+      const wasOpenedSince = this.journal !== journal;
+      await (wasOpenedSince ? this.journal?.[Symbol.asyncDispose]() : closing);
       this.journal = undefined;
       this.#knownFiles = undefined;
       this.#closed.clear();
@@ -444,6 +452,7 @@ export class SharedJournal implements AsyncDisposable {
     return encodeSections(version, sections);
   }
 
+  /** Rereads the journal for one closed log, and caches the writes of all of them. */
   async #readClosed(name: string): Promise<StoredLog> {
     const cached = this.#cache.get(name);
     if (cached !== undefined) return cached;
@@ -461,7 +470,8 @@ export class SharedJournal implements AsyncDisposable {
       for (const it of closed.values()) it.canResume = false;
     }
     // A log that has resumed meanwhile has later writes.
-    this.#setCache(new Map([...logs].filter(([it]) => this.#closed.get(it) === closed.get(it))));
+    const isStillClosed = (log: string) => this.#closed.get(log) === closed.get(log);
+    this.#setCache(new Map([...logs].filter(([log]) => isStillClosed(log))));
     return logs.get(name)!;
   }
 

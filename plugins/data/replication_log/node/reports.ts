@@ -1,4 +1,10 @@
-/** Health, holdings, metrics and admin routes of a node's replication logs. */
+/**
+ * Health, holdings, metrics and admin routes of a node's replication logs.
+ *
+ * A _holding_ is something that a restart or a leave of this node has to wait for. Its `obstacle`
+ * says why the wait makes no progress, and its `blocker` why the node cannot leave at all. The facts
+ * come from each shard's _placer_, which decides where the shard is held and assesses its health.
+ */
 import { isRunning } from "@mycnet/protocols/replication";
 import { z } from "zod";
 import type {
@@ -29,9 +35,9 @@ const creationMs = 20_000;
 
 /** Degraded while a log cannot be stored here, or has a shard that is down, slowed or short of copies. */
 export function logHealth(logs: Logs, { copies }: LogConfig): HealthReport {
-  const reasons = [...logs.serving].flatMap(([name, log]) => problemsOf(name, log));
+  const faults = [...logs.serving].flatMap(([name, log]) => problemsOf(name, log));
   const warnings = copies > 1 && !logs.isOnlyNode ? singleCopyProblem(logs) : [];
-  reasons.push(...warnings);
+  const reasons = [...faults, ...warnings];
   for (const name of logs.unhosted) {
     reasons.push(
       `"${name}" has shards out of service, because this node no longer hosts it; ` +
@@ -41,12 +47,14 @@ export function logHealth(logs: Logs, { copies }: LogConfig): HealthReport {
   if (reasons.length === 0) return { status: "healthy" };
   const more = reasons.length > maxReasons ? [`and ${reasons.length - maxReasons} more`] : [];
   const reason = [...reasons.slice(0, maxReasons), ...more].join("; ");
-  const blocksDeploy = [...logs.serving].some(([, log]) => log.hasOtherDefinition);
-  const outage = [...logs.serving].some(([, log]) => hasOutage(log)) && { refusesWrites: true };
+  const hosted = [...logs.serving.values()];
+  const blocksDeploy = hosted.some((it) => it.hasOtherDefinition);
+  const outage = hosted.some(hasOutage) && { refusesWrites: true };
   if (blocksDeploy) return { status: "degraded", reason, blocksDeploy, ...outage };
-  if (reasons.length > warnings.length) return { status: "degraded", reason, ...outage };
-  // A new type gets its second copy from the next node of the deploy.
-  return { status: "degraded", reason, allowsDeploy: true };
+  // A single copy does not stop a deploy, whose next node may bring a new type its second copy.
+  const hasOnlyWarnings = reasons.length === warnings.length;
+  if (hasOnlyWarnings) return { status: "degraded", reason, allowsDeploy: true };
+  return { status: "degraded", reason, ...outage };
 }
 
 /** True if a shard that exists is out of service, and no failover is about to end that. */
@@ -79,6 +87,7 @@ function problemsOf(name: string, log: LogHost): string[] {
     return [`this node cannot serve any shard of "${name}": the Raft group has not answered`];
   }
   const overdueMs = log.host.now() - creationMs;
+  // A shard without a record is reported only once its creation is overdue.
   const known = log.placers.filter(({ shard, health }) =>
     shard.record !== undefined || (health.unplacedSinceMs ?? Infinity) <= overdueMs
   );
@@ -167,6 +176,7 @@ export function logHoldings(logs: Logs, absence: Absence): Holding[] {
   return [...hostedHoldings(logs), ...retired];
 }
 
+/** A restart waits until the copies are in sync, and until each shard can commit without this one. */
 function restartHoldings(name: string, log: LogHost): Holding[] {
   if (log.isCatchingUp || log.awaitsReplacement) {
     return [{

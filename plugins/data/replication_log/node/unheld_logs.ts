@@ -55,6 +55,7 @@ export class UnheldLogs {
 
   /** Deploys stay allowed, because the next node of a deploy may be the missing host. */
   health(): HealthReport {
+    // An unintended lack is always reported, and an intended one only if no node stores the log.
     const reasons = [...this.#logs].flatMap((log) =>
       log.lack.isIntended ? this.#problemOf(log) ?? [] : describe(log)
     );

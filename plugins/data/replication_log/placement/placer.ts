@@ -445,7 +445,7 @@ export class ShardPlacer {
     const hasOtherMembers = !areSameCopies(members, record.members);
     const successor = successorOf(view, record);
     this.canHandOver = successor !== undefined;
-    // A _proposal_ is a change of members whose write may or may not have happened. It is repeated.
+    // `hasProposal`: a write that adds a learner may or may not have happened. It is repeated at once.
     if (hasOtherMembers && !leader.hasProposal) {
       // A new shard waits briefly for its other learners, so that one write adds all first backups.
       const awaitsLearners = record.peak === 1 && members.length - 1 < [...leader.followers].length;

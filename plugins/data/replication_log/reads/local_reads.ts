@@ -83,23 +83,28 @@ export class LocalReads implements Flushable, Disposable {
     });
   }
 
-  /** See `LocalCopy.confirm`. */
+  /**
+   * Gives true once this copy may answer a read that starts now, or false if it cannot.
+   * @param matters tells which unapplied entries could affect the read. Others are not waited for.
+   */
   confirm(shard: Shard, matters?: EntryFilter): boolean | Promise<boolean> {
     const read = this.#begin(shard, matters);
     if (read === undefined) return false;
     if (needsNoWait(read, shard)) return this.pace()?.then(() => true) ?? true;
-    if (read.round > 0 && !this.#canAskMembers(shard)) return false;
-    if (read.round > 0 || this.#lastReadMs >= this.#getsCommitsUntilMs) this.#scheduleRound();
+    if (needsRound(read) && !this.#canAskMembers(shard)) return false;
+    // A round also asks the primaries to announce their commits at once, which this read waits for.
+    const getsPromptCommits = this.#lastReadMs < this.#getsCommitsUntilMs;
+    if (needsRound(read) || !getsPromptCommits) this.#scheduleRound();
     return this.#waiting.add(read, this.#lastReadMs);
   }
 
-  /** See `LocalCopy.isCurrent`. */
+  /** Like `confirm`, but returns false instead of waiting. */
   isCurrent(shard: Shard, matters?: EntryFilter): boolean {
     const read = this.#begin(shard, matters);
     return read !== undefined && needsNoWait(read, shard);
   }
 
-  /** See `LocalCopy.pace`. */
+  /** Returns a promise if reads have kept the event loop busy, and the next one should wait. */
   pace(): Promise<void> | undefined {
     return this.#pacer.admit(this.#lastReadMs);
   }
@@ -200,7 +205,7 @@ export class LocalReads implements Flushable, Disposable {
   /** All logs renew at the same moments, so that their questions share a message. */
   #renewLater(nowMs: number): void {
     const { host } = this.#dependencies;
-    // A timer may fire a little early.
+    // The next multiple of `renewMs`. A timer that fired up to 2 ms early must not get its own again.
     const nextMs = renewMs * Math.ceil((nowMs + 2) / renewMs);
     const renew = (): void => this.#renew();
     this.#renewal = withoutCallContext(() => host.after(Math.ceil(nextMs - nowMs), renew));
@@ -226,6 +231,11 @@ export class LocalReads implements Flushable, Disposable {
   }
 }
 
-function needsNoWait({ round, sequence }: LocalRead, { applied }: Shard): boolean {
-  return round === 0 && sequence <= applied;
+/** False if leases cover the read, so that no member has to be asked. */
+function needsRound(read: LocalRead): boolean {
+  return read.round > 0;
+}
+
+function needsNoWait(read: LocalRead, shard: Shard): boolean {
+  return !needsRound(read) && read.sequence <= shard.applied;
 }

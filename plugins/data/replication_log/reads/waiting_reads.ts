@@ -19,7 +19,7 @@ interface Waiter extends PromiseWithResolvers<boolean> {
 /** The dependencies of {@linkcode WaitingReads}. */
 export interface WaitingDependencies {
   readonly host: Host;
-  /** See `ReadLeases.outcomeOf`. */
+  /** Tells whether this copy may answer a read now, later, or not at all. */
   outcomeOf(read: LocalRead): "current" | "waiting" | "refused";
   appliedOf(shard: number): number;
 }

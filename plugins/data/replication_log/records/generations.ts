@@ -14,6 +14,7 @@ import { parseRecord } from "./parse.ts";
 export interface DropRecord extends Layouts {
   /** The generation that serves. */
   readonly generation: number;
+  /** Set during a drop. Hosts may veto it while it is "proposed". */
   readonly phase?: "proposed" | "deleting" | undefined;
   /** The host that has refused the last proposal. */
   readonly vetoedBy?: string | undefined;
@@ -58,7 +59,8 @@ export function isLive(drop: DropRecord, generation: number | undefined): boolea
  * True if a resharded generation is over. One that is newer than the record knows has not ended.
  */
 export function hasEnded(drop: DropRecord, generation: number): boolean {
-  return !isLive(drop, generation) && generation <= Math.max(drop.generation, drop.planned ?? 0);
+  const latestKnown = Math.max(drop.generation, drop.planned ?? 0);
+  return generation <= latestKnown && !isLive(drop, generation);
 }
 
 /**

@@ -50,11 +50,15 @@ export class RecordBatch {
   /** True if the write may be added. */
   accepts({ key, fences }: RecordWrite): boolean {
     const { size } = this.#writes;
-    const comparisons = size + this.#fences.length + 1 + fences.length;
+    // Each write compares its own key, and each fence is one more comparison.
+    const comparisons = (size + 1) + this.#fences.length + fences.length;
     if (size >= maxBatchRecords || comparisons > maxComparisons) return false;
     // If two logs expect different revisions of a fence, one of them is about to fail.
-    const isShared = (it: TableComparison) => (this.#fenceOn(it) ?? it).revision === it.revision;
-    return !this.#writes.has(key) && fences.every(isShared);
+    const agreesWithBatch = (fence: TableComparison): boolean => {
+      const existing = this.#fenceOn(fence);
+      return existing === undefined || existing.revision === fence.revision;
+    };
+    return !this.#writes.has(key) && fences.every(agreesWithBatch);
   }
 
   /** Adds a write, and returns its result after {@linkcode commit}. */

@@ -57,8 +57,10 @@ export class RecordWriter {
   }
 
   get #maySend(): boolean {
-    const { length } = this.#waiting;
-    return length > 0 && this.#inFlight < (length > 1 ? maxInFlight : gatherInFlight);
+    if (this.#waiting.length === 0) return false;
+    // Only the last batch could still gather writes.
+    const isNextFull = this.#waiting.length > 1;
+    return this.#inFlight < (isNextFull ? maxInFlight : gatherInFlight);
   }
 
   async #send(batch: RecordBatch): Promise<void> {

@@ -4,7 +4,8 @@
  * The keys are:
  * - `<log>/<shard>`: a shard's members and epoch. After a resharding, `<log>/<generation>.<shard>`.
  * - `<log>/@<node>`: a host and its location.
- * - `<log>/drop`: the log's generations (generations.ts).
+ * - `<log>/drop`: the _drop record_. It names the log's current _generation_, a set of shards that
+ *   lasts until the log is dropped or resharded.
  * - Other keys of the log's user, such as `<log>/schemas`. A drop deletes them too.
  *
  * The view may be stale, so a shard's record is written by compare-and-set. The write is also
@@ -46,6 +47,8 @@ import type { RecordWriter } from "./record_writer.ts";
 import { describeShard } from "./status.ts";
 
 const table = shardsTable;
+/** The part of a shard's key after `<log>/`. */
+const shardKeyPattern = /^(?:(?<layout>\d{1,16})\.)?(?<shard>\d{1,4})$/;
 const retries = { initial: 50, cap: 1000, least: 0.5 };
 
 const id = boundedInt(1);
@@ -105,14 +108,14 @@ export function encodeRecord(record: ShardRecord): Uint8Array {
 type ShardEntries = Map<number, { record: ShardRecord | undefined; revision: number }>;
 
 /**
- * One log's records. It shows the shards of the serving generation, unless it is pinned to a
- * layout.
+ * One log's records. It shows the shards of the serving generation. During a resharding, a second
+ * view is _pinned_ to the new generation's _layout_, which has its number and its number of shards.
  */
 export class LogRecords implements LayoutRoutes {
   readonly name: string;
   partitioned = false;
   readonly #pinned: ShardLayout | undefined;
-  /** By `layoutId`. */
+  /** By `layoutId`: the number of a generation that resharding has made, and 0 for any other. */
   readonly #generations = new Map<number, ShardEntries>();
   readonly #host: Host;
   readonly #engine: Coordination;
@@ -127,7 +130,7 @@ export class LogRecords implements LayoutRoutes {
   #isWatched = false;
   #hasView = false;
   #recovery: number | undefined;
-  /** Undefined until its watch has answered. */
+  /** 0 unless `watchEpochFloor` was called, and then undefined until that watch has answered. */
   #epochFloor: number | undefined = 0;
   #format: { readonly value: number; readonly revision: number } | undefined;
 
@@ -205,7 +208,7 @@ export class LogRecords implements LayoutRoutes {
     return this.#endedKeys().length > 0;
   }
 
-  /** See {@linkcode RecordWriter.quietMs}. */
+  /** For how long no record of any log has changed, in ms. */
   get quietMs(): number {
     return this.#writer.quietMs;
   }
@@ -220,7 +223,10 @@ export class LogRecords implements LayoutRoutes {
     return this.#shards.get(shard)?.record;
   }
 
-  /** True if the store may have lost a later record than this one. */
+  /**
+   * True if the store may have lost a later record than this one. Versions and the store's revisions
+   * are comparable: a record written after a recovery has a version above it (see `versionAfter`).
+   */
   isUnconfirmed(record: ShardRecord): boolean {
     return record.restored === true || record.version < this.recovery;
   }
@@ -363,9 +369,9 @@ export class LogRecords implements LayoutRoutes {
       fences: this.#fences,
       signal,
     });
-    if (!held || recovery !== this.recovery || drop.generation !== this.#drop.generation) {
-      return false;
-    }
+    // After a recovery or a drop during the write, the record does not belong in this view.
+    const isSameView = recovery === this.recovery && drop.generation === this.#drop.generation;
+    if (!held || !isSameView) return false;
     this.#set(this.#shards, shard, record, revision);
     this.#noteLayout();
     this.#notifyListenersSoon();
@@ -387,7 +393,7 @@ export class LogRecords implements LayoutRoutes {
     await this.#writeDrop({ generation }, fences, signal);
   }
 
-  /** See {@linkcode LogRecords.hasEndedGenerations}. */
+  /** Deletes the records that a finished or cancelled resharding has left. */
   deleteEndedGenerations(signal: AbortSignal): Promise<void> {
     return this.#delete(this.#endedKeys(), this.#fences, signal);
   }
@@ -474,11 +480,12 @@ export class LogRecords implements LayoutRoutes {
 
   /** @param name the part of a key after the log's name. Any other than a shard's is ignored. */
   #applyShard(name: string, value: Uint8Array | undefined, revision: number): void {
-    const [, layout = 0, shard] = /^(?:(\d{1,16})\.)?(\d{1,4})$/.exec(name) ?? [];
-    if (shard === undefined) return;
-    const shards = this.#entriesOf(Number(layout));
-    if (value === undefined) shards.delete(Number(shard));
-    else this.#set(shards, Number(shard), decodeRecord(value), revision);
+    const parts = shardKeyPattern.exec(name)?.groups;
+    if (parts === undefined) return;
+    const shard = Number(parts.shard);
+    const shards = this.#entriesOf(Number(parts.layout ?? 0));
+    if (value === undefined) shards.delete(shard);
+    else this.#set(shards, shard, decodeRecord(value), revision);
   }
 
   #set(

@@ -8,7 +8,7 @@ import type { Shard } from "../shard/shard.ts";
 
 /** The least time from one sample to the next, in ms. */
 const periodMs = 600;
-/** If a timer of half this length has not fired in this time, this process has stalled, in ms. */
+/** A timer of half this length that has not fired in this time shows a stall, in ms. */
 const stallMs = 100;
 
 /** The time that each member took to store an entry, in ms by node, the primary first. */
@@ -29,8 +29,9 @@ export class CommitSampler {
   #entry: TimedEntry | undefined;
   #startedMs = -Infinity;
   #isDue = true;
-  /** The timer that detects a stall during a sample. It is cleared if it fires on time. */
-  #stallCheck: Timer | undefined;
+  #stallTimer: Timer | undefined;
+  /** True once `#stallTimer` has fired on time, which proves that this process kept running. */
+  #wasResponsive = false;
 
   constructor(host: Host, report: (sample: CommitSample) => void) {
     this.#host = host;
@@ -48,16 +49,17 @@ export class CommitSampler {
   handleSending(shard: Shard): void {
     if (!this.#isDue) return;
     const { leader, record, copy } = shard;
-    if (!leader?.hasAppends || record === undefined || copy.commit < leader.start) return;
+    if (!leader?.hasAppends || record === undefined) return;
+    const hasTermCommitted = copy.commit >= leader.start;
+    if (!hasTermCommitted) return;
     const sequence = copy.log.last;
     // An entry that a member has stored already cannot be timed.
     if (record.members.some(({ node }) => leader.progressOf(node)?.matched === sequence)) return;
     this.#entry = { shard, leader, record, sequence, delaysMs: new Map() };
     this.#startedMs = this.#host.now();
     this.#isDue = false;
-    this.#stallCheck = this.#host.after(stallMs / 2, () => {
-      if (!this.#hasStalled) this.#stallCheck = undefined;
-    });
+    this.#wasResponsive = false;
+    this.#stallTimer = this.#host.after(stallMs / 2, () => this.#wasResponsive = !this.#hasStalled);
   }
 
   /** Call this when a copy of a shard may have stored more. */
@@ -66,6 +68,7 @@ export class CommitSampler {
     if (entry?.shard !== shard || !isCurrent(entry)) return;
     const { leader, record: { members }, sequence, delaysMs } = entry;
     for (const { node } of members) {
+      // Only backups have a progress. The remaining member is this node.
       const stored = leader.progressOf(node)?.matched ?? shard.copy.durable;
       if (stored >= sequence) delaysMs.getOrInsert(node, this.#host.now() - this.#startedMs);
     }
@@ -77,12 +80,12 @@ export class CommitSampler {
 
   /** True if this process has stalled. The sample would then blame the copies that answered later. */
   get #hasStalled(): boolean {
-    return this.#stallCheck !== undefined && this.#host.now() - this.#startedMs >= stallMs;
+    return !this.#wasResponsive && this.#host.now() - this.#startedMs >= stallMs;
   }
 
   #endSample(): void {
     this.#entry = undefined;
-    this.#stallCheck?.[Symbol.dispose]();
+    this.#stallTimer?.[Symbol.dispose]();
   }
 }
 

@@ -5,6 +5,10 @@
  * Nothing is written or sent at once. An event only marks its shard as _dirty_. At the end of the
  * turn, flow_control/flusher.ts calls `collect`, which gathers the writes and messages of all dirty
  * shards, and then `apply`, which applies what is committed.
+ *
+ * Each shard has a _copy_, this node's log of entries, and a _state_, which applies them. On the
+ * primary it also has a _leader_, which tracks the followers, and a _term_, which takes new entries.
+ * A _learner_ is a follower that is still catching up. An idle shard _sleeps_: ticks skip it.
  */
 import {
   type CopyWrite,
@@ -67,11 +71,11 @@ export interface ReplicatorDependencies
   readonly windows: CopyWindows;
   /** True if entries may be sent to a node now. */
   readonly canSend: (node: string) => boolean;
-  /** Returns a host's `ReadableState.readOptions`, if they are known. */
+  /** Returns the options of a host's code that affect reads, if they are known. */
   readonly readOptionsOf: (node: string) => string | undefined;
   /** Schedules a placement step for one shard, or for all. */
   planLater(shard?: Shard): void;
-  /** See `ShardPrimary.requestNewerHost`. */
+  /** Asks for a move to a host with newer code. Returns false if there is none. */
   requestNewerHost(shard: Shard): boolean;
 }
 
@@ -86,7 +90,7 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
   readonly shards: readonly Shard[];
   readonly snapshots: Snapshots;
   readonly reads: LocalReads;
-  /** See `ReadableState.readOptions`. */
+  /** The options of this node's code that affect reads. */
   readOptions = "";
   readonly #dependencies: ReplicatorDependencies;
   readonly #log: RateLimitedLogger;
@@ -158,7 +162,7 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
     return this.#isAsleep;
   }
 
-  /** As {@linkcode LogDisk.takeSlowness}. */
+  /** Returns true if the disk has been slow since the last call. */
   takeSlowness(): boolean {
     return this.#disk?.takeSlowness() ?? false;
   }
@@ -176,7 +180,7 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
   async attach(states: readonly ShardState[]): Promise<void> {
     this.#isAttaching = true;
     for (const shard of this.shards) {
-      if (shard.state !== undefined) continue;
+      if (shard.state !== undefined) continue; // An earlier call has attached it.
       this.#attach(shard, states[shard.number]);
       if (shard.isDelayed) await this.applyDelayed(shard);
       if (this.#disk?.damage !== undefined) shard.markOutOfSync();
@@ -261,6 +265,7 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
   /** Handles a message from another host. */
   receive(node: string, shard: Shard, message: ShardMessage): void {
     if (this.#isStopped) return;
+    // The messages of read leases do not wake the shard.
     if (message.kind === "vouch") return this.reads.handleQuestion(node, message);
     if (message.kind === "vouched") return this.reads.handleAnswer(node, message);
     this.#wake(shard);
@@ -486,6 +491,7 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
     this.#dependencies.flusher.flushSoon(this);
     this.#writes.changed();
     this.#updateRefusal();
+    // A failed checkpoint is retried at ticks, not after every write.
     if (this.#checkpointProblem === undefined) this.#checkpointIfDue();
   }
 

@@ -138,19 +138,16 @@ export class Snapshots {
     }
     const isFirst = step === 0 || step === emptyStep;
     const isLast = step > 0 && chunk.length === 0;
+    // A transfer may replace only the copy that the primary saw. That copy may have changed since,
+    // as when this node too has tried to create the shard.
     if (isFirst && message.replaces === shard.copy.id) this.#incoming.set(shard, { copy, step });
     const incoming = this.#incoming.get(shard);
-    // The copy has changed since the primary asked, as when this node too tried to create the shard.
-    if (incoming?.copy !== copy) {
-      return this.#owner.send(node, {
-        kind: "loaded",
-        shard: shard.number,
-        copy,
-        step: refusedStep,
-      });
-    }
+    const answer = (step: number) =>
+      this.#owner.send(node, { kind: "loaded", shard: shard.number, copy, step });
+    if (incoming?.copy !== copy) return answer(refusedStep);
     if (incoming.step !== step) return;
     incoming.step++;
+    // Another transfer may start during any wait below, and then this one must have no effect.
     const isCurrent = () => this.#incoming.get(shard) === incoming;
     try {
       if (isFirst) {
@@ -165,7 +162,7 @@ export class Snapshots {
       }
       if (!isCurrent()) return;
       if (isLast) this.#incoming.delete(shard);
-      this.#owner.send(node, { kind: "loaded", shard: shard.number, copy, step });
+      answer(step);
     } catch (error) {
       if (isCurrent()) this.#incoming.delete(shard);
       const fields = { log: this.#owner.name, shard: shard.number, ...errorFields(error) };
@@ -192,6 +189,7 @@ export class Snapshots {
     return transfers >= maxTransfers;
   }
 
+  /** Runs one transfer, from `step` 0 or `emptyStep`. After a failure, placement starts another. */
   async #send(shard: Shard, node: string, step: number): Promise<void> {
     const { host, name } = this.#owner;
     const leader = shard.leader!;
@@ -208,7 +206,7 @@ export class Snapshots {
       const sequence = await this.#transfer(shard, outgoing, copy, signal);
       this.#failures.delete(follower);
       leader.handleInstalled(node, copy, sequence);
-      // Otherwise the follower's next acknowledgement asks for a step.
+      // After an empty state, the follower's next acknowledgement triggers placement.
       if (step !== emptyStep) this.#owner.planLater(shard);
     } catch (error) {
       if (!signal.aborted) {
@@ -244,18 +242,23 @@ export class Snapshots {
     const { host, windows } = this.#owner;
     const { epoch } = shard.leader!;
     const follower = shard.leader!.progressOf(outgoing.node)!;
-    const replaces = follower.copy ?? 0;
-    let sentBytes = 0;
     const { lineage, log } = shard.copy;
     const header = {
       kind: "snapshot",
       shard: shard.number,
       epoch,
       lineage,
-      replaces,
+      replaces: follower.copy ?? 0,
       copy,
     } as const;
-    const send = async (chunk: Uint8Array, sequence: number, sequenceEpoch: number) => {
+    let sentBytes = 0;
+    // The last entry that the snapshot includes. The new copy continues from the log after it.
+    let position = { sequence: 0, sequenceEpoch: 0 };
+    const appliedPosition = () => ({
+      sequence: shard.applied,
+      sequenceEpoch: log.epochAt(shard.applied)!,
+    });
+    const sendStep = async (chunk: Uint8Array, at: typeof position) => {
       const hasData = chunk.length > 0;
       using grant = hasData
         ? await windows.to(outgoing.node).take(chunk.length, signal)
@@ -264,7 +267,7 @@ export class Snapshots {
       sentBytes += chunk.length;
       shard.snapshotBytes.set(follower, sentBytes);
       const loaded = new Promise<void>((resolve) => outgoing.loaded = resolve);
-      const message = { ...header, step: outgoing.step, sequence, sequenceEpoch, chunk };
+      const message = { ...header, step: outgoing.step, ...at, chunk };
       if (hasData) this.#owner.sendChunk(outgoing.node, message);
       else this.#owner.send(outgoing.node, message);
       await raceTimeout(host, stepMs, orAborted(loaded, signal), () => {
@@ -274,19 +277,16 @@ export class Snapshots {
       outgoing.step++;
     };
     if (outgoing.step === emptyStep) {
-      const { applied } = shard;
-      await send(noChunk, applied, log.epochAt(applied)!);
-      return applied;
+      position = appliedPosition();
+      await sendStep(noChunk, position);
+      return position.sequence;
     }
-    await send(noChunk, 0, 0);
-    let sequence = 0;
-    let sequenceEpoch = 0;
+    await sendStep(noChunk, position); // The receiver discards its old copy.
     // The state calls this whenever its snapshot has caught up with the entries applied so far.
     const markPosition = (): void => {
       signal.throwIfAborted();
-      sequence = shard.applied;
-      sequenceEpoch = log.epochAt(sequence)!;
-      shard.snapshots.set(outgoing.node, sequence);
+      position = appliedPosition();
+      shard.snapshots.set(outgoing.node, position.sequence);
     };
     markPosition();
     for await (const chunk of shard.state.snapshot(markPosition)) {
@@ -294,12 +294,13 @@ export class Snapshots {
         const message = `a chunk is ${chunk.length} bytes; the limit is ${logLimits.entryBytes}`;
         throw new MycnetError("too_large", message);
       }
-      if (log.base > sequence) {
+      const areLaterEntriesGone = log.base > position.sequence;
+      if (areLaterEntriesGone) {
         throw new MycnetError("overloaded", "the shard changes faster than it can be copied");
       }
-      if (chunk.length > 0) await send(chunk, sequence, sequenceEpoch);
+      if (chunk.length > 0) await sendStep(chunk, position);
     }
-    await send(noChunk, sequence, sequenceEpoch);
-    return sequence;
+    await sendStep(noChunk, position); // The receiver installs the new copy.
+    return position.sequence;
   }
 }

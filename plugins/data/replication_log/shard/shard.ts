@@ -6,7 +6,8 @@
  *   through which the state appends entries.
  *
  * A follower is either a _backup_, which is in sync and counts for commits, or a _learner_, which
- * is still catching up.
+ * is still catching up. The shard's _record_, in the coordination store, lists its in-sync copies.
+ * A copy's id is 0 while this host has none.
  */
 import {
   type FollowerProgress,
@@ -40,17 +41,17 @@ export interface ShardOwner {
   readonly windows: CopyWindows;
   /** Schedules a flush of the shard. */
   flushLater(shard: Shard): void;
-  /** See `ShardPrimary.confirmed`. */
+  /** Resolves once this node is known to still be the primary. Undefined if that needs no wait. */
   confirmPrimary(shard: Shard): Promise<void> | undefined;
   /** True while reads of the shard wait for its other copies. */
   hasWaitingReads(shard: Shard): boolean;
   /** Schedules a placement step for the shard. */
   planLater(shard: Shard): void;
-  /** See `ShardPrimary.requestNewerHost`. */
+  /** Asks for a move to a host with newer code. Returns false if there is none. */
   requestNewerHost(shard: Shard): boolean;
-  /** See `ShardPrimary.recovery`. */
+  /** Returns the revision at which the coordination store was last restored, or 0. */
   recovery(): number;
-  /** See `ShardPrimary.diskShortage`. */
+  /** Returns why the shard must not grow, if its hosts are short of disk space. */
   diskShortage(shard: Shard): string | undefined;
   /** True while a host's free disk space is below its reserve. */
   isDiskShort(node: string): boolean;
@@ -89,9 +90,7 @@ export class Shard {
   seenEpoch = 0;
   /** False while a new shard waits for its first backups. */
   mayLead = false;
-  /**
-   * True if the primary's next entry or read needs a placement step. See placement/drop_wait.ts.
-   */
+  /** True while the removal of a dead backup is postponed. The next entry or read ends that. */
   needsStepOnWork = false;
   /** Why the primary refuses appends, if it does. */
   refusal: MycnetError | undefined;
@@ -215,14 +214,14 @@ export class Shard {
     const { copy } = this;
     const { sequence } = state;
     this.#state = state;
-    // Without a copy, a state is either empty or left over from an interrupted replacement.
-    if (copy.id === 0 && (sequence === 0 || copy.epoch > 0 || copy.record.length > 0)) return;
+    const hasCopy = copy.id !== 0;
+    // If the journal once had a copy, the state is left over from an interrupted replacement.
+    const hadCopy = copy.epoch > 0 || copy.record.length > 0;
+    if (!hasCopy && (sequence === 0 || hadCopy)) return;
     this.#applied = sequence;
     this.#checkpointed = sequence;
-    if (copy.id !== 0 && sequence >= copy.log.base && sequence <= copy.log.last) {
-      copy.commitTo(sequence);
-      return;
-    }
+    const matchesJournal = hasCopy && sequence >= copy.log.base && sequence <= copy.log.last;
+    if (matchesJournal) return copy.commitTo(sequence);
     this.#owner.host.log.warn("The stored state of a shard does not match its journal.", {
       log: this.#owner.name,
       shard: this.number,
@@ -325,8 +324,9 @@ export class Shard {
     const { copy, leader } = this;
     leader?.advance();
     // A new shard applies nothing yet, so that its first backups have no checkpoint to store.
-    const isNew = leader?.start === 1 && !this.mayLead;
-    const last = isNew ? 0 : Math.min(copy.applicable, leader?.heldAt ?? Infinity);
+    const awaitsFirstBackups = leader?.start === 1 && !this.mayLead;
+    // `heldAt` is set while the state has asked that later entries wait.
+    const last = awaitsFirstBackups ? 0 : Math.min(copy.applicable, leader?.heldAt ?? Infinity);
     const wasBacklogged = this.isBacklogged;
     const delay = this.#applyUpTo(last);
     if (delay !== undefined && delay !== this.#delay) delay.then(this.#resume, this.#resume);
@@ -334,13 +334,17 @@ export class Shard {
     if (wasBacklogged && !this.isBacklogged) this.#resume(); // It owes an acknowledgement.
     if (leader !== undefined) this.#term!.settle(this.#applied);
     this.#trim();
-    const mayLead = this.mayLead && !this.#term?.isEnding;
-    if (!this.#isLeading && mayLead && leader !== undefined && this.#applied >= leader.start) {
-      this.#isLeading = true;
-      this.state.lead?.(this.#term!);
-      this.#owner.planLater(this);
-      this.#reportTakeover(this.#term?.previous);
-    }
+    const hasAppliedEarlierTerms = leader !== undefined && this.#applied >= leader.start;
+    if (hasAppliedEarlierTerms && !this.#isLeading) this.#startServing();
+  }
+
+  /** Tells the state to lead, unless the shard waits for its first backups or is about to move. */
+  #startServing(): void {
+    if (!this.mayLead || this.#term?.isEnding) return;
+    this.#isLeading = true;
+    this.state.lead?.(this.#term!);
+    this.#owner.planLater(this);
+    this.#reportTakeover(this.#term?.previous);
   }
 
   /** Resolves when it is worth calling {@linkcode advance} again for a delayed entry. */
@@ -371,30 +375,51 @@ export class Shard {
     this.#learnerShare.setBytes(0);
   }
 
-  /** Releases the applied entries that no other host needs, or for which there is no memory. */
+  /**
+   * Releases the applied entries that no other host needs, or for which there is no memory. The log
+   * then has these ranges:
+   *
+   * ```text
+   *   log.base ... for absent hosts ... needed ... for learners ... applied ... log.last
+   * ```
+   */
   #trim(): void {
     const { log } = this.copy;
     if (log.base === this.#applied && !this.#retainsEntries) return;
-    let needed = this.#applied;
-    for (const follower of this.leader?.followers ?? []) {
-      const { node, matched, needsSnapshot } = follower;
-      const position = needsSnapshot ? this.snapshots.get(node) ?? needed : matched || log.base;
-      if (position >= needed) continue;
-      const bytes = log.bytesBetween(position, this.#applied);
-      if (bytes > this.#learnerShare.maxBytes) continue;
-      // Keeping entries is cheaper than sending another snapshot, up to that snapshot's size.
-      if (bytes > learnerBytes && bytes > learnerBytes + this.#creditOf(follower)) continue;
-      needed = Math.min(needed, position);
-    }
+    const needed = this.#positionOfSlowestFollower();
     const retainBytes = this.#retainBytes > 0
       ? Math.min(this.#retainBytes, this.#absentShare.maxBytes)
       : 0;
     log.trim(needed, retainBytes);
-    const retainedEntries = this.#retainsEntries;
+    const usedBudgets = this.#retainsEntries;
     this.#retainsEntries = log.base < this.#applied;
-    if (!retainedEntries && !this.#retainsEntries) return;
+    if (!usedBudgets && !this.#retainsEntries) return;
     this.#absentShare.setBytes(log.bytesBetween(log.base, needed));
     this.#learnerShare.setBytes(log.bytesBetween(needed, this.#applied));
+  }
+
+  /** Ignores a follower that lags too far to keep entries for. It will need another snapshot. */
+  #positionOfSlowestFollower(): number {
+    const { log } = this.copy;
+    let slowest = this.#applied;
+    for (const follower of this.leader?.followers ?? []) {
+      const position = this.#positionOf(follower);
+      if (position >= slowest) continue;
+      const lagBytes = log.bytesBetween(position, this.#applied);
+      // Keeping entries is cheaper than sending another snapshot, up to that snapshot's size.
+      const isWorthKeeping = lagBytes <= learnerBytes ||
+        lagBytes <= learnerBytes + this.#creditOf(follower);
+      if (isWorthKeeping && lagBytes <= this.#learnerShare.maxBytes) slowest = position;
+    }
+    return slowest;
+  }
+
+  /** Returns the entry after which a follower will continue from the log. */
+  #positionOf({ node, matched, needsSnapshot }: FollowerProgress): number {
+    // A snapshot that has not started yet will include all applied entries.
+    if (needsSnapshot) return this.snapshots.get(node) ?? this.#applied;
+    // A follower that has not answered yet may need every entry.
+    return matched === 0 ? this.copy.log.base : matched;
   }
 
   #creditOf(follower: FollowerProgress): number {

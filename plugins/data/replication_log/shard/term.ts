@@ -19,9 +19,9 @@ export interface TermDependencies {
   readonly copy: ShardCopy;
   readonly leader: ShardLeader;
   readonly previous: ShardPrimary["previous"];
-  /** See `ShardRecord.epochOffset`. */
+  /** What the restore of a backup has added to the epoch that programs see. */
   readonly epochOffset?: number | undefined;
-  /** See `ShardPrimary.recovery`. */
+  /** Returns the revision at which the coordination store was last restored, or 0. */
   recovery(): number;
   /** Returns the error with which appends are refused for now, if any. */
   refusal(): MycnetError | undefined;
@@ -91,13 +91,15 @@ export class Term implements ShardPrimary {
     return this.#dependencies.leader.append(entry);
   }
 
+  /** Returns false if the change is too large to share an entry, and must be appended instead. */
   reserve(bytes: number, encode: (sequence: number) => Uint8Array): boolean {
     this.#checkOpen();
     if (bytes > maxReservedBytes) return false;
-    const fits = encode === this.#encode && this.#reservedBytes + bytes <= maxReservedBytes;
-    if (!fits) this.appendReserved();
+    const joinsReserved = encode === this.#encode &&
+      this.#reservedBytes + bytes <= maxReservedBytes;
+    if (!joinsReserved) this.appendReserved();
     this.#checkRoom(bytes);
-    if (!fits) this.#dependencies.changed();
+    if (!joinsReserved) this.#dependencies.changed();
     this.#encode = encode;
     this.#reservedBytes += bytes;
     return true;
@@ -112,6 +114,7 @@ export class Term implements ShardPrimary {
     if (encode !== undefined) leader.append(encode(copy.log.last + 1));
   }
 
+  /** Resolves once all entries so far are applied, and the backups have confirmed this term. */
   committed(): Promise<void> {
     if (this.#error !== undefined) return Promise.reject(this.#error);
     const { unsealed } = this.#commits;
@@ -125,6 +128,7 @@ export class Term implements ShardPrimary {
     return this.#dependencies.confirm();
   }
 
+  /** Keeps entries that are appended from now on from being applied, until disposed. */
   hold(): Disposable {
     const { copy, leader } = this.#dependencies;
     this.appendReserved();
