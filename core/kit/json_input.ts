@@ -2,6 +2,7 @@
 import { textOf } from "@mycnet/protocols/text";
 import { MycnetError } from "../kernel/errors.ts";
 import { jsonOr } from "./parsing.ts";
+import { nulProblem } from "./text_input.ts";
 
 /** The deepest nesting that is parsed: above that of any valid value, far below the stack's limit. */
 export const maxNesting = 256;
@@ -71,6 +72,7 @@ export function parseJsonInput(text: string, reviver?: Reviver): unknown {
  * @throws `config_unreadable` for a syntax error; `config_invalid` for a `__proto__` key.
  */
 export async function parseJsonc(text: string, source: string): Promise<unknown> {
+  if (text.includes("\0")) throw new MycnetError("config_unreadable", `${source} ${nulProblem}`);
   try {
     checkNesting(text);
   } catch (cause) {

@@ -38,7 +38,7 @@ export function decodeText(bytes: Uint8Array, source: string, options: DecodeOpt
   const { code = "config_unreadable", lossy = false } = options;
   const refusal = (problem: string): MycnetError =>
     new MycnetError(code, `${source} ${problem}`, {
-      remedy: "Save it as UTF-8, or convert it, for example with `iconv -f windows-1252 -t utf-8`.",
+      remedy: "Save it as UTF-8, or convert it with `iconv -f <its encoding> -t utf-8`.",
     });
   const encoding = encodingOf(bytes);
   let text: string;
@@ -46,6 +46,7 @@ export function decodeText(bytes: Uint8Array, source: string, options: DecodeOpt
     text = new TextDecoder(encoding, { fatal: !lossy }).decode(bytes);
   } catch {
     const [validStart] = new TextDecoder(encoding).decode(bytes).split("\ufffd", 1);
+    if (validStart.includes("\0")) throw refusal(nulProblem);
     throw refusal(`is not valid ${encoding.toUpperCase()} (line ${validStart.split("\n").length})`);
   }
   if (!lossy && text.includes("\0")) throw refusal(nulProblem);

@@ -1,7 +1,7 @@
 /** Reads a user's text of any length line by line, in the encodings of text_input.ts. */
 import { Buffer, isUtf8 } from "node:buffer";
 import { MycnetError } from "../kernel/errors.ts";
-import { encodingOf } from "./text_input.ts";
+import { encodingOf, nulProblem } from "./text_input.ts";
 
 /** A line without its ending, or why it cannot be read. */
 export type TextLine =
@@ -25,7 +25,8 @@ export async function* readLines(
   function* finish(): Generator<TextLine> {
     const line = Buffer.concat(pieces);
     const text = line.toString().trim(); // That removes a byte order mark too.
-    if (text.includes("\r")) {
+    if (text.includes("\0")) yield { number, problem: `it ${nulProblem}; save the file as UTF-8` };
+    else if (text.includes("\r")) {
       yield { number, problem: "it has a CR without an LF; save the file with LF or CRLF endings" };
     } else if (bytes > maxBytes) yield { number, problem: `it is longer than ${maxBytes} bytes` };
     else if (!isUtf8(line)) {

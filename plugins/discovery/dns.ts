@@ -58,7 +58,9 @@ const config = z.strictObject({
   port: z.int().min(1).max(65_535).default(7000)
     .describe("The port to dial for A and AAAA records. SRV records carry their own port."),
   servers: z.array(server).max(8).optional()
-    .describe(`The name servers to query. Default: those in ${resolvConf}.`),
+    .describe(
+      `The name servers to query, as IP addresses with an optional port. Default: those in ${resolvConf}.`,
+    ),
   minInterval: duration("5s", { minMs: 100 })
     .describe(
       "Minimum time between DNS queries. Otherwise the name is resolved again when its TTL expires, or after 30 s.",

@@ -1,18 +1,17 @@
 /** Reads and writes a file of state keys, one on each line. */
 import { dirname } from "node:path";
-import type { Host } from "../../../core/mod.ts";
+import { type Host, readText } from "../../../core/mod.ts";
 import { type KeyList, noKey, parseKeyList } from "../../../plugins/shared/storage/sealing.ts";
 import {
   ignoreNotFound,
   privateMode,
-  readTextIfExists,
   syncFolder,
   writeNew,
 } from "../../../plugins/shared/storage/state_files.ts";
 
 /** Returns the keys in a file, or undefined if it is missing or empty. @throws `config_invalid`. */
 export async function readKeyFile(path: string): Promise<KeyList | undefined> {
-  const text = await readTextIfExists(path);
+  const text = await readText(path).catch(ignoreNotFound);
   return text?.trim() ? parseKeyList({ place: path, text }) : undefined;
 }
 

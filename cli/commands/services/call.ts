@@ -1,11 +1,10 @@
 /** `mycnet call`: calls a service method through a running node's gateway. */
-import { Buffer } from "node:buffer";
 import {
-  decodeText,
   defaultTimeoutMs,
   MycnetError,
   parseDuration,
   parseJsonInput,
+  readLines,
   textOf,
 } from "../../../core/mod.ts";
 import { AdminClient, adminOptions, errorOf } from "../../admin_client.ts";
@@ -60,33 +59,31 @@ const options = {
 
 /** The endpoint's size limit for an input or an upload item, in bytes. */
 const maxInputBytes = 1024 * 1024;
+/** Bounds this command's memory. The limit of an uploaded item is a setting of the node. */
+const maxLineBytes = 64 * 1024 * 1024;
 /** The time beyond the call's timeout after which the node counts as unreachable, in ms. */
 const marginMs = 5000;
 
-/** Yields the input and then the upload items, one a line. The node reports invalid lines. */
-async function* uploadLines(io: CliIo, input: string): AsyncGenerator<Uint8Array> {
-  yield Buffer.from(`${input === "" ? "null" : input}\n`);
-  // Lines are split as Latin-1, which leaves their bytes as they are.
-  let rest = "";
-  for await (const chunk of io.stdin) {
-    const lines = (rest + Buffer.from(chunk).toString("latin1")).split("\n");
-    rest = lines.pop()!;
-    if (lines.length > 0) yield Buffer.concat(lines.map(uploadLine));
-    if (rest.length > maxInputBytes) {
-      yield Buffer.from(rest, "latin1"); // The node reports which line is too long.
-      rest = "";
-    }
-  }
-  yield uploadLine(rest);
-}
-
-/** Converts a line to the gateway's encoding. One that is not JSON in UTF-8 stays as it is. */
-function uploadLine(latin1: string): Uint8Array {
-  const bytes = Buffer.from(`${latin1}\n`, "latin1");
+/**
+ * Yields the input, and then the items of standard input, one a line.
+ * @param failed gets the error of an invalid line, which `fetch` would report as a lost connection.
+ */
+async function* uploadLines(
+  io: CliIo,
+  input: string,
+  failed: AbortController,
+): AsyncGenerator<Uint8Array> {
+  const encoder = new TextEncoder();
+  yield encoder.encode(`${input === "" ? "null" : input}\n`);
   try {
-    return Buffer.from(`${JSON.stringify(parseUserJson(decodeText(bytes, "the line")))}\n`);
-  } catch {
-    return bytes;
+    for await (const line of readLines(io.stdin, maxLineBytes)) {
+      const place = `line ${line.number} of standard input`;
+      if ("problem" in line) throw new MycnetError("usage", `${place}: ${line.problem}`);
+      yield encoder.encode(`${checkJson(line.text, place)}\n`);
+    }
+  } catch (error) {
+    failed.abort(error);
+    throw error;
   }
 }
 
@@ -194,8 +191,10 @@ export const call: Command = defineCommand({
       throw new MycnetError("usage", "standard input cannot be both the input and the upload");
     }
     const input = await inputText(io, given);
-    const body = upload ? ReadableStream.from(uploadLines(io, input)) : input;
-    const client = await AdminClient.open(context);
+    const failed = new AbortController();
+    const body = upload ? ReadableStream.from(uploadLines(io, input, failed)) : input;
+    const calling = { ...context, signal: AbortSignal.any([context.signal, failed.signal]) };
+    const client = await AdminClient.open(calling);
     const response = await client.request("POST /services/:service/:method", {
       params: { service: match[1], method: match[2] },
       query: { key },
@@ -207,7 +206,7 @@ export const call: Command = defineCommand({
       limitMs: timeoutMs + marginMs,
     });
     if (response.headers.get("content-type")?.startsWith("text/event-stream") && response.body) {
-      return await printStream(context, response.body);
+      return await printStream(calling, response.body);
     }
     out.value(parseGatewayJson(await response.text()));
     return exitCodes.ok;

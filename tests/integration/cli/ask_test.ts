@@ -10,6 +10,7 @@ import { CallError, defineService, serviceError } from "../../../service.ts";
 import gateway from "../../../plugins/communication/gateways/http.ts";
 import { cli, FakeIo, FakeRuntime, inFolder, input } from "../../../cli/fakes.ts";
 import { exitCodes } from "../../../cli/mod.ts";
+import { savedForms } from "../../harness/text_encodings.ts";
 
 const shop = defineService("shop", {
   version: 1,
@@ -300,9 +301,19 @@ Deno.test("an upload sends the lines of standard input", async () => {
     const { out, err } = await cli(["call", "greeter/sum", "from:=10", "--upload"], io);
     assert.equal(err, "");
     assert.equal(out, "16\n");
-    io.stdin = ReadableStream.from([Buffer.from('"Zürich"\n', "latin1")]);
-    const garbled = await cli(["call", "greeter/sum", "from:=10", "--upload"], io);
-    assert.match(garbled.err, /not valid UTF-8/);
+    const upload = (bytes) => {
+      io.stdin = ReadableStream.from([bytes]);
+      return cli(["call", "greeter/sum", "from:=10", "--upload"], io);
+    };
+    for (const save of Object.values(savedForms)) {
+      assert.equal((await upload(save("1\n2\n"))).out, "13\n");
+    }
+    const refusals = [
+      [Buffer.from('1\n"Zürich"\n', "latin1"), /line 2 of standard input: it is not valid text/],
+      [Buffer.from("1\nx\n"), /line 2 of standard input is not JSON/],
+      [Buffer.from("1\n", "utf16le"), /line 1 of standard input: it has NUL bytes/],
+    ];
+    for (const [bytes, cause] of refusals) assert.match((await upload(bytes)).err, cause);
   }, { call });
 });
 
