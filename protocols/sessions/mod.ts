@@ -16,3 +16,4 @@ export * from "./events.ts";
 export * from "./hot_keys.ts";
 export * from "./receipts.ts";
 export * from "./record.ts";
+export * from "./timers.ts";

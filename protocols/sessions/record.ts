@@ -18,31 +18,7 @@
 import { decode, decodeViews, encodeShared } from "../codec/mod.ts";
 import type { Row } from "./change.ts";
 import { copyRange } from "./fields.ts";
-
-/** A durable timer, in the form in which the record stores it. */
-export type StoredTimer = readonly [
-  name: string,
-  /** The wall-clock time at which it fires. */
-  due: number,
-  method: string,
-  input: Uint8Array,
-  /** The number of its failed attempts. */
-  failures: number,
-  policy?: TimerPolicy,
-  /**
-   * The code that set the timer: the type's `version`, how many fields of the input that version
-   * strips, and which fields it declares. Release 9 neither writes nor reads `sentFields`.
-   */
-  origin?: readonly [version: number, strippedFields: number, sentFields?: string],
-  /**
-   * How many times in a row its host crashed while it ran. This is valid only while its `due` equals
-   * the timer's.
-   */
-  losses?: readonly [count: number, due: number, state: "running" | "waiting" | "parked"],
-];
-
-/** A timer's period in ms, its first due time, and its limit on attempts. 0 means none. */
-export type TimerPolicy = readonly [everyMs: number, start: number, attempts: number];
+import { type StoredTimer, timerFromTuple, timerToTuple, type TimerTuple } from "./timers.ts";
 
 /** The numbers of a session's events, which `events.ts` explains. */
 export interface EventRange {
@@ -78,7 +54,7 @@ type LongForm = readonly [
   stateVersion: number,
   state: Uint8Array,
   usedAt: number,
-  timers: readonly StoredTimer[],
+  timers: readonly TimerTuple[],
   events: StoredRange | undefined,
 ];
 
@@ -90,7 +66,7 @@ type StoredRange = readonly [
   restored?: readonly [last: number, shift: number],
 ];
 
-const noTimers: readonly StoredTimer[] = Object.freeze([]);
+const noTimers: readonly never[] = Object.freeze([]);
 /** State versions below this fit the short form. */
 const shortFormVersions = 0x80;
 const timeMarker = 0xc1;
@@ -174,7 +150,7 @@ function readRecord(value: Uint8Array, isView: boolean): SessionRecord {
   const formStart = hasTime ? timeStart + timeBytes : timeStart;
   let stateVersion = value[formStart]!;
   let usedAt = 0;
-  let timers = noTimers;
+  let timers: readonly StoredTimer[] = noTimers;
   let state: Uint8Array;
   let events: EventRange | undefined;
   if (stateVersion < shortFormVersions) {
@@ -182,10 +158,12 @@ function readRecord(value: Uint8Array, isView: boolean): SessionRecord {
     state = isView ? value.subarray(stateStart) : copyRange(value, stateStart, value.length);
   } else {
     const decodeForm = isView ? decodeViews : decode;
+    let tuples: readonly TimerTuple[];
     let range: StoredRange | undefined;
-    [stateVersion, state, usedAt, timers, range] = decodeForm(
+    [stateVersion, state, usedAt, tuples, range] = decodeForm(
       value.subarray(formStart),
     ) as LongForm;
+    if (tuples.length > 0) timers = tuples.map(timerFromTuple);
     events = range && readRange(range);
   }
   if (!hasTime) return { stateVersion, state, usedAt, timers, events };
@@ -216,7 +194,7 @@ export function writeRecord(
   allocate?: (bytes: number) => Uint8Array,
 ): Row {
   let due = expires;
-  for (const [, timerDue] of record.timers) due = Math.min(due, timerDue);
+  for (const timer of record.timers) due = Math.min(due, timer.due);
   const value = encodeRecord(record, allocate);
   // A row's due time of 0 means never.
   return { key: recordRow(key), value, due: due === Infinity ? 0 : Math.max(1, due) };
@@ -226,7 +204,10 @@ function encodeRecord(record: SessionRecord, allocate?: (bytes: number) => Uint8
   const { stateVersion, state, usedAt, timers, events, changedAt = 0 } = record;
   const isLong = stateVersion >= shortFormVersions || usedAt !== 0 || timers.length > 0 || events;
   const range = events && storedRangeOf(events);
-  const body = isLong ? encodeShared([stateVersion, state, usedAt, timers, range]) : state;
+  const tuples = timers.length > 0 ? timers.map(timerToTuple) : noTimers;
+  const body = isLong
+    ? encodeShared([stateVersion, state, usedAt, tuples, range] satisfies LongForm)
+    : state;
   const hasTime = changedAt > 0;
   const formStart = hasTime ? timeBytes : 0;
   const bytes = formStart + (isLong ? 0 : 1) + body.length;

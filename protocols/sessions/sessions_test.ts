@@ -168,7 +168,8 @@ Deno.test("a record round-trips and is due at its first timer or its expiry", ()
   const state = encode({});
   const plain = { stateVersion: 2, state, usedAt: 0, timers: [], events: undefined };
   const events = { start: 3, dropped: 4, last: 9, bytes: 1, restored: { last: 7, shift: 2 } };
-  const full = { ...plain, timers: [["t", 50, "m", state, 0]], events } as const;
+  const timer = { name: "t", due: 50, method: "m", input: state, failures: 0, policy: undefined };
+  const full = { ...plain, timers: [timer], events };
   assert.deepEqual(decode(writeRecord("a", full, 0).value!)[4], [3, 4, 9, 1, [7, 2]]);
   for (
     const [record, expires, due] of [[plain, Infinity, 0], [full, 99, 50], [full, 9, 9]] as const

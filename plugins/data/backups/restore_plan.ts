@@ -195,7 +195,7 @@ class FileContents {
       this.comparisons.get(type)?.add(image);
       own.sessions++;
       own.stateVersion = Math.max(own.stateVersion, stateVersion);
-      addRow(own, key, timers.reduce((sum, it) => sum + it[3].length, state.length));
+      addRow(own, key, timers.reduce((sum, [, , , input]) => sum + input.length, state.length));
       for (const event of events) addRow(own, key, event.length);
     }
     for (const result of results) {

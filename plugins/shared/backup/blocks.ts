@@ -1,7 +1,7 @@
 /** The contents of a backup file. They name no node, shard or certificate. */
 import { constants, zstdCompressSync, zstdDecompressSync } from "node:zlib";
 import { codecLimits, decodeViews, encodeShared } from "@mycnet/protocols/codec";
-import type { StoredTimer } from "@mycnet/protocols/sessions";
+import type { TimerTuple } from "@mycnet/protocols/sessions";
 
 /** A whole session. Times are in ms since the epoch, and 0 if they are not recorded. */
 export type SessionImage = readonly [
@@ -10,7 +10,7 @@ export type SessionImage = readonly [
   state: Uint8Array,
   changedAt: number,
   usedAt?: number,
-  timers?: readonly StoredTimer[],
+  timers?: readonly TimerTuple[],
   /** The numbers before its first event and its first retained one, and the retained events. */
   events?: readonly [start: number, dropped: number, values: readonly Uint8Array[]],
 ];

@@ -1,6 +1,6 @@
 /** A session as one line of JSON, for exports and imports. */
 import { decode, encode } from "@mycnet/protocols/codec";
-import type { StoredTimer } from "@mycnet/protocols/sessions";
+import { type StoredTimer, timerToTuple } from "@mycnet/protocols/sessions";
 import { z } from "zod";
 import { sessionLimits, textOf } from "../../../../core/mod.ts";
 import { decodeState } from "../../../shared/encoding/stored_state.ts";
@@ -48,17 +48,14 @@ export function lineOf(
   if (timers.length === 0) return line;
   return {
     ...line,
-    timers: timers.map(([name, due, method, input, , policy]) => {
-      const [everyMs, , attempts] = policy ?? [];
-      return {
-        name,
-        method,
-        dueAt: new Date(Math.min(due, lastTime)).toISOString(),
-        input: valueJson(input),
-        everyMs: everyMs || undefined,
-        attempts: attempts || undefined,
-      };
-    }),
+    timers: timers.map(({ name, due, method, input, policy }) => ({
+      name,
+      method,
+      dueAt: new Date(Math.min(due, lastTime)).toISOString(),
+      input: valueJson(input),
+      everyMs: policy?.everyMs || undefined,
+      attempts: policy?.attempts || undefined,
+    })),
   };
 }
 
@@ -71,7 +68,7 @@ export function writeOfLine(text: string): PlannedWrite {
       stateVersion,
       ...stored && { isStored: true },
       state: valueBytes(state, "state"),
-      timers: timers?.map(storedTimer),
+      timers: timers?.map(storedTimer).map(timerToTuple),
     };
   } catch (error) {
     return { key: "", reason: textOf(error) };
@@ -83,8 +80,7 @@ function storedTimer(timer: z.output<typeof timerSchema>, at: number): StoredTim
   const due = Date.parse(timer.dueAt);
   const input = valueBytes(timer.input, `timers.${at}.input`);
   checkLimit(`timers.${at}`, name.length + input.length, sessionLimits.timerBytes, "bytes");
-  const failures = 0;
-  return [name, due, method, input, failures, [everyMs, due, attempts]];
+  return { name, due, method, input, failures: 0, policy: { everyMs, start: due, attempts } };
 }
 
 /** Returns an encoded value as JSON. One that JSON cannot hold becomes `{ $msgpack: base64 }`. */

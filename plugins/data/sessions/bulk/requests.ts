@@ -5,7 +5,7 @@
  * update is optimistic: each write names the state that the caller has read, and the shard answers
  * `conflict` if the session has changed since. The caller then reads it again.
  */
-import type { StoredTimer } from "@mycnet/protocols/sessions";
+import type { TimerTuple } from "@mycnet/protocols/sessions";
 import type { FieldMask } from "../../../shared/records/field_mask.ts";
 import type { SessionShards, VersionedState } from "../requests/states.ts";
 import type { ShardAsker } from "../../shards/requests/type_shards.ts";
@@ -23,7 +23,7 @@ export interface SessionWrite {
    */
   readonly isStored?: boolean | undefined;
   /** The new timers. Default: the session keeps its timers. */
-  readonly timers?: readonly StoredTimer[] | undefined;
+  readonly timers?: readonly TimerTuple[] | undefined;
   /** The state that the session must have, or null if it must not exist. Default: any. */
   readonly expected?: VersionedState | null | undefined;
 }

@@ -2,6 +2,7 @@
  * The admin routes that export, import and delete many sessions. Each request does a bounded part
  * of the work. An export or a deletion returns the cursor `next`, from which the client continues.
  */
+import { timerFromTuple } from "@mycnet/protocols/sessions";
 import { z } from "zod";
 import {
   forEachConcurrently,
@@ -173,7 +174,7 @@ async function linesOf(shards: BulkShards, sessions: readonly ListedSession[]): 
     const image = await shards.ask(shards.shardOf(key), "get", { key });
     if (image === null) return void lines.delete(key);
     const [, stateVersion, state, , , timers = []] = image;
-    lines.set(key, lineOf(key, { stateVersion, state }, timers));
+    lines.set(key, lineOf(key, { stateVersion, state }, timers.map(timerFromTuple)));
   });
   return [...lines.values()];
 }

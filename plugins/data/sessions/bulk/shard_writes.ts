@@ -6,6 +6,7 @@
  * recognized.
  */
 import { decode } from "@mycnet/protocols/codec";
+import { type StoredTimer, timerFromTuple } from "@mycnet/protocols/sessions";
 import { codeOf, formatIssues, isTable, MycnetError, parseValue } from "../../../../core/mod.ts";
 import { holdsKeys } from "../../../shared/shards/internal_types.ts";
 import type { SessionPrimary } from "../primary/session_runner.ts";
@@ -19,7 +20,7 @@ import {
 } from "../../shards/primary/feature.ts";
 import { busy, checkServing, lockKey } from "../../shards/primary/primary.ts";
 import { withStoredDefaults } from "./repeats.ts";
-import type { BulkRequests, SessionWrite, WriteBatch, WriteResult } from "./requests.ts";
+import type { BulkRequests, WriteBatch, WriteResult } from "./requests.ts";
 import { describeState } from "./state_schema.ts";
 import { overwrittenRecord } from "./table_records.ts";
 
@@ -66,7 +67,7 @@ async function applyWrite(
 ): Promise<WriteResult> {
   const { type, term } = primary;
   const { id, name, client, sequence: acknowledged } = batch;
-  const { key, state, stateVersion = type.stateVersion, timers, expected } = batch.writes[at];
+  const { key, state, stateVersion = type.stateVersion, expected } = batch.writes[at];
   const sequence = acknowledged + at;
   using lock = await lockKey(primary, key).catch(() => undefined);
   await term.prefetch(key);
@@ -91,6 +92,7 @@ async function applyWrite(
     const after = overwritesRecord && given && accepted && record
       ? await overwrittenRecord(type, { key, given, accepted, stored: record, mask: batch.mask })
       : accepted;
+    const timers = batch.writes[at].timers?.map(timerFromTuple);
     const replacesTimers = timers !== undefined && expected !== null;
     if (isSameState(record, after) && !replacesTimers && !batch.eraseHistory) {
       return resultOf("unchanged");
@@ -132,9 +134,9 @@ async function parsesTo(
 /** @throws `invalid_argument` for a timer that could never run. */
 async function checkTimers(
   { type }: SessionPrimary,
-  timers: NonNullable<SessionWrite["timers"]>,
+  timers: readonly StoredTimer[],
 ): Promise<void> {
-  for (const [name, , methodName, input] of timers) {
+  for (const { name, method: methodName, input } of timers) {
     const refusal = (problem: string): MycnetError =>
       new MycnetError("invalid_argument", `timer "${name}": ${problem}`);
     const method = type.methods.get(methodName);

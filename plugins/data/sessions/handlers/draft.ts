@@ -190,11 +190,9 @@ export class Draft implements SessionContext<unknown, SessionMethods, unknown> {
     if (isOneShot && due > this.#endOfFixedLife) return this.#refuseLateTimer(name);
     const bytes = encode(input, "input");
     checkLimit("the timer", name.length + bytes.length, sessionLimits.timerBytes, "bytes");
-    const others = effects.timers.filter(([otherName]) => otherName !== name);
+    const others = effects.timers.filter((it) => it.name !== name);
     checkLimit("the session", others.length + 1, sessionLimits.timers, "timers");
-    const failures = 0;
-    const stored = [name, due, method, bytes, failures] as const;
-    effects.timers = [...others, policy === undefined ? stored : [...stored, policy]];
+    effects.timers = [...others, { name, due, method, input: bytes, failures: 0, policy }];
   }
 
   /** The time at which `expireFrom: "creation"` ends the session, or `Infinity`. */
@@ -222,7 +220,7 @@ export class Draft implements SessionContext<unknown, SessionMethods, unknown> {
 
   clearTimer(name: string): void {
     const effects = this.#writableEffects("clearTimer");
-    const others = effects.timers.filter(([otherName]) => otherName !== name);
+    const others = effects.timers.filter((it) => it.name !== name);
     if (others.length < effects.timers.length) effects.timers = others;
   }
 

@@ -525,7 +525,7 @@ export class SessionType implements ShardType {
       checked = andThen(checked, () => validated(schema, decode(event), "an event"));
     }
     for (const timer of timers.filter((it) => !old.includes(it))) {
-      const [name, due, method, input, failures, policy] = timer;
+      const { name, due, method, input, failures, policy } = timer;
       const schema = this.methods.get(method)!.input;
       const what = `the input of timer "${name}"`;
       checked = andThen(checked, () => validated(schema, decode(input), what));
@@ -533,9 +533,9 @@ export class SessionType implements ShardType {
         const sent = decode(input);
         const fields = sentFieldsOf(schema, sent);
         if (version <= 1 && fields === undefined) return;
-        const counted = [version, strippedFields(sent, parsed).length] as const;
-        const origin = fields === undefined ? counted : [...counted, fields] as const;
-        const stamped = [name, due, method, input, failures, policy, origin] as const;
+        const stripped = strippedFields(sent, parsed).length;
+        const origin = { version, strippedFields: stripped, sentFields: fields };
+        const stamped = { name, due, method, input, failures, policy, origin };
         effects.timers = effects.timers.map((it) => it === timer ? stamped : it);
       });
     }

@@ -1,7 +1,7 @@
 /**
  * The rules of stored timers: when they are first due, and what follows a run.
  *
- * A timer is stored in its session's record, as the tuple `StoredTimer`. Its optional policy has an
+ * A timer is stored in its session's record, as a `StoredTimer`. Its optional policy has an
  * interval, if it repeats, and a limit on attempts. A timer that keeps crashing its host is parked,
  * and runs again only when an operator says so.
  */
@@ -57,7 +57,7 @@ export function scheduleOf(
   if (!Number.isFinite(at)) throw new TypeError(`setTimer: after is ${after}, which is no time`);
   const due = Math.ceil(Math.max(-latestMs, Math.min(at, latestMs)));
   if (everyMs === undefined && attempts === undefined) return { due, policy: undefined };
-  return { due, policy: [everyMs ?? 0, due, attempts ?? 0] };
+  return { due, policy: { everyMs: everyMs ?? 0, start: due, attempts: attempts ?? 0 } };
 }
 
 /** A delay may be negative, since it is often the difference to a date that has passed. */
@@ -71,23 +71,21 @@ function delayMs(delay: number | string): number {
 
 /** Returns the timer that is due first. */
 export function firstTimer(record: SessionRecord | undefined): StoredTimer | undefined {
-  return record?.timers.toSorted(([, dueA], [, dueB]) => dueA - dueB)[0];
+  return record?.timers.toSorted((a, b) => a.due - b.due)[0];
 }
 
 /** True if a timer is due at a wall-clock time. */
-export function isDue([, due]: StoredTimer, time: number): boolean {
+export function isDue({ due }: StoredTimer, time: number): boolean {
   return due <= time;
 }
 
 /** True for a timer that was set with `every`. */
 export function isRepeating(timer: StoredTimer | undefined): boolean {
-  if (timer === undefined) return false;
-  const [, , , , , policy] = timer;
-  return policy ? repeats(policy) : false;
+  return timer?.policy ? repeats(timer.policy) : false;
 }
 
 /** True if a policy has an interval, and not only a limit on attempts. */
-export function repeats([everyMs]: TimerPolicy): boolean {
+export function repeats({ everyMs }: TimerPolicy): boolean {
   return everyMs > 0;
 }
 
@@ -98,7 +96,7 @@ export function mustPark(timer: StoredTimer): boolean {
 }
 
 /** Returns a repeating timer's first due time after `time`. Missed runs are skipped. */
-function nextDue([everyMs, start]: TimerPolicy, time: number): number {
+function nextDue({ everyMs, start }: TimerPolicy, time: number): number {
   return Math.ceil(
     Math.min(latestMs, start + everyMs * (Math.floor((time - start) / everyMs) + 1)),
   );
@@ -106,10 +104,7 @@ function nextDue([everyMs, start]: TimerPolicy, time: number): number {
 
 /** Returns the timer that remains after a successful run at `time`, if it repeats. */
 export function afterSuccess(timer: StoredTimer, time: number): StoredTimer[] {
-  const [name, , method, input, , policy, ...origin] = timer;
-  return isRepeating(timer)
-    ? [[name, nextDue(policy!, time), method, input, 0, policy, ...origin]]
-    : [];
+  return isRepeating(timer) ? [{ ...timer, due: nextDue(timer.policy!, time), failures: 0 }] : [];
 }
 
 /**
@@ -122,15 +117,14 @@ export function afterFailure(
   delayMs: number,
   counts: boolean,
 ): StoredTimer[] {
-  const [name, , method, input, failures, ...rest] = timer;
-  const [policy] = rest;
-  if (policy === undefined) return [[name, time + delayMs, method, input, failures + 1, ...rest]];
-  const [, , maxAttempts] = policy; // 0 means no limit.
+  const { failures, policy } = timer;
+  if (policy === undefined) return [{ ...timer, due: time + delayMs, failures: failures + 1 }];
+  const maxAttempts = policy.attempts; // 0 means no limit.
   const failed = counts || maxAttempts === 0 ? failures + 1 : failures;
   if (maxAttempts > 0 && failed >= maxAttempts) return [];
   if (failed === failures) delayMs = Math.max(delayMs, uncountedRetryMs);
   // The backoff does not postpone the next regular run of a repeating timer.
   const nextRun = isRepeating(timer) ? nextDue(policy, time) : Infinity;
   const latest = counts ? nextRun : Math.max(nextRun, time + uncountedRetryMs);
-  return [[name, Math.min(time + delayMs, latest), method, input, failed, ...rest]];
+  return [{ ...timer, due: Math.min(time + delayMs, latest), failures: failed }];
 }

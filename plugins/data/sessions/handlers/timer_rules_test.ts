@@ -14,7 +14,8 @@ Deno.test("a misspelled option of a timer is refused", () => {
 });
 
 Deno.test("a repeating timer is retried at its period only if it could run", () => {
-  const timer = ["t", 0, "tick", new Uint8Array(), 9, [2000, 0, 0]];
-  const retryAt = (counts) => afterFailure(timer, 0, 300_000, counts)[0][1];
+  const policy = { everyMs: 2000, start: 0, attempts: 0 };
+  const timer = { name: "t", due: 0, method: "tick", input: new Uint8Array(), failures: 9, policy };
+  const retryAt = (counts) => afterFailure(timer, 0, 300_000, counts)[0].due;
   assert.deepEqual([true, false].map(retryAt), [2000, 30_000]);
 });

@@ -12,7 +12,14 @@
  * A position is a number that rises with each change of a shard.
  */
 import { decodeViews, encodeShared } from "@mycnet/protocols/codec";
-import { type ReadRow, recordRow, type Row, type StoredTimer } from "@mycnet/protocols/sessions";
+import {
+  type ReadRow,
+  recordRow,
+  type Row,
+  timerFromTuple,
+  timerToTuple,
+  type TimerTuple,
+} from "@mycnet/protocols/sessions";
 import { type ChangeCause, copyOf } from "../../../../core/mod.ts";
 import { rowPrefix } from "../../shards/rows/row_keys.ts";
 import { recordRows, type RowRange } from "../../shards/rows/row_order.ts";
@@ -71,7 +78,7 @@ type StoredChange = [
   before: Part[],
   /** The position of the session's previous change, or 0 at the start of a chain. */
   previous: number,
-  timers?: readonly StoredTimer[],
+  timers?: readonly TimerTuple[],
 ];
 
 /**
@@ -175,7 +182,7 @@ export function writeChange(change: RecordedChange, previous: number): Row {
     before === undefined ? [] : partsOf(state, before.state),
     previous,
   ];
-  if (timers !== undefined) stored.push(timers);
+  if (timers !== undefined) stored.push(timers.map(timerToTuple));
   return { key: changeRow(position), value: copyOf(encodeShared(stored)), due: 0 };
 }
 
@@ -204,7 +211,7 @@ export function decodeChange(row: HistoryRow): RecordedChange {
   const [, value] = row;
   const { 8: after, 9: stateVersion, 10: parts, 12: timers } = decodeViews(value) as StoredChange;
   const before = stateVersion === 0 ? undefined : { stateVersion, state: joinParts(after, parts) };
-  return { ...viewChange(row), before, timers };
+  return { ...viewChange(row), before, timers: timers?.map(timerFromTuple) };
 }
 
 /**

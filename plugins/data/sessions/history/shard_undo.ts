@@ -193,9 +193,9 @@ function timersAfter(
   const deleted = row && decodeChange(row).timers;
   if (deleted === undefined) return { counts: { unknownTimers: 1 } };
   const present = term.recordOf(key)?.timers ?? [];
-  const presentNames = present.map(([name]) => name);
-  const restored = deleted.filter(([name]) => !presentNames.includes(name));
-  const overdue = restored.filter(([, due]) => due <= type.host.wallTime());
+  const presentNames = present.map((it) => it.name);
+  const restored = deleted.filter((it) => !presentNames.includes(it.name));
+  const overdue = restored.filter((it) => it.due <= type.host.wallTime());
   const counts = { restoredTimers: restored.length, overdueTimers: overdue.length };
   return { timers: [...present, ...restored], counts };
 }

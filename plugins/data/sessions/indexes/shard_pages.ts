@@ -336,7 +336,7 @@ function listedSession({ part, position }: Place, input: PageInput): ListedSessi
   }
   const { state, stateVersion, changedAt = 0, timers } = viewRecord(value);
   const listed = timers.map((timer) => {
-    const [timerName, due, method, , failures] = timer;
+    const { name: timerName, due, method, failures } = timer;
     return [timerName, due, method, failures, isParked(timer)] as const;
   });
   // `migrate` needs the whole of an older state.

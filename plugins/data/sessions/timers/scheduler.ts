@@ -263,8 +263,7 @@ export class Scheduler implements TermPart {
       slot.use(await timerSlots.acquire());
       const first = term.isOpen ? firstTimer(term.recordOf(key)) : undefined;
       if (first !== undefined) {
-        const [, , methodName] = first;
-        const method = type.methods.get(methodName);
+        const method = type.methods.get(first.method);
         if (method !== undefined) await term.handlers.hold(method, Infinity);
       }
       const turn = term.locks.acquire(key);
@@ -358,14 +357,14 @@ export class Scheduler implements TermPart {
   ): Promise<boolean> {
     const { type, term, calls, counters, log } = this.#dependencies;
     const timer = withLosses(stored, undefined);
-    const [name, , methodName, encodedInput, , , origin] = timer;
+    const { name, method: methodName, input: encodedInput, origin } = timer;
     const method = type.methods.get(methodName);
     let needsNewerHost = method === undefined || type.isNewer(record);
     const others = record.timers.filter((it) => it !== stored);
     try {
       if (method === undefined) throw new TypeError(`${type.name} has no method "${methodName}"`);
       const sent = decode(encodedInput);
-      const [version, strippedCount, fields] = origin ?? [0, 0];
+      const { version = 0, strippedFields: strippedCount, sentFields: fields } = origin ?? {};
       const { retiredFields } = type.definition;
       const reader = { schema: method.input, method: method.name, retiredFields };
       const lostField = lostFieldReason(reader, sent, fields);
@@ -422,7 +421,7 @@ export class Scheduler implements TermPart {
   /** Reports a failed run, and returns the timer that retries it, if any. */
   #afterFailure(key: string, timer: StoredTimer, error: unknown, counts: boolean): StoredTimer[] {
     const { type, counters, log } = this.#dependencies;
-    const [name, , method, , failures] = timer;
+    const { name, method, failures } = timer;
     const time = this.#host.wallTime();
     const delayMs = Math.ceil(backoffMs(timerBackoff, failures, this.#host.random()));
     const retry = afterFailure(timer, time, delayMs, counts);
@@ -434,7 +433,7 @@ export class Scheduler implements TermPart {
       const line = "A session timer has used up its attempts and is stopped";
       this.#host.log.error(line, { ...fields, method, ...errorFields(error) });
     } else {
-      const [[, retryDue]] = retry;
+      const [{ due: retryDue }] = retry;
       const all = { ...fields, delayMs: retryDue - time, ...errorFields(error) };
       log.say("error", "A session timer failed and will be retried", all, `${type.name}/${method}`);
     }

@@ -56,7 +56,7 @@ export class TimerLosses {
 
   /** True if a timer must record its start. */
   mustRecord(timer: StoredTimer): boolean {
-    const [, due, , , failures] = timer;
+    const { due, failures } = timer;
     const latestDue = this.#crashTime + (failures > 0 ? timerBackoff.cap : 0);
     return lossesOf(timer) !== undefined || due <= latestDue;
   }
@@ -107,7 +107,6 @@ export class TimerLosses {
 
   /** Stops a timer that keeps killing its host. It is never due again. */
   park(key: string, timer: StoredTimer): void {
-    const [name] = timer;
     const { host, name: type } = this.#type;
     const { count } = lossesOf(timer)!;
     this.#store(key, timer, { count, state: "parked" }, latestMs);
@@ -115,7 +114,7 @@ export class TimerLosses {
     host.log.error("A session timer keeps killing its host, and is parked", {
       type,
       key,
-      timer: name,
+      timer: timer.name,
       losses: count,
       remedy: "Fix its handler, and run `mycnet sessions retry <type> <key>`.",
     });
@@ -129,17 +128,14 @@ export class TimerLosses {
       this.#store(key, it, { count: lossLimits.alone, state: "running" }, time);
     }
     this.#parkedKeys.delete(key);
-    return parked.map(([name]) => name);
+    return parked.map((it) => it.name);
   }
 
   /** Changes the stored timer of that name, if there still is one. */
-  #store(key: string, [name]: StoredTimer, losses: Losses | undefined, due?: number): void {
+  #store(key: string, { name }: StoredTimer, losses: Losses | undefined, due?: number): void {
     const record = this.#term.recordOf(key);
     if (record === undefined) return;
-    const timers = record.timers.map((timer) => {
-      const [timerName] = timer;
-      return timerName === name ? withLosses(timer, losses, due) : timer;
-    });
+    const timers = record.timers.map((it) => it.name === name ? withLosses(it, losses, due) : it);
     this.#term.write([this.#type.write(key, { ...record, timers })]);
   }
 

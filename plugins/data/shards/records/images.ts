@@ -11,6 +11,8 @@ import {
   recordRow,
   type Row,
   sessionOfRow,
+  timerFromTuple,
+  timerToTuple,
   viewRecord,
 } from "@mycnet/protocols/sessions";
 import { allocate } from "../../../../core/mod.ts";
@@ -33,11 +35,10 @@ export interface RowSource {
 export function imageOf(row: LiveRow, source: RowSource): SessionImage {
   const key = sessionOfRow(row.key)!;
   const { stateVersion, state, changedAt = 0, usedAt, timers, events } = viewRecord(row.value);
-  if (events === undefined) {
-    return usedAt === 0 && timers.length === 0
-      ? [key, stateVersion, state, changedAt]
-      : [key, stateVersion, state, changedAt, usedAt, timers];
-  }
+  const hasOnlyState = events === undefined && usedAt === 0 && timers.length === 0;
+  if (hasOnlyState) return [key, stateVersion, state, changedAt];
+  const tuples = timers.map(timerToTuple);
+  if (events === undefined) return [key, stateVersion, state, changedAt, usedAt, tuples];
   const { start, dropped, last } = events;
   const prefix = `e${recordRow(key)}`;
   const found = new Map(source.scan([prefix, `${prefix}:`]).map((it) => [it.key, it.value]));
@@ -49,7 +50,7 @@ export function imageOf(row: LiveRow, source: RowSource): SessionImage {
   // numbers.
   const shift = last - publishedNumber(events, last);
   const stored = [start - shift, dropped - shift, values] as const;
-  return [key, stateVersion, state, changedAt, usedAt, timers, stored];
+  return [key, stateVersion, state, changedAt, usedAt, tuples, stored];
 }
 
 /** Returns the values of a session's retained events, if it has ever had any. */
@@ -77,7 +78,7 @@ export function addSession(
   rows: Row[],
   floor = 0,
 ): void {
-  const [key, stateVersion, state, changedAt, usedAt = 0, storedTimers = [], stored] = image;
+  const [key, stateVersion, state, changedAt, usedAt = 0, timerTuples = [], stored] = image;
   let events: EventRange | undefined;
   if (stored !== undefined) {
     const [start, dropped, values] = stored;
@@ -97,7 +98,10 @@ export function addSession(
     events = usedEvents > lastInFile ? moved : { ...moved, restored: { last, shift } };
   }
   // A timer that was running during the backup must not count as having crashed its host.
-  const timers = storedTimers.map((it) => isParked(it) ? it : withLosses(it, undefined));
+  const timers = timerTuples.map((tuple) => {
+    const timer = timerFromTuple(tuple);
+    return isParked(timer) ? timer : withLosses(timer, undefined);
+  });
   rows.push(type.write(key, { stateVersion, state, usedAt, timers, events, changedAt }, allocate));
 }
 

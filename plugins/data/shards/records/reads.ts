@@ -251,12 +251,12 @@ async function listPage(source: RecordSource, query: PageQuery): Promise<Page> {
 
 /** True for a timer that is due, has failed or is parked. */
 function isLate(timer: StoredTimer, time: number): boolean {
-  const [, due, , , failures] = timer;
+  const { due, failures } = timer;
   return due <= time || failures > 0 || isParked(timer);
 }
 
 function listedTimerOf(timer: StoredTimer): ListedTimer {
-  const [name, due, method, , failures] = timer;
+  const { name, due, method, failures } = timer;
   return [name, due, method, failures, isParked(timer)];
 }
 

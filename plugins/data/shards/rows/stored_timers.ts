@@ -12,10 +12,8 @@ export interface Losses {
 }
 
 /** Returns a timer's losses. Those stored for another due time are of an earlier run, and ignored. */
-export function lossesOf([, due, , , , , , losses]: StoredTimer): Losses | undefined {
-  if (losses === undefined) return undefined;
-  const [count, dueOfLosses, state] = losses;
-  return dueOfLosses === due ? { count, state } : undefined;
+export function lossesOf({ due, losses }: StoredTimer): Losses | undefined {
+  return losses?.due === due ? losses : undefined;
 }
 
 /** True for a timer that no longer runs. */
@@ -29,10 +27,10 @@ export function withLosses(
   losses: Losses | undefined,
   newDue?: number,
 ): StoredTimer {
-  const [name, oldDue, method, input, failures, policy, origin, oldLosses] = timer;
-  const due = newDue ?? oldDue;
-  if (losses === undefined && oldLosses === undefined && due === oldDue) return timer;
-  return losses === undefined
-    ? [name, due, method, input, failures, policy, origin]
-    : [name, due, method, input, failures, policy, origin, [losses.count, due, losses.state]];
+  const due = newDue ?? timer.due;
+  if (losses === undefined && timer.losses === undefined && due === timer.due) return timer;
+  const { name, method, input, failures, policy, origin } = timer;
+  const changed = { name, due, method, input, failures, policy, origin };
+  if (losses === undefined) return changed;
+  return { ...changed, losses: { count: losses.count, due, state: losses.state } };
 }
