@@ -71,7 +71,7 @@ scenario(
         for (const email of ["x", "y"]) {
           assert.deepEqual(await claimantsOf(own, own.catalog.active[0], encodeValue(email)), []);
         }
-        assert.deepEqual([...term.scan(["x", "y"])], []);
+        assert.deepEqual([...term.scan({ after: "x", before: "y" })], []);
       }
       await items.set("e", { email: "x" });
     } finally {

@@ -69,7 +69,7 @@ export function flattenTrees(file: DatabaseSync): void {
     const checkpoint = it.checkpoint.read();
     if (checkpoint === undefined) return [];
     const { type, shard } = it.name;
-    return { type, shard, checkpoint, rows: [...it.scan(["", "\u{10ffff}"])] };
+    return { type, shard, checkpoint, rows: [...it.scan({ after: "", before: "\u{10ffff}" })] };
   });
   for (const table of ["shards", "rows", "checksums", "trees", "sstables", "blocks"]) {
     file.exec(`DROP TABLE ${table}`);

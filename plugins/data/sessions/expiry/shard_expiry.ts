@@ -32,7 +32,7 @@ export const ruleRow = "rule";
 /** The delay after a failure, in ms. */
 const retryMs = 1000;
 const stepLimits: StepLimits = { rows: 256, bytes: 256 * 1024 };
-const [recordsStart, recordsEnd] = recordRows;
+const { after: recordsStart, before: recordsEnd } = recordRows;
 
 /** The value of {@linkcode ruleRow}. */
 interface RecordedRule {
@@ -183,7 +183,11 @@ export class ShardExpiry implements TermPart {
     await term.copy.prefetchRange(recorded.position!, stepLimits.rows);
     await term.whenLogHasRoom(() => {
       if (!term.isActive || this.#recorded !== recorded) return;
-      const { rows, next } = readStep(term, [recorded.position!, recordsEnd], stepLimits);
+      const { rows, next } = readStep(
+        term,
+        { after: recorded.position!, before: recordsEnd },
+        stepLimits,
+      );
       this.#storeRule(
         { ...recorded, position: next },
         rows.flatMap((it) => this.#broughtForward(it)),

@@ -99,7 +99,7 @@ export class Eraser {
     const erasedAt = change === undefined ? Infinity : viewChange(change).time;
     const prefix = `i${recordRow(key)}`;
     const after = this.#cursor?.erasure === erasure.key ? this.#cursor.result : prefix;
-    for (const row of term.copy.scan([after, `${prefix}#`])) {
+    for (const row of term.copy.scan({ after, before: `${prefix}#` })) {
       const latest = term.peek(row.key);
       if (latest === undefined) continue;
       const [fingerprint, , due, ...rest] = decodeViews(latest) as KeyedResult;

@@ -29,8 +29,8 @@ import type { HistoryRow, RecordedChange } from "./requests.ts";
 export const settingsRow = "h";
 const consumerPrefix = "h.";
 const erasurePrefix = "h!";
-export const consumerRows: RowRange = [consumerPrefix, "h/"];
-export const erasureRows: RowRange = [erasurePrefix, 'h"'];
+export const consumerRows: RowRange = { after: consumerPrefix, before: "h/" };
+export const erasureRows: RowRange = { after: erasurePrefix, before: 'h"' };
 /** Above every position. */
 export const endPosition: number = Number.MAX_SAFE_INTEGER;
 /** A position is at least the time of its change in these units. */
@@ -111,12 +111,12 @@ export function changeRow(position: number): string {
 
 /** Returns the rows of the changes after a position. */
 export function changeRows(after: number): RowRange {
-  return [changeRow(after), "h;"];
+  return { after: changeRow(after), before: "h;" };
 }
 
 /** Returns the rows of the changes after one position, up to another. */
 export function changeRowsUpTo(after: number, last: number): RowRange {
-  return [changeRow(after), changeRow(last + 1)];
+  return { after: changeRow(after), before: changeRow(last + 1) };
 }
 
 /** Returns the key of the row that points to a chain of changes for which there is no record. */
@@ -131,7 +131,7 @@ export function writeHead(key: string, position: number): Row {
 
 /** Returns a session's head rows below a position. */
 export function headRows(key: string, below: number): RowRange {
-  return [headRow(key, 0), headRow(key, below)];
+  return { after: headRow(key, 0), before: headRow(key, below) };
 }
 
 /** Returns the next key with a prefix that has a head row, in the order of the rows. */
@@ -141,7 +141,7 @@ export function nextDeletedKey(
   after: string,
 ): string | undefined {
   const start = `h${rowPrefix(prefix)}`;
-  const [row] = scan([after === "" ? start : headRow(after, endPosition), "h#"]);
+  const [row] = scan({ after: after === "" ? start : headRow(after, endPosition), before: "h#" });
   return row?.key.startsWith(start) ? JSON.parse(row.key.slice(1, -positionLength)) : undefined;
 }
 
@@ -151,7 +151,7 @@ function erasureRow(key: string, position: number): string {
 
 /** Returns the rows of the unfinished erasures that cover a session's change. */
 export function erasuresAfter(key: string, position: number): RowRange {
-  return [erasureRow(key, position), erasureRow(key, endPosition)];
+  return { after: erasureRow(key, position), before: erasureRow(key, endPosition) };
 }
 
 /** Returns the session whose earlier changes a row of {@linkcode erasureRows} erases. */
@@ -224,7 +224,7 @@ export function maxHistoryBytes(
   read: ReadRow,
 ): number {
   let bytes = 0;
-  const [recordPrefix] = recordRows;
+  const { after: recordPrefix } = recordRows;
   for (const { key, value } of rows.filter((it) => it.key.startsWith(recordPrefix))) {
     bytes += value?.length ?? 0;
     if (staged.has(key)) bytes -= staged.get(key)!.value?.length ?? 0;

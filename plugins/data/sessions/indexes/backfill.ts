@@ -50,8 +50,8 @@ export function backfillSome(indexes: ShardIndexes, index: ShardIndex): Backfill
     }
     return rows.slice(firstRow).reduce((bytes, it) => bytes + it.key.length, value.length);
   };
-  const [, recordsEnd] = recordRows;
-  const records = indexes.term.scan([index.position!, recordsEnd]);
+  const { before: recordsEnd } = recordRows;
+  const records = indexes.term.scan({ after: index.position!, before: recordsEnd });
   const { items, last } = takeStep(records, stepLimits, addSession);
   indexes.term.write(rows);
   const sessionsRead = index.sessionsRead + items.length;
@@ -67,17 +67,17 @@ export function deleteSomeGarbage(
   { term, catalog }: ShardIndexes,
   from: string,
 ): string | undefined {
-  const [, indexesEnd] = indexRows;
+  const { before: indexesEnd } = indexRows;
   let after = from;
   while (true) {
-    const [row] = term.copy.scan([after, indexesEnd]);
+    const [row] = term.copy.scan({ after, before: indexesEnd });
     if (row === undefined) return undefined;
-    const { id, range: [, indexEnd] } = rowsOfSameIndex(row.key);
+    const { id, range: { before: indexEnd } } = rowsOfSameIndex(row.key);
     if (catalog.active.some((it) => it.id === id)) {
       after = indexEnd;
       continue;
     }
-    const { rows } = readStep(term.copy, [after, indexEnd], stepLimits);
+    const { rows } = readStep(term.copy, { after, before: indexEnd }, stepLimits);
     term.write(rows.map((it) => deletionOf(it.key)));
     return rows.at(-1)?.key;
   }
@@ -89,14 +89,14 @@ export function deleteSomeMarks({ term }: ShardIndexes, index: ShardIndex): bool
     if (term.deleteSome(marks)) return true;
   }
   for (const kind of ["changed", "failed"] as const) {
-    const [start, end] = rowsOfKind(index, kind);
-    let [mark] = term.copy.scan([start, end]);
+    const { after: start, before: end } = rowsOfKind(index, kind);
+    let [mark] = term.copy.scan({ after: start, before: end });
     while (mark !== undefined) {
       const id = projectionOfMark(mark.key);
       const marks = projectionMarks(index, kind, id);
       if (!index.projections.some((it) => it.id === id)) return term.deleteSome(marks);
-      const [, marksEnd] = marks;
-      [mark] = term.copy.scan([marksEnd, end]);
+      const { before: marksEnd } = marks;
+      [mark] = term.copy.scan({ after: marksEnd, before: end });
     }
   }
   return false;

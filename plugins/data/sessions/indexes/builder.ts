@@ -183,9 +183,9 @@ export class Builder {
       else this.wake();
     }
     // A duplicate may end by a change in another shard, so each is rechecked in turn.
-    const [first, end] = rowsOfKind(index, "duplicate");
+    const { after: first, before: end } = rowsOfKind(index, "duplicate");
     const after = this.#lastDuplicate.get(index.id) ?? first;
-    const { rows, next } = readStep(indexes.term, [after, end], stepLimits);
+    const { rows, next } = readStep(indexes.term, { after, before: end }, stepLimits);
     this.#lastDuplicate.set(index.id, next ?? first);
     if (rows.length > 0) await updateClaims(indexes, unique, hosts, index, rows);
     if (rows.length > 0 || after !== first) this.wake(retryMs);
@@ -208,7 +208,7 @@ export class Builder {
     if (indexes.catalog.hasUnsavedConversion) return;
     // Pending rows of an index that has just been given up are garbage too.
     await indexes.term.pause();
-    const [indexesStart] = indexRows;
+    const { after: indexesStart } = indexRows;
     let after: string | undefined = indexesStart;
     while (after !== undefined) {
       using _step = await this.#dependencies.steps.acquire();

@@ -39,7 +39,7 @@ export const maxIndexes = 2 * indexLimits.indexes;
 export const unorderedFormat = 10;
 /** The version of a catalog without such an index. */
 const versionWithoutUnordered = 2;
-const [recordsStart] = recordRows;
+const { after: recordsStart } = recordRows;
 
 /** One shard's part of an index. */
 export interface ShardIndex extends RowSpace {

@@ -15,7 +15,7 @@ function shardWith(fields: object, marks: readonly string[] = []) {
     primary: { shard: 0, lineage: 0 },
     read: (key) => rows.get(key),
     write: (writes) => writes.forEach(({ key, value }) => rows.set(key, value)),
-    isEmpty: ([after, before]) => !rows.keys().some((it) => it > after && it < before),
+    isEmpty: ({ after, before }) => !rows.keys().some((it) => it > after && it < before),
   };
   return { rows, open: () => new Catalog({}, term, () => "secret") };
 }

@@ -104,7 +104,7 @@ export function newProjection(id: number, level: StateLevel, isFilled: boolean):
 
 /** Returns the change that begins another pass. */
 export function newPass(kind: Pass["kind"]): Partial<Projection> {
-  const [position] = recordRows;
+  const { after: position } = recordRows;
   const pass = { position, kind, repeats: false };
   return { pass, hasConverted: false, counterexample: undefined };
 }

@@ -182,8 +182,8 @@ export class Projector {
     if (target === undefined || from === undefined) return false;
     using _step = await this.#dependencies.steps.acquire();
     await term.copy.prefetchRange(from, stepLimits.rows);
-    const [, recordsEnd] = recordRows;
-    const { rows, next } = readStep(term, [from, recordsEnd], stepLimits);
+    const { before: recordsEnd } = recordRows;
+    const { rows, next } = readStep(term, { after: from, before: recordsEnd }, stepLimits);
     const states = this.#statesBehind(target, rows);
     if (states.length > 0) term.growth.checkRoom();
     await this.#convertAndRecord(target, states);
@@ -199,11 +199,15 @@ export class Projector {
   async #convertChanged(target: Target, progress: Progress): Promise<void> {
     using _turn = await progress.turn.acquire();
     progress.next = undefined;
-    const [start, end] = projectionMarks(target.index, "changed", target.projection.id);
-    let after = await this.#convertMarked(target, [start, end]);
+    const { after: start, before: end } = projectionMarks(
+      target.index,
+      "changed",
+      target.projection.id,
+    );
+    let after = await this.#convertMarked(target, { after: start, before: end });
     while (after !== undefined) {
       await this.#indexes.term.pause();
-      after = await this.#convertMarked(target, [after, end]);
+      after = await this.#convertMarked(target, { after, before: end });
     }
   }
 
@@ -211,8 +215,12 @@ export class Projector {
   async #retryFailed(target: Target): Promise<number> {
     const { term, type: { host } } = this.#indexes;
     const progress = this.#progressOf(target);
-    const [start, end] = projectionMarks(target.index, "failed", target.projection.id);
-    const [failed] = term.scan([progress.lastRetried ?? start, end]);
+    const { after: start, before: end } = projectionMarks(
+      target.index,
+      "failed",
+      target.projection.id,
+    );
+    const [failed] = term.scan({ after: progress.lastRetried ?? start, before: end });
     if (failed === undefined && progress.lastRetried === undefined) return Infinity;
     if (progress.retryAtMs === undefined) {
       progress.retryAtMs = host.now() + backoffMs(retries, progress.retries, host.random());
@@ -221,7 +229,7 @@ export class Projector {
     if (progress.retryAtMs > host.now()) return progress.retryAtMs - host.now();
     progress.lastRetried = await this.#convertMarked(
       target,
-      [progress.lastRetried ?? start, end],
+      { after: progress.lastRetried ?? start, before: end },
       { isRetry: true },
     );
     await this.#indexes.term.pause();

@@ -35,7 +35,7 @@ import { termHash } from "./term_hashes.ts";
 export const catalogRow: string = groupedRowsMark;
 export const idLength = 6;
 /** The rows of all indexes. */
-export const indexRows: RowRange = [catalogRow, `${catalogRow}~`];
+export const indexRows: RowRange = { after: catalogRow, before: `${catalogRow}~` };
 
 /** The letters `o` and `f` are taken too: see legacy.ts. */
 const kinds = {
@@ -104,7 +104,7 @@ export function projectionMarks(
   projection: number,
 ): RowRange {
   const head = `${catalogRow}${id}${kinds[kind]}${projection}`;
-  return [head, `${head}!`];
+  return { after: head, before: `${head}!` };
 }
 
 /** Returns the key of a projection's mark of a session. */
@@ -114,7 +114,7 @@ export function projectionMark(
   projection: number,
   key: string,
 ): string {
-  const [prefix] = projectionMarks(space, kind, projection);
+  const { after: prefix } = projectionMarks(space, kind, projection);
   return `${prefix} ${encodeText(key)}`;
 }
 
@@ -131,13 +131,13 @@ export function rowsOfKind({ id }: RowSpace, kind: keyof typeof kinds): RowRange
 /** Returns the rows of an index whose kind has a letter. */
 export function rowsOfLetter(id: string, letter: string): RowRange {
   const head = catalogRow + id;
-  return [head + letter, head + String.fromCharCode(letter.charCodeAt(0) + 1)];
+  return { after: head + letter, before: head + String.fromCharCode(letter.charCodeAt(0) + 1) };
 }
 
 /** Returns all rows of the index that a row belongs to, with its id. */
 export function rowsOfSameIndex(row: string): { id: string; range: RowRange } {
   const head = row.slice(0, headLength - 1);
-  return { id: head.slice(catalogRow.length), range: [head, `${head}~`] };
+  return { id: head.slice(catalogRow.length), range: { after: head, before: `${head}~` } };
 }
 
 /** Returns the entries of a term at some positions. */
@@ -147,7 +147,7 @@ export function entryRows(
   [after, before]: PositionRange = allPositions,
 ): RowRange {
   const group = termRow(space, "entry", term);
-  return [group + after, group + before];
+  return { after: group + after, before: group + before };
 }
 
 /** Returns the term under which a partition, or the whole type, has the entries of a term. */

@@ -37,5 +37,5 @@ export function scanAfter(scan: Scan, position: string): Scan {
  * @param group the common start of the rows of one term.
  */
 export function rowsIn(group: string, [after, before]: PositionRange): RowRange {
-  return [group + after, group + before];
+  return { after: group + after, before: group + before };
 }

@@ -182,7 +182,7 @@ export const indexWrites: Handlers<IndexWrites> = {
       const round = roundOf(ids);
       const isOwnPart = ids[primary.term.primary.shard] === partId(index);
       if (index.round === round || !isOwnPart) return;
-      const [recordsStart] = recordRows;
+      const { after: recordsStart } = recordRows;
       own.catalog.update(index, {
         round,
         hasAllClaims: false,

@@ -45,7 +45,7 @@ export async function checkSome(
   after: string,
 ): Promise<CheckStep> {
   const shard = primary.term;
-  const [recordsStart, recordsEnd] = recordRows;
+  const { after: recordsStart, before: recordsEnd } = recordRows;
   const from = after || recordsStart;
   await shard.copy.prefetchRange(from, stepLimits.rows);
   const index = indexOn(primary, signature);
@@ -53,12 +53,16 @@ export async function checkSome(
     const message = `${labelOf(primary.type.name, index.spec)} is being built`;
     throw new MycnetError("unavailable", message);
   }
-  const [entriesStart, entriesEnd] = rowsOfKind(index, "entry");
+  const { after: entriesStart, before: entriesEnd } = rowsOfKind(index, "entry");
   const isAtSessions = after < recordsEnd;
   if (!isAtSessions && !after.startsWith(entriesStart)) {
     throw new MycnetError("conflict", "the index was built again during the check");
   }
-  const { rows } = readStep(shard, [from, isAtSessions ? recordsEnd : entriesEnd], stepLimits);
+  const { rows } = readStep(
+    shard,
+    { after: from, before: isAtSessions ? recordsEnd : entriesEnd },
+    stepLimits,
+  );
   const faults = isAtSessions
     ? await checkSessions(primary, hosts, index, rows)
     : checkEntries(primary, index, rows);

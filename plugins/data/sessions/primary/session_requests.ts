@@ -105,7 +105,9 @@ async function replaceResults(
   const keptKeys = new Set(kept.map((it) => it.key));
   term.write(kept);
   if (kept.length > 0) await term.answer(null);
-  for await (const rows of scanInSteps(term, [prefix, `${prefix}#`], deletionLimits)) {
+  for await (
+    const rows of scanInSteps(term, { after: prefix, before: `${prefix}#` }, deletionLimits)
+  ) {
     const later = rows.map((it) => it.key).filter((it) => !keptKeys.has(it));
     term.write(later.map(deletionOf));
     if (later.length > 0) await term.answer(null);

@@ -88,14 +88,14 @@ export const shardSteps: ShardHandlers<Primary, ReshardRequests> = {
 
   async readRows(primary, { plan, after }) {
     const { term } = primary;
-    const at = copiedRows.findIndex(([, before]) => after < before);
-    const [start, before] = copiedRows[at];
+    const at = copiedRows.findIndex(({ before }) => after < before);
+    const { after: start, before } = copiedRows[at];
     const from = after > start ? after : start;
     await term.copy.prefetchRange(from, pageLimits.rows);
     await term.answer(null);
     checkPhase(primary, plan, "frozen");
-    const { rows, next } = readStep(term.copy, [from, before], pageLimits);
-    const [nextRangeStart] = copiedRows.at(at + 1) ?? [];
+    const { rows, next } = readStep(term.copy, { after: from, before }, pageLimits);
+    const nextRangeStart = copiedRows.at(at + 1)?.after;
     return {
       rows: rows.map(({ key, value, due }): SentRow => [key, value, due]),
       next: next ?? nextRangeStart,

@@ -92,7 +92,7 @@ Deno.test("a freeze waits for decisions, messages and large results", async () =
   const tx = it.begin(1);
   await tx.write("k");
   await tx.send("decide", ["other"]);
-  const message = `${outboxRowsOf("queue")[0]}1`;
+  const message = `${outboxRowsOf("queue").after}1`;
   put(message);
   addReceipt(3 * megabyte);
   await ask("closeForPlan");

@@ -102,11 +102,11 @@ export const shardBackup: ShardHandlers<Primary, BackupRequests> = {
     if (input.after === "" && input.committed.length > 0) {
       // Before the first block, the prepared transactions that count as committed are applied to
       // the cut. One at a time, because each may have megabytes of changes.
-      const [firstSlot, endOfSlots] = slotRows;
+      const { after: firstSlot, before: endOfSlots } = slotRows;
       let after = firstSlot;
       while (true) {
         const cut = cutOf(primary, input);
-        const { value: slot } = cut.scan([after, endOfSlots]).next();
+        const { value: slot } = cut.scan({ after, before: endOfSlots }).next();
         if (slot === undefined) break;
         after = slot.key;
         const { id, rows } = decodeWork(slot.value);
@@ -171,8 +171,8 @@ function readBlock(
     };
   };
   for (const range of [recordRows, resultRows]) {
-    const [start, end] = range;
-    for (const row of cut.scan([after > start ? after : start, end])) {
+    const { after: start, before: end } = range;
+    for (const row of cut.scan({ after: after > start ? after : start, before: end })) {
       bytes += row.key.length + row.value.length;
       if (range === resultRows) {
         results.push(resultOf(row));

@@ -32,12 +32,12 @@ import { deletionOf, groupRows, recordRows, type RowRange } from "../rows/row_or
 import type { RestoreState } from "../term/restore_state.ts";
 import { deletionLimits, readStep } from "../term/scan.ts";
 
-const [resultsStart, resultsEnd] = resultRows;
-const [outboxStart, outboxEnd] = outboxRowsAfter(undefined);
+const { after: resultsStart, before: resultsEnd } = resultRows;
+const { after: outboxStart, before: outboxEnd } = outboxRowsAfter(undefined);
 /** The rows of idempotency results, except the outbox, which is stored among them. */
 const resultsWithoutOutbox: readonly RowRange[] = [
-  [resultsStart, outboxStart],
-  [outboxEnd, resultsEnd],
+  { after: resultsStart, before: outboxStart },
+  { after: outboxEnd, before: resultsEnd },
 ];
 const pageRows = 1024;
 const entryBytes = 1024 * 1024;

@@ -47,5 +47,5 @@ export function damagedShard(
 function rangeOf(prefix: string): RowRange {
   const start = rowPrefix(prefix);
   const next = String.fromCharCode(start.charCodeAt(start.length - 1) + 1);
-  return [start, start.slice(0, -1) + next];
+  return { after: start, before: start.slice(0, -1) + next };
 }

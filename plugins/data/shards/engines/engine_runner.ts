@@ -320,7 +320,7 @@ export class EngineRunner implements CallRunner, TermPart {
         return value && viewRecord(value).state;
       },
       scan: (prefix, after) =>
-        term.scan([recordRow(after), `${rowPrefix(prefix)}\u{10ffff}`])
+        term.scan({ after: recordRow(after), before: `${rowPrefix(prefix)}\u{10ffff}` })
           .map((it) => [sessionOfRow(it.key)!, viewRecord(it.value).state]),
       write: (writes, call) => {
         signal.throwIfAborted();

@@ -29,12 +29,12 @@ export interface StoredMessage {
 
 /** All rows of the destinations whose names follow `after`. */
 export function outboxRowsAfter(after: string | undefined): RowRange {
-  return [after === undefined ? prefix : outboxRowsOf(after)[1], `${prefix}~`];
+  return { after: after === undefined ? prefix : outboxRowsOf(after).before, before: `${prefix}~` };
 }
 
 /** The rows of one destination. */
 export function outboxRowsOf(destination: string): RowRange {
-  return [`${prefix}${destination}/`, `${prefix}${destination}/~`];
+  return { after: `${prefix}${destination}/`, before: `${prefix}${destination}/~` };
 }
 
 /** Returns the name of an outbox row's destination, or undefined for any other row. */

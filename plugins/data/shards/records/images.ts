@@ -41,7 +41,9 @@ export function imageOf(row: LiveRow, source: RowSource): SessionImage {
   if (events === undefined) return [key, stateVersion, state, changedAt, usedAt, tuples];
   const { start, dropped, last } = events;
   const prefix = `e${recordRow(key)}`;
-  const found = new Map(source.scan([prefix, `${prefix}:`]).map((it) => [it.key, it.value]));
+  const found = new Map(
+    source.scan({ after: prefix, before: `${prefix}:` }).map((it) => [it.key, it.value]),
+  );
   const values = Array.from(
     { length: last - dropped },
     (_, at) => found.get(eventRow(key, dropped + 1 + at))!,

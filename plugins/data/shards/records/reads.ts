@@ -149,7 +149,9 @@ async function total(
 ): Promise<number> {
   const { copy } = source;
   await source.untilCurrent("", true);
-  const parts = of === "bytes" ? copy.totals("size", ["", "~"]) : copy.totals("count", recordRows);
+  const parts = of === "bytes"
+    ? copy.totals("size", { after: "", before: "~" })
+    : copy.totals("count", recordRows);
   let total = 0;
   for await (const part of parts) {
     total += part;
@@ -174,7 +176,7 @@ async function countPartition(
     await copy.prefetchRange(after, countedRows, before);
     const keys = await step(() => {
       source.check();
-      return copy.scan([after, before]).take(countedRows).map((it) => it.key).toArray();
+      return copy.scan({ after, before }).take(countedRows).map((it) => it.key).toArray();
     });
     total += keys.length;
     if (keys.length < countedRows) return total;
@@ -197,7 +199,7 @@ function listPages(
     let bytes = 0;
     for (const [at, source] of sources.entries()) {
       const query = queries[at];
-      const [after, before] = rowsOfQuery(query);
+      const { after, before } = rowsOfQuery(query);
       await source.copy.prefetchRange(after, query.limit, before);
       await source.untilCurrent(rowPrefix(query.prefix), query.isFirst);
       const page = await step(() => listPage(source, query));
@@ -216,7 +218,7 @@ function rowsOfQuery({ prefix, after }: Pick<PageQuery, "prefix" | "after">): Ro
   // The end is the successor of the prefix's leading ASCII characters. The range may be too wide.
   const ascii = /^[ -~]*/.exec(start)![0];
   const end = ascii.slice(0, -1) + String.fromCharCode(ascii.charCodeAt(ascii.length - 1) + 1);
-  return [from, end];
+  return { after: from, before: end };
 }
 
 async function listPage(source: RecordSource, query: PageQuery): Promise<Page> {

@@ -42,9 +42,9 @@ export class DamagedRows {
   }
 
   /** Returns the keys of a range, page by page. Rows may be written in between. */
-  *keys([after, before]: RowRange): Generator<string> {
+  *keys({ after, before }: RowRange): Generator<string> {
     for (;;) {
-      const { rows } = readStep(this.#term, [after, before], pageLimits);
+      const { rows } = readStep(this.#term, { after, before }, pageLimits);
       if (rows.length === 0) return;
       for (const { value } of rows) this.readBytes += value.length;
       yield* rows.map((it) => it.key);
@@ -55,8 +55,8 @@ export class DamagedRows {
   /**
    * Returns the keys in a range whose rows were unreadable, and have not been written again since.
    */
-  lostKeys([after, before]: RowRange): IteratorObject<string> {
-    return this.keys([unreadablePrefix + after, unreadablePrefix + before])
+  lostKeys({ after, before }: RowRange): IteratorObject<string> {
+    return this.keys({ after: unreadablePrefix + after, before: unreadablePrefix + before })
       .map((it) => it.slice(unreadablePrefix.length))
       .filter((it) => this.read(it) === undefined);
   }

@@ -16,7 +16,7 @@ const maxNamedSessions = 100;
 
 /** Reports the rows that were unreadable. An engine reports its records by itself. */
 export function* reportLostRows(rows: DamagedRows, hasEngine: boolean): RepairSteps {
-  for (const row of rows.lostKeys(["", "~"])) {
+  for (const row of rows.lostKeys({ after: "", before: "~" })) {
     const text = hasEngine && row.startsWith(recordMark) ? undefined : describeRow(row);
     if (text !== undefined) rows.report(text);
     yield;
@@ -38,9 +38,9 @@ export function* reportOutdatedRows(rows: DamagedRows, hasEngine: boolean): Repa
 }
 
 function describeRange(range: RowRange, hasEngine: boolean): string {
-  const [first, last] = range;
+  const { after: first, before: last } = range;
   if (first === "") return "any row of this shard";
-  const hasSessions = !hasEngine && range.every((it) => it.startsWith(recordMark));
+  const hasSessions = !hasEngine && [first, last].every((it) => it.startsWith(recordMark));
   return `each ${hasSessions ? "session" : "row"} between ${first} and ${last}`;
 }
 

@@ -161,7 +161,7 @@ export class ShardRepair {
     const rows = this.#rows;
     const lineage = term.primary.lineage!;
     if (readRepairState(term.read)?.lineage !== lineage) {
-      const wasEmpty = !rows.keys(["", "~"]).some(() => true);
+      const wasEmpty = !rows.keys({ after: "", before: "~" }).some(() => true);
       yield* rows.deleteAll(reportRows);
       rows.write(repairStateRow({ lineage, wasEmpty, isDone: false }));
     }

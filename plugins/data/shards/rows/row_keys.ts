@@ -2,8 +2,8 @@
 import { type RowRange, sortable } from "./row_order.ts";
 
 /** The rows of sessions' events, and of the results stored under idempotency keys. */
-export const eventRows: RowRange = ['e"', "e#"];
-export const resultRows: RowRange = ['i"', "i#"];
+export const eventRows: RowRange = { after: 'e"', before: "e#" };
+export const resultRows: RowRange = { after: 'i"', before: "i#" };
 
 /** Returns the prefix of the rows of all session keys that start with `key`. */
 export function rowPrefix(key: string): string {

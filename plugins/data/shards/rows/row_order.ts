@@ -8,7 +8,12 @@
 import type { Row } from "@mycnet/protocols/sessions";
 
 /** The keys between two bounds, which are both left out. */
-export type RowRange = readonly [after: string, before: string];
+export interface RowRange {
+  /** The lower bound. */
+  readonly after: string;
+  /** The upper bound. */
+  readonly before: string;
+}
 
 /** A row that exists. */
 export interface LiveRow extends Row {
@@ -21,7 +26,7 @@ export function deletionOf(key: string): Row {
 }
 
 /** The _records_: rows that are mostly read and replaced by key. Their keys are JSON strings. */
-export const recordRows: RowRange = ['"', "#"];
+export const recordRows: RowRange = { after: '"', before: "#" };
 /** The first character of every record's key. */
 export const recordMark = '"';
 
@@ -42,7 +47,7 @@ export function groupOfRow(key: string): string | undefined {
 }
 
 /** Returns the group that has all rows of a range, if there is one. */
-export function groupOfRange([after, before]: RowRange): string | undefined {
+export function groupOfRange({ after, before }: RowRange): string | undefined {
   const group = groupOfRow(after);
   return group !== undefined && before.startsWith(group) ? group : undefined;
 }
@@ -84,12 +89,13 @@ export function isBelow(key: string, other: string): boolean {
 
 /** Returns the keys of a range, in order. */
 export function sortedKeys(keys: Iterable<string>, range: RowRange): string[] {
-  const [after, before] = range.map(sortable);
+  const after = sortable(range.after);
+  const before = sortable(range.before);
   const found: { order: string; key: string }[] = [];
   // All keys in the range start with the characters that its bounds share.
   let shared = 0;
   while (shared < after.length && after[shared] === before[shared]) shared++;
-  const prefix = range[0].slice(0, shared);
+  const prefix = range.after.slice(0, shared);
   // A cheap filter: if the range's end starts with ASCII, a higher first character is beyond it.
   const lastStart = before < "\x80" ? before.charCodeAt(0) : Infinity;
   for (const key of keys) {

@@ -47,7 +47,7 @@ class World implements Disposable {
   }
 
   assertMatches(): void {
-    const scanned = [...this.copy.scan(["", "~"])];
+    const scanned = [...this.copy.scan({ after: "", before: "~" })];
     assert.deepEqual(scanned.map((it) => it.key), [...this.model.keys()].sort());
     for (const { key, value } of scanned) assert.deepEqual(value, this.model.get(key));
     for (const key of keys) assert.deepEqual(this.copy.get(key), this.model.get(key));

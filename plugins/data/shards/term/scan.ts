@@ -48,12 +48,12 @@ export function takeStep<Item>(
 /** Yields the steps of a range while `isWanted`, and pauses between them. */
 export async function* scanInSteps(
   term: RowSource & { pause(): Promise<void> },
-  [after, before]: RowRange,
+  { after, before }: RowRange,
   limits: StepLimits,
   isWanted: () => boolean = () => true,
 ): AsyncGenerator<LiveRow[]> {
   while (isWanted()) {
-    const { rows, next } = readStep(term, [after, before], limits);
+    const { rows, next } = readStep(term, { after, before }, limits);
     if (rows.length > 0) yield rows;
     if (next === undefined) return;
     after = next;

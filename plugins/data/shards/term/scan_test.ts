@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import type { LiveRow, RowRange } from "../rows/row_order.ts";
 import { readStep, scanInSteps } from "./scan.ts";
 
-const all: RowRange = ["", "~"];
+const all: RowRange = { after: "", before: "~" };
 
 /** Returns a term whose rows are named `a`, `b` and so on, and have these sizes. */
 function termWith(...sizes: number[]) {
@@ -13,7 +13,7 @@ function termWith(...sizes: number[]) {
   return {
     rows,
     events,
-    scan: ([after, before]: RowRange) => rows.filter((it) => it.key > after && it.key < before),
+    scan: ({ after, before }: RowRange) => rows.filter((it) => it.key > after && it.key < before),
     pause: () => Promise.resolve(void events.push("pause")),
   };
 }
@@ -23,7 +23,7 @@ const keysOf = (rows: readonly LiveRow[]): string => rows.map((it) => it.key).jo
 Deno.test("a step ends at either limit, and says where to resume", () => {
   const term = termWith(1, 1, 1, 50, 1);
   const step = (after: string) => {
-    const { rows, next } = readStep(term, [after, "~"], { rows: 2, bytes: 10 });
+    const { rows, next } = readStep(term, { after, before: "~" }, { rows: 2, bytes: 10 });
     return [keysOf(rows), next];
   };
   assert.deepEqual(step(""), ["ab", "b"]);

@@ -21,9 +21,9 @@ const headerRow = "t";
 const slotRow = (slot: number): string => `t${slot}`;
 const commitRow = (count: number): string => `c${count % rememberedCommits}`;
 const rememberedCommits = 256;
-const commitRows: RowRange = ["c", "c:"];
+const commitRows: RowRange = { after: "c", before: "c:" };
 /** The rows of all slots. */
-export const slotRows: RowRange = ["t", "u"];
+export const slotRows: RowRange = { after: "t", before: "u" };
 
 /** The notification for subscribers when a call's changes commit. */
 export type Notice = readonly [key: string, last: number, events: Uint8Array[], deleted: boolean];

@@ -68,7 +68,7 @@ export class CountedRanges {
   }
 
   /** Counts the rows of a range within a group. It stops after reading about `stepRows` rows. */
-  count(group: string, [start, before]: RowRange): PartialCount {
+  count(group: string, { after: start, before }: RowRange): PartialCount {
     const ranges = this.#groups.get(group) ?? [];
     let at = placeOf(ranges, start);
     let after = start;
@@ -89,12 +89,12 @@ export class CountedRanges {
         }
         // Read up to the next cached range, or else to the end.
         const read = next === undefined
-          ? this.#read([after, before])
+          ? this.#read({ after, before })
           : this.#readThrough(after, next.after);
         reads++;
         rows += read.rows;
         if (read.last === undefined) {
-          this.#rememberEnd(ranges, at, [after, before], read.rows);
+          this.#rememberEnd(ranges, at, { after, before }, read.rows);
           return { rows, last: undefined };
         }
         this.#remember(ranges, at, { after, last: read.last, rows: read.rows });
@@ -118,7 +118,7 @@ export class CountedRanges {
 
   /** Like `#read`, but includes the last key. */
   #readThrough(after: string, last: string): PartialCount {
-    const read = this.#read([after, last]);
+    const read = this.#read({ after, before: last });
     if (read.last !== undefined) return read;
     return { rows: read.rows + (this.#rows.has(last) ? 1 : 0), last };
   }
@@ -126,7 +126,7 @@ export class CountedRanges {
   /** Caches the tail of a count, which has fewer rows than a full range. */
   #rememberEnd(ranges: CountedRange[], at: number, range: RowRange, rows: number): void {
     if (rows < minRangeRows) return;
-    const [after] = range;
+    const { after } = range;
     const [lastKey] = Iterator.from(this.#rows.scan(range, true)).map((it) => it.key);
     this.#remember(ranges, at, { after, last: lastKey, rows });
   }

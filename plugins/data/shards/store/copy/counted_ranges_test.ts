@@ -1,5 +1,6 @@
 /** The cache of row counts must give right totals, and reread only what has changed. */
 import assert from "node:assert/strict";
+import type { RowRange } from "../../rows/row_order.ts";
 import { CountedRanges } from "./counted_ranges.ts";
 
 const keyOf = (group: string, at: number): string => `${group}${1e7 + at}`;
@@ -11,7 +12,7 @@ class Groups {
   readonly counted = new CountedRanges(this);
   rowsRead = 0;
 
-  *scan([after, before]: readonly [string, string], isBackward = false) {
+  *scan({ after, before }: RowRange, isBackward = false) {
     const group = after.slice(0, 24);
     const end = placeOf(before);
     const start = placeOf(after) + 1;
@@ -36,7 +37,7 @@ class Groups {
     this.rowsRead = 0;
     let total = 0;
     for (let after: string | undefined = group; after !== undefined;) {
-      const { rows, last } = this.counted.count(group, [after, keyOf(group, end)]);
+      const { rows, last } = this.counted.count(group, { after, before: keyOf(group, end) });
       total += rows;
       after = last;
     }

@@ -106,18 +106,18 @@ export class DeletedRanges {
 
 /** Divides a range into the deleted ranges that reach into it, and the parts to read. */
 function piecesOf(
-  [start, before]: RowRange,
+  { after: start, before }: RowRange,
   deleted: readonly DeletedRange[],
 ): (RowRange | DeletedRange)[] {
   const pieces: (RowRange | DeletedRange)[] = [];
   let after = start;
   for (const range of deleted) {
     if (!isBelow(after, range.last) || !isBelow(range.first, before)) continue;
-    if (isBelow(after, range.first)) pieces.push([after, range.first]);
+    if (isBelow(after, range.first)) pieces.push({ after, before: range.first });
     pieces.push(range);
     after = range.last;
   }
-  if (isBelow(after, before)) pieces.push([after, before]);
+  if (isBelow(after, before)) pieces.push({ after, before });
   return pieces;
 }
 

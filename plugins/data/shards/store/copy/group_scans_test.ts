@@ -1,6 +1,7 @@
 /** Scans within a group of rows: their results, and how many rows they have to read. */
 import assert from "node:assert/strict";
 import { Random } from "../../../../../simulator/random.ts";
+import type { RowRange } from "../../rows/row_order.ts";
 import { openInMemory, type ShardDatabase } from "../database/database.ts";
 import { RowCursor } from "../lsm/block.ts";
 import { PackedRows } from "../memory/packed_rows.ts";
@@ -10,7 +11,7 @@ import { ShardCopy } from "./shard_copy.ts";
 
 const host = { now: () => 0, after: () => ({ [Symbol.dispose]() {} }) };
 const group = "x".repeat(24);
-const whole = [group, `${group}~`] as const;
+const whole = { after: group, before: `${group}~` };
 const keyOf = (at: number): string => `${group}${`${at}`.padStart(5, "0")} é😀`;
 const numbers = (from: number, count: number) => Array.from({ length: count }, (_, n) => from + n);
 
@@ -65,10 +66,10 @@ Deno.test("a scan passes the tombstones of a group once, in memory and on disk",
   assert.equal(first(), keyOf(700));
 });
 
-function countOf(copy: ShardCopy, [start, before]: readonly [string, string]): number {
+function countOf(copy: ShardCopy, { after: start, before }: RowRange): number {
   let total = 0;
   for (let after: string | undefined = start; after !== undefined;) {
-    const { rows, last } = copy.countSome([after, before]);
+    const { rows, last } = copy.countSome({ after, before });
     total += rows;
     after = last;
   }
@@ -107,7 +108,10 @@ Deno.test("counts of any range match a set, while rows come and go", async () =>
       const low = random.chance(0.5) ? -1 : random.below(3000);
       const high = random.chance(0.5) ? 9000 : low + 1 + random.below(4000);
       const expected = [...live].filter((it) => it > low && it < high).length;
-      assert.equal(countOf(copy, [low < 0 ? group : keyOf(low), keyOf(high)]), expected);
+      assert.equal(
+        countOf(copy, { after: low < 0 ? group : keyOf(low), before: keyOf(high) }),
+        expected,
+      );
     }
     await copy.clear();
     assert.equal(countOf(copy, whole), 0);
@@ -130,7 +134,7 @@ Deno.test("scans of a group match a set, through deletions of ranges and new row
       // The scans then also see a memtable that is being written.
       await Promise.resolve();
       const [low, high] = random.chance(0.5) ? [-1, 2000] : [random.below(700), random.below(1400)];
-      const range = [low < 0 ? group : keyOf(low), keyOf(high)] as const;
+      const range = { after: low < 0 ? group : keyOf(low), before: keyOf(high) };
       const expected = [...live].filter((it) => it > low && it < high).map(keyOf).sort();
       const isBackward = random.chance(0.5);
       if (isBackward) expected.reverse();

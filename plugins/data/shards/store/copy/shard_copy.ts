@@ -233,7 +233,7 @@ export class ShardCopy implements Disposable {
 
   /** Like `prefetch`, for a `scan` of about `rows` rows between two keys. */
   async prefetchRange(after: string, rows: number, before = "\u{10ffff}"): Promise<void> {
-    if (!this.#storedIsStale) await this.#stored.prefetch([after, before], rows).catch(() => {});
+    if (!this.#storedIsStale) await this.#stored.prefetch({ after, before }, rows).catch(() => {});
   }
 
   /** Like `prefetch`, for the first rows of a scan within one group. */

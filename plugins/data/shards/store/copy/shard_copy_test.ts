@@ -133,7 +133,7 @@ for (const layout of ["tree", "encrypted tree"]) {
           await copy.checkpoint(0);
           copy = await open(database, 0, 4000);
           const live = inKeyOrder([...model.values()].filter((it) => it.value));
-          assert.deepEqual([...copy.scan(["", "~"])], live);
+          assert.deepEqual([...copy.scan({ after: "", before: "~" })], live);
         } else if (action < 6) await Promise.resolve();
         copy.catchUp();
         const { key } = newRow();

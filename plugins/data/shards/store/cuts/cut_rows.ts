@@ -15,7 +15,7 @@ import type { MemoryCut } from "./memory_cut.ts";
 import type { PrimaryTerm } from "./primary_term.ts";
 
 const markerRow = "b";
-const savedRows: RowRange = ["b", "c"];
+const savedRows: RowRange = { after: "b", before: "c" };
 /** The rows that a backup reads: records, events, idempotency keys and prepared transactions. */
 const rowsOfCut = /^["eit]/;
 /** The saved value of a row that did not exist. No row has this value. */
@@ -105,13 +105,15 @@ export class CutRows {
   }
 
   /** Like `ShardCopy.scan`, as of the cut. Saved rows have no due time. */
-  scan([after, before]: RowRange): Generator<LiveRow> {
+  scan({ after, before }: RowRange): Generator<LiveRow> {
     const { copy } = this.#term;
     const prefix = this.#prefix;
-    const saved = copy.scan([prefix + after, prefix + before]).map(({ key, value }): Row => (
+    const saved = copy.scan({ after: prefix + after, before: prefix + before }).map((
+      { key, value },
+    ): Row => (
       { key: key.slice(prefix.length), value: isAbsent(value) ? undefined : value, due: 0 }
     ));
-    return overlay(copy.scan([after, before]), saved);
+    return overlay(copy.scan({ after, before }), saved);
   }
 
   #markerOf({ run, attempt }: Cut): Marker | undefined {

@@ -44,7 +44,7 @@ for (const autoVacuum of ["INCREMENTAL", "NONE"]) {
         const shrinking = file.shrink(false);
         for (const row of kept.slice(0, 5)) {
           await shard.write([row], checkpoint, false);
-          assert.deepEqual([...shard.scan(["", "~"])], kept);
+          assert.deepEqual([...shard.scan({ after: "", before: "~" })], kept);
         }
         await shrinking;
         assert(file.bytes < full / 10, `${file.bytes} of ${full} bytes`);
@@ -52,7 +52,10 @@ for (const autoVacuum of ["INCREMENTAL", "NONE"]) {
     }
     assert.deepEqual([...Deno.readDirSync(folder.path)].map((it) => it.name), ["sessions.db"]);
     await using database = open(path, autoVacuum);
-    assert.deepEqual([...new DecryptedRows(database, "type", 0).scan(["", "~"])], kept);
+    assert.deepEqual(
+      [...new DecryptedRows(database, "type", 0).scan({ after: "", before: "~" })],
+      kept,
+    );
     const pragmas = ["integrity_check", "auto_vacuum", "user_version", "application_id"];
     assert.deepEqual(pragmas.map((it) => database.statement(`PRAGMA ${it}`).get()[it]), [
       "ok",

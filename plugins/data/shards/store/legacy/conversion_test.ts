@@ -226,7 +226,7 @@ Deno.test("a damaged row ends a conversion, and the salvage keeps all others", a
   await using rebuilt = openInMemory();
   assert.deepEqual(await salvageUnconverted(database, rebuilt, signal), ["t/1"]);
   const keysOf = (shard: number) =>
-    [...StoredRows.of(rebuilt, "t", shard).scan(["", "~"])].map((it) => it.key);
+    [...StoredRows.of(rebuilt, "t", shard).scan({ after: "", before: "~" })].map((it) => it.key);
   assert.deepEqual(keysOf(1), [...others.map((it) => it.key), `loss:${lost.key}`]);
   for (const shard of [0, 2]) {
     assert.deepEqual(
@@ -267,7 +267,11 @@ Deno.test("no flipped bit of a table changes a shard that counts as intact", asy
     for (const { shard, rows } of small) {
       const stored = StoredRows.of(rebuilt, "t", shard);
       if (stored.checkpoint.read()?.due !== checkpoint.due) continue;
-      assert.deepEqual([...stored.scan(["", "~"])], rows, `byte ${at}: ${damaged}`);
+      assert.deepEqual(
+        [...stored.scan({ after: "", before: "~" })],
+        rows,
+        `byte ${at}: ${damaged}`,
+      );
       if (database.damage.aborted) saved++;
     }
   }

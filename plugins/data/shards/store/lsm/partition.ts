@@ -39,7 +39,7 @@ const shrunkShare = 3 / 4;
  */
 const minLiveShare = 1 / 3;
 /** The partitions that start before this key hold the records. */
-const [, endOfRecords] = recordRows;
+const { before: endOfRecords } = recordRows;
 
 /** An immutable stack of SSTables. Its keys range from `low` to the next partition's `low`. */
 export class Partition {

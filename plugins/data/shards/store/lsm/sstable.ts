@@ -201,7 +201,7 @@ export class Sstable {
   }
 
   /** Estimates the size of its rows in a range, by the share of its blocks. */
-  estimateBytes([after, before]: RowRange): number {
+  estimateBytes({ after, before }: RowRange): number {
     const { rowBlocks, bytes } = this.summary;
     const blockAt = (key: string): number => blockFor(this.index(), rowBlocks, encodeUtf8(key));
     const first = this.firstOrder > sortable(after) ? 0 : blockAt(after);

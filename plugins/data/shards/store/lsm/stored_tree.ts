@@ -70,13 +70,13 @@ export class StoredTree {
   }
 
   /** Reads a range in order. Writes may happen in between. */
-  *scan([from, before]: RowRange): Generator<StoredRow> {
+  *scan({ after: from, before }: RowRange): Generator<StoredRow> {
     let after = from;
     let version: LsmTree;
     // A merge may delete the blocks of the version being read, so the scan resumes in the new one.
     do {
       version = this.version;
-      for (const cursor of rowsForward(version, [after, before])) {
+      for (const cursor of rowsForward(version, { after, before })) {
         if (cursor.isDeleted) continue;
         const row = cursor.row()!;
         after = row.key;
@@ -116,7 +116,7 @@ export class StoredTree {
    * Counts a range's rows, or their bytes, in its first partition. Returns undefined at its end.
    */
   async total(of: "count" | "size", range: RowRange): Promise<RowTotal | undefined> {
-    const [after, before] = range;
+    const { after, before } = range;
     const partition = this.#partitionAfter(after);
     if (partition === undefined || isBeyond(partition, range)) return undefined;
     const readTotal = async (): Promise<number> => {
@@ -316,18 +316,19 @@ function lastKeyOf({ sstables, lastOrder }: Partition): string | undefined {
 
 /** True if all keys of a partition are in a range. */
 function isWithin({ sstables }: Partition, range: RowRange): boolean {
-  const [after, before] = range.map(sortable);
+  const after = sortable(range.after);
+  const before = sortable(range.before);
   return sstables.every((it) => it.firstOrder > after && it.lastOrder < before);
 }
 
 /** True if all keys of a partition follow a range. */
-function isBeyond({ sstables }: Partition, [, before]: RowRange): boolean {
+function isBeyond({ sstables }: Partition, { before }: RowRange): boolean {
   return sstables.every((it) => it.firstOrder >= sortable(before));
 }
 
 /** Yields the rows and tombstones of a range. */
 function* rowsForward(tree: LsmTree, range: RowRange): Generator<RowCursor> {
-  const [after, before] = range;
+  const { after, before } = range;
   const last = tree.partitionAt(before);
   for (let at = tree.partitionAt(after); at <= last; at++) {
     const runs = tree.sstablesIn(at, range);
@@ -343,7 +344,7 @@ function* rowsForward(tree: LsmTree, range: RowRange): Generator<RowCursor> {
 
 /** Like `rowsForward`, from the end of the range. */
 function* rowsBackward(tree: LsmTree, range: RowRange): Generator<RowCursor> {
-  const [after, before] = range;
+  const { after, before } = range;
   const first = tree.partitionAt(after);
   for (let at = tree.partitionAt(before); at >= first; at--) {
     const runs = tree.sstablesIn(at, range)

@@ -16,7 +16,7 @@ import { type DueRow, dueRows } from "./due_rows.ts";
 import { Partition } from "./partition.ts";
 import type { Sstable, TakeFound } from "./sstable.ts";
 
-const [, endOfRecords] = recordRows;
+const { before: endOfRecords } = recordRows;
 /**
  * The starts of the partitions that exist even when they are empty. The second one separates
  * records from other rows, so that records loaded in order always append to their partition.
@@ -103,7 +103,7 @@ export class LsmTree {
   }
 
   /** Caches about `rows` rows at the start of a range, in the background. */
-  async prefetch([after, before]: RowRange, rows: number): Promise<void> {
+  async prefetch({ after, before }: RowRange, rows: number): Promise<void> {
     const start = keyBytes(after);
     const end = keyBytes(before);
     const first = this.partitionAt(after);
@@ -119,7 +119,8 @@ export class LsmTree {
 
   /** Returns the SSTables of a partition that may have rows of a range. */
   sstablesIn(partition: number, range: RowRange): Sstable[] {
-    const [after, before] = range.map(sortable);
+    const after = sortable(range.after);
+    const before = sortable(range.before);
     const group = groupOfRange(range);
     const hash = group === undefined ? undefined : hashText(group);
     return this.partitions[partition].sstables.filter((it) =>
@@ -130,7 +131,7 @@ export class LsmTree {
   /** Estimates the size of a range, with the replaced rows that no merge has removed yet. */
   estimateBytes(range: RowRange): number {
     let bytes = 0;
-    const [after, before] = range;
+    const { after, before } = range;
     for (let at = this.partitionAt(after); at <= this.partitionAt(before); at++) {
       for (const sstable of this.sstablesIn(at, range)) bytes += sstable.estimateBytes(range);
     }
@@ -142,7 +143,7 @@ export class LsmTree {
    * cached.
    */
   prefetchGroup(range: RowRange, isBackward: boolean): Promise<unknown> | undefined {
-    const [after, before] = range;
+    const { after, before } = range;
     const start = isBackward ? before : after;
     const sstables = this.sstablesIn(this.partitionAt(start), range);
     if (sstables.length === 0) return undefined;

@@ -18,7 +18,7 @@ export class GroupKeys {
   }
 
   /** Returns the keys of a range within the group, in order. */
-  between([after, before]: RowRange): string[] {
+  between({ after, before }: RowRange): string[] {
     const keys = this.#keys;
     if (this.#sortedCount < keys.length) this.#sort();
     const from = this.#countBelow(after);

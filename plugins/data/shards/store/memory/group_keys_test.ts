@@ -15,7 +15,7 @@ Deno.test("a group's ranges are in code point order after few and many new keys"
       group.add(key);
       added.push(key);
     }
-    for (const range of bounds.flatMap((after) => bounds.map((it) => [after, it] as const))) {
+    for (const range of bounds.flatMap((after) => bounds.map((it) => ({ after, before: it })))) {
       assert.deepEqual(group.between(range), sortedKeys(added, range));
     }
   }

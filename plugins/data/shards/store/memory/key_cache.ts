@@ -127,7 +127,7 @@ export class GroupFamily {
 
   #read(group: string, isBackward: boolean): GroupContent {
     const keys: string[] = [];
-    for (const { key } of this.#scan([group, `${group}\u{10ffff}`], isBackward)) {
+    for (const { key } of this.#scan({ after: group, before: `${group}\u{10ffff}` }, isBackward)) {
       if (keys.length === maxGroupKeys || !hasPlainOrder(key)) return "large";
       keys.push(key.slice(groupLength));
     }

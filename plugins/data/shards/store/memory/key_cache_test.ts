@@ -12,7 +12,7 @@ function newCache(budget: KeyCacheBudget) {
   const it = { keys: new Set<string>(), scans: 0 };
   const sorted = (group) =>
     [...it.keys].filter((key) => key.startsWith(group)).sort((a, b) => isBelow(a, b) ? -1 : 1);
-  const cache = new KeyCache(budget, ([group], isBackward) => {
+  const cache = new KeyCache(budget, ({ after: group }, isBackward) => {
     it.scans++;
     const rows = sorted(group).map((key) => ({ key }));
     return isBackward ? rows.reverse() : rows;

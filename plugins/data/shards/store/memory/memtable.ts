@@ -183,8 +183,8 @@ export class Memtable {
   }
 }
 
-function hasOnlyRecords([after, before]: RowRange): boolean {
-  const [recordsStart, recordsEnd] = recordRows;
+function hasOnlyRecords({ after, before }: RowRange): boolean {
+  const { after: recordsStart, before: recordsEnd } = recordRows;
   return after.startsWith(recordsStart) && before <= recordsEnd;
 }
 

@@ -18,9 +18,9 @@ const reportPrefix = "loss/";
 export const unreadablePrefix = "loss:";
 /** Stands for the unreadable rows whose keys are unreadable too. No row has this key. */
 export const unnamedRows = "?";
-export const unreadableRows: RowRange = [unreadablePrefix, "loss;"];
-export const outdatedNotes: RowRange = ["loss:?[", "loss:?]"];
-export const reportRows: RowRange = [reportPrefix, "loss0"];
+export const unreadableRows: RowRange = { after: unreadablePrefix, before: "loss;" };
+export const outdatedNotes: RowRange = { after: "loss:?[", before: "loss:?]" };
+export const reportRows: RowRange = { after: reportPrefix, before: "loss0" };
 
 /** The state of a shard's latest repair. */
 export interface RepairState {
@@ -63,11 +63,12 @@ export function unreadableNote(key: string): StoredRow {
 }
 
 /** Returns the row that notes a range whose latest changes may have been unreadable. */
-export function outdatedNote(range: RowRange): StoredRow {
-  return unreadableNote(unnamedRows + JSON.stringify(range));
+export function outdatedNote({ after, before }: RowRange): StoredRow {
+  return unreadableNote(unnamedRows + JSON.stringify([after, before]));
 }
 
 /** Returns the range of a row in {@linkcode outdatedNotes}. */
 export function rangeOfNote(key: string): RowRange {
-  return JSON.parse(key.slice(unreadablePrefix.length + unnamedRows.length));
+  const [after, before] = JSON.parse(key.slice(unreadablePrefix.length + unnamedRows.length));
+  return { after, before };
 }

@@ -38,7 +38,7 @@ async function fill(database: ShardDatabase): Promise<void> {
 function readAll(stored: DecryptedRows): number {
   const reads = [
     ...rows.map((it) => () => assert.deepEqual(stored.get(it.key), it.value)),
-    () => assert.deepEqual([...stored.scan(["", "~"])], rows),
+    () => assert.deepEqual([...stored.scan({ after: "", before: "~" })], rows),
   ];
   return reads.filter((read) => {
     try {

@@ -49,7 +49,7 @@ export async function salvageTree(
   const { sources, isComplete } = sourcesOf(store, name);
   const lost = new Set<string>(isComplete ? [] : [unnamedRows]);
   // An SSTable that has vanished with its summary may have had any key.
-  const outdated: RowRange[] = isComplete ? [] : [["", "~"]];
+  const outdated: RowRange[] = isComplete ? [] : [{ after: "", before: "~" }];
   for (const source of sources) {
     signal.throwIfAborted();
     const remains = remainsOf(store, source);
@@ -140,10 +140,12 @@ function replacedKeys(
   const index = unlessDamaged(() => sstable.index());
   // Giving up all keys in between would lose megabytes of intact rows for a few outdated ones.
   if (index === undefined) {
-    if (target.scan([first, last]).some(() => true)) outdated.push([first, last]);
+    if (target.scan({ after: first, before: last }).some(() => true)) {
+      outdated.push({ after: first, before: last });
+    }
     return [first, last];
   }
-  const between = target.scan([first, last]).map((it) => it.key).filter((it) =>
+  const between = target.scan({ after: first, before: last }).map((it) => it.key).filter((it) =>
     mayContain(index, filterStartOf(index), hashText(it))
   );
   return [first, ...between, last];

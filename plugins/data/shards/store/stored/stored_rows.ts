@@ -112,10 +112,10 @@ export class StoredRows {
   }
 
   /** Counts the rows of a range, or their bytes, in parts. Writes may happen in between. */
-  async *totals(of: "count" | "size", [from, before]: RowRange): AsyncGenerator<number> {
+  async *totals(of: "count" | "size", { after: from, before }: RowRange): AsyncGenerator<number> {
     let after = from;
     while (sortable(after) < sortable(before)) {
-      const range: RowRange = [after, before];
+      const range: RowRange = { after, before };
       const part = await this.#read(async () => await this.tree.total(of, range));
       if (part === undefined) return;
       after = part.last;

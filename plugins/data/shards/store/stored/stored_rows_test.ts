@@ -12,7 +12,7 @@ import { StoredRows } from "./stored_rows.ts";
 const host = { sleep: () => Promise.resolve() } as never;
 const { signal } = new AbortController();
 const checkpoint = { key: "", due: 9, sealed: 0, value: Uint8Array.of(0x90) };
-const all = ["", "~"] as const;
+const all = { after: "", before: "~" };
 const groups = ["a", "b"].map((it) => "x".padEnd(groupLength, it));
 
 /** A shard, the map that it must match, and counts of what its database does. */
@@ -71,8 +71,9 @@ class World implements Disposable {
         assert.notEqual(await rows.idle.then(() => rows.tree.version), version);
       } else assert.deepEqual(found, model.get(key));
     }
-    const range = [randomKey(random), randomKey(random)].sort();
-    const [after, before] = range.map(sortable);
+    const [low, high] = [randomKey(random), randomKey(random)].sort();
+    const range = { after: low, before: high };
+    const [after, before] = [low, high].map(sortable);
     const between = expected.filter(({ key }) => sortable(key) > after && sortable(key) < before);
     assert.deepEqual([...rows.scan(range).take(20).map(plain)], between.slice(0, 20));
     assert.deepEqual(
@@ -81,7 +82,7 @@ class World implements Disposable {
     );
     const group = random.pick(groups);
     const inGroup = expected.filter((it) => it.key.startsWith(group));
-    assert.deepEqual([...rows.scan([group, `${group}~`]).map(plain)], inGroup);
+    assert.deepEqual([...rows.scan({ after: group, before: `${group}~` }).map(plain)], inGroup);
     const parts = await Array.fromAsync(rows.totals("count", range));
     assert.equal(parts.reduce((a, b) => a + b, 0), between.length);
     const dues = expected.filter((it) => it.due > 0).sort((a, b) => a.due - b.due).slice(0, 10);
@@ -274,8 +275,8 @@ Deno.test("cold rows are read in the background, and absent ones not at all", as
   }
   const reads = numbered(1000).flatMap((it) => tree.fetch(`${it}x`, () => {}) ?? []);
   assert.ok((await Promise.all(reads)).length < 20);
-  await tree.prefetch(['"100300"', "~"], 200);
-  assert.equal([...world.rows.scan(['"100300"', "~"]).take(200)].length, 200);
+  await tree.prefetch({ after: '"100300"', before: "~" }, 200);
+  assert.equal([...world.rows.scan({ after: '"100300"', before: "~" }).take(200)].length, 200);
   assert.equal(world.counts.blockingReads, 0);
 });
 
@@ -377,8 +378,8 @@ for (const [name, [damage, isLoss]] of Object.entries(damages)) {
     assert.deepEqual(await salvage(world.database, rebuilt, signal), ["t/0"]);
     const salvaged = StoredRows.of(rebuilt, "t", 0);
     if (isLoss) world.model.delete('"100001"');
-    assert.deepEqual([...salvaged.scan(["", "l"])], [...world.model.values()]);
-    const notes = [...salvaged.scan(["l", "m"])].map((it) => it.key);
+    assert.deepEqual([...salvaged.scan({ after: "", before: "l" })], [...world.model.values()]);
+    const notes = [...salvaged.scan({ after: "l", before: "m" })].map((it) => it.key);
     if (isLoss) assert.ok(notes.includes('loss:"100001"'), `${notes}`);
   });
 }
