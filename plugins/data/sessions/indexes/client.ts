@@ -42,6 +42,7 @@ import {
 } from "../../shards/queries/query_admission.ts";
 import type { OpenShards } from "../../shards/requests/type_shards.ts";
 import { cursorOf, declaredEntries, rangeAfter } from "./conditions.ts";
+import { rangeToTuple } from "./encoding.ts";
 import { checkFields, entryWith, fieldsToAsk, maxFields } from "./fields.ts";
 import { LiveQueries } from "./live_queries.ts";
 import { PageReader } from "./page_reader.ts";
@@ -100,7 +101,7 @@ export interface IndexClientDependencies {
 export function pageInputOf(entries: EntriesInput, options: IndexPageOptions): PageInput {
   const { order, limit = defaultLimit, after } = options;
   const isBackward = order === "desc";
-  const range = after ? rangeAfter(entries, after, isBackward) : entries.range;
+  const range = after ? rangeToTuple(rangeAfter(entries, after, isBackward)) : entries.range;
   return { ...entries, range, isBackward, limit, ...options.count && { counted: entries.range } };
 }
 

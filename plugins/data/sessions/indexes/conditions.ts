@@ -27,6 +27,8 @@ import {
   encodeValue,
   isIndexValue,
   type PositionRange,
+  rangeFromTuple,
+  rangeToTuple,
   sizeOfValue,
   termOf,
 } from "./encoding.ts";
@@ -66,7 +68,15 @@ export function entriesFor(type: string, spec: IndexSpec, conditions: object): E
   // An over-long value has no term, so its query asks for one that no session has.
   const isSingle = terms.length === 1 || !on.some((it) => isAnyOf(given.get(it)));
   const wanted = isSingle ? { term: terms[0] ?? absentTerm } : { term: absentTerm, terms };
-  return { signature, name, ...wanted, range, stateVersion, defaulted, unchangedSince };
+  return {
+    signature,
+    name,
+    ...wanted,
+    range: rangeToTuple(range),
+    stateVersion,
+    defaulted,
+    unchangedSince,
+  };
 }
 
 /** Like {@linkcode entriesFor}, for a program. It also refuses a value of the wrong kind. */
@@ -138,19 +148,19 @@ function rangeOf(place: string, bounds: unknown): PositionRange {
     const nextKind = `${Number(kind) + 1}`;
     const after = { gt: `${encoded}!`, gte: encoded }[operator] ?? kind;
     const before = { lt: encoded, lte: `${encoded}!` }[operator] ?? nextKind;
-    range = intersect(range, [after, before]);
+    range = intersect(range, { after, before });
   }
   return range;
 }
 
 function intersect(
-  [afterA, beforeA]: PositionRange,
-  [afterB, beforeB]: PositionRange,
+  a: PositionRange,
+  b: PositionRange,
 ): PositionRange {
-  return [
-    sortable(afterA) > sortable(afterB) ? afterA : afterB,
-    sortable(beforeA) < sortable(beforeB) ? beforeA : beforeB,
-  ];
+  return {
+    after: sortable(a.after) > sortable(b.after) ? a.after : b.after,
+    before: sortable(a.before) < sortable(b.before) ? a.before : b.before,
+  };
 }
 
 /** Returns the cursor of a position. It starts with a tag, by which other indexes refuse it. */
@@ -173,7 +183,7 @@ export function rangeAfter(
   if (position === undefined) {
     throw badCursor("page", 'the "next" of an earlier page of this index');
   }
-  return restOfRange(range, position, isBackward);
+  return restOfRange(rangeFromTuple(range), position, isBackward);
 }
 
 /** Returns the part of a range that follows a position. */
@@ -182,8 +192,8 @@ export function restOfRange(
   position: string,
   isBackward: boolean,
 ): PositionRange {
-  const [after, before] = range;
-  return intersect(range, isBackward ? [after, position] : [position, before]);
+  const { after, before } = range;
+  return intersect(range, isBackward ? { after, before: position } : { after: position, before });
 }
 
 function positionOfCursor(signature: string, cursor: string): string | undefined {

@@ -90,11 +90,29 @@ function encodeBigInt(value: bigint): string {
   return `n${(length + digits).replace(/\d/g, (digit) => `${9 - Number(digit)}`)}`;
 }
 
-/** A range of entries' positions, without both bounds. It is a tuple because requests carry it. */
-export type PositionRange = readonly [after: string, before: string];
+/** A range of entries' positions, without both bounds. */
+export interface PositionRange {
+  /** The lower bound. */
+  readonly after: string;
+  /** The upper bound. */
+  readonly before: string;
+}
+
+/** A {@linkcode PositionRange} as requests encode it. */
+export type RangeTuple = readonly [after: string, before: string];
+
+/** Returns the range that a request holds. */
+export function rangeFromTuple([after, before]: RangeTuple): PositionRange {
+  return { after, before };
+}
+
+/** Returns the tuple to put in a request for a range. */
+export function rangeToTuple({ after, before }: PositionRange): RangeTuple {
+  return [after, before];
+}
 
 /** All positions. Each starts with a space or a digit. */
-export const allPositions: PositionRange = ["", "~"];
+export const allPositions: PositionRange = { after: "", before: "~" };
 
 /**
  * Joins the encoded values of an index's `on` fields into a term, under which entries are stored.

@@ -177,6 +177,6 @@ function prefetchScan({ part, range, isBackward }: Scan): Promise<unknown> | und
 function prefetchRest(scan: Scan): Promise<unknown> | undefined {
   const { part: { groups, copy }, range, isBackward } = scan;
   if (isBackward || groups.length > 1) return prefetchScan(scan);
-  const [after] = range;
+  const { after } = range;
   return copy.prefetchRange(groups.at(0) + after, stepEntries);
 }

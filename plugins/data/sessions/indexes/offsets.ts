@@ -17,6 +17,7 @@
 import { indexLimits } from "../../../../core/mod.ts";
 import { isBelow } from "../../shards/rows/row_order.ts";
 import { restOfRange } from "./conditions.ts";
+import { rangeFromTuple, rangeToTuple } from "./encoding.ts";
 import {
   lastPosition,
   likelyShare,
@@ -162,10 +163,10 @@ class OffsetQuery {
     const { limit, isBackward } = this.#input;
     // By key, since a session may move in the order between two rounds.
     const found = new Map<string, FoundEntries["items"][number]>();
-    let { range } = this.#input;
+    let range = rangeFromTuple(this.#input.range);
     for (let isFirst = true;; isFirst = false) {
       const wanted = this.#offset + limit - found.size;
-      const { items, hasMore } = await this.#askPositions(range, wanted, isFirst);
+      const { items, hasMore } = await this.#askPositions(rangeToTuple(range), wanted, isFirst);
       for (const item of items) {
         const [position] = item;
         const isNew = this.#isBeyondSkipped(position);
@@ -229,10 +230,11 @@ class OffsetQuery {
 
   /** The fallback if entries have changed between rounds: reads entries and states in one round. */
   #readAgain(): Promise<MergedPage> {
-    const { range, isBackward } = this.#input;
+    const { isBackward } = this.#input;
+    const range = rangeFromTuple(this.#input.range);
     const start = this.#skippedTo;
     const rest = start === undefined ? range : restOfRange(range, start, isBackward);
-    return queryPage(this.#hosts, { ...this.#round, range: rest }, false);
+    return queryPage(this.#hosts, { ...this.#round, range: rangeToTuple(rest) }, false);
   }
 }
 

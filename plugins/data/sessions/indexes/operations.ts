@@ -8,7 +8,7 @@ import { didYouMean, type Host, MycnetError } from "../../../../core/mod.ts";
 import { cursorInLayout, cursorOfLayout } from "../../../shared/shards/layout.ts";
 import type { IndexCheckView, IndexFault, IndexView } from "../../../shared/views/index_views.ts";
 import { dropIndex, readIndexes } from "./coordinator.ts";
-import { allPositions } from "./encoding.ts";
+import { allPositions, rangeToTuple } from "./encoding.ts";
 import { queryPage } from "./pages.ts";
 import type { IndexHosts, ShardIndexStatus } from "./requests.ts";
 import { asStored, type IndexSpec, labelOf } from "./spec.ts";
@@ -74,7 +74,7 @@ async function duplicatesOf(
   const terms = [...new Set(parts.flatMap((it) => it.duplicates))].slice(0, maxReported);
   const groups: string[][] = [];
   for (const term of terms) {
-    const entries = { signature, name, term, range: allPositions, ...asStored };
+    const entries = { signature, name, term, range: rangeToTuple(allPositions), ...asStored };
     const input = { ...entries, isBackward: false, limit: maxReported };
     const { sessions } = await queryPage(hosts, input, false);
     if (sessions.length > 1) groups.push(sessions.map(([key]) => key));

@@ -18,6 +18,7 @@ import type { ListedSession } from "../../shards/requests/requests.ts";
 import type { HostAnswer } from "../../shards/requests/type_shards.ts";
 import { sortable } from "../../shards/rows/row_order.ts";
 import { restOfRange } from "./conditions.ts";
+import { rangeFromTuple, rangeToTuple } from "./encoding.ts";
 import { isExclusive } from "./entries.ts";
 import {
   askAboutTerms,
@@ -109,11 +110,11 @@ export async function fillPage(
       const message = `a live query of "${input.name}" has more than ${maxLiveMiB} MiB of states`;
       throw new MycnetError("too_large", message, { remedy: "Lower its limit." });
     }
-    const range = restOfRange(input.range, next, input.isBackward);
+    const range = restOfRange(rangeFromTuple(input.range), next, input.isBackward);
     const limit = input.limit - sessions.length;
     const more = await readShards(hosts, hosts.shardsOf(input.partition), {
       ...input,
-      range,
+      range: rangeToTuple(range),
       limit,
     });
     // A session may have moved in the order since the last read.

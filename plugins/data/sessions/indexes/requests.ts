@@ -21,7 +21,7 @@ import type {
   ShardsOptions,
 } from "../../shards/requests/type_shards.ts";
 import type { ShardIndex } from "./catalog.ts";
-import type { PositionRange } from "./encoding.ts";
+import type { RangeTuple } from "./encoding.ts";
 import type { IndexSpec, StateLevel } from "./spec.ts";
 
 /** The longest wait of a feed's poll, in ms. */
@@ -35,7 +35,7 @@ export interface EntriesInput extends StateLevel {
   readonly term: string;
   /** If set, it replaces `term`. A session that has several of them is found once. */
   readonly terms?: readonly string[] | undefined;
-  readonly range: PositionRange;
+  readonly range: RangeTuple;
   /** The digest of a program's state schema. Operators and release 9 send none. */
   readonly schema?: string | undefined;
   /** Set if only the sessions of one partition are wanted. */
@@ -50,7 +50,7 @@ export interface ScanInput extends EntriesInput {
   readonly isBackward: boolean;
   readonly limit: number;
   /** Asks for the `total` of this range too. */
-  readonly counted?: PositionRange | undefined;
+  readonly counted?: RangeTuple | undefined;
   /** These primaries need not confirm again that they are current. */
   readonly confirmed?: Confirmed | undefined;
 }

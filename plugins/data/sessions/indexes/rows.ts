@@ -144,7 +144,7 @@ export function rowsOfSameIndex(row: string): { id: string; range: RowRange } {
 export function entryRows(
   space: RowSpace,
   term: string,
-  [after, before]: PositionRange = allPositions,
+  { after, before }: PositionRange = allPositions,
 ): RowRange {
   const group = termRow(space, "entry", term);
   return { after: group + after, before: group + before };

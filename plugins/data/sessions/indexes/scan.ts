@@ -36,6 +36,6 @@ export function scanAfter(scan: Scan, position: string): Scan {
  * Returns the rows of some positions.
  * @param group the common start of the rows of one term.
  */
-export function rowsIn(group: string, [after, before]: PositionRange): RowRange {
+export function rowsIn(group: string, { after, before }: PositionRange): RowRange {
   return { after: group + after, before: group + before };
 }

@@ -14,7 +14,7 @@ import type { QueryStep } from "../../shards/queries/query_scheduler.ts";
 import type { ListedSession } from "../../shards/requests/requests.ts";
 import { byOrder } from "../../shards/rows/row_order.ts";
 import { isParked } from "../../shards/rows/stored_timers.ts";
-import type { PositionRange } from "./encoding.ts";
+import { rangeFromTuple, type RangeTuple } from "./encoding.ts";
 import { mergeScans } from "./entry_merge.ts";
 import { countScan, isPresent, prefetchScans, walkPositions, walkScan } from "./entry_scans.ts";
 import { cutState } from "./fields.ts";
@@ -274,7 +274,7 @@ async function sampleScan(
 
 async function countIn(
   parts: readonly Part[],
-  range: PositionRange,
+  range: RangeTuple,
   step: QueryStep,
 ): Promise<number> {
   const scans = scansOf(parts, { range, isBackward: false });
@@ -295,8 +295,9 @@ function countsOwnRange({ range: [after, before], counted }: ScanInput): boolean
   return countedAfter === after && countedBefore === before;
 }
 
-function scansOf(parts: readonly Part[], { range, isBackward }: Omit<Scan, "part">): Scan[] {
-  return parts.map((part) => ({ part, range, isBackward }));
+function scansOf(parts: readonly Part[], input: Pick<ScanInput, "range" | "isBackward">): Scan[] {
+  const range = rangeFromTuple(input.range);
+  return parts.map((part) => ({ part, range, isBackward: input.isBackward }));
 }
 
 function appliedOf(part: Part): number {

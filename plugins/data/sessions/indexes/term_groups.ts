@@ -31,7 +31,6 @@ export class TermHashes {
 }
 
 const prefixes = new WeakMap<ShardIndex, string>();
-const [beforeAll, afterAll] = allPositions;
 
 /** The groups of one shard, by the number of their term in the query. */
 export class TermGroups {
@@ -84,13 +83,13 @@ export class TermGroups {
     const keys = this.#cache?.get(this.#hashes[term], isBackward);
     if (keys === undefined || keys === "large") return undefined;
     if (keys.length === 0 || isWhole(range)) return keys;
-    const [after, before] = range;
+    const { after, before } = range;
     const start = placeAmong(keys, after);
     return keys.slice(keys[start] === after ? start + 1 : start, placeAmong(keys, before));
   }
 }
 
 /** True if a range has all positions. */
-export function isWhole([after, before]: PositionRange): boolean {
-  return after === beforeAll && before === afterAll;
+export function isWhole({ after, before }: PositionRange): boolean {
+  return after === allPositions.after && before === allPositions.before;
 }
