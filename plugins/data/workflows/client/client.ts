@@ -28,6 +28,7 @@ import type { Connection } from "../requests/connection.ts";
 import { fieldMetadata } from "../requests/sent_fields.ts";
 import { infoOf, summaryOf } from "../requests/views.ts";
 import type { Requests, SignalRequest } from "../requests/wire.ts";
+import { fromEncodedRun } from "../state/encoded_run.ts";
 import { isFinished, runLabel, runStates, type StepRecord, type Target } from "../state/records.ts";
 import { restoredError, startRule } from "../state/values.ts";
 import { changeRuns } from "./bulk.ts";
@@ -145,7 +146,9 @@ async function readRun(connection: Connection, target: Target): Promise<RunInfo 
     const hasContinuedAsNew = page.run.number !== runNumber;
     if (hasContinuedAsNew) return readRun(connection, target);
     steps.push(...page.steps);
-    if (page.next === undefined) return infoOf(page.run, steps, decode, page.status);
+    if (page.next === undefined) {
+      return infoOf(fromEncodedRun(page.run), steps, decode, page.status);
+    }
   }
 }
 

@@ -193,7 +193,7 @@ class RunRepair {
 
   #dropLostSignals(run: RunRecord): void {
     for (const signal of run.inbox ?? []) {
-      const [name, row] = signal;
+      const { name, row } = signal;
       if (this.#table.get(`signal/${row}`) !== undefined) continue;
       this.#shard.report(
         `a signal "${name}" to ${this.#label(run.id)}: send it again, with a new idempotency key`,
@@ -206,7 +206,7 @@ class RunRepair {
   /** Adds a run to `meta`, and marks its numbers as used. */
   #count(run: RunRecord): void {
     const meta = this.#meta;
-    const numbers = [run.number, ...(run.inbox ?? []).map(([, row]) => row)];
+    const numbers = [run.number, ...(run.inbox ?? []).map((it) => it.row)];
     for (const number of numbers) this.#table.set(`repair/${number}`, true);
     const position = parseInt(run.entry!.slice(-positionLength), 36);
     meta.number = Math.max(meta.number, position, ...numbers);

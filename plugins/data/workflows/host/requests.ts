@@ -7,6 +7,7 @@ import { requestIdOf } from "../../../../core/mod.ts";
 import type { RunBatch } from "../../shared/run_messages.ts";
 import { headerOf } from "../requests/views.ts";
 import type { Requests } from "../requests/wire.ts";
+import { toEncodedRun } from "../state/encoded_run.ts";
 import type { StepRecord } from "../state/records.ts";
 import { anyShardKey, isHistoryKey } from "../state/shard_keys.ts";
 import { noCounts, stepBytes } from "../state/store.ts";
@@ -143,13 +144,13 @@ export const requests: Handlers = {
     let bytes = 0;
     for (const step of runs.store.steps(run, firstStep)) {
       if (steps.length === pageSteps || bytes >= pageBytes) {
-        return structuredClone({ run, steps, status, next: step.index });
+        return structuredClone({ run: toEncodedRun(run), steps, status, next: step.index });
       }
       steps.push(step);
       bytes += stepBytes(step);
     }
     // The originals may change before the answer is sent.
-    return structuredClone({ run, steps, status });
+    return structuredClone({ run: toEncodedRun(run), steps, status });
   },
 
   cancel: (call, force) => force ? forceCancelRun(call) : cancelRun(call),

@@ -36,7 +36,7 @@ export function infoOf(
     input: read(run.input),
     result: run.state === "completed" ? ending!.value && read(ending!.value) : undefined,
     parent: parent && { name: parent.name, id: parent.id },
-    signals: inbox.map(([name]) => name),
+    signals: inbox.map((it) => it.name),
     ...status && { status: read(status) },
     steps: steps.map((step) => ({
       name: step.name,

@@ -19,6 +19,7 @@ import { maxSentFieldsBytes } from "../../../shared/fields/sent_fields.ts";
 import type { PlacedType } from "../../../shared/shards/placement.ts";
 import type { RunBatch } from "../../shared/run_messages.ts";
 import { type BulkPage, type BulkRequest, bulkRequest } from "./bulk_wire.ts";
+import type { EncodedRun } from "../state/encoded_run.ts";
 import {
   type Outcome,
   type Parent,
@@ -79,7 +80,7 @@ export interface Requests {
   get(
     from: number,
   ): {
-    run: RunRecord;
+    run: EncodedRun;
     steps: StepRecord[];
     status?: Uint8Array | undefined;
     next?: number | undefined;

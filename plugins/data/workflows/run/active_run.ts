@@ -464,7 +464,7 @@ export class ActiveRun implements TaskOwner {
    */
   #awaitsNewerHost(): boolean {
     const { signals = {} } = this.#replay!.version.definition.workflow;
-    const hasUnknown = this.record.inbox?.some(([name]) => !Object.hasOwn(signals, name));
+    const hasUnknown = this.record.inbox?.some(({ name }) => !Object.hasOwn(signals, name));
     return hasUnknown === true && this.shard.requestNewerHost();
   }
 
@@ -478,7 +478,7 @@ export class ActiveRun implements TaskOwner {
       return undefined;
     }
     const { definition } = this.#replay!.version;
-    const [name] = entry;
+    const { name } = entry;
     const signal = readSignal(definition, name, this.store.signal(this.record, entry));
     if (typeof signal === "string") return signal;
     this.#takeSignal(task, entry, signal.bytes);
@@ -506,7 +506,7 @@ export class ActiveRun implements TaskOwner {
 
   #takeSignal(task: Task, entry: InboxEntry, value: Uint8Array): void {
     const { store } = this;
-    const [name, , , ticket] = entry;
+    const { name, ticket } = entry;
     this.#waiting.delete(task);
     store.atomically(() => {
       store.removeSignal(this.record, entry);

@@ -145,7 +145,7 @@ export function logUnreceived({ workflow, record }: TaskOwner): void {
   const { inbox = [] } = record;
   if (inbox.length === 0) return;
   logProblem(workflow, record, "warn", "A run completed with signals that it never received", {
-    signals: [...new Set(inbox.map(([name]) => name))].join(", "),
+    signals: [...new Set(inbox.map((it) => it.name))].join(", "),
     count: inbox.length,
     remedy: "If they matter, have the body receive them before it returns, or use continueAsNew.",
   });

@@ -13,7 +13,7 @@ export type StepWatch = Pick<JobWatch, "isWatched">;
 /** Returns the first signal that a task waits for, and that was in time. */
 export function signalFor({ inbox }: RunRecord, { spec, step }: Task): InboxEntry | undefined {
   const { dueAt = Infinity } = step;
-  return spec.signals && inbox?.find(([name, , at]) => at <= dueAt && spec.signals!.includes(name));
+  return spec.signals && inbox?.find(({ name, at }) => at <= dueAt && spec.signals!.includes(name));
 }
 
 /** True if the body has cancelled a task that need not be finished, so that it ends at once. */
@@ -36,10 +36,7 @@ export function dueTime(run: RunRecord, task: Task, now: number, shard: StepWatc
 }
 
 function signalTime(run: RunRecord, task: Task): number | undefined {
-  const entry = signalFor(run, task);
-  if (entry === undefined) return undefined;
-  const [, , at] = entry;
-  return at;
+  return signalFor(run, task)?.at;
 }
 
 /** True if a run whose body has ended must still finish a task. */
@@ -71,8 +68,8 @@ export function isNeedless(run: RunRecord, task: Task): boolean {
  */
 export function deadlineOf({ inbox = [] }: RunRecord, { spec, step }: Task): number | undefined {
   if (spec.signals === undefined || step.dueAt === undefined) return step.dueAt;
-  const arrived = inbox.filter(([name]) => spec.signals!.includes(name));
-  return arrived.reduce((latest, [, , at]) => Math.max(latest, at), step.dueAt);
+  const arrived = inbox.filter(({ name }) => spec.signals!.includes(name));
+  return arrived.reduce((latest, { at }) => Math.max(latest, at), step.dueAt);
 }
 
 /** Returns the task that undoes a step. */

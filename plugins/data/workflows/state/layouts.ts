@@ -4,9 +4,21 @@
  */
 import type { Bundling } from "../../shards/engines/engine.ts";
 import { RowLayout } from "../../shards/engines/row_layout.ts";
+import { type EncodedRun, fromEncodedRun, toEncodedRun } from "./encoded_run.ts";
 import type { RunRecord, StepRecord } from "./records.ts";
 
-export const runLayout: RowLayout<RunRecord> = new RowLayout<RunRecord>("run/", {
+/** Also converts a run's inbox, whose entries are stored as tuples. */
+class RunLayout extends RowLayout<RunRecord> {
+  override pack(run: unknown): unknown[] {
+    return super.pack(toEncodedRun(run as RunRecord));
+  }
+
+  override unpack(packed: readonly unknown[]): RunRecord {
+    return fromEncodedRun(super.unpack(packed) as EncodedRun);
+  }
+}
+
+export const runLayout: RowLayout<RunRecord> = new RunLayout("run/", {
   id: 0,
   number: 1,
   seed: 2,

@@ -121,17 +121,19 @@ export interface Ending extends Outcome {
   isDetached?: boolean | undefined;
 }
 
-/**
- * A signal that a run has not received, as it is stored. Its value is in the row `signal/<row>`. It
- * has a ticket if its sender waits for a reply.
- */
-export type InboxEntry = readonly [
-  name: string,
-  row: number,
-  at: number,
-  ticket?: string | undefined,
-  isUnparsed?: true,
-];
+/** A signal that a run has not received. */
+export interface InboxEntry {
+  /** The signal's name. */
+  readonly name: string;
+  /** Its value is in the row `signal/<row>`. */
+  readonly row: number;
+  /** When it arrived. */
+  readonly at: number;
+  /** Set if its sender waits for a reply. */
+  readonly ticket?: string | undefined;
+  /** True if the signal's schema has yet to parse its value. */
+  readonly isUnparsed?: true | undefined;
+}
 
 /** One run. Its steps have rows of their own, and do not rewrite it. */
 export interface RunRecord {

@@ -57,10 +57,7 @@ export class RunPrefetcher {
     const run = table.get<RunRecord>(`run/${id}`);
     if (run === undefined) return undefined;
     const signals = (run.inbox ?? []).slice(0, maxSignals);
-    const signalKey = (index: number): string => {
-      const [, row] = signals[index];
-      return `signal/${row}`;
-    };
+    const signalKey = (index: number): string => `signal/${signals[index].row}`;
     return allPrefetched([
       table.prefetchSeries(maxSteps, (index) => `step/${run.number}.${index}`, maxBytes),
       run.hasEvents && table.prefetch(`status/${id}`),

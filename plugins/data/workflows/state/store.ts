@@ -268,8 +268,7 @@ export class RunStore {
     { ticket, at = this.time }: { readonly ticket?: string | undefined; readonly at?: number },
   ): void {
     const row = this.#addSignalValue(bytes);
-    if (isUnparsed) addToInbox(run, [name, row, at, ticket, true], fields);
-    else addToInbox(run, ticket === undefined ? [name, row, at] : [name, row, at, ticket], fields);
+    addToInbox(run, { name, row, at, ticket, isUnparsed }, fields);
     this.save(run);
   }
 
@@ -291,7 +290,7 @@ export class RunStore {
     const intact = early.signals.filter((it) => this.#table.get(`signal/${it.row}`) !== undefined);
     this.#early.remove(early);
     for (const { name, row, at, fields } of intact) {
-      addToInbox(run, [name, row, at, undefined, true], fields);
+      addToInbox(run, { name, row, at, isUnparsed: true }, fields);
     }
   }
 
@@ -307,17 +306,17 @@ export class RunStore {
   }
 
   /** Returns the value of a signal in an inbox. */
-  signal(run: RunRecord, [name, row, , , isUnparsed]: InboxEntry): StoredValue {
+  signal(run: RunRecord, { name, row, isUnparsed }: InboxEntry): StoredValue {
     const bytes = this.#table.get<Uint8Array>(`signal/${row}`)!;
     return { bytes, fields: signalFieldsOf(run, name), isUnparsed };
   }
 
   removeSignal(run: RunRecord, entry: InboxEntry): void {
-    const [name, row, , ticket] = entry;
+    const { name, row, ticket } = entry;
     if (ticket !== undefined) this.replies.update(ticket, { receivedBy: run.number });
     this.#table.set(`signal/${row}`, undefined);
     run.inbox!.splice(run.inbox!.indexOf(entry), 1);
-    if (!run.inbox!.some(([other]) => other === name)) setSignalFields(run, name, undefined);
+    if (!run.inbox!.some((it) => it.name === name)) setSignalFields(run, name, undefined);
     this.save(run);
   }
 
@@ -386,7 +385,7 @@ export class RunStore {
   delete(run: RunRecord): void {
     this.discardSteps(run);
     this.#unlist(run);
-    for (const [, row] of run.inbox ?? []) this.#table.set(`signal/${row}`, undefined);
+    for (const { row } of run.inbox ?? []) this.#table.set(`signal/${row}`, undefined);
     this.#table.set(`run/${run.id}`, undefined);
     if (run.hasEvents) {
       this.#table.set(`status/${run.id}`, undefined);
@@ -505,7 +504,7 @@ export class RunStore {
 }
 
 function addToInbox(run: RunRecord, entry: InboxEntry, fields: SentFields | undefined): void {
-  const [name] = entry;
+  const { name } = entry;
   run.inbox ??= [];
   run.inbox.push(entry);
   setSignalFields(run, name, mergeSentFields(signalFieldsOf(run, name), fields));
