@@ -5,7 +5,8 @@
  * read. See `ShardEngine.prefetch`.
  */
 import { allPrefetched } from "../../shards/engines/engine.ts";
-import type { IndexEntry } from "../state/jobs.ts";
+import type { TableRow } from "../../shards/engines/table.ts";
+import { entryOfRow, type IndexTuple } from "../state/jobs.ts";
 import { readyIndexes } from "../state/keys.ts";
 import type { Queue } from "../state/queue.ts";
 import { messageBytes, type Requests, type SyncRequest } from "../requests/wire.ts";
@@ -47,15 +48,15 @@ function prefetchNextJobs(queue: Queue, request: SyncRequest): Promise<unknown> 
   const { counts } = queue.meta;
   let room = Math.min(request.concurrency - request.holding.length, counts.waiting, maxJobs);
   if (room <= 0) return undefined;
-  const prefetchJobs = (rows: (readonly [place: string, entry: IndexEntry])[]) => {
+  const prefetchJobs = (rows: TableRow<IndexTuple>[]) => {
     room -= rows.length;
+    const entries = rows.map(entryOfRow);
     const inputRows: string[] = [];
-    for (const [, entry] of rows) {
-      const [id, , hasInputRow] = entry;
+    for (const { id, hasInputRow } of entries) {
       if (hasInputRow) inputRows.push(`input/${id}`);
     }
     return allPrefetched([
-      ...rows.map(([, [id]]) => prefetchJob(queue, id, false)),
+      ...entries.map((it) => prefetchJob(queue, it.id, false)),
       queue.jobs.table.prefetchSeries(inputRows.length, (at) => inputRows[at], messageBytes),
     ]);
   };

@@ -9,7 +9,7 @@ import { CallError, type SessionCallContext } from "../../../../core/mod.ts";
 import type { NewJob } from "../../shared/jobs.ts";
 import { addJob, needsRoom } from "../state/adding.ts";
 import { changePage, destroyPage, formatCursor, parseCursor } from "../state/bulk.ts";
-import { bytesOf, type IndexEntry, type Job, positionOf } from "../state/jobs.ts";
+import { bytesOf, type Job, positionOf } from "../state/jobs.ts";
 import { jobLabel } from "../state/place.ts";
 import { outboxOf } from "../state/watchers.ts";
 import type { Queue } from "../state/queue.ts";
@@ -76,15 +76,15 @@ export const requests: Handlers = {
     // A listing skips the jobs that came after its start. That needs a position that stays the
     // same, which waiting and running jobs lack.
     const isBounded = state !== "waiting" && state !== "running";
-    const entries = queue.jobs.table.scan<IndexEntry>(index, index + after, limit + 1);
+    const entries = queue.jobs.entries(index, index + after, limit + 1);
     const jobs: Job[] = [];
     let bytes = 0;
-    for (const [at, [place, [id]]] of entries.entries()) {
+    for (const [at, { place, id }] of entries.entries()) {
       const isLater = isBounded && positionOf(place) > bound;
       // Only the delayed jobs are not in the order of their positions.
       if (isLater && state !== "delayed") break;
       if (at === limit || bytes >= messageBytes) {
-        const [previous] = entries[at - 1];
+        const previous = entries[at - 1].place;
         return { jobs, next: formatCursor({ after: previous.slice(index.length), bound }) };
       }
       if (isLater) continue;

@@ -88,7 +88,7 @@ export function changePage(queue: Queue, request: BulkRequest, time: number): Bu
   const indexes = indexesOf(state);
   // The first index that the cursor has not passed.
   const index = indexes.find((it) => after < it + endOfPrefix) ?? indexes.at(-1)!;
-  const entries = table.scan<IndexEntry>(index, after > index ? after : index, pageEntries);
+  const entries = queue.jobs.entries(index, after > index ? after : index, pageEntries);
   const tally = { matched: 0, changed: 0, readBytes: 0 };
   /** Returns the page with a cursor at this index row, or without one at the end of the walk. */
   const pageUpTo = (place: string | undefined): BulkPage => ({
@@ -97,7 +97,8 @@ export function changePage(queue: Queue, request: BulkRequest, time: number): Bu
     next: place && formatCursor({ after: place, bound }),
     ...request.after === "" && { start: formatCursor({ after: indexes[0], bound }) },
   });
-  for (const [place, entry] of entries) {
+  for (const entry of entries) {
+    const { place } = entry;
     // The rows of running jobs are reused slots, and have no position.
     const isAfterStart = state !== "running" && positionOf(place) > bound;
     // Only the delayed jobs are not in the order of their positions.
@@ -109,10 +110,7 @@ export function changePage(queue: Queue, request: BulkRequest, time: number): Bu
     if (!isAfterStart) changeJob(queue, request, { index, entry, tally }, time);
     if (Math.max(tally.readBytes, table.bufferedBytes) >= pageBytes) return pageUpTo(place);
   }
-  if (entries.length === pageEntries) {
-    const [lastPlace] = entries.at(-1)!;
-    return pageUpTo(lastPlace);
-  }
+  if (entries.length === pageEntries) return pageUpTo(entries.at(-1)!.place);
   return pageUpTo(index === indexes.at(-1) ? undefined : index + endOfPrefix);
 }
 
@@ -126,7 +124,7 @@ interface Visit {
 /** Applies an action to the job of an entry, if that is selected. */
 function changeJob(queue: Queue, request: BulkRequest, visit: Visit, time: number): void {
   const { action, key, since = -Infinity, until = Infinity } = request;
-  const { index, entry: [id, at], tally } = visit;
+  const { index, entry: { id, at }, tally } = visit;
   if (at < since || at >= until) return;
   // Such a count need not read the job.
   if (action === "count" && key === undefined && index !== "waiting/") {
@@ -166,9 +164,8 @@ export function destroyPage(queue: Queue, time: number): DestroyPage {
   }
   for (const state of ["delayed", "waiting", ...finishedStates] as const) {
     if (counts[state] === 0 || isFull()) continue;
-    for (const [, entry] of table.scan<IndexEntry>(`${state}/`, `${state}/`, pageEntries)) {
+    for (const { id } of queue.jobs.entries(`${state}/`, `${state}/`, pageEntries)) {
       if (isFull()) break;
-      const [id] = entry;
       queue.delete(queue.get(id)!, time);
       deleted++;
     }

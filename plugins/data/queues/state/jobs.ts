@@ -34,7 +34,7 @@ import { stateOf } from "./place.ts";
 import type { RateWindow } from "./rate.ts";
 import type { JobStop, Watcher } from "../../shared/watched_jobs.ts";
 import { RowLayout } from "../../shards/engines/row_layout.ts";
-import { ordered, type Table } from "../../shards/engines/table.ts";
+import { ordered, type Table, type TableRow } from "../../shards/engines/table.ts";
 import { type Isolation, lossLimits } from "../../../shared/calls/suspects.ts";
 
 /** The latest time that a `Date` can hold. */
@@ -199,8 +199,30 @@ export const queueBundling: Bundling = {
   first: /\.0$/,
 };
 
-/** The value of an index row: a job's id, its `at`, and whether its input has a row of its own. */
-export type IndexEntry = readonly [id: string, at: number, hasInputRow: boolean];
+/** A row of an index. */
+export interface IndexEntry {
+  /** The row's key. */
+  readonly place: string;
+  /** The id of the job that it lists. */
+  readonly id: string;
+  /** The job's `at`. */
+  readonly at: number;
+  /** True if the job's input has a row of its own. */
+  readonly hasInputRow: boolean;
+}
+
+/** The stored value of an index row. */
+export type IndexTuple = readonly [id: string, at: number, hasInputRow: boolean];
+
+/** Returns the value to store in the index rows of a job. */
+export function indexTupleOf({ id, at, input }: Job): IndexTuple {
+  return [id, at, input === undefined];
+}
+
+/** Returns the entry that a stored index row holds. */
+export function entryOfRow([place, [id, at, hasInputRow]]: TableRow<IndexTuple>): IndexEntry {
+  return { place, id, at, hasInputRow };
+}
 
 /** The row `meta`. */
 export interface Meta {
@@ -298,10 +320,25 @@ export class Jobs {
 
   /** Returns the first job of an index. */
   first(index: string): Job | undefined {
-    const row = this.table.first<IndexEntry>(index);
-    if (row === undefined) return undefined;
-    const [, [id]] = row;
-    return this.get(id);
+    const entry = this.firstEntry(index);
+    return entry && this.get(entry.id);
+  }
+
+  /** Returns the first entry of an index, mostly from memory. */
+  firstEntry(index: string): IndexEntry | undefined {
+    const row = this.table.first<IndexTuple>(index);
+    return row && entryOfRow(row);
+  }
+
+  /** Returns the entry at a place, if there is one. */
+  entryAt(place: string): IndexEntry | undefined {
+    const tuple = this.table.get<IndexTuple>(place);
+    return tuple && entryOfRow([place, tuple]);
+  }
+
+  /** Reads up to `limit` entries of an index after a key. See `Table.scan`. */
+  entries(index: string, after: string, limit: number): IndexEntry[] {
+    return this.table.scan<IndexTuple>(index, after, limit).map(entryOfRow);
   }
 
   inputOf(job: Job): Uint8Array {
@@ -329,10 +366,10 @@ export class Jobs {
     job.place = place;
     job.at = at;
     this.save(job);
-    const entry: IndexEntry = [job.id, at, job.input === undefined];
-    table.insert(place, entry);
+    const tuple = indexTupleOf(job);
+    table.insert(place, tuple);
     this.count(place, 1);
-    if (job.key !== undefined) this.#updateAgeIndex(job, entry);
+    if (job.key !== undefined) this.#updateAgeIndex(job, tuple);
   }
 
   /** Deletes a finished job. Its index row has these fields, so the job need not be read. */
@@ -355,11 +392,11 @@ export class Jobs {
   }
 
   /** Lists a job under `keyed/` for as long as it is waiting. */
-  #updateAgeIndex(job: Job, entry: IndexEntry): void {
+  #updateAgeIndex(job: Job, tuple: IndexTuple): void {
     const isWaiting = stateOf(job) === "waiting";
     if (isWaiting && job.agePlace === undefined) {
       job.agePlace = `keyed/${this.next()}`;
-      this.table.insert(job.agePlace, entry);
+      this.table.insert(job.agePlace, tuple);
     } else if (!isWaiting && job.agePlace !== undefined) {
       this.table.remove(job.agePlace);
       job.agePlace = undefined;

@@ -7,14 +7,7 @@
  * of the ready index. So keys take turns, however many jobs each has.
  */
 import { priorities } from "../../shared/jobs.ts";
-import {
-  type IndexEntry,
-  isSuspect,
-  type Job,
-  type Jobs,
-  positionOf,
-  unreadPrefix,
-} from "./jobs.ts";
+import { isSuspect, type Job, type Jobs, positionOf, unreadPrefix } from "./jobs.ts";
 import { afterRefund, afterStart, endOf, limitedUntil, type RateWindow } from "./rate.ts";
 import { ordered } from "../../shards/engines/table.ts";
 
@@ -193,14 +186,12 @@ export class Keys {
     const jobs = this.#jobs;
     const index = indexOf(key);
     const place = index + ordered(state.head);
-    let entry = jobs.table.get<IndexEntry>(place);
+    let entry = jobs.entryAt(place);
     if (entry === undefined) {
       // A cancelled job has left a gap.
-      const [next] = jobs.table.scan<IndexEntry>(index, place, 1);
-      if (next !== undefined) [, entry] = next;
+      entry = jobs.entries(index, place, 1).at(0);
     }
-    const [id] = entry ?? [];
-    const job = id === undefined ? undefined : jobs.get(id);
+    const job = entry && jobs.get(entry.id);
     state.head = job ? parseInt(job.place.slice(index.length), 36) + 1 : state.tail;
     return job;
   }

@@ -12,7 +12,6 @@ import {
   type Attempt,
   type FinishedState,
   finishedStates,
-  type IndexEntry,
   isFinished,
   isSuspect,
   type Job,
@@ -194,10 +193,8 @@ export class Queue {
     const indexes = [...readyIndexes, ...Object.keys(this.meta.unread), "keyed/"];
     let oldest = time;
     for (const index of indexes) {
-      const first = this.jobs.table.first<IndexEntry>(index);
-      if (first === undefined) continue;
-      const [, [, since]] = first;
-      oldest = Math.min(oldest, since);
+      const first = this.jobs.firstEntry(index);
+      if (first !== undefined) oldest = Math.min(oldest, first.at);
     }
     return time - oldest;
   }

@@ -15,7 +15,7 @@ import type { RepairSteps } from "../../shards/repair/damaged_rows.ts";
 import { settingsOf } from "../../shared/jobs.ts";
 import {
   finishedStates,
-  type IndexEntry,
+  indexTupleOf,
   isFinished,
   type Job,
   jobLayout,
@@ -150,7 +150,7 @@ class QueueRepair {
 
   /** Deletes an index row unless its job exists and is listed there. */
   #checkEntry(place: string): void {
-    const [id] = this.#table.get<IndexEntry>(place)!;
+    const { id } = this.#jobs.entryAt(place)!;
     const job = this.#jobs.get(id);
     if (job === undefined) this.#shard.report(jobLabel(this.#name, id));
     if (job?.place !== place && job?.agePlace !== place) this.#table.set(place, undefined);
@@ -175,10 +175,10 @@ class QueueRepair {
     const isBehindKey = job.place.startsWith("waiting/key/");
     this.#jobs.count(job.place, 1);
     if (this.#stored === undefined) meta.totals.added++;
-    const entry: IndexEntry = [job.id, job.at, job.input === undefined];
+    const tuple = indexTupleOf(job);
     for (const place of [job.place, job.agePlace]) {
       if (place === undefined) continue;
-      if (table.get(place) === undefined) table.set(place, entry);
+      if (table.get(place) === undefined) table.set(place, tuple);
       meta.sequence = Math.max(meta.sequence, positionOf(place));
     }
     if (!job.holdsKey && !isBehindKey) return;

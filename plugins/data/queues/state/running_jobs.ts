@@ -6,7 +6,7 @@
  */
 import { queueLimits } from "../../../../core/mod.ts";
 import { ordered } from "../../shards/engines/table.ts";
-import type { Attempt, IndexEntry, Job, Jobs } from "./jobs.ts";
+import type { Attempt, Job, Jobs } from "./jobs.ts";
 
 /** Keeps the running jobs in memory consistent with their index rows. */
 export class RunningJobs {
@@ -45,8 +45,8 @@ export class RunningJobs {
   }
 
   #load(): void {
-    const rows = this.#jobs.table.scan<IndexEntry>("running/", "running/", queueLimits.running);
-    for (const [place, [id]] of rows) {
+    const entries = this.#jobs.entries("running/", "running/", queueLimits.running);
+    for (const { place, id } of entries) {
       this.#track(this.#jobs.get(id)!);
       // The slots between the previous job's and this one's are free.
       for (let slot = this.#newSlot(); slot < place; slot = this.#newSlot()) {

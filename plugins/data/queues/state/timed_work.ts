@@ -5,7 +5,7 @@
  * For an empty index it returns `Infinity`.
  */
 import { type QueueSettings, type Retention, unlimitedAgeMs } from "../../shared/jobs.ts";
-import type { FinishedState, IndexEntry, Jobs } from "./jobs.ts";
+import type { FinishedState, Jobs } from "./jobs.ts";
 import type { Keys } from "./keys.ts";
 
 /** A finished job stays this long whatever the retention, so that `result` can fetch it. */
@@ -15,9 +15,9 @@ const maxSkewMs = 60_000;
 
 /** Moves the first delayed job to the waiting jobs, if its delay has ended. */
 export function promoteDelayedJob(jobs: Jobs, keys: Keys, time: number): number {
-  const first = jobs.table.first<IndexEntry>("delayed/");
+  const first = jobs.firstEntry("delayed/");
   if (first === undefined) return Infinity;
-  const [, [id, dueAt]] = first;
+  const { id, at: dueAt } = first;
   if (dueAt <= time) keys.enqueue(jobs.get(id)!, time);
   return dueAt;
 }
@@ -31,9 +31,9 @@ export function deleteOldestJob(
 ): number {
   const { counts, settings } = jobs.meta;
   if (counts[state] <= 0) return Infinity;
-  const oldest = jobs.table.first<IndexEntry>(`${state}/`);
+  const oldest = jobs.firstEntry(`${state}/`);
   if (oldest === undefined) return Infinity;
-  const [place, [id, finishedAt, hasInputRow]] = oldest;
+  const { place, id, at: finishedAt, hasInputRow } = oldest;
   const { count = Infinity, ms } = retentionOf(settings, state);
   let dueAt = finishedAt + Math.max(minKeepMs, ms);
   if (counts[state] > count) {
