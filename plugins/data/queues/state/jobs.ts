@@ -31,7 +31,7 @@ import type { Bundling } from "../../shards/engines/engine.ts";
 import type { QueueSettings } from "../../shared/jobs.ts";
 import type { SentFields } from "../../../shared/fields/sent_fields.ts";
 import { stateOf } from "./place.ts";
-import type { RateWindow } from "./rate.ts";
+import { fromStoredRow, type RateWindow, type StoredWindowRow, toStoredRow } from "./rate.ts";
 import type { JobStop, Watcher } from "../../shared/watched_jobs.ts";
 import { RowLayout } from "../../shards/engines/row_layout.ts";
 import { ordered, type Table, type TableRow } from "../../shards/engines/table.ts";
@@ -296,6 +296,12 @@ export function bytesOf(job: Job): number {
   return bytes;
 }
 
+/** Reads the row `meta`, if the queue has one. */
+export function readMeta(table: Table): Meta | undefined {
+  const stored = table.get<StoredWindowRow<Meta>>("meta");
+  return stored && fromStoredRow(stored);
+}
+
 /** Reads and writes jobs, and keeps their index rows and the counts consistent with them. */
 export class Jobs {
   readonly table: Table;
@@ -306,6 +312,11 @@ export class Jobs {
   constructor(table: Table, meta: Meta) {
     this.table = table;
     this.meta = meta;
+  }
+
+  /** Writes the row `meta`. Call it again after a further change. */
+  saveMeta(): void {
+    this.table.set("meta", toStoredRow(this.meta));
   }
 
   /** Returns a position that follows all earlier ones. */

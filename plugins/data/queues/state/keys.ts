@@ -8,7 +8,16 @@
  */
 import { priorities } from "../../shared/jobs.ts";
 import { isSuspect, type Job, type Jobs, positionOf, unreadPrefix } from "./jobs.ts";
-import { afterRefund, afterStart, endOf, limitedUntil, type RateWindow } from "./rate.ts";
+import {
+  afterRefund,
+  afterStart,
+  endOf,
+  fromStoredRow,
+  limitedUntil,
+  type RateWindow,
+  type StoredWindowRow,
+  toStoredRow,
+} from "./rate.ts";
 import { ordered } from "../../shards/engines/table.ts";
 
 /** The most jobs of a key that become ready at once. A raised limit takes effect in small changes. */
@@ -66,14 +75,14 @@ export class Keys {
 
   /** Counts a start against the key's rate. Returns 0, or else the time until which it must wait. */
   start({ key }: Job, time: number): number {
-    const { table, meta } = this.#jobs;
+    const { meta } = this.#jobs;
     const { perKey } = meta.settings;
     const mayBeHeld = time < (meta.keysHeldUntil ?? 0);
     if (key === undefined || (perKey.rate === undefined && !mayBeHeld)) return 0;
     const state = this.#stateOf(key)!;
     const until = Math.max(limitedUntil(state.window, perKey, time), holdEndOf(state, time));
     if (until === 0 && perKey.rate !== undefined) {
-      table.set(`key/${key}`, { ...state, window: afterStart(state.window, perKey, time) });
+      this.#save(key, { ...state, window: afterStart(state.window, perKey, time) });
     }
     return until;
   }
@@ -82,15 +91,15 @@ export class Keys {
   refund({ key }: Job, startedAt: number): void {
     const state = key === undefined ? undefined : this.#stateOf(key);
     if (state?.window === undefined) return;
-    this.#jobs.table.set(`key/${key}`, { ...state, window: afterRefund(state.window, startedAt) });
+    this.#save(key!, { ...state, window: afterRefund(state.window, startedAt) });
   }
 
   /** Keeps the jobs of a running job's key from starting before a time. */
   hold({ key }: Job, until: number): void {
     if (key === undefined) return;
-    const { table, meta } = this.#jobs;
+    const { meta } = this.#jobs;
     const state = this.#stateOf(key)!;
-    table.set(`key/${key}`, { ...state, heldUntil: Math.max(until, state.heldUntil ?? 0) });
+    this.#save(key, { ...state, heldUntil: Math.max(until, state.heldUntil ?? 0) });
     meta.keysHeldUntil = Math.max(until, meta.keysHeldUntil ?? 0);
   }
 
@@ -99,7 +108,7 @@ export class Keys {
     if (key === undefined || !this.#jobs.meta.keysHeldUntil) return;
     const state = this.#stateOf(key);
     if (state?.heldUntil === undefined) return;
-    this.#jobs.table.set(`key/${key}`, { ...state, heldUntil: undefined });
+    this.#save(key, { ...state, heldUntil: undefined });
   }
 
   /**
@@ -107,19 +116,19 @@ export class Keys {
    * run.
    */
   tryHold(job: Job): boolean {
-    const { table, meta } = this.#jobs;
+    const { meta } = this.#jobs;
     if (job.key === undefined || job.holdsKey) return true;
     const state = this.#stateOf(job.key) ?? { holders: 0, head: 0, tail: 0 };
     if (state.holders >= meta.settings.perKey.concurrency) return false;
     job.holdsKey = true;
-    table.set(`key/${job.key}`, { ...state, holders: state.holders + 1 });
+    this.#save(job.key, { ...state, holders: state.holders + 1 });
     return true;
   }
 
   /** Returns a place behind the present jobs of a running job's key, for `takeReserved`. */
   reserve(key: string): string {
     const state = this.#stateOf(key)!;
-    this.#jobs.table.set(`key/${key}`, { ...state, tail: state.tail + 1 });
+    this.#save(key, { ...state, tail: state.tail + 1 });
     return indexOf(key) + ordered(state.tail);
   }
 
@@ -132,7 +141,7 @@ export class Keys {
       tail: Math.max(state.tail, position + 1),
     };
     this.#jobs.move(job, place, job.at);
-    this.#jobs.table.set(`key/${job.key}`, { ...state, ...range });
+    this.#save(job.key!, { ...state, ...range });
   }
 
   /** Passes the key of a finished job on to the next job. */
@@ -157,7 +166,12 @@ export class Keys {
   }
 
   #stateOf(key: string): KeyState | undefined {
-    return this.#jobs.table.get(`key/${key}`);
+    const stored = this.#jobs.table.get<StoredWindowRow<KeyState>>(`key/${key}`);
+    return stored && fromStoredRow(stored);
+  }
+
+  #save(key: string, state: KeyState): void {
+    this.#jobs.table.set(`key/${key}`, toStoredRow(state));
   }
 
   /** Moves a key's next jobs to the ready index, and stores or deletes the key's row. */
@@ -173,11 +187,11 @@ export class Keys {
       state.holders++;
     }
     const row = `key/${key}`;
-    if (state.holders !== 0) return jobs.table.set(row, state);
+    if (state.holders !== 0) return this.#save(key, state);
     // An idle key needs its row only until its rate window and its hold end.
     const neededUntil = Math.max(endOf(state.window, perKey, time), holdEndOf(state, time));
     if (neededUntil === 0) return jobs.table.set(row, undefined);
-    jobs.table.set(row, state);
+    this.#save(key, state);
     jobs.expireAt(row, neededUntil);
   }
 

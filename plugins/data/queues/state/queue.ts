@@ -19,6 +19,7 @@ import {
   latestMs,
   type Meta,
   newMeta,
+  readMeta,
   unreadPrefix,
 } from "./jobs.ts";
 import { JobIds } from "./job_ids.ts";
@@ -56,7 +57,7 @@ export class Queue {
 
   /** @param settings those of a new queue. */
   constructor(table: Table, settings: QueueSettings, history = "", name = "") {
-    this.meta = table.get<Meta>("meta") ?? newMeta(settings);
+    this.meta = readMeta(table) ?? newMeta(settings);
     this.jobs = new Jobs(table, this.meta);
     this.ids = new JobIds(this.meta, `${name} ${history}`);
     this.running = new RunningJobs(this.jobs);
@@ -71,14 +72,17 @@ export class Queue {
     if (table.bufferedBytes === 0 && call === undefined) return;
     const { settings, paused, sequence } = this.meta;
     const isUnused = settings.version === 0 && !paused && sequence === 0;
-    if (table.bufferedBytes > 0) table.set("meta", isUnused ? undefined : this.meta);
+    if (table.bufferedBytes > 0) {
+      if (isUnused) table.set("meta", undefined);
+      else this.jobs.saveMeta();
+    }
     table.flush(call);
   }
 
   /** Changes fields of the row `meta`. */
   configure(change: Partial<Meta>): void {
     Object.assign(this.meta, change);
-    this.jobs.table.set("meta", this.meta);
+    this.jobs.saveMeta();
   }
 
   /** Makes a queue without jobs like one that nobody has used. */

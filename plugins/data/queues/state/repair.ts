@@ -24,6 +24,7 @@ import {
   newMeta,
   positionOf,
   queueBundling,
+  readMeta,
 } from "./jobs.ts";
 import { Keys, type KeyState } from "./keys.ts";
 import { jobLabel, stateOf } from "./place.ts";
@@ -98,7 +99,7 @@ class QueueRepair {
     this.#shard = shard;
     this.#name = name;
     this.#table = new Table(shard, name, [jobLayout]);
-    this.#stored = this.#table.get<Meta>("meta");
+    this.#stored = readMeta(this.#table);
     const fresh = newMeta(settingsOf({ queue: { version: 1 } }));
     const meta = { ...fresh, ...this.#stored, counts: fresh.counts, unread: fresh.unread };
     this.#jobs = new Jobs(this.#table, meta);
@@ -123,7 +124,7 @@ class QueueRepair {
     yield* this.#visit("input/", (id) => this.#checkInputRow(id));
     // Rebuild the indexes and the counts.
     yield* this.#visit("job/", (id) => this.#recount(jobs.get(id)!));
-    table.set("meta", jobs.meta);
+    jobs.saveMeta();
     table.flush(undefined);
     // Rebuild the keys' rows, first those of the keys without jobs.
     yield* this.#visitAndSaveMeta("key/", (key) => {
@@ -144,7 +145,7 @@ class QueueRepair {
   #visitAndSaveMeta(prefix: string, change: (key: string) => void): RepairSteps {
     return this.#visit(prefix, (key) => {
       change(key);
-      if (this.#table.bufferedBytes > 0) this.#table.set("meta", this.#jobs.meta);
+      if (this.#table.bufferedBytes > 0) this.#jobs.saveMeta();
     });
   }
 
