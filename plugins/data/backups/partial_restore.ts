@@ -13,7 +13,7 @@
 import { encode } from "@mycnet/protocols/codec";
 import { codeOf, type TableWrite } from "../../../core/mod.ts";
 import type { SessionImage } from "../../shared/backup/blocks.ts";
-import { type Period, undonePeriods } from "../shared/partial_restores.ts";
+import { type Period, periodToTuple, undonePeriods } from "../shared/partial_restores.ts";
 import { isHalfLoaded } from "../../shared/backup/progress_record.ts";
 import { backupsTable } from "../../shared/backup/records.ts";
 import {
@@ -136,13 +136,13 @@ export class Precautions {
     const now = this.#run.host.wallTime();
     const periods = [...await readUndonePeriods(this.#run), ...this.#plan.undonePeriods];
     if (this.#others.length > 0 && this.#undoesEffects) {
-      periods.push([this.#plan.summary.takenAt - skewMs, now + skewMs]);
+      periods.push({ from: this.#plan.summary.takenAt - skewMs, to: now + skewMs });
     }
     const receivers = this.#scope.targets.map((it) => it.shards.type).filter((it) =>
       this.#takesMessages(it)
     );
     return [
-      { ...undonePeriods, value: encode(mergePeriods(periods)) },
+      { ...undonePeriods, value: encode(mergePeriods(periods).map(periodToTuple)) },
       ...receivers.map((it) => ({ ...restoreTimeOf(it), value: encode(now) })),
     ];
   }
@@ -204,12 +204,12 @@ export class Precautions {
 
 /** Merges the periods that overlap, and the oldest ones if there are too many. */
 function mergePeriods(periods: readonly Period[]): Period[] {
-  const merged: [from: number, to: number][] = [];
-  for (const [at, [from, to]] of periods.toSorted((a, b) => a[0] - b[0]).entries()) {
+  const merged: { from: number; to: number }[] = [];
+  for (const [at, { from, to }] of periods.toSorted((a, b) => a.from - b.from).entries()) {
     const last = merged.at(-1);
     const isExcess = periods.length - at >= maxPeriods;
-    if (last !== undefined && (from <= last[1] || isExcess)) last[1] = Math.max(last[1], to);
-    else merged.push([from, to]);
+    if (last !== undefined && (from <= last.to || isExcess)) last.to = Math.max(last.to, to);
+    else merged.push({ from, to });
   }
   return merged;
 }

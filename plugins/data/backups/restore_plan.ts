@@ -14,7 +14,11 @@ import type {
   SessionsBlock,
 } from "../../shared/backup/blocks.ts";
 import type { FileBlock } from "../../shared/backup/file.ts";
-import type { Period, RestoreComparison } from "../shared/partial_restores.ts";
+import {
+  type Period,
+  periodFromTuple,
+  type RestoreComparison,
+} from "../shared/partial_restores.ts";
 import { summarize } from "../../shared/backup/summary.ts";
 import { treeRowBytes } from "./row_size.ts";
 
@@ -156,7 +160,7 @@ class FileContents {
   }
 
   addHeader({ types, undonePeriods = [] }: HeaderBlock): void {
-    this.undonePeriods = undonePeriods;
+    this.undonePeriods = undonePeriods.map(periodFromTuple);
     if (this.#newComparison === undefined) return;
     for (const type of types) this.comparisons.set(type, this.#newComparison());
   }

@@ -1,7 +1,12 @@
 /** Backs up and restores stores, cron jobs and routing rules. */
 import { MycnetError, type Spores, type TableEntry, type TableWrite } from "../../../core/mod.ts";
 import { blockBytes, type RecordImage, type RecordsBlock } from "../../shared/backup/blocks.ts";
-import { type Period, undonePeriods } from "../shared/partial_restores.ts";
+import {
+  type Period,
+  periodFromTuple,
+  type PeriodTuple,
+  undonePeriods,
+} from "../shared/partial_restores.ts";
 import { cronTable } from "../../shared/coordination/cron_records.ts";
 import {
   decodeExpiry,
@@ -80,7 +85,8 @@ export async function readRecord(
 
 /** Reads the periods whose changes to some sessions a restore has undone. */
 export async function readUndonePeriods(run: BackupRun): Promise<readonly Period[]> {
-  return await readRecord(run, undonePeriods) as Period[] | undefined ?? [];
+  const tuples = await readRecord(run, undonePeriods) as PeriodTuple[] | undefined;
+  return tuples?.map(periodFromTuple) ?? [];
 }
 
 /** Commits writes. @throws `lease_lost` if the run no longer has its lock. */

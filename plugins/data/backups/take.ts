@@ -4,6 +4,7 @@ import { blockBytes, packBlock, type PackedBlock } from "../../shared/backup/blo
 import { kindOf } from "../../shared/backup/contents.ts";
 import type { BackupWriter } from "../../shared/backup/file.ts";
 import { currentRelease } from "../../shared/node/release.ts";
+import { periodToTuple } from "../shared/partial_restores.ts";
 import { type ClusterCut, takeCut } from "./cut.ts";
 import { noteOwnBackup } from "./own_backups.ts";
 import { checkNotInterrupted } from "./restore_progress.ts";
@@ -59,7 +60,7 @@ export async function* takeBackup(
     ...engines.length > 0 && { engines },
     ...omittedTypes && { omittedTypes },
     emptyStores: run.openedStores.without(records),
-    undonePeriods: await readUndonePeriods(run),
+    undonePeriods: (await readUndonePeriods(run)).map(periodToTuple),
   };
   yield writer.start;
   yield writer.block(packBlock({ kind: "header", ...header }));

@@ -28,11 +28,29 @@ export const restoreComparisons: Slot<() => RestoreComparison> = slot("mycnet.re
 /** The record of the periods whose changes to some sessions were undone. */
 export const undonePeriods = { table: backupsTable, key: "undone" } as const;
 
-/** From a backup's point in time until its restore, in ms since the epoch. */
-export type Period = readonly [from: number, to: number];
+/** The time that a restore has undone. Its ends are in ms since the epoch. */
+export interface Period {
+  /** The backup's point in time. */
+  readonly from: number;
+  /** The time of the restore. */
+  readonly to: number;
+}
 
-/** Decodes that record. */
+/** A {@linkcode Period} as that record and a backup's header encode it. */
+export type PeriodTuple = readonly [from: number, to: number];
+
+/** Returns the period that a decoded tuple holds. */
+export function periodFromTuple([from, to]: PeriodTuple): Period {
+  return { from, to };
+}
+
+/** Returns the tuple to encode for a period. */
+export function periodToTuple({ from, to }: Period): PeriodTuple {
+  return [from, to];
+}
+
+/** Decodes the record {@linkcode undonePeriods}. */
 export function decodePeriods(value: Uint8Array | undefined): readonly Period[] {
-  const periods = value && tryDecode(value);
-  return Array.isArray(periods) ? periods : [];
+  const tuples = value && tryDecode(value);
+  return Array.isArray(tuples) ? tuples.map(periodFromTuple) : [];
 }

@@ -38,7 +38,7 @@ function reasonToHold(owner: TaskOwner, task: Task): string | undefined {
   if (!isUndo(task) || hasFailedFor(progress, undoneReason)) return undefined;
   const endedAt = step.endedAt!;
   const { undonePeriods } = owner.workflow.parts;
-  const wasUndone = undonePeriods.some(([from, to]) => from <= endedAt && endedAt <= to);
+  const wasUndone = undonePeriods.some(({ from, to }) => from <= endedAt && endedAt <= to);
   return wasUndone ? undoneReason : undefined;
 }
 
