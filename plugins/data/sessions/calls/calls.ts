@@ -192,7 +192,7 @@ export class Calls {
     staging.stage({
       result,
       rows,
-      notice: hasNotice ? [key, lastEvent, events, deleted] : undefined,
+      notice: hasNotice ? { key, lastEvent, events, deleted } : undefined,
       cause: hasCause ? causeOfTransaction(invocation, staging.cause) : undefined,
     });
     return result;

@@ -162,7 +162,11 @@ Deno.test("rows, derived rows and events all count against a branch's size", asy
   const tooLarge = { code: "too_large" };
   await assert.rejects(tx.write("c", large, next), tooLarge);
   await assert.rejects(
-    tx.call("c", () => ({ notice: ["c", 1, [large], false] }), next)(),
+    tx.call(
+      "c",
+      () => ({ notice: { key: "c", lastEvent: 1, events: [large], deleted: false } }),
+      next,
+    )(),
     tooLarge,
   );
   it.shard.term.add({ derivedBytes: () => megabyte });

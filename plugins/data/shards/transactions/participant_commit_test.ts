@@ -34,10 +34,17 @@ for (const steps of [["decide"], ["prepare", "prepare", "commit", "commit"]] as 
     const { term } = it.shard;
     const cause = { kind: "transaction", id: "the cause" } as const;
     const tx = it.begin(1);
-    await tx.call("a", () => ({ rows: [rowOf("a", 1)], notice: ["a", 1, [], false], cause }))();
+    await tx.call(
+      "a",
+      () => ({
+        rows: [rowOf("a", 1)],
+        notice: { key: "a", lastEvent: 1, events: [], deleted: false },
+        cause,
+      }),
+    )();
     await tx.call("b", (staging) => {
       assert.equal(staging.cause, cause);
-      return { notice: ["b", 1, [], true] };
+      return { notice: { key: "b", lastEvent: 1, events: [], deleted: true } };
     })();
     for (const verb of steps) assert.equal(await tx.send(verb), true);
     assert.deepEqual([it.valueOf("a"), it.counters.changes], [1, 1]);

@@ -26,7 +26,16 @@ const commitRows: RowRange = { after: "c", before: "c:" };
 export const slotRows: RowRange = { after: "t", before: "u" };
 
 /** The notification for subscribers when a call's changes commit. */
-export type Notice = readonly [key: string, last: number, events: Uint8Array[], deleted: boolean];
+export interface Notice {
+  /** The session's key. */
+  readonly key: string;
+  /** The number of the last of `events`. */
+  readonly lastEvent: number;
+  /** The encoded events that the call published. */
+  readonly events: Uint8Array[];
+  /** True if the call deleted the session. */
+  readonly deleted: boolean;
+}
 
 /** A transaction's changes to one shard. */
 export interface PreparedWork {
@@ -47,13 +56,14 @@ export interface PreparedWork {
 }
 
 type StoredRow = [key: string, value: Uint8Array | null, due: number];
+type StoredNotice = [key: string, lastEvent: number, events: Uint8Array[], deleted: boolean];
 type StoredWork = [
   id: string,
   xid: string,
   coordinator: string,
   keys: string[],
   rows: StoredRow[],
-  notices: Notice[],
+  notices: StoredNotice[],
   others?: string[],
   cause?: Cause,
 ];
@@ -237,7 +247,7 @@ function encodeWork(
   { id, xid, coordinator, keys, rows, notices, others, cause }: PreparedWork,
 ): Uint8Array {
   const stored = rows.map(({ key, value, due }): StoredRow => [key, value ?? null, due]);
-  const fields = [id, xid, coordinator, keys, stored, notices];
+  const fields = [id, xid, coordinator, keys, stored, notices.map(noticeToTuple)];
   if (cause !== undefined) return encode([...fields, others, cause]);
   return encode(others === undefined ? fields : [...fields, others]);
 }
@@ -257,10 +267,18 @@ export function readPreparedWork(read: ReadRow): PreparedWork[] {
 export function decodeWork(value: Uint8Array): PreparedWork {
   const [id, xid, coordinator, keys, stored, notices, others, cause] = decode(value) as StoredWork;
   const rows = stored.map(([key, value, due]) => ({ key, value: value ?? undefined, due }));
-  return { id, xid, coordinator, keys, rows, notices, others, cause };
+  return { id, xid, coordinator, keys, rows, notices: notices.map(noticeFromTuple), others, cause };
 }
 
 function header(slots: number, commits: number): Row {
   const value = encode([formatVersions["prepared sessions"], slots, commits]);
   return { key: headerRow, value, due: 0 };
+}
+
+function noticeToTuple({ key, lastEvent, events, deleted }: Notice): StoredNotice {
+  return [key, lastEvent, events, deleted];
+}
+
+function noticeFromTuple([key, lastEvent, events, deleted]: StoredNotice): Notice {
+  return { key, lastEvent, events, deleted };
 }

@@ -510,8 +510,8 @@ export class ShardParticipant {
 
   #notify(notices: readonly Notice[]): void {
     const { subscriptions } = this.#dependencies;
-    for (const [key, last, events, deleted] of notices) {
-      subscriptions.publish(key, last, events);
+    for (const { key, lastEvent, events, deleted } of notices) {
+      subscriptions.publish(key, lastEvent, events);
       if (deleted) subscriptions.end(key);
     }
   }
@@ -592,6 +592,6 @@ function sizeOf(row: Row | undefined): number {
   return row === undefined ? 0 : 32 + 3 * row.key.length + (row.value?.length ?? 0);
 }
 
-function sizeOfNotice([key, , events]: Notice): number {
+function sizeOfNotice({ key, events }: Notice): number {
   return events.reduce((sum, it) => sum + it.length + 8, 3 * key.length + 32);
 }
