@@ -51,13 +51,13 @@ import {
 import type { Outbox } from "../../shards/outbox/outbox.ts";
 import { messageRowsIn } from "../../shards/outbox/outbox_rows.ts";
 import type { PrimaryBase } from "../../shards/primary/primary.ts";
-import type { KeyedResult } from "../../shards/rows/row_keys.ts";
 import { receiptOf } from "../../shards/term/receipts.ts";
 import type { Counters } from "../../shards/term/shard_type.ts";
 import type { Subscriptions } from "../../shards/term/subscriptions.ts";
 import type { Term } from "../../shards/term/term.ts";
 import type { Staging } from "../../shards/transactions/staging.ts";
 import type { ShardExpiry } from "../expiry/shard_expiry.ts";
+import { encodeKeyedResult, keyedResultOf } from "../../shards/rows/keyed_results.ts";
 import { type Admission, admitAll } from "./admission.ts";
 import { renewPermit } from "./permits.ts";
 import { GrowthCredit } from "./growth_credit.ts";
@@ -530,12 +530,17 @@ export class Calls {
     if (found !== undefined || idempotencyKey === undefined) return found;
     const stored = this.#term.read(idempotencyRow(key, idempotencyKey));
     if (stored === undefined) return undefined;
-    const [fingerprint, result, , sentFingerprint, claims, user] = decode(stored) as KeyedResult;
+    const keyed = keyedResultOf(decode(stored));
+    const { fingerprint, result, sentFingerprint, claimsDigest: claims } = keyed;
     const { metadata, ambient: { depth } } = context;
     if (claims !== undefined && claims !== claimsDigest(metadata, depth)) {
       throw differentClaims(`${this.#type.name}/${key}`);
     }
-    checkSameClient(`${this.#type.name}/${key}`, user, nestedClientDigest(metadata, depth));
+    checkSameClient(
+      `${this.#type.name}/${key}`,
+      keyed.nestedClientDigest,
+      nestedClientDigest(metadata, depth),
+    );
     const isSentAlike = sentFingerprint && sentInput &&
       sameBytes(sentFingerprint, fingerprintOf(method, sentInput));
     if (isSentAlike) return result;
@@ -571,14 +576,15 @@ function keyedRow(
   time: number,
 ): Row {
   const due = time + idempotencyMs;
-  const value: KeyedResult = [fingerprintOf(method, input), result, due];
-  const sent = sentInput && fingerprintOf(method, sentInput);
-  const claims = claimsDigest(metadata, depth);
-  const user = nestedClientDigest(metadata, depth);
-  if (claims !== undefined) value.push(sent ?? null, claims);
-  else if (user !== undefined) value.push(sent ?? null, undefined, user);
-  else if (sent) value.push(sent);
-  return { key: idempotencyRow(key, sessionCall.idempotencyKey!), value: encode(value), due };
+  const value = encodeKeyedResult({
+    fingerprint: fingerprintOf(method, input),
+    result,
+    expires: due,
+    sentFingerprint: sentInput && fingerprintOf(method, sentInput),
+    claimsDigest: claimsDigest(metadata, depth),
+    nestedClientDigest: nestedClientDigest(metadata, depth),
+  });
+  return { key: idempotencyRow(key, sessionCall.idempotencyKey!), value, due };
 }
 
 function disposeClaims({ claims }: Outcome): void {

@@ -5,14 +5,14 @@
  * row, and this works it off in steps: it deletes the session's earlier changes, blanks the stored
  * results of its calls, and then deletes the erasure row.
  */
-import { decodeViews, encode } from "@mycnet/protocols/codec";
+import { decodeViews } from "@mycnet/protocols/codec";
 import { recordRow, type Row } from "@mycnet/protocols/sessions";
 import { CallError } from "../../../../core/mod.ts";
+import { encodeKeyedResult, keyedResultOf } from "../../shards/rows/keyed_results.ts";
 import { deletionOf } from "../../shards/rows/row_order.ts";
 import { type StepLimits, takeStep } from "../../shards/term/scan.ts";
 import { idempotencyMs } from "../calls/calls.ts";
 import { encodeError } from "../calls/stored_outcomes.ts";
-import type { KeyedResult } from "../../shards/rows/row_keys.ts";
 import { changesOf } from "./chains.ts";
 import {
   changeRow,
@@ -102,12 +102,13 @@ export class Eraser {
     for (const row of term.copy.scan({ after, before: `${prefix}#` })) {
       const latest = term.peek(row.key);
       if (latest === undefined) continue;
-      const [fingerprint, , due, ...rest] = decodeViews(latest) as KeyedResult;
+      const keyed = keyedResultOf(decodeViews(latest));
+      const due = keyed.expires;
       const writes: Row[] = [];
       if (due < erasedAt + idempotencyMs) {
         const gone = new CallError("answer_gone", "this call has run, and its result was erased");
-        const result: KeyedResult = [fingerprint, encodeError(type.name, gone)!, due, ...rest];
-        writes.push({ key: row.key, value: encode(result), due });
+        const value = encodeKeyedResult({ ...keyed, result: encodeError(type.name, gone)! });
+        writes.push({ key: row.key, value, due });
       }
       yield { writes, readBytes: latest.length, cursor: { erasure: erasure.key, result: row.key } };
     }

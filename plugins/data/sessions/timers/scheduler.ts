@@ -8,7 +8,7 @@
  * A timer needs its key's lock and one of the type's timer slots. A suspect, which may have crashed
  * an earlier primary, also needs a slot that isolates it from other work. See timer_losses.ts.
  */
-import { decode, encode } from "@mycnet/protocols/codec";
+import { decode } from "@mycnet/protocols/codec";
 import type { Principal } from "@mycnet/protocols/identity";
 import {
   type Row,
@@ -52,7 +52,7 @@ import {
   mustPark,
   timerBackoff,
 } from "../handlers/timer_rules.ts";
-import type { KeyedResult } from "../../shards/rows/row_keys.ts";
+import { encodeKeyedResult, keyedResultOf } from "../../shards/rows/keyed_results.ts";
 import { lossesOf, withLosses } from "../../shards/rows/stored_timers.ts";
 import type { Counters } from "../../shards/term/shard_type.ts";
 import type { Term } from "../../shards/term/term.ts";
@@ -242,13 +242,13 @@ export class Scheduler implements TermPart {
     const time = this.#wallTime();
     const stored = term.read(key);
     if (stored === undefined) return;
-    const [fingerprint, result, expires, ...rest] = decode(stored) as KeyedResult;
-    if (expires > time) return;
+    const keyed = keyedResultOf(decode(stored));
+    if (keyed.expires > time) return;
     // `expires` may come from another clock: an earlier primary's, or this one's before a jump. So
     // the result stays until this clock has run steadily for a whole retention period.
     const due = time + Math.ceil(this.#clock.sinceMs + idempotencyMs - this.#host.now());
     const row = due > time
-      ? { key, value: encode([fingerprint, result, due, ...rest] satisfies KeyedResult), due }
+      ? { key, value: encodeKeyedResult({ ...keyed, expires: due }), due }
       : { key, value: undefined, due: 0 };
     term.append({ time, rows: [row] });
   }

@@ -15,6 +15,7 @@ import {
   formatDestination,
   type OutboxReceiver,
 } from "./receiver.ts";
+import { encodeKeyedResult } from "../rows/keyed_results.ts";
 import type { RowRange } from "../rows/row_order.ts";
 
 const prefix = 'i"""';
@@ -52,7 +53,11 @@ export function messageRowsIn(rows: Iterable<Row>): string[] {
 /** Returns the write that stores a message. */
 export function outboxRow(destination: string, position: string, message: StoredMessage): Row {
   // A `KeyedResult` that never expires.
-  const value = encode([new Uint8Array(), encode(message), 0]);
+  const value = encodeKeyedResult({
+    fingerprint: new Uint8Array(),
+    result: encode(message),
+    expires: 0,
+  });
   return { key: idempotencyRow("", `${destination}/${position}`), value, due: 0 };
 }
 

@@ -17,7 +17,7 @@ import {
 } from "@mycnet/protocols/sessions";
 import { allocate } from "../../../../core/mod.ts";
 import type { ResultImage, SessionImage } from "../../../shared/backup/blocks.ts";
-import type { KeyedResult } from "../rows/row_keys.ts";
+import type { KeyedResultTuple } from "../rows/keyed_results.ts";
 import type { LiveRow, RowRange } from "../rows/row_order.ts";
 import { isParked, withLosses } from "../rows/stored_timers.ts";
 import type { ShardType } from "../term/shard_type.ts";
@@ -110,7 +110,7 @@ export function addSession(
 /** Returns the result in an idempotency key's row. */
 export function resultOf({ key: row, value }: LiveRow): ResultImage {
   const [key, idempotencyKey] = row.match(/"(?:[^"\\]|\\.)*"/g)!.map((it) => JSON.parse(it));
-  const [, , expires] = decode(value) as KeyedResult;
+  const [, , expires] = decode(value) as KeyedResultTuple;
   return [key, idempotencyKey, expires, value];
 }
 

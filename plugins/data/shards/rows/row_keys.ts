@@ -14,17 +14,3 @@ export function rowPrefix(key: string): string {
 export function keyOrder(key: string): string {
   return sortable(rowPrefix(key));
 }
-
-/**
- * The value of an idempotency key's row. A repeated call must match one of two fingerprints.
- * `fingerprint` is of the parsed input, and changes with the schema. `sentFingerprint` is of the
- * input as it was sent, but older rows lack it.
- */
-export type KeyedResult = [
-  fingerprint: Uint8Array,
-  result: Uint8Array,
-  expires: number,
-  sentFingerprint?: Uint8Array | null,
-  claimsDigest?: string | undefined,
-  nestedClientDigest?: string,
-];
