@@ -12,13 +12,21 @@ import { decode, encode } from "@mycnet/protocols/codec";
 import type { Row } from "@mycnet/protocols/sessions";
 import { knownVersion, type ShardIndex } from "./catalog.ts";
 import { declaredEqual, isSameLevel, needsProjection } from "./projections.ts";
-import type { ClaimInput, Stamp } from "./requests.ts";
+import type { ClaimInput, Stamp, StampTuple } from "./requests.ts";
 import { termRow, writeOf } from "./rows.ts";
 import type { ShardIndexes } from "./shard_indexes.ts";
 import type { StateLevel } from "./spec.ts";
 
+/** A shard's claim of a term. */
+interface Claim {
+  /** The shard that may have a session with the term. */
+  readonly shard: number;
+  /** The stamp of its latest request. */
+  readonly stamp: Stamp;
+}
+
 /** A claim as its row stores it. */
-type Claim = readonly [shard: number, stamp: Stamp];
+type ClaimTuple = readonly [shard: number, stamp: StampTuple];
 
 /** Returns the shards that have claimed a term. */
 export async function claimantsOf(
@@ -28,7 +36,7 @@ export async function claimantsOf(
 ): Promise<number[]> {
   const row = termRow(index, "claim", term);
   await primaryTerm.copy.prefetch(row);
-  return claimsIn(primaryTerm.read(row)).map(([shard]) => shard);
+  return claimsIn(primaryTerm.read(row)).map((it) => it.shard);
 }
 
 /**
@@ -49,29 +57,45 @@ export async function changeClaims(
   { term: primaryTerm }: ShardIndexes,
   index: ShardIndex,
   terms: readonly string[],
-  { from, stamp, isRelease }: Omit<ClaimInput, "terms">,
+  { from, stamp: stampTuple, isRelease }: Omit<ClaimInput, "terms">,
 ): Promise<number[][]> {
   const keys = terms.map((it) => termRow(index, "claim", it));
   await Promise.all(keys.flatMap((it) => primaryTerm.copy.prefetch(it) ?? []));
   if (!primaryTerm.isOpen) throw primaryTerm.notOwner(false);
+  const stamp = stampFromTuple(stampTuple);
   const rows: Row[] = [];
   const claimants = keys.map((key) => {
     const claims = claimsIn(primaryTerm.read(key));
-    const others = claims.filter(([shard]) => shard !== from);
-    const earlier = claims.find(([shard]) => shard === from);
-    const takesEffect = earlier === undefined ? !isRelease : isLater(stamp, earlier);
-    const next: Claim[] = isRelease ? others : [...others, [from, stamp]];
-    if (takesEffect) rows.push(writeOf(key, next.length > 0 ? encode(next) : undefined));
-    return claims.map(([shard]) => shard);
+    const others = claims.filter((it) => it.shard !== from);
+    const earlier = claims.find((it) => it.shard === from);
+    const takesEffect = earlier === undefined ? !isRelease : isLater(stamp, earlier.stamp);
+    const next: Claim[] = isRelease ? others : [...others, { shard: from, stamp }];
+    if (takesEffect) rows.push(writeOf(key, next.length > 0 ? encodeClaims(next) : undefined));
+    return claims.map((it) => it.shard);
   });
   primaryTerm.write(rows);
   return claimants;
 }
 
-function claimsIn(value: Uint8Array | undefined): readonly Claim[] {
-  return value === undefined ? [] : decode(value) as Claim[];
+/** Returns the tuple to encode for a stamp. */
+export function stampToTuple({ epoch, count }: Stamp): StampTuple {
+  return [epoch, count];
 }
 
-function isLater([epoch, count]: Stamp, [, [claimEpoch, claimCount]]: Claim): boolean {
-  return epoch === claimEpoch ? count > claimCount : epoch > claimEpoch;
+function stampFromTuple([epoch, count]: StampTuple): Stamp {
+  return { epoch, count };
+}
+
+function claimsIn(value: Uint8Array | undefined): readonly Claim[] {
+  if (value === undefined) return [];
+  const tuples = decode(value) as ClaimTuple[];
+  return tuples.map(([shard, stamp]) => ({ shard, stamp: stampFromTuple(stamp) }));
+}
+
+function encodeClaims(claims: readonly Claim[]): Uint8Array {
+  return encode(claims.map(({ shard, stamp }): ClaimTuple => [shard, stampToTuple(stamp)]));
+}
+
+function isLater(stamp: Stamp, other: Stamp): boolean {
+  return stamp.epoch === other.epoch ? stamp.count > other.count : stamp.epoch > other.epoch;
 }

@@ -3,12 +3,12 @@ import { isPending } from "../../../../tests/doubles/pending.ts";
 import { FakeShard } from "../../../../tests/doubles/shard.ts";
 import { ada, ClaimingShard, index, spec } from "./claim_fakes.ts";
 import { changeClaims, claimantsOf, claimsCover } from "./claims.ts";
-import type { Stamp } from "./requests.ts";
+import type { StampTuple } from "./requests.ts";
 import { termRow } from "./rows.ts";
 
 function claimsOf(shard: FakeShard) {
   const { indexes } = new ClaimingShard(shard.term);
-  const change = (isRelease: boolean) => (from: number, stamp: Stamp) => {
+  const change = (isRelease: boolean) => (from: number, stamp: StampTuple) => {
     const input = { signature: spec.signature, stateVersion: 1, needsAll: false };
     return changeClaims(indexes, index, [ada], { ...input, from, stamp, isRelease });
   };

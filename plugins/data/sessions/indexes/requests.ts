@@ -158,8 +158,16 @@ export interface ChangesInput {
   readonly isLast?: boolean;
 }
 
-/** Orders the claims and releases of one shard: its primary's epoch, and a counter within that. */
-export type Stamp = readonly [epoch: number, count: number];
+/** Orders the claims and releases of one shard. */
+export interface Stamp {
+  /** The epoch of the shard's primary. */
+  readonly epoch: number;
+  /** A counter within that epoch. */
+  readonly count: number;
+}
+
+/** A {@linkcode Stamp} as requests and rows encode it. */
+export type StampTuple = readonly [epoch: number, count: number];
 
 /** A term with the shard that a request is about. */
 export type ShardTerm = readonly [shard: number, term: string];
@@ -168,7 +176,7 @@ export type ShardTerm = readonly [shard: number, term: string];
 export interface ClaimInput {
   readonly signature: string;
   readonly from: number;
-  readonly stamp: Stamp;
+  readonly stamp: StampTuple;
   readonly terms: readonly ShardTerm[];
   readonly isRelease: boolean;
   /** The index's state version on that shard. For a release, that of its host if it is higher. */

@@ -15,6 +15,7 @@ import { hasPriority } from "@mycnet/protocols/transactions";
 import type { ShardParticipant } from "../../shards/transactions/shard_participant.ts";
 import type { StagedWork } from "../../shards/transactions/staging.ts";
 import type { ShardIndex } from "./catalog.ts";
+import { stampToTuple } from "./claims.ts";
 import type { Entries } from "./entries.ts";
 import { isVisible } from "./projected_entries.ts";
 import { answering, newestProjection, type Projection } from "./projections.ts";
@@ -83,7 +84,7 @@ export class UniqueTerms {
 
   /** Returns the stamp of a claim or release that is decided now. */
   stamp(): Stamp {
-    return [this.#indexes.term.primary.epoch, this.#indexes.nextStamp()];
+    return { epoch: this.#indexes.term.primary.epoch, count: this.#indexes.nextStamp() };
   }
 
   /** Returns the attempt that is trying a term. */
@@ -179,7 +180,7 @@ export class UniqueTerms {
       signature,
       stateVersion,
       from,
-      stamp: this.stamp(),
+      stamp: stampToTuple(this.stamp()),
       isRelease: false,
       needsAll,
     };
@@ -214,7 +215,14 @@ export class UniqueTerms {
   ): Promise<void> {
     const stateVersion = Math.max(declared, this.#indexes.type.stateVersion);
     const from = this.#indexes.term.primary.shard;
-    const input = { signature, stateVersion, from, stamp, isRelease: true, needsAll: false };
+    const input = {
+      signature,
+      stateVersion,
+      from,
+      stamp: stampToTuple(stamp),
+      isRelease: true,
+      needsAll: false,
+    };
     const homes = terms.map((it) => homeOf(hosts, it));
     await askAboutTerms(hosts, "claim", homes, (terms) => ({ ...input, terms }));
   }
