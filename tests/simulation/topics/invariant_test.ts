@@ -4,6 +4,7 @@ import { z } from "zod";
 import { defineTopic } from "../../../mod.ts";
 import { simulatedNode } from "../../../simulation.ts";
 import { restartPlugins } from "../../harness/reload.ts";
+import { isSample } from "../../harness/seeds.ts";
 import { scenario } from "../harness.ts";
 
 const topics = ["one.{key}", "two.{key}"].map((it) =>
@@ -153,7 +154,7 @@ const faults = {
 
 const options = { runs: 1, stopNodes: false, transport: { authentication: "fiat" } } as const;
 
-for (const size of [3, 30]) {
+for (const size of [3, isSample() ? 12 : 30]) {
   scenario(
     `${size} healthy nodes lose no value, and report no gap`,
     { ...options, seeds: 1 },
